@@ -2,16 +2,13 @@
 //! Identifies a process in stored records by PID, start time and boot ID, which is safe against PID reuse.
 
 use pmig_sys::gone;
-use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fs;
 use std::io;
-use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
-use std::time::Duration;
 
 /// A process, which no later one with its PID is mistaken for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,11 +49,6 @@ impl Process {
     /// Returns its pidfd, if that can be had. `None` does not prove that it has ended.
     pub(crate) fn open(&self) -> Option<OwnedFd> {
         self.find().ok()?
-    }
-
-    pub(crate) fn is_alive(&self) -> bool {
-        self.open()
-            .is_some_and(|pidfd| !process::pidfd_wait(pidfd.as_fd(), Duration::ZERO))
     }
 
     pub(crate) fn is_of_this_boot(&self) -> io::Result<bool> {

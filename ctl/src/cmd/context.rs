@@ -55,7 +55,7 @@ impl Context {
 
     /// Returns the transport to other hosts: TLS if this host is in a cluster, otherwise plain TCP.
     pub(crate) fn transport(&self) -> Arc<dyn Transport> {
-        self.transport_with(!Trust::new(&self.trust_dir).is_absent())
+        self.transport_with(Trust::new(&self.trust_dir).exists())
     }
 
     pub(crate) fn transport_with(&self, tls: bool) -> Arc<dyn Transport> {

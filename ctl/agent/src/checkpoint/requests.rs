@@ -64,7 +64,10 @@ pub(crate) fn checkpoint(
     if let Some(pid) = agent
         .machine
         .ties()
-        .and_then(|table| caller::job_of(&table, request.target.pid()))
+        .map_or(Ok(None), |table| {
+            caller::job_of(&table, request.target.pid())
+        })
+        .map_err(system_error("the process"))?
     {
         request.target = Target::Process(pid);
     }

@@ -132,7 +132,8 @@ impl Machine for HostMachine {
         for (bearer, addresses) in self.config.read()?.addresses() {
             let own = targets::roots(bearer).map_err(failure(FailureCode::SystemError))?;
             let moved = members(target)?;
-            let first = process_tree::below(&own).first().copied();
+            let own = process_tree::try_below(&own).map_err(failure(FailureCode::SystemError))?;
+            let first = own.first().copied();
             if first.is_some_and(|pid| moved.contains(&pid)) {
                 extras.addresses.extend(addresses);
             }
@@ -331,7 +332,8 @@ impl Machine for HostMachine {
             kernel,
             session: session.session,
             pid: session.pid,
-            pids: process_tree::below(&[session.pid]),
+            pids: process_tree::try_below(&[session.pid])
+                .map_err(failure(FailureCode::SystemError))?,
             arrives: Role::from(session.role) == Role::Destination,
             departs: copies.departs.clone(),
             container: copies.container_id(),

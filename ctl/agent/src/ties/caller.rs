@@ -83,12 +83,16 @@ impl Drop for CallerDeputy {
 }
 
 /// Returns the PID of the job for which the caller `pid` stands, if both are on this host.
-pub(crate) fn job_of(table: &TieTable, pid: u32) -> Option<u32> {
-    let mut all = table.records().into_iter();
-    let deputy =
-        all.find(|one| one.is_caller && one.process.pid == pid && one.process.is_alive())?;
-    match table.get((deputy.migration, Role::Destination))?.end {
-        End::Proxy { root, .. } if root.is_alive() => Some(root.pid),
-        _ => None,
+pub(crate) fn job_of(table: &TieTable, pid: u32) -> io::Result<Option<u32>> {
+    for deputy in table.records() {
+        if !deputy.is_caller || deputy.process.pid != pid || deputy.process.has_ended()? {
+            continue;
+        }
+        let proxy = table.get((deputy.migration, Role::Destination));
+        return Ok(match proxy.map(|record| record.end) {
+            Some(End::Proxy { root, .. }) if !root.has_ended()? => Some(root.pid),
+            _ => None,
+        });
     }
+    Ok(None)
 }

@@ -121,15 +121,9 @@ impl Trust {
         }
     }
 
-    /// Whether this host belongs to a cluster. Only root may look, and a denial must not pass for "no".
+    /// Whether this host belongs to a cluster. If the directory cannot be read it does, so that nothing goes unencrypted.
     pub fn exists(&self) -> bool {
-        let found = self.path(NODE).try_exists();
-        found.unwrap_or_else(|error| error.kind() == ErrorKind::PermissionDenied)
-    }
-
-    /// Whether this host is known to belong to no cluster. An unreadable directory proves nothing.
-    pub fn is_absent(&self) -> bool {
-        self.ensure_absent(NODE).is_ok()
+        self.ensure_absent(NODE).is_err()
     }
 
     /// Fails unless the file `name` is known not to exist, so that no key is overwritten.

@@ -3,6 +3,7 @@
 //! find again, and those created for the tree alone, with their limits.
 
 use crate::host::process::cgroup_directory;
+use crate::host::process::try_cgroup_directory;
 use crate::host::process::CGROUPS;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
@@ -49,9 +50,8 @@ pub(crate) fn root(tree: &Tree, tid: u32) -> Option<PathBuf> {
 }
 
 /// Returns the location of the deepest cgroup that contains all processes.
-fn place(tree: &Tree) -> Option<CgroupLocation> {
-    let homes = tree.processes.iter();
-    let homes = homes.map(|image| cgroup_directory(image.host_tid()));
+fn place(homes: &[(PathBuf, u32)]) -> Option<CgroupLocation> {
+    let homes = homes.iter().map(|(directory, _)| directory.clone());
     let common = |one: PathBuf, other: PathBuf| {
         let mut around = one.ancestors();
         let found = around.find(|path| other.starts_with(path));
@@ -83,14 +83,16 @@ fn is_shared(tree: &Tree, root: &Path, groups: &[CgroupImage]) -> io::Result<boo
 pub(crate) fn describe(tree: &mut Tree) -> io::Result<()> {
     tree.groups.clear();
     let is_managed = !tree.services.is_empty() || tree.container.is_some();
-    tree.group_place = (!is_managed).then(|| place(tree)).flatten();
+    let home = |image: &Image| Ok((try_cgroup_directory(image.host_tid())?, image.pid()));
+    let homes: Vec<_> = tree.processes.iter().map(home).collect::<io::Result<_>>()?;
+    tree.group_place = (!is_managed).then(|| place(&homes)).flatten();
     let root = match &tree.group_place {
         Some(place) => Some(Path::new(CGROUPS).join(names::unescape_path(&place.path))),
         None => root(tree, tree.first().map_or(0, Image::host_tid)),
     };
     let Some(root) = root else { return Ok(()) };
     let is_made = tree.group_place.is_some();
-    match all(tree, &root) {
+    match all(tree, &root, &homes) {
         Ok(found) if is_made && is_shared(tree, &root, &found)? => tree.group_place = None,
         Ok(found) if is_made || found.len() > 1 || found.iter().any(|one| one.is_odd) => {
             tree.groups = found;
@@ -127,11 +129,8 @@ pub(crate) fn left_behind(tree: &Tree) -> Vec<PathBuf> {
     all
 }
 
-/// Captures all cgroups at or below `root`, parents first.
-fn all(tree: &Tree, root: &Path) -> io::Result<Vec<CgroupImage>> {
-    let homes = tree.processes.iter();
-    let homes = homes.map(|image| (cgroup_directory(image.host_tid()), image.pid()));
-    let homes: Vec<(PathBuf, u32)> = homes.collect();
+/// Captures all cgroups at or below `root`, parents first. `homes` has the cgroup and the PID of each process.
+fn all(tree: &Tree, root: &Path, homes: &[(PathBuf, u32)]) -> io::Result<Vec<CgroupImage>> {
     let mut found = Vec::new();
     let mut rest = vec![root.to_owned()];
     while let Some(directory) = rest.pop() {

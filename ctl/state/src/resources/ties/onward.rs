@@ -23,6 +23,7 @@ use pmig_relay::proxy::hand_over::Step;
 use pmig_relay::spec::ChannelSpec;
 use pmig_relay::spec::Endpoint;
 use pmig_relay::spec::RelayState;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::procfs::tasks;
 use pmig_sys::terminal;
@@ -47,18 +48,19 @@ pub(super) struct LocalProxy {
 impl LocalProxy {
     /// Returns the proxy whose descendants are exactly the processes `pids`, if there is one.
     pub(super) fn of(pids: &[u32], pause: bool) -> Result<Option<Self>, CaptureError> {
-        let parent = pids.first().and_then(|pid| Stat::read(pid).ok()?.ppid());
+        let parent_of = |pid: &u32| {
+            let stat = Stat::read(pid).unless_gone();
+            let parent = stat.map(|stat| stat.and_then(|stat| stat.ppid()));
+            parent.map_err(io("read the parent of a process"))
+        };
+        let parent = pids.first().map_or(Ok(None), parent_of)?;
         let Some(pid) = parent.filter(|parent| program::is_proxy(*parent)) else {
             return Ok(None);
         };
         let is_ours = |other: &u32| pids.contains(other) || *other == pid;
-        let has_our_parent = |member: &u32| {
-            Stat::read(member)
-                .ok()
-                .and_then(|stat| stat.ppid())
-                .is_none_or(|parent| is_ours(&parent))
-        };
-        if !tasks::children(pid, pid).iter().all(is_ours) || !pids.iter().all(has_our_parent) {
+        let parents: Vec<_> = pids.iter().map(parent_of).collect::<Result<_, _>>()?;
+        let children = tasks::try_children(pid, pid).map_err(io("list the children of a proxy"))?;
+        if !children.iter().chain(parents.iter().flatten()).all(is_ours) {
             return Ok(None);
         }
         let ask = || {
