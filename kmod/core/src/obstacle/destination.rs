@@ -88,7 +88,7 @@ obstacles! {
         "raise the sysctl kernel.pid_max on the destination";
     TASK_LIMIT, Refusal, Destination, "T1", "task-limit",
         "the threads would exceed the destination's task limit: {object}",
-        "raise the sysctl kernel.threads-max, or pids.max of the agent's cgroup, on the destination";
+        "raise the sysctl kernel.threads-max on the destination";
     DEADLINE_TIME, Refusal, Destination, "T15", "deadline-refused",
         "the destination cannot admit a SCHED_DEADLINE thread: {object}",
         "compare kernel.sched_rt_runtime_us, kernel.sched_deadline_period_max_us and the CPUs of both hosts";

@@ -70,7 +70,7 @@ obstacles! {
         "name a directory that holds only the program's files, or copy it beforehand with rsync -a";
     CGROUP_CHANGES, Note, Source, "T20", "cgroup-changes",
         "{object} leaves its cgroup and that cgroup's limits",
-        "if the limits are needed on the destination, set them on its agent's cgroup";
+        "if the limits are needed on the destination, set them on pmig.slice, or without systemd on the agent's cgroup";
     CGROUP_MOVES, Note, Source, "T20", "cgroup-moves",
         "the cgroup {object} is recreated on the destination, with its limits",
         "nothing to do unless you rely on io.max, device or IP address filters, or its parent cgroups";
