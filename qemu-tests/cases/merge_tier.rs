@@ -39,6 +39,7 @@ const CASES: &[&str] = &[
     // Ties.
     "home_background:",
     "home_c3_c4:",
+    "home_own_terminal:",
     "home_files_calls:",
     "home_faults:",
     // Checkpoints.
@@ -47,6 +48,8 @@ const CASES: &[&str] = &[
     "explain names all obstacles",
     "o11_each_phase: one fault in each phase of the source",
     "o11_each_phase: one fault in each phase of the destination",
+    // The previous release.
+    "upgrade_keeps_ties_home_first:",
     // Supervisors.
     "t20_redis:",
 ];

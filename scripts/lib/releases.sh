@@ -52,7 +52,9 @@ dkms_build() {
 		apt-get -q install -y --no-install-recommends /pmig/target/kernels/default/packages/dkms/*.deb
 		# DKMS does not sign in a chroot by default.
 		echo try_sign_modules=true >/etc/dkms/framework.conf.d/chroot.conf
-		apt-get -q install -y --no-install-recommends "linux-headers-$1" || { cat /var/lib/dkms/pmig/*/build/make.log; exit 1; }
+		apt-get -q install -y --no-install-recommends "linux-headers-$1"
+		# The hook never fails, and leaves a log if the build has.
+		if cat /var/lib/pmig-dkms/*.log 2>/dev/null; then exit 1; fi
 		install -D -t /pmig/target/dkms "/lib/modules/$1"/updates/dkms/pmig.ko* /var/lib/dkms/mok.pub
 		dpkg --remove pmig-dkms
 		! find /lib/modules /var/lib/dkms /usr/src -maxdepth 4 -name "pmig*" | grep .
