@@ -24,7 +24,6 @@ use crate::command::Output;
 use crate::command::Running;
 use crate::guest::Guest;
 use crate::rig::patience;
-use crate::rig::scaled;
 
 /// The module as guests see it.
 pub const MODULE: &str = "/pmig/pmig.ko";
@@ -42,11 +41,8 @@ const JOINED: &str = "/var/lib/pmig-joined";
 pub const PORT: u16 = 7788;
 
 /// How long an agent hears nothing of its peer before it gives it up. That is longer than by default: where processors are
-/// emulated or busy, threads may not run for seconds.
-const PEER_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The longest that it is on a slow rig: less than what tests let pass that are about it.
-const LONGEST_PEER_TIMEOUT: Duration = Duration::from_secs(20);
+/// emulated or busy, threads may not run for seconds. Tests that are about it let more time pass.
+const PEER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long loading and starting may take.
 const PATIENCE: Duration = Duration::from_secs(40);
@@ -187,8 +183,7 @@ impl Agents<'_> {
     pub fn start_with(&self, index: usize, options: &[&str]) -> Result<()> {
         self.reusable.store(false, Ordering::Relaxed);
         let guest = self.guest(index);
-        let timeout = scaled(PEER_TIMEOUT).min(LONGEST_PEER_TIMEOUT);
-        let timeout = timeout.as_secs().to_string();
+        let timeout = PEER_TIMEOUT.as_secs().to_string();
         let words = [TOOL, "agent", "--peer-timeout", &timeout];
         let words = words.iter().chain(self.security).chain(options);
         let mut agent = guest

@@ -11,13 +11,35 @@
 # To run the tests: target/pmig/qemu-tests [--list] [--summary-file FILE] [FILTER…]
 
 guest_tests_build() {
-	guest_workloads_build
-	guest_ynl_copy
-	cargo_programs "$CARGO_TARGET_DIR/debug" qemu-tests guest-runner -- --workspace
+	guest_files_build
+	guest_programs_build
 }
 
+# guest_programs_build [PROGRAM…] builds the harness, and these programs with it, unoptimized.
+# shellcheck disable=SC2120 # scripts/test names some
+guest_programs_build() {
+	cargo_programs "$CARGO_TARGET_DIR/debug" qemu-tests guest-runner "$@" -- --workspace
+}
+
+guest_files_build() {
+	with_lock workloads guest_workloads_build
+	guest_ynl_copy
+}
+
+# guest_workloads_build compiles those that have changed. A new clone gets them from the cache if no source has.
 guest_workloads_build() {
-	"$PMIG_REPO/qemu-tests/workloads/build" "$PMIG_REPO/target/pmig/workloads" >&2
+	local from=$PMIG_REPO/qemu-tests/workloads to=$PMIG_REPO/target/pmig/workloads cached
+	cached=$PMIG_CACHE/workloads-$({ "${CC:-cc}" --version && cat "$from"/{build,*.[ch]}; } | sha256sum | cut -c 1-12)
+	if [ ! -d "$to" ] && [ -d "$cached" ]; then
+		mkdir -p "$to"
+		cp "$cached"/* "$to/"
+	fi
+	"$from/build" "$to" >&2
+	[ ! -d "$cached" ] || return 0
+	rm -rf "$PMIG_CACHE"/workloads-*
+	mkdir "$cached.new"
+	find "$to" -type f ! -name '*.*' -exec cp -t "$cached.new" {} +
+	mv "$cached.new" "$cached"
 }
 
 # guest_ynl_copy puts the kernel source's own netlink tool, which is Python, where guests see it.

@@ -21,6 +21,15 @@ fail() {
 	TEST_FAILURES+=("$1${2:+: $2}")
 }
 
+# has_failed NAME… says whether one of these stages has.
+has_failed() {
+	local name failure
+	for name; do
+		for failure in "${TEST_FAILURES[@]}"; do [ "${failure%%: *}" != "$name" ] || return 0; done
+	done
+	return 1
+}
+
 # skip NAME REASON
 skip() { TEST_SKIPS+=("$1: $2"); }
 
@@ -106,10 +115,14 @@ unit_test_needs() {
 	fi
 }
 
-# unit_tests runs the tests of all host crates and counts them, by nextest where that is installed.
+# Unit tests that take a minute or more, and so belong to the full tier.
+SLOW_UNIT_TESTS=(traffic_is_flat_no_host_is_swamped)
+
+# unit_tests runs the other tests of all host crates and counts them, by nextest where that is installed.
 unit_tests() {
-	local name="unit and property tests" UNIT_SKIPS=()
+	local name="unit and property tests" UNIT_SKIPS=() slow
 	cd "$PMIG_REPO"
+	for slow in "${SLOW_UNIT_TESTS[@]}"; do UNIT_SKIPS+=(--skip "$slow"); done
 	# Tests that need root are marked as ignored, for those who run cargo by hand. Some need more than that.
 	unit_test_needs rings_belong_to_their_process "io_uring is disabled" grep -qsx 0 /proc/sys/kernel/io_uring_disabled
 	unit_test_needs clocks_continue_in_a_time_namespace "the kernel has no time namespaces" test -e /proc/self/ns/time
@@ -119,12 +132,21 @@ unit_tests() {
 		run_stage "$name" cargo nextest run --locked --workspace --no-fail-fast --color never --status-level slow -- \
 			--include-ignored "${UNIT_SKIPS[@]}" || true
 		count_nextest "$name"
-		# nextest runs everything but these.
-		name="documentation examples"
-		run_stage "$name" cargo test --locked --workspace --doc --no-fail-fast --color never || true
 	else
-		run_stage "$name" cargo test --locked --workspace --no-fail-fast --color never -- --include-ignored "${UNIT_SKIPS[@]}" || true
+		run_stage "$name" cargo test --locked --workspace --tests --no-fail-fast --color never -- \
+			--include-ignored "${UNIT_SKIPS[@]}" || true
+		count_cargo_test "$name"
 	fi
+}
+
+# slow_unit_tests runs those, and the examples in the documentation.
+slow_unit_tests() {
+	local name="slow unit tests"
+	cd "$PMIG_REPO"
+	run_stage "$name" cargo test --locked --workspace --tests --no-fail-fast --color never -- "${SLOW_UNIT_TESTS[@]}" || true
+	count_cargo_test "$name"
+	name="documentation examples"
+	run_stage "$name" cargo test --locked --workspace --doc --no-fail-fast --color never || true
 	count_cargo_test "$name"
 }
 

@@ -32,8 +32,9 @@ use screen::Screen;
 /// Where guests see the program.
 const PROGRAM: &str = "/pmig/workloads/demo.py";
 
-/// What it is told: live data in MiB, milliseconds between two lines and between two pieces of work.
-const OPTIONS: &str = "size=16 progress=400 pause=10";
+/// What it is told: its live data in MiB, and the milliseconds between two lines and between two pieces of work.
+const SIZE: &str = "size=16";
+const PACE: &str = "progress=400 pause=10";
 
 /// Where the program writes to, and where guests see that.
 const LOG: &str = "demo.log";
@@ -134,9 +135,9 @@ fn migrate(cluster: &Cluster, screen: &Screen, keep: bool) -> Result<Option<u32>
 
     shell_job::show(node1, screen)?;
 
-    screen.step(&format!("on node1: python3 demo.py {OPTIONS}"));
+    screen.step(&format!("on node1: python3 demo.py {SIZE} {PACE}"));
     let mut log = Log::new(cluster.shared().join(LOG));
-    node1.run_ok_within(60, &format!("python3 {PROGRAM} {GUEST_LOG} {OPTIONS}"))?;
+    node1.run_ok_within(60, &format!("python3 {PROGRAM} {GUEST_LOG} {SIZE} {PACE}"))?;
     let pid: u32 = node1
         .run_ok(&format!("sed -n 's/^READY //p' {GUEST_LOG}"))?
         .parse()
@@ -180,7 +181,7 @@ fn migrate(cluster: &Cluster, screen: &Screen, keep: bool) -> Result<Option<u32>
     }
     screen.step("another run from nothing compares every line that the program has written");
     let verified = node1
-        .command(["python3", PROGRAM, "verify", GUEST_LOG])
+        .command(["python3", PROGRAM, "verify", GUEST_LOG, SIZE])
         .timeout(PATIENCE)
         .output_ok()?;
     screen.note(&verified);
