@@ -23,7 +23,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     if Path::new(ROOT).join(".git").exists() {
         // A checkout changes HEAD, and a commit a branch.
         for name in ["HEAD", "refs/heads", "reftable"] {
-            let path = output(Command::new("git").args(["rev-parse", "--git-path", name]))?;
+            let words = ["-c", "safe.directory=*", "rev-parse", "--git-path", name];
+            let path = output(Command::new("git").args(words))?;
             // Cargo would take a missing file for changed in every build.
             if Path::new(&path).exists() {
                 println!("cargo::rerun-if-changed={path}");

@@ -163,15 +163,20 @@ debug_configure() {
 # debug_module_build makes target/pmig/<kind>/, which has the module for the debug kernel, and everything else that guests
 # see as it is in target/pmig/.
 debug_module_build() {
-	local to=$PMIG_REPO/target/pmig/$DEBUG_KIND file
+	local to=$PMIG_REPO/target/pmig/$DEBUG_KIND file version
+	version=$("$PMIG_REPO/scripts/version")
 	mkdir -p "$to" "$PMIG_REPO/target/pmig/kbuild-$DEBUG_KIND"
 	DEBUG_TREE=$(readlink -f "$PMIG_CACHE/$DEBUG_KIND-kernel")/tree debug_make M=/pmig/repo MO="/pmig/target/kbuild-$DEBUG_KIND" \
-		PMIG_VERSION="$("$PMIG_REPO/scripts/version")" modules
+		PMIG_VERSION="$version" modules
 	for file in pmigctl pmig-relay guest-runner pmig.yaml workloads ynl; do
 		rm -rf "${to:?}/$file"
 		cp -a "$PMIG_REPO/target/pmig/$file" "$to/$file"
 	done
-	ln -sfnT ../kernels "$to/kernels"
+	# Here the default kernel is this one, and so are its packages.
+	rm -rf "$to/kernels"
+	mkdir "$to/kernels"
+	for file in "$PMIG_REPO"/target/pmig/kernels/*; do [ ! -d "$file" ] || ln -s "$file" "$to/kernels/"; done
+	ln -sfnT .. "$to/kernels/default"
 	cp "$PMIG_REPO/target/pmig/kbuild-$DEBUG_KIND/pmig.ko" "$to/pmig.ko.new"
 	mv "$to/pmig.ko.new" "$to/pmig.ko"
 	PMIG_PRODUCTS=$to "$PMIG_REPO/scripts/package" --no-build

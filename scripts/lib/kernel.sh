@@ -111,14 +111,15 @@ kernel_tree() {
 
 # module_build DIR [MAKE-ARGUMENT…] builds the module, or only MODULE_GOAL, with its objects in target/pmig/DIR.
 module_build() {
-	local dir=$1 localversion quiet
+	local dir=$1 localversion quiet version
 	shift
 	need_setup
+	version=$("$PMIG_REPO/scripts/version")
 	localversion=$(cat "$PMIG_CACHE/kernel/.pmig-localversion")
 	mkdir -p "$PMIG_REPO/target/pmig/$dir"
 	[ "${V:-}" = 1 ] && quiet=(V=1) || quiet=(-s)
 	tools_run -- make "${quiet[@]}" -C /pmig/kernel -j"$(nproc)" ARCH=x86_64 CC=x86_64-linux-gnu-gcc-14 HOSTCC=gcc-14 \
-		LOCALVERSION="$localversion" M=/pmig/repo MO="/pmig/target/$dir" PMIG_VERSION="$("$PMIG_REPO/scripts/version")" \
+		LOCALVERSION="$localversion" M=/pmig/repo MO="/pmig/target/$dir" PMIG_VERSION="$version" \
 		"$@" "${MODULE_GOAL:-modules}" >&2
 }
 
