@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use anyhow::Result;
+use qemu_tests::agents::MODULE;
 use qemu_tests::agents::TOOL;
 use qemu_tests::agents::TRUST;
 use qemu_tests::extent::is_thorough;
@@ -20,6 +21,11 @@ use crate::cases::workload::Workload;
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
+        Case::new(
+            "ktls_is_loaded_ahead: an agent has loaded kTLS and its cipher before the first connection",
+            loaded_ahead,
+        )
+        .fresh(),
         Case::new(
             "o17_trust: three hosts make a cluster with one command each, and everything between them is encrypted",
             encrypted,
@@ -63,6 +69,16 @@ fn encrypted(cluster: &Cluster) -> Result<()> {
     let moved = moving.wait(Duration::from_secs(60))?;
     ensure!(moved.success(), "{moved}");
     workload.finish(node2)?;
+    Ok(())
+}
+
+fn loaded_ahead(cluster: &Cluster) -> Result<()> {
+    let node1 = cluster.guest(0);
+    node1.run_ok(&format!("insmod {MODULE} && {TOOL} trust init"))?;
+    let mut agent = node1.spawn(&format!("exec {TOOL} agent 2>&1"))?;
+    agent.wait_for_line("the agent is ready", Duration::from_secs(120))?;
+    node1.run_ok("grep -qw tls /proc/sys/net/ipv4/tcp_available_ulp")?;
+    node1.run_ok("grep -qF 'rfc7539(chacha20,poly1305)' /proc/crypto")?;
     Ok(())
 }
 

@@ -27,6 +27,7 @@ use pmig_agent::options::Options;
 use pmig_agent::requests::LocalSocket;
 use pmig_core::commit::State;
 use pmig_net::link::LinkOptions;
+use pmig_net::transport::ktls_keys;
 use pmig_net::transport::listen_gate::ClusterListener;
 use pmig_net::transport::Listener;
 use pmig_net::trust::Trust;
@@ -90,6 +91,11 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     restorer::clean_up();
     agent.recover()?;
     let trust = || (!arguments.insecure).then(|| Trust::new(&context.trust_dir));
+    if trust().is_some_and(|trust| trust.exists()) {
+        if let Err(error) = ktls_keys::load_modules() {
+            tracing::warn!(%error, "cannot load kTLS ahead; each connection tries again");
+        }
+    }
     let port = ClusterListener::new(arguments.listen, trust())
         .with_context(|| format!("cannot listen on {}", arguments.listen))?;
     let socket = LocalSocket::listen(&context.socket)

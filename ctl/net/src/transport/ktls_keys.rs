@@ -3,6 +3,7 @@
 //! arrived: deriving and installing keys is left to user space (Documentation/networking/tls.rst).
 
 use crate::transport::Connection;
+use crate::trust::ciphers;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt;
 use nix::sys::socket::sockopt::TlsCryptoInfo;
@@ -16,10 +17,14 @@ use rustls::Tls13CipherSuite;
 use std::fmt;
 use std::io;
 use std::io::ErrorKind;
+use std::net::Ipv4Addr;
+use std::net::TcpListener;
+use std::net::TcpStream;
 use std::os::fd::BorrowedFd;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
+use std::time::Duration;
 
 /// The ALPN protocol that both sides offer if they support key updates. Version 0.2 offers none, and would treat an
 /// update as an error.
@@ -33,6 +38,8 @@ const HANDSHAKE: u8 = 22;
 const KEY_UPDATE: [u8; 5] = [24, 0, 0, 1, 0];
 /// `TLS_1_3_VERSION` of include/uapi/linux/tls.h.
 const VERSION: u16 = 0x0304;
+/// Only a firewall delays a connection on loopback.
+const LOOPBACK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The ciphers that both rustls and the kernel support.
 #[derive(Clone, Copy, Debug)]
@@ -120,6 +127,20 @@ impl Cipher {
         let sequence = parameters.last_chunk().ok_or(ErrorKind::InvalidData)?;
         Ok(u64::from_be_bytes(*sequence))
     }
+}
+
+/// Has the kernel load the modules of kTLS and of this host's cipher, on a loopback connection that carries nothing. Otherwise the
+/// first connection waits for several runs of modprobe, and on a busy host its peer takes that for silence.
+pub fn load_modules() -> io::Result<()> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let socket = TcpStream::connect_timeout(&listener.local_addr()?, LOOPBACK_TIMEOUT)?;
+    let cipher = match ciphers::has_fast_aes() {
+        true => Cipher::Aes256Gcm,
+        false => Cipher::Chacha20Poly1305,
+    };
+    setsockopt(&socket, sockopt::TcpUlp::default(), b"tls")?;
+    setsockopt(&socket, sockopt::TcpTlsTx, &cipher.parameters(&[], &[], 0))?;
+    Ok(())
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -3,7 +3,7 @@
 //! presents one over TLS is a member. The files are reloaded when they change, so no agent restart is needed.
 
 pub mod authority;
-mod ciphers;
+pub(crate) mod ciphers;
 pub mod envelope;
 pub mod invitation;
 pub mod join;
