@@ -16,41 +16,34 @@ const CASES: &[&str] = &[
     // Memory, and each strategy.
     "m6_memfd:",
     "x6_each:",
-    "x10_prebuilt:",
     // Tasks.
     "t1_threads:",
     "t2_tree: parents",
     "t4_signals: actions",
-    "t5_blocked_calls:",
     "t6_timers:",
     "t9_registers: all",
     // Confinement.
     "t17_credentials: another user",
     "t19_namespaces:",
-    "o18_users:",
     // Files and IPC.
-    "f1_files:",
     "f2_missing:",
     "f6_unix:",
     "f13_events:",
     "m5_shm:",
-    // TCP, with an address that moves and a real server.
-    "redis: no answer is lost",
+    // TCP.
+    "f7_queue:",
     // Ties.
-    "home_background:",
     "home_c3_c4:",
-    "home_own_terminal:",
-    "home_files_calls:",
     "home_faults:",
     // Checkpoints.
-    "o5_once:",
+    "o5_state: f13_events",
     // Refusals, and exactly one copy.
     "explain names all obstacles",
     "o11_each_phase: one fault in each phase of the source",
     "o11_each_phase: one fault in each phase of the destination",
-    // The previous release.
+    // The previous release, with a terminal, sockets and served files.
     "upgrade_keeps_ties_home_first:",
-    // Supervisors.
+    // A real server, as a service, from the packages.
     "t20_redis:",
 ];
 
