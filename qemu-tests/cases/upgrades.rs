@@ -144,7 +144,7 @@ fn rolling(cluster: &Cluster) -> Result<()> {
         agents.load(index)?;
         agents.start(index)?;
         let back = format!("{TOOL} --json migrate {pid} {}", host.name());
-        // The JDK is 160 MB, through emulated AES beside three busy guests.
+        // The JDK is 160 MB, through emulated encryption beside three busy guests.
         let report = guest(next).run_ok_within(900, &back)?;
         ensure!(report.contains("private-copy"), "{report}");
         println!(

@@ -151,7 +151,7 @@ pub(crate) fn text(results: &Results) -> String {
     if let Some(stream) = &results.encrypted {
         let _ = writeln!(
             text,
-            "With TLS it is {}, in a fifth as many pairs, with emulated AES.",
+            "With TLS it is {}, in a fifth as many pairs, with emulated ChaCha20.",
             interval(stream)
         );
     }
