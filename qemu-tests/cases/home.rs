@@ -11,6 +11,7 @@ use anyhow::Result;
 use qemu_tests::agents::Agents;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
+use qemu_tests::Need;
 
 use crate::cases::workload::agents;
 use crate::cases::workload::PROGRAMS;
@@ -96,7 +97,9 @@ pub(crate) fn cases() -> Vec<Case> {
         case(
             "home_return: a process takes its deputy's place and files with all that was in transit, and failures leave the deputy",
             "home_return.py place",
-        ),
+        )
+        // Unoptimized and emulated, the deputy needs longer for the data in transit than the agent waits for it.
+        .needs(Need::Optimized),
         case(
             "home_return_jobs: a stopped job and a shell come home into their process groups, unless a PID is in use",
             "home_return.py jobs",

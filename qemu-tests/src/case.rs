@@ -29,7 +29,7 @@ pub enum Tier {
 /// A build product that `scripts/test` makes only if a selected test needs it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
-    /// An optimized `pmigctl`, for tests that count instructions or bytes of memory.
+    /// An optimized `pmigctl`, for tests that count instructions or depend on its speed.
     Optimized,
     /// The Debian packages, in /pmig/packages.
     Packages,
