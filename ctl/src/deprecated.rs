@@ -224,8 +224,6 @@ pub mod host {
     }
 
     pub mod process {
-        pub use pmig_state::host::process::cgroup_directory as directory_of_group;
-        pub use pmig_state::host::process::cgroup_of;
         pub use pmig_state::host::process::is_pmig;
         pub use pmig_state::host::process::own_pid_of;
         pub use pmig_state::host::process::OwnProcess as Own;
@@ -263,10 +261,18 @@ pub mod host {
         pub use pmig_state::resources::inet::conntrack::opposite;
         pub use pmig_state::resources::inet::conntrack::plain;
         pub use pmig_state::resources::inet::conntrack::NatMapping as Translation;
+
+        pub fn directory_of_group(pid: u32) -> std::path::PathBuf {
+            let root = |_| pmig_state::host::process::CGROUPS.into();
+            pmig_state::host::process::cgroup_directory(pid).unwrap_or_else(root)
+        }
+
+        pub fn cgroup_of(pid: u32) -> String {
+            pmig_state::host::process::cgroup_of(pid).unwrap_or_default()
+        }
     }
 
     pub mod tree {
-        pub use pmig_state::host::process_tree::below;
         pub use pmig_state::host::process_tree::first_alive;
         pub use pmig_state::host::process_tree::is_below;
         pub use pmig_state::host::process_tree::is_ending;
@@ -275,6 +281,10 @@ pub mod host {
         pub use pmig_state::host::process_tree::start_time;
         pub use pmig_state::host::targets::roots;
         pub use pmig_state::host::targets::settled;
+
+        pub fn below(roots: &[u32]) -> Vec<u32> {
+            pmig_state::host::process_tree::below(roots).unwrap_or_else(|_| roots.to_vec())
+        }
     }
 
     pub mod user {

@@ -46,11 +46,6 @@ impl Process {
         }
     }
 
-    /// Returns its pidfd, if that can be had. `None` does not prove that it has ended.
-    pub(crate) fn open(&self) -> Option<OwnedFd> {
-        self.find().ok()?
-    }
-
     pub(crate) fn is_of_this_boot(&self) -> io::Result<bool> {
         Ok(boot_id()? == self.boot_id)
     }
@@ -63,16 +58,19 @@ mod tests {
     #[test]
     fn a_process_is_not_mistaken_for_another_with_its_pid() {
         let own = Process::of(std::process::id()).expect("this process");
-        assert!(own.open().is_some() && own.is_of_this_boot().expect("known"));
+        assert!(own.find().expect("known").is_some() && own.is_of_this_boot().expect("known"));
         let later = Process {
             start_time: own.start_time + 1,
             ..own.clone()
         };
-        assert!(later.open().is_none());
+        assert!(later.find().expect("known").is_none());
         let rebooted = Process {
             boot_id: "another".to_owned(),
             ..own
         };
-        assert!(rebooted.open().is_none() && !rebooted.is_of_this_boot().expect("known"));
+        assert!(
+            rebooted.find().expect("known").is_none()
+                && !rebooted.is_of_this_boot().expect("known")
+        );
     }
 }

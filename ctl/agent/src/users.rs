@@ -70,7 +70,7 @@ pub(crate) fn admit<'a>(agent: &'a Agent, uid: u32, host: &str) -> Result<Admitt
 }
 
 fn ensure_own(user: &User, target: &Target) -> Result<(), Failure> {
-    let all = targets::roots(target).and_then(|roots| process_tree::try_below(&roots));
+    let all = targets::roots(target).and_then(|roots| process_tree::below(&roots));
     let all = all.map_err(system_error("the processes"))?;
     // A child may have exited since.
     let other = all.iter().find(|pid| !user.has(**pid) && !is_reaped(**pid));

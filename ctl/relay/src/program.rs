@@ -13,6 +13,7 @@ use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::procfs::status::Status;
 use pmig_wire::netlink::DEPUTY_VARIABLE;
+use std::ffi::CStr;
 use std::fs;
 use std::fs::File;
 use std::fs::Permissions;
@@ -136,32 +137,34 @@ pub fn is_relay(executable: &Path) -> bool {
     path.strip_suffix(b" (deleted)").unwrap_or(path) == b"/memfd:pmig-relay"
 }
 
+/// Returns whether a process runs the program under the name `name`.
+fn is_named(pid: u32, name: &CStr) -> io::Result<bool> {
+    let stat = Stat::read(pid).unless_gone()?;
+    Ok(stat.is_some_and(|stat| stat.comm() == Some(name.to_bytes())) && is_run_by(pid)?)
+}
+
+fn uids(pid: u32) -> io::Result<Option<[u32; 4]>> {
+    let status = Status::read(pid).unless_gone()?;
+    Ok(status.and_then(|status| status.uids()))
+}
+
 /// Returns whether a process is a proxy. Any user can give a process its names, but not its UID.
-pub fn is_proxy(pid: u32) -> bool {
-    Stat::read(pid).is_ok_and(|stat| stat.comm() == Some(PROXY.to_bytes()))
-        && is_run_by(pid)
-        && Status::read(pid).is_ok_and(|status| status.uids() == Some([0; 4]))
+pub fn is_proxy(pid: u32) -> io::Result<bool> {
+    Ok(is_named(pid, PROXY)? && uids(pid)? == Some([0; 4]))
 }
 
 /// Returns whether a process is a homefs client.
-pub fn is_file_client(pid: u32) -> bool {
-    Stat::read(pid).is_ok_and(|stat| stat.comm() == Some(FILE_CLIENT.to_bytes()))
-        && is_run_by(pid)
-        && Status::read(pid).is_ok_and(|status| matches!(status.uids(), Some([0, ..])))
+pub fn is_file_client(pid: u32) -> io::Result<bool> {
+    Ok(is_named(pid, FILE_CLIENT)? && matches!(uids(pid)?, Some([0, ..])))
 }
 
-/// Returns whether a process is known to run the program.
-pub fn is_run_by(pid: u32) -> bool {
-    try_is_run_by(pid).unwrap_or(false)
-}
-
-/// Returns whether a process runs the program. Fails if that cannot be told.
-pub fn try_is_run_by(pid: u32) -> io::Result<bool> {
+/// Returns whether a process runs the program.
+pub fn is_run_by(pid: u32) -> io::Result<bool> {
     let executable = fs::read_link(procfs::path::exe(pid)).unless_gone()?;
     Ok(executable.is_some_and(|path| is_relay(&path)))
 }
 
 /// Returns whether a child of a deputy is its successor.
-pub fn is_successor(pid: u32) -> bool {
-    Stat::read(pid).is_ok_and(|stat| stat.comm() == Some(SUCCESSOR.to_bytes())) && is_run_by(pid)
+pub fn is_successor(pid: u32) -> io::Result<bool> {
+    is_named(pid, SUCCESSOR)
 }

@@ -43,9 +43,10 @@ use crate::cmd::context::Context;
 use crate::cmd::explain;
 use crate::cmd::migrate::in_milliseconds;
 
-/// Returns the CPU time of a process and its descendants.
+/// Returns the CPU time of a process and its descendants. It only orders the jobs.
 pub(super) fn cpu_ticks(pid: u32) -> u64 {
     process_tree::below(&[pid])
+        .unwrap_or_else(|_| vec![pid])
         .iter()
         .filter_map(|pid| Stat::read(pid).ok()?.cpu_ticks())
         .sum()
@@ -178,6 +179,7 @@ impl<'a> LocalHost<'a> {
         let (begin, bytes) = (
             Instant::now(),
             process_tree::below(&[pid])
+                .map_err(pmig_proto::system_error("the processes"))?
                 .into_iter()
                 .map(capture::resident_bytes)
                 .sum(),

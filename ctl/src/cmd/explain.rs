@@ -54,7 +54,7 @@ struct Explanation {
 /// Lists the obstacles to migrating the target.
 pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<ExitStatus> {
     let target = &targets::settled(&arguments.target);
-    let first = process_tree::below(&targets::roots(target)?)
+    let first = process_tree::below(&targets::roots(target)?)?
         .first()
         .copied();
     let first = first.unwrap_or(target.pid());

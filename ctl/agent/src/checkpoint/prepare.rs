@@ -30,7 +30,7 @@ use pmig_state::compat::cpu_use;
 use pmig_state::compat::facts::HostFacts;
 use pmig_state::host::addresses;
 use pmig_state::host::found::Found;
-use pmig_state::host::process::try_cgroup_directory;
+use pmig_state::host::process::cgroup_directory;
 use pmig_state::host::process_tree;
 use pmig_state::image::ranges;
 use pmig_state::image::tree::Tree;
@@ -99,10 +99,7 @@ pub(super) fn prepare(
     };
     let (mut allowance, mut all) =
         Allowance::choose(&agent.options.config.read()?.named_peer(PEER), &survey)?;
-    let cgroup = setup
-        .as_ref()
-        .map(|_| try_cgroup_directory(caller))
-        .transpose();
+    let cgroup = setup.as_ref().map(|_| cgroup_directory(caller)).transpose();
     allowance.cgroup = cgroup.map_err(failure(FailureCode::SystemError))?;
     // The check creates their mounts and network namespaces on trial.
     if !all.iter().any(ObstacleReport::refuses) {

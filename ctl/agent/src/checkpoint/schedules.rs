@@ -268,14 +268,13 @@ impl Schedule {
 
     /// Returns whether the job and the schedule are still there after `time`.
     fn outlasts(&self, agent: &Agent, time: Duration) -> io::Result<bool> {
-        match self.job.open() {
-            Some(pidfd) => drop(process::pidfd_wait(pidfd.as_fd(), time)),
-            None if self.job.has_ended()? => return Ok(false),
-            None => thread::sleep(time),
-        }
+        let Some(pidfd) = self.job.find()? else {
+            return Ok(false);
+        };
+        process::pidfd_wait(pidfd.as_fd(), time);
         // A job that has migrated may have left its deputy.
         Ok(!self.job.has_ended()?
-            && !pmig_relay::program::is_run_by(self.job.pid)
+            && !pmig_relay::program::is_run_by(self.job.pid)?
             && self.is_current(agent)?)
     }
 

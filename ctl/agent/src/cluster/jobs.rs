@@ -181,12 +181,15 @@ impl Scanner {
                     true
                 }
                 None => {
-                    rest.extend(process_tree::children(pid));
+                    // What cannot be listed now stays until the next round.
+                    rest.extend(process_tree::children(pid).unwrap_or_default());
                     continue;
                 }
             };
             known.is_slurms = known.is_slurms.or_else(|| selection::is_slurms(facts).ok());
-            if known.is_slurms == Some(false) && !pmig_relay::program::is_run_by(pid) {
+            if known.is_slurms == Some(false)
+                && matches!(pmig_relay::program::is_run_by(pid), Ok(false))
+            {
                 roots.push((pid, is_balanced));
             }
         }
@@ -208,16 +211,21 @@ impl Scanner {
             .map(|table| table.traffic())
             .unwrap_or_default();
         // Periodic checkpoints would end, or lack a process.
-        let listed = schedules::list(agent, None);
+        let listed = schedules::list(agent, None).and_then(|all| {
+            process_tree::below(&all.iter().map(|one| one.pid).collect::<Vec<_>>())
+        });
         let Ok(saved) = listed
             .inspect_err(|error| tracing::warn!(%error, "cannot list the schedules; no job moves"))
         else {
             return Vec::new();
         };
-        let saved = process_tree::below(&saved.iter().map(|one| one.pid).collect::<Vec<_>>());
         let (before, mut all) = (std::mem::take(&mut self.runnable), Vec::new());
         for (pid, is_balanced) in self.roots(settings, &residents) {
-            let members = process_tree::below(&[pid]);
+            let Ok(members) = process_tree::below(&[pid])
+                .inspect_err(|error| tracing::warn!(%error, pid, "cannot list a job; it stays"))
+            else {
+                continue;
+            };
             if members.iter().any(|pid| saved.contains(pid)) {
                 continue;
             }

@@ -52,10 +52,18 @@ impl Presence {
         let (mut rest, mut seen, mut terminals, mut load) = (vec![1], guests, HashSet::new(), 0.0);
         while let Some(pid) = rest.pop() {
             // Below the agent and its proxies are the vessels and the orphans of guests.
-            if !seen.insert(pid) || pid == std::process::id() || program::is_run_by(pid) {
+            if !seen.insert(pid)
+                || pid == std::process::id()
+                || matches!(program::is_run_by(pid), Ok(true))
+            {
                 continue;
             }
-            rest.extend(process_tree::children(pid));
+            match process_tree::children(pid) {
+                Ok(children) => rest.extend(children),
+                Err(error) => {
+                    tracing::warn!(%error, pid, "a sample of the owner's load lacks some processes")
+                }
+            }
             terminals.extend(Stat::read(pid).ok().and_then(|stat| stat.terminal()));
             load += Some(jobs::runnable(pid))
                 .filter(|count| *count > 0.0 && !is_pmig(pid))

@@ -44,7 +44,8 @@ pub(super) fn describe(
     target: &Target,
     labels: &[String],
 ) -> Result<(Demand, JobInfo), Failure> {
-    let pids = process_tree::below(&targets::roots(target).map_err(system_error("the processes"))?);
+    let pids = targets::roots(target).and_then(|roots| process_tree::below(&roots));
+    let pids = pids.map_err(system_error("the processes"))?;
     let first = *pids.first().ok_or_else(|| {
         Failure::new(
             FailureCode::NoSuchProcess,

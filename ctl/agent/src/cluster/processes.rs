@@ -44,7 +44,7 @@ pub(crate) fn of_host(agent: &Agent, users: Option<&[String]>) -> Processes {
     let (host, relays) = (agent.cluster.name(), crate::ties::requests::list(agent));
     let report = |Resident { process, info, .. }| {
         let (pid, facts) = (process.pid, ProcessFacts::read(process.pid).ok()??);
-        let usage = Usage::of(&process_tree::below(&[pid]));
+        let usage = Usage::of(&process_tree::below(&[pid]).unwrap_or_else(|_| vec![pid]));
         Some(MovedProcess {
             pid,
             user: user_name(facts.uid),

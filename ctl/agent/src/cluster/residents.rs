@@ -89,7 +89,8 @@ impl Resident {
 
     /// A deputy has the PID and the start time of the process that has left.
     fn is_here(&self) -> bool {
-        !matches!(self.process.has_ended(), Ok(true)) && !program::is_run_by(self.process.pid)
+        !matches!(self.process.has_ended(), Ok(true))
+            && !matches!(program::is_run_by(self.process.pid), Ok(true))
     }
 }
 

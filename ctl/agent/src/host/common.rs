@@ -109,7 +109,7 @@ pub(crate) fn block_packets(
 /// Returns the PIDs of the target's processes and all their descendants.
 pub(crate) fn members(target: &Target) -> Result<Vec<u32>, Failure> {
     let roots = targets::roots(target).map_err(failure(FailureCode::SystemError))?;
-    let found = process_tree::try_below(&roots).map_err(failure(FailureCode::SystemError))?;
+    let found = process_tree::below(&roots).map_err(failure(FailureCode::SystemError))?;
     match (found.is_empty(), target) {
         (false, _) => Ok(found),
         // Keep the PID, so that the survey reports why it cannot be migrated.

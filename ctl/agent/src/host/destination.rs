@@ -270,7 +270,7 @@ impl Destination for HostDestination {
         let mut tree = allowed_tree(&captured.records, &self.allowance, self.migration)?;
         // What is mounted was decided from the survey.
         tree.homefs = self.tree.homefs.clone();
-        self.machine.return_listeners(&mut tree);
+        self.machine.return_listeners(&mut tree)?;
         tree.require_complete()
             .map_err(failure(FailureCode::ProtocolError))?;
         let failed = failure(FailureCode::RestoreFailed);

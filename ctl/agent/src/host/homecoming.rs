@@ -7,6 +7,7 @@ use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;
 use crate::host::machine::HostMachine;
 use crate::ties::homecoming::AwaitedDeputy;
+use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
@@ -14,26 +15,39 @@ use pmig_state::image::tree::Tree;
 use pmig_state::resources::ties::homecoming::Homecoming;
 use pmig_state::resources::ties::listeners;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
+use pmig_sys::gone::is_shortage;
 use std::io;
 use std::mem;
 
 impl HostMachine {
-    pub(super) fn deputy_of(&self, tree: &Tree) -> Option<AwaitedDeputy> {
-        AwaitedDeputy::of(self.ties.as_ref()?, tree.ties.image.as_ref()?)
+    pub(super) fn deputy_of(&self, tree: &Tree) -> io::Result<Option<AwaitedDeputy>> {
+        match (&self.ties, &tree.ties.image) {
+            (Some(table), Some(image)) => AwaitedDeputy::of(table, image),
+            _ => Ok(None),
+        }
     }
 
     /// If the deputy of `tree` is here, gives the processes its listeners, which have their ports.
-    pub(super) fn return_listeners(&self, tree: &mut Tree) {
-        if self.deputy_of(tree).is_some() {
+    pub(super) fn return_listeners(&self, tree: &mut Tree) -> Result<(), Failure> {
+        if self
+            .deputy_of(tree)
+            .map_err(system_error("the deputy"))?
+            .is_some()
+        {
             listeners::return_home(tree);
         }
+        Ok(())
     }
 }
 
 impl HostDestination {
     /// Builds the frozen `tree` in its deputy's place, if that is here. Returns whether it has.
     pub(super) fn build_at_home(&mut self, tree: &mut Tree) -> Result<bool, Failure> {
-        let Some(mut deputy) = self.machine.deputy_of(tree) else {
+        let Some(mut deputy) = self
+            .machine
+            .deputy_of(tree)
+            .map_err(system_error("the deputy"))?
+        else {
             return Ok(false);
         };
         match self.replace_deputy(tree, &mut deputy) {
@@ -44,7 +58,12 @@ impl HostDestination {
                 self.note = Some(pmig_proto::CAME_HOME.to_owned());
                 Ok(true)
             }
-            Err(reason) if !self.vessels.restorer.staged().is_intact() => Err(reason),
+            Err(reason)
+                if reason.code == FailureCode::SystemError
+                    || !self.vessels.restorer.staged().is_intact() =>
+            {
+                Err(reason)
+            }
             Err(reason) => {
                 tree.ties.place = None;
                 let text = "the process runs beside its deputy, and is still relayed";
@@ -64,7 +83,12 @@ impl HostDestination {
         tree: &mut Tree,
         deputy: &mut AwaitedDeputy,
     ) -> Result<VesselSession, Failure> {
-        let refused = |why: io::Error| Failure::new(FailureCode::RestoreFailed, why.to_string());
+        // A timeout or a shortage says nothing about the deputy, so the process stays where it is.
+        let refused =
+            |why: io::Error| match why.kind() == io::ErrorKind::TimedOut || is_shortage(&why) {
+                true => system_error("the deputy")(why),
+                false => Failure::new(FailureCode::RestoreFailed, why.to_string()),
+            };
         let is_plain = self.options.surroundings.is_none() && tree.guest.is_none();
         let image = tree.ties.image.as_ref().filter(|_| is_plain);
         let image = image.ok_or_else(|| {

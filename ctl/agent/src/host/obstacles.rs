@@ -15,7 +15,7 @@ use pmig_state::compat::vdso;
 use pmig_state::host::admission;
 use pmig_state::host::found::Found;
 use pmig_state::host::process;
-use pmig_state::host::process::try_cgroup_directory;
+use pmig_state::host::process::cgroup_directory;
 use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
 use pmig_state::host::view::NamespaceView;
@@ -273,7 +273,7 @@ fn device_filter_obstacles(tree: &Tree) -> Vec<Found> {
         all.get() & CAP_MKNOD != 0
     };
     let is_filtered = |one: &Image| {
-        let group = try_cgroup_directory(one.host_pid()).and_then(File::open);
+        let group = cgroup_directory(one.host_pid()).and_then(File::open);
         match group.and_then(|group| bpf::device_filters(group.as_fd())) {
             Ok(count) => count != 0,
             // Without a mounted cgroup v2 hierarchy, or without cgroup BPF, nobody has attached a filter.

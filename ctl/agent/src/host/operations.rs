@@ -132,7 +132,7 @@ impl Machine for HostMachine {
         for (bearer, addresses) in self.config.read()?.addresses() {
             let own = targets::roots(bearer).map_err(failure(FailureCode::SystemError))?;
             let moved = members(target)?;
-            let own = process_tree::try_below(&own).map_err(failure(FailureCode::SystemError))?;
+            let own = process_tree::below(&own).map_err(failure(FailureCode::SystemError))?;
             let first = own.first().copied();
             if first.is_some_and(|pid| moved.contains(&pid)) {
                 extras.addresses.extend(addresses);
@@ -156,11 +156,12 @@ impl Machine for HostMachine {
         }
         all.extend(prepare_service(&mut tree)?);
         all.extend(self.decide_homefs(&mut tree, true));
-        self.return_listeners(&mut tree);
+        self.return_listeners(&mut tree)?;
         let mut findings = restorer::check_mounts(&tree);
         // The files can only be checked if the mounts can be restored.
         if findings.is_empty() {
             let group = cgroup_directory(std::process::id());
+            let group = group.map_err(failure(FailureCode::SystemError))?;
             let own = restorer::surroundings(&tree, &group, HostVethMode::Trial);
             let own = own.map_err(failure(FailureCode::RestoreFailed))?;
             let _view = enter(own.as_ref().map(|own| own.view.as_ref()))?;
@@ -208,7 +209,7 @@ impl Machine for HostMachine {
     ) -> Result<Box<dyn Destination>, Failure> {
         let mut tree = allowed_tree(survey, allowance, migration)?;
         self.decide_homefs(&mut tree, allowance.unprivileged.is_none());
-        self.return_listeners(&mut tree);
+        self.return_listeners(&mut tree)?;
         let mounted = tree
             .homefs
             .image
@@ -234,13 +235,18 @@ impl Machine for HostMachine {
             Some(one) => {
                 let created = CreatedContainer::make(one, container, &self.work_dir(migration)?);
                 let created = created.map_err(failure(FailureCode::RestoreFailed))?;
-                options.cgroup = Some(created.cgroup());
+                options.cgroup = Some(
+                    created
+                        .cgroup()
+                        .map_err(failure(FailureCode::RestoreFailed))?,
+                );
                 let pid = options.hull.insert(Arc::new(created)).pid();
                 restorer::container_namespaces(&tree, pid).map(Some)
             }
             None => {
                 let group = options.cgroup.clone();
-                let group = group.unwrap_or_else(|| cgroup_directory(std::process::id()));
+                let group = group.map_or_else(|| cgroup_directory(std::process::id()), Ok);
+                let group = group.map_err(failure(FailureCode::SystemError))?;
                 restorer::surroundings(&tree, &group, HostVethMode::Made)
             }
         };
@@ -323,7 +329,9 @@ impl Machine for HostMachine {
         let copies = self.copies.as_ref().map(load).transpose();
         let copies = copies.map_err(pmig_proto::system_error("the undo log"))?;
         let copies = copies.unwrap_or_default();
-        let leftovers = leftovers(kernel.as_mut(), session.pid);
+        let pids =
+            process_tree::below(&[session.pid]).map_err(failure(FailureCode::SystemError))?;
+        let leftovers = leftovers(kernel.as_mut(), &pids);
         let postcopy_receiver = PostcopyReceiver::recover(kernel.as_mut(), session.session)?;
         let tid = process_tree::first_alive(session.pid);
         let view = NamespaceView::to_write(tid)
@@ -332,8 +340,7 @@ impl Machine for HostMachine {
             kernel,
             session: session.session,
             pid: session.pid,
-            pids: process_tree::try_below(&[session.pid])
-                .map_err(failure(FailureCode::SystemError))?,
+            pids,
             arrives: Role::from(session.role) == Role::Destination,
             departs: copies.departs.clone(),
             container: copies.container_id(),

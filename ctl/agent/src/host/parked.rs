@@ -39,11 +39,16 @@ use std::time::Instant;
 const REAP_LIMIT: Duration = Duration::from_secs(2);
 
 /// Returns what must be removed after killing frozen processes that were adopted from an earlier agent.
-pub(crate) fn leftovers(kernel: &mut dyn Kernel, pid: u32) -> Leftovers {
-    let tree = kernel.survey(&process_tree::below(&[pid]));
-    let tree = tree.ok().and_then(|records| own_tree(&records).ok());
-    tree.map(|mut tree| Leftovers::found(&mut tree))
-        .unwrap_or_default()
+pub(crate) fn leftovers(kernel: &mut dyn Kernel, pids: &[u32]) -> Leftovers {
+    let tree = kernel.survey(pids).map_err(Failure::from);
+    match tree.and_then(|records| own_tree(&records)) {
+        Ok(mut tree) => Leftovers::found(&mut tree),
+        // The decision on the processes must not depend on their litter.
+        Err(error) => {
+            tracing::error!(%error, ?pids, "cannot survey frozen processes: their IPC objects and cgroups will not be removed");
+            Leftovers::default()
+        }
+    }
 }
 
 /// Returns whether the module no longer has `session`.

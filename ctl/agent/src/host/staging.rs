@@ -42,14 +42,16 @@ impl HostDestination {
     pub(super) fn can_stage(&self) -> bool {
         self.is_ordered
             && self.allowance.memory() == u64::MAX
-            && StagingVessels::suit(&self.tree, self.final_cgroup().as_deref())
+            && self
+                .final_cgroup()
+                .is_ok_and(|cgroup| StagingVessels::suit(&self.tree, cgroup.as_deref()))
     }
 
-    fn final_cgroup(&self) -> Option<PathBuf> {
-        let deputy = self.machine.deputy_of(&self.tree);
-        deputy
-            .map(|deputy| cgroup_directory(deputy.pid))
-            .or(self.options.cgroup.clone())
+    fn final_cgroup(&self) -> io::Result<Option<PathBuf>> {
+        match self.machine.deputy_of(&self.tree)? {
+            Some(deputy) => cgroup_directory(deputy.pid).map(Some),
+            None => Ok(self.options.cgroup.clone()),
+        }
     }
 
     /// Receives all rounds. Returns the number of pages and those that are not staged, unless all had to be discarded.
@@ -86,7 +88,10 @@ impl HostDestination {
         // An older module, which stays loaded after an upgrade, knows neither this command nor `GiveMm`.
         kernel.track_shmem()?;
         let session = kernel.session_new(Role::Destination.into(), self.migration)?;
-        let vessels = StagingVessels::new(&self.tree, self.final_cgroup(), kernel, session);
+        let cgroup = self
+            .final_cgroup()
+            .map_err(failure(FailureCode::SystemError))?;
+        let vessels = StagingVessels::new(&self.tree, cgroup, kernel, session);
         vessels.map_err(failure(FailureCode::RestoreFailed))
     }
 
@@ -132,8 +137,9 @@ impl HostDestination {
         self.vessels.restorer.end_staging()?;
         // A deputy is recalled only after the freeze, and replaces this restore helper.
         match self.machine.deputy_of(&self.tree) {
-            Some(_) => Ok(()),
-            None => self.vessels.restorer.prebuild(&self.tree, &self.copies),
+            // After an error, the build asks again.
+            Ok(Some(_)) | Err(_) => Ok(()),
+            Ok(None) => self.vessels.restorer.prebuild(&self.tree, &self.copies),
         }
     }
 

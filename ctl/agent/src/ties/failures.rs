@@ -27,8 +27,8 @@ const MAX_LENGTH: usize = 600;
 /// The recent failures, oldest first.
 #[derive(Debug)]
 pub(crate) struct Failures {
-    /// It has one JSON object a line.
-    path: PathBuf,
+    /// It has one JSON object a line. One that could not be read is not replaced.
+    path: Option<PathBuf>,
     all: Mutex<Vec<RelayFailure>>,
     agent: OnceLock<Weak<Agent>>,
 }
@@ -49,9 +49,10 @@ impl Failures {
             text.lines().map(parse).collect::<io::Result<Vec<_>>>()
         };
         let log = |error: &io::Error| tracing::warn!(%error, "cannot read the earlier failures of relays");
+        let all = read().inspect_err(log).ok();
         Self {
-            all: Mutex::new(read().inspect_err(log).unwrap_or_default()),
-            path,
+            path: all.is_some().then_some(path),
+            all: Mutex::new(all.unwrap_or_default()),
             agent: OnceLock::new(),
         }
     }
@@ -105,9 +106,11 @@ impl Failures {
         for one in all {
             text += &(serde_json::to_string(&SCHEMA.tag(one))? + "\n");
         }
-        let temporary = self.path.with_extension("new");
+        let unread = || io::Error::other("the earlier ones could not be read");
+        let path = self.path.as_ref().ok_or_else(unread)?;
+        let temporary = path.with_extension("new");
         fs::write(&temporary, text)?;
-        fs::rename(temporary, &self.path)
+        fs::rename(temporary, path)
     }
 }
 
@@ -127,5 +130,15 @@ mod tests {
             .map(|one| (one.migration, one.pid, one.message))
             .collect();
         assert_eq!(all, [(migration, 7, "lost\u{fffd}".to_owned())]);
+    }
+
+    #[test]
+    fn a_list_that_cannot_be_read_is_kept() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&file, "{").expect("written");
+        let failures = Failures::load(file.path().to_owned());
+        failures.report(MigrationId::random().expect("an ID"), 7, "lost");
+        assert_eq!(failures.list().len(), 1);
+        assert_eq!(fs::read(&file).expect("read"), b"{");
     }
 }

@@ -209,7 +209,7 @@ fn await_fallback(agent: &Agent, table: &TieTable, record: &Record) -> bool {
     let (pid, begin) = (record.process.pid, Instant::now());
     let is_back = || {
         let has_mailbox = |inode| recall.mailboxes.contains(&inode);
-        program::is_run_by(pid) && mailbox::inode_of(pid).is_ok_and(has_mailbox)
+        matches!(program::is_run_by(pid), Ok(true)) && mailbox::inode_of(pid).is_ok_and(has_mailbox)
     };
     let has_died = |pause| match record.process.find() {
         Ok(pidfd) => pidfd.is_none_or(|pidfd| process::pidfd_wait(pidfd.as_fd(), pause)),
@@ -446,21 +446,27 @@ impl Deputy<'_> {
 
     /// Serves the child that has taken over from the deputy instead, if there is one.
     fn adopt_successor(&mut self) {
-        let mut children = tasks::children(self.pid, self.pid).into_iter();
-        let Some(pid) = children.find(|pid| program::is_successor(*pid)) else {
-            return;
+        let successor = || {
+            for pid in tasks::children(self.pid, self.pid)? {
+                if program::is_successor(pid)? {
+                    return Process::of(pid).unless_gone();
+                }
+            }
+            Ok(None)
         };
         let adopt = || {
-            let Some(process) = Process::of(pid).unless_gone()? else {
+            let Some(process) = successor()? else {
                 return Ok(None);
             };
-            let pidfd = process.find()?;
+            let found = process.find()?.map(|pidfd| (process.pid, pidfd));
             self.table
                 .update(self.key, false, |record| record.process = process)?;
-            mailbox::send(self.mailbox.as_fd(), &Order::Adopted, &[]).map(|()| pidfd)
+            mailbox::send(self.mailbox.as_fd(), &Order::Adopted, &[]).map(|()| found)
         };
         match adopt() {
-            Ok(Some(pidfd)) => (self.pid, self.pidfd, self.has_successor) = (pid, pidfd, false),
+            Ok(Some((pid, pidfd))) => {
+                (self.pid, self.pidfd, self.has_successor) = (pid, pidfd, false)
+            }
             Ok(None) => self.has_successor = false,
             Err(error) => {
                 self.has_successor = true;

@@ -24,19 +24,23 @@ pub(crate) struct AwaitedDeputy {
 
 impl AwaitedDeputy {
     /// Returns the deputy of the relay in `image`, if it is here and the source had the process.
-    pub(crate) fn of(table: &Arc<TieTable>, image: &TiesImage) -> Option<Self> {
-        let origin = image.state.origin.as_ref()?;
-        let record = table
-            .get((origin.migration, Role::Source))
-            .filter(|own| !own.is_caller)?;
-        let is_current = matches!(record.end, End::Deputy { epoch, .. } if origin.epoch > epoch);
-        let is_there = record.process.open().is_some() && program::is_run_by(record.process.pid);
-        (is_current && is_there && record.is_active && !image.state.is_severed).then(|| Self {
+    pub(crate) fn of(table: &Arc<TieTable>, image: &TiesImage) -> io::Result<Option<Self>> {
+        let awaited = image.state.origin.as_ref().and_then(|origin| {
+            let record = table.get((origin.migration, Role::Source))?;
+            let is_current =
+                matches!(record.end, End::Deputy { epoch, .. } if origin.epoch > epoch);
+            (is_current && record.is_active && !record.is_caller).then_some(record)
+        });
+        let Some(record) = awaited.filter(|_| !image.state.is_severed) else {
+            return Ok(None);
+        };
+        let is_there = record.process.find()?.is_some() && program::is_run_by(record.process.pid)?;
+        Ok(is_there.then(|| Self {
             table: table.clone(),
             key: record.key(),
             pid: record.process.pid,
             is_recalled: false,
-        })
+        }))
     }
 
     /// Before `migration` recalls the deputy.

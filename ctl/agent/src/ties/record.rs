@@ -136,8 +136,7 @@ impl Record {
     }
 
     /// Reads all records. A file that cannot be read is logged and left as it is.
-    pub(super) fn all(directory: &Path) -> Vec<Self> {
-        let log = |error: &io::Error| tracing::error!(%error, "a relay cannot be resumed");
+    pub(super) fn all(directory: &Path, log: impl Fn(&io::Error) + Copy) -> Vec<Self> {
         let entries = fs::read_dir(directory).unless_gone().inspect_err(log);
         let entries = entries.unwrap_or_default().into_iter().flatten();
         let entries = entries.filter_map(|entry| entry.inspect_err(log).ok());
@@ -161,7 +160,7 @@ mod tests {
 
     #[test]
     fn the_records_of_schema_1_are_read_whole() {
-        let mut all = Record::all(Path::new(GOLDEN));
+        let mut all = Record::all(Path::new(GOLDEN), |error| panic!("{error}"));
         all.sort_by_key(|record| (record.process.pid, record.is_active));
         let kinds: Vec<_> = all.iter().map(|one| (one.key().1, one.is_active)).collect();
         let relays = [(Role::Destination, true), (Role::Source, false)];

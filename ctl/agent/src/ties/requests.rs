@@ -65,18 +65,20 @@ fn proxy_of(pid: u32) -> Result<u32, Failure> {
         let text = format!("there is no process {pid}");
         return Err(Failure::new(FailureCode::NoSuchProcess, text));
     }
-    let found = process_tree::lineage(pid)
-        .into_iter()
-        .find(|pid| program::is_proxy(*pid));
+    for ancestor in process_tree::lineage(pid) {
+        if program::is_proxy(ancestor).map_err(pmig_proto::system_error("the proxy"))? {
+            return Ok(ancestor);
+        }
+    }
     let text = format!("process {pid} has no relayed ties: see `pmigctl ties`");
-    found.ok_or(Failure::new(FailureCode::NoRelay, text))
+    Err(Failure::new(FailureCode::NoRelay, text))
 }
 
 /// Ends the relay of the deputy or the migrated process `pid`. The process goes on without its ties.
 pub(crate) fn sever(agent: &Agent, pid: u32) -> Result<(), Failure> {
     let failed = pmig_proto::system_error("the relay");
     let mut had_files = false;
-    if let Some(client) = client_of(pid) {
+    if let Some(client) = client_of(pid).map_err(&failed)? {
         let mailbox = mailbox::of(client).map_err(&failed)?;
         mailbox::send(mailbox.as_fd(), &Order::Sever, &[]).map_err(&failed)?;
         had_files = true;
@@ -109,7 +111,7 @@ pub(crate) fn sever(agent: &Agent, pid: u32) -> Result<(), Failure> {
         }
     }
     let proxy = match proxy_of(pid) {
-        Err(_) if had_files => return Ok(()),
+        Err(failure) if had_files && failure.code != FailureCode::SystemError => return Ok(()),
         proxy => proxy?,
     };
     let mailbox = mailbox::of(proxy).map_err(&failed)?;
@@ -122,7 +124,7 @@ pub(crate) fn attach(pid: u32, uid: Option<u32>) -> Result<Attachment, Failure> 
     let proxy = proxy_of(pid)?;
     if let Some(user) = uid.map(User::with_uid).transpose().map_err(&failed)? {
         // Keys typed there reach every process that has the terminal.
-        let mut all = process_tree::below(&[proxy]).into_iter();
+        let mut all = process_tree::below(&[proxy]).map_err(&failed)?.into_iter();
         if let Some(other) = all.find(|other| *other != proxy && !user.has(*other)) {
             let text = format!("process {other} is not yours");
             return Err(Failure::new(FailureCode::PermissionDenied, text));

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The deputies and proxies of this host.
 
+use pmig_proto::MigrationId;
 use pmig_sys::procfs::stat::Stat;
 use std::collections::HashMap;
 use std::io;
@@ -59,7 +60,15 @@ pub struct TieTable {
 impl TieTable {
     /// Loads the records in `directory`. None is served before it is [released](Self::release).
     pub(crate) fn load(directory: &Path) -> Self {
-        let all = Record::all(directory).into_iter();
+        let failures = Failures::load(directory.with_file_name("relay-failures.jsonl"));
+        let report = |error: &io::Error| {
+            failures.report(
+                MigrationId::HIDDEN,
+                0,
+                &format!("a relay cannot be resumed: {error}"),
+            )
+        };
+        let all = Record::all(directory, report).into_iter();
         let entries = all.map(|record| (record.key(), Entry::new(record)));
         Self {
             directory: directory.to_owned(),
@@ -68,7 +77,7 @@ impl TieTable {
                 is_closed: false,
             }),
             changed: Condvar::new(),
-            failures: Failures::load(directory.with_file_name("relay-failures.jsonl")),
+            failures,
         }
     }
 
@@ -289,7 +298,6 @@ impl Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pmig_proto::MigrationId;
 
     #[test]
     fn a_record_that_cannot_be_read_does_not_sever_its_process() -> io::Result<()> {
@@ -301,6 +309,8 @@ mod tests {
         std::fs::create_dir(&directory)?;
         std::fs::write(directory.join(format!("{}.source.json", key.0)), "{")?;
         assert!(queue().is_err());
+        let failures = TieTable::load(&directory).failures.list();
+        assert!(matches!(&failures[..], [one] if one.message.contains(&key.0.to_string())));
         Ok(())
     }
 }

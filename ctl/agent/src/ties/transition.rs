@@ -153,7 +153,7 @@ pub(crate) fn recover(
             (End::Deputy { .. }, None) if record.is_active && process.is_of_this_boot()? => {
                 table.release(key)
             }
-            (End::Deputy { .. }, None) if is_alive && program::try_is_run_by(process.pid)? => {
+            (End::Deputy { .. }, None) if is_alive && program::is_run_by(process.pid)? => {
                 table.release(key)
             }
             // After a reboot the process goes on without its ties.

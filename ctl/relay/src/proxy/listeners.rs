@@ -49,7 +49,10 @@ impl MovedListeners {
     ) -> io::Result<OwnedFd> {
         let open = |name| Some((name, open_listener(name, address)?));
         let found = self.0.get(&address).copied().and_then(open);
-        let found = found.or_else(|| sockets_of_descendants().find_map(open));
+        let found = match found {
+            None => sockets_of_descendants()?.find_map(open),
+            found => found,
+        };
         let (name, listener) = found.ok_or(io::ErrorKind::ConnectionRefused)?;
         self.0.insert(address, name);
         let (own, accepted) = network.pair(client, local)?;
@@ -73,20 +76,21 @@ fn open_listener(name: (u32, u32), address: SocketAddr) -> Option<OwnedFd> {
 }
 
 /// Returns the PID and fd of each socket that a descendant of this process has.
-fn sockets_of_descendants() -> impl Iterator<Item = (u32, u32)> {
+fn sockets_of_descendants() -> io::Result<impl Iterator<Item = (u32, u32)>> {
     let mut all = vec![std::process::id()];
     let mut next = 0;
     while let Some(pid) = all.get(next).copied() {
-        let threads = tasks::threads(pid).into_iter().flatten().flatten();
-        all.extend(threads.flat_map(|tid| tasks::children(pid, tid)));
+        for tid in tasks::threads_unless_gone(pid)? {
+            all.extend(tasks::children(pid, tid)?);
+        }
         next += 1;
     }
-    all.into_iter().skip(1).flat_map(|pid| {
+    Ok(all.into_iter().skip(1).flat_map(|pid| {
         let entries = fs::read_dir(procfs::path::fds(pid)).into_iter().flatten();
         entries.flatten().filter_map(move |entry| {
             let target = fs::read_link(entry.path()).ok()?;
             target.to_str()?.strip_prefix("socket:")?;
             Some((pid, entry.file_name().to_str()?.parse().ok()?))
         })
-    })
+    }))
 }

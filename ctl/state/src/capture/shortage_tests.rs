@@ -44,7 +44,7 @@ fn capture_without_file_descriptors() {
 
     assert!(!process_tree::is_ending(own));
     assert!(!namespaces::capture::is_below(own, &[]));
-    assert_emfile(process_tree::try_below(&[own]));
+    assert_emfile(process_tree::below(&[own]));
     assert_emfile(namespaces::capture::stranger(own, "mnt", &[]));
     assert_emfile(namespaces::sysctls::settings(&["kernel/shmmax".to_owned()]));
     assert_emfile(sysv::capture::describe(&mut tree, CaptureMode::Frozen));

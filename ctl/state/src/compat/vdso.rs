@@ -20,14 +20,19 @@ fn layout(parts: &[(u64, u64)]) -> Layout {
 }
 
 /// Returns the kernel's layout, as seen in this process.
-fn own() -> &'static Layout {
+fn own() -> Layout {
     static OWN: OnceLock<Layout> = OnceLock::new();
-    OWN.get_or_init(read_own)
+    if let Some(known) = OWN.get() {
+        return known.clone();
+    }
+    // An error refuses this migration, and must not refuse the next.
+    let read = procfs::maps::read(SELF).map(|text| OWN.get_or_init(|| layout_in(&text)).clone());
+    read.inspect_err(|error| tracing::error!(%error, "cannot read the layout of the vDSO"))
+        .unwrap_or_default()
 }
 
-fn read_own() -> Layout {
-    let text = procfs::maps::read(SELF).unwrap_or_default();
-    let parts = procfs::maps::parse(&text)
+fn layout_in(maps: &str) -> Layout {
+    let parts = procfs::maps::parse(maps)
         .filter(|one| ["[vvar]", "[vvar_vclock]", "[vdso]"].contains(&one.name));
     let parts: Vec<_> = parts.map(|one| (one.range.start, one.range.end)).collect();
     layout(&parts)
@@ -59,7 +64,7 @@ pub fn apart(records: &[u8]) -> Vec<u32> {
     }
     all.retain_mut(|(_, parts)| {
         parts.sort_unstable();
-        !parts.is_empty() && layout(parts) != *whole
+        !parts.is_empty() && layout(parts) != whole
     });
     all.into_iter().map(|(pid, _)| pid).collect()
 }
@@ -87,7 +92,7 @@ mod tests {
     #[test]
     fn only_an_intact_vdso_is_accepted() {
         let whole = own();
-        assert_eq!(apart(&with_parts(whole)), [0; 0]);
+        assert_eq!(apart(&with_parts(&whole)), [0; 0]);
         assert_eq!(apart(&with_parts(&[])), [0; 0]);
         assert_eq!(apart(&with_parts(&whole[1..])), [5]);
         let mut moved = whole.clone();

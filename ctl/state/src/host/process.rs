@@ -202,14 +202,9 @@ fn command(line: &str) -> String {
 }
 
 /// Returns the cgroup of a process, as in [`ProcessFacts`]; empty if it has exited.
-pub fn try_cgroup_of(pid: u32) -> io::Result<String> {
+pub fn cgroup_of(pid: u32) -> io::Result<String> {
     let text = procfs::cgroup::read(pid).unless_gone()?;
     Ok(cgroup(&text.unwrap_or_default()))
-}
-
-/// Like [`try_cgroup_of`], and empty on any error.
-pub fn cgroup_of(pid: u32) -> String {
-    try_cgroup_of(pid).unwrap_or_default()
 }
 
 /// Returns the PID of a process in its own PID namespace, or 0 if it has exited.
@@ -222,14 +217,9 @@ pub fn own_pid_of(pid: u32) -> u32 {
 pub const CGROUPS: &str = "/sys/fs/cgroup";
 
 /// Returns the cgroup directory of a process.
-pub fn try_cgroup_directory(pid: u32) -> io::Result<PathBuf> {
-    let cgroup = try_cgroup_of(pid)?;
+pub fn cgroup_directory(pid: u32) -> io::Result<PathBuf> {
+    let cgroup = cgroup_of(pid)?;
     Ok(Path::new(CGROUPS).join(names::unescape_path(cgroup.trim_start_matches('/'))))
-}
-
-/// Like [`try_cgroup_directory`], and the root cgroup on any error.
-pub fn cgroup_directory(pid: u32) -> PathBuf {
-    try_cgroup_directory(pid).unwrap_or_else(|_| CGROUPS.into())
 }
 
 /// Returns the path in the unified hierarchy, or else in the `name=systemd` hierarchy.

@@ -22,7 +22,7 @@ pub fn is_below(path: &str, ancestor: &str) -> bool {
 }
 
 /// Returns `roots` and their descendants, parents first, without processes that have exited.
-pub fn try_below(roots: &[u32]) -> io::Result<Vec<u32>> {
+pub fn below(roots: &[u32]) -> io::Result<Vec<u32>> {
     let mut all: Vec<u32> = Vec::new();
     let mut seen: HashSet<u32> = HashSet::new();
     for root in roots {
@@ -33,7 +33,7 @@ pub fn try_below(roots: &[u32]) -> io::Result<Vec<u32>> {
     let mut next = 0;
     while let Some(pid) = all.get(next).copied() {
         next += 1;
-        for child in try_children(pid)? {
+        for child in children(pid)? {
             if !seen.contains(&child) && is_alive(child)? {
                 seen.insert(child);
                 all.push(child);
@@ -43,14 +43,6 @@ pub fn try_below(roots: &[u32]) -> io::Result<Vec<u32>> {
     Ok(match roots {
         [_] => all,
         _ => in_order(all),
-    })
-}
-
-/// Like [`try_below`], and just `roots` on an error. It cannot prove that the list is complete.
-pub fn below(roots: &[u32]) -> Vec<u32> {
-    try_below(roots).unwrap_or_else(|error| {
-        tracing::warn!(%error, ?roots, "cannot list the descendants of processes");
-        roots.to_vec()
     })
 }
 
@@ -79,17 +71,12 @@ fn ordered(all: impl Iterator<Item = (u32, Option<u32>)>) -> Vec<u32> {
 }
 
 /// Returns the children of all threads of a process, in creation order.
-pub fn try_children(pid: u32) -> io::Result<Vec<u32>> {
+pub fn children(pid: u32) -> io::Result<Vec<u32>> {
     let mut all = Vec::new();
     for tid in tasks::threads_unless_gone(pid)? {
-        all.extend(tasks::try_children(pid, tid)?);
+        all.extend(tasks::children(pid, tid)?);
     }
     Ok(all)
-}
-
-/// Like [`try_children`], and empty on any error.
-pub fn children(pid: u32) -> Vec<u32> {
-    try_children(pid).unwrap_or_default()
 }
 
 /// Returns `starttime` from `/proc/PID/stat`, or `None` if the process is gone or unreadable.
@@ -169,6 +156,6 @@ mod tests {
         assert!(!is_alive(0).expect("an answer"));
         assert!(!is_ending(own));
         assert!(is_ending(0));
-        assert_eq!(below(&[own]).first(), Some(&own));
+        assert_eq!(below(&[own]).expect("listed").first(), Some(&own));
     }
 }

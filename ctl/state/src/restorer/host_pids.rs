@@ -19,9 +19,13 @@ pub(crate) fn numbers(pid: u32, level: usize) -> std::io::Result<Vec<(u32, u32)>
 
 /// Returns the host PID of the thread's child that has PID `number` in the namespace `level` levels below the host's.
 /// It is usually the youngest.
-pub(crate) fn child(pid: u32, tid: u32, (level, number): (usize, u32)) -> Option<u32> {
-    let mut children = tasks::children(pid, tid).into_iter().rev();
-    children.find(|child| namespace_pids(*child).get(level) == Some(&number))
+pub(crate) fn child(
+    pid: u32,
+    tid: u32,
+    (level, number): (usize, u32),
+) -> std::io::Result<Option<u32>> {
+    let mut children = tasks::children(pid, tid)?.into_iter().rev();
+    Ok(children.find(|child| namespace_pids(*child).get(level) == Some(&number)))
 }
 
 /// Returns the IDs of a task in its PID namespaces, outermost first (`NSpid`).

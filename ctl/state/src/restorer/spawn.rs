@@ -339,7 +339,7 @@ fn wait_until_ready(
         child = control.child();
     }
     let host_pid = if own.numbers && !own.is_init {
-        only_child(child).ok_or(VesselError::Died)?
+        only_child(child)?
     } else {
         child
     };
@@ -363,10 +363,11 @@ fn failure(control: &Control) -> VesselError {
 }
 
 /// Returns the PID of the only child of a process.
-fn only_child(pid: u32) -> Option<u32> {
-    match tasks::children(pid, pid)[..] {
-        [child] => Some(child),
-        _ => None,
+fn only_child(pid: u32) -> Result<u32, VesselError> {
+    let children = tasks::children(pid, pid);
+    match children.map_err(VesselError::agent("list the children of a vessel"))?[..] {
+        [child] => Ok(child),
+        _ => Err(VesselError::Died),
     }
 }
 

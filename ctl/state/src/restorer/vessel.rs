@@ -131,6 +131,7 @@ impl Vessel {
             0 => seen,
             level => {
                 let found = host_pids::child(self.pid, parent.host_tid, (level, seen));
+                let found = found.map_err(VesselError::agent("list the children of a vessel"))?;
                 found.ok_or(VesselError::Died)?
             }
         };

@@ -37,14 +37,9 @@ pub fn fd_links(tid: u32) -> io::Result<Vec<PathBuf>> {
 }
 
 /// Returns the children of one thread in creation order; empty if it is gone.
-pub fn try_children(pid: u32, tid: u32) -> io::Result<Vec<u32>> {
+pub fn children(pid: u32, tid: u32) -> io::Result<Vec<u32>> {
     let text = procfs::read_to_string(path::of_thread(pid, tid, "children")).unless_gone()?;
     Ok(procfs::numbers(&text.unwrap_or_default()))
-}
-
-/// Like [`try_children`], and empty on any error. It cannot prove that there are none.
-pub fn children(pid: u32, tid: u32) -> Vec<u32> {
-    try_children(pid, tid).unwrap_or_default()
 }
 
 /// Returns the system call in which a thread is blocked or stopped, and its first two arguments.

@@ -3,7 +3,6 @@
 //! find again, and those created for the tree alone, with their limits.
 
 use crate::host::process::cgroup_directory;
-use crate::host::process::try_cgroup_directory;
 use crate::host::process::CGROUPS;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
@@ -16,6 +15,7 @@ use crate::resources::cgroup::scope::is_for_arrival;
 use crate::resources::namespaces::capture::is_below;
 use crate::resources::namespaces::capture::is_keeper;
 use crate::resources::namespaces::capture::own_cgroup;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use pmig_sys::xattr;
@@ -32,21 +32,22 @@ use std::path::PathBuf;
 const MAX_XATTR_VALUE: usize = 1024;
 
 /// Returns the directory of the top cgroup of the service or container that thread `tid` belongs to.
-pub(crate) fn root(tree: &Tree, tid: u32) -> Option<PathBuf> {
-    let own = cgroup_directory(tid);
-    if tree.container.is_some() {
-        let inside = own_cgroup(tid).ok()?;
-        if inside.contains(&tree.container.as_ref()?.id) {
-            // It shares the host's cgroup namespace.
-            return None;
-        }
+pub(crate) fn root(tree: &Tree, tid: u32) -> io::Result<Option<PathBuf>> {
+    let own = cgroup_directory(tid)?;
+    if let Some(container) = &tree.container {
+        // A container that shares the host's cgroup namespace sees its ID.
+        let inside = own_cgroup(tid).unless_unreadable()?;
+        let Some(inside) = inside.filter(|path| !path.contains(&container.id)) else {
+            return Ok(None);
+        };
         let depth = Path::new(inside.trim_start_matches('/')).iter().count();
-        return own.ancestors().nth(depth).map(Path::to_owned);
+        return Ok(own.ancestors().nth(depth).map(Path::to_owned));
     }
-    let name = &tree.service()?.name;
     let mut around = own.ancestors();
-    let found = around.find(|path| path.ends_with(name));
-    found.map(Path::to_owned)
+    let found = tree
+        .service()
+        .and_then(|service| around.find(|path| path.ends_with(&service.name)));
+    Ok(found.map(Path::to_owned))
 }
 
 /// Returns the location of the deepest cgroup that contains all processes.
@@ -83,12 +84,12 @@ fn is_shared(tree: &Tree, root: &Path, groups: &[CgroupImage]) -> io::Result<boo
 pub(crate) fn describe(tree: &mut Tree) -> io::Result<()> {
     tree.groups.clear();
     let is_managed = !tree.services.is_empty() || tree.container.is_some();
-    let home = |image: &Image| Ok((try_cgroup_directory(image.host_tid())?, image.pid()));
+    let home = |image: &Image| Ok((cgroup_directory(image.host_tid())?, image.pid()));
     let homes: Vec<_> = tree.processes.iter().map(home).collect::<io::Result<_>>()?;
     tree.group_place = (!is_managed).then(|| place(&homes)).flatten();
     let root = match &tree.group_place {
         Some(place) => Some(Path::new(CGROUPS).join(names::unescape_path(&place.path))),
-        None => root(tree, tree.first().map_or(0, Image::host_tid)),
+        None => root(tree, tree.first().map_or(0, Image::host_tid))?,
     };
     let Some(root) = root else { return Ok(()) };
     let is_made = tree.group_place.is_some();

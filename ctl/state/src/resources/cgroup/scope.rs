@@ -100,7 +100,7 @@ pub(super) fn start(directory: &Path, pid: u32, purpose: Purpose) -> io::Result<
     ];
     settings.extend(purpose.settings());
     Manager::System.start_transient(&name, purpose.job_mode(), &settings)?;
-    match cgroup_directory(pid) == directory {
+    match cgroup_directory(pid)? == directory {
         true => Ok(()),
         false => Err(io::Error::other(format!(
             "systemd has not moved process {pid} into {name}"

@@ -88,6 +88,14 @@ impl HeldFile {
 /// Takes a file that is gone for closed if the processes run, and for an error if they are frozen.
 pub(crate) fn unless_closed<T>(found: io::Result<T>, mode: CaptureMode) -> io::Result<Option<T>> {
     match mode {
+        // NFS says so of a file that has been closed and removed.
+        CaptureMode::Running
+            if found
+                .as_ref()
+                .is_err_and(|error| error.kind() == ErrorKind::StaleNetworkFileHandle) =>
+        {
+            Ok(None)
+        }
         CaptureMode::Running => found.unless_gone(),
         CaptureMode::Frozen => found.map(Some),
     }

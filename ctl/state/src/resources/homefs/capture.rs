@@ -15,6 +15,7 @@ use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::program;
 use pmig_sys::file;
+use pmig_sys::gone::is_gone;
 use pmig_sys::process;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
@@ -31,24 +32,36 @@ pub(super) const SUBTYPE: &str = "pmig-home-";
 /// How long a client may take to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
-fn client_of_mount(mount: &MountInfo) -> Option<u32> {
+/// Returns the PID in the type of a mount. Any user can name one so.
+fn named_client(mount: &MountInfo) -> Option<u32> {
     let pid = mount.kind.strip_prefix("fuse.")?.strip_prefix(SUBTYPE)?;
-    pid.parse().ok().filter(|pid| program::is_file_client(*pid))
+    pid.parse().ok()
+}
+
+fn client_among(mounts: &[MountInfo]) -> std::io::Result<Option<u32>> {
+    for pid in mounts.iter().filter_map(named_client) {
+        if program::is_file_client(pid)? {
+            return Ok(Some(pid));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the PID of the client whose mounts a process has.
-pub fn client_of(pid: u32) -> Option<u32> {
-    mountinfo::of(&pid.to_string())
-        .ok()?
-        .iter()
-        .find_map(client_of_mount)
+pub fn client_of(pid: u32) -> std::io::Result<Option<u32>> {
+    let mounts = match mountinfo::of(&pid.to_string()) {
+        // A zombie has no mount namespace.
+        Err(error) if is_gone(&error) || error.raw_os_error() == Some(libc::EINVAL) => Vec::new(),
+        mounts => mounts?,
+    };
+    client_among(&mounts)
 }
 
 /// Removes a client's mounts from `mounts`, and returns its PID.
-pub(crate) fn take_mounts(mounts: &mut Vec<MountInfo>) -> Option<u32> {
-    let pid = mounts.iter().find_map(client_of_mount)?;
-    mounts.retain(|one| client_of_mount(one) != Some(pid));
-    Some(pid)
+pub(crate) fn take_mounts(mounts: &mut Vec<MountInfo>) -> std::io::Result<Option<u32>> {
+    let client = client_among(mounts)?;
+    mounts.retain(|one| client.is_none() || named_client(one) != client);
+    Ok(client)
 }
 
 fn outline(pid: u32) -> Result<ClientOutline, CaptureError> {

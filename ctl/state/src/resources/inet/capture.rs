@@ -235,7 +235,7 @@ fn others(tree: &Tree, used: &HashSet<IpAddr>) -> std::io::Result<HashSet<IpAddr
         // order misses none. Sockets that have been closed by now count as the tree's too.
         let tables = tree.processes.iter().flat_map(Image::tables);
         let mut fresh: HashSet<u64> = tables.flat_map(|table| sockets(table.host_tid)).collect();
-        let born = below(&pids).into_iter().filter(|pid| !pids.contains(pid));
+        let born = below(&pids)?.into_iter().filter(|pid| !pids.contains(pid));
         fresh.extend(born.flat_map(sockets));
         let left: HashSet<u64> = listed()?.into_iter().map(|one| one.inode).collect();
         found.retain(|one| left.contains(&one.inode) && !fresh.contains(&one.inode));

@@ -192,7 +192,8 @@ impl Builder<'_> {
     /// Joins the multicast groups. Admission has checked that the interfaces exist.
     fn groups(&mut self) {
         for (group, name) in &self.end.groups {
-            let interface = addresses::interface_index(name).unwrap_or(0);
+            // With 0 the kernel would choose one. This index fails with `ENODEV`.
+            let interface = addresses::interface_index(name).unwrap_or(i32::MAX as u32);
             let address = address_of(group.family.get(), group.address);
             let level = match address {
                 IpAddr::V4(_) => libc::IPPROTO_IP,

@@ -2,7 +2,7 @@
 //! Captures how the tree's mount namespace differs from the host's, as for services with `PrivateTmp=`.
 
 use crate::compat::facts::HostNamespaces;
-use crate::host::process::try_cgroup_directory;
+use crate::host::process::cgroup_directory;
 use crate::host::view;
 use crate::image::paths::is_below;
 use crate::image::paths::path_of;
@@ -79,7 +79,7 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
     let (Ok(own), Ok(mut theirs)) = both else {
         return;
     };
-    let (Ok(of_first), Ok(of_init)) = (try_cgroup_directory(tid), try_cgroup_directory(1)) else {
+    let (Ok(of_first), Ok(of_init)) = (cgroup_directory(tid), cgroup_directory(1)) else {
         return;
     };
     let boot_id = [procfs::path::root(tid).as_bytes(), BOOT_ID_PATH].concat();
@@ -89,7 +89,13 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
     };
     // A mount over the boot ID comes from an earlier migration.
     theirs.retain(|one| one.point != BOOT_ID_PATH);
-    tree.homefs.client = homefs::capture::take_mounts(&mut theirs);
+    let (Ok(client), Ok(group)) = (
+        homefs::capture::take_mounts(&mut theirs),
+        cgroup::capture::root(tree, tid),
+    ) else {
+        return;
+    };
+    tree.homefs.client = client;
     let inner = take_inner(tree, (tid, None), &mut theirs);
     let is_inside = namespaces::capture::has_own_numbers(tid);
     let root = |all: &[MountInfo]| all.iter().find(|one| one.point == b"/").map(origin);
@@ -151,7 +157,7 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
         }
     }
     // The tree's cgroup has another path on the destination.
-    let group = cgroup::capture::root(tree, tid).unwrap_or(of_first);
+    let group = group.unwrap_or(of_first);
     let is_root = group == of_init;
     let shows_group = |one: &&mut MountPoint| {
         let is_it = path_of(&one.from) == group;

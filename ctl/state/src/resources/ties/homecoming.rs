@@ -24,6 +24,7 @@ use pmig_relay::spec::Endpoint;
 use pmig_relay::spec::Setup;
 use pmig_relay::stream::Backlog;
 use pmig_sys::file;
+use pmig_sys::gone::is_shortage;
 use pmig_sys::job;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::Recall;
@@ -250,10 +251,16 @@ fn check_deputy(tree: &Tree, root: &Image) -> io::Result<()> {
 fn flush(deputy: BorrowedFd<'_>, backlog: &Backlog) -> io::Result<(DeputyState, Vec<OwnedFd>)> {
     let ask = |backlog: &Backlog| {
         // A deputy that does not know the order closes the socket.
-        let old = |_| io::Error::other("the deputy is of an earlier release");
+        let old = |error| match is_shortage(&error) {
+            true => error,
+            false => io::Error::other("the deputy is of an earlier release"),
+        };
         mailbox::send(deputy, backlog, &[]).map_err(old)?;
         if !mailbox::wait(&[deputy], ANSWER_LIMIT)? {
-            return because("the deputy does not answer");
+            return Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "it does not answer",
+            ));
         }
         let (state, files) =
             mailbox::receive::<Result<DeputyState, String>>(deputy).map_err(old)?;

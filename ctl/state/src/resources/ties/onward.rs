@@ -54,12 +54,14 @@ impl LocalProxy {
             parent.map_err(io("read the parent of a process"))
         };
         let parent = pids.first().map_or(Ok(None), parent_of)?;
-        let Some(pid) = parent.filter(|parent| program::is_proxy(*parent)) else {
+        let is_proxy = parent.map_or(Ok(false), program::is_proxy);
+        let is_proxy = is_proxy.map_err(io("read the parent of a process"))?;
+        let Some(pid) = parent.filter(|_| is_proxy) else {
             return Ok(None);
         };
         let is_ours = |other: &u32| pids.contains(other) || *other == pid;
         let parents: Vec<_> = pids.iter().map(parent_of).collect::<Result<_, _>>()?;
-        let children = tasks::try_children(pid, pid).map_err(io("list the children of a proxy"))?;
+        let children = tasks::children(pid, pid).map_err(io("list the children of a proxy"))?;
         if !children.iter().chain(parents.iter().flatten()).all(is_ours) {
             return Ok(None);
         }

@@ -383,7 +383,7 @@ impl TreeRestorer {
         })?;
         self.restore(RestoreStage::Installed, tree)?;
         match &self.store.proxy {
-            Some(proxy) => proxy.start(&self.restore_helper, self.proxy_cgroup().as_deref())?,
+            Some(proxy) => proxy.start(&self.restore_helper, self.proxy_cgroup()?.as_deref())?,
             None => self.restore_helper.exit()?,
         }
         let recalled = self.recalled.and_then(|pid| tree.place_of(pid));
@@ -442,10 +442,13 @@ impl TreeRestorer {
         self.proxy_cgroup = Some(directory.to_owned());
     }
 
-    fn proxy_cgroup(&self) -> Option<PathBuf> {
+    fn proxy_cgroup(&self) -> Result<Option<PathBuf>, VesselError> {
         let agents = || cgroup_directory(std::process::id());
         let moves = self.group.is_some();
-        moves.then(|| self.proxy_cgroup.clone().unwrap_or_else(agents))
+        let found = moves.then(|| self.proxy_cgroup.clone().map_or_else(agents, Ok));
+        found
+            .transpose()
+            .map_err(VesselError::agent("read the cgroup of the agent"))
     }
 
     /// Takes the proxy after [`TreeRestorer::finish`], if the tree has ties. It is killed with the vessels.

@@ -172,7 +172,7 @@ impl CreatedContainer {
     }
 
     /// Returns the directory of the container's cgroup.
-    pub fn cgroup(&self) -> PathBuf {
+    pub fn cgroup(&self) -> io::Result<PathBuf> {
         cgroup_directory(self.waiting)
     }
 

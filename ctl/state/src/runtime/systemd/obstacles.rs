@@ -2,7 +2,7 @@
 //! Finds actions that systemd would take on the source after a service has migrated, and that pmig cannot prevent.
 
 use crate::host::found::Found;
-use crate::host::process::try_cgroup_of;
+use crate::host::process::cgroup_of;
 use crate::runtime::systemd::hooks;
 use crate::runtime::systemd::hooks::HOOKS;
 use crate::runtime::systemd::manager::word;
@@ -33,7 +33,7 @@ pub fn obstacles(services: &[&str], pids: &[u32]) -> io::Result<Vec<Found>> {
     }
     let mut of_users = BTreeSet::new();
     for pid in pids {
-        of_users.extend(user_service(&try_cgroup_of(*pid)?));
+        of_users.extend(user_service(&cgroup_of(*pid)?));
     }
     for (manager, name) in of_users {
         let wanted = format!("MainPID,Restart,{STARTERS},{HOOKS}");

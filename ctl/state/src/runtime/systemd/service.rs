@@ -87,7 +87,7 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
     }
     let mut names: BTreeMap<String, u32> = BTreeMap::new();
     for pid in pids {
-        if let Some(name) = name_of(&process::try_cgroup_of(*pid)?) {
+        if let Some(name) = name_of(&process::cgroup_of(*pid)?) {
             names.entry(name.to_owned()).or_insert(*pid);
         }
     }
@@ -103,18 +103,17 @@ pub fn among(pids: &[u32]) -> io::Result<Vec<Service>> {
         if !pids.contains(&main) {
             continue;
         }
-        let members = process_tree::try_below(&targets::roots(&Target::Unit(name.clone()))?)?;
+        let members = process_tree::below(&targets::roots(&Target::Unit(name.clone()))?)?;
         let is_settled = main != 0 && matches!(active, "active" | "reloading");
         // Processes may have exited or forked since `pids` was collected.
-        let now = process_tree::try_below(pids)?;
-        let is_of =
-            |pid: &u32| members.contains(pid) || name_of(&process::cgroup_of(*pid)) == Some(&name);
-        let is_whole = members
+        let now = process_tree::below(pids)?;
+        let mut is_whole = members
             .iter()
-            .all(|pid| now.contains(pid) || process_tree::is_ending(*pid))
-            && now
-                .iter()
-                .all(|pid| is_of(pid) || process_tree::is_ending(*pid));
+            .all(|pid| now.contains(pid) || process_tree::is_ending(*pid));
+        for pid in now.iter().filter(|pid| !members.contains(pid)) {
+            is_whole &=
+                name_of(&process::cgroup_of(*pid)?) == Some(&name) || process_tree::is_ending(*pid);
+        }
         found.push(Service {
             name,
             main,
