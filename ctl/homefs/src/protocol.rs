@@ -3,6 +3,9 @@
 //!
 //! Each is the data of a [`Message::File`]: an ID and the value in postcard encoding, and then the bytes that are read
 //! or written. The client numbers requests and handles. Variants are only ever added, at the end.
+//!
+//! A [`Place`] is a path below a served directory. After [`Request::Hello`] the server also numbers each inode that it
+//! describes, and such a node can be the root of a place. It tells of each [`Change`] before it answers a later request.
 
 use nix::errno::Errno;
 use pmig_relay::files::LockOwner;
@@ -13,9 +16,19 @@ use pmig_relay::stream::Stream;
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde::Serialize;
+use std::time::Duration;
 
 /// The most bytes in one read or write.
 pub(crate) const MAX_DATA: u32 = 1 << 20;
+
+/// How long after its request a client may rely on a [`Status`] that is watched.
+pub(crate) const CACHE_TIME: Duration = Duration::from_secs(10);
+
+/// The ID of requests that need no answer, and of what the server says unasked. FUSE never uses it.
+pub(crate) const NO_REPLY: u64 = 0;
+
+/// Names an inode of the server, as a [`Place::root`]. A served directory has its index.
+pub(crate) type NodeNumber = u32;
 
 /// Names an open file of a session.
 pub(crate) type Handle = u64;
@@ -61,6 +74,50 @@ impl Attributes {
         };
         key(self) == key(other)
     }
+}
+
+/// What the server knows of an inode.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Status {
+    /// Each status with a number is one reference, until [`Request::Forget`].
+    pub(crate) number: Option<NodeNumber>,
+    pub(crate) attributes: Attributes,
+    /// Whether a change of the inode, and whether one of the entry that has led to it, will be told.
+    pub(crate) is_watched: bool,
+    pub(crate) is_entry_watched: bool,
+    /// Whether it is open, and no open of another process conflicts with that.
+    pub(crate) is_exclusive: bool,
+    /// After an open: whether another process had it open for writing.
+    pub(crate) has_writer: bool,
+}
+
+/// What makes something that the client has cached out of date.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Change {
+    /// The attributes, and [`Status::is_exclusive`].
+    Attributes(NodeNumber),
+    /// Those and the data.
+    Data(NodeNumber),
+    /// An entry of a directory.
+    Entry(NodeNumber, Vec<u8>),
+    /// The attributes of a directory after the client has changed it. They are still watched.
+    Directory(NodeNumber, Attributes),
+}
+
+/// An entry of a directory, and the node that it has led to.
+pub(crate) type Dentry = (NodeNumber, Vec<u8>, NodeNumber);
+
+/// What goes with a request to a server that has nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Context {
+    /// The cached entries that its path may have come through. If one has changed, the answer is [`Outcome::Moved`].
+    pub(crate) dentries: Vec<Dentry>,
+    /// It does not apply in a directory with a default ACL.
+    pub(crate) umask: u32,
+    /// Whether an open should bring the content of a small file.
+    pub(crate) wants_content: bool,
+    /// Whether a write comes from a shared mapping.
+    pub(crate) is_write_back: bool,
 }
 
 /// The attributes to set.
@@ -148,6 +205,14 @@ pub(crate) enum Request {
     /// Ends the wait of the request with this ID.
     Cancel(u64),
     Locks(Handle),
+    /// Asks for nodes. A server of 0.3.0 fails it.
+    Hello,
+    /// Its bytes are another request, and then the bytes of that.
+    With(Context),
+    /// Drops so many references to each node.
+    Forget(Vec<(NodeNumber, u64)>),
+    /// Looks up regular files of a directory.
+    Prefetch(NodeNumber),
 }
 
 impl Request {
@@ -175,7 +240,33 @@ impl Request {
             | Self::Lock(Lock { handle, .. })
             | Self::Flush(handle, _)
             | Self::Locks(handle) => Some(*handle),
-            Self::Create(..) | Self::Remove { .. } | Self::Rename(..) | Self::Cancel(_) => None,
+            _ => None,
+        }
+    }
+
+    /// Returns the places that it names.
+    pub(crate) fn places(&mut self) -> Vec<&mut Place> {
+        fn of(target: &mut Target) -> Option<&mut Place> {
+            match target {
+                Target::Path(place) => Some(place),
+                Target::Open(_) => None,
+            }
+        }
+        match self {
+            Self::Stat(target)
+            | Self::Change(target, _)
+            | Self::Access(target, _)
+            | Self::ReadLink(target)
+            | Self::StatFs(target)
+            | Self::Open { target, .. }
+            | Self::GetXattr(target, _)
+            | Self::SetXattr(target, ..) => of(target).into_iter().collect(),
+            Self::Create(place, New::Link(target), _) => {
+                [place].into_iter().chain(of(target)).collect()
+            }
+            Self::Create(place, ..) | Self::Remove { place, .. } => vec![place],
+            Self::Rename(from, to, _) => vec![from, to],
+            _ => Vec::new(),
         }
     }
 
@@ -214,6 +305,39 @@ pub(crate) enum Outcome {
     /// The lock that is in the way.
     Conflict(LockRange),
     Locks(Vec<(LockOwner, LockRange)>),
+    /// To [`Request::Hello`]. If the server can watch nothing, why.
+    Welcome(Option<String>),
+    /// For [`Self::Attributes`]. After an open, its bytes are the whole content or nothing.
+    Node(Status),
+    /// For [`Self::Written`], with [`Status::is_exclusive`].
+    Stored(u32, bool),
+    Prefetched(Vec<(Vec<u8>, Status)>),
+    /// Nothing was done, because the [entries](Context::dentries) of these nodes have changed.
+    Moved(Vec<NodeNumber>),
+    Changed(Vec<Change>),
+}
+
+impl Outcome {
+    /// Returns the inode that it describes.
+    pub(crate) fn status(&self) -> Option<Status> {
+        match *self {
+            Self::Node(status) => Some(status),
+            Self::Attributes(attributes) => Some(Status {
+                attributes,
+                ..Status::default()
+            }),
+            _ => None,
+        }
+    }
+
+    /// Returns the nodes that it is a reference to.
+    pub(crate) fn references(&self) -> Vec<NodeNumber> {
+        match self {
+            Self::Node(status) => status.number.into_iter().collect(),
+            Self::Prefetched(all) => all.iter().filter_map(|(_, status)| status.number).collect(),
+            _ => Vec::new(),
+        }
+    }
 }
 
 /// An outcome and its bytes.
@@ -223,11 +347,27 @@ pub(crate) fn failed(errno: Errno) -> Answer {
     (Outcome::Failed(errno as i32), Vec::new())
 }
 
+/// Returns the answer for an error of the server.
+pub(crate) fn failure(error: &std::io::Error) -> Answer {
+    failed(error.raw_os_error().map_or(Errno::EIO, Errno::from_raw))
+}
+
 pub(crate) fn send(stream: &mut Stream, id: u64, value: &impl Serialize, data: &[u8]) {
     // Only sequences of unknown length fail to encode.
     let mut bytes = postcard::to_stdvec(&(id, value)).unwrap_or_default();
     bytes.extend_from_slice(data);
     stream.send_with(&Message::File, &bytes);
+}
+
+/// Sends a request with its context.
+pub(crate) fn send_with(
+    stream: &mut Stream,
+    id: u64,
+    context: Context,
+    request: &Request,
+    data: &[u8],
+) {
+    send(stream, id, &(Request::With(context), request), data);
 }
 
 /// A value and its bytes; `None` for one of a later version.

@@ -1,14 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds and starts the program `pmig-relay`, and recognizes the processes that run it.
 
+use crate::files::ClientSetup;
 use crate::files::FilesSetup;
 use crate::mailbox;
 use crate::spec::Setup;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
 use nix::fcntl::SealFlag;
+use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::memory;
+use pmig_sys::mount::FileSystem;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::procfs::status::Status;
@@ -42,6 +45,12 @@ pub(crate) const SUCCESSOR: &std::ffi::CStr = c"pmig-deputy";
 pub const FILE_SERVER: &std::ffi::CStr = c"pmig-export";
 /// The `comm` of a homefs client.
 pub const FILE_CLIENT: &std::ffi::CStr = c"pmig-homefs";
+/// What a homefs client serves.
+pub const FUSE_DEVICE: &str = "/dev/fuse";
+/// A client's mounts have this FUSE subtype, followed by its PID.
+pub const FUSE_SUBTYPE: &str = "pmig-home-";
+/// The default of 128 would leave the link idle for most of each round trip.
+const READ_AHEAD_KIB: &str = "2048";
 /// How long the program may take to start.
 const START_LIMIT: Duration = Duration::from_secs(30);
 
@@ -96,11 +105,41 @@ impl Spawned {
         Ok(Self { pid, mailbox })
     }
 
+    /// For an end of homefs: it is small, and the processes would lose their files with it.
+    pub fn exempt_from_oom_killer(&self) -> io::Result<()> {
+        fs::write(procfs::path::of(self.pid, "oom_score_adj"), "-1000")
+    }
+
     /// Makes it one end of homefs.
     pub fn start(&self, setup: FilesSetup, files: &[OwnedFd]) -> io::Result<()> {
-        // It is small, and the processes would lose their files with it.
-        fs::write(procfs::path::of(self.pid, "oom_score_adj"), "-1000")?;
         self.set_up(&Setup::Files(setup), files)
+    }
+
+    /// Makes it a homefs client, whose mounts will cover `roots`. Returns a detached mount of its file system.
+    pub fn mount(&self, setup: ClientSetup, mut roots: Vec<OwnedFd>) -> io::Result<OwnedFd> {
+        let device = File::options().read(true).write(true).open(FUSE_DEVICE)?;
+        let system = FileSystem::new(c"fuse")?;
+        let options = format!(
+            "fd={},subtype={FUSE_SUBTYPE}{},source=pmig,rootmode=40000,user_id=0,group_id=0,allow_other",
+            device.as_raw_fd(),
+            self.pid
+        );
+        // A server of root allows everything, also to tasks that have dropped their privileges.
+        let checked = (setup.user.uid == 0).then_some("default_permissions");
+        options
+            .split(',')
+            .chain(checked)
+            .try_for_each(|option| system.set(option))?;
+        let top = system.mount(libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV)?;
+        roots.push(device.into());
+        self.start(FilesSetup::Client(setup), &roots)?;
+        // `FUSE_INIT` can only lower it.
+        let number = libc::minor(file::status_of_cached(top.as_fd())?.device);
+        fs::write(
+            format!("/sys/class/bdi/0:{number}/read_ahead_kb"),
+            READ_AHEAD_KIB,
+        )?;
+        Ok(top)
     }
 
     fn set_up(&self, setup: &Setup, files: &[OwnedFd]) -> io::Result<()> {

@@ -189,6 +189,36 @@ pub fn set_pipe_size(pipe: BorrowedFd<'_>, size: u64) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns whether the inode is open for writing or, if `file` is writable, open at all through another open file.
+///
+/// It holds a lease for a moment, so the caller must block `SIGIO`, and own the file or have `CAP_LEASE`.
+pub fn has_conflicting_open(file: BorrowedFd<'_>, is_writable: bool) -> io::Result<bool> {
+    let set = |kind: i32| {
+        // SAFETY: this command takes an integer.
+        check_errno(unsafe { libc::fcntl(file.as_raw_fd(), libc::F_SETLEASE, kind) }.into())
+    };
+    match set(if is_writable {
+        libc::F_WRLCK
+    } else {
+        libc::F_RDLCK
+    }) {
+        Ok(_) => set(libc::F_UNLCK).map(|_| false),
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(true),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the ID of the mount that a file is on.
+pub fn mount_id(file: BorrowedFd<'_>) -> io::Result<u64> {
+    let flags = libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC;
+    let mut status = std::mem::MaybeUninit::<libc::statx>::zeroed();
+    let (fd, mask) = (file.as_raw_fd(), libc::STATX_MNT_ID);
+    // SAFETY: the path is NUL-terminated, and `status` has room for the result.
+    check_errno(unsafe { libc::statx(fd, c"".as_ptr(), flags, mask, status.as_mut_ptr()) }.into())?;
+    // SAFETY: it was zeroed, which is valid for its integers.
+    Ok(unsafe { status.assume_init() }.stx_mnt_id)
+}
+
 /// Takes a read lease (`F_SETLEASE`): `open` for writing blocks until `file` is closed, at most for `fs.lease-break-time`.
 pub fn take_read_lease(file: BorrowedFd<'_>) -> io::Result<()> {
     // A break of the lease sends this signal, which is ignored, only until the owner is cleared.

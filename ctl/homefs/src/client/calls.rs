@@ -1,49 +1,42 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Builds the requests that several FUSE operations share, and their replies.
+//! Builds the requests about names and attributes, and their replies.
 
-use crate::client::nodes::Side;
+use crate::client::nodes::Entry;
+use crate::client::nodes::NodeId;
 use crate::client::queue::Sender;
 use crate::client::replies::attributes;
 use crate::client::replies::errno;
 use crate::client::replies::Reply;
+use crate::client::Answered;
+use crate::client::Caller;
 use crate::client::Client;
-use crate::client::OpenFile;
-use crate::protocol::Answer;
-use crate::protocol::Lock;
-use crate::protocol::LockAction;
+use crate::client::Sequel;
+use crate::protocol::Context;
 use crate::protocol::New;
 use crate::protocol::Outcome;
 use crate::protocol::Request as Call;
 use crate::protocol::Target;
 use fuser::Errno;
-use fuser::FileAttr;
 use fuser::FileHandle;
-use fuser::FileType;
-use fuser::FopenFlags;
 use fuser::Generation;
 use fuser::INodeNo;
-use fuser::LockOwner;
 use fuser::ReplyAttr;
-use fuser::ReplyCreate;
 use fuser::ReplyData;
 use fuser::ReplyEmpty;
 use fuser::ReplyEntry;
-use fuser::ReplyOpen;
 use fuser::ReplyXattr;
 use fuser::Request;
-use pmig_relay::files::LockRange;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-/// How long the kernel may keep names and attributes.
 pub(super) const NO_CACHE: Duration = Duration::ZERO;
 pub(super) const GENERATION: Generation = Generation(0);
 
 /// The file system, as fuser sees it.
 pub(super) struct Requests(pub(super) Sender);
 
-fn creator(request: &Request) -> (u32, u32) {
+pub(super) fn creator(request: &Request) -> (u32, u32) {
     (request.uid().unwrap_or(0), request.gid().unwrap_or(0))
 }
 
@@ -53,219 +46,227 @@ pub(super) fn target(client: &Client, node: INodeNo, handle: Option<FileHandle>)
     open.or_else(|| client.target(node.0))
 }
 
-pub(super) fn done(_: &mut Client, _: Side, _: &Call, _: Answer, reply: ReplyEmpty) {
+/// Gives an answer to `then`, unless it is a failure. A reply that is dropped gives `EIO`.
+pub(super) fn sequel<R: Reply>(
+    reply: R,
+    then: impl FnOnce(&mut Client, Answered, R) + 'static,
+) -> Sequel {
+    Box::new(move |client, answer| match answer.outcome {
+        Outcome::Failed(number) => reply.fail(errno(number)),
+        _ => then(client, answer, reply),
+    })
+}
+
+pub(super) fn done(_: &mut Client, _: Answered, reply: ReplyEmpty) {
     reply.ok();
 }
 
-pub(super) fn data(_: &mut Client, _: Side, _: &Call, (_, bytes): Answer, reply: ReplyData) {
-    reply.data(&bytes);
+pub(super) fn data(_: &mut Client, answer: Answered, reply: ReplyData) {
+    reply.data(&answer.data);
 }
 
-pub(super) fn attr(
-    node: INodeNo,
-) -> impl FnOnce(&mut Client, Side, &Call, Answer, ReplyAttr) + Send {
-    move |client, _, _, (outcome, _), reply| {
-        if let (Outcome::Attributes(own), Some(known)) = (outcome, client.nodes.get_mut(node.0)) {
-            known.attributes = own;
-            reply.attr(&NO_CACHE, &attributes(&own, own.inode));
+fn reply_attr(client: &Client, id: NodeId, reply: ReplyAttr) {
+    if let Some(node) = client.nodes.get(id) {
+        reply.attr(
+            &node.cached.attributes_time(),
+            &attributes(&node.attributes, node.attributes.inode),
+        );
+    }
+}
+
+pub(super) fn attr(node: INodeNo) -> impl FnOnce(&mut Client, Answered, ReplyAttr) + Send {
+    move |client, answer, reply| {
+        if let Some(status) = answer.outcome.status() {
+            client.refresh(node.0, &status, &answer);
+            reply_attr(client, node.0, reply);
         }
     }
 }
 
-pub(super) fn entry(
-    client: &mut Client,
-    side: Side,
-    call: &Call,
-    (outcome, _): Answer,
-    reply: ReplyEntry,
-) {
-    if let (Call::Stat(Target::Path(place)) | Call::Create(place, ..), Outcome::Attributes(own)) =
-        (call, outcome)
-    {
-        let node = client.nodes.found(Some(place.clone()), side, &own);
-        reply.entry(&NO_CACHE, &attributes(&own, node), GENERATION);
+/// Returns how long the kernel may keep the attributes and the entry in the reply to a lookup.
+pub(super) fn reply_times(client: &Client, id: NodeId) -> [Duration; 2] {
+    client
+        .nodes
+        .get(id)
+        .map_or([NO_CACHE; 2], |node| match node.attributes.inode == id {
+            true => [node.cached.attributes_time(), node.cached.entry_time()],
+            // That reply has the ID as `st_ino`.
+            false => [NO_CACHE, node.cached.entry_time()],
+        })
+}
+
+fn reply_entry(client: &mut Client, id: NodeId, reply: ReplyEntry) {
+    client.nodes.count_lookup(id);
+    let [of_attributes, of_entry] = reply_times(client, id);
+    if let Some(node) = client.nodes.get(id) {
+        reply.entry_with_ttls(
+            &of_attributes,
+            &of_entry,
+            &attributes(&node.attributes, id),
+            GENERATION,
+        );
     }
 }
 
-/// Notes a new open file of `node`, or of the node that it has created. Returns that node's attributes and the handle.
-fn opened(
-    client: &mut Client,
-    (side, call, outcome): (Side, &Call, Outcome),
-    node: Option<INodeNo>,
-) -> Option<(FileAttr, FileHandle)> {
-    let (
-        Call::Open {
-            handle,
-            target,
-            flags,
-            ..
-        },
-        Outcome::Attributes(own),
-    ) = (call, outcome)
-    else {
-        return None;
-    };
-    let place = match target {
-        Target::Path(place) if flags & libc::O_TMPFILE != libc::O_TMPFILE => Some(place.clone()),
-        _ => None,
-    };
-    let node = node.map_or_else(|| client.nodes.found(place, side, &own), |node| node.0);
-    let file = OpenFile {
-        node,
-        side,
-        read_only: call.only_reads().then_some(own),
-        was_locked: false,
-    };
-    client.opened(*handle, file);
-    Some((attributes(&own, node), FileHandle(*handle)))
+fn found(entry: Entry) -> impl FnOnce(&mut Client, Answered, ReplyEntry) {
+    move |client, answer, reply| {
+        if let Some(status) = answer.outcome.status() {
+            let id = client.found(Some(&entry), &status, &answer);
+            reply_entry(client, id, reply);
+        }
+    }
+}
+
+impl Client {
+    /// Returns the mode and the umask for the server. One without nodes knows no umask.
+    pub(super) fn mask(&self, mode: u32, umask: u32) -> (u32, u32) {
+        match self.has_nodes() {
+            true => (mode, umask),
+            false => (mode & !umask, 0),
+        }
+    }
 }
 
 impl Requests {
-    /// Queues a request. `make` builds it, and `then` gets its answer unless that is a failure. A reply that is dropped
-    /// gives `EIO`.
+    /// Queues the work for a request.
+    pub(super) fn with(
+        &self,
+        request: &Request,
+        work: impl FnOnce(&mut Client, Caller) + Send + 'static,
+    ) {
+        let caller = (request.request_id().0, request.pid());
+        self.0.push(move |client| work(client, caller));
+    }
+
+    /// Queues a request that `make` builds. See [`sequel`] for `then`.
     pub(super) fn call<R: Reply>(
         &self,
         (request, bytes): (&Request, &[u8]),
         reply: R,
         make: impl FnOnce(&mut Client) -> Option<Call> + Send + 'static,
-        then: impl FnOnce(&mut Client, Side, &Call, Answer, R) + Send + 'static,
+        then: impl FnOnce(&mut Client, Answered, R) + Send + 'static,
     ) {
-        let (caller, bytes) = ((request.request_id().0, request.pid()), bytes.to_vec());
-        self.0.push(move |client| {
-            let Some(call) = make(client) else {
-                return reply.fail(Errno::ENOENT);
-            };
-            let sequel = move |client: &mut Client, side, call: &Call, answer| match answer {
-                (Outcome::Failed(number), _) => reply.fail(errno(number)),
-                answer => then(client, side, call, answer, reply),
-            };
-            client.call(caller, call, &bytes, Box::new(sequel));
+        let bytes = bytes.to_vec();
+        self.with(request, move |client, caller| match make(client) {
+            Some(call) => client.call(
+                caller,
+                (call, Context::default()),
+                &bytes,
+                sequel(reply, then),
+            ),
+            None => reply.fail(Errno::ENOENT),
         });
     }
 
+    pub(super) fn look_up(&self, request: &Request, entry: Entry, reply: ReplyEntry) {
+        self.with(request, move |client, caller| {
+            if let Some(id) = client
+                .take_prefetched(&entry)
+                .filter(|_| !client.retries.contains(caller.1))
+            {
+                return reply_entry(client, id, reply);
+            }
+            let Some(place) = client.nodes.place_of(&entry) else {
+                return reply.error(Errno::ENOENT);
+            };
+            client.prefetch(entry.parent);
+            let stat = Call::Stat(Target::Path(place));
+            client.call(
+                caller,
+                (stat, Context::default()),
+                &[],
+                sequel(reply, found(entry)),
+            );
+        });
+    }
+
+    pub(super) fn stat(
+        &self,
+        request: &Request,
+        node: INodeNo,
+        handle: Option<FileHandle>,
+        reply: ReplyAttr,
+    ) {
+        self.with(request, move |client, caller| {
+            // The kernel also drops attributes that are still right, as after each read.
+            if client
+                .nodes
+                .get(node.0)
+                .is_some_and(|node| !node.cached.attributes_time().is_zero())
+            {
+                return reply_attr(client, node.0, reply);
+            }
+            match target(client, node, handle) {
+                Some(target) => client.call(
+                    caller,
+                    (Call::Stat(target), Context::default()),
+                    &[],
+                    sequel(reply, attr(node)),
+                ),
+                None => reply.error(Errno::ENOENT),
+            }
+        });
+    }
+
+    /// Creates an entry. `new` returns what it is, and the umask.
     pub(super) fn make(
         &self,
         request: &Request,
-        (parent, name): (INodeNo, &OsStr),
-        new: New,
+        entry: Entry,
+        reply: ReplyEntry,
+        new: impl FnOnce(&Client) -> Option<(New, u32)> + Send + 'static,
+    ) {
+        let creator = creator(request);
+        self.with(request, move |client, caller| {
+            let (Some(place), Some((new, umask))) = (client.nodes.place_of(&entry), new(client))
+            else {
+                return reply.error(Errno::ENOENT);
+            };
+            let context = Context {
+                umask,
+                ..Context::default()
+            };
+            client.call(
+                caller,
+                (Call::Create(place, new, creator), context),
+                &[],
+                sequel(reply, found(entry)),
+            );
+        });
+    }
+
+    pub(super) fn make_node(
+        &self,
+        request: &Request,
+        entry: Entry,
+        (mode, umask): (u32, u32),
         reply: ReplyEntry,
     ) {
-        let (name, creator) = (name.as_bytes().to_vec(), creator(request));
-        let make = move |client: &mut Client| {
-            Some(Call::Create(
-                client.nodes.child(parent.0, &name)?,
-                new,
-                creator,
-            ))
-        };
-        self.call((request, &[]), reply, make, entry);
+        self.make(request, entry, reply, move |client| {
+            let (mode, umask) = client.mask(mode, umask);
+            Some((New::Node(mode), umask))
+        });
     }
 
     pub(super) fn remove(
         &self,
         request: &Request,
-        (parent, name): (INodeNo, &OsStr),
+        entry: Entry,
         is_directory: bool,
         reply: ReplyEmpty,
     ) {
-        let name = name.as_bytes().to_vec();
+        let removed = entry.clone();
         let make = move |client: &mut Client| {
-            let place = client.nodes.child(parent.0, &name)?;
+            let place = client.nodes.place_of(&entry)?;
             Some(Call::Remove {
                 place,
                 is_directory,
             })
         };
-        self.call((request, &[]), reply, make, |client, _, call, _, reply| {
-            if let Call::Remove { place, .. } = call {
-                client.nodes.removed(place);
-            }
+        self.call((request, &[]), reply, make, move |client, _, reply| {
+            client.nodes.removed(&removed);
             reply.ok();
         });
-    }
-
-    pub(super) fn open_node(&self, request: &Request, node: INodeNo, flags: i32, reply: ReplyOpen) {
-        let make = move |client: &mut Client| {
-            Some(Call::Open {
-                target: client.target_to_open(node.0)?,
-                handle: client.new_handle(),
-                flags,
-                mode: 0,
-                creator: (0, 0),
-            })
-        };
-        self.call(
-            (request, &[]),
-            reply,
-            make,
-            move |client, side, call, (outcome, _), reply| {
-                if let Some((own, handle)) = opened(client, (side, call, outcome), Some(node)) {
-                    let is_file = own.kind == FileType::RegularFile;
-                    let direct = is_file.then_some(FopenFlags::FOPEN_DIRECT_IO);
-                    reply.opened(handle, direct.unwrap_or(FopenFlags::empty()));
-                }
-            },
-        );
-    }
-
-    /// Creates and opens a file, which without a name is a temporary one.
-    pub(super) fn open_new(
-        &self,
-        request: &Request,
-        (parent, name): (INodeNo, Option<&OsStr>),
-        (flags, mode): (i32, u32),
-        reply: ReplyCreate,
-    ) {
-        let (name, creator) = (name.map(|name| name.as_bytes().to_vec()), creator(request));
-        let make = move |client: &mut Client| {
-            let place = match name {
-                Some(name) => client.nodes.child(parent.0, &name)?,
-                None => client.nodes.get(parent.0)?.place.clone()?,
-            };
-            Some(Call::Open {
-                handle: client.new_handle(),
-                target: Target::Path(place),
-                flags,
-                mode,
-                creator,
-            })
-        };
-        self.call(
-            (request, &[]),
-            reply,
-            make,
-            |client, side, call, (outcome, _), reply| {
-                if let Some((own, handle)) = opened(client, (side, call, outcome), None) {
-                    reply.created(
-                        &NO_CACHE,
-                        &own,
-                        GENERATION,
-                        handle,
-                        FopenFlags::FOPEN_DIRECT_IO,
-                    );
-                }
-            },
-        );
-    }
-
-    pub(super) fn close(&self, handle: FileHandle, reply: ReplyEmpty) {
-        self.0.push(move |client| client.close(handle.0));
-        reply.ok();
-    }
-
-    pub(super) fn sync(
-        &self,
-        request: &Request,
-        handle: FileHandle,
-        is_data: bool,
-        reply: ReplyEmpty,
-    ) {
-        self.call(
-            (request, &[]),
-            reply,
-            move |_| Some(Call::Sync(handle.0, is_data)),
-            done,
-        );
     }
 
     pub(super) fn xattr(
@@ -286,7 +287,7 @@ impl Requests {
             (request, &[]),
             reply,
             make,
-            move |_, _, _, (_, value), reply| match size {
+            move |_, Answered { data: value, .. }, reply| match size {
                 0 => reply.size(value.len() as u32),
                 _ if value.len() > size as usize => reply.error(Errno::ERANGE),
                 _ => reply.data(&value),
@@ -305,42 +306,5 @@ impl Requests {
         let make =
             move |client: &mut Client| Some(Call::SetXattr(client.target(node.0)?, name, flags));
         self.call((request, value), reply, make, done);
-    }
-
-    pub(super) fn lock(&self, request: &Request, mut lock: Lock, reply: ReplyEmpty) {
-        let make = move |client: &mut Client| {
-            if client.origin.is_none() && lock.action == LockAction::Try {
-                lock.action = LockAction::Restore;
-            }
-            client.has_locked = true;
-            client.files.get_mut(&lock.handle)?.was_locked = true;
-            Some(Call::Lock(lock))
-        };
-        self.call((request, &[]), reply, make, done);
-    }
-}
-
-/// Returns a request for a POSIX or OFD lock of type `kind`.
-pub(super) fn lock_of(
-    (handle, owner, pid): (FileHandle, LockOwner, u32),
-    (start, last): (u64, u64),
-    kind: i32,
-    may_wait: bool,
-) -> Lock {
-    Lock {
-        handle: handle.0,
-        owner: owner.0,
-        pid,
-        is_whole: false,
-        range: LockRange {
-            start,
-            last,
-            is_exclusive: kind == libc::F_WRLCK,
-        },
-        action: match (kind, may_wait) {
-            (libc::F_UNLCK, _) => LockAction::Unlock,
-            (_, true) => LockAction::Wait,
-            (_, false) => LockAction::Try,
-        },
     }
 }

@@ -2,22 +2,21 @@
 //! What the client does without its server.
 //!
 //! Requests wait for an unreachable server, as on a hard NFS mount. This host's own directories, which the mounts cover,
-//! answer instead in three cases:
+//! answer instead in two cases:
 //!
 //! - for good once the tie is severed; an open file that they do not have gives `EIO`;
-//! - for the mapped files that they had too at the migration;
-//! - for reads that succeed there, while the server is unreachable, if the processes have never needed it.
+//! - for the mapped files that they had too at the migration.
 
 use crate::client::nodes::Side;
+use crate::client::opens::OpenFile;
 use crate::client::Client;
-use crate::client::OpenFile;
-use crate::client::NO_REPLY;
 use crate::protocol::failed;
 use crate::protocol::Answer;
 use crate::protocol::Handle;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Target;
+use crate::protocol::NO_REPLY;
 use nix::errno::Errno;
 use pmig_relay::files::Place;
 use pmig_relay::frame::Notice;
@@ -25,7 +24,7 @@ use pmig_sys::procfs;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How long the server may be unreachable before a restore fails, or this host's directories are tried.
+/// How long the server may be unreachable before a restore fails.
 const AWAY_LIMIT: Duration = Duration::from_secs(15);
 /// How often requests are looked at while it is unreachable.
 const AWAY_INTERVAL: Duration = Duration::from_millis(200);
@@ -54,6 +53,11 @@ fn is_agent(tid: u32) -> bool {
 }
 
 impl Client {
+    /// Returns whether a mapped file is read on this host. The restore knows those by their paths.
+    pub(super) fn is_twin(&self, place: &Place) -> bool {
+        self.origin.is_none() && self.setup.twins.contains(place)
+    }
+
     /// Returns the last known answer to a `stat`. A failed lookup would make the kernel drop the processes' dentry.
     fn remembered(&self, id: u64) -> Option<Answer> {
         let node = match &self.pending.get(&id)?.request {
@@ -65,10 +69,10 @@ impl Client {
     }
 
     /// Returns the place of this host's own copy of a file that is only read.
-    pub(super) fn twin(&mut self, file: &OpenFile) -> Option<Place> {
-        let (theirs, place) = (file.read_only?, self.nodes.get(file.node)?.place.clone()?);
+    fn twin(&mut self, file: &OpenFile) -> Option<Place> {
+        let (theirs, place) = (file.read_only?, self.nodes.path(file.node)?);
         let stat = Request::Stat(Target::Path(place.clone()));
-        match self.local.apply(0, NO_REPLY, stat, &[])? {
+        match self.apply_locally(NO_REPLY, stat, &[])? {
             (Outcome::Attributes(own), _) if own.is_like(&theirs) => Some(place),
             _ => None,
         }
@@ -87,8 +91,7 @@ impl Client {
                 mode: 0,
                 creator: (0, 0),
             };
-            if let Some((Outcome::Attributes(_), _)) = self.local.apply(0, NO_REPLY, open, &[]) {
-                self.tell(Side::Home, Request::Close(handle));
+            if let Some((Outcome::Attributes(_), _)) = self.apply_locally(NO_REPLY, open, &[]) {
                 file.side = Side::Local;
             }
         }
@@ -99,14 +102,13 @@ impl Client {
     fn try_locally(&mut self, id: u64) -> Option<Answer> {
         let request = self.pending.get(&id)?.request.clone();
         if let Some(handle) = request.handle() {
-            self.localize(handle);
             self.files
                 .get(&handle)
                 .filter(|own| own.side == Side::Local)?;
         }
         request
             .only_reads()
-            .then(|| self.local.apply(0, id, request, &[]))?
+            .then(|| self.apply_locally(id, request, &[]))?
     }
 
     fn waiting_for_home(&self) -> Vec<(u64, u32)> {
@@ -134,9 +136,6 @@ impl Client {
                 () if is_agent => Some(failed(Errno::EIO)),
                 () if is_dying(tid) => Some(failed(Errno::EINTR)),
                 () if is_away && self.origin.is_none() => Some(failed(Errno::EIO)),
-                () if is_away && !self.needs_home => self.try_locally(id).filter(|(outcome, _)| {
-                    !matches!(outcome, Outcome::Failed(errno) if *errno != libc::ENODATA)
-                }),
                 () => None,
             };
             if let Some(answer) = answer {
@@ -149,6 +148,21 @@ impl Client {
     /// Gives up the server.
     pub(super) fn sever(&mut self) {
         self.is_severed = true;
+        self.send_writes();
+        for place in self
+            .pending
+            .values_mut()
+            .flat_map(|own| own.request.places())
+        {
+            // No root has this number, so the request fails.
+            let nowhere = Place {
+                root: u32::MAX,
+                path: Vec::new(),
+            };
+            *place = self.nodes.path_of(place).unwrap_or(nowhere);
+        }
+        self.invalidate_all();
+        self.nodes.drop_numbers();
         let handles: Vec<Handle> = self.files.keys().copied().collect();
         handles.into_iter().for_each(|handle| self.localize(handle));
         for (id, _) in self.waiting_for_home() {

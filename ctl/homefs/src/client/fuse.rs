@@ -6,19 +6,20 @@
 use crate::client::calls::attr;
 use crate::client::calls::data;
 use crate::client::calls::done;
-use crate::client::calls::entry;
-use crate::client::calls::lock_of;
 use crate::client::calls::target;
 use crate::client::calls::Requests;
 use crate::client::calls::GENERATION;
 use crate::client::calls::NO_CACHE;
-use crate::client::nodes::Side;
+use crate::client::locks::lock_of;
+use crate::client::nodes::Entry;
+use crate::client::notifier::Notifier;
 use crate::client::queue;
 use crate::client::queue::Queue;
 use crate::client::replies::attributes;
 use crate::client::replies::file_type;
 use crate::client::replies::placeholder;
 use crate::client::replies::time_of;
+use crate::client::writes::Write;
 use crate::client::Client;
 use crate::protocol::Changes;
 use crate::protocol::Lock;
@@ -26,7 +27,6 @@ use crate::protocol::LockAction;
 use crate::protocol::New;
 use crate::protocol::Outcome;
 use crate::protocol::Request as Call;
-use crate::protocol::Target;
 use crate::protocol::MAX_DATA;
 use fuser::AccessFlags;
 use fuser::BsdFileFlags;
@@ -60,7 +60,6 @@ use fuser::Session;
 use fuser::SessionACL;
 use fuser::TimeOrNow;
 use fuser::WriteFlags;
-use pmig_relay::files::Place;
 use pmig_sys::file::HOMEFS_LOCKS;
 use std::ffi::OsStr;
 use std::io;
@@ -77,16 +76,17 @@ const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 const WHOLE: (u64, u64) = (0, i64::MAX as u64);
 
 /// Starts the thread that reads `device`, until its last mount is gone.
-pub(super) fn start(device: OwnedFd) -> io::Result<Queue> {
+pub(super) fn start(device: OwnedFd) -> io::Result<(Queue, Notifier)> {
     let (sender, queue) = queue::new()?;
     let requests = Requests(sender.clone());
     let session = Session::from_fd(requests, device, SessionACL::All, Config::default())?;
+    let notifier = Notifier::start(session.notifier(), &sender)?;
     thread::Builder::new().spawn(move || {
         // Whatever has ended it, the processes get `ENOTCONN` once this program has exited.
         drop(session.run());
         sender.push(|client| client.is_unmounted = true);
     })?;
-    Ok(queue)
+    Ok((queue, notifier))
 }
 
 impl Filesystem for Requests {
@@ -95,7 +95,8 @@ impl Filesystem for Requests {
             | InitFlags::FUSE_FLOCK_LOCKS
             | InitFlags::FUSE_ATOMIC_O_TRUNC
             | InitFlags::FUSE_PARALLEL_DIROPS
-            | InitFlags::FUSE_DIRECT_IO_ALLOW_MMAP;
+            | InitFlags::FUSE_DONT_MASK
+            | InitFlags::FUSE_AUTO_INVAL_DATA;
         let is_set =
             config.add_capabilities(wanted).is_ok() && config.set_max_write(MAX_DATA).is_ok();
         is_set
@@ -114,20 +115,11 @@ impl Filesystem for Requests {
                 return reply.error(Errno::ENOENT);
             };
             return self.0.push(move |client| {
-                let (path, own) = (Vec::new(), placeholder());
-                let node = client
-                    .nodes
-                    .found(Some(Place { root, path }), Side::Home, &own);
+                let (node, own) = (client.nodes.found_root(root), placeholder());
                 reply.entry_with_ttls(&NO_CACHE, &FOREVER, &attributes(&own, node), GENERATION);
             });
         }
-        let name = name.as_bytes().to_vec();
-        let make = move |client: &mut Client| {
-            Some(Call::Stat(Target::Path(
-                client.nodes.child(parent.0, &name)?,
-            )))
-        };
-        self.call((request, &[]), reply, make, entry);
+        self.look_up(request, Entry::new(parent, name), reply);
     }
 
     fn forget(&self, _: &Request, node: INodeNo, lookups: u64) {
@@ -145,8 +137,7 @@ impl Filesystem for Requests {
         if node == INodeNo::ROOT {
             return reply.attr(&FOREVER, &attributes(&placeholder(), node.0));
         }
-        let make = move |client: &mut Client| target(client, node, handle).map(Call::Stat);
-        self.call((request, &[]), reply, make, attr(node));
+        self.stat(request, node, handle, reply);
     }
 
     fn setattr(
@@ -199,18 +190,14 @@ impl Filesystem for Requests {
 
     fn statfs(&self, request: &Request, node: INodeNo, reply: ReplyStatfs) {
         let make = move |client: &mut Client| client.target(node.0).map(Call::StatFs);
-        self.call(
-            (request, &[]),
-            reply,
-            make,
-            |_, _, _, (outcome, _), reply| {
-                if let Outcome::Space([all, free, available, inodes, unused, block, name]) = outcome
-                {
-                    let (block, name) = (block as u32, name as u32);
-                    reply.statfs(all, free, available, inodes, unused, block, name, block);
-                }
-            },
-        );
+        self.call((request, &[]), reply, make, |_, answer, reply| {
+            if let Outcome::Space([all, free, available, inodes, unused, block, name]) =
+                answer.outcome
+            {
+                let (block, name) = (block as u32, name as u32);
+                reply.statfs(all, free, available, inodes, unused, block, name, block);
+            }
+        });
     }
 
     fn mknod(
@@ -219,12 +206,12 @@ impl Filesystem for Requests {
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
         _: u32,
         _: Owner,
         reply: ReplyEntry,
     ) {
-        self.make(request, (parent, name), New::Node(mode), reply);
+        self.make_node(request, Entry::new(parent, name), (mode, umask), reply);
     }
 
     fn mkdir(
@@ -233,14 +220,14 @@ impl Filesystem for Requests {
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
         _: Owner,
         reply: ReplyEntry,
     ) {
-        self.make(
+        self.make_node(
             request,
-            (parent, name),
-            New::Node(libc::S_IFDIR | mode),
+            Entry::new(parent, name),
+            (libc::S_IFDIR | mode, umask),
             reply,
         );
     }
@@ -255,7 +242,7 @@ impl Filesystem for Requests {
         reply: ReplyEntry,
     ) {
         let new = New::Symlink(target.as_os_str().as_bytes().to_vec());
-        self.make(request, (parent, name), new, reply);
+        self.make(request, Entry::new(parent, name), reply, |_| Some((new, 0)));
     }
 
     fn link(
@@ -266,24 +253,16 @@ impl Filesystem for Requests {
         name: &OsStr,
         reply: ReplyEntry,
     ) {
-        let name = name.as_bytes().to_vec();
-        let make = move |client: &mut Client| {
-            let new = New::Link(client.target(node.0)?);
-            Some(Call::Create(
-                client.nodes.child(parent.0, &name)?,
-                new,
-                (0, 0),
-            ))
-        };
-        self.call((request, &[]), reply, make, entry);
+        let new = move |client: &Client| Some((New::Link(client.target(node.0)?), 0));
+        self.make(request, Entry::new(parent, name), reply, new);
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove(request, (parent, name), false, reply);
+        self.remove(request, Entry::new(parent, name), false, reply);
     }
 
     fn rmdir(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        self.remove(request, (parent, name), true, reply);
+        self.remove(request, Entry::new(parent, name), true, reply);
     }
 
     fn rename(
@@ -297,21 +276,16 @@ impl Filesystem for Requests {
         _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
-        let [name, new_name] = [name, new_name].map(|name| name.as_bytes().to_vec());
+        let (from, to) = (Entry::new(parent, name), Entry::new(new_parent, new_name));
+        let both = [from.clone(), to.clone()];
         let make = move |client: &mut Client| {
-            let from = client.nodes.child(parent.0, &name)?;
-            Some(Call::Rename(
-                from,
-                client.nodes.child(new_parent.0, &new_name)?,
-                flags.bits(),
-            ))
+            let [from, to] = both.map(|entry| client.nodes.place_of(&entry));
+            Some(Call::Rename(from?, to?, flags.bits()))
         };
-        self.call((request, &[]), reply, make, |client, _, call, _, reply| {
-            if let Call::Rename(from, to, flags) = call {
-                client
-                    .nodes
-                    .renamed(from, to, flags & libc::RENAME_EXCHANGE != 0);
-            }
+        self.call((request, &[]), reply, make, move |client, _, reply| {
+            client
+                .nodes
+                .renamed(&from, &to, flags.bits() & libc::RENAME_EXCHANGE != 0);
             reply.ok();
         });
     }
@@ -330,7 +304,7 @@ impl Filesystem for Requests {
         parent: INodeNo,
         name: &OsStr,
         mode: u32,
-        _: u32,
+        umask: u32,
         flags: i32,
         _: bool,
         _: Owner,
@@ -339,7 +313,7 @@ impl Filesystem for Requests {
         self.open_new(
             request,
             (parent, Some(name)),
-            (flags | libc::O_CREAT, mode),
+            (flags | libc::O_CREAT, mode, umask),
             reply,
         );
     }
@@ -349,7 +323,7 @@ impl Filesystem for Requests {
         request: &Request,
         parent: INodeNo,
         mode: u32,
-        _: u32,
+        umask: u32,
         flags: i32,
         _: bool,
         _: Owner,
@@ -358,7 +332,7 @@ impl Filesystem for Requests {
         self.open_new(
             request,
             (parent, None),
-            (flags | libc::O_TMPFILE, mode),
+            (flags | libc::O_TMPFILE, mode, umask),
             reply,
         );
     }
@@ -374,12 +348,7 @@ impl Filesystem for Requests {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.call(
-            (request, &[]),
-            reply,
-            move |_| Some(Call::Read(handle.0, offset, size)),
-            data,
-        );
+        self.read_file(request, handle, (offset, size), reply);
     }
 
     fn write(
@@ -394,25 +363,24 @@ impl Filesystem for Requests {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        // This kernel does not know what others have appended.
-        let appends = flags.0 & libc::O_APPEND != 0 && !how.contains(WriteFlags::FUSE_WRITE_CACHE);
-        let make = move |_: &mut Client| Some(Call::Write(handle.0, (!appends).then_some(offset)));
-        self.call(
-            (request, bytes),
-            reply,
-            make,
-            |_, _, _, (outcome, _), reply| {
-                if let Outcome::Written(count) = outcome {
-                    reply.written(count);
-                }
-            },
-        );
+        let is_write_back = how.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let write = Write {
+            handle: handle.0,
+            offset,
+            appends: flags.0 & libc::O_APPEND != 0 && !is_write_back,
+            is_write_back,
+            is_synchronous: flags.0 & (libc::O_DSYNC | libc::O_DIRECT) != 0,
+            data: bytes.to_vec(),
+        };
+        self.with(request, move |client, caller| {
+            client.write(caller, write, reply)
+        });
     }
 
     fn readdir(
         &self,
         request: &Request,
-        _: INodeNo,
+        node: INodeNo,
         handle: FileHandle,
         offset: u64,
         reply: ReplyDirectory,
@@ -422,10 +390,11 @@ impl Filesystem for Requests {
             (request, &[]),
             reply,
             make,
-            |_, _, _, (outcome, _), mut reply| {
-                let Outcome::Entries(all) = outcome else {
+            move |client, answer, mut reply| {
+                let Outcome::Entries(all) = answer.outcome else {
                     return;
                 };
+                client.note_listing(node.0);
                 for (inode, next, kind, name) in all {
                     let kind = file_type(u32::from(kind) << 12);
                     if reply.add(INodeNo(inode), next, kind, OsStr::from_bytes(&name)) {
@@ -439,16 +408,15 @@ impl Filesystem for Requests {
 
     fn flush(
         &self,
-        _: &Request,
-        node: INodeNo,
+        request: &Request,
+        _: INodeNo,
         handle: FileHandle,
         owner: LockOwner,
         reply: ReplyEmpty,
     ) {
-        // All writes are at home already, and later requests come after this one.
-        self.0
-            .push(move |client| client.flush(node.0, handle.0, owner.0));
-        reply.ok();
+        self.with(request, move |client, caller| {
+            client.flush(caller, handle.0, owner.0, reply)
+        });
     }
 
     fn release(
@@ -563,7 +531,7 @@ impl Filesystem for Requests {
             (request, &[]),
             reply,
             move |_| Some(Call::Lock(lock)),
-            |_, _, _, (outcome, _), reply| match outcome {
+            |_, answer, reply| match answer.outcome {
                 // A PID of the home node means nothing here.
                 Outcome::Conflict(range) => {
                     let kind = if range.is_exclusive {
@@ -634,8 +602,10 @@ impl Filesystem for Requests {
             (request, &[]),
             reply,
             move |_| Some(Call::Locks(handle.0)),
-            move |client, _, _, (outcome, _), reply| {
-                let Outcome::Locks(all) = outcome else { return };
+            move |client, answer, reply| {
+                let Outcome::Locks(all) = answer.outcome else {
+                    return;
+                };
                 let was_locked = client
                     .files
                     .get(&handle.0)

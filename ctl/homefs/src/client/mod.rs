@@ -1,32 +1,41 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The client: a FUSE daemon that ends with its mounts.
 
+mod cache;
 mod calls;
 mod fallback;
 mod fuse;
+mod locks;
 mod nodes;
+mod notifier;
+mod opens;
 mod queue;
 mod replies;
+mod retries;
+mod writes;
 
-use crate::client::nodes::NodeId;
 use crate::client::nodes::Nodes;
 use crate::client::nodes::Side;
+use crate::client::notifier::Notifier;
+use crate::client::opens::OpenFile;
+use crate::client::retries::Retries;
+use crate::client::writes::Writes;
 use crate::protocol;
 use crate::protocol::failed;
 use crate::protocol::Answer;
-use crate::protocol::Attributes;
+use crate::protocol::Context;
 use crate::protocol::Handle;
-use crate::protocol::LockAction;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Target;
+use crate::protocol::NO_REPLY;
+use crate::store::paths::Roots;
 use crate::store::Store;
 use nix::errno::Errno;
 use nix::sys::prctl;
 use nix::sys::signal::SigSet;
 use pmig_relay::files::ClientOutline;
 use pmig_relay::files::ClientSetup;
-use pmig_relay::files::Place;
 use pmig_relay::frame::Notice;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Mailbox;
@@ -44,45 +53,50 @@ use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::time::Instant;
 
-/// The ID of requests whose answer nobody waits for. FUSE never uses it.
-const NO_REPLY: u64 = 0;
-
 /// The FUSE request and the TID of its task.
 type Caller = (u64, u32);
 
+/// An answer, and where and when it was asked for.
+struct Answered {
+    side: Side,
+    asked_at: Instant,
+    outcome: Outcome,
+    data: Vec<u8>,
+}
+
 /// What is done with an answer.
-type Sequel = Box<dyn FnOnce(&mut Client, Side, &Request, Answer)>;
+type Sequel = Box<dyn FnOnce(&mut Client, Answered)>;
 
 struct Pending {
     tid: u32,
     request: Request,
     side: Side,
+    asked_at: Instant,
     sequel: Sequel,
-}
-
-#[derive(Debug)]
-struct OpenFile {
-    node: NodeId,
-    side: Side,
-    /// What it was opened as, if only for reading.
-    read_only: Option<Attributes>,
-    was_locked: bool,
 }
 
 struct Client {
     setup: ClientSetup,
     stream: Stream,
+    /// This host's own directories, which the mounts cover.
+    local_roots: Roots,
     local: Store,
+    notifier: Notifier,
     nodes: Nodes,
     files: HashMap<Handle, OpenFile>,
     last_handle: Handle,
+    writes: Writes,
     pending: BTreeMap<u64, Pending>,
+    /// The number of requests so far that are not the kernel's.
+    own_requests: u64,
+    retries: Retries,
+    pruned_at: Instant,
     /// `None` while the processes are restored.
     origin: Option<Origin>,
     unlinked_at: Option<Instant>,
+    /// Whether the server has nodes, which one of 0.3.0 has not.
+    is_welcome: bool,
     is_severed: bool,
-    /// Whether the processes have changed something at home, or opened a file that this host does not have.
-    needs_home: bool,
     has_locked: bool,
     is_unmounted: bool,
 }
@@ -97,26 +111,40 @@ pub(crate) fn run(
     prctl::set_name(FILE_CLIENT)?;
     // At a shutdown the processes may write until they end.
     SigSet::all().thread_block()?;
-    crate::become_user(&setup.user)?;
-    let queue = fuse::start(device)?;
+    crate::credentials::become_user(&setup.user)?;
+    let (queue, notifier) = fuse::start(device)?;
     let mut client = Client {
-        local: Store::new(setup.roots.iter().copied().zip(roots)),
+        local_roots: Roots::new(setup.roots.iter().copied().zip(roots)),
+        local: Store::default(),
         setup,
         stream: Stream::default(),
+        notifier,
         nodes: Nodes::default(),
         files: HashMap::new(),
         last_handle: 0,
+        writes: Writes::default(),
         pending: BTreeMap::new(),
+        own_requests: 0,
+        retries: Retries::default(),
+        pruned_at: Instant::now(),
         origin: None,
         unlinked_at: None,
+        is_welcome: false,
         is_severed: false,
-        needs_home: false,
         has_locked: false,
         is_unmounted: false,
     };
+    client.tell(Side::Home, Request::Hello);
     mailbox.sign(mailbox::STARTED);
-    while !client.is_unmounted {
-        let timeouts = [client.watch_link(), client.local.timeout()];
+    // A killed process has not waited for its delayed writes.
+    while !client.is_unmounted || !client.writes.is_idle() {
+        let timeouts = [
+            client.watch_link(),
+            client.send_due_writes(),
+            client.local.timeout(),
+        ];
+        client.prune();
+        client.return_nodes();
         client.stream.flush();
         let mut entries = [mailbox.entry(), client.stream.entry(), queue.entry()];
         job::poll(&mut entries, timeouts.into_iter().flatten().min())?;
@@ -146,33 +174,30 @@ impl Client {
         }
     }
 
-    /// Returns how a node is reached. An open file is still right after a rename or an unlink at home.
-    fn target(&self, id: NodeId) -> Option<Target> {
-        let node = self.nodes.get(id)?;
-        let on = |side: Side| {
-            let mut all = node.handles.iter().copied();
-            all.find(|handle| self.files.get(handle).is_some_and(|own| own.side == side))
-        };
-        let path = || node.place.clone().map(Target::Path);
-        let open = |side| on(side).map(Target::Open);
-        open(self.side())
-            .or_else(path)
-            .or_else(|| open(Side::Local))
+    /// Returns whether requests go to a server that has nodes.
+    fn has_nodes(&self) -> bool {
+        self.is_welcome && !self.is_severed
     }
 
-    /// Returns how a node is opened. The restore knows the twins by their paths.
-    fn target_to_open(&self, id: NodeId) -> Option<Target> {
-        let place = self.nodes.get(id)?.place.clone();
-        let twin = place.filter(|place| self.is_twin(place));
-        twin.map(Target::Path).or_else(|| self.target(id))
+    /// Returns the caller of a request for which no task waits. The kernel's IDs are even.
+    fn own_caller(&mut self) -> Caller {
+        self.own_requests += 1;
+        (2 * self.own_requests + 1, 0)
     }
 
-    fn is_twin(&self, place: &Place) -> bool {
-        self.origin.is_none() && self.setup.twins.contains(place)
+    fn apply_locally(&mut self, id: u64, request: Request, data: &[u8]) -> Option<Answer> {
+        self.local.apply(&self.local_roots, (0, id), request, data)
     }
 
-    /// Carries out a request where it belongs.
-    fn call(&mut self, (id, tid): Caller, request: Request, data: &[u8], sequel: Sequel) {
+    /// Carries out a request where it belongs, after all writes so far.
+    fn call(
+        &mut self,
+        (id, tid): Caller,
+        (mut request, mut context): (Request, Context),
+        data: &[u8],
+        sequel: Sequel,
+    ) {
+        self.send_writes();
         let file = request.handle().and_then(|handle| self.files.get(&handle));
         let side = match &request {
             Request::Open {
@@ -183,17 +208,21 @@ impl Client {
         };
         let mut answer = None;
         match side {
-            Side::Local => answer = self.local.apply(0, id, request.clone(), data),
+            Side::Local => answer = self.apply_locally(id, request.clone(), data),
             Side::Home if self.is_severed => answer = Some(failed(Errno::EIO)),
             Side::Home => {
-                self.needs_home |= !request.only_reads();
-                protocol::send(&mut self.stream, id, &request, data);
+                context.dentries = self.dentries_of(tid, &mut request);
+                match self.is_welcome && context != Context::default() {
+                    true => protocol::send_with(&mut self.stream, id, context, &request, data),
+                    false => protocol::send(&mut self.stream, id, &request, data),
+                }
             }
         }
         let pending = Pending {
             tid,
             request,
             side,
+            asked_at: Instant::now(),
             sequel,
         };
         self.pending.insert(id, pending);
@@ -202,16 +231,17 @@ impl Client {
         }
     }
 
-    /// Carries out a request without an answer.
+    /// Carries out a request without an answer, after all writes so far.
     fn tell(&mut self, side: Side, request: Request) {
+        self.send_writes();
         match side {
-            Side::Local => drop(self.local.apply(0, NO_REPLY, request, &[])),
+            Side::Local => drop(self.apply_locally(NO_REPLY, request, &[])),
             Side::Home if self.is_severed => {}
             Side::Home => protocol::send(&mut self.stream, NO_REPLY, &request, &[]),
         }
     }
 
-    fn finish(&mut self, id: u64, side: Side, answer: Answer) {
+    fn finish(&mut self, id: u64, side: Side, (outcome, data): Answer) {
         let Some(pending) = self.pending.remove(&id) else {
             return;
         };
@@ -219,72 +249,63 @@ impl Client {
         if let (Request::Open { handle, .. }, true) = (&pending.request, is_abandoned) {
             self.tell(pending.side, Request::Close(*handle));
         }
-        (pending.sequel)(self, side, &pending.request, answer);
-    }
-
-    fn new_handle(&mut self) -> Handle {
-        self.last_handle += 1;
-        self.last_handle
-    }
-
-    fn opened(&mut self, handle: Handle, file: OpenFile) {
-        if let Some(node) = self.nodes.get_mut(file.node) {
-            node.handles.push(handle);
-        }
-        self.needs_home =
-            self.needs_home || (file.side == Side::Home && self.twin(&file).is_none());
-        self.files.insert(handle, file);
-    }
-
-    /// Releases the POSIX locks of `owner`, which has closed a file descriptor of `handle`.
-    fn flush(&mut self, node: NodeId, handle: Handle, owner: u64) {
-        let mut all = self
-            .nodes
-            .get(node)
-            .into_iter()
-            .flat_map(|node| &node.handles);
-        let is_locked = all.any(|own| self.files.get(own).is_some_and(|file| file.was_locked));
-        if let Some(side) = self
-            .files
-            .get(&handle)
-            .filter(|_| is_locked)
-            .map(|file| file.side)
-        {
-            self.tell(side, Request::Flush(handle, owner));
-        }
-    }
-
-    fn close(&mut self, handle: Handle) {
-        let Some(file) = self.files.remove(&handle) else {
+        let Some(outcome) = self.retry_if_moved(&pending, outcome) else {
+            protocol::send(&mut self.stream, id, &pending.request, &[]);
+            self.pending.insert(id, pending);
             return;
         };
-        if let Some(node) = self.nodes.get_mut(file.node) {
-            node.handles.retain(|own| *own != handle);
-        }
-        self.tell(file.side, Request::Close(handle));
-    }
-
-    /// Ends the wait for a lock, because its task has a signal. Other requests are as uninterruptible as on a disk.
-    fn interrupt(&mut self, id: u64) {
-        let waits = |own: &&Pending| matches!(own.request, Request::Lock(lock) if lock.action == LockAction::Wait);
-        if let Some(side) = self.pending.get(&id).filter(waits).map(|own| own.side) {
-            self.tell(side, Request::Cancel(id));
-        }
+        let answered = Answered {
+            side,
+            asked_at: pending.asked_at,
+            outcome,
+            data,
+        };
+        (pending.sequel)(self, answered);
     }
 
     fn receive(&mut self) {
         for incoming in self.stream.receive() {
             match incoming {
                 _ if self.is_severed => {}
-                Incoming::Message(Message::File, bytes) => {
-                    if let Some((id, answer)) = protocol::parse::<Outcome>(&bytes) {
-                        let answer = answer.map(|(outcome, data)| (outcome, data.to_vec()));
-                        self.finish(id, Side::Home, answer.unwrap_or(failed(Errno::EIO)));
-                    }
-                }
+                Incoming::Message(Message::File, bytes) => match protocol::parse::<Outcome>(&bytes)
+                {
+                    Some((id, Some((outcome, data)))) => self.handle(id, outcome, data),
+                    Some((id, None)) => self.finish(id, Side::Home, failed(Errno::EIO)),
+                    None => {}
+                },
                 Incoming::Notice(Notice::Severed | Notice::Done) => self.sever(),
                 _ => {}
             }
+        }
+    }
+
+    fn handle(&mut self, id: u64, outcome: Outcome, data: &[u8]) {
+        match outcome {
+            Outcome::Welcome(trouble) => {
+                self.is_welcome = true;
+                if let Some(text) = trouble {
+                    let text = format!("served files are not cached, because the home node cannot watch them: {text}");
+                    self.stream.notify(&Notice::Failed(text));
+                }
+            }
+            Outcome::Changed(all) => all.into_iter().for_each(|change| self.invalidate(change)),
+            outcome => {
+                let numbers = outcome.references();
+                self.nodes.count_references(&numbers);
+                self.finish(id, Side::Home, (outcome, data.to_vec()));
+                numbers
+                    .into_iter()
+                    .for_each(|number| self.nodes.release_unused(number));
+            }
+        }
+    }
+
+    /// Tells the server of the nodes that this end has forgotten.
+    fn return_nodes(&mut self) {
+        /// So many fit a frame.
+        const BATCH: usize = 1 << 16;
+        for some in self.nodes.take_released().chunks(BATCH) {
+            self.tell(Side::Home, Request::Forget(some.to_vec()));
         }
     }
 

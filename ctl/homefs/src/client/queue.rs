@@ -10,7 +10,7 @@ use std::os::fd::AsFd;
 use std::sync::mpsc;
 use std::sync::Arc;
 
-type Work = Box<dyn FnOnce(&mut Client) + Send>;
+pub(super) type Work = Box<dyn FnOnce(&mut Client) + Send>;
 
 #[derive(Clone)]
 pub(super) struct Sender(mpsc::Sender<Work>, Arc<EventFd>);

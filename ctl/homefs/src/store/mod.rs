@@ -2,17 +2,20 @@
 //! Carries out requests on the directories of this host. The requests are not trusted.
 
 mod locks;
-mod paths;
+pub(crate) mod paths;
 #[cfg(test)]
 mod tests;
 
 use crate::protocol::failed;
+use crate::protocol::failure;
 use crate::protocol::Answer;
 use crate::protocol::Handle;
+use crate::protocol::LockAction;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Target;
 use crate::protocol::MAX_DATA;
+use crate::store::locks::deadlock::Waiter;
 use crate::store::locks::Locks;
 use crate::store::paths::Roots;
 use nix::errno::Errno;
@@ -32,22 +35,35 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
+use std::time::Instant;
 
 /// Names a client.
 pub(crate) type SessionId = u32;
 
 /// How often a lock that somebody waits for is tried.
 const LOCK_INTERVAL: Duration = Duration::from_millis(10);
+/// How often the waits are searched for a deadlock, which a process at home may have completed.
+const DEADLOCK_INTERVAL: Duration = Duration::from_millis(200);
 /// The most requests that may wait.
 const MAX_WAITING: usize = 4096;
 
-/// The served directories, and what the sessions have open in them.
-#[derive(Debug)]
+/// What a request has come to.
+pub(crate) enum Done {
+    Answer(Answer),
+    /// The file that it has found, made, opened or changed.
+    File(File),
+    /// [`Store::retry`] answers it.
+    Waiting,
+}
+
+/// What the sessions have open in the served directories.
+#[derive(Debug, Default)]
 pub(crate) struct Store {
-    roots: Roots,
     files: HashMap<(SessionId, Handle), File>,
     locks: Locks,
     waiting: Vec<(SessionId, u64, Request)>,
+    /// When `waiting` was last searched for a deadlock.
+    searched_at: Option<Instant>,
 }
 
 fn offset(number: u64) -> io::Result<i64> {
@@ -55,39 +71,46 @@ fn offset(number: u64) -> io::Result<i64> {
 }
 
 impl Store {
-    pub(crate) fn new(roots: impl Iterator<Item = (u32, OwnedFd)>) -> Self {
-        Self {
-            roots: Roots::new(roots),
-            files: HashMap::new(),
-            locks: Locks::default(),
-            waiting: Vec::new(),
-        }
-    }
-
     /// Takes the open files through which the frozen processes `pids` hold locks.
     pub(crate) fn borrow(&mut self, pids: Vec<u32>, files: Vec<OwnedFd>) {
         self.locks.borrow(pids, files);
     }
 
-    /// Carries out a request. Returns `None` if it has to wait; [`Self::retry`] then answers it.
+    /// Carries out a request whose places start from `roots`. Returns `None` if it has to wait.
     pub(crate) fn apply(
         &mut self,
-        session: SessionId,
-        id: u64,
+        roots: &Roots,
+        call: (SessionId, u64),
         request: Request,
         data: &[u8],
     ) -> Option<Answer> {
-        match self.attempt(session, &request, data) {
-            Ok(None) if self.waiting.len() >= MAX_WAITING => Some(failed(Errno::ENOLCK)),
-            Ok(None) => {
-                self.waiting.push((session, id, request));
-                None
+        let answer = match self.execute(roots, call, request, data) {
+            Ok(Done::Waiting) => return None,
+            Ok(Done::Answer(answer)) => Ok(answer),
+            Ok(Done::File(file)) => {
+                paths::stat(&file).map(|own| (Outcome::Attributes(own), Vec::new()))
             }
-            Ok(answer) => answer,
-            Err(error) => Some(failed(
-                error.raw_os_error().map_or(Errno::EIO, Errno::from_raw),
-            )),
+            Err(error) => Err(error),
+        };
+        Some(answer.unwrap_or_else(|error| failure(&error)))
+    }
+
+    /// Like [`Self::apply`], for a caller that describes files itself.
+    pub(crate) fn execute(
+        &mut self,
+        roots: &Roots,
+        (session, id): (SessionId, u64),
+        request: Request,
+        data: &[u8],
+    ) -> io::Result<Done> {
+        let done = self.attempt(roots, session, &request, data)?;
+        if matches!(done, Done::Waiting) {
+            if self.waiting.len() >= MAX_WAITING {
+                return Err(Errno::ENOLCK.into());
+            }
+            self.waiting.push((session, id, request));
         }
+        Ok(done)
     }
 
     /// Returns when [`Self::retry`] is due.
@@ -97,15 +120,54 @@ impl Store {
 
     /// Returns the answers to requests that have waited long enough.
     pub(crate) fn retry(&mut self) -> Vec<(SessionId, u64, Answer)> {
+        let deadlocked = self.take_deadlocked();
         let all = std::mem::take(&mut self.waiting).into_iter();
         all.filter_map(|(session, id, request)| {
             let answer = match request {
                 Request::Cancel(_) => failed(Errno::EINTR),
-                request => self.apply(session, id, request, &[])?,
+                request => self.apply(&Roots::default(), (session, id), request, &[])?,
             };
             Some((session, id, answer))
         })
+        .chain(deadlocked)
         .collect()
+    }
+
+    /// Ends the latest wait that is part of a deadlock, and returns its answer.
+    fn take_deadlocked(&mut self) -> Option<(SessionId, u64, Answer)> {
+        if self.waiting.is_empty()
+            || self
+                .searched_at
+                .is_some_and(|at| at.elapsed() < DEADLOCK_INTERVAL)
+        {
+            return None;
+        }
+        self.searched_at = Some(Instant::now());
+        let waiter =
+            |(index, (session, _, request)): (usize, &(SessionId, u64, Request))| match request {
+                Request::Lock(lock) if lock.action == LockAction::Wait && !lock.is_whole => {
+                    let inode = paths::inode(self.file(*session, lock.handle).ok()?).ok()?;
+                    Some((index, Waiter::new(*session, inode, lock)))
+                }
+                _ => None,
+            };
+        let (indices, waiters): (Vec<_>, Vec<_>) =
+            self.waiting.iter().enumerate().filter_map(waiter).unzip();
+        // After an error the next search finds it.
+        let found = self.locks.deadlocked(&waiters).ok()??;
+        let (session, id, _) = self.waiting.remove(*indices.get(found)?);
+        Some((session, id, failed(Errno::EDEADLK)))
+    }
+
+    /// Notes that a shared mapping of an open file has been written to.
+    pub(crate) fn note_write_back(&mut self, session: SessionId, handle: Handle) -> io::Result<()> {
+        let inode = paths::inode(self.file(session, handle)?)?;
+        self.locks.seize(inode)
+    }
+
+    /// Returns whether a lock owner has an open file of its own on this inode.
+    pub(crate) fn has_lock_holder(&self, file: &File) -> io::Result<bool> {
+        Ok(self.locks.has_holder(paths::inode(file)?))
     }
 
     /// Closes the files of a session.
@@ -115,35 +177,31 @@ impl Store {
         self.locks.end(session);
     }
 
-    fn file(&self, session: SessionId, handle: Handle) -> io::Result<&File> {
+    pub(crate) fn file(&self, session: SessionId, handle: Handle) -> io::Result<&File> {
         Ok(self.files.get(&(session, handle)).ok_or(Errno::EBADF)?)
-    }
-
-    /// Returns a file descriptor of the target, which may have `O_PATH`.
-    fn find(&self, session: SessionId, target: &Target) -> io::Result<File> {
-        match target {
-            Target::Path(place) => self.roots.find(place),
-            Target::Open(handle) => self.file(session, *handle)?.try_clone(),
-        }
     }
 
     fn attempt(
         &mut self,
+        roots: &Roots,
         session: SessionId,
         request: &Request,
         data: &[u8],
-    ) -> io::Result<Option<Answer>> {
-        let find = |target| self.find(session, target);
+    ) -> io::Result<Done> {
         let file = |handle: &Handle| self.file(session, *handle);
-        let stat = |file: &File| paths::stat(file).map(Outcome::Attributes);
+        // The result may have `O_PATH`.
+        let find = |target: &Target| match target {
+            Target::Path(place) => roots.find(place),
+            Target::Open(handle) => file(handle)?.try_clone(),
+        };
         let done = |()| Outcome::Done;
         let mut bytes = Vec::new();
         let outcome = match request {
-            Request::Stat(target) => stat(&find(target)?)?,
+            Request::Stat(target) => return find(target).map(Done::File),
             Request::Change(target, changes) => {
                 let found = find(target)?;
                 paths::change(&found, changes)?;
-                stat(&found)?
+                return Ok(Done::File(found));
             }
             Request::Access(target, mask) => {
                 let mask = AccessFlags::from_bits_truncate(*mask);
@@ -167,13 +225,13 @@ impl Store {
                 ])
             }
             Request::Create(place, new, creator) => {
-                stat(&self.roots.create(place, new, *creator, find)?)?
+                return roots.create(place, new, *creator, find).map(Done::File);
             }
             Request::Remove {
                 place,
                 is_directory,
-            } => self.roots.remove(place, *is_directory).map(done)?,
-            Request::Rename(from, to, flags) => self.roots.rename(from, to, *flags).map(done)?,
+            } => roots.remove(place, *is_directory).map(done)?,
+            Request::Rename(from, to, flags) => roots.rename(from, to, *flags).map(done)?,
             Request::Open {
                 handle,
                 target,
@@ -182,12 +240,12 @@ impl Store {
                 creator,
             } => {
                 let opened = match target {
-                    Target::Path(place) => self.roots.open(place, *flags, *mode, *creator)?,
+                    Target::Path(place) => roots.open(place, *flags, *mode, *creator)?,
                     Target::Open(other) => paths::reopen(file(other)?, *flags)?,
                 };
-                let outcome = stat(&opened)?;
+                let found = opened.try_clone()?;
                 self.files.insert((session, *handle), opened);
-                outcome
+                return Ok(Done::File(found));
             }
             Request::Close(handle) => {
                 self.files.remove(&(session, *handle));
@@ -231,8 +289,10 @@ impl Store {
             }
             Request::Lock(lock) => {
                 let file = file(&lock.handle)?.try_clone()?;
-                let outcome = self.locks.apply(session, &file, lock)?;
-                return Ok(outcome.map(|outcome| (outcome, bytes)));
+                match self.locks.apply(session, &file, lock)? {
+                    Some(outcome) => outcome,
+                    None => return Ok(Done::Waiting),
+                }
             }
             Request::Flush(handle, owner) => {
                 let inode = paths::inode(file(handle)?)?;
@@ -247,7 +307,10 @@ impl Store {
                 Outcome::Done
             }
             Request::Locks(handle) => Outcome::Locks(self.locks.of(session, *handle)?),
+            Request::Hello | Request::With(_) | Request::Forget(_) | Request::Prefetch(_) => {
+                return Err(Errno::EOPNOTSUPP.into())
+            }
         };
-        Ok(Some((outcome, bytes)))
+        Ok(Done::Answer((outcome, bytes)))
     }
 }

@@ -33,6 +33,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
+use std::rc::Rc;
 
 /// The open flags that apply here. Each write says whether it appends, and the buffers are not aligned for `O_DIRECT`.
 const FLAGS: i32 = libc::O_ACCMODE | libc::O_TRUNC | libc::O_SYNC | libc::O_DIRECTORY;
@@ -40,10 +41,11 @@ const FLAGS: i32 = libc::O_ACCMODE | libc::O_TRUNC | libc::O_SYNC | libc::O_DIRE
 /// A device and an inode number.
 pub(super) type Inode = (u64, u64);
 
-#[derive(Debug)]
-pub(super) struct Roots(HashMap<u32, OwnedFd>);
+/// The files that places start from.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Roots(pub(crate) HashMap<u32, Rc<File>>);
 
-pub(super) fn stat(file: &File) -> io::Result<Attributes> {
+pub(crate) fn stat(file: &File) -> io::Result<Attributes> {
     let own = file.metadata()?;
     Ok(Attributes {
         device: own.dev(),
@@ -67,17 +69,28 @@ pub(super) fn inode(file: &File) -> io::Result<Inode> {
 }
 
 /// Returns the procfs link to a file. Following it ends at that file, even if it is a symlink.
-pub(super) fn link(file: &File) -> io::Result<CString> {
+pub(crate) fn link(file: &File) -> io::Result<CString> {
     Ok(CString::new(procfs::path::own_fd(file.as_raw_fd()))?)
 }
 
 /// Opens a regular file or a directory again. Opening a device or a FIFO could block, or do more.
-pub(super) fn reopen(file: &File, flags: i32) -> io::Result<File> {
+pub(crate) fn reopen(file: &File, flags: i32) -> io::Result<File> {
     if ![libc::S_IFREG, libc::S_IFDIR].contains(&(stat(file)?.mode & libc::S_IFMT)) {
         return Err(Errno::EACCES.into());
     }
     let flags = OFlag::from_bits_retain(flags & FLAGS) | OFlag::O_CLOEXEC;
     Ok(fcntl::open(link(file)?.as_c_str(), flags, Mode::empty())?.into())
+}
+
+/// Opens what is at `path` beneath `root`, with `O_PATH`.
+pub(crate) fn resolve(root: &File, path: &[u8]) -> io::Result<File> {
+    if path.is_empty() {
+        return root.try_clone();
+    }
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
+    Ok(fcntl::openat2(root, path, how)?.into())
 }
 
 pub(super) fn change(file: &File, changes: &Changes) -> io::Result<()> {
@@ -117,19 +130,16 @@ fn give(file: &File, (uid, gid): Creator) -> io::Result<()> {
 }
 
 impl Roots {
-    pub(super) fn new(roots: impl Iterator<Item = (u32, OwnedFd)>) -> Self {
-        Self(roots.collect())
+    pub(crate) fn new(roots: impl Iterator<Item = (u32, OwnedFd)>) -> Self {
+        Self(
+            roots
+                .map(|(index, root)| (index, Rc::new(root.into())))
+                .collect(),
+        )
     }
 
     fn resolve(&self, root: u32, path: &[u8]) -> io::Result<File> {
-        let root = self.0.get(&root).ok_or(Errno::ENOENT)?;
-        if path.is_empty() {
-            return root.try_clone().map(File::from);
-        }
-        let how = OpenHow::new()
-            .flags(OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
-            .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
-        Ok(fcntl::openat2(root, path, how)?.into())
+        resolve(self.0.get(&root).ok_or(Errno::ENOENT)?, path)
     }
 
     /// Opens a file with `O_PATH`.

@@ -4,7 +4,6 @@
 use super::*;
 use crate::protocol::Changes;
 use crate::protocol::Lock;
-use crate::protocol::LockAction;
 use crate::protocol::New;
 use pmig_relay::files::LockRange;
 use pmig_relay::files::Place;
@@ -12,14 +11,19 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use tempfile::TempDir;
 
+type Served = (Store, Roots);
+
 /// Returns a directory with `secret` and the served directory `job`, which has `data`.
-fn store() -> (TempDir, Store) {
+fn store() -> (TempDir, Served) {
     let top = tempfile::tempdir().expect("a directory");
     fs::create_dir(top.path().join("job")).expect("made");
     fs::write(top.path().join("secret"), "secret").expect("written");
     fs::write(top.path().join("job/data"), "data").expect("written");
     let root = File::open(top.path().join("job")).expect("opened");
-    (top, Store::new([(0, root.into())].into_iter()))
+    (
+        top,
+        (Store::default(), Roots::new([(0, root.into())].into_iter())),
+    )
 }
 
 fn place(path: &str) -> Place {
@@ -37,14 +41,15 @@ fn open(path: &str, flags: i32) -> Request {
     }
 }
 
-fn outcome(store: &mut Store, session: SessionId, request: Request) -> Option<Outcome> {
+fn outcome(store: &mut Served, session: SessionId, request: Request) -> Option<Outcome> {
     store
-        .apply(session, 7, request, b"more")
+        .0
+        .apply(&store.1, (session, 7), request, b"more")
         .map(|(outcome, _)| outcome)
 }
 
 fn lock(
-    store: &mut Store,
+    store: &mut Served,
     session: SessionId,
     is_whole: bool,
     action: LockAction,
@@ -136,12 +141,12 @@ fn a_lock_is_never_free_between_two_sessions() {
         let (done, busy) = (Some(Outcome::Done), Some(Outcome::Failed(libc::EAGAIN)));
         assert_eq!(lock(&mut store, 1, is_whole, LockAction::Try), done);
         assert_eq!(lock(&mut store, 2, is_whole, LockAction::Restore), done);
-        store.end(1);
+        store.0.end(1);
         assert_eq!(lock(&mut store, 3, is_whole, LockAction::Try), busy);
         assert_eq!(lock(&mut store, 3, is_whole, LockAction::Wait), None);
-        assert_eq!(store.retry(), []);
+        assert_eq!(store.0.retry(), []);
         outcome(&mut store, 2, Request::Close(1));
-        assert_eq!(store.retry(), [(3, 7, (Outcome::Done, Vec::new()))]);
+        assert_eq!(store.0.retry(), [(3, 7, (Outcome::Done, Vec::new()))]);
     }
 }
 
@@ -153,8 +158,8 @@ fn a_wait_for_a_lock_can_be_cancelled() {
     outcome(&mut store, 1, open("data", libc::O_RDONLY));
     assert_eq!(lock(&mut store, 1, true, LockAction::Wait), None);
     outcome(&mut store, 1, Request::Cancel(7));
-    assert_eq!(store.retry(), [(1, 7, failed(Errno::EINTR))]);
-    assert_eq!(store.timeout(), None);
+    assert_eq!(store.0.retry(), [(1, 7, failed(Errno::EINTR))]);
+    assert_eq!(store.0.timeout(), None);
 }
 
 #[test]

@@ -27,14 +27,15 @@ use std::os::fd::AsFd;
 use std::time::Duration;
 use zerocopy::FromZeros;
 
-/// A client's mounts have this FUSE subtype, followed by its PID.
-pub(super) const SUBTYPE: &str = "pmig-home-";
 /// How long a client may take to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// Returns the PID in the type of a mount. Any user can name one so.
 fn named_client(mount: &MountInfo) -> Option<u32> {
-    let pid = mount.kind.strip_prefix("fuse.")?.strip_prefix(SUBTYPE)?;
+    let pid = mount
+        .kind
+        .strip_prefix("fuse.")?
+        .strip_prefix(program::FUSE_SUBTYPE)?;
     pid.parse().ok()
 }
 

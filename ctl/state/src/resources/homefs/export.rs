@@ -56,6 +56,7 @@ impl Export {
         files.push(theirs);
         let server = Spawned::new(FILE_SERVER)?;
         scope::adopt_relay(server.pid)?;
+        server.exempt_from_oom_killer()?;
         server.start(FilesSetup::Server(image.user.clone()), &files)?;
         Ok(Self {
             server,

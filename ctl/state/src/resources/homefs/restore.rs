@@ -2,7 +2,6 @@
 //! Starts the client on the destination, and mounts the served directories for the processes.
 
 use std::ffi::CString;
-use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
@@ -20,12 +19,10 @@ use nix::sys::stat::Mode;
 use nix::unistd;
 use pmig_core::obstacle::destination;
 use pmig_relay::files::ClientSetup;
-use pmig_relay::files::FilesSetup;
 use pmig_relay::program;
 use pmig_relay::program::Spawned;
 use pmig_sys::file;
 use pmig_sys::mount;
-use pmig_sys::mount::FileSystem;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_sys::setns;
@@ -46,13 +43,10 @@ use crate::resources::cgroup::scope;
 use crate::resources::files::identity;
 use crate::resources::files::symlinks;
 use crate::resources::files::symlinks::Parent;
-use crate::resources::homefs::capture::SUBTYPE;
 use crate::resources::homefs::export;
 use crate::resources::homefs::image::HomefsImage;
 use crate::resources::homefs::image::ServedDirectory;
 use crate::resources::namespaces::prepare::PreparedNamespaces;
-
-const DEVICE: &str = "/dev/fuse";
 
 const IS_SHARED: &str = "it is on a network file system here";
 const IS_HOME: &str = "this is the home node";
@@ -79,7 +73,7 @@ fn flaw(path: &[u8]) -> Option<&'static str> {
         path_of(path).symlink_metadata().is_ok(),
         CString::new(nearest).ok()?,
     );
-    if program::open().is_err() || !std::path::Path::new(DEVICE).exists() {
+    if program::open().is_err() || !std::path::Path::new(program::FUSE_DEVICE).exists() {
         Some("this host lacks pmig-relay or /dev/fuse")
     } else if exists
         && symlinks::resolve(path, true)
@@ -183,23 +177,10 @@ fn make_mount_point(directory: &ServedDirectory) -> io::Result<()> {
 /// Starts a client. Returns it with a detached mount of its file system.
 fn start(tree: &Tree, image: &HomefsImage) -> io::Result<(Spawned, OwnedFd)> {
     image.directories.iter().try_for_each(make_mount_point)?;
-    let mut files = export::open_all(image)?;
-    let device = File::options().read(true).write(true).open(DEVICE)?;
+    let roots = export::open_all(image)?;
     let client = Spawned::new(program::FILE_CLIENT)?;
     scope::adopt_relay(client.pid)?;
-    let system = FileSystem::new(c"fuse")?;
-    let options = format!(
-        "fd={},subtype={SUBTYPE}{},source=pmig,rootmode=40000,user_id=0,group_id=0,allow_other",
-        device.as_raw_fd(),
-        client.pid
-    );
-    // A server of root allows everything, also to tasks that have dropped their privileges.
-    let checked = (image.user.uid == 0).then_some("default_permissions");
-    options
-        .split(',')
-        .chain(checked)
-        .try_for_each(|option| system.set(option))?;
-    let top = system.mount(libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV)?;
+    client.exempt_from_oom_killer()?;
     let uses = tree.uses();
     let is_code = |of: &&OpenFile| uses.descriptors(of.id()).is_empty() && !of.is_writable();
     let mapped = tree.files.iter().filter(is_code);
@@ -210,8 +191,7 @@ fn start(tree: &Tree, image: &HomefsImage) -> io::Result<(Spawned, OwnedFd)> {
         twins: twins.collect(),
         image: image.to_bytes(),
     };
-    files.push(device.into());
-    client.start(FilesSetup::Client(setup), &files)?;
+    let top = client.mount(setup, roots)?;
     Ok((client, top))
 }
 

@@ -7,10 +7,15 @@
 //! The POSIX locks of a frozen process end with it instead. For a write lock a thread waits in the kernel, which queues
 //! later waiters behind it (`__locks_insert_block()`, fs/locks.c).
 
+pub(super) mod deadlock;
+mod mapped;
+
+use crate::credentials;
 use crate::protocol::Handle;
 use crate::protocol::Lock;
 use crate::protocol::LockAction;
 use crate::protocol::Outcome;
+use crate::store::locks::mapped::Mapped;
 use crate::store::paths;
 use crate::store::paths::Inode;
 use crate::store::SessionId;
@@ -60,6 +65,19 @@ pub(super) struct Locks {
     borrowed: Vec<Rc<File>>,
     /// The owner that has last tested a lock through each handle.
     testers: HashMap<(SessionId, Handle), u64>,
+    mapped: HashMap<Inode, Mapped>,
+}
+
+/// Opens a file again for a new lock owner.
+fn open_for_owner(through: &File, is_whole: bool) -> io::Result<File> {
+    let access = fcntl(through, FcntlArg::F_GETFL)? & libc::O_ACCMODE;
+    // Its later POSIX locks may be of either type.
+    let both = (!is_whole).then(|| paths::reopen(through, libc::O_RDWR).ok());
+    match both.flatten() {
+        Some(file) => Ok(file),
+        // An open file can be locked whatever its mode has become.
+        None => credentials::as_root(|| paths::reopen(through, access)),
+    }
 }
 
 fn raw(range: LockRange, is_unlock: bool) -> libc::flock {
@@ -144,7 +162,8 @@ impl Locks {
         match lock.action {
             LockAction::Test => {
                 self.testers.insert((session, lock.handle), lock.owner);
-                let file = self.holders.get(&key).map_or(through, |own| &own.file);
+                let other = self.shadow(key).unwrap_or(through);
+                let file = self.holders.get(&key).map_or(other, |own| &own.file);
                 return Ok(match conflict(file, lock.range)? {
                     Some((_, pid)) if self.frozen.contains(&pid) => None,
                     Some((range, _)) => Some(Outcome::Conflict(range)),
@@ -160,18 +179,28 @@ impl Locks {
                     return Ok(Some(Outcome::Done));
                 }
             }
+            LockAction::Try | LockAction::Wait if self.is_incoherent(key) => {
+                return Err(Errno::ENOLCK.into())
+            }
             _ => {}
         }
         let file = match self.holders.get(&key) {
             Some(holder) => holder.file.clone(),
-            // Its later locks may be of either type.
-            None => Rc::new(paths::reopen(through, libc::O_RDWR).or_else(|_| {
-                let flags = fcntl(through, FcntlArg::F_GETFL)?;
-                paths::reopen(through, flags & libc::O_ACCMODE)
-            })?),
+            None => Rc::new(open_for_owner(
+                self.shadow(key).unwrap_or(through),
+                key.is_whole,
+            )?),
         };
         self.insert(key, lock, file.clone());
-        self.set(key, lock, &file)
+        let outcome = self.set(key, lock, &file);
+        if lock.action == LockAction::Unlock {
+            self.release_unlocked();
+        }
+        outcome
+    }
+
+    pub(super) fn has_holder(&self, inode: Inode) -> bool {
+        self.holders.keys().any(|key| key.inode == inode)
     }
 
     fn insert(&mut self, key: Key, lock: &Lock, file: Rc<File>) {
@@ -224,8 +253,9 @@ impl Locks {
 
     /// Returns the open file that holds exactly this lock for the owner's predecessor.
     fn predecessor(&mut self, key: Key, range: LockRange) -> Option<Rc<File>> {
+        let locked = self.shadow(key).map_or(Ok(key.inode), paths::inode).ok()?;
         let has_it = |file: &Rc<File>| {
-            paths::inode(file).is_ok_and(|inode| inode == key.inode)
+            paths::inode(file).is_ok_and(|inode| inode == locked)
                 && held(file, key.is_whole).is_ok_and(|all| all.contains(&range))
         };
         if let Some(own) = self.holders.get(&key).filter(|own| has_it(&own.file)) {
@@ -250,6 +280,7 @@ impl Locks {
             owner,
             is_whole: false,
         });
+        self.release_unlocked();
     }
 
     /// Releases the locks of an open file.
@@ -257,11 +288,13 @@ impl Locks {
         self.testers.remove(&(session, handle));
         self.holders
             .retain(|key, holder| (key.session, holder.handle) != (session, handle));
+        self.release_unlocked();
     }
 
     pub(super) fn end(&mut self, session: SessionId) {
         self.testers.retain(|(own, _), _| *own != session);
         self.holders.retain(|key, _| key.session != session);
+        self.release_unlocked();
     }
 
     /// Returns the locks that were taken through a handle. FUSE does not tell an OFD lock from a POSIX lock, so the caller

@@ -1,0 +1,274 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Decides how long the kernel may cache entries and attributes, ends that when the server tells of a change, and
+//! prefetches them.
+
+use crate::client::nodes::Entry;
+use crate::client::nodes::NodeId;
+use crate::client::nodes::Side;
+use crate::client::Answered;
+use crate::client::Client;
+use crate::protocol::Attributes;
+use crate::protocol::Change;
+use crate::protocol::Context;
+use crate::protocol::Outcome;
+use crate::protocol::Request;
+use crate::protocol::Status;
+use crate::protocol::Time;
+use crate::protocol::CACHE_TIME;
+use std::time::Duration;
+use std::time::Instant;
+
+/// A task may have used a dentry this long before its request arrives.
+const WALK_TIME: Duration = Duration::from_secs(2);
+/// After so many lookups in a directory that was listed, its other files are prefetched.
+const PREFETCH_AFTER: u8 = 2;
+/// With more nodes than this, idle files give their numbers back.
+const MANY_NODES: usize = 1 << 16;
+
+/// The size, mtime and ctime.
+pub(super) type Stamp = (u64, Time, Time);
+
+pub(super) fn stamp(own: &Attributes) -> Stamp {
+    (own.size, own.times[1], own.times[2])
+}
+
+/// What is cached of a node.
+#[derive(Debug, Default)]
+pub(super) struct Cached {
+    /// Until when the kernel may use its dentry, and its attributes, without asking.
+    entry_until: Option<Instant>,
+    attributes_until: Option<Instant>,
+    /// Whether those attributes have changed since.
+    is_stale: bool,
+    /// Whether its next lookup needs no request.
+    is_prefetched: bool,
+    /// For a directory that was listed: the lookups since.
+    lookups: Option<u8>,
+    /// The version of the file that the page cache has.
+    pub(super) pages: Option<Stamp>,
+    /// The data that has come with an open, until the kernel has read it.
+    pub(super) content: Option<Vec<u8>>,
+    /// See [`Status::is_exclusive`].
+    pub(super) is_exclusive: bool,
+    /// How many requests to write it are not answered yet.
+    pub(super) writes: u32,
+}
+
+fn left(until: Option<Instant>) -> Duration {
+    until.map_or(Duration::ZERO, |end| {
+        end.saturating_duration_since(Instant::now())
+    })
+}
+
+impl Cached {
+    /// Returns whether a request may have come through a dentry that the server was not asked about.
+    pub(super) fn may_have_dentry(&self) -> bool {
+        !left(self.entry_until.map(|end| end + WALK_TIME)).is_zero()
+    }
+
+    pub(super) fn entry_time(&self) -> Duration {
+        left(self.entry_until)
+    }
+
+    pub(super) fn attributes_time(&self) -> Duration {
+        left(self.attributes_until.filter(|_| !self.is_stale))
+    }
+
+    /// Notes that the file has changed, or is about to.
+    pub(super) fn outdate(&mut self) {
+        (self.is_stale, self.is_prefetched, self.content) = (true, false, None);
+    }
+}
+
+impl Client {
+    /// Returns until when an answer may be cached. Nothing is before the commit: the processes still change files at home.
+    fn cache_end(&self, answer: &Answered) -> Option<Instant> {
+        self.origin.as_ref().map(|_| answer.asked_at + CACHE_TIME)
+    }
+
+    /// Stores the attributes in an answer.
+    pub(super) fn refresh(&mut self, id: NodeId, status: &Status, answer: &Answered) {
+        let end = self.cache_end(answer);
+        let Some(node) = self.nodes.get_mut(id) else {
+            return;
+        };
+        // A later write would have changed them.
+        let until = end.filter(|_| status.is_watched && node.cached.writes == 0);
+        let was_cached = !node.cached.attributes_time().is_zero();
+        if was_cached && (until.is_none() || stamp(&node.attributes) != stamp(&status.attributes)) {
+            self.notifier.invalidate_attributes(id);
+        }
+        node.attributes = status.attributes;
+        (node.cached.attributes_until, node.cached.is_stale) = (until, false);
+        node.cached.is_exclusive = status.is_exclusive && end.is_some();
+    }
+
+    /// Returns the node of a file that an answer has found by `entry`.
+    pub(super) fn found(
+        &mut self,
+        entry: Option<&Entry>,
+        status: &Status,
+        answer: &Answered,
+    ) -> NodeId {
+        // A node has one entry that is checked, so no other may stay cached.
+        let known = status
+            .number
+            .and_then(|number| self.nodes.get(self.nodes.with_number(number)?));
+        let old = known
+            .filter(|node| node.cached.may_have_dentry())
+            .and_then(|node| node.entry.clone());
+        if let Some(old) = old.filter(|old| Some(old) != entry) {
+            self.notifier.expire_entry(old);
+        }
+        let id = self.nodes.found(entry, answer.side, status);
+        self.refresh(id, status, answer);
+        let until = self.cache_end(answer).filter(|_| status.is_entry_watched);
+        if let Some(node) = self.nodes.get_mut(id) {
+            (node.cached.entry_until, node.cached.is_prefetched) = (until, false);
+        }
+        id
+    }
+
+    pub(super) fn invalidate(&mut self, change: Change) {
+        let (Change::Attributes(number)
+        | Change::Data(number)
+        | Change::Entry(number, _)
+        | Change::Directory(number, _)) = change;
+        let Some(id) = self.nodes.with_number(number) else {
+            return;
+        };
+        match change {
+            Change::Attributes(_) => self.invalidate_inode(id, false),
+            Change::Data(_) => self.invalidate_inode(id, true),
+            Change::Entry(_, name) => {
+                let entry = Entry { parent: id, name };
+                if let Some(node) = self
+                    .nodes
+                    .with_entry(&entry)
+                    .and_then(|id| self.nodes.get_mut(id))
+                {
+                    node.cached.is_prefetched = false;
+                }
+                self.notifier.expire_entry(entry);
+            }
+            Change::Directory(_, own) => {
+                if let Some(node) = self.nodes.get_mut(id) {
+                    (node.attributes, node.cached.is_stale) = (own, false);
+                }
+            }
+        }
+    }
+
+    fn invalidate_inode(&mut self, id: NodeId, with_pages: bool) {
+        let Some(node) = self.nodes.get_mut(id) else {
+            return;
+        };
+        node.cached.outdate();
+        node.cached.is_exclusive = false;
+        self.notifier.invalidate_attributes(id);
+        if with_pages {
+            node.cached.pages = None;
+            // The next open drops those of a closed file.
+            if !node.handles.is_empty() {
+                self.notifier.invalidate_pages(id);
+            }
+        }
+    }
+
+    /// Ends the caching of an entry that no longer leads to its node.
+    pub(super) fn expire_entry_of(&mut self, id: NodeId) {
+        if let Some(node) = self
+            .nodes
+            .get_mut(id)
+            .filter(|node| !node.cached.entry_time().is_zero())
+        {
+            (node.cached.entry_until, node.cached.is_prefetched) = (Some(Instant::now()), false);
+            node.entry
+                .iter()
+                .for_each(|entry| self.notifier.expire_entry(entry.clone()));
+        }
+    }
+
+    /// Ends the caching of all entries and attributes.
+    pub(super) fn invalidate_all(&mut self) {
+        let all: Vec<NodeId> = self.nodes.iter().map(|(id, _)| id).collect();
+        for id in all {
+            self.expire_entry_of(id);
+            self.invalidate_inode(id, false);
+        }
+    }
+
+    pub(super) fn note_listing(&mut self, directory: NodeId) {
+        if let Some(node) = self.nodes.get_mut(directory) {
+            node.cached.lookups = Some(0);
+        }
+    }
+
+    /// Returns the node of an entry that was prefetched. That answers one lookup.
+    pub(super) fn take_prefetched(&mut self, entry: &Entry) -> Option<NodeId> {
+        let id = self.nodes.with_entry(entry)?;
+        let cached = &mut self.nodes.get_mut(id)?.cached;
+        (std::mem::take(&mut cached.is_prefetched) && !cached.entry_time().is_zero()).then_some(id)
+    }
+
+    /// Before a lookup: prefetches the files of a directory that the processes seem to go through.
+    pub(super) fn prefetch(&mut self, parent: NodeId) {
+        let is_possible = self.has_nodes() && self.origin.is_some();
+        let Some(node) = self.nodes.get_mut(parent).filter(|_| is_possible) else {
+            return;
+        };
+        node.cached.lookups = node.cached.lookups.map(|count| count + 1);
+        let is_due = node
+            .cached
+            .lookups
+            .take_if(|count| *count >= PREFETCH_AFTER)
+            .is_some();
+        let Some(number) = node.number.filter(|_| is_due) else {
+            return;
+        };
+        let sequel = move |client: &mut Self, mut answer: Answered| {
+            let Outcome::Prefetched(all) = std::mem::replace(&mut answer.outcome, Outcome::Done)
+            else {
+                return;
+            };
+            for (name, status) in all
+                .into_iter()
+                .filter(|(_, status)| status.is_entry_watched)
+            {
+                let id = client.found(Some(&Entry { parent, name }), &status, &answer);
+                client
+                    .nodes
+                    .get_mut(id)
+                    .into_iter()
+                    .for_each(|node| node.cached.is_prefetched = true);
+            }
+        };
+        let caller = self.own_caller();
+        self.call(
+            caller,
+            (Request::Prefetch(number), Context::default()),
+            &[],
+            Box::new(sequel),
+        );
+    }
+
+    /// Bounds the nodes that the server keeps. The kernel never forgets a prefetched one, and others only for lack of memory.
+    pub(super) fn prune(&mut self) {
+        if self.pruned_at.elapsed() < CACHE_TIME || self.side() == Side::Local {
+            return;
+        }
+        self.pruned_at = Instant::now();
+        let are_many = self.nodes.numbered() > MANY_NODES;
+        let idle = self.nodes.iter().filter(|(_, node)| {
+            node.handles.is_empty()
+                && !node.attributes.is_directory()
+                && !node.cached.may_have_dentry()
+        });
+        for id in idle.map(|(id, _)| id).collect::<Vec<_>>() {
+            self.nodes.forget(id, 0);
+            if are_many {
+                self.nodes.drop_number(id);
+            }
+        }
+    }
+}

@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Takes file locks at the server. As on NFS, mapped pages are written back before a lock is given up, and cached pages are
+//! dropped once one is taken.
+
+use crate::client::calls::sequel;
+use crate::client::calls::Requests;
+use crate::client::nodes::NodeId;
+use crate::client::Caller;
+use crate::client::Client;
+use crate::client::Pending;
+use crate::protocol::Context;
+use crate::protocol::Lock;
+use crate::protocol::LockAction;
+use crate::protocol::Request as Call;
+use fuser::Errno;
+use fuser::FileHandle;
+use fuser::LockOwner;
+use fuser::ReplyEmpty;
+use fuser::Request;
+use pmig_relay::files::LockRange;
+
+impl Client {
+    /// Returns whether a file goes through the page cache, and whether it could be written there.
+    fn page_use(&self, id: NodeId) -> (bool, bool) {
+        let handles = self
+            .nodes
+            .get(id)
+            .into_iter()
+            .flat_map(|node| &node.handles);
+        let mut cached = handles
+            .filter_map(|handle| self.files.get(handle))
+            .filter(|file| file.is_cached)
+            .peekable();
+        (
+            cached.peek().is_some(),
+            cached.any(|file| file.read_only.is_none()),
+        )
+    }
+
+    fn lock(&mut self, caller: Caller, node: NodeId, lock: Lock, reply: ReplyEmpty) {
+        let is_taken = matches!(lock.action, LockAction::Try | LockAction::Wait);
+        let then = move |client: &mut Self, _, reply: ReplyEmpty| match is_taken
+            && client.page_use(node).0
+        {
+            true => client
+                .notifier
+                .after_invalidating_pages(node, |_| reply.ok()),
+            false => reply.ok(),
+        };
+        self.call(
+            caller,
+            (Call::Lock(lock), Context::default()),
+            &[],
+            sequel(reply, then),
+        );
+    }
+
+    /// Ends the wait for a lock, because its task has a signal. Other requests are as uninterruptible as on a disk.
+    pub(super) fn interrupt(&mut self, id: u64) {
+        let waits = |own: &&Pending| matches!(own.request, Call::Lock(lock) if lock.action == LockAction::Wait);
+        if let Some(side) = self.pending.get(&id).filter(waits).map(|own| own.side) {
+            self.tell(side, Call::Cancel(id));
+        }
+    }
+}
+
+impl Requests {
+    pub(super) fn lock(&self, request: &Request, mut lock: Lock, reply: ReplyEmpty) {
+        self.with(request, move |client, caller| {
+            if client.origin.is_none() && lock.action == LockAction::Try {
+                lock.action = LockAction::Restore;
+            }
+            client.has_locked = true;
+            let Some(file) = client.files.get_mut(&lock.handle) else {
+                return reply.error(Errno::EBADF);
+            };
+            let (node, was_locked) = (file.node, std::mem::replace(&mut file.was_locked, true));
+            // A wait is sent at once, so that a signal finds it.
+            let may_release =
+                was_locked && matches!(lock.action, LockAction::Try | LockAction::Unlock);
+            match may_release && client.page_use(node).1 {
+                true => client
+                    .notifier
+                    .after_invalidating_pages(node, move |client| {
+                        client.lock(caller, node, lock, reply)
+                    }),
+                false => client.lock(caller, node, lock, reply),
+            }
+        });
+    }
+}
+
+/// Returns a request for a POSIX or OFD lock of type `kind`.
+pub(super) fn lock_of(
+    (handle, owner, pid): (FileHandle, LockOwner, u32),
+    (start, last): (u64, u64),
+    kind: i32,
+    may_wait: bool,
+) -> Lock {
+    Lock {
+        handle: handle.0,
+        owner: owner.0,
+        pid,
+        is_whole: false,
+        range: LockRange {
+            start,
+            last,
+            is_exclusive: kind == libc::F_WRLCK,
+        },
+        action: match (kind, may_wait) {
+            (libc::F_UNLCK, _) => LockAction::Unlock,
+            (_, true) => LockAction::Wait,
+            (_, false) => LockAction::Try,
+        },
+    }
+}

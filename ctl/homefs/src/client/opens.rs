@@ -1,0 +1,304 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Opens, reads and closes files, and decides which go through the page cache.
+//!
+//! A file that a process at home has open for writing does not. Each read then asks the server, and `MAP_SHARED` fails with
+//! `ENODEV`: the two hosts would not see each other's stores.
+
+use crate::client::cache::stamp;
+use crate::client::calls::creator;
+use crate::client::calls::data;
+use crate::client::calls::reply_times;
+use crate::client::calls::sequel;
+use crate::client::calls::Requests;
+use crate::client::calls::GENERATION;
+use crate::client::nodes::Entry;
+use crate::client::nodes::NodeId;
+use crate::client::nodes::Side;
+use crate::client::replies::attributes;
+use crate::client::Answered;
+use crate::client::Caller;
+use crate::client::Client;
+use crate::protocol::Attributes;
+use crate::protocol::Context;
+use crate::protocol::Handle;
+use crate::protocol::Request as Call;
+use crate::protocol::Status;
+use crate::protocol::Target;
+use fuser::Errno;
+use fuser::FileHandle;
+use fuser::FopenFlags;
+use fuser::INodeNo;
+use fuser::ReplyCreate;
+use fuser::ReplyData;
+use fuser::ReplyEmpty;
+use fuser::ReplyOpen;
+use fuser::Request;
+use std::ffi::OsStr;
+
+#[derive(Debug)]
+pub(super) struct OpenFile {
+    pub(super) node: NodeId,
+    pub(super) side: Side,
+    /// What it was opened as, if only for reading.
+    pub(super) read_only: Option<Attributes>,
+    /// Whether it goes through the page cache.
+    pub(super) is_cached: bool,
+    pub(super) was_locked: bool,
+    /// The error of a delayed write that no `write` has returned yet, and whether there ever was one.
+    pub(super) error: Option<i32>,
+    pub(super) has_failed: bool,
+}
+
+impl Client {
+    /// Returns how a node is reached. An open file may be used whatever its mode or its name has become.
+    pub(super) fn target(&self, id: NodeId) -> Option<Target> {
+        let node = self.nodes.get(id)?;
+        let open = |side: Side| {
+            let mut all = node.handles.iter().copied();
+            all.find(|handle| self.files.get(handle).is_some_and(|own| own.side == side))
+                .map(Target::Open)
+        };
+        open(self.side())
+            .or_else(|| self.nodes.place(id).map(Target::Path))
+            .or_else(|| open(Side::Local))
+    }
+
+    fn target_to_open(&self, id: NodeId) -> Option<Target> {
+        let twin = self.nodes.path(id).filter(|path| self.is_twin(path));
+        let numbered = || {
+            self.nodes
+                .get(id)?
+                .number
+                .and_then(|_| self.nodes.place(id))
+        };
+        twin.or_else(numbered)
+            .map(Target::Path)
+            .or_else(|| self.target(id))
+    }
+
+    fn new_handle(&mut self) -> Handle {
+        self.last_handle += 1;
+        self.last_handle
+    }
+
+    /// Notes a new open file, and returns its flags.
+    fn opened(
+        &mut self,
+        id: NodeId,
+        (handle, flags): (Handle, i32),
+        status: &Status,
+        answer: Answered,
+    ) -> FopenFlags {
+        let own = status.attributes;
+        // Until the commit the writer is the frozen process itself.
+        let is_shared = status.has_writer && self.origin.is_some();
+        let is_cached =
+            !own.is_directory() && flags & libc::O_ACCMODE != libc::O_WRONLY && !is_shared;
+        let file = OpenFile {
+            node: id,
+            side: answer.side,
+            read_only: (flags & (libc::O_ACCMODE | libc::O_CREAT | libc::O_TRUNC)
+                == libc::O_RDONLY)
+                .then_some(own),
+            is_cached,
+            was_locked: false,
+            error: None,
+            has_failed: false,
+        };
+        self.files.insert(handle, file);
+        let Some(node) = self.nodes.get_mut(id) else {
+            return FopenFlags::empty();
+        };
+        node.handles.push(handle);
+        if !is_cached {
+            return if own.is_directory() {
+                FopenFlags::empty()
+            } else {
+                FopenFlags::FOPEN_DIRECT_IO
+            };
+        }
+        let is_watched = !node.cached.attributes_time().is_zero();
+        let before = std::mem::replace(&mut node.cached.pages, is_watched.then(|| stamp(&own)));
+        node.cached.content = Some(answer.data).filter(|content| is_watched && !content.is_empty());
+        match before.is_some() && before == node.cached.pages {
+            true => FopenFlags::FOPEN_KEEP_CACHE,
+            false => FopenFlags::empty(),
+        }
+    }
+
+    /// Returns the bytes of a read, if they have come with the open.
+    fn take_content(&mut self, handle: Handle, offset: u64, size: u32) -> Option<Vec<u8>> {
+        let cached = &mut self.nodes.get_mut(self.files.get(&handle)?.node)?.cached;
+        let content = cached.content.take()?;
+        let rest = content.get(usize::try_from(offset).ok()?..)?;
+        let bytes = rest.get(..size as usize).unwrap_or(rest).to_vec();
+        cached.content = (bytes.len() < rest.len()).then_some(content);
+        Some(bytes)
+    }
+
+    /// Waits for the delayed writes, and releases the POSIX locks of `owner`, which has closed a file descriptor.
+    pub(super) fn flush(&mut self, caller: Caller, handle: Handle, owner: u64, reply: ReplyEmpty) {
+        let Some((file, node)) = self
+            .files
+            .get(&handle)
+            .and_then(|file| Some((file, self.nodes.get(file.node)?)))
+        else {
+            return reply.ok();
+        };
+        let flush = Call::Flush(handle, owner);
+        if node.cached.writes != 0 && file.read_only.is_none() {
+            let then = move |client: &mut Self, _, reply| client.report_writes(handle, reply);
+            return self.call(
+                caller,
+                (flush, Context::default()),
+                &[],
+                sequel(reply, then),
+            );
+        }
+        if node
+            .handles
+            .iter()
+            .any(|own| self.files.get(own).is_some_and(|file| file.was_locked))
+        {
+            // Later requests come after this one.
+            self.tell(file.side, flush);
+        }
+        self.report_writes(handle, reply);
+    }
+
+    fn close(&mut self, handle: Handle) {
+        self.send_writes();
+        let Some(file) = self.files.remove(&handle) else {
+            return;
+        };
+        if let Some(node) = self.nodes.get_mut(file.node) {
+            node.handles.retain(|own| *own != handle);
+            node.cached.content.take_if(|_| node.handles.is_empty());
+        }
+        self.tell(file.side, Call::Close(handle));
+    }
+}
+
+impl Requests {
+    pub(super) fn open_node(&self, request: &Request, node: INodeNo, flags: i32, reply: ReplyOpen) {
+        self.with(request, move |client, caller| {
+            let Some(target) = client.target_to_open(node.0) else {
+                return reply.error(Errno::ENOENT);
+            };
+            let handle = client.new_handle();
+            let open = Call::Open {
+                handle,
+                target,
+                flags,
+                mode: 0,
+                creator: (0, 0),
+            };
+            let has_pages = client
+                .nodes
+                .get(node.0)
+                .is_some_and(|node| node.cached.pages.is_some());
+            let context = Context {
+                wants_content: open.only_reads() && !has_pages && client.origin.is_some(),
+                ..Context::default()
+            };
+            let then = move |client: &mut Client, answer: Answered, reply: ReplyOpen| {
+                if let Some(status) = answer.outcome.status() {
+                    client.refresh(node.0, &status, &answer);
+                    reply.opened(
+                        FileHandle(handle),
+                        client.opened(node.0, (handle, flags), &status, answer),
+                    );
+                }
+            };
+            client.call(caller, (open, context), &[], sequel(reply, then));
+        });
+    }
+
+    /// Creates and opens a file, which without a name is a temporary one.
+    pub(super) fn open_new(
+        &self,
+        request: &Request,
+        (parent, name): (INodeNo, Option<&OsStr>),
+        (flags, mode, umask): (i32, u32, u32),
+        reply: ReplyCreate,
+    ) {
+        let (entry, creator) = (name.map(|name| Entry::new(parent, name)), creator(request));
+        self.with(request, move |client, caller| {
+            let place = match &entry {
+                Some(entry) => client.nodes.place_of(entry),
+                None => client.nodes.place(parent.0),
+            };
+            let Some(target) = place.map(Target::Path) else {
+                return reply.error(Errno::ENOENT);
+            };
+            let (handle, (mode, umask)) = (client.new_handle(), client.mask(mode, umask));
+            let open = Call::Open {
+                handle,
+                target,
+                flags,
+                mode,
+                creator,
+            };
+            let then = move |client: &mut Client, answer: Answered, reply: ReplyCreate| {
+                if let Some(status) = answer.outcome.status() {
+                    let id = client.found(entry.as_ref(), &status, &answer);
+                    client.nodes.count_lookup(id);
+                    let how = client.opened(id, (handle, flags), &status, answer);
+                    let ([of_attributes, of_entry], own) =
+                        (reply_times(client, id), attributes(&status.attributes, id));
+                    reply.created_with_ttls(
+                        &of_attributes,
+                        &of_entry,
+                        &own,
+                        GENERATION,
+                        FileHandle(handle),
+                        how,
+                    );
+                }
+            };
+            let context = Context {
+                umask,
+                ..Context::default()
+            };
+            client.call(caller, (open, context), &[], sequel(reply, then));
+        });
+    }
+
+    pub(super) fn read_file(
+        &self,
+        request: &Request,
+        handle: FileHandle,
+        (offset, size): (u64, u32),
+        reply: ReplyData,
+    ) {
+        self.with(request, move |client, caller| {
+            match client.take_content(handle.0, offset, size) {
+                Some(bytes) => reply.data(&bytes),
+                None => client.call(
+                    caller,
+                    (Call::Read(handle.0, offset, size), Context::default()),
+                    &[],
+                    sequel(reply, data),
+                ),
+            }
+        });
+    }
+
+    pub(super) fn sync(
+        &self,
+        request: &Request,
+        handle: FileHandle,
+        is_data: bool,
+        reply: ReplyEmpty,
+    ) {
+        let make = move |_: &mut Client| Some(Call::Sync(handle.0, is_data));
+        self.call((request, &[]), reply, make, move |client, _, reply| {
+            client.report_writes(handle.0, reply)
+        });
+    }
+
+    pub(super) fn close(&self, handle: FileHandle, reply: ReplyEmpty) {
+        self.0.push(move |client| client.close(handle.0));
+        reply.ok();
+    }
+}

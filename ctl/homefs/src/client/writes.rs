@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Delays the writes to files that nobody else has open.
+//!
+//! Such a write returns at once. It is sent at once too, unless another is on its way: then those that follow each other
+//! are sent as one. Every other request comes after them. An error is that of the next `write`, and until then of each
+//! `fsync` and `close`.
+
+use crate::client::nodes::NodeId;
+use crate::client::nodes::Side;
+use crate::client::replies::errno;
+use crate::client::Answered;
+use crate::client::Caller;
+use crate::client::Client;
+use crate::protocol::Context;
+use crate::protocol::Handle;
+use crate::protocol::Outcome;
+use crate::protocol::Request;
+use crate::protocol::MAX_DATA;
+use fuser::Errno;
+use fuser::ReplyEmpty;
+use fuser::ReplyWrite;
+use std::time::Duration;
+use std::time::Instant;
+
+/// With so many bytes on their way, a write waits for its answer.
+const WINDOW: usize = 8 << 20;
+/// The kernel splits a write through the page cache at the end of its first page (`fuse_fill_write_pages()`). An append
+/// that ends there waits so long for its rest, so that no other process's line comes in between.
+const FRAGMENT_TIME: Duration = Duration::from_millis(50);
+const PAGE_SIZE: u64 = 4096;
+
+/// A FUSE request to write.
+pub(super) struct Write {
+    pub(super) handle: Handle,
+    /// For an append, where this host's kernel believes the end to be.
+    pub(super) offset: u64,
+    pub(super) appends: bool,
+    pub(super) is_write_back: bool,
+    pub(super) is_synchronous: bool,
+    pub(super) data: Vec<u8>,
+}
+
+impl Write {
+    fn end(&self) -> u64 {
+        self.offset.saturating_add(self.data.len() as u64)
+    }
+
+    fn continues(&self, last: &Self) -> bool {
+        (self.handle, self.appends, self.is_write_back)
+            == (last.handle, last.appends, last.is_write_back)
+            && (self.appends || self.offset == last.end())
+            && last.data.len() + self.data.len() <= MAX_DATA as usize
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Writes {
+    /// What is not sent yet, with its node.
+    unsent: Option<(NodeId, Write)>,
+    /// Until when that waits for the rest of an append.
+    held_until: Option<Instant>,
+    /// The bytes that are sent and not answered.
+    unanswered: usize,
+}
+
+impl Writes {
+    pub(super) fn is_idle(&self) -> bool {
+        self.unsent.is_none() && self.unanswered == 0
+    }
+}
+
+/// A write that has not returned yet, and its length.
+type Waiter = (Caller, ReplyWrite, usize);
+
+impl Client {
+    pub(super) fn write(&mut self, caller: Caller, write: Write, reply: ReplyWrite) {
+        if self
+            .writes
+            .unsent
+            .as_ref()
+            .is_some_and(|(_, last)| !write.continues(last))
+        {
+            self.send_writes();
+        }
+        let is_reachable = self.stream.is_linked() && !self.is_severed;
+        let Some(file) = self.files.get_mut(&write.handle) else {
+            return reply.error(Errno::EBADF);
+        };
+        if let Some(error) = file.error.take_if(|_| !write.is_write_back) {
+            return reply.error(errno(error));
+        }
+        let Some(cached) = self.nodes.get_mut(file.node).map(|node| &mut node.cached) else {
+            return reply.error(Errno::EBADF);
+        };
+        let may_delay = is_reachable
+            && file.side == Side::Home
+            && !file.has_failed
+            && !write.is_write_back
+            && !write.is_synchronous;
+        let is_fragment = file.is_cached
+            && write.appends
+            && write.end().is_multiple_of(PAGE_SIZE)
+            && self.writes.held_until.is_none();
+        let is_delayed =
+            may_delay && (is_fragment || cached.is_exclusive) && self.writes.unanswered < WINDOW;
+        let length = write.data.len();
+        cached.outdate();
+        match &mut self.writes.unsent {
+            Some((_, last)) => last.data.extend(write.data),
+            None => {
+                cached.writes += 1;
+                self.writes.unsent = Some((file.node, write));
+            }
+        }
+        if !is_delayed {
+            return self.send_unsent(Some((caller, reply, length)));
+        }
+        self.writes.held_until = is_fragment.then(|| Instant::now() + FRAGMENT_TIME);
+        reply.written(length as u32);
+    }
+
+    pub(super) fn send_writes(&mut self) {
+        self.send_unsent(None);
+    }
+
+    /// Sends what has nothing to wait for. Returns when to look again, unless an answer comes.
+    pub(super) fn send_due_writes(&mut self) -> Option<Duration> {
+        let held = self
+            .writes
+            .held_until
+            .and_then(|end| end.checked_duration_since(Instant::now()));
+        if held.is_none() && self.writes.unanswered == 0 {
+            self.send_writes();
+        }
+        held
+    }
+
+    fn send_unsent(&mut self, waiter: Option<Waiter>) {
+        let Some((node, write)) = self.writes.unsent.take() else {
+            return;
+        };
+        let total = write.data.len();
+        self.writes.held_until = None;
+        self.writes.unanswered += total;
+        let caller = waiter
+            .as_ref()
+            .map_or_else(|| self.own_caller(), |waiter| waiter.0);
+        // This kernel does not know what others have appended.
+        let request = Request::Write(write.handle, (!write.appends).then_some(write.offset));
+        let context = Context {
+            is_write_back: write.is_write_back,
+            ..Context::default()
+        };
+        let sequel = move |client: &mut Self, answer: Answered| {
+            client.written(node, total, answer.outcome, waiter)
+        };
+        self.call(caller, (request, context), &write.data, Box::new(sequel));
+    }
+
+    fn written(&mut self, id: NodeId, total: usize, outcome: Outcome, waiter: Option<Waiter>) {
+        self.writes.unanswered -= total;
+        let (count, error, is_exclusive) = match outcome {
+            Outcome::Stored(count, is_exclusive) => (count as usize, libc::ENOSPC, is_exclusive),
+            Outcome::Written(count) => (count as usize, libc::ENOSPC, false),
+            Outcome::Failed(error) => (0, error, false),
+            _ => (0, libc::EIO, false),
+        };
+        let delayed = total - waiter.as_ref().map_or(0, |waiter| waiter.2);
+        if let Some(node) = self.nodes.get_mut(id) {
+            node.cached.writes = node.cached.writes.saturating_sub(1);
+            node.cached.is_exclusive = is_exclusive && self.origin.is_some();
+            for handle in node.handles.iter().filter(|_| count < delayed) {
+                if let Some(file) = self
+                    .files
+                    .get_mut(handle)
+                    .filter(|file| file.read_only.is_none())
+                {
+                    (file.error, file.has_failed) = (Some(error), true);
+                }
+            }
+        }
+        if count < delayed {
+            // It has what the file lacks.
+            self.notifier.invalidate_pages(id);
+        }
+        match waiter {
+            Some((_, reply, length)) if count > delayed => {
+                reply.written((count - delayed).min(length) as u32)
+            }
+            Some((_, reply, _)) => reply.error(errno(error)),
+            None => {}
+        }
+    }
+
+    /// Ends a `close` or an `fsync` whose writes are all answered.
+    pub(super) fn report_writes(&self, handle: Handle, reply: ReplyEmpty) {
+        match self.files.get(&handle).and_then(|file| file.error) {
+            Some(error) => reply.error(errno(error)),
+            None => reply.ok(),
+        }
+    }
+}

@@ -1,0 +1,250 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The inodes that a client knows by number, whatever becomes of their names.
+//!
+//! A client's kernel forgets them only when it needs memory. So a node keeps its file handle, and a file descriptor only
+//! while it is in use: that would also keep the blocks of a removed file.
+
+use crate::credentials;
+use crate::protocol::Attributes;
+use crate::protocol::NodeNumber;
+use crate::store::paths;
+use crate::store::paths::Roots;
+use nix::errno::Errno;
+use nix::fcntl;
+use nix::fcntl::OFlag;
+use nix::sys::stat::Mode;
+use pmig_sys::file;
+use std::collections::HashMap;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::rc::Rc;
+use std::rc::Weak;
+use std::time::Duration;
+use std::time::Instant;
+
+/// Lower numbers are those of served directories.
+const FIRST_NUMBER: NodeNumber = 1 << 16;
+/// A client gives back those of idle files long before.
+const MAX_NODES: usize = 1 << 20;
+/// A file that is replaced between its lookup and its open can still be opened for so long.
+const HOLD_TIME: Duration = Duration::from_secs(3);
+/// With more file descriptors than this, they are held only for one request.
+const MAX_HELD: usize = 2048;
+
+/// The mount ID, the device and the inode number.
+type Identity = (u64, u64, u64);
+
+/// What `open_by_handle_at` needs.
+#[derive(Debug)]
+struct FileHandle {
+    mount: Rc<File>,
+    /// The type and the bytes, which include the generation.
+    value: (i32, Vec<u8>),
+}
+
+#[derive(Debug)]
+enum Anchor {
+    Handle(FileHandle),
+    /// For a file system whose handles are not known to last.
+    File(Rc<File>),
+}
+
+#[derive(Debug)]
+struct Node {
+    identity: Identity,
+    anchor: Anchor,
+    references: u64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Nodes {
+    all: HashMap<NodeNumber, Node>,
+    by_identity: HashMap<Identity, NodeNumber>,
+    /// The `O_PATH` file descriptors of nodes with a file handle, and when each was last used.
+    held: HashMap<NodeNumber, (Rc<File>, Instant)>,
+    mounts: HashMap<u64, Weak<File>>,
+    last: NodeNumber,
+}
+
+fn identity(file: &File, own: &Attributes) -> io::Result<Identity> {
+    Ok((file::mount_id(file.as_fd())?, own.device, own.inode))
+}
+
+/// Returns an `O_PATH` file descriptor, which neither keeps locks nor counts as an open.
+fn path_of(file: &File) -> io::Result<Rc<File>> {
+    let flags = OFlag::O_PATH | OFlag::O_CLOEXEC;
+    Ok(Rc::new(
+        fcntl::open(paths::link(file)?.as_c_str(), flags, Mode::empty())?.into(),
+    ))
+}
+
+impl Nodes {
+    pub(super) fn new(roots: &Roots) -> io::Result<Self> {
+        let mut nodes = Self::default();
+        for (index, root) in &roots.0 {
+            let own = paths::stat(root)?;
+            let identity = identity(root, &own)?;
+            // It brings the file descriptor of its mount, for the regular files in it.
+            let handle = nodes.handle_of(root, &own, identity.0)?;
+            let anchor = handle.map_or_else(|| Anchor::File(root.clone()), Anchor::Handle);
+            nodes.insert(*index, identity, anchor);
+        }
+        Ok(nodes)
+    }
+
+    fn insert(&mut self, number: NodeNumber, identity: Identity, anchor: Anchor) {
+        let node = Node {
+            identity,
+            anchor,
+            references: 0,
+        };
+        self.all.insert(number, node);
+        self.by_identity.insert(identity, number);
+    }
+
+    fn handle_of(
+        &mut self,
+        file: &File,
+        own: &Attributes,
+        mount_id: u64,
+    ) -> io::Result<Option<FileHandle>> {
+        let mount = match self.mounts.get(&mount_id).and_then(Weak::upgrade) {
+            Some(mount) => mount,
+            None if !own.is_directory() || file::may_be_shared(file.as_fd()) => return Ok(None),
+            // It must not have `O_PATH`, and is never read.
+            None => Rc::new(credentials::as_root(|| {
+                paths::reopen(file, libc::O_RDONLY)
+            })?),
+        };
+        self.mounts.insert(mount_id, Rc::downgrade(&mount));
+        match file::handle_of(&paths::link(file)?) {
+            Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(None),
+            value => Ok(Some(FileHandle {
+                mount,
+                value: value?,
+            })),
+        }
+    }
+
+    /// Returns the number of a file, and counts a reference to it.
+    pub(super) fn refer(&mut self, file: &File, own: &Attributes) -> io::Result<NodeNumber> {
+        let identity = identity(file, own)?;
+        let number = match self.known(file, identity)? {
+            Some(number) => number,
+            None => self.add(file, own, identity)?,
+        };
+        if let Some(node) = self.all.get_mut(&number) {
+            node.references += 1;
+            if matches!(node.anchor, Anchor::Handle(_)) && !self.held.contains_key(&number) {
+                self.hold(number, path_of(file)?);
+            }
+        }
+        self.held
+            .entry(number)
+            .and_modify(|(_, used_at)| *used_at = Instant::now());
+        Ok(number)
+    }
+
+    fn known(&self, file: &File, identity: Identity) -> io::Result<Option<NodeNumber>> {
+        let Some(number) = self.by_identity.get(&identity).copied() else {
+            return Ok(None);
+        };
+        let is_same = match self.all.get(&number).map(|node| &node.anchor) {
+            // Its inode number may have been reused.
+            Some(Anchor::Handle(handle)) if !self.held.contains_key(&number) => {
+                file::handle_of(&paths::link(file)?)? == handle.value
+            }
+            anchor => anchor.is_some(),
+        };
+        Ok(is_same.then_some(number))
+    }
+
+    fn add(&mut self, file: &File, own: &Attributes, identity: Identity) -> io::Result<NodeNumber> {
+        if self.all.len() >= MAX_NODES {
+            return Err(Errno::ENFILE.into());
+        }
+        let anchor = match self.handle_of(file, own, identity.0)? {
+            Some(handle) => Anchor::Handle(handle),
+            None => Anchor::File(path_of(file)?),
+        };
+        loop {
+            self.last = self.last.wrapping_add(1).max(FIRST_NUMBER);
+            if !self.all.contains_key(&self.last) {
+                self.insert(self.last, identity, anchor);
+                return Ok(self.last);
+            }
+        }
+    }
+
+    fn hold(&mut self, number: NodeNumber, file: Rc<File>) {
+        if self.held.len() >= MAX_HELD {
+            let mut times: Vec<Instant> = self.held.values().map(|(_, used_at)| *used_at).collect();
+            let median = *times.select_nth_unstable(MAX_HELD / 2).1;
+            self.close_unused_since(median);
+        }
+        self.held.insert(number, (file, Instant::now()));
+    }
+
+    /// Returns an `O_PATH` file descriptor. It fails with `ESTALE` for a file that has been removed.
+    pub(super) fn open(&mut self, number: NodeNumber) -> io::Result<Rc<File>> {
+        if let Some((file, used_at)) = self.held.get_mut(&number) {
+            *used_at = Instant::now();
+            return Ok(file.clone());
+        }
+        let FileHandle { mount, value } = match &self.all.get(&number).ok_or(Errno::ESTALE)?.anchor
+        {
+            Anchor::File(file) => return Ok(file.clone()),
+            Anchor::Handle(handle) => handle,
+        };
+        let file = credentials::as_root(|| file::open_by_handle(mount.as_fd(), value.0, &value.1))?;
+        let file = Rc::new(File::from(file));
+        self.hold(number, file.clone());
+        Ok(file)
+    }
+
+    /// Returns whether the entry `name` of `parent` leads to the node `child`.
+    pub(super) fn leads_to(
+        &mut self,
+        parent: NodeNumber,
+        name: &[u8],
+        child: NodeNumber,
+    ) -> io::Result<bool> {
+        let file = paths::resolve(&*self.open(parent)?, name)?;
+        let identity = identity(&file, &paths::stat(&file)?)?;
+        Ok(self.known(&file, identity)? == Some(child))
+    }
+
+    /// Drops references. Returns whether they were the last.
+    pub(super) fn forget(&mut self, number: NodeNumber, references: u64) -> bool {
+        let Some(node) = self.all.get_mut(&number).filter(|_| number >= FIRST_NUMBER) else {
+            return false;
+        };
+        node.references = node.references.saturating_sub(references);
+        if node.references != 0 {
+            return false;
+        }
+        if self.by_identity.get(&node.identity) == Some(&number) {
+            self.by_identity.remove(&node.identity);
+        }
+        self.all.remove(&number);
+        self.held.remove(&number);
+        true
+    }
+
+    pub(super) fn holds_files(&self) -> bool {
+        !self.held.is_empty()
+    }
+
+    pub(super) fn close_idle(&mut self) {
+        if let Some(limit) = Instant::now().checked_sub(HOLD_TIME) {
+            self.close_unused_since(limit);
+        }
+    }
+
+    /// One that somebody else refers to stays: the handle of an open file does not open once it is removed.
+    fn close_unused_since(&mut self, limit: Instant) {
+        self.held
+            .retain(|_, (file, used_at)| *used_at > limit || Rc::strong_count(file) > 1);
+    }
+}

@@ -1,0 +1,370 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Carries out the requests of a client that knows nodes, and tracks what it may cache.
+//!
+//! A node is watched before it is described, and events are collected before that. So a [`Change`] that precedes an answer
+//! is older than it, and every later change follows it.
+
+use crate::protocol::Answer;
+use crate::protocol::Change;
+use crate::protocol::Context;
+use crate::protocol::Dentry;
+use crate::protocol::Handle;
+use crate::protocol::NodeNumber;
+use crate::protocol::Outcome;
+use crate::protocol::Request;
+use crate::protocol::Status;
+use crate::protocol::Target;
+use crate::server::nodes::Nodes;
+use crate::server::opens::Opens;
+use crate::server::watches::Watches;
+use crate::store::paths;
+use crate::store::paths::Roots;
+use crate::store::Done;
+use crate::store::SessionId;
+use crate::store::Store;
+use nix::sys::stat::umask;
+use nix::sys::stat::Mode;
+use pmig_relay::files::Place;
+use pmig_sys::file;
+use pmig_sys::gone::UnlessGone;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::RawFd;
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How often idle file descriptors and watches are looked for.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(2);
+/// The largest file whose content comes with its open.
+const MAX_CONTENT: u64 = 128 << 10;
+/// About how many files are prefetched.
+const MAX_PREFETCHED: usize = 1024;
+
+#[derive(Debug)]
+pub(super) struct Tracker {
+    session: SessionId,
+    nodes: Nodes,
+    opens: Opens,
+    watches: Watches,
+    expired_at: Instant,
+}
+
+/// Returns the directory and the name of a place that is an entry of a node.
+fn entry(place: &Place) -> Option<(NodeNumber, &[u8])> {
+    (!place.path.is_empty() && !place.path.contains(&b'/')).then_some((place.root, &place.path))
+}
+
+fn only(outcome: Outcome) -> Option<Answer> {
+    Some((outcome, Vec::new()))
+}
+
+impl Tracker {
+    /// Also returns why nothing can be watched, and so nothing cached.
+    pub(super) fn new(session: SessionId, roots: &Roots) -> io::Result<(Self, Option<io::Error>)> {
+        let (watches, trouble) = match Watches::new() {
+            Ok(watches) => (watches, None),
+            Err(error) => (Watches::default(), Some(error)),
+        };
+        let tracker = Self {
+            session,
+            nodes: Nodes::new(roots)?,
+            opens: Opens::default(),
+            watches,
+            expired_at: Instant::now(),
+        };
+        Ok((tracker, trouble))
+    }
+
+    /// Returns what is readable when [`Self::collect`] is due.
+    pub(super) fn fd(&self) -> Option<RawFd> {
+        self.watches.fd()
+    }
+
+    /// Returns when [`Self::expire`] is due.
+    pub(super) fn timeout(&self) -> Option<Duration> {
+        let is_idle = self.watches.is_empty() && !self.nodes.holds_files();
+        (!is_idle).then(|| EXPIRY_INTERVAL.saturating_sub(self.expired_at.elapsed()))
+    }
+
+    pub(super) fn expire(&mut self) {
+        if self.expired_at.elapsed() >= EXPIRY_INTERVAL {
+            self.expired_at = Instant::now();
+            self.nodes.close_idle();
+            self.watches.expire(&self.opens);
+        }
+    }
+
+    /// See [`Watches::collect`].
+    pub(super) fn collect(&mut self, written: Option<NodeNumber>) {
+        self.watches.collect(&mut self.opens, written);
+    }
+
+    pub(super) fn take_changes(&mut self) -> Vec<Change> {
+        std::mem::take(&mut self.watches.changes)
+    }
+
+    /// Like [`Store::apply`].
+    pub(super) fn apply(
+        &mut self,
+        store: &mut Store,
+        id: u64,
+        context: &Context,
+        mut request: Request,
+        data: &[u8],
+    ) -> io::Result<Option<Answer>> {
+        self.collect(None);
+        let moved = self.moved(&context.dentries)?;
+        match &request {
+            _ if !moved.is_empty() => return Ok(only(Outcome::Moved(moved))),
+            Request::Forget(all) => return Ok(only(self.forget(all))),
+            Request::Prefetch(directory) => return self.prefetch(store, *directory).map(only),
+            Request::Write(handle, _) if context.is_write_back => {
+                store.note_write_back(self.session, *handle)?
+            }
+            Request::Close(handle) => self.opens.remove(*handle),
+            _ => {}
+        }
+        let places: Vec<Place> = request
+            .places()
+            .into_iter()
+            .map(|place| place.clone())
+            .collect();
+        let mut roots = Roots::default();
+        for place in &places {
+            roots.0.insert(place.root, self.nodes.open(place.root)?);
+        }
+        let has_writer = self.has_writer(store, &request)?;
+        let node = request
+            .handle()
+            .and_then(|handle| self.opens.node_of(handle));
+        if let (Request::Read(..), Some(number)) = (&request, node) {
+            self.watches.cache(number, true);
+        }
+        // The new name of a rename too: the client's kernel moves the dentry with the time that it has left.
+        let mut untracked = self.track_entries(&roots, &places)?;
+
+        let usual = umask(Mode::from_bits_truncate(context.umask));
+        let done = store.execute(&roots, (self.session, id), request.clone(), data);
+        umask(usual);
+        match (&done, &request) {
+            (Err(_), _) => {}
+            (Ok(_), Request::Remove { .. }) => {
+                untracked = places.iter().filter_map(entry).collect()
+            }
+            (Ok(_), _) => untracked.clear(),
+        }
+        for (directory, name) in untracked {
+            self.watches.untrack_entry(directory, name);
+        }
+        let done = done?;
+        self.collect(node.filter(|_| matches!(request, Request::Write(..))));
+        if !request.only_reads() {
+            self.describe_directories(&roots, &places);
+        }
+        Ok(match (done, request) {
+            (Done::Waiting, _) => None,
+            (Done::File(file), Request::Open { handle, flags, .. }) => {
+                let opened = self.opened(store, &file, (handle, flags), places.first(), has_writer);
+                let answer = opened.and_then(|status| {
+                    Ok((Outcome::Node(status), content(&file, &status, context)?))
+                });
+                if answer.is_err() {
+                    self.opens.remove(handle);
+                    store.apply(&roots, (self.session, id), Request::Close(handle), &[]);
+                }
+                Some(answer?)
+            }
+            (Done::File(file), _) => only(Outcome::Node(self.describe(
+                store,
+                &file,
+                places.first(),
+            )?)),
+            (Done::Answer((Outcome::Written(count), _)), _) => {
+                let is_exclusive = node.is_some_and(|number| {
+                    self.watches.cache(number, true)
+                        && self.opens.is_exclusive(store, self.session, number)
+                });
+                only(Outcome::Stored(count, is_exclusive))
+            }
+            (Done::Answer(answer), _) => Some(answer),
+        })
+    }
+
+    /// Returns the nodes that their entries no longer lead to.
+    fn moved(&mut self, dentries: &[Dentry]) -> io::Result<Vec<NodeNumber>> {
+        let mut all = Vec::new();
+        for (parent, name, child) in dentries {
+            if self
+                .nodes
+                .leads_to(*parent, name, *child)
+                .unless_unreadable()?
+                != Some(true)
+            {
+                all.push(*child);
+            }
+        }
+        Ok(all)
+    }
+
+    fn forget(&mut self, all: &[(NodeNumber, u64)]) -> Outcome {
+        for (number, references) in all {
+            if self.nodes.forget(*number, *references) {
+                self.watches.remove(*number);
+            }
+        }
+        Outcome::Done
+    }
+
+    /// Watches the entries among `places`. Returns those that were not watched before.
+    fn track_entries<'a>(
+        &mut self,
+        roots: &Roots,
+        places: &'a [Place],
+    ) -> io::Result<Vec<(NodeNumber, &'a [u8])>> {
+        let mut new = Vec::new();
+        for (directory, name) in places.iter().filter_map(entry) {
+            if let Some(file) = roots.0.get(&directory) {
+                self.watches
+                    .watch(directory, file, &paths::stat(file)?, false);
+                new.extend(
+                    self.watches
+                        .track_entry(directory, name)
+                        .then_some((directory, name)),
+                );
+            }
+        }
+        Ok(new)
+    }
+
+    /// Before an open that could be mapped: returns whether another process has the file open for writing.
+    fn has_writer(&mut self, store: &Store, request: &Request) -> io::Result<bool> {
+        let Request::Open { target, flags, .. } = request else {
+            return Ok(false);
+        };
+        let number = match target {
+            Target::Path(place) => place.path.is_empty().then_some(place.root),
+            Target::Open(handle) => self.opens.node_of(*handle),
+        };
+        let is_tested = flags & libc::O_ACCMODE != libc::O_WRONLY && flags & libc::O_DIRECTORY == 0;
+        match number.filter(|_| is_tested) {
+            Some(number) => self
+                .opens
+                .has_writer(store, number, &*self.nodes.open(number)?),
+            None => Ok(false),
+        }
+    }
+
+    /// Saves the client from asking for the directories whose entries it has changed.
+    fn describe_directories(&mut self, roots: &Roots, places: &[Place]) {
+        for (directory, _) in places.iter().filter_map(entry) {
+            let own = roots
+                .0
+                .get(&directory)
+                .and_then(|file| paths::stat(file).ok());
+            if let Some(own) = own.filter(|_| self.watches.cache(directory, false)) {
+                self.watches.changes.push(Change::Directory(directory, own));
+            }
+        }
+    }
+
+    /// Returns the status of a file that was reached by `place`.
+    fn describe(
+        &mut self,
+        store: &Store,
+        file: &File,
+        place: Option<&Place>,
+    ) -> io::Result<Status> {
+        let first = paths::stat(file)?;
+        let number = self.nodes.refer(file, &first)?;
+        let is_open = self.opens.is_open(number);
+        let is_watched = self.watches.watch(number, file, &first, is_open)
+            && self.watches.cache(number, is_open);
+        let attributes = paths::stat(file)?;
+        let is_exclusive = is_watched && self.opens.is_exclusive(store, self.session, number);
+        // A client checks one entry for each node, and does not know which symlinks its kernel has followed.
+        let has_one_entry = attributes.is_directory()
+            || (attributes.links == 1 && attributes.mode & libc::S_IFMT != libc::S_IFLNK);
+        let entry = place.and_then(entry).filter(|_| has_one_entry);
+        Ok(Status {
+            number: Some(number),
+            attributes,
+            // As in Sprite, a file that both hosts have open is not cached while one of them writes.
+            is_watched: is_watched && (is_exclusive || !is_open),
+            is_entry_watched: entry
+                .is_some_and(|(directory, name)| self.watches.tracks_entry(directory, name)),
+            is_exclusive,
+            has_writer: false,
+        })
+    }
+
+    fn opened(
+        &mut self,
+        store: &Store,
+        file: &File,
+        (handle, flags): (Handle, i32),
+        place: Option<&Place>,
+        has_writer: bool,
+    ) -> io::Result<Status> {
+        let own = paths::stat(file)?;
+        if own.is_directory() {
+            return self.describe(store, file, place);
+        }
+        let number = self.nodes.refer(file, &own)?;
+        let is_writable = flags & libc::O_ACCMODE != libc::O_RDONLY;
+        self.opens.add(
+            (number, self.nodes.open(number)?),
+            (handle, is_writable),
+            has_writer,
+        );
+        let status = self.describe(store, file, place);
+        self.forget(&[(number, 1)]);
+        Ok(Status {
+            has_writer,
+            ..status?
+        })
+    }
+
+    fn prefetch(&mut self, store: &Store, number: NodeNumber) -> io::Result<Outcome> {
+        let directory = paths::reopen(&*self.nodes.open(number)?, libc::O_DIRECTORY)?;
+        let (mut all, mut offset) = (Vec::new(), 0);
+        let is_watched = self
+            .watches
+            .watch(number, &directory, &paths::stat(&directory)?, false);
+        while is_watched && all.len() < MAX_PREFETCHED {
+            // What is missing is looked up when it is needed.
+            let entries = file::entries(directory.as_fd(), offset).unwrap_or_default();
+            let Some((_, next, ..)) = entries.last() else {
+                break;
+            };
+            offset = *next as i64;
+            // A directory may be a mount point, whose file system can hang.
+            for (.., path) in entries
+                .into_iter()
+                .filter(|(_, _, kind, _)| *kind == libc::DT_REG)
+            {
+                self.watches.track_entry(number, &path);
+                let place = Place { root: number, path };
+                let file = paths::resolve(&directory, &place.path);
+                if let Ok(status) = file.and_then(|file| self.describe(store, &file, Some(&place)))
+                {
+                    all.push((place.path, status));
+                }
+            }
+        }
+        Ok(Outcome::Prefetched(all))
+    }
+}
+
+/// Returns the content of a file that has just been opened, if the client should get it.
+fn content(file: &File, status: &Status, context: &Context) -> io::Result<Vec<u8>> {
+    let size = status.attributes.size;
+    if !context.wants_content || !status.is_exclusive || size > MAX_CONTENT {
+        return Ok(Vec::new());
+    }
+    let mut bytes = vec![0; size as usize];
+    let count = file.read_at(&mut bytes, 0)?;
+    bytes.truncate(if count == bytes.len() { count } else { 0 });
+    Ok(bytes)
+}

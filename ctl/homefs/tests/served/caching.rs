@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What is cached costs no request, and is dropped when it changes.
+
+use crate::until;
+use crate::Served;
+use std::fs;
+use std::fs::File;
+use std::io::Read;
+use std::io::Write;
+use std::os::unix::fs::MetadataExt;
+
+#[test]
+#[ignore = "needs root"]
+fn small_files_cost_one_open_each_and_no_data_the_second_time() {
+    let rig = Served::new();
+    rig.run("mkdir $H/small; for n in $(seq 50); do head -c 4096 /dev/zero >$H/small/$n; done");
+    let read_all = || {
+        for entry in fs::read_dir(rig.away.join("small")).expect("listed") {
+            let path = entry.expect("an entry").path();
+            assert_eq!(fs::metadata(&path).expect("found").len(), 4096);
+            assert_eq!(fs::read(&path).expect("read"), [0; 4096]);
+        }
+    };
+    // Beside each open there is a close, for which nobody waits.
+    let (cold, warm) = (rig.traffic(read_all), rig.traffic(read_all));
+    assert!(cold.0 < 2 * 50 + 15 && cold.1 > 50 * 4096, "{cold:?}");
+    assert!(warm.0 < 2 * 50 + 15 && warm.1 < 50 * 512, "{warm:?}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_large_file_is_read_ahead_and_stays_cached() {
+    let rig = Served::new();
+    let content: Vec<u8> = (0..16 << 20)
+        .map(|index: u32| (index / 4093) as u8)
+        .collect();
+    fs::write(rig.home.join("large"), &content).expect("written");
+    let read = || {
+        let (mut file, mut part) = (
+            File::open(rig.away.join("large")).expect("opened"),
+            vec![0; 16 << 10],
+        );
+        for expected in content.chunks(part.len()) {
+            file.read_exact(&mut part).expect("read");
+            assert!(part == expected);
+        }
+    };
+    let (cold, warm) = (rig.traffic(read), rig.traffic(read));
+    assert!(cold.0 < 64 && warm.1 < 4096, "{cold:?} {warm:?}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn stat_follows_changes_at_home_without_asking() {
+    let rig = Served::new();
+    rig.run("mkdir $H/d; echo >$H/d/f");
+    let stat = |name| {
+        fs::metadata(rig.away.join(name))
+            .map(|own| (own.len(), own.mode() & 0o777, own.nlink()))
+            .ok()
+    };
+    let mode = stat("d/f").expect("found").1;
+    assert_eq!(
+        rig.traffic(|| (0..100).for_each(|_| assert!(stat("d/f").is_some())))
+            .0,
+        0
+    );
+    for (script, expected) in [
+        ("echo >>f", Some((2, mode, 1))),
+        ("chmod 400 f", Some((2, 0o400, 1))),
+        ("ln f ../twin", Some((2, 0o400, 2))),
+        ("rm ../twin", Some((2, 0o400, 1))),
+        ("cd ..; mv d e", None),
+    ] {
+        assert!(rig
+            .shell(&rig.home.join("d"), script)
+            .status()
+            .expect("run")
+            .success());
+        until(|| stat("d/f") == expected);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_file_that_is_being_written_at_home_is_not_cached() {
+    let rig = Served::slow();
+    rig.run("touch $H/log");
+    let mut writer = File::options()
+        .append(true)
+        .open(rig.home.join("log"))
+        .expect("opened");
+    let mut reader = File::open(rig.away.join("log")).expect("opened");
+    for (count, line) in (1..).zip(["a\n", "b\n", "c\n"]) {
+        writer.write_all(line.as_bytes()).expect("written");
+        assert_eq!(reader.metadata().expect("found").len(), 2 * count);
+        assert_eq!(std::io::read_to_string(&mut reader).expect("read"), line);
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn open_files_and_mappings_follow_a_later_writer_at_home() {
+    let rig = Served::new();
+    let found = rig.python(
+        "
+open(H + '/f', 'w').write('aaaa'); file = open('f', 'rb', 0)
+shared = mmap.mmap(file.fileno(), 4, access=mmap.ACCESS_READ); print(shared[:], file.read())
+for text in (b'bbbb', b'cccc'):
+    with open(H + '/f', 'r+b') as other: other.write(text)
+    until(lambda: shared[:] == text)
+open(H + '/f', 'a').write('d'); until(lambda: os.pread(file.fileno(), 9, 0) == b'ccccd')",
+    );
+    assert_eq!(found, "b'aaaa' b'aaaa'\n");
+}
+
+/// As fsx, but either host makes each change, and both check it.
+#[test]
+#[ignore = "needs root"]
+fn random_changes_of_both_hosts_give_one_file() {
+    let rig = Served::new();
+    let found = rig.python(
+        "
+import random
+random.seed(1); model = bytearray(); open('f', 'w').close()
+for step in range(400):
+    with open(random.choice(['f', H + '/f']), 'r+b', 0) as file:
+        for _ in range(random.randint(1, 4)):
+            start, data = random.randrange(200_000), random.randbytes(random.choice([1, 100, 5000, 70_000]))
+            end, kind = start + len(data), random.choice('wwwtmr')
+            if kind == 'w':
+                os.pwrite(file.fileno(), data, start); model += bytes(max(0, end - len(model))); model[start:end] = data
+            elif kind == 't':
+                file.truncate(start); model = model[:start] + bytes(max(0, start - len(model)))
+            elif kind == 'm' and end <= len(model):
+                with mmap.mmap(file.fileno(), 0) as shared: shared[start:end] = model[start:end] = data
+            else:
+                assert os.pread(file.fileno(), len(data), start) == model[start:end], step
+    assert open(random.choice(['f', H + '/f']), 'rb').read() == model, step
+print(step)",
+    );
+    assert_eq!(found, "399\n");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_server_does_not_keep_the_blocks_of_a_removed_file() {
+    let rig = Served::with(|setup| setup.tmpfs = Some("size=1m"));
+    let found = rig.python(
+        "
+for remove in (lambda: os.unlink('big'), lambda: os.unlink(H + '/big')):
+    with open('big', 'wb') as file: file.write(bytes(900_000))
+    open('big', 'rb').read(); remove()
+    until(lambda: os.statvfs(H).f_bfree == os.statvfs(H).f_blocks)
+print(os.listdir())",
+    );
+    assert_eq!(found, "[]\n");
+}

@@ -1,0 +1,100 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Stands in for the two agents and their network: copies frames, late or not at all, and counts them.
+
+use pmig_relay::frame::Frame;
+use pmig_relay::frame::Kind;
+use std::io::BufReader;
+use std::io::Write;
+use std::net::Shutdown;
+use std::os::unix::net::UnixStream;
+use std::sync::mpsc;
+use std::sync::Arc;
+use std::sync::Condvar;
+use std::sync::Mutex;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct State {
+    /// In each direction.
+    pub(crate) latency: Duration,
+    /// Whether nothing reaches the client.
+    pub(crate) is_held: bool,
+    /// Whether the server gets a request of a later version for the first one, as one of 0.3.0 does.
+    pub(crate) garbles_hello: bool,
+    /// The messages of the client, and the bytes of the server.
+    pub(crate) requests: usize,
+    pub(crate) answered_bytes: usize,
+}
+
+#[derive(Default)]
+pub(crate) struct Link {
+    state: Arc<(Mutex<State>, Condvar)>,
+    sockets: Mutex<Vec<UnixStream>>,
+}
+
+impl Link {
+    /// Reads or changes the state.
+    pub(crate) fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
+        let result = work(&mut self.state.0.lock().expect("a lock"));
+        self.state.1.notify_all();
+        result
+    }
+
+    pub(crate) fn cut(&self) {
+        for socket in self.sockets.lock().expect("a lock").drain(..) {
+            socket.shutdown(Shutdown::Both).expect("shut down");
+        }
+    }
+
+    /// Returns the new ends of the client and of the server.
+    pub(crate) fn connect(&self) -> [UnixStream; 2] {
+        let [(client, near), (server, far)] = [(); 2].map(|()| UnixStream::pair().expect("a pair"));
+        self.copy(&near, &far, true);
+        self.copy(&far, &near, false);
+        self.sockets.lock().expect("a lock").extend([near, far]);
+        [client, server]
+    }
+
+    fn copy(&self, from: &UnixStream, to: &UnixStream, is_request: bool) {
+        let [from, mut to] = [from, to].map(|socket| socket.try_clone().expect("a copy"));
+        let ((sender, frames), shared) = (mpsc::channel(), self.state.clone());
+        thread::spawn(move || {
+            let mut from = BufReader::new(from);
+            while let Ok(frame) = Frame::read(&mut from) {
+                let (mut state, mut bytes) =
+                    (shared.0.lock().expect("a lock"), frame.bytes().to_vec());
+                if !is_request {
+                    state.answered_bytes += bytes.len();
+                } else if frame.kind() == Kind::Message {
+                    state.requests += 1;
+                    if std::mem::take(&mut state.garbles_hello) {
+                        *bytes.last_mut().expect("a variant") = 0x7f;
+                    }
+                }
+                if sender
+                    .send((Instant::now() + state.latency, bytes))
+                    .is_err()
+                {
+                    return;
+                }
+            }
+        });
+        let shared = self.state.clone();
+        thread::spawn(move || {
+            for (due, bytes) in frames {
+                thread::sleep(due.saturating_duration_since(Instant::now()));
+                let state = shared.0.lock().expect("a lock");
+                drop(
+                    shared
+                        .1
+                        .wait_while(state, |state| state.is_held && !is_request),
+                );
+                if to.write_all(&bytes).is_err() {
+                    return;
+                }
+            }
+        });
+    }
+}

@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: GPL-2.0
+//! File locks, and shared mappings.
+
+use crate::Served;
+
+#[test]
+#[ignore = "needs root"]
+fn a_file_that_is_open_for_writing_can_be_locked_whatever_its_mode() {
+    let rig = Served::new();
+    let found = rig.python(
+        "
+fd = os.open('f', os.O_RDWR | os.O_CREAT, 0o444); fcntl.lockf(fd, fcntl.LOCK_EX); fcntl.flock(fd, fcntl.LOCK_EX)
+other = open(H + '/f')
+print([fails(lambda: lock(other, fcntl.LOCK_SH | fcntl.LOCK_NB)) for lock in (fcntl.lockf, fcntl.flock)])",
+    );
+    assert_eq!(found, "['EAGAIN', 'EAGAIN']\n");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn one_of_two_posix_locks_in_a_deadlock_fails() {
+    let rig = Served::new();
+    let found = rig.python(
+        "
+def rival(path, own, other, ready, go):
+    file = open(path, 'r+'); fcntl.lockf(file, fcntl.LOCK_EX, 1, own); os.write(ready, b'.'); os.read(go, 1)
+    os._exit({None: 0, 'EDEADLK': 1, 'EDEADLOCK': 1}[fails(lambda: fcntl.lockf(file, fcntl.LOCK_EX, 1, other))])
+open('f', 'w').close()
+for second in ('f', H + '/f'):
+    (all_ready, ready), (go, start) = os.pipe(), os.pipe()
+    children = [os.fork() or rival(path, n, 1 - n, ready, go) for n, path in enumerate(('f', second))]
+    os.read(all_ready, 1); os.read(all_ready, 1); os.write(start, b'..')
+    print(sorted(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) for child in children)); os.listdir()",
+    );
+    assert_eq!(found, "[0, 1]\n[0, 1]\n");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_counter_under_a_lock_misses_no_increment() {
+    let rig = Served::new();
+    let found = rig.python(
+        "
+def count(file, is_mapped, lock):
+    shared = is_mapped and mmap.mmap(file.fileno(), 8)
+    for _ in range(60):
+        lock(file, fcntl.LOCK_EX)
+        if is_mapped: shared[:] = b'%08d' % (int(shared[:]) + 1)
+        else: os.pwrite(file.fileno(), b'%08d' % (int(os.pread(file.fileno(), 8, 0)) + 1), 0)
+        lock(file, fcntl.LOCK_UN); time.sleep(0.001)
+    os._exit(0)
+for n, (is_mapped, lock) in enumerate((m, l) for m in (False, True) for l in (fcntl.lockf, fcntl.flock)):
+    open(f'{H}/{n}', 'w').write('0' * 8); children = []
+    for path in (f'{n}', f'{H}/{n}'):
+        with open(path, 'r+b', 0) as file: children.append(os.fork() or count(file, is_mapped, lock))
+    print([os.waitpid(child, 0)[1] for child in children], int(open(f'{H}/{n}').read()))",
+    );
+    assert_eq!(found, "[0, 0] 120\n".repeat(4));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_file_with_a_writer_at_home_cannot_be_mapped_shared() {
+    let rig = Served::new();
+    let found = rig.python(
+        "
+def map_it(flags):
+    with open('f', 'r+b') as file, mmap.mmap(file.fileno(), 4, flags) as pages: pages[:1] = b'b'
+open(H + '/f', 'w').write('aaaa')
+with open(H + '/f', 'r+'): print(fails(lambda: map_it(mmap.MAP_SHARED)), fails(lambda: map_it(mmap.MAP_PRIVATE)))
+with open(H + '/f') as reader: print(fails(lambda: map_it(mmap.MAP_SHARED)), reader.read())",
+    );
+    assert_eq!(found, "ENODEV None\nNone baaa\n");
+}
+
+/// `insert` returns how many rows it has committed. `aside` runs a call in another process, with a database of its own.
+const WAL: &str = "
+def connect(path):
+    database = sqlite3.connect(path, isolation_level=None, timeout=0.2); database.execute('PRAGMA synchronous=OFF')
+    database.execute('SELECT count(*) FROM t').fetchall(); return database
+def insert(path, count):
+    done = 0
+    try:
+        database = connect(path)
+        while done < count: database.execute('INSERT INTO t VALUES (1)'); done += 1
+        database.close()
+    except sqlite3.OperationalError: pass
+    return done
+def aside(path, count):
+    go, start = os.pipe()
+    child = os.fork() or (os.read(go, 1), os._exit(insert(path, count)))
+    return lambda: (os.write(start, b'.'), lambda: os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))[1]
+def create(name):
+    database = sqlite3.connect(f'{H}/{name}'); database.executescript('PRAGMA journal_mode=WAL; CREATE TABLE t(n)'); database.close()
+def rows(name):
+    os.listdir(); database = connect(f'{H}/{name}')
+    assert database.execute('PRAGMA integrity_check').fetchall() == [('ok',)]
+    return database.execute('SELECT count(*) FROM t').fetchone()[0]
+";
+
+#[test]
+#[ignore = "needs root"]
+fn sqlite_in_wal_mode_admits_one_host_at_a_time() {
+    let rig = Served::new();
+    let script = "
+create('db'); near, far, later = aside('db', 20), aside(H + '/db', 20), aside(H + '/db', 20)
+database = connect('db'); database.execute('INSERT INTO t VALUES (1)')
+print(near()(), far()()); database.close(); os.listdir()
+print(later()(), rows('db'))
+create('other'); near = aside('other', 20); database = connect(H + '/other')
+print(near()(), rows('other'))";
+    assert_eq!(rig.python(&format!("{WAL}{script}")), "20 0\n20 41\n0 0\n");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn sqlite_in_wal_mode_loses_no_row_when_both_hosts_start_at_once() {
+    let rig = Served::new();
+    let script = "
+for n in range(12):
+    create(n); near, far = aside(f'{n}', 30), aside(f'{H}/{n}', 250)
+    near = near(); time.sleep(n * n / 4000); far = far()
+    committed = near() + far()
+    assert committed == rows(n), (n, committed, rows(n))
+print(n)";
+    assert_eq!(rig.python(&format!("{WAL}{script}")), "11\n");
+}

@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Programs in a served directory, through this host's FUSE. All these tests need root.
+
+mod caching;
+mod link;
+mod locks;
+mod names;
+mod outages;
+mod rig;
+mod writes;
+
+use crate::link::Link;
+use crate::rig::Rig;
+use crate::rig::Setup;
+use std::ops::Deref;
+use std::path::Path;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::time::Duration;
+use std::time::Instant;
+
+const NOBODY: u32 = 65534;
+/// With this latency, a call right after a change at home comes before the invalidation.
+const SLOW: Duration = Duration::from_millis(15);
+
+/// The one rig of this process: a child of another test would have its open files until its exec.
+struct Served(
+    Rig,
+    #[expect(dead_code, reason = "a guard")] MutexGuard<'static, ()>,
+);
+
+impl Deref for Served {
+    type Target = Rig;
+
+    fn deref(&self) -> &Rig {
+        &self.0
+    }
+}
+
+impl Served {
+    fn with(change: impl FnOnce(&mut Setup<'_>)) -> Self {
+        static ONLY: Mutex<()> = Mutex::new(());
+        let guard = ONLY.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut setup = Setup {
+            programs: [Path::new(env!("CARGO_BIN_EXE_pmig_test_relay")); 2],
+            uid: NOBODY,
+            tmpfs: None,
+            link: Link::default(),
+        };
+        change(&mut setup);
+        Self(Rig::start(setup), guard)
+    }
+
+    fn new() -> Self {
+        Self::with(|_| ())
+    }
+
+    fn slow() -> Self {
+        Self::with(|setup| setup.link.with(|link| link.latency = SLOW))
+    }
+
+    /// Runs a script of the user in the mount, and returns its output.
+    #[track_caller]
+    fn run(&self, script: &str) -> String {
+        let output = self.shell(&self.away, script).output().expect("a shell");
+        let [text, errors] = [output.stdout, output.stderr]
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
+        assert!(output.status.success(), "{script}\n{text}{errors}");
+        text
+    }
+
+    /// Like [`Self::run`]. `fails(call)` returns the name of its errno, and `H` is the directory at home.
+    #[track_caller]
+    fn python(&self, program: &str) -> String {
+        const PRELUDE: &str = "
+import errno, fcntl, mmap, os, sqlite3, subprocess, threading, time
+H = os.environ['H']
+def fails(call):
+    try:
+        call()
+    except OSError as error:
+        return errno.errorcode[error.errno]
+def until(is_true):
+    deadline = time.monotonic() + 8
+    while not is_true():
+        assert time.monotonic() < deadline
+        time.sleep(0.002)";
+        self.run(&format!("python3 -I - <<'END'{PRELUDE}\n{program}\nEND"))
+    }
+
+    /// Returns the requests and the answered bytes that `work` causes.
+    fn traffic(&self, work: impl FnOnce()) -> (usize, usize) {
+        self.link
+            .with(|link| (link.requests, link.answered_bytes) = (0, 0));
+        work();
+        self.link.with(|link| (link.requests, link.answered_bytes))
+    }
+}
+
+/// The limit is below the time for which the kernel caches, so that only an invalidation can meet it.
+#[track_caller]
+fn until(mut is_true: impl FnMut() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(8);
+    while !is_true() {
+        assert!(Instant::now() < deadline, "it has not happened");
+        std::thread::sleep(Duration::from_millis(2));
+    }
+}

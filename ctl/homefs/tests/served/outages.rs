@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A slow, cut or severed link.
+
+use crate::rig::order;
+use crate::until;
+use crate::Served;
+use pmig_relay::mailbox::Order;
+use std::fs;
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering;
+use std::thread;
+
+#[test]
+#[ignore = "needs root"]
+fn many_large_reads_wait_for_a_slow_client() {
+    const MIB: usize = 1 << 20;
+    let rig = Served::new();
+    // With a writer at home, each read is a request.
+    let writer = File::create(rig.home.join("large")).expect("made");
+    (0..128).for_each(|index| {
+        writer
+            .write_all_at(&[index as u8], ((index + 1) * MIB - 1) as u64)
+            .expect("written")
+    });
+    let file = File::open(rig.away.join("large")).expect("opened");
+    rig.link
+        .with(|link| (link.is_held, link.requests) = (true, 0));
+    thread::scope(|scope| {
+        for index in 0..128 {
+            let file = &file;
+            scope.spawn(move || {
+                let mut part = vec![0xff; MIB];
+                file.read_exact_at(&mut part, (index * MIB) as u64)
+                    .expect("read");
+                assert_eq!((part[0], part[MIB - 1]), (0, index as u8));
+            });
+        }
+        until(|| rig.link.with(|link| link.requests >= 128));
+        let answered = rig
+            .link
+            .with(|link| (link.answered_bytes, link.is_held = false).0);
+        assert!(answered < 16 * MIB, "{answered}");
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn no_write_is_lost_or_doubled_across_twenty_cut_links() {
+    let (rig, written) = (Served::new(), AtomicUsize::new(0));
+    let count = thread::scope(|scope| {
+        let cutter = scope.spawn(|| {
+            for _ in 0..20 {
+                let before = written.load(Ordering::Relaxed);
+                until(|| written.load(Ordering::Relaxed) > before + 40);
+                rig.link.cut();
+                rig.connect();
+            }
+        });
+        let mut log = File::options()
+            .append(true)
+            .create(true)
+            .open(rig.away.join("log"))
+            .expect("made");
+        while !cutter.is_finished() {
+            let number = written.fetch_add(1, Ordering::Relaxed);
+            log.write_all(format!("{number}\n").as_bytes())
+                .expect("written");
+            if number % 8 == 0 {
+                fs::write(rig.away.join("new"), number.to_string()).expect("written");
+                fs::rename(rig.away.join("new"), rig.away.join("last")).expect("renamed");
+                assert_eq!(
+                    fs::read_to_string(rig.away.join("last")).expect("read"),
+                    number.to_string()
+                );
+            }
+        }
+        written.load(Ordering::Relaxed)
+    });
+    let expected: Vec<String> = (0..count).map(|number| format!("{number}\n")).collect();
+    assert!(fs::read_to_string(rig.home.join("log")).expect("read") == expected.concat());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_sever_fails_delayed_writes_and_ends_the_cache() {
+    let rig = Served::new();
+    rig.run("mkdir d; echo home >d/f; echo >d/only; cat d/f d/only");
+    fs::create_dir(rig.covered.join("d")).expect("made");
+    fs::write(rig.covered.join("d/f"), "destination\n").expect("written");
+    let directory = File::open(rig.away.join("d")).expect("opened");
+    let mut log = File::create(rig.away.join("log")).expect("made");
+    rig.link.with(|link| link.is_held = true);
+    log.write_all(b"delayed").expect("written");
+    order(&rig.client, &Order::Sever);
+    assert_eq!(
+        log.sync_all().map_err(|error| error.raw_os_error()),
+        Err(Some(libc::EIO))
+    );
+    assert_eq!(
+        fs::read_to_string(rig.away.join("d/f")).expect("read"),
+        "destination\n"
+    );
+    until(|| !rig.away.join("d/only").exists());
+    let found = nix::sys::stat::fstatat(&directory, "f", nix::fcntl::AtFlags::empty());
+    assert_eq!(found.map(|own| own.st_size), Ok(12));
+}
