@@ -125,7 +125,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "home_files.py faults",
         ),
         case(
-            "home_files_away: a job whose files are on both hosts goes on while its home node is unreachable",
+            "home_files_away: a job waits for its unreachable home node, and gets the destination's files only once it is severed",
             "home_files.py away",
         )
         .thorough(),

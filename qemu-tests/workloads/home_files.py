@@ -123,7 +123,7 @@ def calls():
     job("os.getxattr('../twin', 'user.x'), os.listxattr('b'), os.readlink('../link')", (b"y", ["user.x"], "a/b"))
     job("os.rmdir('../a')", "ENOTEMPTY")
     job("os.statvfs('.').f_blocks", os.statvfs(JOB).f_blocks)
-    job("log = open('log', 'ab', 0); log.write(b'1')")
+    job("log = open('log', 'ab', 0); log.write(b'1'); os.fsync(log)")
     with (JOB / "a/log").open("ab") as log:
         log.write(b"2")
     job("log.write(b'3'), open('log').read()", (1, "123"))
@@ -197,7 +197,7 @@ def faults():
     job("writer.start()")
     ask("kill", 1)
     ask("start", 1)
-    job("writer.join()")
+    job("writer.join(); os.fsync(log)")
     assert (JOB / "log").read_text().split() == [str(n) for n in range(300)]
 
     # The next agent inspects the frozen process before it links the client.
@@ -239,20 +239,32 @@ def faults():
 
 
 def away():
-    """What has moved with its files on both hosts goes on when its home node is switched off."""
+    """Access waits for an unreachable home node, even if the destination has the same files."""
     prepare(1)
     for host in (0, 1):
-        run(host, f"mkdir -p {JOB}; cd {JOB}; echo same >both; touch -d @9 both")
+        run(host, f"mkdir -p {JOB}; cd {JOB}; echo {host} >both; touch -d @9 both")
     script = "while read line <both; do echo $line >>/dev/shm/home-away; sleep 0.2; done"
     moved = Moved(int(run(0, f"cd {JOB}; setsid sh -c '{script}' </dev/null >/dev/null 2>&1 & echo $!")))
     moved.move(1, "files")
-    ask("kill", 0)
-    wait_for(lambda: not relays(1)[0]["connected"], "the link to end")
+
+    def stop_home():
+        ask("kill", 0)
+        wait_for(lambda: not relays(1)[0]["connected"], "the link to end")
+        until(1, f"grep -q fuse_ /proc/{moved.pid}/stack")
+        run(1, ": >/dev/shm/home-away")
+
+    stop_home()
     status, text = ask("run", 1, f"{TOOL} --json explain {moved.pid}")
     assert status == 4 and "served-unreachable" in text, text
-    run(1, "rm -f /dev/shm/home-away")
-    until(1, "[ $(grep -c same /dev/shm/home-away) -ge 3 ]")
+    # Longer than any limit of the client.
+    assert run(1, "sleep 20; cat /dev/shm/home-away") == ""
+    ask("start", 0)
+    until(1, "[ $(grep -c 0 /dev/shm/home-away) -ge 3 ]")
+    assert run(1, "sort -u /dev/shm/home-away").split() == ["0"]
+
+    stop_home()
     run(1, f"{TOOL} sever {moved.pid}")
+    until(1, "[ $(grep -c 1 /dev/shm/home-away) -ge 3 ]")
     ask("start", 0)
     until(0, "! pgrep -x pmig-export")
     # Its directory is the second host's now.
