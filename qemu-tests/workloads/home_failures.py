@@ -150,7 +150,7 @@ def ptrace_scope():
     terminal.type("echo status $?.\n")
     terminal.expect(r"status 42\.")
     terminal.close()
-    worker("os.write(os.open('result', os.O_CREAT | os.O_WRONLY), b'done')", 4)
+    worker("os.write(os.open('result', os.O_CREAT | os.O_WRONLY | os.O_SYNC), b'done')", 4)
     assert Path("/srv/home-scope/result").read_text() == "done"
     worker.end()
 

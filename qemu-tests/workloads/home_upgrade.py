@@ -131,6 +131,7 @@ class TiedJob(Evaluator):
             assert read(fd, len(expected)) == expected
         self("socket.gethostname(), os.getppid(), os.getcwd()", (f"node{self.host + 1}", self.terminal.pid, str(JOB)))
         assert re.findall(rb"line \d+\n", self.terminal.seen.replace(b"\r", b"")) == self.sent, self.terminal.seen
+        self("os.fsync(log)")
         assert (JOB / "log").read_bytes() == b"".join(self.sent)
         assert not self.rival or (is_locked() and self.rival.poll() is None), "a lock is lost"
 

@@ -110,12 +110,15 @@ pub(crate) type Dentry = (NodeNumber, Vec<u8>, NodeNumber);
 /// What goes with a request to a server that has nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Context {
-    /// The cached entries that its path may have come through. If one has changed, the answer is [`Outcome::Moved`].
+    /// The cached entries that its path may have come through. If one has changed, the answer is [`Outcome::Moved`];
+    /// for a lookup, only in place of `ENOENT`.
     pub(crate) dentries: Vec<Dentry>,
     /// It does not apply in a directory with a default ACL.
     pub(crate) umask: u32,
     /// Whether an open should bring the content of a small file.
     pub(crate) wants_content: bool,
+    /// Whether an open is that of a frozen process, whose old copy still has the file open.
+    pub(crate) is_restore: bool,
     /// Whether a write comes from a shared mapping.
     pub(crate) is_write_back: bool,
 }
@@ -240,6 +243,14 @@ impl Request {
             | Self::Lock(Lock { handle, .. })
             | Self::Flush(handle, _)
             | Self::Locks(handle) => Some(*handle),
+            _ => None,
+        }
+    }
+
+    /// Returns the entry that it looks up.
+    pub(crate) fn looked_up(&self) -> Option<&Place> {
+        match self {
+            Self::Stat(Target::Path(place)) if !place.path.is_empty() => Some(place),
             _ => None,
         }
     }

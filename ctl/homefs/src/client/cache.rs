@@ -5,6 +5,7 @@
 use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
 use crate::client::nodes::Side;
+use crate::client::notifier::Stale;
 use crate::client::Answered;
 use crate::client::Client;
 use crate::protocol::Attributes;
@@ -46,6 +47,10 @@ pub(super) struct Cached {
     lookups: Option<u8>,
     /// The version of the file that the page cache has.
     pub(super) pages: Option<Stamp>,
+    /// The version whose attributes the kernel was last given.
+    pub(super) given: Option<Stamp>,
+    /// The kernel's `i_size`.
+    pub(super) size: u64,
     /// The data that has come with an open, until the kernel has read it.
     pub(super) content: Option<Vec<u8>>,
     /// See [`Status::is_exclusive`].
@@ -74,6 +79,11 @@ impl Cached {
         left(self.attributes_until.filter(|_| !self.is_stale))
     }
 
+    /// Notes that the kernel gets these attributes.
+    pub(super) fn give(&mut self, own: &Attributes) {
+        (self.given, self.size) = (Some(stamp(own)), own.size);
+    }
+
     /// Notes that the file has changed, or is about to.
     pub(super) fn outdate(&mut self) {
         (self.is_stale, self.is_prefetched, self.content) = (true, false, None);
@@ -94,10 +104,6 @@ impl Client {
         };
         // A later write would have changed them.
         let until = end.filter(|_| status.is_watched && node.cached.writes == 0);
-        let was_cached = !node.cached.attributes_time().is_zero();
-        if was_cached && (until.is_none() || stamp(&node.attributes) != stamp(&status.attributes)) {
-            self.notifier.invalidate_attributes(id);
-        }
         node.attributes = status.attributes;
         (node.cached.attributes_until, node.cached.is_stale) = (until, false);
         node.cached.is_exclusive = status.is_exclusive && end.is_some();
@@ -165,14 +171,14 @@ impl Client {
         };
         node.cached.outdate();
         node.cached.is_exclusive = false;
-        self.notifier.invalidate_attributes(id);
-        if with_pages {
-            node.cached.pages = None;
-            // The next open drops those of a closed file.
-            if !node.handles.is_empty() {
-                self.notifier.invalidate_pages(id);
-            }
-        }
+        node.cached.pages.take_if(|_| with_pages);
+        // The next open drops the pages of a closed file.
+        let stale = if with_pages && !node.handles.is_empty() {
+            Stale::Pages
+        } else {
+            Stale::Attributes
+        };
+        self.notifier.invalidate(id, stale);
     }
 
     /// Ends the caching of an entry that no longer leads to its node.
@@ -258,6 +264,7 @@ impl Client {
             return;
         }
         self.pruned_at = Instant::now();
+        self.retries.prune();
         let are_many = self.nodes.numbered() > MANY_NODES;
         let idle = self.nodes.iter().filter(|(_, node)| {
             node.handles.is_empty()

@@ -65,8 +65,9 @@ pub(super) fn data(_: &mut Client, answer: Answered, reply: ReplyData) {
     reply.data(&answer.data);
 }
 
-fn reply_attr(client: &Client, id: NodeId, reply: ReplyAttr) {
-    if let Some(node) = client.nodes.get(id) {
+fn reply_attr(client: &mut Client, id: NodeId, reply: ReplyAttr) {
+    if let Some(node) = client.nodes.get_mut(id) {
+        node.cached.give(&node.attributes);
         reply.attr(
             &node.cached.attributes_time(),
             &attributes(&node.attributes, node.attributes.inode),
@@ -98,7 +99,8 @@ pub(super) fn reply_times(client: &Client, id: NodeId) -> [Duration; 2] {
 fn reply_entry(client: &mut Client, id: NodeId, reply: ReplyEntry) {
     client.nodes.count_lookup(id);
     let [of_attributes, of_entry] = reply_times(client, id);
-    if let Some(node) = client.nodes.get(id) {
+    if let Some(node) = client.nodes.get_mut(id) {
+        node.cached.give(&node.attributes);
         reply.entry_with_ttls(
             &of_attributes,
             &of_entry,

@@ -168,8 +168,14 @@ impl Filesystem for Requests {
             size,
             times: has_times.then(|| [atime, mtime].map(time_of)),
         };
-        let make =
-            move |client: &mut Client| Some(Call::Change(target(client, node, handle)?, changes));
+        let make = move |client: &mut Client| {
+            // Only `truncate` has no open file, and its path is to be checked.
+            let found = match (size, handle) {
+                (Some(_), None) => client.target_by_name(node.0),
+                _ => target(client, node, handle),
+            };
+            Some(Call::Change(found?, changes))
+        };
         self.call((request, &[]), reply, make, attr(node));
     }
 

@@ -5,6 +5,7 @@
 use crate::client::calls::sequel;
 use crate::client::calls::Requests;
 use crate::client::nodes::NodeId;
+use crate::client::notifier::Stale;
 use crate::client::Caller;
 use crate::client::Client;
 use crate::client::Pending;
@@ -20,31 +21,24 @@ use fuser::Request;
 use pmig_relay::files::LockRange;
 
 impl Client {
-    /// Returns whether a file goes through the page cache, and whether it could be written there.
-    fn page_use(&self, id: NodeId) -> (bool, bool) {
+    /// Returns whether a file could have dirty pages.
+    fn may_be_dirty(&self, id: NodeId) -> bool {
         let handles = self
             .nodes
             .get(id)
             .into_iter()
             .flat_map(|node| &node.handles);
-        let mut cached = handles
+        handles
             .filter_map(|handle| self.files.get(handle))
-            .filter(|file| file.is_cached)
-            .peekable();
-        (
-            cached.peek().is_some(),
-            cached.any(|file| file.read_only.is_none()),
-        )
+            .any(|file| file.is_cached && file.read_only.is_none())
     }
 
     fn lock(&mut self, caller: Caller, node: NodeId, lock: Lock, reply: ReplyEmpty) {
         let is_taken = matches!(lock.action, LockAction::Try | LockAction::Wait);
-        let then = move |client: &mut Self, _, reply: ReplyEmpty| match is_taken
-            && client.page_use(node).0
-        {
+        let then = move |client: &mut Self, _, reply: ReplyEmpty| match is_taken {
             true => client
                 .notifier
-                .after_invalidating_pages(node, |_| reply.ok()),
+                .after_invalidating(node, Stale::Pages, |_| reply.ok()),
             false => reply.ok(),
         };
         self.call(
@@ -78,10 +72,10 @@ impl Requests {
             // A wait is sent at once, so that a signal finds it.
             let may_release =
                 was_locked && matches!(lock.action, LockAction::Try | LockAction::Unlock);
-            match may_release && client.page_use(node).1 {
+            match may_release && client.may_be_dirty(node) {
                 true => client
                     .notifier
-                    .after_invalidating_pages(node, move |client| {
+                    .after_invalidating(node, Stale::Pages, move |client| {
                         client.lock(caller, node, lock, reply)
                     }),
                 false => client.lock(caller, node, lock, reply),

@@ -249,11 +249,7 @@ impl Client {
         if let (Request::Open { handle, .. }, true) = (&pending.request, is_abandoned) {
             self.tell(pending.side, Request::Close(*handle));
         }
-        let Some(outcome) = self.retry_if_moved(&pending, outcome) else {
-            protocol::send(&mut self.stream, id, &pending.request, &[]);
-            self.pending.insert(id, pending);
-            return;
-        };
+        let outcome = self.retry_if_moved(&pending, outcome);
         let answered = Answered {
             side,
             asked_at: pending.asked_at,

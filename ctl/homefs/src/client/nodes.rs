@@ -246,11 +246,9 @@ impl Nodes {
         }
     }
 
-    /// Notes that the processes have removed an entry.
-    pub(super) fn removed(&mut self, entry: &Entry) {
-        if let Some(id) = self.with_entry(entry) {
-            self.unname(id);
-        }
+    /// Notes that an entry is gone. Returns whether a node had it.
+    pub(super) fn removed(&mut self, entry: &Entry) -> bool {
+        self.with_entry(entry).map(|id| self.unname(id)).is_some()
     }
 
     pub(super) fn renamed(&mut self, from: &Entry, to: &Entry, is_exchange: bool) {

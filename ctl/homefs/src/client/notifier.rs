@@ -2,7 +2,7 @@
 //! Invalidates the kernel's caches.
 //!
 //! The kernel locks the directory of an entry and each page for that, which a task may hold while it waits for the client.
-//! So each kind has a thread.
+//! So entries have a thread, and inodes another. The client's own never notifies: an unmount makes it wait for those.
 
 use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
@@ -16,11 +16,18 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::mpsc;
 use std::thread;
 
+/// What is out of date in an inode. Its attributes always are.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Stale {
+    Attributes,
+    /// Dirty pages are written back first.
+    Pages,
+}
+
 /// Its calls fail only for what the kernel has forgotten, or after the unmount.
 pub(super) struct Notifier {
-    kernel: fuser::Notifier,
     entries: mpsc::Sender<Entry>,
-    pages: mpsc::Sender<(NodeId, Option<Work>)>,
+    inodes: mpsc::Sender<(NodeId, Stale, Option<Work>)>,
 }
 
 impl Notifier {
@@ -32,43 +39,34 @@ impl Notifier {
                 let _ = own.expire_entry(INodeNo(parent), OsStr::from_bytes(&name));
             }
         })?;
-        let ((pages, stale), own, client) = (
-            mpsc::channel::<(NodeId, Option<Work>)>(),
-            kernel.clone(),
+        let ((inodes, all), client) = (
+            mpsc::channel::<(NodeId, Stale, Option<Work>)>(),
             client.clone(),
         );
         thread::Builder::new().spawn(move || {
-            for (node, then) in stale {
-                let _ = own.inval_inode(INodeNo(node), 0, 0);
+            for (node, stale, then) in all {
+                let start = if matches!(stale, Stale::Pages) { 0 } else { -1 };
+                let _ = kernel.inval_inode(INodeNo(node), start, 0);
                 then.into_iter().for_each(|work| client.push(work));
             }
         })?;
-        Ok(Self {
-            kernel,
-            entries,
-            pages,
-        })
-    }
-
-    pub(super) fn invalidate_attributes(&self, node: NodeId) {
-        let _ = self.kernel.inval_inode(INodeNo(node), -1, 0);
+        Ok(Self { entries, inodes })
     }
 
     pub(super) fn expire_entry(&self, entry: Entry) {
         let _ = self.entries.send(entry);
     }
 
-    /// Writes back the dirty pages of a file, and drops them all.
-    pub(super) fn invalidate_pages(&self, node: NodeId) {
-        let _ = self.pages.send((node, None));
+    pub(super) fn invalidate(&self, node: NodeId, stale: Stale) {
+        let _ = self.inodes.send((node, stale, None));
     }
 
-    /// Like [`Self::invalidate_pages`], and runs `then` afterwards.
-    pub(super) fn after_invalidating_pages(
+    pub(super) fn after_invalidating(
         &self,
         node: NodeId,
+        stale: Stale,
         then: impl FnOnce(&mut Client) + Send + 'static,
     ) {
-        let _ = self.pages.send((node, Some(Box::new(then))));
+        let _ = self.inodes.send((node, stale, Some(Box::new(then))));
     }
 }

@@ -14,6 +14,7 @@ use crate::client::calls::GENERATION;
 use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
 use crate::client::nodes::Side;
+use crate::client::notifier::Stale;
 use crate::client::replies::attributes;
 use crate::client::Answered;
 use crate::client::Caller;
@@ -58,22 +59,46 @@ impl Client {
             all.find(|handle| self.files.get(handle).is_some_and(|own| own.side == side))
                 .map(Target::Open)
         };
+        let is_named = node
+            .entry
+            .as_ref()
+            .is_some_and(|entry| self.nodes.with_entry(entry) == Some(id));
+        // Nothing keeps the home node's file of a twin that has been removed.
+        let twin = || open(Side::Local).filter(|_| !is_named);
         open(self.side())
+            .or_else(twin)
             .or_else(|| self.nodes.place(id).map(Target::Path))
             .or_else(|| open(Side::Local))
     }
 
+    /// Returns how a node is reached that a path has led to.
+    pub(super) fn target_by_name(&self, id: NodeId) -> Option<Target> {
+        let node = self.nodes.get(id)?;
+        let numbered = node
+            .number
+            .and(node.entry.as_ref())
+            .and_then(|_| self.nodes.place(id));
+        numbered.map(Target::Path).or_else(|| self.target(id))
+    }
+
     fn target_to_open(&self, id: NodeId) -> Option<Target> {
         let twin = self.nodes.path(id).filter(|path| self.is_twin(path));
-        let numbered = || {
-            self.nodes
-                .get(id)?
-                .number
-                .and_then(|_| self.nodes.place(id))
-        };
-        twin.or_else(numbered)
-            .map(Target::Path)
-            .or_else(|| self.target(id))
+        twin.map(Target::Path).or_else(|| self.target_by_name(id))
+    }
+
+    /// Returns whether the page cache of a node is filled from a copy on this host that differs from `own`.
+    fn has_other_twin(&self, id: NodeId, own: &Attributes) -> bool {
+        let handles = self
+            .nodes
+            .get(id)
+            .into_iter()
+            .flat_map(|node| &node.handles);
+        let twins = handles
+            .filter_map(|handle| self.files.get(handle))
+            .filter(|file| file.side != self.side());
+        twins
+            .filter_map(|file| file.read_only)
+            .any(|twin| !twin.is_like(own))
     }
 
     fn new_handle(&mut self) -> Handle {
@@ -90,8 +115,8 @@ impl Client {
         answer: Answered,
     ) -> FopenFlags {
         let own = status.attributes;
-        // Until the commit the writer is the frozen process itself.
-        let is_shared = status.has_writer && self.origin.is_some();
+        let is_shared =
+            status.has_writer || (answer.side == Side::Home && self.has_other_twin(id, &own));
         let is_cached =
             !own.is_directory() && flags & libc::O_ACCMODE != libc::O_WRONLY && !is_shared;
         let file = OpenFile {
@@ -110,6 +135,9 @@ impl Client {
             return FopenFlags::empty();
         };
         node.handles.push(handle);
+        if flags & (libc::O_TRUNC | libc::O_CREAT) != 0 {
+            node.cached.size = own.size;
+        }
         if !is_cached {
             return if own.is_directory() {
                 FopenFlags::empty()
@@ -124,6 +152,31 @@ impl Client {
             true => FopenFlags::FOPEN_KEEP_CACHE,
             false => FopenFlags::empty(),
         }
+    }
+
+    /// Runs `then` once the kernel has no other attributes than those that an open has found. An invalidation may still be
+    /// queued, or have come before the kernel had the inode.
+    fn update_kernel(&mut self, id: NodeId, status: &Status, then: impl FnOnce() + Send + 'static) {
+        let own = &status.attributes;
+        let given = self.nodes.get(id).and_then(|node| node.cached.given);
+        match own.is_directory() || (status.is_watched && given == Some(stamp(own))) {
+            true => then(),
+            false => self
+                .notifier
+                .after_invalidating(id, Stale::Attributes, |_| then()),
+        }
+    }
+
+    /// Returns whether a file is larger than a kernel believes that has not looked it up. Only that sets `i_size` for `splice`
+    /// and page faults.
+    fn has_grown(&self, id: NodeId, status: &Status) -> bool {
+        let cached = self
+            .nodes
+            .get(id)
+            .map(|node| &node.cached)
+            .filter(|cached| cached.may_have_dentry());
+        let own = &status.attributes;
+        !own.is_directory() && cached.is_some_and(|cached| cached.size < own.size)
     }
 
     /// Returns the bytes of a read, if they have come with the open.
@@ -193,21 +246,31 @@ impl Requests {
                 mode: 0,
                 creator: (0, 0),
             };
+            let may_retry =
+                flags & libc::O_ACCMODE != libc::O_WRONLY && !client.retries.contains(caller.1);
             let has_pages = client
                 .nodes
                 .get(node.0)
                 .is_some_and(|node| node.cached.pages.is_some());
             let context = Context {
                 wants_content: open.only_reads() && !has_pages && client.origin.is_some(),
+                is_restore: client.origin.is_none(),
                 ..Context::default()
             };
             let then = move |client: &mut Client, answer: Answered, reply: ReplyOpen| {
                 if let Some(status) = answer.outcome.status() {
+                    if may_retry
+                        && client.has_grown(node.0, &status)
+                        && client.ask_for_retry(caller.1, status.number)
+                    {
+                        client.tell(answer.side, Call::Close(handle));
+                        return reply.error(Errno::ESTALE);
+                    }
                     client.refresh(node.0, &status, &answer);
-                    reply.opened(
-                        FileHandle(handle),
-                        client.opened(node.0, (handle, flags), &status, answer),
-                    );
+                    let how = client.opened(node.0, (handle, flags), &status, answer);
+                    client.update_kernel(node.0, &status, move || {
+                        reply.opened(FileHandle(handle), how)
+                    });
                 }
             };
             client.call(caller, (open, context), &[], sequel(reply, then));

@@ -4,44 +4,58 @@
 //! The kernel may have walked dentries whose invalidation is still on its way. So the server checks them first, and the
 //! call gets `ESTALE` if one has changed. The kernel then repeats it once, and looks up each component (`LOOKUP_REVAL`).
 
+use crate::client::nodes::Entry;
 use crate::client::Client;
 use crate::client::Pending;
 use crate::credentials;
 use crate::protocol::Dentry;
 use crate::protocol::New;
+use crate::protocol::NodeNumber;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Target;
 use pmig_sys::procfs::tasks;
-use std::collections::VecDeque;
+use std::collections::HashMap;
+use std::time::Duration;
+use std::time::Instant;
 
-/// A `stat` ends after its lookups, so its task stays listed until its next call or until it is this far back.
-const MAX_RETRIES: usize = 4096;
+/// A call may end without a request, so it is taken to be over after this long without one.
+const RETRY_TIME: Duration = Duration::from_secs(2);
+/// Likewise after so many lookups.
+const MAX_NODES: usize = 256;
 
-/// The tasks that repeat a system call. Their requests are not checked: the kernel would pass on a second `ESTALE`.
-/// Each comes with whether a lookup of that call has failed, so that it is over unless it creates the entry.
+/// A system call that is being repeated. The kernel would pass on a second `ESTALE`.
+#[derive(Debug)]
+struct Retry {
+    /// The nodes that have failed it or that it has just looked up, whose entries are not checked.
+    nodes: Vec<NodeNumber>,
+    answered_at: Instant,
+}
+
+/// By TID.
 #[derive(Debug, Default)]
-pub(super) struct Retries(VecDeque<(u32, bool)>);
+pub(super) struct Retries(HashMap<u32, Retry>);
 
 impl Retries {
+    fn get(&self, tid: u32) -> Option<&Retry> {
+        self.0
+            .get(&tid)
+            .filter(|retry| retry.answered_at.elapsed() < RETRY_TIME)
+    }
+
     pub(super) fn contains(&self, tid: u32) -> bool {
-        self.0.contains(&(tid, false))
+        self.get(tid).is_some()
     }
 
-    fn excuse(&self, tid: u32, request: &Request) -> bool {
-        self.contains(tid) || (creates(request) && self.0.contains(&(tid, true)))
+    fn note(&mut self, tid: u32, nodes: Vec<NodeNumber>) {
+        let answered_at = Instant::now();
+        self.0.insert(tid, Retry { nodes, answered_at });
     }
-}
 
-fn creates(request: &Request) -> bool {
-    match request {
-        Request::Open { flags, .. } => flags & libc::O_CREAT != 0,
-        other => matches!(other, Request::Create(..) | Request::Rename(..)),
+    pub(super) fn prune(&mut self) {
+        self.0
+            .retain(|_, retry| retry.answered_at.elapsed() < RETRY_TIME);
     }
-}
-
-fn is_lookup(request: &Request) -> bool {
-    matches!(request, Request::Stat(Target::Path(place)) if !place.path.is_empty())
 }
 
 /// Returns whether a task is in `open` or `execve`. `mkdir` and its kin are not repeated if their last lookup fails.
@@ -60,26 +74,28 @@ fn is_opening(tid: u32) -> bool {
 
 /// Returns whether a request ends a system call that has a path, and is repeated. `bind` is not.
 fn acts_by_name(request: &Request) -> bool {
-    if let Request::Create(_, New::Node(mode), _) = request {
-        return mode & libc::S_IFMT != libc::S_IFSOCK;
+    match request {
+        Request::Create(_, New::Node(mode), _) => mode & libc::S_IFMT != libc::S_IFSOCK,
+        Request::Change(target, _) | Request::SetXattr(target, ..) => {
+            matches!(target, Target::Path(_))
+        }
+        other => matches!(
+            other,
+            Request::Open { .. }
+                | Request::Create(..)
+                | Request::Remove { .. }
+                | Request::Rename(..)
+        ),
     }
-    matches!(
-        request,
-        Request::Open { .. }
-            | Request::Create(..)
-            | Request::Remove { .. }
-            | Request::Rename(..)
-            | Request::Change(Target::Path(_), _)
-            | Request::SetXattr(Target::Path(_), ..)
-    )
 }
 
 impl Client {
     /// Returns the cached entries that a request of `tid` may have come through.
     pub(super) fn dentries_of(&self, tid: u32, request: &mut Request) -> Vec<Dentry> {
-        if !(is_lookup(request) || acts_by_name(request)) || self.retries.excuse(tid, request) {
+        if request.looked_up().is_none() && !acts_by_name(request) {
             return Vec::new();
         }
+        let known = self.retries.get(tid).map_or(&[][..], |retry| &retry.nodes);
         let starts = request
             .places()
             .into_iter()
@@ -89,11 +105,14 @@ impl Client {
             .filter(|(_, node)| node.cached.may_have_dentry());
         let mut all: Vec<Dentry> = cached
             .filter_map(|(_, node)| {
-                let entry = node.entry.as_ref()?;
+                let (entry, number) = (
+                    node.entry.as_ref()?,
+                    node.number.filter(|own| !known.contains(own))?,
+                );
                 Some((
                     self.nodes.get(entry.parent)?.number?,
                     entry.name.clone(),
-                    node.number?,
+                    number,
                 ))
             })
             .collect();
@@ -102,37 +121,62 @@ impl Client {
         all
     }
 
-    /// Returns what the kernel is told of an outcome, or `None` if the request is to be sent again unchecked.
-    pub(super) fn retry_if_moved(
-        &mut self,
-        pending: &Pending,
-        outcome: Outcome,
-    ) -> Option<Outcome> {
-        let (tid, all) = (pending.tid, &mut self.retries.0);
-        if acts_by_name(&pending.request) {
-            all.retain(|(own, _)| *own != tid);
-        } else if is_lookup(&pending.request) {
-            all.retain(|own| *own != (tid, true));
-            for (_, has_failed) in all.iter_mut().filter(|(own, _)| *own == tid) {
-                *has_failed = matches!(outcome, Outcome::Failed(_));
-            }
+    /// Returns whether a task would repeat its call after `ESTALE`, which it then has to get.
+    pub(super) fn ask_for_retry(&mut self, tid: u32, node: Option<NodeNumber>) -> bool {
+        let would = is_opening(tid);
+        if would {
+            self.retries.note(tid, node.into_iter().collect());
         }
-        let Outcome::Moved(numbers) = outcome else {
-            return Some(outcome);
+        would
+    }
+
+    /// Returns what the kernel is told of an outcome.
+    pub(super) fn retry_if_moved(&mut self, pending: &Pending, outcome: Outcome) -> Outcome {
+        let (tid, looked_up) = (pending.tid, pending.request.looked_up());
+        let is_current = |retry: &Retry| pending.asked_at < retry.answered_at + RETRY_TIME;
+        let last = self
+            .retries
+            .0
+            .remove(&tid)
+            .filter(is_current)
+            .filter(|_| !acts_by_name(&pending.request));
+        let (nodes, outcome) = match outcome {
+            Outcome::Moved(moved) => {
+                for number in &moved {
+                    self.nodes
+                        .with_number(*number)
+                        .into_iter()
+                        .for_each(|id| self.expire_entry_of(id));
+                }
+                let entry = looked_up.and_then(|place| {
+                    Some(Entry {
+                        parent: self.nodes.with_number(place.root)?,
+                        name: place.path.clone(),
+                    })
+                });
+                // After any error in revalidating a dentry, the kernel drops it and asks again.
+                let was_known = entry.is_some_and(|entry| self.nodes.removed(&entry));
+                match looked_up.is_some() && (was_known || !is_opening(tid)) {
+                    true => (last.map(|retry| retry.nodes), Outcome::Failed(libc::ENOENT)),
+                    false => (Some(moved), Outcome::Failed(libc::ESTALE)),
+                }
+            }
+            // A process at home has created the file first.
+            Outcome::Failed(libc::ESTALE) => (Some(Vec::new()), outcome),
+            outcome => {
+                let found = outcome
+                    .references()
+                    .into_iter()
+                    .filter(|_| looked_up.is_some());
+                (
+                    last.map(|retry| retry.nodes.into_iter().chain(found).collect()),
+                    outcome,
+                )
+            }
         };
-        for number in numbers {
-            if let Some(id) = self.nodes.with_number(number) {
-                self.expire_entry_of(id);
-            }
+        if let Some(nodes) = nodes.filter(|nodes: &Vec<_>| nodes.len() < MAX_NODES) {
+            self.retries.note(tid, nodes);
         }
-        if is_lookup(&pending.request) && !is_opening(tid) {
-            // What the call does with the result is checked.
-            return None;
-        }
-        if self.retries.0.len() >= MAX_RETRIES {
-            self.retries.0.pop_front();
-        }
-        self.retries.0.push_back((tid, false));
-        Some(Outcome::Failed(libc::ESTALE))
+        outcome
     }
 }

@@ -7,6 +7,7 @@
 
 use crate::client::nodes::NodeId;
 use crate::client::nodes::Side;
+use crate::client::notifier::Stale;
 use crate::client::replies::errno;
 use crate::client::Answered;
 use crate::client::Caller;
@@ -87,6 +88,7 @@ impl Client {
             return reply.error(Errno::EBADF);
         };
         if let Some(error) = file.error.take_if(|_| !write.is_write_back) {
+            self.notifier.invalidate(file.node, Stale::Pages);
             return reply.error(errno(error));
         }
         let Some(cached) = self.nodes.get_mut(file.node).map(|node| &mut node.cached) else {
@@ -105,6 +107,7 @@ impl Client {
             may_delay && (is_fragment || cached.is_exclusive) && self.writes.unanswered < WINDOW;
         let length = write.data.len();
         cached.outdate();
+        cached.size = cached.size.max(write.end());
         match &mut self.writes.unsent {
             Some((_, last)) => last.data.extend(write.data),
             None => {
@@ -179,14 +182,15 @@ impl Client {
                 }
             }
         }
-        if count < delayed {
-            // It has what the file lacks.
-            self.notifier.invalidate_pages(id);
+        if count >= total {
+            return waiter
+                .into_iter()
+                .for_each(|(_, reply, length)| reply.written(length as u32));
         }
+        // The page cache has what the file lacks.
+        self.notifier.invalidate(id, Stale::Pages);
         match waiter {
-            Some((_, reply, length)) if count > delayed => {
-                reply.written((count - delayed).min(length) as u32)
-            }
+            Some((_, reply, _)) if count > delayed => reply.written((count - delayed) as u32),
             Some((_, reply, _)) => reply.error(errno(error)),
             None => {}
         }

@@ -186,19 +186,24 @@ impl Nodes {
         self.held.insert(number, (file, Instant::now()));
     }
 
-    /// Returns an `O_PATH` file descriptor. It fails with `ESTALE` for a file that has been removed.
+    /// Returns an `O_PATH` file descriptor. It fails with `ENOENT` for a file that has been removed.
     pub(super) fn open(&mut self, number: NodeNumber) -> io::Result<Rc<File>> {
         if let Some((file, used_at)) = self.held.get_mut(&number) {
             *used_at = Instant::now();
             return Ok(file.clone());
         }
-        let FileHandle { mount, value } = match &self.all.get(&number).ok_or(Errno::ESTALE)?.anchor
+        let FileHandle { mount, value } = match &self.all.get(&number).ok_or(Errno::ENOENT)?.anchor
         {
             Anchor::File(file) => return Ok(file.clone()),
             Anchor::Handle(handle) => handle,
         };
-        let file = credentials::as_root(|| file::open_by_handle(mount.as_fd(), value.0, &value.1))?;
-        let file = Rc::new(File::from(file));
+        let file =
+            match credentials::as_root(|| file::open_by_handle(mount.as_fd(), value.0, &value.1)) {
+                Err(error) if error.raw_os_error() == Some(libc::ESTALE) => {
+                    return Err(Errno::ENOENT.into())
+                }
+                file => Rc::new(File::from(file?)),
+            };
         self.hold(number, file.clone());
         Ok(file)
     }

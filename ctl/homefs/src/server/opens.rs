@@ -73,7 +73,10 @@ impl Opens {
         if file::may_be_shared(path.as_fd()) {
             return Ok(false);
         }
-        Ok(has_conflict(&paths::reopen(path, libc::O_RDONLY)?, false) == Some(true))
+        // The user may only be allowed to write it. Nothing is read.
+        let open = || paths::reopen(path, libc::O_RDONLY);
+        let probe = open().or_else(|_| credentials::as_root(open))?;
+        Ok(has_conflict(&probe, false) == Some(true))
     }
 
     pub(super) fn add(

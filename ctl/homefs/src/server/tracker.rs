@@ -26,6 +26,7 @@ use nix::sys::stat::umask;
 use nix::sys::stat::Mode;
 use pmig_relay::files::Place;
 use pmig_sys::file;
+use pmig_sys::gone::is_gone;
 use pmig_sys::gone::UnlessGone;
 use std::fs::File;
 use std::io;
@@ -115,7 +116,8 @@ impl Tracker {
         data: &[u8],
     ) -> io::Result<Option<Answer>> {
         self.collect(None);
-        let moved = self.moved(&context.dentries)?;
+        let is_lookup = request.looked_up().is_some();
+        let moved = self.moved(if is_lookup { &[] } else { &context.dentries })?;
         match &request {
             _ if !moved.is_empty() => return Ok(only(Outcome::Moved(moved))),
             Request::Forget(all) => return Ok(only(self.forget(all))),
@@ -133,9 +135,15 @@ impl Tracker {
             .collect();
         let mut roots = Roots::default();
         for place in &places {
-            roots.0.insert(place.root, self.nodes.open(place.root)?);
+            // A place without its root gives `ENOENT`.
+            roots.0.extend(
+                self.nodes
+                    .open(place.root)
+                    .unless_gone()?
+                    .map(|root| (place.root, root)),
+            );
         }
-        let has_writer = self.has_writer(store, &request)?;
+        let has_writer = !context.is_restore && self.has_writer(store, &request)?;
         let node = request
             .handle()
             .and_then(|handle| self.opens.node_of(handle));
@@ -158,7 +166,17 @@ impl Tracker {
         for (directory, name) in untracked {
             self.watches.untrack_entry(directory, name);
         }
-        let done = done?;
+        let done = match done {
+            Err(error) if is_lookup && is_gone(&error) => {
+                let moved = self.moved(&context.dentries)?;
+                return if moved.is_empty() {
+                    Err(error)
+                } else {
+                    Ok(only(Outcome::Moved(moved)))
+                };
+            }
+            done => done?,
+        };
         self.collect(node.filter(|_| matches!(request, Request::Write(..))));
         if !request.only_reads() {
             self.describe_directories(&roots, &places);
@@ -238,7 +256,7 @@ impl Tracker {
         Ok(new)
     }
 
-    /// Before an open that could be mapped: returns whether another process has the file open for writing.
+    /// Before an open: returns whether another process has the file open for writing.
     fn has_writer(&mut self, store: &Store, request: &Request) -> io::Result<bool> {
         let Request::Open { target, flags, .. } = request else {
             return Ok(false);
@@ -247,8 +265,8 @@ impl Tracker {
             Target::Path(place) => place.path.is_empty().then_some(place.root),
             Target::Open(handle) => self.opens.node_of(*handle),
         };
-        let is_tested = flags & libc::O_ACCMODE != libc::O_WRONLY && flags & libc::O_DIRECTORY == 0;
-        match number.filter(|_| is_tested) {
+
+        match number.filter(|_| flags & libc::O_DIRECTORY == 0) {
             Some(number) => self
                 .opens
                 .has_writer(store, number, &*self.nodes.open(number)?),

@@ -156,3 +156,15 @@ print(os.listdir())",
     );
     assert_eq!(found, "[]\n");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn sendfile_right_after_an_open_has_the_new_size() {
+    let rig = Served::slow();
+    let found = rig.python(
+        "
+open(H + '/f', 'w').write('old'); open('f').read(); open(H + '/f', 'a').write(' and new')
+os.sendfile(1, os.open('f', os.O_RDONLY), 0, 99)",
+    );
+    assert_eq!(found, "old and new");
+}

@@ -68,9 +68,11 @@ def map_it(flags):
     with open('f', 'r+b') as file, mmap.mmap(file.fileno(), 4, flags) as pages: pages[:1] = b'b'
 open(H + '/f', 'w').write('aaaa')
 with open(H + '/f', 'r+'): print(fails(lambda: map_it(mmap.MAP_SHARED)), fails(lambda: map_it(mmap.MAP_PRIVATE)))
+with open(H + '/f', 'r+'), open('f', 'a'): print(fails(lambda: map_it(mmap.MAP_SHARED)))
+os.listdir()
 with open(H + '/f') as reader: print(fails(lambda: map_it(mmap.MAP_SHARED)), reader.read())",
     );
-    assert_eq!(found, "ENODEV None\nNone baaa\n");
+    assert_eq!(found, "ENODEV None\nENODEV\nNone baaa\n");
 }
 
 /// `insert` returns how many rows it has committed. `aside` runs a call in another process, with a database of its own.

@@ -80,9 +80,17 @@ after('f', same_times)
 after('a', lambda: (os.stat('b'), replace('/a', 'single')))
 after('now/f', lambda: (os.symlink('v2', H + '/new'), os.rename(H + '/new', H + '/now')))
 after('v1/f', lambda: (os.rename(H + '/v1', H + '/v0'), os.rename(H + '/v2', H + '/v1')))
-after('f', lambda: os.unlink(H + '/f'))",
+after('f', lambda: os.unlink(H + '/f')); print()
+os.link('v1/f', 'twin')
+after('v1/f', lambda: (os.rename(H + '/v1', H + '/v2'), os.rename(H + '/v0', H + '/v1')))
+def renew():
+    os.rename(H + '/v2', H + '/v3'); os.mkdir(H + '/v2'); write('/v2/only', 'found')
+os.stat('v2/f'); renew(); print(open('v2/only').read())",
         );
-        assert_eq!(found, "new\nreplaced\nREPLACED\nsingle\ntwo\ntwo\nENOENT");
+        assert_eq!(
+            found,
+            "new\nreplaced\nREPLACED\nsingle\ntwo\ntwo\nENOENT\none\nfound\n"
+        );
     }
 }
 
@@ -93,7 +101,7 @@ fn a_truncation_misses_a_log_that_was_just_rotated() {
     let found = rig.python(
         "
 for truncate in (lambda: open('log', 'w').close(), lambda: os.truncate('log', 0)):
-    with open('log', 'w') as log: log.write('kept')
+    log = open('log', 'wb', 0); log.write(b'kept'); os.fsync(log)
     os.stat('.'); os.stat('log')
     os.rename(H + '/log', H + '/log.1'); open(H + '/log', 'w').write('new')
     truncate()
@@ -188,4 +196,18 @@ open(H + '/d/f', 'a').write('def'); os.rename('d', 'e')
 print(os.stat('e/f').st_size, os.pread(file.fileno(), 9, 0))",
     );
     assert_eq!(found, "0o40750 0o100640 abc\n6 b'Abcdef'\n");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_removed_file_is_created_anew_in_a_renamed_working_directory() {
+    let rig = Served::slow();
+    let found = rig.python(
+        "
+os.mkdir('d'); os.chdir('d'); open('f', 'w').close(); os.stat('f')
+os.rename(H + '/d', H + '/e'); os.unlink(H + '/e/f')
+with open('f', 'w') as file: file.write('new')
+print(open(H + '/e/f').read())",
+    );
+    assert_eq!(found, "new\n");
 }
