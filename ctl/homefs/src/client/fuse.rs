@@ -376,6 +376,7 @@ impl Filesystem for Requests {
             appends: flags.0 & libc::O_APPEND != 0 && !is_write_back,
             is_write_back,
             is_synchronous: flags.0 & (libc::O_DSYNC | libc::O_DIRECT) != 0,
+            kills_suid: how.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID),
             data: bytes.to_vec(),
         };
         self.with(request, move |client, caller| {

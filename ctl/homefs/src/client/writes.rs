@@ -12,10 +12,12 @@ use crate::client::replies::errno;
 use crate::client::Answered;
 use crate::client::Caller;
 use crate::client::Client;
+use crate::protocol::Changes;
 use crate::protocol::Context;
 use crate::protocol::Handle;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
+use crate::protocol::Target;
 use crate::protocol::MAX_DATA;
 use fuser::Errno;
 use fuser::ReplyEmpty;
@@ -38,6 +40,8 @@ pub(super) struct Write {
     pub(super) appends: bool,
     pub(super) is_write_back: bool,
     pub(super) is_synchronous: bool,
+    /// Whether its task lacks `CAP_FSETID`.
+    pub(super) kills_suid: bool,
     pub(super) data: Vec<u8>,
 }
 
@@ -75,6 +79,9 @@ type Waiter = (Caller, ReplyWrite, usize);
 
 impl Client {
     pub(super) fn write(&mut self, caller: Caller, write: Write, reply: ReplyWrite) {
+        if write.kills_suid && self.setup.user.uid == 0 {
+            self.kill_suid(write.handle);
+        }
         if self
             .writes
             .unsent
@@ -120,6 +127,44 @@ impl Client {
         }
         self.writes.held_until = is_fragment.then(|| Instant::now() + FRAGMENT_TIME);
         reply.written(length as u32);
+    }
+
+    /// Clears the setuid and setgid bits of a file, which the home node's kernel leaves to a server of root.
+    fn kill_suid(&mut self, handle: Handle) {
+        let Some(file) = self.files.get(&handle) else {
+            return;
+        };
+        let Some(own) = self
+            .nodes
+            .get_mut(file.node)
+            .map(|node| &mut node.attributes)
+        else {
+            return;
+        };
+        let bits = libc::S_ISUID
+            | if own.mode & libc::S_IXGRP != 0 {
+                libc::S_ISGID
+            } else {
+                0
+            };
+        if own.mode & bits != 0 {
+            own.mode &= !bits;
+            let changes = Changes {
+                mode: Some(own.mode),
+                ..Changes::default()
+            };
+            self.notifier.invalidate(file.node, Stale::Attributes);
+            let caller = self.own_caller();
+            self.call(
+                caller,
+                (
+                    Request::Change(Target::Open(handle), changes),
+                    Context::default(),
+                ),
+                &[],
+                Box::new(|_, _| ()),
+            );
+        }
     }
 
     pub(super) fn send_writes(&mut self) {

@@ -83,3 +83,14 @@ for pair in ([b'a', b'c'], [b'b', b'c']):
     );
     assert_eq!(found, "True 1200\nTrue 1200\n");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_write_of_roots_unprivileged_child_clears_the_setuid_bit() {
+    let rig = Served::with(|setup| setup.uid = 0);
+    let found = rig.run(
+        "touch f; chmod 6777 f; echo >>f; stat -c %a $H/f
+        setpriv --reuid 65534 --regid 65534 --clear-groups sh -c 'echo >>f'; stat -c %a $H/f",
+    );
+    assert_eq!(found, "6777\n777\n");
+}
