@@ -121,6 +121,11 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .guests(3),
         case(
+            "served_sqlite_wal_excludes_the_home_node: a database that is opened away keeps its rows over two more moves",
+            "home_files.py wal",
+        )
+        .guests(3),
+        case(
             "home_files_faults: served files outlive both agents, and without the home node paths are the destination's",
             "home_files.py faults",
         ),

@@ -183,6 +183,22 @@ def locks():
     wait_for(lambda: not is_locked("later", fcntl.lockf), "the lock to end with its process")
 
 
+def wal():
+    """A database in WAL mode that is opened away from home stays the job's alone, wherever that goes."""
+    prepare(1, 2)
+    job = Evaluator(JOB)
+    job.move(1, *TIES)
+    job("database = sqlite3.connect('wal', isolation_level=None); _ = database.executescript('PRAGMA journal_mode=WAL; CREATE TABLE t(n)')")
+    for host in (1, 2, 0):
+        if host != 1:
+            job.move(host, *TIES)
+        job(f"_ = database.executemany('INSERT INTO t VALUES (?)', [({host},)] * 5)")
+        assert subprocess.run(["sqlite3", JOB / "wal", "INSERT INTO t VALUES (9)"], capture_output=True, check=False).returncode != 0
+    job("database.close(); _ = os.listdir()")
+    job.end()
+    assert run(0, f"sqlite3 {JOB}/wal 'PRAGMA integrity_check; SELECT n FROM t'").split() == ["ok", *"111112222200000"]
+
+
 def faults():
     prepare(1)
     (JOB / "both").write_text("the same")
@@ -274,4 +290,4 @@ def away():
     run(0, "rm -f /dev/shm/home-away")
 
 
-main({"jobs": jobs, "calls": calls, "locks": locks, "faults": faults, "away": away})
+main({"jobs": jobs, "calls": calls, "locks": locks, "wal": wal, "faults": faults, "away": away})
