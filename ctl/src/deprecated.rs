@@ -229,6 +229,15 @@ pub mod host {
         pub use pmig_state::host::process::OwnProcess as Own;
         pub use pmig_state::host::process::ProcessFacts;
         pub use pmig_state::host::process::CGROUPS;
+
+        pub fn directory_of_group(pid: u32) -> std::path::PathBuf {
+            let root = |_| pmig_state::host::process::CGROUPS.into();
+            pmig_state::host::process::cgroup_directory(pid).unwrap_or_else(root)
+        }
+
+        pub fn cgroup_of(pid: u32) -> String {
+            pmig_state::host::process::cgroup_of(pid).unwrap_or_default()
+        }
     }
 
     pub mod service {
@@ -261,15 +270,6 @@ pub mod host {
         pub use pmig_state::resources::inet::conntrack::opposite;
         pub use pmig_state::resources::inet::conntrack::plain;
         pub use pmig_state::resources::inet::conntrack::NatMapping as Translation;
-
-        pub fn directory_of_group(pid: u32) -> std::path::PathBuf {
-            let root = |_| pmig_state::host::process::CGROUPS.into();
-            pmig_state::host::process::cgroup_directory(pid).unwrap_or_else(root)
-        }
-
-        pub fn cgroup_of(pid: u32) -> String {
-            pmig_state::host::process::cgroup_of(pid).unwrap_or_default()
-        }
     }
 
     pub mod tree {
