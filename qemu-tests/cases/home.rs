@@ -126,6 +126,11 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .guests(3),
         case(
+            "survey_survives_fd_reuse: a file is not given the attributes of the socket that takes its number",
+            "fd_reuse.py survey",
+        )
+        .shares_agents(),
+        case(
             "home_files_faults: served files outlive both agents, and without the home node paths are the destination's",
             "home_files.py faults",
         ),
