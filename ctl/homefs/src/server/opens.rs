@@ -10,6 +10,9 @@ use crate::protocol::NodeNumber;
 use crate::store::paths;
 use crate::store::SessionId;
 use crate::store::Store;
+use nix::fcntl::AtFlags;
+use nix::unistd;
+use nix::unistd::AccessFlags;
 use pmig_sys::file;
 use std::collections::HashMap;
 use std::fs::File;
@@ -75,7 +78,11 @@ impl Opens {
         }
         // The user may only be allowed to write it. Nothing is read.
         let open = || paths::reopen(path, libc::O_RDONLY);
-        let probe = open().or_else(|_| credentials::as_root(open))?;
+        let probe = open().or_else(|error| {
+            let how = AtFlags::AT_EACCESS | AtFlags::AT_EMPTY_PATH;
+            unistd::faccessat(path, "", AccessFlags::W_OK, how).map_err(|_| error)?;
+            credentials::as_root(open)
+        })?;
         Ok(has_conflict(&probe, false) == Some(true))
     }
 

@@ -19,6 +19,7 @@ use pmig_relay::message::Message;
 use pmig_relay::stream::Incoming;
 use pmig_relay::stream::Stream;
 use std::collections::VecDeque;
+use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
@@ -35,6 +36,8 @@ pub(super) struct Session {
     deferred: VecDeque<(u64, Request)>,
     /// `None` for a client of 0.3.0, which knows only paths and caches nothing.
     tracker: Option<Tracker>,
+    /// Why there is no tracker for a client that has asked for one. It fails each request, and so the restore.
+    error: Option<io::Error>,
 }
 
 impl Session {
@@ -45,6 +48,7 @@ impl Session {
             stream: Stream::default(),
             deferred: VecDeque::new(),
             tracker: None,
+            error: None,
         }
     }
 
@@ -132,17 +136,14 @@ impl Session {
     }
 
     fn welcome(&mut self) {
-        let (outcome, _) = match Tracker::new(self.id, &self.roots) {
+        match Tracker::new(self.id, &self.roots) {
             Ok((tracker, trouble)) => {
                 self.tracker.get_or_insert(tracker);
-                (
-                    Outcome::Welcome(trouble.map(|error| error.to_string())),
-                    Vec::new(),
-                )
+                let outcome = Outcome::Welcome(trouble.map(|error| error.to_string()));
+                protocol::send(&mut self.stream, NO_REPLY, &outcome, &[]);
             }
-            Err(error) => failure(&error),
-        };
-        protocol::send(&mut self.stream, NO_REPLY, &outcome, &[]);
+            Err(error) => self.error = Some(error),
+        }
     }
 
     fn apply(
@@ -153,6 +154,9 @@ impl Session {
         request: Request,
         data: &[u8],
     ) {
+        if let Some(error) = &self.error {
+            return self.answer(id, &failure(error));
+        }
         let answer = match &mut self.tracker {
             Some(tracker) => tracker
                 .apply(store, id, &context, request, data)
