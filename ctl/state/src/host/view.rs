@@ -225,7 +225,8 @@ mod tests {
             File::open(HERE)
         })
         .expect("a namespace");
-        let mounts = Some((&namespace, &[path][..]));
+        let paths = [path];
+        let mounts = Some((&namespace, &paths[..]));
         let view = NamespaceView::new(mounts, Vec::new()).expect("a view");
         {
             let _guard = view.enter().expect("entered");
