@@ -135,7 +135,7 @@ impl Record {
         path(directory, key).try_exists()
     }
 
-    /// Reads all records. A file that cannot be read is logged and left as it is.
+    /// Reads all records. A file that cannot be read is passed to `log`, and left as it is.
     pub(super) fn all(directory: &Path, log: impl Fn(&io::Error) + Copy) -> Vec<Self> {
         let entries = fs::read_dir(directory).unless_gone().inspect_err(log);
         let entries = entries.unwrap_or_default().into_iter().flatten();

@@ -308,9 +308,9 @@ mod tests {
         assert!(queue()?.is_none());
         std::fs::create_dir(&directory)?;
         std::fs::write(directory.join(format!("{}.source.json", key.0)), "{")?;
-        assert!(queue().is_err());
         let failures = TieTable::load(&directory).failures.list();
         assert!(matches!(&failures[..], [one] if one.message.contains(&key.0.to_string())));
+        assert!(queue().is_err());
         Ok(())
     }
 }
