@@ -68,7 +68,7 @@ pub(crate) fn restore(
             Kind::IoContext => threads::restore_io_context(&mut finder, &record),
             Kind::Trace => ptrace::restore_trace(&mut finder, &record),
             Kind::Restart => threads::restore_restart(&mut finder, &record),
-            Kind::SeccompFilter => seccomp::restore_filter(filters, &record),
+            Kind::SeccompFilter => seccomp::restore_filter(&finder, filters, &record),
             Kind::Seccomp => seccomp::restore_thread(&mut finder, filters, &record),
             #[cfg(CONFIG_SECURITY_APPARMOR)]
             Kind::Label => apparmor::restore_label(labels, &record),

@@ -126,6 +126,26 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .guests(3),
         case(
+            "visitor_sees_its_home_node: its files, programs, services and processes, and its listeners are reached from there",
+            "home_view.py day",
+        )
+        .shares_agents(),
+        case("visitor_of_a_user_sees_its_home_node: the same if he migrates it himself", "home_view.py day 1").shares_agents(),
+        case(
+            "visitor_moves_on: it keeps its view, its seccomp filter and a log of root on a third host, and is checkpointed",
+            "home_view.py onward",
+        )
+        .guests(3),
+        case("visitor_needs_no_packages: numpy in a virtualenv and make -j4 come from home", "home_view.py bare").timeout(600),
+        case(
+            "visitor_waits_through_a_reboot: a job that drain --temporary has sent away ends right after 20 faults and a recall",
+            "home_view.py reboot",
+        )
+        .spoils()
+        .timeout(900),
+        case(
+            "emigrant_keeps_its_working_directory: a drain and --home=never refuse it otherwise", "home_view.py emigrants").shares_agents(),
+        case(
             "survey_survives_fd_reuse: a file is not given the attributes of the socket that takes its number",
             "fd_reuse.py survey",
         )

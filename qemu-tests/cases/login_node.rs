@@ -87,7 +87,7 @@ fn log_in(guest: &Guest, user: &str, jobs: &[&str]) -> Result<Running> {
     Ok(login)
 }
 
-/// Reboots the first guest. Afterwards the second has no ties left, and `check` succeeds there.
+/// Reboots the first guest. Afterwards the jobs on the second have only its files, and `check` succeeds there.
 fn reboot(cluster: &Cluster, check: &str) -> Result<()> {
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     node1.reboot_wait()?;
@@ -105,7 +105,8 @@ fn reboot(cluster: &Cluster, check: &str) -> Result<()> {
         )
     };
     node2
-        .wait_until(60, "[ -z \"$(ls /var/lib/pmig/ties)\" ]")
+        .wait_until(60, "pmigctl --json ties | python3 -c 'import json, sys; all = json.load(sys.stdin)[\"relays\"]; \
+            assert all and not [one for one in all if one[\"ties\"] != [\"files\"] or not one[\"connected\"]]'")
         .with_context(told)?;
     node2.run_ok(check).with_context(told).map(drop)
 }

@@ -34,10 +34,8 @@ def basics():
     assert user("/", f"SLURM_JOB_ID=1 {TOOL} run uname -n").startswith("node1\npmigctl: running here: jobs of Slurm")
     with project() as top, tempfile.TemporaryDirectory() as scratch:
         os.chmod(scratch, 0o777)
-        # Where it would miss its files, it does not run.
-        assert "[directory-stays]" in user(top, f"{AWAY} touch out", 4)
+        assert user(top, f"{AWAY} sh -c 'uname -n | tee out >{scratch}/out'; cat out {scratch}/out") == "node2\nnode2\n"
         configure(0, "[balance]", 'users = ["nobody"]')
-        assert "[directory-stays]" in user(top, f"{AWAY} touch /tmp/out", 4)
         assert user(top, f"mkdir sub && echo up >in && cd sub && {AWAY} sh -c 'cd ..; cat in >out; uname -n >>out'; cat ../out") == "up\nnode2\n"
         assert user(top, f"(echo a; {AWAY} sh -c 'cat; uname -n >&2'; cat; echo z) <in &>{scratch}/log; cat {scratch}/log") == "a\nup\nnode2\nz\n"
         # Only the environment names these directories.

@@ -3,7 +3,6 @@
 """Jobs in a directory that only their home node has."""
 
 import fcntl
-import json
 import os
 import shutil
 import sqlite3
@@ -83,9 +82,9 @@ def jobs():
             assert not Path(f"/proc/{moved.home_pid}").exists(), "files need no deputy"
             assert [(one["pid"], one["ties"], one["connected"]) for one in relays(0)] == [(moved.home_pid, ["files"], True)]
             is_refused(1, f"--home=never {moved.pid} node3", "served-directory")
-            run(2, f"mkdir {TOP}; touch {JOB}")
+            run(2, "mv /dev/fuse /dev/fuse.away")
             is_refused(1, f"{moved.pid} node3", "directory-unmountable")
-            run(2, f"rm -r {TOP}")
+            run(2, "mv /dev/fuse.away /dev/fuse")
     (JOB / "stop").touch()
     moved.wait_for_end()
     *lines, last = (JOB / "out").read_text().splitlines()
@@ -94,7 +93,7 @@ def jobs():
     assert (JOB / "results").read_text().split() == numbers
     assert [str(n) for (n,) in sqlite3.connect(JOB / "database").execute("SELECT n FROM t")] == numbers
     for host in (1, 2):
-        assert run(host, f"ls -A {JOB}") == ""
+        run(host, f"test ! -e {TOP}")
 
 
 def calls():
@@ -129,7 +128,7 @@ def calls():
     job("log.write(b'3'), open('log').read()", (1, "123"))
     job("data = os.urandom(3 << 20); big = open('big', 'w+b', 0); big.write(data); os.unlink('big')")
     job("os.pread(big.fileno(), 4 << 20, 0) == data", True)
-    assert run(1, f"ls -A {JOB}") == ""
+    run(1, f"test ! -e {TOP}")
 
     # At home again it has the files themselves, and the server ends.
     job.come_home()
@@ -237,20 +236,14 @@ def faults():
     assert run(1, f"cat {JOB}/new") == "local" and not (JOB / "new").exists()
     job.end()
 
-    job = Evaluator(JOB)
-    job("database = sqlite3.connect('wal'); _ = database.executescript('PRAGMA journal_mode=WAL; CREATE TABLE t(n)')")
-    is_refused(0, f"{job.pid} node2", "file-missing", "directory-not-served")
-    job.end()
-
-    # A destination with the file that is being written keeps its own directory.
+    # A destination with the file that is being written serves it all the same.
     job = Evaluator(JOB)
     run(0, f"chown nobody {JOB}/both")
     run(1, f"chown nobody {JOB}/both")
     job("both = open('both', 'r+b', 0)")
-    report = json.loads(run(0, f"{TOOL} --json migrate {job.pid} node2"))
-    assert "directory-local" in {one["code"] for one in report["obstacles"]}, report
-    assert {tie["kind"] for tie in report["ties"]} == {"parent", "pipe"}, report
-    job("sorted(os.listdir())", ["both", "new"])
+    job.move(1, *TIES)
+    job("both.write(b'not'), both.close(), sorted(os.listdir())", (3, None, ["both", "log"]))
+    assert (JOB / "both").read_text() == "not same" and run(1, f"cat {JOB}/both") == "the same"
     job.end()
 
 

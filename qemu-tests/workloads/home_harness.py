@@ -69,11 +69,15 @@ class Moved:
 
     def __init__(self, pid):
         self.home_pid, self.pid, self.host = pid, pid, 0
-        self.options = ""
+        self.options, self.prefix, self.visits = "", "", True
 
     def move(self, to, *kinds):
-        """Migrates it with default flags unless there are options, and checks which kinds of ties it is said to have."""
-        report = json.loads(run(self.host, f"{TOOL} --json migrate {self.options} {self.pid} node{to + 1}"))
+        """Migrates it with default flags unless there are options, and checks which kinds of ties it is said to have.
+
+        One that visits has the tie `files` with any other.
+        """
+        kinds = (*kinds, "files") if kinds and self.visits else kinds
+        report = json.loads(run(self.host, f"{self.prefix} {TOOL} --json migrate {self.options} {self.pid} node{to + 1}"))
         told = {tie["kind"] for tie in report["ties"]}
         assert told == set(kinds), (report["ties"], report["notes"])
         self.pid, self.host = report["destination_pid"], to
@@ -105,9 +109,9 @@ class Moved:
 class Evaluator(Moved):
     """Python as nobody, which evaluates what it is told."""
 
-    def __init__(self, cwd, **more):
+    def __init__(self, cwd, python=(), **more):
         pipe = subprocess.PIPE
-        command = [*NOBODY, f"{HERE}/home_eval.py"]
+        command = [*NOBODY, *python, f"{HERE}/home_eval.py"]
         self.child = subprocess.Popen(command, cwd=cwd, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True, bufsize=1, **more)
         super().__init__(int(re.fullmatch(r"ready (\d+)\.\n", self.child.stdout.readline())[1]))
 

@@ -172,7 +172,9 @@ def away(first):
     null = subprocess.DEVNULL
     child = subprocess.Popen(["sh", "-c", "read -r code; exit $code"], cwd="/", stdin=subprocess.PIPE, stdout=null, stderr=null)
     wait_for(lambda: Path(f"/proc/{child.pid}/syscall").read_text().startswith("0 0x0 "), "the shell to read")
-    small = Moved(child.pid).move(1, "parent", "pipe")
+    small = Moved(child.pid)
+    small.visits = False
+    small.move(1, "parent", "pipe")
 
     def listed(host):
         return sorted((one["pid"], one["ties"]) for one in relays(host))

@@ -74,6 +74,8 @@ pub enum Request {
     Cluster(Query),
     /// List the recent failures of this host's relays.
     RelayFailures,
+    /// Bring home the jobs that `drain --temporary` has sent away.
+    Recall,
 }
 
 impl Body for Request {
@@ -158,6 +160,19 @@ pub enum Reply {
     Stayed,
     /// The recent failures of relays, oldest first.
     RelayFailures(Vec<RelayFailure>),
+    /// One for each job that was away.
+    Recalled(Vec<Recalled>),
+}
+
+/// What has become of a job that was asked to come home.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Recalled {
+    /// The PID that it had here.
+    pub pid: u32,
+    /// Where it was.
+    pub host: String,
+    /// The PID that it has now.
+    pub result: Result<u32, Failure>,
 }
 
 impl Body for Reply {

@@ -31,6 +31,7 @@ use serde::Serialize;
 
 use crate::api::Event;
 use crate::api::MigrateRequest;
+use crate::api::Recalled;
 use crate::api::RelayFailure;
 use crate::api::Reply;
 use crate::api::Request;
@@ -274,6 +275,14 @@ impl Client {
             // An agent of an earlier release keeps none, and closes the connection.
             Err(failure) if failure.code == FailureCode::NoAgent => Ok(Vec::new()),
             other => Err(unexpected(other?)),
+        }
+    }
+
+    /// Brings home the jobs that `drain --temporary` has sent away.
+    pub fn recall(self) -> Result<Vec<Recalled>, Failure> {
+        match self.ask(&Request::Recall)? {
+            Reply::Recalled(all) => Ok(all),
+            other => Err(unexpected(other)),
         }
     }
 

@@ -71,6 +71,7 @@ pub(crate) fn greet(
         | Purpose::Status
         | Purpose::Doubts
         | Purpose::Processes
+        | Purpose::Recall(_)
         | Purpose::Tie(..)
         | Purpose::Query(_) => silence,
     };

@@ -192,6 +192,14 @@ pub(crate) fn answer(
             welcome(agent, connection.as_mut(), false)?;
             ties::calls::answer(agent, connection, migration, epoch)
         }
+        Purpose::Recall(export) => {
+            welcome(agent, connection.as_mut(), false)?;
+            write_body(
+                connection.as_mut(),
+                &cluster::api::Answer(ties::recall::answer(agent, export)),
+            )
+            .map_err(Into::into)
+        }
         Purpose::Inspect => {
             welcome(agent, connection.as_mut(), true)?;
             destination::inspect(agent, connection, &hello)

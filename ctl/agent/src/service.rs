@@ -14,7 +14,6 @@ use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Listener;
 use pmig_proto::Decision;
 use pmig_proto::Failure;
-use pmig_proto::HomeMode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
@@ -102,7 +101,7 @@ impl Agent {
     ) -> Result<MigrationReport, Failure> {
         let pid = first_pid(&request.target).unwrap_or(0);
         let info = JobInfo {
-            is_pinned: matches!(options.home, HomeMode::Auto | HomeMode::Never),
+            is_pinned: !options.home.is_drain(),
             ..self.cluster.residents.info(pid, self.cluster.name())
         };
         self.migrate_and_record(

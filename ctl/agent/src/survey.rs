@@ -1,7 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The result of the admission scan of running processes.
 
+use pmig_core::obstacle::source::DIRECTORY_LOST;
 use pmig_core::obstacle::source::PARENT_WAITS;
+use pmig_core::obstacle::source::VISIT_IMPOSSIBLE;
+use pmig_core::obstacle::Obstacle;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::CopyMode;
 use pmig_proto::HomeMode;
@@ -39,6 +42,12 @@ impl Survey {
             || select::has_selected(&self.obstacles)
             || TiesImage::among(&self.records).is_some()
             || HomefsImage::among(&self.records).is_some()
+            || self.has(&[&DIRECTORY_LOST, &VISIT_IMPOSSIBLE])
+    }
+
+    fn has(&self, wanted: &[&Obstacle]) -> bool {
+        let mut all = self.obstacles.iter();
+        all.any(|one| wanted.iter().any(|own| own.code == one.code))
     }
 
     /// Turns off in `options` what the destination at `address` with these `facts` cannot do. Returns whether this
@@ -61,19 +70,21 @@ impl Survey {
         // Behind ssh it could not connect back.
         let facts = facts.filter(|_| !address.is_by_ssh());
         let relays = facts.as_ref().is_some_and(|facts| facts.relay != 0);
+        options.without_view |= !facts.as_ref().is_some_and(|facts| facts.has_view);
         options.without_homefs |= !facts.is_some_and(|facts| facts.has_homefs);
         if !relays {
             options.without_deputy = address.is_by_ssh() && options.protects_parent();
-            options.home = HomeMode::Never;
+            if options.home != HomeMode::Always {
+                options.home = HomeMode::Never;
+            }
         }
+        let has_view = HomefsImage::among(&self.records).map(|image| image.view.is_some());
         (options.without_directories && select::has_selected(&self.obstacles))
             || (!relays && TiesImage::among(&self.records).is_some())
-            || (!relays
-                && self
-                    .obstacles
-                    .iter()
-                    .any(|one| one.code == PARENT_WAITS.code))
+            || (!relays && self.has(&[&PARENT_WAITS]))
             || (options.without_private_copies && InstalledFiles::has_deleted(&self.records))
-            || (options.without_homefs && HomefsImage::among(&self.records).is_some())
+            || (options.without_homefs && has_view == Some(false))
+            || (options.without_view
+                && (has_view == Some(true) || self.has(&[&DIRECTORY_LOST, &VISIT_IMPOSSIBLE])))
     }
 }

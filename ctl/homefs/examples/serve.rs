@@ -25,6 +25,9 @@ fn main() -> Result<ExitCode, Box<dyn std::error::Error>> {
         uid: uid.parse()?,
         tmpfs: None,
         link: link::Link::default(),
+        view: None,
+        is_confined: false,
+        pids: Vec::new(),
     });
     let status = rig.shell(&rig.away, command).status()?;
     Ok(u8::from(!status.success()).into())

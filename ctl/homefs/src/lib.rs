@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! homefs: directories of the home node, as a migrated process sees them on another host.
+//! homefs: the files of the home node, as a migrated process sees them on another host.
 //!
 //! ```text
 //! directories ── server ── agent ═══ TLS ═══ agent ── client ── FUSE ── process
@@ -19,6 +19,7 @@ mod protocol;
 #[cfg(test)]
 mod released;
 mod server;
+mod sockets;
 mod store;
 
 use pmig_relay::files::FilesSetup;
@@ -32,7 +33,13 @@ pub fn run(mailbox: Mailbox, setup: FilesSetup, mut files: Vec<OwnedFd>) -> io::
     // The umask is that of each request.
     nix::sys::stat::umask(nix::sys::stat::Mode::empty());
     match setup {
-        FilesSetup::Server(user) => server::run(&mailbox, &user, files, &last),
-        FilesSetup::Client(setup) => client::run(&mailbox, setup, files, last),
+        FilesSetup::Server(user) => server::run(&mailbox, (user, false), files, last),
+        FilesSetup::ViewServer(user) => server::run(&mailbox, (user, true), files, last),
+        FilesSetup::Resumed(suspended) => server::resume(&mailbox, suspended, last),
+        FilesSetup::Client(setup) => client::run(&mailbox, setup, None, files, last),
+        FilesSetup::View(setup, view) => {
+            let fill_in = files.pop().ok_or(io::ErrorKind::InvalidData)?;
+            client::run(&mailbox, setup, Some((view, fill_in)), files, last)
+        }
     }
 }

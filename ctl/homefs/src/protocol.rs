@@ -8,14 +8,17 @@
 //! describes, and such a node can be the root of a place. It tells of each [`Change`] before it answers a later request.
 
 use nix::errno::Errno;
+use pmig_relay::files::FileUser;
 use pmig_relay::files::LockOwner;
 use pmig_relay::files::LockRange;
 use pmig_relay::files::Place;
 use pmig_relay::message::Message;
+use pmig_relay::spec::ChannelId;
 use pmig_relay::stream::Stream;
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde::Serialize;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The most bytes in one read or write.
@@ -141,6 +144,46 @@ pub(crate) enum New {
     Node(u32),
     Symlink(Vec<u8>),
     Link(Target),
+    /// A socket file with this mode, and a socket of this type that is bound to it.
+    Socket(u32, i32, ListenerId),
+}
+
+/// Names a listener: the inode number of the processes' socket, and which of its addresses this is.
+pub(crate) type ListenerId = (u64, u8);
+
+/// The client numbers the channels below this, and the server as many from here on. Those of passed files follow.
+pub(crate) const FIRST_ACCEPTED: ChannelId = 1 << 29;
+
+/// An address of the home node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Address {
+    /// On loopback.
+    Tcp(SocketAddr),
+    /// Without its first byte.
+    Abstract(Vec<u8>),
+    /// Below the root directory, without symlinks.
+    File(Vec<u8>),
+}
+
+/// What the server of a view does beside files. Only one of root applies a `user`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum SocketRequest {
+    Connect {
+        channel: ChannelId,
+        kind: i32,
+        address: Address,
+        user: FileUser,
+    },
+    /// Whether the client has the other end of a connection. It is relayed from here on, or closed.
+    Take(ChannelId, bool),
+    /// With a socket of this type at this address, or with that of [`New::Socket`].
+    Listen(ListenerId, Option<(i32, Address)>),
+    Close(ListenerId),
+    Kill {
+        pid: i32,
+        signal: i32,
+        user: FileUser,
+    },
 }
 
 /// An operation on the locks of one owner.
@@ -216,6 +259,9 @@ pub(crate) enum Request {
     Forget(Vec<(NodeNumber, u64)>),
     /// Looks up regular files of a directory.
     Prefetch(NodeNumber),
+    /// Like [`Self::List`] without an open. The answer has a byte unless those entries are the last.
+    Names(Place, u64),
+    Socket(SocketRequest),
 }
 
 impl Request {
@@ -275,7 +321,9 @@ impl Request {
             Self::Create(place, New::Link(target), _) => {
                 [place].into_iter().chain(of(target)).collect()
             }
-            Self::Create(place, ..) | Self::Remove { place, .. } => vec![place],
+            Self::Create(place, ..) | Self::Remove { place, .. } | Self::Names(place, _) => {
+                vec![place]
+            }
             Self::Rename(from, to, _) => vec![from, to],
             _ => Vec::new(),
         }
@@ -295,6 +343,7 @@ impl Request {
                     | Self::StatFs(_)
                     | Self::Read(..)
                     | Self::List(..)
+                    | Self::Names(..)
                     | Self::GetXattr(..)
                     | Self::Locks(_)
             ),
@@ -326,6 +375,13 @@ pub(crate) enum Outcome {
     /// Nothing was done, because the [entries](Context::dentries) of these nodes have changed.
     Moved(Vec<NodeNumber>),
     Changed(Vec<Change>),
+    /// With the UID and GID of `SO_PEERCRED`.
+    Connected([u32; 2]),
+    Accepted {
+        listener: ListenerId,
+        channel: ChannelId,
+        peer_ids: [u32; 2],
+    },
 }
 
 impl Outcome {

@@ -48,6 +48,8 @@ pub enum Purpose {
     Tie(MigrationId, u32),
     /// A query for the processes that have migrated to the callee.
     Processes,
+    /// A request to migrate the job that has the file server with this ID to its home node.
+    Recall(MigrationId),
 }
 
 /// Identifies a journal, and so the decisions that its agent remembers.

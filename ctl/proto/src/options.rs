@@ -10,7 +10,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum HomeMode {
-    /// If needed, leave a stub process (deputy) here that relays I/O, signals and the exit status
+    /// Keep this host as the home node if the process has a parent, a terminal, pipes, connections or files here
     #[default]
     Auto,
     /// Leave nothing: refuse ties, and let a waiting parent see the process killed
@@ -21,6 +21,18 @@ pub enum HomeMode {
     /// As `Drain`, but all ties are relayed until the shutdown severs them
     #[value(skip)]
     Sever,
+    /// Keep this host as the home node in any case: the process goes on seeing its files and services
+    Always,
+    /// This host is about to reboot: the processes keep its files, and only the relayed ties of `Drain`
+    #[value(skip)]
+    Temporary,
+}
+
+impl HomeMode {
+    /// Returns whether this host is about to go away, and its deputies with it.
+    pub fn is_drain(self) -> bool {
+        matches!(self, Self::Drain | Self::Sever | Self::Temporary)
+    }
 }
 
 /// Options beside those of [`crate::MigrateExtras`].
@@ -33,9 +45,12 @@ pub struct MigrateOptions {
     /// No tree can be copied: the destination is too old, or the request is not root's. Set by the agent.
     #[serde(skip)]
     pub without_directories: bool,
-    /// No directory can be served, for the same reasons.
+    /// No single directories can be served, for the same reasons.
     #[serde(skip)]
     pub without_homefs: bool,
+    /// The destination is too old for a view, or is reached by ssh.
+    #[serde(skip)]
+    pub without_view: bool,
     /// `home` is `Never` only because ssh cannot carry a relay, and was a mode that protects a waiting parent.
     #[serde(skip)]
     pub without_deputy: bool,
@@ -61,6 +76,6 @@ impl MigrateOptions {
 
     /// Returns whether a process is refused if its parent would take it for killed.
     pub fn protects_parent(&self) -> bool {
-        self.without_deputy || matches!(self.home, HomeMode::Auto | HomeMode::Drain)
+        self.without_deputy || !matches!(self.home, HomeMode::Never | HomeMode::Sever)
     }
 }

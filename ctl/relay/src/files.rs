@@ -4,6 +4,7 @@
 use crate::spec::Origin;
 use serde::Deserialize;
 use serde::Serialize;
+use std::path::PathBuf;
 
 /// The credentials with which files are accessed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +25,54 @@ pub enum FilesSetup {
     Server(FileUser),
     /// It comes with this host's own directories, and then `/dev/fuse`.
     Client(ClientSetup),
+    /// It comes with this host's root directory, and then `/dev/fuse` for the fill-in and for the view.
+    View(ClientSetup, ViewSetup),
+    /// Like [`Self::Server`], with the root directory. It also connects, listens and sends signals for the processes.
+    ViewServer(FileUser),
+    /// It comes with the root directory.
+    Resumed(Suspended),
+}
+
+/// The server of a view while its host reboots.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Suspended {
+    /// Whose rights it has.
+    pub user: FileUser,
+    /// All else.
+    pub state: Vec<u8>,
+}
+
+/// What a client needs to know if it serves the home node's root directory.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct ViewSetup {
+    /// What the processes see of this host. None is below another.
+    pub mount_points: Vec<MountPoint>,
+    /// Whether the source may only act for the user.
+    pub is_confined: bool,
+    /// That of the FUSE file system.
+    pub device: u64,
+}
+
+/// A path of this host in a view.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MountPoint {
+    /// It is absolute.
+    pub path: PathBuf,
+    /// Otherwise it is a file or a symlink.
+    pub is_directory: bool,
+}
+
+/// An entry on the path to a file that the processes have open, and that their user could not open.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    /// The device and the inode number of its directory.
+    pub directory: (u64, u64),
+    /// Its name there.
+    pub name: Vec<u8>,
+    /// The access mode in which it is open.
+    pub access: Option<i32>,
+    /// Whether the processes have only what is below it.
+    pub is_passage: bool,
 }
 
 /// A path below one of the served directories.

@@ -14,12 +14,14 @@
 #![forbid(unsafe_code)]
 
 pub mod channel;
+pub mod channel_set;
 mod channels;
 mod datagram;
 pub mod deputy;
 mod doorbell;
 mod failure;
 pub mod files;
+pub mod filter;
 pub mod frame;
 pub mod homecoming;
 pub mod mailbox;
@@ -32,6 +34,7 @@ pub mod stream;
 mod terminal;
 #[cfg(test)]
 mod tests;
+pub mod view;
 
 use crate::mailbox::Mailbox;
 use crate::spec::Setup;

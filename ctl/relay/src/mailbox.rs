@@ -11,6 +11,7 @@
 
 use crate::doorbell;
 use crate::doorbell::Doorbell;
+use crate::files::Grant;
 use crate::spec::Origin;
 use crate::spec::Setup;
 use nix::sys::socket::socketpair;
@@ -81,10 +82,17 @@ pub enum Order {
     /// To a file server: these processes are frozen, and hold locks through the open files that come with this.
     Lend(Vec<u32>),
     /// To a deputy: relay nothing until the socket that comes with this is closed. Take each [`crate::stream::Backlog`] of
-    /// the proxy from it, and answer with a `Result<DeputyState, String>`.
+    /// the proxy from it, and answer with a `Result<DeputyState, String>`. To a file server: answer with `()` once the
+    /// addresses of the processes' listeners are free, and leave them free until that socket is closed.
     Yield,
     /// To a deputy: close the socket that comes with this once the signals so far are written to the link.
     Flush,
+    /// To a file server: each comes with its file, opened with `O_PATH`.
+    Grant(Vec<Grant>),
+    /// To the client of a view: serve the seccomp listener that comes with this.
+    Intercept,
+    /// To the server of a view: answer on the socket that comes with this with a `Result<Suspended, String>`, and exit.
+    Suspend,
 }
 
 /// Creates a socket pair that keeps the boundaries of messages.
@@ -260,6 +268,11 @@ impl Mailbox {
     pub fn entry(&self) -> libc::pollfd {
         let either = self.doorbell.as_ref().map(Doorbell::either);
         entry(either.unwrap_or(self.own.as_fd()), libc::POLLIN)
+    }
+
+    /// Returns whether [`Self::next`] would not wait.
+    pub fn has_order(&self) -> io::Result<bool> {
+        wait(&[self.own.as_fd()], Duration::ZERO)
     }
 
     /// Returns the next order and its socket. One that this version does not know is dropped.

@@ -3,8 +3,10 @@
 
 use crate::files::ClientSetup;
 use crate::files::FilesSetup;
+use crate::files::ViewSetup;
 use crate::mailbox;
 use crate::spec::Setup;
+use crate::view;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
 use nix::fcntl::SealFlag;
@@ -117,29 +119,34 @@ impl Spawned {
 
     /// Makes it a homefs client, whose mounts will cover `roots`. Returns a detached mount of its file system.
     pub fn mount(&self, setup: ClientSetup, mut roots: Vec<OwnedFd>) -> io::Result<OwnedFd> {
-        let device = File::options().read(true).write(true).open(FUSE_DEVICE)?;
-        let system = FileSystem::new(c"fuse")?;
-        let options = format!(
-            "fd={},subtype={FUSE_SUBTYPE}{},source=pmig,rootmode=40000,user_id=0,group_id=0,allow_other",
-            device.as_raw_fd(),
-            self.pid
-        );
-        // A server of root allows everything, also to tasks that have dropped their privileges.
-        let checked = (setup.user.uid == 0).then_some("default_permissions");
-        options
-            .split(',')
-            .chain(checked)
-            .try_for_each(|option| system.set(option))?;
-        let top = system.mount(libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV)?;
-        roots.push(device.into());
+        let (device, top) = self.new_file_system(&setup)?;
+        roots.push(device);
         self.start(FilesSetup::Client(setup), &roots)?;
-        // `FUSE_INIT` can only lower it.
-        let number = libc::minor(file::status_of_cached(top.as_fd())?.device);
-        fs::write(
-            format!("/sys/class/bdi/0:{number}/read_ahead_kb"),
-            READ_AHEAD_KIB,
+        set_read_ahead(&top).map(|()| top)
+    }
+
+    /// Makes it the client of a view, which falls back on the directory `root` once it is severed. Returns the mount
+    /// namespace.
+    pub fn mount_view(
+        &self,
+        setup: ClientSetup,
+        mut view: ViewSetup,
+        root: OwnedFd,
+    ) -> io::Result<OwnedFd> {
+        let (device, top) = self.new_file_system(&setup)?;
+        view.device = file::status_of_cached(top.as_fd())?.device;
+        let (second, fill_in) = new_fuse("pmig-fill-in", true)?;
+        self.start(
+            FilesSetup::View(setup, view.clone()),
+            &[root, second, device],
         )?;
-        Ok(top)
+        [&top, &fill_in].into_iter().try_for_each(set_read_ahead)?;
+        view::assemble(&top, &fill_in, &view)
+    }
+
+    fn new_file_system(&self, setup: &ClientSetup) -> io::Result<(OwnedFd, OwnedFd)> {
+        // A server of root allows everything, also to tasks that have dropped their privileges.
+        new_fuse(&format!("{FUSE_SUBTYPE}{}", self.pid), setup.user.uid == 0)
     }
 
     fn set_up(&self, setup: &Setup, files: &[OwnedFd]) -> io::Result<()> {
@@ -157,6 +164,33 @@ impl Spawned {
             Some(mailbox::STARTED) => Ok(()),
             _ => Err(io::Error::other("it does not start")),
         }
+    }
+}
+
+/// Returns the device of a new FUSE file system, and a detached mount.
+fn new_fuse(subtype: &str, checks_permissions: bool) -> io::Result<(OwnedFd, OwnedFd)> {
+    let device = File::options().read(true).write(true).open(FUSE_DEVICE)?;
+    let system = FileSystem::new(c"fuse")?;
+    let options = format!(
+        "fd={},subtype={subtype},source=pmig,rootmode=40000,user_id=0,group_id=0,allow_other",
+        device.as_raw_fd()
+    );
+    options
+        .split(',')
+        .chain(checks_permissions.then_some("default_permissions"))
+        .try_for_each(|option| system.set(option))?;
+    let top = system.mount(libc::MOUNT_ATTR_NOSUID | libc::MOUNT_ATTR_NODEV)?;
+    Ok((device.into(), top))
+}
+
+/// After `FUSE_INIT`, which can only lower it.
+fn set_read_ahead(mount: &OwnedFd) -> io::Result<()> {
+    let number = libc::minor(file::status_of_cached(mount.as_fd())?.device);
+    let path = format!("/sys/class/bdi/0:{number}/read_ahead_kb");
+    match fs::write(path, READ_AHEAD_KIB) {
+        // Reads are only slower.
+        Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => Ok(()),
+        result => result,
     }
 }
 

@@ -117,7 +117,8 @@ impl From<Backlog> for Stream {
 }
 
 impl Stream {
-    pub(crate) fn backlog(&self) -> Backlog {
+    /// Returns its state.
+    pub fn backlog(&self) -> Backlog {
         Backlog {
             unacked: self.unacked.iter().map(|one| Frame::clone(one)).collect(),
             sent: self.sent,
@@ -195,7 +196,7 @@ impl Stream {
     }
 
     /// Tells the users of a failure. Each new link repeats it, because a notice can be lost.
-    pub(crate) fn report(&mut self, text: &str) {
+    pub fn report(&mut self, text: &str) {
         if self.reports.len() < MAX_REPORTS && self.reports.iter().all(|known| known != text) {
             self.reports.push(text.to_owned());
             self.notify(&Notice::Failed(text.to_owned()));

@@ -83,6 +83,16 @@ impl Cli {
     /// Rejects combinations of options that clap cannot check.
     pub fn checked(self) -> Result<Self, clap::Error> {
         let text = match &self.command {
+            Command::UndrainWith { recall: false } => {
+                let command = Command::Undrain;
+                return Ok(Self { command, ..self });
+            }
+            Command::Migrate(own)
+                if own.home == HomeMode::Always
+                    && (own.copy_files.is_some() || !own.copy_dirs.is_empty()) =>
+            {
+                "--home=always serves the files from this host, so none are copied"
+            }
             Command::Migrate(own)
                 if own.store.is_some()
                     && !matches!(own.strategy, StrategyName::Auto | StrategyName::Flush) =>
@@ -263,8 +273,16 @@ pub enum Command {
     Doctor(DoctorArgs),
     /// Migrate all movable processes off a host
     Drain(DrainArgs),
-    /// Accept incoming migrations again after a drain
+    /// What [`Self::UndrainWith`] without `--recall` is after [`Cli::checked`].
+    #[command(skip)]
     Undrain,
+    /// Accept incoming migrations again after a drain
+    #[command(name = "undrain")]
+    UndrainWith {
+        /// Also bring home the jobs that `drain --temporary` has sent away
+        #[arg(long)]
+        recall: bool,
+    },
     /// Manage the cluster's TLS certificates, with which hosts authenticate each other
     #[command(subcommand)]
     Trust(TrustCommand),
@@ -528,6 +546,9 @@ pub struct DrainArgs {
     /// Also migrate processes with pipes or connections that stay on this host. They break when it shuts down
     #[arg(long)]
     pub sever: bool,
+    /// This host will come back: jobs keep its files, and wait for them through the reboot. See `undrain --recall`
+    #[arg(long, conflicts_with_all = ["sever", "checkpoint"])]
+    pub temporary: bool,
     /// Save what no destination takes to this directory, and end it. `restore --all DIR` resumes it
     #[arg(long, value_name = "DIR", value_parser = parse_directory)]
     pub checkpoint: Option<PathBuf>,

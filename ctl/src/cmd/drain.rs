@@ -105,14 +105,14 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
     }
     if arguments.dry_run {
         drain.ask(&host);
-        return finish(context, drain.report(), &criteria, arguments.sever);
+        return finish(context, drain.report(), &criteria, arguments);
     }
     // JSON output omits the plan, so querying the destinations would only cost time.
     if !context.json && arguments.deadline.is_none() {
         drain.ask(&host);
         print_plan(drain.report())?;
     }
-    finish(context, &drain.run(&host), &criteria, arguments.sever)
+    finish(context, &drain.run(&host), &criteria, arguments)
 }
 
 /// Raises `SIGHUP` when stdout is closed. Without a terminal, sshd sends no signal when its client disconnects.
@@ -198,9 +198,9 @@ fn finish(
     context: &Context,
     report: &DrainReport,
     criteria: &Criteria,
-    severs: bool,
+    arguments: &DrainArgs,
 ) -> anyhow::Result<ExitStatus> {
-    let protects_ties = criteria.is_whole_host() && !severs;
+    let protects_ties = criteria.is_whole_host() && !arguments.sever;
     let (dependents, is_unsure) = match dependents(context) {
         Ok(all) => (all, false),
         // A dry run needs no agent.
@@ -243,7 +243,14 @@ fn finish(
             )?;
         }
     }
-    let would_break = protects_ties && dependents.iter().any(ties::is_hard);
+    let breaks = |one: &TieReport| {
+        let mut own = one.clone();
+        // Those wait through the reboot.
+        own.ties
+            .retain(|kind| !arguments.temporary || kind != "files");
+        ties::is_hard(&own)
+    };
+    let would_break = protects_ties && dependents.iter().any(breaks);
     if !context.json && !dependents.is_empty() {
         let mut out = io::stdout().lock();
         writeln!(out, "Processes elsewhere whose home node this is:")?;
@@ -251,7 +258,7 @@ fn finish(
         if would_break {
             writeln!(
                 out,
-                "Their pipes and sockets break if this host is switched off; --sever accepts that."
+                "Their pipes, sockets and files break if this host is switched off; --sever accepts that, and with --temporary files wait for its reboot."
             )?;
         }
     }

@@ -130,10 +130,10 @@ impl<'a> LocalHost<'a> {
                 directory.and_then(|own| storage_rate(own).ok()),
             )
         };
-        let home = if arguments.sever {
-            HomeMode::Sever
-        } else {
-            HomeMode::Drain
+        let home = match (arguments.sever, arguments.temporary) {
+            (true, _) => HomeMode::Sever,
+            (_, true) => HomeMode::Temporary,
+            _ => HomeMode::Drain,
         };
         Ok(Self {
             context,

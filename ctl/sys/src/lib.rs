@@ -20,6 +20,7 @@ pub mod pagemap;
 pub mod process;
 pub mod procfs;
 pub mod rtnetlink;
+pub mod seccomp;
 pub mod setns;
 pub mod spawn_stopped;
 pub mod sysv;

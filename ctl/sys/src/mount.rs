@@ -16,9 +16,18 @@ const NO_AUTOMOUNT: i32 = libc::AT_NO_AUTOMOUNT;
 
 /// Returns a detached bind mount of `path`, recursive if `tree`. It is a slave: mounts propagate into it, but not back.
 pub fn copy(path: &CStr, tree: bool) -> io::Result<OwnedFd> {
+    open_tree(path, tree, 0)
+}
+
+/// Like a recursive [`copy`], but a symlink is mounted itself.
+pub fn copy_entry(path: &CStr) -> io::Result<OwnedFd> {
+    open_tree(path, true, libc::AT_SYMLINK_NOFOLLOW)
+}
+
+fn open_tree(path: &CStr, tree: bool, flags: i32) -> io::Result<OwnedFd> {
     const CLONE: i32 = (libc::OPEN_TREE_CLONE | libc::OPEN_TREE_CLOEXEC) as i32;
     let depth = if tree { libc::AT_RECURSIVE } else { 0 };
-    let how = CLONE | NO_AUTOMOUNT | depth;
+    let how = CLONE | NO_AUTOMOUNT | depth | flags;
     // SAFETY: the path is NUL-terminated and outlives the call.
     let fd = check_errno(unsafe {
         libc::syscall(libc::SYS_open_tree, libc::AT_FDCWD, path.as_ptr(), how)
@@ -117,6 +126,12 @@ pub fn set_attributes(path: &CStr, set: u64, clear: u64, propagation: u64) -> io
         (libc::AT_FDCWD, path, NO_AUTOMOUNT),
         [set, clear, propagation],
     )
+}
+
+/// Sets `MOUNT_ATTR_*` and an `MS_*` propagation type on the mount at `path` and on all below it.
+pub fn set_tree_attributes(path: &CStr, set: u64, propagation: u64) -> io::Result<()> {
+    let how = NO_AUTOMOUNT | libc::AT_RECURSIVE;
+    mount_setattr((libc::AT_FDCWD, path, how), [set, 0, propagation])
 }
 
 /// Sets and clears `MOUNT_ATTR_*` on a detached mount.

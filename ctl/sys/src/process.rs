@@ -352,6 +352,12 @@ pub fn set_thread_effective_ids(uid: u32, gid: u32) -> io::Result<()> {
     Ok(())
 }
 
+/// Sets the real and the saved UID of the calling thread only.
+pub fn set_thread_real_uid(uid: u32) -> io::Result<()> {
+    // SAFETY: no pointer is passed.
+    check_errno(unsafe { libc::syscall(libc::SYS_setresuid, uid, u32::MAX, uid) }).map(drop)
+}
+
 /// Returns XCR0: the XSAVE components that the kernel has enabled.
 pub fn enabled_xsave_components() -> u64 {
     match is_x86_feature_detected!("xsave") {

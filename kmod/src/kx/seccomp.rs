@@ -137,13 +137,15 @@ pub(super) fn disable_current(task: &Task) {
     };
 }
 
-/// Puts a parked thread into strict mode, or gives it filters. Fails with `EBUSY` if it has a mode already.
+/// Puts a parked thread into strict mode, or gives it filters. Fails with `EBUSY` if it has a mode already, other than
+/// the filter of a view.
 ///
 /// As `seccomp_assign_mode()` without its speculation mitigations, which [`super::settings`] restores.
 pub(crate) fn assign(held: &FrozenTask<'_>, filter: Option<&Filter>) -> Result {
     let task = held.task();
-    let _guard = SiglockGuard::lock(held);
-    if mode(task) != Mode::Free {
+    let has_view = Filter::of(held).is_some_and(|own| own.is_of_view());
+    let guard = SiglockGuard::lock(held);
+    if mode(task) != Mode::Free && !has_view {
         return Err(EBUSY);
     }
     let count = filter.map_or(0, |filter| filter.ancestry().count());
@@ -151,15 +153,20 @@ pub(crate) fn assign(held: &FrozenTask<'_>, filter: Option<&Filter>) -> Result {
         None => (bindings::SECCOMP_MODE_STRICT, core::ptr::null_mut()),
         Some(filter) => (bindings::SECCOMP_MODE_FILTER, filter.clone().into_raw()),
     };
-    // SAFETY: The siglock is held and the task is parked, so it makes no system call. It takes over the reference.
-    unsafe {
+    // SAFETY: The siglock is held and the task is parked, so it makes no system call. It takes over the reference, and gives
+    // up that of its old filter, if it had one.
+    let old = unsafe {
         let seccomp = &raw mut (*task.as_ptr()).seccomp;
-        (*seccomp).filter = filter.cast();
+        let old = (&raw mut (*seccomp).filter).replace(filter.cast());
         bindings::atomic_set(&raw mut (*seccomp).filter_count, count as i32);
         (*seccomp).mode = mode as i32;
-    }
+        Filter::from_raw(old.cast())
+    };
     // The mode and the filter are visible before the flag.
     compat::smp_mb();
     task.assign_flag(Flag::SECCOMP, true);
+    // The last reference frees the program, which is not done under a spinlock.
+    drop(guard);
+    drop(old);
     Ok(())
 }

@@ -22,6 +22,9 @@ pub const WAIT_KILLABLE: u32 = 2;
 
 /// Maximum instructions of one filter (`BPF_MAXINSNS`).
 pub const MAX_INSTRUCTIONS: usize = 4096;
+/// The operand of the last instruction of the filter that pmig gives a visitor. Such a filter without a parent is never
+/// captured, and a vessel's stays below the filters that are restored.
+pub const VIEW_MARK: u32 = 0x7fff_706d;
 /// Maximum filters of one process.
 pub const MAX_FILTERS: usize = 1 << 14;
 /// Maximum instructions of all filters of one process.

@@ -12,7 +12,6 @@ use pmig_net::cancel::Cancel;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::HomeMode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
 use pmig_proto::Owner;
@@ -193,7 +192,7 @@ impl Place<'_> {
     fn verb(&self) -> &'static str {
         match self.options.home {
             _ if self.info.is_new => "run",
-            HomeMode::Drain | HomeMode::Sever => "drain",
+            mode if mode.is_drain() => "drain",
             _ => "to-best",
         }
     }

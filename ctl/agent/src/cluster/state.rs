@@ -192,7 +192,7 @@ impl Cluster {
     }
 
     /// Returns [`Self::nodes`] for one decision. In a large cluster most offers may be old: a reservation checks them.
-    pub(super) fn candidates(&self) -> Result<Vec<Node>, Failure> {
+    pub(crate) fn candidates(&self) -> Result<Vec<Node>, Failure> {
         let peers = self.trade(|trader| trader.peers()).unwrap_or(0);
         self.nodes(if peers <= QUERY_BATCH {
             Duration::ZERO

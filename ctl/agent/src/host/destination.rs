@@ -57,6 +57,7 @@ use pmig_sys::kernel::PageTotals;
 use pmig_wire::PAGE_SIZE;
 use std::io;
 use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,6 +167,8 @@ pub(crate) struct HostDestination {
     /// The client of their served directories, before and after it is linked.
     pub(crate) homefs_client: Option<Spawned>,
     pub(crate) linked_client: Option<LinkedClient>,
+    /// On their home node: keeps the addresses of their listeners free.
+    pub(crate) yielded: Option<OwnedFd>,
     pub(crate) options: SpawnOptions,
     pub(crate) allowance: Allowance,
     /// The page streams. Dropped before the vessels, whose memory they may hold.
@@ -228,8 +231,8 @@ impl Destination for HostDestination {
             let linked = LinkedClient::new(table, client, image, source)?;
             // It waits for the link, which must not add to the downtime.
             let mut all = image.directories.iter();
-            all.try_for_each(|one| path_of(&one.path).metadata().map(drop))
-                .map(|()| linked)
+            all.try_for_each(|one| nix::sys::statvfs::statvfs(path_of(&one.path)).map(drop))?;
+            io::Result::Ok(linked)
         };
         let linked =
             link().map_err(pmig_proto::system_error("the directories of the home node"))?;
@@ -268,6 +271,7 @@ impl Destination for HostDestination {
 
     fn build_with(&mut self, captured: &Captured, ask: Ask<'_>) -> Result<(), Failure> {
         let mut tree = allowed_tree(&captured.records, &self.allowance, self.migration)?;
+        self.yielded = self.machine.yield_listeners(&tree)?;
         // What is mounted was decided from the survey.
         tree.homefs = self.tree.homefs.clone();
         self.machine.return_listeners(&mut tree)?;

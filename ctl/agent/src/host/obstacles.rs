@@ -98,6 +98,8 @@ impl HostMachine {
             ];
             all.retain(|found| !image.has_parent || !kept.contains(&found.obstacle));
             all.extend(ties::notes::of(tree, image));
+            let has_view = tree.homefs.view().is_some();
+            all.retain(|found| !has_view || found.obstacle != &obstacle::source::LOCAL_SERVICES);
             let is_missing =
                 ties::deputy::check_host().is_err() || ties::deputy::lacks_libraries(tree);
             all.extend(is_missing.then(|| Found::process(&obstacle::source::RELAY_MISSING)));

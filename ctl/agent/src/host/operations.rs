@@ -76,6 +76,7 @@ use pmig_state::runtime::systemd::service::ServiceDeparture;
 use pmig_sys::kernel::SessionInfo;
 use pmig_wire::mount::MountSource;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -155,7 +156,8 @@ impl Machine for HostMachine {
             return Ok(reports(&all));
         }
         all.extend(prepare_service(&mut tree)?);
-        all.extend(self.decide_homefs(&mut tree, true));
+        let _yielded = self.yield_listeners(&tree)?;
+        all.extend(self.decide_homefs(&mut tree, false));
         self.return_listeners(&mut tree)?;
         let mut findings = restorer::check_mounts(&tree);
         // The files can only be checked if the mounts can be restored.
@@ -167,6 +169,8 @@ impl Machine for HostMachine {
             let _view = enter(own.as_ref().map(|own| own.view.as_ref()))?;
             private_copies::restore::select(&mut tree);
             findings = restorer::check(&tree, CaptureMode::Running, survey.memory_bytes);
+            // This host's own files do not matter there. The restore checks the home node's.
+            findings.retain(|one| !tree.homefs.serves(one.object.as_bytes()));
         }
         all.extend(findings.into_iter().map(found));
         Ok(reports(&all))
@@ -208,7 +212,7 @@ impl Machine for HostMachine {
         allowance: &Allowance,
     ) -> Result<Box<dyn Destination>, Failure> {
         let mut tree = allowed_tree(survey, allowance, migration)?;
-        self.decide_homefs(&mut tree, allowance.unprivileged.is_none());
+        self.decide_homefs(&mut tree, allowance.unprivileged.is_some());
         self.return_listeners(&mut tree)?;
         let mounted = tree
             .homefs
@@ -275,6 +279,7 @@ impl Machine for HostMachine {
             source: None,
             homefs_client,
             linked_client: None,
+            yielded: None,
             private_copies: None,
             allowance: allowance.clone(),
             vessels,
@@ -418,10 +423,17 @@ impl HostMachine {
         }))
     }
 
-    fn decide_homefs(&self, tree: &mut Tree, may_mount: bool) -> Vec<Found> {
+    /// See [`ties::homefs::yield_listeners`].
+    pub(super) fn yield_listeners(&self, tree: &Tree) -> Result<Option<OwnedFd>, Failure> {
+        let yielded =
+            ties::homefs::yield_listeners(self.ties.as_deref(), tree.homefs.image.as_ref());
+        yielded.map_err(pmig_proto::system_error("the file server"))
+    }
+
+    fn decide_homefs(&self, tree: &mut Tree, is_confined: bool) -> Vec<Found> {
         let image = tree.homefs.image.as_ref();
         let is_home = image.is_some_and(|image| ties::homefs::is_home(self.ties.as_deref(), image));
-        homefs::restore::decide(tree, is_home, may_mount)
+        homefs::restore::decide(tree, is_home, is_confined)
     }
 
     /// Starts the file server, if this host becomes the home node of directories.
@@ -436,6 +448,7 @@ impl HostMachine {
         };
         let table = self.ties.as_deref().ok_or(io::ErrorKind::Unsupported)?;
         let export = Export::start(image)?;
+        export.grant(tree)?;
         let root = tree.first().map_or(0, |image| image.host_pid());
         ties::homefs::add_server(table, image, migration, [export.pid(), root])?;
         Ok(Some(export))

@@ -195,7 +195,7 @@ impl HostMachine {
             of_directories =
                 homefs::select::select(&mut tree, copies_files, options).map_err(&failed)?;
             // Its files cannot be inspected: that would wait for the home node, or take them for this host's.
-            if of_directories.iter().any(Found::refuses) {
+            if tree.homefs.client.is_some() && of_directories.iter().any(Found::refuses) {
                 return Ok(Survey {
                     pid: pids.first().copied().unwrap_or(0),
                     obstacles: of_directories.iter().map(Found::report).collect(),
@@ -207,6 +207,11 @@ impl HostMachine {
             let view = view_of(&tree)?;
             let _view = enter(view.as_ref())?;
             of_directories.extend(trees::select::select(&mut tree, copies_files, options));
+            of_directories.extend(homefs::select::lost_directories(
+                &tree,
+                copies_files,
+                options,
+            ));
             capture::describe(&mut tree, CaptureMode::Running, Some(mode)).map_err(&failed)?;
             // Children come and go with their temporary files, so a tree may have such a file at the freeze even if it
             // has none now.

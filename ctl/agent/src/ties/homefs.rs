@@ -13,6 +13,7 @@ use crate::ties::liveness::Liveness;
 use crate::ties::record::End;
 use crate::ties::record::Key;
 use crate::ties::record::Record;
+use crate::ties::suspend;
 use crate::ties::table::Caller;
 use crate::ties::table::TieTable;
 use pmig_net::transport::address::PeerAddress;
@@ -30,6 +31,7 @@ use pmig_sys::process;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
 use std::sync::mpsc::Receiver;
 use std::sync::mpsc::RecvTimeoutError;
 use std::thread;
@@ -37,6 +39,8 @@ use std::time::Duration;
 
 /// How often a thread checks that it is still needed.
 const INTERVAL: Duration = Duration::from_millis(200);
+/// How long a server may take to answer.
+const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 /// The kind of this tie.
 const KIND: &str = "files";
 
@@ -61,6 +65,29 @@ pub(crate) fn is_home(table: Option<&TieTable>, image: &HomefsImage) -> bool {
     table.is_some_and(|table| table.has((image.export, Role::Source)))
 }
 
+/// If the server of a view is on this host: has it free the addresses of the processes' listeners, until the result is
+/// dropped.
+pub(crate) fn yield_listeners(
+    table: Option<&TieTable>,
+    image: Option<&HomefsImage>,
+) -> io::Result<Option<OwnedFd>> {
+    let both = table.zip(image.filter(|image| image.view.is_some()));
+    let Some(record) = both.and_then(|(table, image)| table.get((image.export, Role::Source)))
+    else {
+        return Ok(None);
+    };
+    let Liveness::Alive { mailbox, .. } = liveness::of(&record.process)? else {
+        return Ok(None);
+    };
+    let (own, theirs) = mailbox::pair()?;
+    mailbox::send(mailbox.as_fd(), &Order::Yield, &[theirs.as_fd()])?;
+    drop(theirs);
+    match mailbox::wait(&[own.as_fd()], ANSWER_LIMIT)? {
+        true => mailbox::receive::<()>(own.as_fd()).map(|_| Some(own)),
+        false => Err(io::ErrorKind::TimedOut.into()),
+    }
+}
+
 /// Records the server `pid`, which `migration` has started for the process `root`.
 pub(crate) fn add_server(
     table: &TieTable,
@@ -72,6 +99,8 @@ pub(crate) fn add_server(
         root,
         started_by: migration,
         peer: String::new(),
+        is_view: image.view.is_some(),
+        is_temporary: image.view.as_ref().is_some_and(|view| view.is_temporary),
     };
     insert(table, image.export, pid, end).map(drop)
 }
@@ -141,6 +170,17 @@ impl LinkedClient {
 
 /// Serves the server of `record` until it ends or the agent stops.
 pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &Receiver<Caller>) {
+    let resume = || suspend::resume(table, record.clone());
+    let Some(record) = &home::until_known(
+        agent,
+        table,
+        record,
+        callers,
+        "the suspended file server",
+        resume,
+    ) else {
+        return;
+    };
     let open = || liveness::of(&record.process);
     let (pidfd, mailbox) =
         match home::until_known(agent, table, record, callers, "the file server", open) {
@@ -159,7 +199,7 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
             let link = move || {
                 let carrier = Carrier::start(connection, mailbox, &Order::Session(session))?;
                 table.count_link(record.key(), 1);
-                let carried = carry(agent, carrier, pidfd);
+                let carried = carry(agent, record, carrier, pidfd);
                 table.count_link(record.key(), -1);
                 carried
             };
@@ -176,6 +216,20 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
             );
         }
     });
+    if agent.is_ended() && !process::pidfd_wait(pidfd, Duration::ZERO) {
+        match suspend::is_due(record).and_then(|is_due| {
+            is_due
+                .then(|| suspend::suspend(table, record, mailbox))
+                .transpose()
+        }) {
+            Ok(Some(())) => return,
+            Ok(None) => {}
+            Err(error) => table.report(
+                record,
+                &format!("the file server may not outlive a reboot: {error}"),
+            ),
+        }
+    }
     if agent.is_ended() && matches!(manager::is_shutting_down(), Ok(true)) {
         end_server(record);
     } else if !process::pidfd_wait(pidfd, Duration::ZERO) {
@@ -184,7 +238,12 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
     table.remove(record.key());
 }
 
-fn carry(agent: &Agent, mut carrier: Carrier, server: BorrowedFd<'_>) -> io::Result<()> {
+fn carry(
+    agent: &Agent,
+    record: &Record,
+    mut carrier: Carrier,
+    server: BorrowedFd<'_>,
+) -> io::Result<()> {
     while !agent.is_ended()
         && !carrier.has_heard_end()
         && !carrier.is_lost()
@@ -196,7 +255,12 @@ fn carry(agent: &Agent, mut carrier: Carrier, server: BorrowedFd<'_>) -> io::Res
     // A client whose server has ended hears of that when it calls again.
     if carrier.has_heard_end() {
         carrier.send(&[Frame::of(&Notice::Done)]);
-    } else if agent.is_ended() && matches!(manager::is_shutting_down(), Ok(true)) {
+    } else if agent.is_ended()
+        && matches!(
+            (manager::is_shutting_down(), suspend::is_due(record)),
+            (Ok(true), Ok(false))
+        )
+    {
         carrier.send(&[Frame::of(&Notice::Severed)]);
     }
     Ok(())

@@ -78,6 +78,11 @@ pub(super) enum End {
         started_by: MigrationId,
         /// The host that has last connected.
         peer: String,
+        /// Whether it serves a view, and whether `drain --temporary` has made that.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_view: bool,
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_temporary: bool,
     },
     /// Its [`Record::migration`] is random.
     FileClient {

@@ -102,6 +102,15 @@ impl TieTable {
         state.entries.get(&key).map(|entry| entry.record.clone())
     }
 
+    pub(super) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Returns `None` without such a record.
+    pub(super) fn is_linked(&self, key: Key) -> Option<bool> {
+        Some(self.lock().entries.get(&key)?.links != 0)
+    }
+
     pub(super) fn has(&self, key: Key) -> bool {
         self.lock().entries.contains_key(&key)
     }

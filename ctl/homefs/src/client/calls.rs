@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Builds the requests about names and attributes, and their replies.
 
+use crate::client::intercept::listeners;
 use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
 use crate::client::queue::Sender;
@@ -31,6 +32,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
 pub(super) const NO_CACHE: Duration = Duration::ZERO;
+pub(super) const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 pub(super) const GENERATION: Generation = Generation(0);
 
 /// The file system, as fuser sees it.
@@ -66,12 +68,18 @@ pub(super) fn data(_: &mut Client, answer: Answered, reply: ReplyData) {
 }
 
 fn reply_attr(client: &mut Client, id: NodeId, reply: ReplyAttr) {
+    let time = client
+        .nodes
+        .get(id)
+        .map(|node| node.cached.attributes_time());
+    reply_attr_for(client, id, time.unwrap_or_default(), reply);
+}
+
+fn reply_attr_for(client: &mut Client, id: NodeId, time: Duration, reply: ReplyAttr) {
+    let inode = client.nodes.inode_number(id);
     if let Some(node) = client.nodes.get_mut(id) {
         node.cached.give(&node.attributes);
-        reply.attr(
-            &node.cached.attributes_time(),
-            &attributes(&node.attributes, node.attributes.inode),
-        );
+        reply.attr(&time, &attributes(&node.attributes, inode));
     }
 }
 
@@ -86,14 +94,14 @@ pub(super) fn attr(node: INodeNo) -> impl FnOnce(&mut Client, Answered, ReplyAtt
 
 /// Returns how long the kernel may keep the attributes and the entry in the reply to a lookup.
 pub(super) fn reply_times(client: &Client, id: NodeId) -> [Duration; 2] {
-    client
-        .nodes
-        .get(id)
-        .map_or([NO_CACHE; 2], |node| match node.attributes.inode == id {
+    client.nodes.get(id).map_or([NO_CACHE; 2], |node| {
+        match client.nodes.inode_number(id) == id {
+            _ if node.pin.is_some() => [NO_CACHE, FOREVER],
             true => [node.cached.attributes_time(), node.cached.entry_time()],
             // That reply has the ID as `st_ino`.
             false => [NO_CACHE, node.cached.entry_time()],
-        })
+        }
+    })
 }
 
 fn reply_entry(client: &mut Client, id: NodeId, reply: ReplyEntry) {
@@ -162,6 +170,12 @@ impl Requests {
 
     pub(super) fn look_up(&self, request: &Request, entry: Entry, reply: ReplyEntry) {
         self.with(request, move |client, caller| {
+            if let Some(id) = client.nodes.pinned(&entry) {
+                return reply_entry(client, id, reply);
+            }
+            if client.is_absent(&entry) {
+                return reply.error(Errno::ENOENT);
+            }
             if let Some(id) = client
                 .take_prefetched(&entry)
                 .filter(|_| !client.retries.contains(caller.1))
@@ -198,6 +212,15 @@ impl Requests {
             {
                 return reply_attr(client, node.0, reply);
             }
+            if client
+                .nodes
+                .get(node.0)
+                .is_some_and(|own| own.pin.is_some())
+            {
+                let then =
+                    move |client: &mut Client, time| reply_attr_for(client, node.0, time, reply);
+                return client.with_pinned(node.0, then);
+            }
             match target(client, node, handle) {
                 Some(target) => client.call(
                     caller,
@@ -210,13 +233,37 @@ impl Requests {
         });
     }
 
+    pub(super) fn check_access(
+        &self,
+        request: &Request,
+        node: INodeNo,
+        mask: i32,
+        reply: ReplyEmpty,
+    ) {
+        self.with(request, move |client, caller| {
+            // This is `chdir`. A restore enters what the processes were in, and the server checks each lookup anyway.
+            let is_entered = client.nodes.get(node.0).is_some_and(|own| {
+                let is_root = own.pin.is_some() && own.entry.is_none();
+                is_root || (own.attributes.is_directory() && client.origin.is_none())
+            });
+            match client.target(node.0) {
+                _ if is_entered && mask == libc::X_OK => reply.ok(),
+                Some(target) => {
+                    let call = (Call::Access(target, mask), Context::default());
+                    client.call(caller, call, &[], sequel(reply, done));
+                }
+                None => reply.error(Errno::ENOENT),
+            }
+        });
+    }
+
     /// Creates an entry. `new` returns what it is, and the umask.
     pub(super) fn make(
         &self,
         request: &Request,
         entry: Entry,
         reply: ReplyEntry,
-        new: impl FnOnce(&Client) -> Option<(New, u32)> + Send + 'static,
+        new: impl FnOnce(&mut Client) -> Option<(New, u32)> + Send + 'static,
     ) {
         let creator = creator(request);
         self.with(request, move |client, caller| {
@@ -244,9 +291,24 @@ impl Requests {
         (mode, umask): (u32, u32),
         reply: ReplyEntry,
     ) {
+        let tid = request.pid();
         self.make(request, entry, reply, move |client| {
             let (mode, umask) = client.mask(mode, umask);
-            Some((New::Node(mode), umask))
+            let is_bound = mode & libc::S_IFMT == libc::S_IFSOCK
+                && client.interceptor.is_some()
+                && !client.is_severed;
+            match is_bound
+                .then(|| listeners::new_socket(tid, mode))
+                .transpose()
+            {
+                Ok(new) => Some((new.unwrap_or(New::Node(mode)), umask)),
+                Err(error) => {
+                    client.stream.report(&format!(
+                        "the home node cannot reach a socket file: {error}"
+                    ));
+                    Some((New::Node(mode), umask))
+                }
+            }
         });
     }
 

@@ -148,6 +148,7 @@ impl Client {
     /// Gives up the server.
     pub(super) fn sever(&mut self) {
         self.is_severed = true;
+        self.channels.reset();
         self.send_writes();
         for place in self
             .pending

@@ -8,13 +8,13 @@ use crate::client::calls::data;
 use crate::client::calls::done;
 use crate::client::calls::target;
 use crate::client::calls::Requests;
+use crate::client::calls::FOREVER;
 use crate::client::calls::GENERATION;
 use crate::client::calls::NO_CACHE;
 use crate::client::locks::lock_of;
 use crate::client::nodes::Entry;
 use crate::client::notifier::Notifier;
-use crate::client::queue;
-use crate::client::queue::Queue;
+use crate::client::queue::Sender;
 use crate::client::replies::attributes;
 use crate::client::replies::file_type;
 use crate::client::replies::placeholder;
@@ -67,17 +67,14 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::thread;
-use std::time::Duration;
 use std::time::SystemTime;
 
-/// The entries of the root never change.
-const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 /// The range of `flock`.
 const WHOLE: (u64, u64) = (0, i64::MAX as u64);
 
 /// Starts the thread that reads `device`, until its last mount is gone.
-pub(super) fn start(device: OwnedFd) -> io::Result<(Queue, Notifier)> {
-    let (sender, queue) = queue::new()?;
+pub(super) fn start(device: OwnedFd, client: &Sender) -> io::Result<Notifier> {
+    let sender = client.clone();
     let requests = Requests(sender.clone());
     let session = Session::from_fd(requests, device, SessionACL::All, Config::default())?;
     let notifier = Notifier::start(session.notifier(), &sender)?;
@@ -86,7 +83,7 @@ pub(super) fn start(device: OwnedFd) -> io::Result<(Queue, Notifier)> {
         drop(session.run());
         sender.push(|client| client.is_unmounted = true);
     })?;
-    Ok((queue, notifier))
+    Ok(notifier)
 }
 
 impl Filesystem for Requests {
@@ -180,9 +177,7 @@ impl Filesystem for Requests {
     }
 
     fn access(&self, request: &Request, node: INodeNo, mask: AccessFlags, reply: ReplyEmpty) {
-        let make =
-            move |client: &mut Client| Some(Call::Access(client.target(node.0)?, mask.bits()));
-        self.call((request, &[]), reply, make, done);
+        self.check_access(request, node, mask.bits(), reply);
     }
 
     fn readlink(&self, request: &Request, node: INodeNo, reply: ReplyData) {
@@ -259,7 +254,7 @@ impl Filesystem for Requests {
         name: &OsStr,
         reply: ReplyEntry,
     ) {
-        let new = move |client: &Client| Some((New::Link(client.target(node.0)?), 0));
+        let new = move |client: &mut Client| Some((New::Link(client.target(node.0)?), 0));
         self.make(request, Entry::new(parent, name), reply, new);
     }
 

@@ -4,16 +4,21 @@
 mod cache;
 mod calls;
 mod fallback;
+mod fill_in;
 mod fuse;
+mod intercept;
 mod locks;
 mod nodes;
 mod notifier;
 mod opens;
+mod pins;
 mod queue;
 mod replies;
 mod retries;
 mod writes;
 
+use crate::client::fill_in::FillIn;
+use crate::client::intercept::Interceptor;
 use crate::client::nodes::Nodes;
 use crate::client::nodes::Side;
 use crate::client::notifier::Notifier;
@@ -29,13 +34,18 @@ use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Target;
 use crate::protocol::NO_REPLY;
+use crate::sockets;
 use crate::store::paths::Roots;
 use crate::store::Store;
 use nix::errno::Errno;
 use nix::sys::prctl;
+use nix::sys::resource;
+use nix::sys::resource::Resource;
 use nix::sys::signal::SigSet;
+use pmig_relay::channel_set::ChannelSet;
 use pmig_relay::files::ClientOutline;
 use pmig_relay::files::ClientSetup;
+use pmig_relay::files::ViewSetup;
 use pmig_relay::frame::Notice;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Mailbox;
@@ -51,6 +61,7 @@ use std::collections::HashMap;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::time::Instant;
 
 /// The FUSE request and the TID of its task.
@@ -83,10 +94,18 @@ struct Client {
     local: Store,
     notifier: Notifier,
     nodes: Nodes,
+    /// `None` unless it serves a view.
+    fill_in: Option<FillIn>,
+    interceptor: Option<Arc<Interceptor>>,
+    /// The processes' connections with the home node, and whether the server may lack some of their data.
+    channels: ChannelSet,
+    has_connected: bool,
     files: HashMap<Handle, OpenFile>,
     last_handle: Handle,
     writes: Writes,
     pending: BTreeMap<u64, Pending>,
+    /// The requests among them that end after [`pins::PATIENCE`].
+    impatient: Vec<u64>,
     /// The number of requests so far that are not the kernel's.
     own_requests: u64,
     retries: Retries,
@@ -101,18 +120,26 @@ struct Client {
     is_unmounted: bool,
 }
 
-/// Serves the FUSE connection `device`. `roots` are the directories that its mounts cover.
+/// Serves the FUSE connection `device`. `roots` are the directories that its mounts cover. A `view` comes with the
+/// connection of its fill-in.
 pub(crate) fn run(
     mailbox: &Mailbox,
     setup: ClientSetup,
+    view: Option<(ViewSetup, OwnedFd)>,
     roots: Vec<OwnedFd>,
     device: OwnedFd,
 ) -> io::Result<()> {
     prctl::set_name(FILE_CLIENT)?;
     // At a shutdown the processes may write until they end.
     SigSet::all().thread_block()?;
+    // It has one end of each connection with the home node.
+    let (_, most) = resource::getrlimit(Resource::RLIMIT_NOFILE)?;
+    resource::setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
     crate::credentials::become_user(&setup.user)?;
-    let (queue, notifier) = fuse::start(device)?;
+    let (sender, queue) = queue::new()?;
+    let notifier = fuse::start(device, &sender)?;
+    let (view, fill_in) = view.unzip();
+    let fill_in = fill_in.map(|device| FillIn::start(device, &sender));
     let mut client = Client {
         local_roots: Roots::new(setup.roots.iter().copied().zip(roots)),
         local: Store::default(),
@@ -120,10 +147,17 @@ pub(crate) fn run(
         stream: Stream::default(),
         notifier,
         nodes: Nodes::default(),
+        fill_in: fill_in.transpose()?,
+        interceptor: view
+            .as_ref()
+            .map(|view| Interceptor::new(sender.clone(), view)),
+        channels: ChannelSet::remote(),
+        has_connected: false,
         files: HashMap::new(),
         last_handle: 0,
         writes: Writes::default(),
         pending: BTreeMap::new(),
+        impatient: Vec::new(),
         own_requests: 0,
         retries: Retries::default(),
         pruned_at: Instant::now(),
@@ -135,19 +169,24 @@ pub(crate) fn run(
         is_unmounted: false,
     };
     client.tell(Side::Home, Request::Hello);
+    if let Some(view) = &view {
+        client.pin(&view.mount_points);
+    }
     mailbox.sign(mailbox::STARTED);
-    // A killed process has not waited for its delayed writes.
-    while !client.is_unmounted || !client.writes.is_idle() {
+    while !client.is_done() {
         let timeouts = [
             client.watch_link(),
+            client.expire_pinned(),
             client.send_due_writes(),
             client.local.timeout(),
         ];
         client.prune();
         client.return_nodes();
         client.stream.flush();
-        let mut entries = [mailbox.entry(), client.stream.entry(), queue.entry()];
+        let mut entries = vec![mailbox.entry(), client.stream.entry(), queue.entry()];
+        entries.extend(client.channels.entries(&client.stream));
         job::poll(&mut entries, timeouts.into_iter().flatten().min())?;
+        client.channels.serve(&entries[3..], &mut client.stream);
         if entries[1].revents & !libc::POLLOUT != 0 {
             client.receive();
         }
@@ -155,7 +194,12 @@ pub(crate) fn run(
             client.obey(mailbox);
         }
         if entries[2].revents != 0 {
-            queue.take().for_each(|work| work(&mut client));
+            let all: Vec<_> = queue.take().collect();
+            // The commit was ordered before the processes have made any call.
+            while client.origin.is_none() && mailbox.has_order()? {
+                client.obey(mailbox);
+            }
+            all.into_iter().for_each(|work| work(&mut client));
         }
         for (_, id, answer) in client.local.retry() {
             client.finish(id, Side::Local, answer);
@@ -167,6 +211,25 @@ pub(crate) fn run(
 }
 
 impl Client {
+    /// Returns whether the processes are gone, and the server has all that they have written.
+    fn is_done(&mut self) -> bool {
+        // A killed process has not waited for its delayed writes.
+        if !self.is_unmounted || !self.writes.is_idle() || !self.channels.is_read_out() {
+            return false;
+        }
+        // Its answer follows the data of the connections.
+        if std::mem::take(&mut self.has_connected) {
+            let (caller, request) = (
+                self.own_caller(),
+                Request::StatFs(Target::Path(sockets::root())),
+            );
+            self.is_unmounted = false;
+            let sequel = Box::new(|client: &mut Self, _| client.is_unmounted = true);
+            self.call(caller, (request, Context::default()), &[], sequel);
+        }
+        self.is_unmounted
+    }
+
     fn side(&self) -> Side {
         match self.is_severed {
             true => Side::Local,
@@ -181,7 +244,12 @@ impl Client {
 
     /// Returns the caller of a request for which no task waits. The kernel's IDs are even.
     fn own_caller(&mut self) -> Caller {
+        let caller = self.next_own_caller();
         self.own_requests += 1;
+        caller
+    }
+
+    fn next_own_caller(&self) -> Caller {
         (2 * self.own_requests + 1, 0)
     }
 
@@ -269,6 +337,9 @@ impl Client {
                     Some((id, None)) => self.finish(id, Side::Home, failed(Errno::EIO)),
                     None => {}
                 },
+                Incoming::Message(Message::Channel(id, event), data) => {
+                    self.channels.deliver(id, event, data, &mut self.stream)
+                }
                 Incoming::Notice(Notice::Severed | Notice::Done) => self.sever(),
                 _ => {}
             }
@@ -285,6 +356,15 @@ impl Client {
                 }
             }
             Outcome::Changed(all) => all.into_iter().for_each(|change| self.invalidate(change)),
+            Outcome::Accepted {
+                listener,
+                channel,
+                peer_ids,
+            } => {
+                if let Some(own) = &self.interceptor {
+                    own.accept(listener, channel, peer_ids, self.setup.user.uid);
+                }
+            }
             outcome => {
                 let numbers = outcome.references();
                 self.nodes.count_references(&numbers);
@@ -313,7 +393,18 @@ impl Client {
                     self.stream.notify(&Notice::Done);
                 }
             }
-            Some((Order::Keep(origin), _)) => self.origin = origin,
+            Some((Order::Keep(origin), _)) => {
+                self.origin = origin;
+                if let Some(own) = self.interceptor.clone().filter(|_| self.origin.is_some()) {
+                    own.commit();
+                    self.list_ahead();
+                }
+            }
+            Some((Order::Intercept, Some(listener))) => {
+                if let Some(own) = &self.interceptor {
+                    own.listen(listener);
+                }
+            }
             Some((Order::Sever, _)) => self.sever(),
             Some((Order::Describe { .. }, Some(agent))) => {
                 let outline = ClientOutline {

@@ -4,6 +4,7 @@
 //! Without a number a node is reached by the path of its entries: on a server of 0.3.0, and in this host's own directories.
 
 use crate::client::cache::Cached;
+use crate::client::replies::placeholder;
 use crate::protocol::Attributes;
 use crate::protocol::Handle;
 use crate::protocol::NodeNumber;
@@ -45,6 +46,13 @@ impl Entry {
     }
 }
 
+/// What a node is [pinned](super::pins) as.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pin {
+    MountPoint,
+    Ancestor,
+}
+
 /// The device, the inode number and the file type.
 type Identity = (Side, u64, u64, u32);
 
@@ -57,6 +65,9 @@ pub(super) struct Node {
     /// As last seen.
     pub(super) attributes: Attributes,
     pub(super) cached: Cached,
+    pub(super) pin: Option<Pin>,
+    /// Whether a file of another device had its inode number when it was found.
+    has_namesake: bool,
     /// Whether it is a served directory, whose number is its index on either side.
     is_root: bool,
     /// `None` for a directory. Without a number that is known by its entry, since a working directory must outlive a sever.
@@ -179,6 +190,71 @@ impl Nodes {
         id
     }
 
+    /// Returns the node of the root directory of a view.
+    pub(super) fn pin_root(&mut self) -> NodeId {
+        let id = self.found_root(0);
+        self.all.entry(id).and_modify(|node| {
+            (node.pin, node.attributes) = (Some(Pin::Ancestor), placeholder());
+        });
+        id
+    }
+
+    /// Returns the node of an entry, which is never forgotten.
+    pub(super) fn pin(&mut self, entry: Entry, pin: Pin, is_directory: bool) -> NodeId {
+        if let Some(id) = self.pinned(&entry) {
+            return id;
+        }
+        let (id, mut attributes) = (self.spare(), placeholder());
+        if !is_directory {
+            (attributes.mode, attributes.links) = (libc::S_IFREG, 1);
+        }
+        let node = Node {
+            attributes,
+            pin: Some(pin),
+            lookups: 1,
+            ..Node::default()
+        };
+        self.all.insert(id, node);
+        self.name(id, entry);
+        id
+    }
+
+    pub(super) fn pinned(&self, entry: &Entry) -> Option<NodeId> {
+        let id = self.with_entry(entry)?;
+        self.get(id)?.pin.map(|_| id)
+    }
+
+    /// Gives a pinned directory the number that the server has for it.
+    pub(super) fn adopt(&mut self, id: NodeId, number: Option<NodeNumber>) {
+        let number = number.filter(|number| !self.by_number.contains_key(number));
+        if let Some((node, number)) = self
+            .all
+            .get_mut(&id)
+            .filter(|node| node.number.is_none())
+            .zip(number)
+        {
+            node.number = Some(number);
+            self.by_number.insert(number, id);
+        }
+    }
+
+    /// Returns the `st_ino` of a node. All have one `st_dev`, so those of other devices at home may have to differ: `find`
+    /// would see a loop, and `cp` the same file. A regular file keeps its own if it can, since SQLite compares it.
+    pub(super) fn inode_number(&self, id: NodeId) -> u64 {
+        let Some(node) = self.get(id) else {
+            return id;
+        };
+        let own = &node.attributes;
+        let root = self.with_number(0).and_then(|root| self.get(root));
+        let is_apart = root.is_some_and(|root| {
+            root.pin.is_some() && own.is_directory() && root.attributes.device != own.device
+        });
+        match is_apart || node.has_namesake {
+            true => own.inode ^ (own.device % 0x3f_ffff + 1) << 40,
+            false => own.inode,
+        }
+    }
+
     /// Returns the node of a file that has been found by `entry`. The kernel knows it only after [`Self::count_lookup`].
     pub(super) fn found(&mut self, entry: Option<&Entry>, side: Side, status: &Status) -> NodeId {
         let own = &status.attributes;
@@ -191,7 +267,13 @@ impl Nodes {
             }
             None => self.spare(),
         };
-        let node = self.all.entry(id).or_default();
+        let has_namesake = self.get(own.inode).and_then(|other| other.identity);
+        let has_namesake =
+            has_namesake.is_some_and(|other| other.0 == side && other.1 != own.device);
+        let node = self.all.entry(id).or_insert_with(|| Node {
+            has_namesake,
+            ..Node::default()
+        });
         node.identity = identity;
         self.by_identity.extend(identity.map(|own| (own, id)));
         if let Some(number) = status.number.filter(|number| node.number != Some(*number)) {
@@ -201,7 +283,8 @@ impl Nodes {
                 .entry(id)
                 .and_modify(|node| node.number = Some(number));
         }
-        if let Some(entry) = entry {
+        // A prefetch also finds the file under a mount point.
+        if let Some(entry) = entry.filter(|entry| self.pinned(entry).is_none()) {
             self.name(id, entry.clone());
         }
         id

@@ -101,7 +101,7 @@ impl Client {
             .any(|twin| !twin.is_like(own))
     }
 
-    fn new_handle(&mut self) -> Handle {
+    pub(super) fn new_handle(&mut self) -> Handle {
         self.last_handle += 1;
         self.last_handle
     }

@@ -76,6 +76,7 @@ fn is_opening(tid: u32) -> bool {
 fn acts_by_name(request: &Request) -> bool {
     match request {
         Request::Create(_, New::Node(mode), _) => mode & libc::S_IFMT != libc::S_IFSOCK,
+        Request::Create(_, New::Socket(..), _) => false,
         Request::Change(target, _) | Request::SetXattr(target, ..) => {
             matches!(target, Target::Path(_))
         }

@@ -7,6 +7,8 @@
 use crate::credentials;
 use crate::protocol::Attributes;
 use crate::protocol::NodeNumber;
+use crate::server::grants::Grants;
+use crate::server::suspend::Trail;
 use crate::store::paths;
 use crate::store::paths::Roots;
 use nix::errno::Errno;
@@ -14,6 +16,7 @@ use nix::fcntl;
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
 use pmig_sys::file;
+use pmig_sys::gone::UnlessGone;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
@@ -34,6 +37,9 @@ const MAX_HELD: usize = 2048;
 
 /// The mount ID, the device and the inode number.
 type Identity = (u64, u64, u64);
+
+/// The last number, and each node with its references.
+pub(super) type SavedNodes = (NodeNumber, Vec<(NodeNumber, u64, Trail)>);
 
 /// What `open_by_handle_at` needs.
 #[derive(Debug)]
@@ -91,6 +97,53 @@ impl Nodes {
             nodes.insert(*index, identity, anchor);
         }
         Ok(nodes)
+    }
+
+    /// Returns the nodes that have a name, and that are not only `grants`.
+    pub(super) fn save(&mut self, root: &File, grants: &Grants) -> io::Result<SavedNodes> {
+        let numbers = self
+            .all
+            .iter()
+            .map(|(number, node)| (*number, node.references));
+        let numbers: Vec<_> = numbers
+            .filter(|(number, _)| *number >= FIRST_NUMBER)
+            .collect();
+        let mut all = Vec::new();
+        for (number, references) in numbers {
+            if let Some(file) = self
+                .open(number)
+                .unless_gone()?
+                .filter(|file| grants.check(file).is_ok())
+            {
+                all.extend(Trail::of(root, &file)?.map(|trail| (number, references, trail)));
+            }
+        }
+        // A directory brings the file descriptor of its mount.
+        all.sort_unstable_by_key(|(number, ..)| *number);
+        Ok((self.last, all))
+    }
+
+    pub(super) fn resume(&mut self, root: &File, (last, all): SavedNodes) -> io::Result<()> {
+        self.last = last;
+        for (number, references, trail) in all {
+            if let Some(file) = trail.follow(root)? {
+                let own = paths::stat(&file)?;
+                let identity = identity(&file, &own)?;
+                let anchor = self.anchor_of(&file, &own, identity.0)?;
+                self.insert(number, identity, anchor);
+                self.all
+                    .entry(number)
+                    .and_modify(|node| node.references = references);
+            }
+        }
+        Ok(())
+    }
+
+    fn anchor_of(&mut self, file: &File, own: &Attributes, mount_id: u64) -> io::Result<Anchor> {
+        Ok(match self.handle_of(file, own, mount_id)? {
+            Some(handle) => Anchor::Handle(handle),
+            None => Anchor::File(path_of(file)?),
+        })
     }
 
     fn insert(&mut self, number: NodeNumber, identity: Identity, anchor: Anchor) {
@@ -164,10 +217,7 @@ impl Nodes {
         if self.all.len() >= MAX_NODES {
             return Err(Errno::ENFILE.into());
         }
-        let anchor = match self.handle_of(file, own, identity.0)? {
-            Some(handle) => Anchor::Handle(handle),
-            None => Anchor::File(path_of(file)?),
-        };
+        let anchor = self.anchor_of(file, own, identity.0)?;
         loop {
             self.last = self.last.wrapping_add(1).max(FIRST_NUMBER);
             if !self.all.contains_key(&self.last) {

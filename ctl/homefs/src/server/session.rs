@@ -6,9 +6,14 @@ use crate::protocol::failed;
 use crate::protocol::failure;
 use crate::protocol::Answer;
 use crate::protocol::Context;
+use crate::protocol::New;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::NO_REPLY;
+use crate::server::grants::Grants;
+use crate::server::nodes::SavedNodes;
+use crate::server::sockets::SavedListeners;
+use crate::server::sockets::Sockets;
 use crate::server::tracker::Tracker;
 use crate::store::paths::Roots;
 use crate::store::SessionId;
@@ -16,9 +21,13 @@ use crate::store::Store;
 use nix::errno::Errno;
 use pmig_relay::frame::Notice;
 use pmig_relay::message::Message;
+use pmig_relay::stream::Backlog;
 use pmig_relay::stream::Incoming;
 use pmig_relay::stream::Stream;
+use serde::Deserialize;
+use serde::Serialize;
 use std::collections::VecDeque;
+use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -34,46 +43,146 @@ pub(super) struct Session {
     roots: Roots,
     stream: Stream,
     deferred: VecDeque<(u64, Request)>,
+    /// `None` unless it is of a view.
+    pub(super) sockets: Option<Sockets>,
+    /// Whether the client is gone. What it has written to its connections is still delivered.
+    is_over: bool,
     /// `None` for a client of 0.3.0, which knows only paths and caches nothing.
     tracker: Option<Tracker>,
     /// Why there is no tracker for a client that has asked for one. It fails each request, and so the restore.
     error: Option<io::Error>,
 }
 
+/// A session of a [suspended](super::suspend) server.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct SavedSession {
+    backlog: Backlog,
+    deferred: VecDeque<(u64, Request)>,
+    nodes: Option<SavedNodes>,
+    listeners: Option<SavedListeners>,
+}
+
 impl Session {
-    pub(super) fn new(id: SessionId, roots: Roots) -> Self {
+    /// Returns `None` if its client is gone.
+    pub(super) fn save(
+        &mut self,
+        root: &File,
+        grants: &Grants,
+    ) -> io::Result<Option<SavedSession>> {
+        let listeners = self.sockets.as_mut().map(|own| own.save(&mut self.stream));
+        let nodes = self.tracker.as_mut().map(|own| own.save(root, grants));
+        let saved = SavedSession {
+            backlog: self.stream.backlog(),
+            deferred: self.deferred.clone(),
+            nodes: nodes.transpose()?,
+            listeners,
+        };
+        Ok((!self.is_over).then_some(saved))
+    }
+
+    pub(super) fn resume(
+        &mut self,
+        root: &File,
+        saved: SavedSession,
+        store: &Store,
+    ) -> io::Result<()> {
+        (self.stream, self.deferred) = (saved.backlog.into(), saved.deferred);
+        if let Some(nodes) = saved.nodes {
+            let tracker = self.tracker.insert(Tracker::new(self.id, &self.roots)?.0);
+            tracker.resume(root, nodes, store)?;
+        }
+        if let Some((sockets, listeners)) = self.sockets.as_mut().zip(saved.listeners) {
+            sockets.resume(listeners);
+        }
+        self.send_changes();
+        if let count @ 1.. = store.lost_by(self.id) {
+            let cause =
+                "were removed, or locked by another process, during the reboot of the home node";
+            self.stream
+                .report(&format!("{count} open files give EIO: they {cause}"));
+        }
+        Ok(())
+    }
+
+    pub(super) fn new(id: SessionId, roots: Roots, is_view: bool) -> Self {
+        let (sockets, error) = match is_view.then(Sockets::new).transpose() {
+            Ok(sockets) => (sockets, None),
+            Err(error) => (None, Some(error)),
+        };
         Self {
             id,
             roots,
             stream: Stream::default(),
             deferred: VecDeque::new(),
             tracker: None,
-            error: None,
+            error,
+            sockets,
+            is_over: false,
         }
     }
 
     pub(super) fn attach(&mut self, socket: OwnedFd) {
-        self.stream.attach(socket);
+        if !self.is_over {
+            self.stream.attach(socket);
+        }
     }
 
     /// Writes what the link takes, and returns what to wait for.
-    pub(super) fn flush(&mut self) -> [libc::pollfd; 2] {
+    pub(super) fn flush(&mut self) -> Vec<libc::pollfd> {
         self.stream.flush();
         let changes = libc::pollfd {
             fd: self.tracker.as_ref().and_then(Tracker::fd).unwrap_or(-1),
             events: libc::POLLIN,
             revents: 0,
         };
-        [self.stream.entry(), changes]
+        let sockets = self.sockets.as_mut().map(|own| own.entries(&self.stream));
+        [
+            vec![self.stream.entry(), changes],
+            sockets.unwrap_or_default(),
+        ]
+        .concat()
     }
 
     /// Returns when [`Self::serve`] is due without an event.
     pub(super) fn timeout(&self) -> Option<Duration> {
-        self.tracker.as_ref()?.timeout()
+        let of_tracker = self.tracker.as_ref().and_then(Tracker::timeout);
+        of_tracker
+            .into_iter()
+            .chain(self.sockets.as_ref().and_then(Sockets::timeout))
+            .min()
     }
 
     /// Handles the events of [`Self::flush`]. Returns whether the session goes on.
-    pub(super) fn serve(&mut self, store: &mut Store, [link, changes]: &[libc::pollfd; 2]) -> bool {
+    pub(super) fn serve(
+        &mut self,
+        store: &mut Store,
+        grants: &Grants,
+        entries: &[libc::pollfd],
+    ) -> bool {
+        let Some((own, others)) = entries.split_first_chunk() else {
+            return true;
+        };
+        if let Some(sockets) = &mut self.sockets {
+            sockets.serve(others, &mut self.stream);
+        }
+        if !self.is_over && !self.serve_client(store, grants, own) {
+            (self.is_over, self.tracker, self.stream) = (true, None, Stream::default());
+            self.sockets.iter_mut().for_each(Sockets::end);
+            store.end(self.id);
+        }
+        !self.is_over
+            || self
+                .sockets
+                .as_ref()
+                .is_some_and(|own| !own.channels.is_flushed())
+    }
+
+    fn serve_client(
+        &mut self,
+        store: &mut Store,
+        grants: &Grants,
+        [link, changes]: &[libc::pollfd; 2],
+    ) -> bool {
         if let Some(tracker) = &mut self.tracker {
             tracker.expire();
         }
@@ -85,7 +194,12 @@ impl Session {
         }
         for incoming in self.stream.receive() {
             match incoming {
-                Incoming::Message(Message::File, bytes) => self.receive(store, &bytes),
+                Incoming::Message(Message::File, bytes) => self.receive(store, grants, &bytes),
+                Incoming::Message(Message::Channel(id, event), data) => {
+                    if let Some(sockets) = &mut self.sockets {
+                        sockets.channels.deliver(id, event, data, &mut self.stream);
+                    }
+                }
                 Incoming::Notice(Notice::Done | Notice::Lost) => return false,
                 _ => {}
             }
@@ -95,7 +209,7 @@ impl Session {
         }
         while let Some((id, request)) = self.has_room().then(|| self.deferred.pop_front()).flatten()
         {
-            self.apply(store, id, Context::default(), request, &[]);
+            self.apply((store, grants), id, Context::default(), request, &[]);
         }
         true
     }
@@ -110,7 +224,7 @@ impl Session {
         self.stream.unacknowledged() < WINDOW
     }
 
-    fn receive(&mut self, store: &mut Store, bytes: &[u8]) {
+    fn receive(&mut self, store: &mut Store, grants: &Grants, bytes: &[u8]) {
         let Some((id, body)) = protocol::parse(bytes) else {
             return;
         };
@@ -125,13 +239,14 @@ impl Session {
             Some((
                 request @ (Request::Read(..)
                 | Request::List(..)
+                | Request::Names(..)
                 | Request::GetXattr(..)
                 | Request::Prefetch(_)),
                 _,
             )) if !self.has_room() || !self.deferred.is_empty() => {
                 self.deferred.push_back((id, request));
             }
-            Some((request, data)) => self.apply(store, id, context, request, data),
+            Some((request, data)) => self.apply((store, grants), id, context, request, data),
         }
     }
 
@@ -148,7 +263,7 @@ impl Session {
 
     fn apply(
         &mut self,
-        store: &mut Store,
+        (store, grants): (&mut Store, &Grants),
         id: u64,
         context: Context,
         request: Request,
@@ -157,12 +272,28 @@ impl Session {
         if let Some(error) = &self.error {
             return self.answer(id, &failure(error));
         }
+        if let (Request::Socket(request), Some(sockets)) = (&request, &mut self.sockets) {
+            return match sockets.apply(&self.roots, id, request.clone()) {
+                Ok(None) => {}
+                Ok(Some(outcome)) => self.answer(id, &(outcome, Vec::new())),
+                Err(error) => self.answer(id, &failure(&error)),
+            };
+        }
+        let listener = match request {
+            Request::Create(_, New::Socket(.., listener), _) => Some(listener),
+            _ => None,
+        };
         let answer = match &mut self.tracker {
             Some(tracker) => tracker
-                .apply(store, id, &context, request, data)
+                .apply((store, grants), id, &context, request, data)
                 .unwrap_or_else(|error| Some(failure(&error))),
             None => store.apply(&self.roots, (self.id, id), request, data),
         };
+        if let (Some(socket), Some(listener), Some(sockets)) =
+            (store.bound.take(), listener, &mut self.sockets)
+        {
+            sockets.add_bound(listener, socket);
+        }
         self.send_changes();
         if let Some(answer) = answer {
             self.answer(id, &answer);

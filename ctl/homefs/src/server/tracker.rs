@@ -14,7 +14,9 @@ use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Status;
 use crate::protocol::Target;
+use crate::server::grants::Grants;
 use crate::server::nodes::Nodes;
+use crate::server::nodes::SavedNodes;
 use crate::server::opens::Opens;
 use crate::server::watches::Watches;
 use crate::store::paths;
@@ -78,6 +80,31 @@ impl Tracker {
         Ok((tracker, trouble))
     }
 
+    pub(super) fn save(&mut self, root: &File, grants: &Grants) -> io::Result<SavedNodes> {
+        self.nodes.save(root, grants)
+    }
+
+    /// Takes over the nodes and the open files of a suspended server. Those files may have changed since.
+    pub(super) fn resume(
+        &mut self,
+        root: &File,
+        nodes: SavedNodes,
+        store: &Store,
+    ) -> io::Result<()> {
+        self.nodes.resume(root, nodes)?;
+        for (handle, file) in store.files_of(self.session) {
+            let flags = nix::fcntl::fcntl(file, nix::fcntl::FcntlArg::F_GETFL)?;
+            if let Some(number) = self
+                .opened(store, file, (handle, flags), None, false)?
+                .number
+            {
+                self.forget(&[(number, 1)]);
+                self.watches.changes.push(Change::Data(number));
+            }
+        }
+        Ok(())
+    }
+
     /// Returns what is readable when [`Self::collect`] is due.
     pub(super) fn fd(&self) -> Option<RawFd> {
         self.watches.fd()
@@ -109,7 +136,7 @@ impl Tracker {
     /// Like [`Store::apply`].
     pub(super) fn apply(
         &mut self,
-        store: &mut Store,
+        (store, grants): (&mut Store, &Grants),
         id: u64,
         context: &Context,
         mut request: Request,
@@ -121,7 +148,10 @@ impl Tracker {
         match &request {
             _ if !moved.is_empty() => return Ok(only(Outcome::Moved(moved))),
             Request::Forget(all) => return Ok(only(self.forget(all))),
-            Request::Prefetch(directory) => return self.prefetch(store, *directory).map(only),
+            Request::Prefetch(directory) => {
+                grants.check(&*self.nodes.open(*directory)?)?;
+                return self.prefetch(store, *directory).map(only);
+            }
             Request::Write(handle, _) if context.is_write_back => {
                 store.note_write_back(self.session, *handle)?
             }
@@ -154,8 +184,18 @@ impl Tracker {
         let mut untracked = self.track_entries(&roots, &places)?;
 
         let usual = umask(Mode::from_bits_truncate(context.umask));
-        let done = store.execute(&roots, (self.session, id), request.clone(), data);
+        let is_own_stat = matches!(request, Request::Stat(_)) && !is_lookup;
+        let mut starts = roots.0.values().filter(|_| !is_own_stat);
+        let done = starts
+            .try_for_each(|root| grants.check(root))
+            .and_then(|()| store.execute(&roots, (self.session, id), request.clone(), data));
         umask(usual);
+        let done = match done {
+            Err(error) if error.raw_os_error() == Some(libc::EACCES) => {
+                self.apply_granted((store, grants), &roots, context, &request)
+            }
+            done => done,
+        };
         match (&done, &request) {
             (Err(_), _) => {}
             (Ok(_), Request::Remove { .. }) => {
@@ -208,6 +248,35 @@ impl Tracker {
             }
             (Done::Answer(answer), _) => Some(answer),
         })
+    }
+
+    /// Carries out a request that the user may not make, if a restore needs it.
+    fn apply_granted(
+        &self,
+        (store, grants): (&mut Store, &Grants),
+        roots: &Roots,
+        context: &Context,
+        request: &Request,
+    ) -> io::Result<Done> {
+        let denied = || io::Error::from_raw_os_error(libc::EACCES);
+        let root = |place: &Place| roots.0.get(&place.root).ok_or_else(denied);
+        match request {
+            Request::Stat(Target::Path(place)) => {
+                let found = grants.find(root(place)?, &place.path)?;
+                found.map(Done::File).ok_or_else(denied)
+            }
+            Request::Open {
+                handle,
+                target: Target::Path(place),
+                flags,
+                ..
+            } if context.is_restore && place.path.is_empty() => {
+                let file = root(place)?;
+                let opened = grants.open(file, *flags, store.is_open(file, *flags)?)?;
+                store.insert(self.session, *handle, opened)
+            }
+            _ => Err(denied()),
+        }
     }
 
     /// Returns the nodes that their entries no longer lead to.

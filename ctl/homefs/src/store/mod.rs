@@ -3,6 +3,7 @@
 
 mod locks;
 pub(crate) mod paths;
+mod saved;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +28,7 @@ use nix::unistd::AccessFlags;
 use pmig_sys::file;
 use pmig_sys::xattr;
 use std::collections::HashMap;
+use std::collections::HashSet;
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
@@ -37,6 +39,8 @@ use std::os::unix::fs::FileExt;
 use std::time::Duration;
 use std::time::Instant;
 
+pub(crate) use saved::SavedStore;
+
 /// Names a client.
 pub(crate) type SessionId = u32;
 
@@ -46,6 +50,9 @@ const LOCK_INTERVAL: Duration = Duration::from_millis(10);
 const DEADLOCK_INTERVAL: Duration = Duration::from_millis(200);
 /// The most requests that may wait.
 const MAX_WAITING: usize = 4096;
+
+/// About so many of the longest names fit a frame.
+const MAX_NAMES: usize = 3000;
 
 /// What a request has come to.
 pub(crate) enum Done {
@@ -60,7 +67,11 @@ pub(crate) enum Done {
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     files: HashMap<(SessionId, Handle), File>,
+    /// Those that have not outlived a reboot. They give `EIO`.
+    lost: HashSet<(SessionId, Handle)>,
     locks: Locks,
+    /// The socket of the last [`crate::protocol::New::Socket`], until the caller takes it.
+    pub(crate) bound: Option<OwnedFd>,
     waiting: Vec<(SessionId, u64, Request)>,
     /// When `waiting` was last searched for a deadlock.
     searched_at: Option<Instant>,
@@ -170,15 +181,46 @@ impl Store {
         Ok(self.locks.has_holder(paths::inode(file)?))
     }
 
+    /// Returns whether any session has a file open in a mode that includes that of `flags`.
+    pub(crate) fn is_open(&self, file: &File, flags: i32) -> io::Result<bool> {
+        let inode = paths::inode(file)?;
+        for other in self.files.values() {
+            let access = fcntl::fcntl(other, fcntl::FcntlArg::F_GETFL)? & libc::O_ACCMODE;
+            if [flags & libc::O_ACCMODE, libc::O_RDWR].contains(&access)
+                && paths::inode(other)? == inode
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Takes a file that the caller has opened for a session.
+    pub(crate) fn insert(
+        &mut self,
+        session: SessionId,
+        handle: Handle,
+        file: File,
+    ) -> io::Result<Done> {
+        let found = file.try_clone()?;
+        self.files.insert((session, handle), file);
+        Ok(Done::File(found))
+    }
+
     /// Closes the files of a session.
     pub(crate) fn end(&mut self, session: SessionId) {
         self.files.retain(|(own, _), _| *own != session);
+        self.lost.retain(|(own, _)| *own != session);
         self.waiting.retain(|(own, ..)| *own != session);
         self.locks.end(session);
     }
 
     pub(crate) fn file(&self, session: SessionId, handle: Handle) -> io::Result<&File> {
-        Ok(self.files.get(&(session, handle)).ok_or(Errno::EBADF)?)
+        let missing = || match self.lost.contains(&(session, handle)) {
+            true => Errno::EIO,
+            false => Errno::EBADF,
+        };
+        Ok(self.files.get(&(session, handle)).ok_or_else(missing)?)
     }
 
     fn attempt(
@@ -225,7 +267,9 @@ impl Store {
                 ])
             }
             Request::Create(place, new, creator) => {
-                return roots.create(place, new, *creator, find).map(Done::File);
+                let (file, socket) = roots.create(place, new, *creator, find)?;
+                self.bound = socket;
+                return Ok(Done::File(file));
             }
             Request::Remove {
                 place,
@@ -243,12 +287,11 @@ impl Store {
                     Target::Path(place) => roots.open(place, *flags, *mode, *creator)?,
                     Target::Open(other) => paths::reopen(file(other)?, *flags)?,
                 };
-                let found = opened.try_clone()?;
-                self.files.insert((session, *handle), opened);
-                return Ok(Done::File(found));
+                return self.insert(session, *handle, opened);
             }
             Request::Close(handle) => {
                 self.files.remove(&(session, *handle));
+                self.lost.remove(&(session, *handle));
                 self.locks.close(session, *handle);
                 Outcome::Done
             }
@@ -263,6 +306,17 @@ impl Store {
             }
             Request::List(handle, start) => {
                 Outcome::Entries(file::entries(file(handle)?.as_fd(), offset(*start)?)?)
+            }
+            Request::Names(place, start) => {
+                let directory = paths::reopen(&roots.find(place)?, libc::O_DIRECTORY)?;
+                let (mut all, mut next) = (Vec::new(), Some(*start));
+                while let Some(start) = next.filter(|_| all.len() < MAX_NAMES) {
+                    let some = file::entries(directory.as_fd(), offset(start)?)?;
+                    next = some.last().map(|(_, next, ..)| *next);
+                    all.extend(some);
+                }
+                bytes.extend(next.map(|_| 1));
+                Outcome::Entries(all)
             }
             Request::Sync(handle, true) => file(handle)?.sync_data().map(done)?,
             Request::Sync(handle, false) => file(handle)?.sync_all().map(done)?,
@@ -307,9 +361,11 @@ impl Store {
                 Outcome::Done
             }
             Request::Locks(handle) => Outcome::Locks(self.locks.of(session, *handle)?),
-            Request::Hello | Request::With(_) | Request::Forget(_) | Request::Prefetch(_) => {
-                return Err(Errno::EOPNOTSUPP.into())
-            }
+            Request::Hello
+            | Request::Socket(_)
+            | Request::With(_)
+            | Request::Forget(_)
+            | Request::Prefetch(_) => return Err(Errno::EOPNOTSUPP.into()),
         };
         Ok(Done::Answer((outcome, bytes)))
     }

@@ -8,6 +8,7 @@ use crate::protocol::Changes;
 use crate::protocol::Creator;
 use crate::protocol::New;
 use crate::protocol::Target;
+use crate::sockets;
 use nix::errno::Errno;
 use nix::fcntl;
 use nix::fcntl::AtFlags;
@@ -21,15 +22,18 @@ use nix::sys::stat::FchmodatFlags;
 use nix::sys::stat::Mode;
 use nix::sys::stat::SFlag;
 use nix::sys::stat::UtimensatFlags;
+use nix::sys::statfs;
 use nix::sys::time::TimeSpec;
 use nix::unistd;
 use nix::unistd::UnlinkatFlags;
 use pmig_relay::files::Place;
+use pmig_sys::net;
 use pmig_sys::procfs;
 use std::collections::HashMap;
 use std::ffi::CString;
 use std::fs::File;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
@@ -39,7 +43,7 @@ use std::rc::Rc;
 const FLAGS: i32 = libc::O_ACCMODE | libc::O_TRUNC | libc::O_SYNC | libc::O_DIRECTORY;
 
 /// A device and an inode number.
-pub(super) type Inode = (u64, u64);
+pub(crate) type Inode = (u64, u64);
 
 /// The files that places start from.
 #[derive(Clone, Debug, Default)]
@@ -64,7 +68,7 @@ pub(crate) fn stat(file: &File) -> io::Result<Attributes> {
     })
 }
 
-pub(super) fn inode(file: &File) -> io::Result<Inode> {
+pub(crate) fn inode(file: &File) -> io::Result<Inode> {
     stat(file).map(|own| (own.device, own.inode))
 }
 
@@ -87,10 +91,22 @@ pub(crate) fn resolve(root: &File, path: &[u8]) -> io::Result<File> {
     if path.is_empty() {
         return root.try_clone();
     }
-    let how = OpenHow::new()
-        .flags(OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
-        .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS);
-    Ok(fcntl::openat2(root, path, how)?.into())
+    let open = |more| {
+        let how = OpenHow::new()
+            .flags(OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
+            .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | more);
+        fcntl::openat2(root, path, how).map(File::from)
+    };
+    let file = match open(ResolveFlag::RESOLVE_NO_XDEV) {
+        Err(Errno::EXDEV) => open(ResolveFlag::empty())?,
+        found => return Ok(found?),
+    };
+    // procfs lets a process do more to itself than its user may.
+    match statfs::fstatfs(&file).map(|own| own.filesystem_type()) {
+        Ok(statfs::PROC_SUPER_MAGIC) => Err(Errno::EACCES.into()),
+        // Another file system may refuse the call.
+        _ => Ok(file),
+    }
 }
 
 pub(super) fn change(file: &File, changes: &Changes) -> io::Result<()> {
@@ -143,7 +159,7 @@ impl Roots {
     }
 
     /// Opens a file with `O_PATH`.
-    pub(super) fn find(&self, place: &Place) -> io::Result<File> {
+    pub(crate) fn find(&self, place: &Place) -> io::Result<File> {
         self.resolve(place.root, &place.path)
     }
 
@@ -151,7 +167,9 @@ impl Roots {
     fn entry<'a>(&self, place: &'a Place) -> io::Result<(File, &'a [u8])> {
         let mut parts = place.path.rsplitn(2, |byte| *byte == b'/');
         match (parts.next(), parts.next()) {
-            (None | Some(b"" | b"." | b".."), _) | (_, Some(b"")) => Err(Errno::EINVAL.into()),
+            (None | Some(b"" | b"." | b".." | [0, ..]), _) | (_, Some(b"")) => {
+                Err(Errno::EINVAL.into())
+            }
             (Some(name), parent) => Ok((self.resolve(place.root, parent.unwrap_or(b""))?, name)),
         }
     }
@@ -183,15 +201,15 @@ impl Roots {
         }
     }
 
-    /// Creates an entry, and returns its file.
+    /// Creates an entry, and returns its file, with the socket that is bound to it.
     pub(super) fn create<'a>(
         &self,
         place: &Place,
         new: &'a New,
         creator: Creator,
         find: impl FnOnce(&'a Target) -> io::Result<File>,
-    ) -> io::Result<File> {
-        let (parent, name) = self.entry(place)?;
+    ) -> io::Result<(File, Option<OwnedFd>)> {
+        let ((parent, name), mut bound) = (self.entry(place)?, None);
         match new {
             New::Node(mode) => {
                 let rights = Mode::from_bits_truncate(*mode);
@@ -203,15 +221,25 @@ impl Roots {
                     _ => Err(Errno::EPERM),
                 }?;
             }
+            New::Socket(mode, kind, _) => {
+                let socket = sockets::socket(libc::AF_UNIX, kind | libc::SOCK_NONBLOCK)?;
+                stat::fchmod(&socket, Mode::from_bits_truncate(*mode))?;
+                // The whole path may not fit into `sun_path`. No other thread uses the working directory.
+                unistd::fchdir(parent)?;
+                let done = net::bind(socket.as_fd(), &sockets::unix_name(name));
+                unistd::chdir("/")?;
+                done?;
+                bound = Some(socket);
+            }
             New::Symlink(target) => unistd::symlinkat(target.as_slice(), parent, name)?,
             New::Link(target) => {
                 let (file, follow) = (find(target)?, AtFlags::AT_SYMLINK_FOLLOW);
                 unistd::linkat(AT_FDCWD, link(&file)?.as_c_str(), parent, name, follow)?;
-                return Ok(file);
+                return Ok((file, None));
             }
         }
         let file = self.find(place)?;
-        give(&file, creator).map(|()| file)
+        give(&file, creator).map(|()| (file, bound))
     }
 
     pub(super) fn remove(&self, place: &Place, is_directory: bool) -> io::Result<()> {

@@ -7,6 +7,8 @@ mod locks;
 mod names;
 mod outages;
 mod rig;
+mod sockets;
+mod view;
 mod writes;
 
 use crate::link::Link;
@@ -47,6 +49,9 @@ impl Served {
             uid: NOBODY,
             tmpfs: None,
             link: Link::default(),
+            view: None,
+            is_confined: false,
+            pids: Vec::new(),
         };
         change(&mut setup);
         Self(Rig::start(setup), guard)
@@ -56,6 +61,14 @@ impl Served {
         Self::with(|_| ())
     }
 
+    fn view() -> Self {
+        Self::view_of("")
+    }
+
+    fn view_of(script: &'static str) -> Self {
+        Self::with(|setup| setup.view = Some(script))
+    }
+
     fn slow() -> Self {
         Self::with(|setup| setup.link.with(|link| link.latency = SLOW))
     }
@@ -63,7 +76,7 @@ impl Served {
     /// Runs a script of the user in the mount, and returns its output.
     #[track_caller]
     fn run(&self, script: &str) -> String {
-        let output = self.shell(&self.away, script).output().expect("a shell");
+        let output = self.spawn(script).wait_with_output().expect("a shell");
         let [text, errors] = [output.stdout, output.stderr]
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
         assert!(output.status.success(), "{script}\n{text}{errors}");
@@ -74,7 +87,7 @@ impl Served {
     #[track_caller]
     fn python(&self, program: &str) -> String {
         const PRELUDE: &str = "
-import errno, fcntl, mmap, os, sqlite3, subprocess, threading, time
+import errno, fcntl, mmap, os, signal, socket, sqlite3, struct, subprocess, threading, time
 H = os.environ['H']
 def fails(call):
     try:

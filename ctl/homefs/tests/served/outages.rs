@@ -107,3 +107,48 @@ fn a_sever_fails_delayed_writes_and_ends_the_cache() {
     let found = nix::sys::stat::fstatat(&directory, "f", nix::fcntl::AtFlags::empty());
     assert_eq!(found.map(|own| own.st_size), Ok(12));
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_suspended_server_goes_on_with_its_files_and_locks() {
+    let mut view = Served::view();
+    let program = "import fcntl, os, sys
+os.mkdir('/work'); os.chdir('/work')
+log, gone, taken = (open(name, 'ab', 0) for name in ('log', 'gone', 'taken'))
+fcntl.lockf(log, fcntl.LOCK_EX); fcntl.flock(taken, fcntl.LOCK_EX)
+os.mkdir('/ready')
+n = 0
+while not os.path.exists('stop'):
+    n += 1
+    log.write(b'%d\\n' % n); open('new', 'x').close(); os.rename('new', 'old')
+os.fsync(log)
+for file in (gone, taken):
+    try: os.fsync(file)
+    except OSError as error: print(error.errno)
+print(n)";
+    let child = view.spawn(&format!("exec python3 -I - <<'END'\n{program}\nEND"));
+    let (work, mut rival) = (view.home.join("work"), None);
+    let size = || std::fs::metadata(work.join("log")).map_or(0, |own| own.len());
+    for round in 0..5 {
+        let before = size();
+        crate::until(|| size() > before + 20);
+        view.0.reboot(|| {
+            if round == 0 {
+                std::fs::remove_file(work.join("gone")).expect("removed");
+                let file = std::fs::File::open(work.join("taken")).expect("opened");
+                pmig_sys::file::flock(std::os::fd::AsFd::as_fd(&file), Some(true)).expect("free");
+                rival = Some(file);
+            }
+        });
+    }
+    view.at_home("! python3 -c \"import fcntl; fcntl.lockf(open('work/log', 'a'), fcntl.LOCK_EX | fcntl.LOCK_NB)\" 2>/dev/null && touch work/stop");
+    let output = child.wait_with_output().expect("a status");
+    let log = std::fs::read_to_string(work.join("log")).expect("read");
+    let count = log.lines().count();
+    assert_eq!(
+        String::from_utf8_lossy(&output.stdout),
+        format!("5\n5\n{count}\n"),
+        "{output:?}"
+    );
+    assert!(log.lines().eq((1..=count).map(|n| n.to_string())));
+}

@@ -9,12 +9,18 @@ use pmig_proto::MigrationId;
 use pmig_relay::files::ClientSetup;
 use pmig_relay::files::FileUser;
 use pmig_relay::files::FilesSetup;
+use pmig_relay::files::Suspended;
+use pmig_relay::files::ViewSetup;
+use pmig_relay::filter;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::program::Spawned;
 use pmig_relay::spec::Origin;
+use pmig_relay::view;
 use pmig_sys::mount;
 use pmig_sys::procfs;
+use pmig_sys::seccomp;
+use pmig_sys::setns;
 use std::ffi::CString;
 use std::fs;
 use std::fs::File;
@@ -27,6 +33,8 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::process::Child;
 use std::process::Command;
+use std::process::Stdio;
+use std::sync::mpsc;
 use tempfile::TempDir;
 
 /// How to set it up.
@@ -38,6 +46,11 @@ pub(crate) struct Setup<'a> {
     /// The options of a tmpfs for the served directory.
     pub(crate) tmpfs: Option<&'a str>,
     pub(crate) link: Link,
+    /// If the directory is the root of a view: a script that fills it.
+    pub(crate) view: Option<&'a str>,
+    pub(crate) is_confined: bool,
+    /// The processes that signals go home for.
+    pub(crate) pids: Vec<u32>,
 }
 
 pub(crate) struct Rig {
@@ -48,7 +61,11 @@ pub(crate) struct Rig {
     pub(crate) link: Link,
     pub(crate) client: Spawned,
     pub(crate) server: Spawned,
+    /// A thread in the view, which starts commands.
+    starter: Option<mpsc::Sender<(Command, mpsc::Sender<Child>)>>,
     uid: u32,
+    /// That of the server.
+    program: PathBuf,
     children: [Child; 2],
     _top: TempDir,
 }
@@ -69,9 +86,67 @@ fn spawn(program: &Path) -> (Spawned, Child) {
     )
 }
 
+fn new_network() -> File {
+    let made = setns::aside(|| {
+        nix::sched::unshare(CloneFlags::CLONE_NEWNET)?;
+        let up = "import fcntl, socket; fcntl.ioctl(socket.socket(), 0x8914, b'lo'.ljust(16, bytes(1)) + bytes([1] + 23 * [0]))";
+        assert!(Command::new("/usr/bin/python3")
+            .args(["-c", up])
+            .status()?
+            .success());
+        setns::file("thread-self", CloneFlags::CLONE_NEWNET)
+    });
+    made.expect("a network namespace")
+}
+
+fn mount_directory(client: &Spawned, setup: ClientSetup, [away, covered]: [&Path; 2]) {
+    let covered = File::open(covered).expect("opened");
+    let system = client.mount(setup, vec![covered.into()]).expect("a client");
+    let name = |bytes: &[u8]| CString::new(bytes).expect("a path");
+    let root = name(format!("{}/0", procfs::path::own_fd(system.as_raw_fd())).as_bytes());
+    let copy = mount::copy(&root, false).expect("a copy");
+    mount::attach(copy.as_fd(), &name(away.as_os_str().as_bytes())).expect("mounted");
+}
+
+fn mount_view(
+    client: &Spawned,
+    setup: ClientSetup,
+    is_confined: bool,
+    pids: Vec<u32>,
+) -> mpsc::Sender<(Command, mpsc::Sender<Child>)> {
+    let view = ViewSetup {
+        mount_points: view::mount_points(std::iter::empty()).expect("found"),
+        is_confined,
+        ..ViewSetup::default()
+    };
+    let root = File::open("/").expect("opened");
+    let namespace = client.mount_view(setup, view, root.into()).expect("a view");
+    let mailbox = client.mailbox.try_clone().expect("a copy");
+    let (sender, commands) = mpsc::channel::<(Command, mpsc::Sender<Child>)>();
+    std::thread::spawn(move || {
+        nix::sched::unshare(CloneFlags::CLONE_FS).expect("a root of its own");
+        nix::sched::setns(namespace, CloneFlags::CLONE_NEWNS).expect("entered");
+        let listener = seccomp::install(&filter::program(&pids)).expect("a filter");
+        mailbox::send(mailbox.as_fd(), &Order::Intercept, &[listener.as_fd()]).expect("sent");
+        drop(listener);
+        for (mut command, child) in commands {
+            child.send(command.spawn().expect("started")).expect("sent");
+        }
+    });
+    sender
+}
+
 impl Rig {
     pub(crate) fn start(setup: Setup<'_>) -> Self {
-        let [(server, first), (client, second)] = setup.programs.map(spawn);
+        let (server, first) = spawn(setup.programs[0]);
+        // The server stays in the network namespace of this thread, and the rest of a view has another.
+        let network = setup.view.map(|_| new_network());
+        let (client, second) = match &network {
+            Some(own) => {
+                setns::within(own.as_fd(), || Ok(spawn(setup.programs[1]))).expect("entered")
+            }
+            None => spawn(setup.programs[1]),
+        };
         let top = tempfile::tempdir().expect("a directory");
         fs::set_permissions(&top, PermissionsExt::from_mode(0o755)).expect("opened to all");
         let none = None::<&str>;
@@ -94,27 +169,40 @@ impl Rig {
         };
         let open = |path| File::open(path).expect("opened").into();
         let (_lease, theirs) = mailbox::pair().expect("a pair");
+        let role = match setup.view {
+            Some(_) => FilesSetup::ViewServer(user.clone()),
+            None => FilesSetup::Server(user.clone()),
+        };
         server
-            .start(FilesSetup::Server(user.clone()), &[open(&home), theirs])
+            .start(role, &[open(&home), theirs])
             .expect("a server");
-        let roots = vec![0];
-        let system = client
-            .mount(
-                ClientSetup {
-                    user,
-                    roots,
-                    ..ClientSetup::default()
-                },
-                vec![open(&covered)],
-            )
-            .expect("a client");
-        let name = |bytes: &[u8]| CString::new(bytes).expect("a path");
-        let root = name(format!("{}/0", procfs::path::own_fd(system.as_raw_fd())).as_bytes());
-        mount::attach(
-            mount::copy(&root, false).expect("a copy").as_fd(),
-            &name(away.as_os_str().as_bytes()),
-        )
-        .expect("mounted");
+        let own = ClientSetup {
+            user,
+            roots: vec![0],
+            ..ClientSetup::default()
+        };
+        let starter = match setup.view {
+            Some(script) => {
+                let filled = Command::new("sh")
+                    .args(["-ec", script])
+                    .current_dir(&home)
+                    .status();
+                assert!(filled.expect("a shell").success());
+                let mount = || {
+                    Ok(mount_view(
+                        &client,
+                        own,
+                        setup.is_confined,
+                        setup.pids.clone(),
+                    ))
+                };
+                network.map(|own| setns::within(own.as_fd(), mount).expect("entered"))
+            }
+            None => {
+                mount_directory(&client, own, [&away, &covered]);
+                None
+            }
+        };
         let rig = Self {
             home,
             away,
@@ -122,7 +210,9 @@ impl Rig {
             link: setup.link,
             client,
             server,
+            starter,
             uid: setup.uid,
+            program: setup.programs[0].to_owned(),
             children: [first, second],
             _top: top,
         };
@@ -136,8 +226,38 @@ impl Rig {
         order(&rig.server, &Order::Keep(None));
         order(&rig.client, &Order::Keep(Some(origin)));
         // Its answer follows those orders.
-        fs::read_dir(&rig.away).expect("served");
+        match rig.starter {
+            Some(_) => assert!(rig
+                .spawn("ls /")
+                .wait_with_output()
+                .expect("a status")
+                .status
+                .success()),
+            None => drop(fs::read_dir(&rig.away).expect("served")),
+        }
         rig
+    }
+
+    /// Suspends the server, and resumes it after `meanwhile`.
+    pub(crate) fn reboot(&mut self, meanwhile: impl FnOnce()) {
+        let (own, theirs) = mailbox::pair().expect("a pair");
+        self.link.cut();
+        mailbox::send(
+            self.server.mailbox.as_fd(),
+            &Order::Suspend,
+            &[theirs.as_fd()],
+        )
+        .expect("sent");
+        let (state, _) =
+            mailbox::receive::<Result<Suspended, String>>(own.as_fd()).expect("an answer");
+        assert!(self.children[0].wait().expect("a status").success());
+        meanwhile();
+        (self.server, self.children[0]) = spawn(&self.program);
+        let root = File::open(&self.home).expect("opened").into();
+        self.server
+            .start(FilesSetup::Resumed(state.expect("saved")), &[root])
+            .expect("a server");
+        self.connect();
     }
 
     /// Makes a new link.
@@ -149,6 +269,25 @@ impl Rig {
         for ((end, order), socket) in ends.into_iter().zip(self.link.connect()) {
             mailbox::send(end.mailbox.as_fd(), &order, &[socket.as_fd()]).expect("sent");
         }
+    }
+
+    /// Starts a script of the user in the mount, with pipes for its output.
+    pub(crate) fn spawn(&self, script: &str) -> Child {
+        let directory = self
+            .starter
+            .as_ref()
+            .map_or(self.away.as_path(), |_| Path::new("/"));
+        let mut shell = self.shell(directory, script);
+        shell
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
+        let Some(starter) = &self.starter else {
+            return shell.spawn().expect("a shell");
+        };
+        let (sender, child) = mpsc::channel();
+        starter.send((shell, sender)).expect("sent");
+        child.recv().expect("a shell")
     }
 
     /// Returns a shell of the user in `directory`, which knows the other one as `$H` or `$A`.
@@ -165,6 +304,7 @@ impl Rig {
             .env("HOME", "/nonexistent")
             .env("LC_ALL", "C");
         command.env("PATH", "/usr/bin:/bin:/usr/local/bin");
+        command.env_remove("PWD").env_remove("OLDPWD");
         command
     }
 }

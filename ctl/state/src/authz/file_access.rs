@@ -51,6 +51,8 @@ pub(crate) fn violations(user: &User, tree: &Tree) -> io::Result<BTreeSet<String
         Ok(opened
             .chain(watched)
             .chain(placed)
+            // The home node decides on its own files.
+            .filter(|path| tree.homefs.view().is_none() || !tree.homefs.serves(path))
             .map(|path| path_of(path).display().to_string())
             .collect())
     })

@@ -162,6 +162,8 @@ pub struct HostFacts {
     pub copies_directories: bool,
     /// Whether it knows homefs.
     pub has_homefs: bool,
+    /// Whether it gives a visitor the whole view of its home node.
+    pub has_view: bool,
     /// Whether it directs pre-copy by orders, and reports how long post-copy has stalled the processes.
     pub stages_memory: bool,
     /// Whether its vDSO can be redirected to another, and the reverse.
@@ -213,6 +215,7 @@ impl HostFacts {
             namespaces: HostNamespaces::own(),
             copies_directories: true,
             has_homefs: true,
+            has_view: true,
             stages_memory: true,
             redirects_vdso: Code::own().is_some(),
             takes_private_copies: true,

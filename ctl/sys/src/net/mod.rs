@@ -137,6 +137,17 @@ pub fn connect(socket: BorrowedFd<'_>, address: &[u8]) -> io::Result<()> {
     check_errno(result.into()).map(drop)
 }
 
+/// Accepts a connection, with a close-on-exec socket.
+pub fn accept(listener: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+    let (address, length) = (std::ptr::null_mut(), std::ptr::null_mut());
+    // SAFETY: null pointers ask for no address.
+    let fd = check_errno(
+        unsafe { libc::accept4(listener.as_raw_fd(), address, length, libc::SOCK_CLOEXEC) }.into(),
+    )?;
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+}
+
 /// Opens the file that a unix socket is bound to with `O_PATH`, wherever that is now. Needs `CAP_NET_ADMIN`.
 pub fn unix_file(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     /// Of include/uapi/linux/un.h.

@@ -29,6 +29,8 @@ pub struct MountInfo {
     pub follows: bool,
     /// File system type.
     pub kind: String,
+    /// What is mounted: a device, or a server and its path.
+    pub source: Vec<u8>,
     /// Superblock options, escaped by [`names::escape`].
     pub file_system_options: Vec<String>,
 }
@@ -76,7 +78,8 @@ fn line(text: &str) -> Option<MountInfo> {
         is_shared: fields.iter().any(|field| field.starts_with("shared:")),
         follows: fields.iter().any(|field| field.starts_with("master:")),
         kind,
-        file_system_options: list(system.nth(1)?),
+        source: unescape(system.next()?),
+        file_system_options: list(system.next()?),
     })
 }
 
@@ -156,6 +159,7 @@ mod tests {
             follows: false,
             is_shared: false,
             kind: String::new(),
+            source: Vec::new(),
             file_system_options: Vec::new(),
         };
         let all = vec![

@@ -363,6 +363,7 @@ fn images_and_locks_keep_their_bytes() {
         state: state(1),
     };
     let homefs = HomefsImage {
+        view: None,
         export: id(2),
         home: Some(("192.0.2.1".into(), 7001)),
         user: user(),

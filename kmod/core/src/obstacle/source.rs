@@ -127,9 +127,15 @@ obstacles! {
     DIRECTORY_NOT_SERVED, Note, Source, "P6", "directory-not-served",
         "the destination's own directory will be used for {object}",
         "nothing to do if the destination has the files; otherwise use --copy-files";
+    VISIT_IMPOSSIBLE, Refusal, Source, "P6", "visit-impossible",
+        "the home node cannot serve {object}",
+        "let the process emigrate instead, with --copy-files or --home=never";
+    DIRECTORY_LOST, Refusal, Source, "F2", "directory-lost",
+        "the working directory {object} is neither on a network file system nor copied",
+        "copy it with --copy-files or --copy-dir, or keep this host as the home node: migrate without those flags, or drain --temporary";
     SERVED_DIRECTORY, Refusal, Source, "P6", "served-directory",
-        "{object} is a FUSE mount from the home node, which this migration or checkpoint cannot preserve",
-        "migrate as root with --home=auto, without ssh, to this release, or give up those files with `pmigctl sever`";
+        "{object} is served from the home node, which this migration or checkpoint cannot preserve",
+        "migrate with --home=auto, without ssh, to this release, or give up those files with `pmigctl sever`";
     SERVED_UNREACHABLE, Refusal, Source, "P6", "served-unreachable",
         "{object} is served from the home node, which cannot be reached",
         "try again when it is back, or give up those files with `pmigctl sever`";

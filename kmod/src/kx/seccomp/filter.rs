@@ -25,6 +25,7 @@ use kernel::prelude::*;
 use pmig_core::seccomp;
 use pmig_wire::seccomp::Instruction;
 use pmig_wire::seccomp::LOG;
+use pmig_wire::seccomp::VIEW_MARK;
 use pmig_wire::seccomp::WAIT_KILLABLE;
 use zerocopy::IntoBytes;
 
@@ -85,9 +86,16 @@ impl Chain<'_> {
     }
 }
 
-/// Closing the last file descriptor of the listener clears `notif` (`seccomp_notify_detach()`).
+/// Returns whether a filter of the program's own has a listener. Closing the last file descriptor of that clears `notif`
+/// (`seccomp_notify_detach()`).
 pub(super) fn has_listener(filter: Raw<'_>) -> bool {
-    !read_once!(filter, notif).is_null()
+    !read_once!(filter, notif).is_null() && !is_of_view(filter)
+}
+
+/// See [`VIEW_MARK`].
+pub(super) fn is_of_view(filter: Raw<'_>) -> bool {
+    let last = Found::of(filter).and_then(|own| own.program.last());
+    read_once!(filter, prev).is_null() && last.is_some_and(|last| last.k.get() == VIEW_MARK)
 }
 
 fn cache_of(filter: Raw<'_>) -> Cache {
@@ -134,6 +142,11 @@ impl<'a> Found<'a> {
             program,
             raw,
         })
+    }
+
+    /// See [`VIEW_MARK`].
+    pub(crate) fn is_of_view(&self) -> bool {
+        is_of_view(self.raw)
     }
 
     /// Returns whether the kernel's action cache of this child of `parent` is the one that [`Filter::new`] would compute.
@@ -227,6 +240,11 @@ impl Filter {
         // SAFETY: A task gives up its filters under the siglock (`seccomp_filter_release()`).
         unsafe { Live::from_ptr(read_once!(held.task().raw(), seccomp.filter).cast()) }
             .map(Self::get)
+    }
+
+    /// See [`VIEW_MARK`].
+    pub(crate) fn is_of_view(&self) -> bool {
+        is_of_view(self.raw())
     }
 
     /// Returns this filter and its ancestors. Fails with `EOPNOTSUPP` if one has a listener or no classic program.

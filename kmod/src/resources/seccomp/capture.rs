@@ -37,7 +37,10 @@ pub(crate) fn capture(records: &mut Records, parks: &Parks) -> Result<(), Failur
         let (mode, filter) = match seccomp::mode(held.task()) {
             Mode::Free => continue,
             Mode::Strict => (STRICT, 0),
-            Mode::Filter(last) => (FILTER, path(records, &mut known, &held, last)?),
+            Mode::Filter(last) => match path(records, &mut known, &held, last)? {
+                0 => continue,
+                id => (FILTER, id),
+            },
             Mode::Dead => {
                 return Err(Failure::new(
                     ESRCH,
@@ -55,7 +58,8 @@ pub(crate) fn capture(records: &mut Records, parks: &Parks) -> Result<(), Failur
     Ok(())
 }
 
-/// Captures the filters of a thread that are not known yet, oldest first. Returns the ID of its newest filter.
+/// Captures the filters of a thread that are not known yet, oldest first. Returns the ID of its newest filter, or 0
+/// if it has only that of a view.
 fn path(
     records: &mut Records,
     known: &mut Known,
@@ -72,8 +76,9 @@ fn path(
     let mut parent = None;
     let mut number = 0;
     for filter in filters.iter().rev() {
-        if let Some(id) = known.ids.get(&filter.key) {
-            number = *id;
+        let id = known.ids.get(&filter.key).copied();
+        if let Some(id) = id.or(filter.is_of_view().then_some(0)) {
+            number = id;
             parent = Some(filter);
             continue;
         }

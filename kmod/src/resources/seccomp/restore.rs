@@ -32,13 +32,19 @@ impl Filters {
 
 /// Creates a filter.
 #[inline(never)]
-pub(crate) fn restore_filter(filters: &mut Filters, record: &Record<'_>) -> Result<(), Failure> {
+pub(crate) fn restore_filter(
+    finder: &Finder<'_>,
+    filters: &mut Filters,
+    record: &Record<'_>,
+) -> Result<(), Failure> {
     let (filter, bytes) = record
         .parse::<SeccompFilter>()
         .map_err(|_| malformed(record.kind))?;
     let program = <[Instruction]>::ref_from_bytes(bytes).map_err(|_| malformed(record.kind))?;
     judge::filter(filter, program, &mut filters.totals).map_err(bad)?;
-    let parent = filters.get(filter.parent.get());
+    // Threads get their filters after all are created, so each still has what it has inherited.
+    let view = Filter::of(&finder.holder(0)?.hold()?).filter(Filter::is_of_view);
+    let parent = filters.get(filter.parent.get()).or(view.as_ref());
     let created = Filter::new(parent, program, filter.flags.get()).map_err(|errno| {
         let id = filter.id.get();
         Failure::new(

@@ -297,6 +297,37 @@ impl Locks {
         self.release_unlocked();
     }
 
+    /// Returns the requests that take the locks of a handle again.
+    pub(super) fn requests_for(
+        &self,
+        (session, handle): (SessionId, Handle),
+    ) -> io::Result<Vec<Lock>> {
+        let mut all = Vec::new();
+        for (key, holder) in self
+            .holders
+            .iter()
+            .filter(|(key, own)| (key.session, own.handle) == (session, handle))
+        {
+            all.extend(
+                held(&holder.file, key.is_whole)?
+                    .into_iter()
+                    .map(|range| Lock {
+                        handle,
+                        owner: key.owner,
+                        pid: holder.pid,
+                        is_whole: key.is_whole,
+                        range,
+                        action: LockAction::Try,
+                    }),
+            );
+        }
+        Ok(all)
+    }
+
+    pub(super) fn is_mapped(&self, inode: Inode) -> bool {
+        self.mapped.contains_key(&inode)
+    }
+
     /// Returns the locks that were taken through a handle. FUSE does not tell an OFD lock from a POSIX lock, so the caller
     /// first shows the open file's token with `F_OFD_GETLK`.
     pub(super) fn of(

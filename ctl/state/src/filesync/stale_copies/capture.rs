@@ -38,7 +38,9 @@ pub(crate) fn follow(tree: &mut Tree) -> std::io::Result<BTreeSet<Vec<u8>>> {
     });
     let files = remnants.iter().filter(|one| !one.is_marker());
     let mut paths: BTreeSet<Vec<u8>> = files.map(|one| one.path.clone()).collect();
-    paths.extend(temporary_files::find(tree)?);
+    if tree.homefs.view().is_none() {
+        paths.extend(temporary_files::find(tree)?);
+    }
     paths.retain(|path| !tree.copied.has_node(path));
     let open = tree.files.iter().filter(|of| of.can_be_offered());
     let inode = |of: &OpenFile| (of.file.device.get(), of.file.inode.get());

@@ -5,6 +5,7 @@ use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::tree::Tree;
 use crate::resources::homefs::image::HomefsImage;
+use crate::resources::mounts::capture::host_path;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
 use pmig_relay::files::ClientOutline;
@@ -14,6 +15,7 @@ use pmig_relay::files::LockRange;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::program;
+use pmig_relay::view;
 use pmig_sys::file;
 use pmig_sys::gone::is_gone;
 use pmig_sys::process;
@@ -58,10 +60,31 @@ pub fn client_of(pid: u32) -> std::io::Result<Option<u32>> {
     client_among(&mounts)
 }
 
-/// Removes a client's mounts from `mounts`, and returns its PID.
-pub(crate) fn take_mounts(mounts: &mut Vec<MountInfo>) -> std::io::Result<Option<u32>> {
+/// Replaces in `mounts` those that a client's processes got at their restore with the `host`'s, and returns its PID.
+pub(crate) fn take_mounts(
+    mounts: &mut Vec<MountInfo>,
+    host: &[MountInfo],
+) -> std::io::Result<Option<u32>> {
     let client = client_among(mounts)?;
-    mounts.retain(|one| client.is_none() || named_client(one) != client);
+    let is_served = |one: &MountInfo| client.is_some() && named_client(one) == client;
+    let is_view = mounts.iter().any(|one| one.point == b"/" && is_served(one));
+    mounts.retain(|one| !is_served(one));
+    if is_view {
+        let is_given = |one: &MountInfo| {
+            let is_same = |own: &MountInfo| (&own.point, &own.device) == (&one.point, &one.device);
+            (one.kind == "overlay" && one.source == view::OVERLAY_SOURCE.as_bytes())
+                || host.iter().any(is_same)
+                || host_path(one, host).as_ref() == Some(&one.point)
+                // The host has replaced that symlink or file since.
+                || one.root.ends_with(b"//deleted")
+        };
+        mounts.retain(|one| !is_given(one));
+        let others = host
+            .iter()
+            .filter(|own| mounts.iter().all(|one| one.point != own.point));
+        *mounts = [others.cloned().collect(), std::mem::take(mounts)].concat();
+        mounts.sort_by(|one, other| one.point.cmp(&other.point));
+    }
     Ok(client)
 }
 
@@ -85,10 +108,12 @@ pub(super) fn served(tree: &Tree) -> Result<Option<(HomefsImage, bool)>, Capture
     let Some(outline) = outline.filter(|own| !own.is_severed) else {
         return Ok(None);
     };
-    let image = postcard::from_bytes(&outline.image).map_err(std::io::Error::other);
+    let image =
+        HomefsImage::from_bytes(&outline.image).ok_or(std::io::ErrorKind::InvalidData.into());
     let image = HomefsImage {
         home: outline.origin.map(|origin| (origin.host, origin.port)),
-        has_locked: outline.has_locked,
+        // A lock that is taken after the survey fails the restore at home, where the server has it.
+        has_locked: outline.locked_files != 0,
         ..image.map_err(io("read the state of the homefs client"))?
     };
     Ok(Some((image, outline.is_linked)))

@@ -7,8 +7,10 @@ use crate::image::paths::path_of;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::cgroup::scope;
+use crate::resources::homefs::grants;
 use crate::resources::homefs::image::HomefsImage;
 use pmig_relay::files::FilesSetup;
+use pmig_relay::files::Suspended;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::program::Spawned;
@@ -48,16 +50,31 @@ pub(super) fn open_all(image: &HomefsImage) -> io::Result<Vec<OwnedFd>> {
         .collect()
 }
 
+fn spawn() -> io::Result<Spawned> {
+    let server = Spawned::new(FILE_SERVER)?;
+    scope::adopt_relay(server.pid)?;
+    server.exempt_from_oom_killer().map(|()| server)
+}
+
+/// Starts the server of a view again, and returns its PID. The calling thread must be in the host's mount namespace.
+pub fn resume(suspended: Suspended) -> io::Result<u32> {
+    let (server, root) = (spawn()?, File::open("/")?.into());
+    server.start(FilesSetup::Resumed(suspended), &[root])?;
+    Ok(server.pid)
+}
+
 impl Export {
     /// Starts the server. The calling thread must be in the host's mount namespace.
     pub fn start(image: &HomefsImage) -> io::Result<Self> {
         let (lease, theirs) = mailbox::pair()?;
         let mut files = open_all(image)?;
         files.push(theirs);
-        let server = Spawned::new(FILE_SERVER)?;
-        scope::adopt_relay(server.pid)?;
-        server.exempt_from_oom_killer()?;
-        server.start(FilesSetup::Server(image.user.clone()), &files)?;
+        let server = spawn()?;
+        let setup = match image.view {
+            Some(_) => FilesSetup::ViewServer(image.user.clone()),
+            None => FilesSetup::Server(image.user.clone()),
+        };
+        server.start(setup, &files)?;
         Ok(Self {
             server,
             _lease: lease,
@@ -71,8 +88,28 @@ impl Export {
         self.server.pid
     }
 
-    /// Notes the locks of the captured processes.
+    /// Lets the restore of `tree` open what the processes have open.
+    pub fn grant(&self, tree: &Tree) -> io::Result<()> {
+        let Some(image) = tree
+            .homefs
+            .image
+            .as_ref()
+            .filter(|image| image.view.is_some())
+        else {
+            return Ok(());
+        };
+        let (all, files): (Vec<_>, Vec<_>) = grants::find(tree, &image.user)?.into_iter().unzip();
+        let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
+        match all.is_empty() {
+            true => Ok(()),
+            false => mailbox::send(self.server.mailbox.as_fd(), &Order::Grant(all), &files),
+        }
+    }
+
+    /// Notes the locks of the captured processes, and grants their files.
     pub fn find_locks(&mut self, tree: &Tree) -> Result<(), CaptureError> {
+        self.grant(tree)
+            .map_err(io("give the file server the open files"))?;
         let uses = tree.uses();
         self.pids = tree.processes.iter().map(Image::host_pid).collect();
         self.locked.clear();

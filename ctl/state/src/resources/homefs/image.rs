@@ -1,10 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The image of the served directories.
+//! The image of what processes see of their home node.
 
 use crate::image::paths::is_below;
+use crate::image::paths::is_plain;
+use crate::image::paths::path_of;
 use pmig_proto::MigrationId;
 use pmig_relay::files::FileUser;
+use pmig_relay::files::MountPoint;
 use pmig_relay::files::Place;
+use pmig_relay::view;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 use pmig_wire::ties::Homefs;
@@ -14,6 +18,37 @@ use serde::Serialize;
 /// The most directories, and the most bytes of an image, which is one record.
 pub(super) const MAX_DIRECTORIES: usize = 64;
 pub(super) const MAX_BYTES: usize = 32 * 1024;
+
+/// Returns whether a path is of the operating system, which is that of the host where the processes run.
+pub(crate) fn is_system(path: &[u8]) -> bool {
+    view::SYSTEM
+        .iter()
+        .any(|one| is_below(path, one.as_bytes()))
+}
+
+/// A mount of a network file system.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NetworkMount {
+    /// Its mount point.
+    pub point: Vec<u8>,
+    /// Its file system type.
+    pub kind: String,
+    /// Its server and path.
+    pub source: Vec<u8>,
+    /// What it shows of that.
+    pub root: Vec<u8>,
+}
+
+/// What belongs to an image whose only directory is the root.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct View {
+    /// Those of the home node.
+    pub network: Vec<NetworkMount>,
+    /// Its other processes and their groups at the first migration. Signals to these go there.
+    pub pids: Vec<u32>,
+    /// Whether `drain --temporary` has made it.
+    pub is_temporary: bool,
+}
 
 /// A directory that is served.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,19 +74,58 @@ pub struct HomefsImage {
     pub directories: Vec<ServedDirectory>,
     /// Whether the server may hold locks for them, so that they need it even at home.
     pub has_locked: bool,
+    /// Its bytes follow those of the rest.
+    #[serde(skip)]
+    pub view: Option<View>,
 }
 
 impl HomefsImage {
+    /// Returns the image of a new view, unless it is too large.
+    pub(super) fn of_view(export: MigrationId, user: FileUser, view: View) -> Option<Self> {
+        let image = Self {
+            export,
+            home: None,
+            user,
+            directories: vec![Self::root()],
+            has_locked: false,
+            view: Some(view),
+        };
+        // The home node's address is added later.
+        (image.to_bytes().len() < MAX_BYTES - 1024).then_some(image)
+    }
+
+    pub(super) fn root() -> ServedDirectory {
+        ServedDirectory {
+            index: 0,
+            path: b"/".to_vec(),
+            components: Vec::new(),
+        }
+    }
+
+    pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (image, rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
+        let view = match postcard::take_from_bytes(rest) {
+            _ if rest.is_empty() => None,
+            Ok((view, [])) => Some(view),
+            _ => return None,
+        };
+        Some(Self { view, ..image })
+    }
+
     /// Returns the image in the records of a tree.
     pub fn among(records: &[u8]) -> Option<Self> {
         let mut all = Reader::new(records).map_while(Result::ok);
         let own = all.find(|record| record.kind == Kind::Homefs)?;
-        postcard::from_bytes(own.parse::<Homefs>().ok()?.1).ok()
+        Self::from_bytes(own.parse::<Homefs>().ok()?.1)
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         // Only sequences of unknown length fail to encode.
-        postcard::to_stdvec(self).unwrap_or_default()
+        let bytes = match &self.view {
+            Some(view) => postcard::to_stdvec(&(self, view)),
+            None => postcard::to_stdvec(self),
+        };
+        bytes.unwrap_or_default()
     }
 
     /// Returns where a path is, if it is served.
@@ -60,9 +134,10 @@ impl HomefsImage {
             .directories
             .iter()
             .find(|one| is_below(path, &one.path))?;
+        let rest = path.strip_prefix(top.path.as_slice())?;
         Some(Place {
             root: top.index,
-            path: path.get(top.path.len() + 1..).unwrap_or_default().to_vec(),
+            path: rest.strip_prefix(b"/").unwrap_or(rest).to_vec(),
         })
     }
 }
@@ -74,13 +149,32 @@ pub struct HomefsRecords {
     pub image: Option<HomefsImage>,
     /// On the source: the PID of the client whose mounts the processes have. Never in a record.
     pub client: Option<u32>,
+    /// On the destination of a view: the paths that are its own.
+    pub mount_points: Option<Vec<MountPoint>>,
+    /// There too: the open files of the operating system that it lacks.
+    pub filled_in: Vec<Vec<u8>>,
+    /// There too: whether this is the home node, where the view ends.
+    pub is_back: bool,
 }
 
 impl HomefsRecords {
     /// Returns whether the file at `path` is the home node's.
     pub fn serves(&self, path: &[u8]) -> bool {
-        let mut all = self.image.iter().flat_map(|image| &image.directories);
-        all.any(|one| is_below(path, &one.path))
+        let Some(view) = self.view() else {
+            let mut all = self.image.iter().flat_map(|image| &image.directories);
+            return all.any(|one| is_below(path, &one.path));
+        };
+        let is_own = match &self.mount_points {
+            Some(all) => all.iter().any(|one| path_of(path).starts_with(&one.path)),
+            None => view.network.iter().any(|one| is_below(path, &one.point)),
+        };
+        let is_at_home = (path == b"/" || is_plain(path)) && !is_system(path) && !is_own;
+        is_at_home || self.filled_in.iter().any(|one| one == path)
+    }
+
+    /// Returns the view, if the processes have one.
+    pub fn view(&self) -> Option<&View> {
+        self.image.as_ref()?.view.as_ref()
     }
 }
 
@@ -109,6 +203,7 @@ mod tests {
                 components: vec![[0o40755, 7, 8]],
             }],
             has_locked: true,
+            view: None,
         };
         assert_eq!(image.to_bytes(), bytes);
         assert_eq!(
@@ -116,5 +211,48 @@ mod tests {
             Some(b"a/b".to_vec())
         );
         assert_eq!(image.place_of(b"/jobs"), None);
+    }
+
+    #[test]
+    fn a_view_serves_all_but_the_system_and_the_common_mounts() {
+        let nfs = NetworkMount {
+            point: b"/n".to_vec(),
+            kind: "nfs".to_owned(),
+            source: b"s:/".to_vec(),
+            root: b"/".to_vec(),
+        };
+        let image = HomefsImage::of_view(
+            MigrationId::HIDDEN,
+            FileUser::default(),
+            View {
+                network: vec![nfs],
+                pids: vec![7],
+                is_temporary: false,
+            },
+        );
+        let golden = b"\0\0\0\0\x01\0\x01/\0\0\x01\x02/n\x03nfs\x03s:/\x01/\x01\x07\0";
+        let bytes = [&[0; 16], &golden[..]].concat();
+        assert_eq!(
+            image.as_ref().map(HomefsImage::to_bytes),
+            Some(bytes.clone())
+        );
+        assert_eq!(HomefsImage::from_bytes(&bytes), image);
+        let mut records = HomefsRecords {
+            image,
+            ..HomefsRecords::default()
+        };
+        let paths = [
+            "/",
+            "/tmp/a",
+            "/usr/bin/R",
+            "/n/a",
+            "/tmp/../etc/x",
+            "pipe:[1]",
+        ];
+        let served = |records: &HomefsRecords| paths.map(|path| records.serves(path.as_bytes()));
+        assert_eq!(served(&records), [true, true, false, false, false, false]);
+        (records.mount_points, records.filled_in) =
+            (Some(Vec::new()), vec![b"/usr/bin/R".to_vec()]);
+        assert_eq!(served(&records), [true, true, true, true, false, false]);
     }
 }

@@ -1,16 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Directories that stay on the home node, and that the processes see through FUSE. `pmig-homefs` serves them.
+//! The files of the home node, which a visitor sees through FUSE. `pmig-homefs` serves them.
 //!
-//! The survey selects them ([`select`]), and the source starts their server ([`export`]). The destination starts a client,
-//! and mounts them in a mount namespace of the processes ([`restore`]). So the files below them are opened by path like
-//! any other. At a further migration the client tells what it serves, and which locks are held ([`capture`]).
+//! The survey decides whether the processes visit ([`select`]), and the source starts their server ([`export`]). The
+//! destination starts a client, and makes it the root of their mount namespace ([`restore`]). So files are opened by path
+//! like any other. At a further migration the client tells what it serves, and which locks are held ([`capture`]).
 //!
-//! No deputy is needed: the processes' PIDs play no part.
+//! Earlier releases know no view, and are served single directories (`directories`).
 
 pub mod capture;
+mod directories;
 mod expected;
 pub mod export;
+mod grants;
 pub mod image;
+pub(crate) mod intercept;
+mod network;
 pub mod resource;
 pub mod restore;
 pub mod select;

@@ -42,8 +42,8 @@ impl Resource for HomefsResource {
         record: &Record<'_>,
     ) -> Result<(), ImageError> {
         let (header, bytes) = parse::<Homefs>(record)?;
-        match postcard::take_from_bytes(bytes) {
-            Ok((image, [])) if header.length.get() as usize == bytes.len() => {
+        match HomefsImage::from_bytes(bytes) {
+            Some(image) if header.length.get() as usize == bytes.len() => {
                 once(&mut tree.homefs.image, Kind::Homefs, image)
             }
             _ => invalid(Kind::Homefs, 0, "it cannot be decoded"),
@@ -70,7 +70,11 @@ impl Resource for HomefsResource {
                 && one.components.len() == ancestor_directories(&one.path).len() + 1
                 && all.iter().filter(overlaps).count() == 1
         };
-        if all.len() > MAX_DIRECTORIES || !all.iter().all(is_valid) {
+        let are_valid = match tree.homefs.view() {
+            Some(_) => *all == [HomefsImage::root()],
+            None => all.len() <= MAX_DIRECTORIES && all.iter().all(is_valid),
+        };
+        if !are_valid {
             return invalid(Kind::Homefs, 0, "invalid directory");
         }
         let is_apart =
@@ -85,11 +89,19 @@ impl Resource for HomefsResource {
         }
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
-        // Such a mount would feed setuid programs with the user's files. A first migration goes on without it.
-        let image = tree.homefs.image.as_ref();
-        let is_needed = image.is_some_and(|image| image.home.is_some());
-        found.add_if("a directory of its home node", is_needed);
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+        let Some(image) = &tree.homefs.image else {
+            return;
+        };
+        // Single directories would feed setuid programs with the user's files. A first migration goes on without them.
+        found.add_if(
+            "a directory of its home node",
+            image.view.is_none() && image.home.is_some(),
+        );
+        // The client has these rights on this host.
+        let mut groups = image.user.groups.iter().chain([&image.user.gid]);
+        let is_own = groups.all(|gid| user.is(image.user.uid, *gid));
+        found.add_if("the files of another user", image.view.is_some() && !is_own);
     }
 
     fn capture(

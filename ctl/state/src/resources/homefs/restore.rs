@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Starts the client on the destination, and mounts the served directories for the processes.
+//! Starts the client on the destination, and mounts the view or the served directories for the processes.
 
 use std::ffi::CString;
 use std::io;
@@ -19,9 +19,12 @@ use nix::sys::stat::Mode;
 use nix::unistd;
 use pmig_core::obstacle::destination;
 use pmig_relay::files::ClientSetup;
+use pmig_relay::files::ViewSetup;
 use pmig_relay::program;
 use pmig_relay::program::Spawned;
+use pmig_relay::view;
 use pmig_sys::file;
+use pmig_sys::gone::is_gone;
 use pmig_sys::mount;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
@@ -31,6 +34,7 @@ use pmig_wire::file::FileKind;
 
 use crate::filesync::manifest;
 use crate::filesync::plan;
+use crate::filesync::trees::select::working_directories;
 use crate::host::found::Found;
 use crate::host::view::NamespaceView;
 use crate::image::capture_mode::CaptureMode;
@@ -46,9 +50,11 @@ use crate::resources::files::symlinks::Parent;
 use crate::resources::homefs::export;
 use crate::resources::homefs::image::HomefsImage;
 use crate::resources::homefs::image::ServedDirectory;
+use crate::resources::homefs::network;
 use crate::resources::namespaces::prepare::PreparedNamespaces;
 
 const IS_SHARED: &str = "it is on a network file system here";
+const LACKS_FUSE: &str = "this host lacks pmig-relay or /dev/fuse";
 const IS_HOME: &str = "this is the home node";
 
 /// The reasons for `directory-local` with which the processes still see the same files.
@@ -66,6 +72,41 @@ fn is_here(tree: &Tree, of: &OpenFile) -> bool {
         && file::status_of_path(&path, false).is_ok_and(is_same)
 }
 
+fn has_fuse() -> bool {
+    program::open().is_ok() && std::path::Path::new(program::FUSE_DEVICE).exists()
+}
+
+/// Decides which paths of a view are this host's.
+fn lay_out(tree: &mut Tree, is_confined: bool) -> io::Result<()> {
+    let Some(own) = tree.homefs.view() else {
+        return Ok(());
+    };
+    if !has_fuse() {
+        return Err(io::Error::other(LACKS_FUSE));
+    }
+    mount::FileSystem::new(c"overlay")
+        .map_err(|error| io::Error::other(format!("overlayfs: {error}")))?;
+    let common = network::common(&own.network, is_confined)?;
+    let common = common.iter().map(|path| path_of(path).to_owned());
+    tree.homefs.mount_points = Some(view::mount_points(common)?);
+    // They are read-only, which a working directory may not be meant to be.
+    let working = working_directories(tree);
+    let is_filled_in = |of: &&OpenFile| {
+        view::FILLED_IN
+            .iter()
+            .any(|one| is_below(&of.path, one.as_bytes()))
+            && !of.is_writable()
+            && !of.has(open::UNLINKED)
+            && !working.contains(&of.path[..])
+            && path_of(&of.path)
+                .symlink_metadata()
+                .is_err_and(|error| is_gone(&error))
+    };
+    let all = tree.files.iter().filter(is_filled_in);
+    tree.homefs.filled_in = all.map(|of| of.path.clone()).collect();
+    Ok(())
+}
+
 /// Returns why this host cannot mount a directory.
 fn flaw(path: &[u8]) -> Option<&'static str> {
     let nearest = plan::missing_ancestors(path).1;
@@ -73,8 +114,8 @@ fn flaw(path: &[u8]) -> Option<&'static str> {
         path_of(path).symlink_metadata().is_ok(),
         CString::new(nearest).ok()?,
     );
-    if program::open().is_err() || !std::path::Path::new(program::FUSE_DEVICE).exists() {
-        Some("this host lacks pmig-relay or /dev/fuse")
+    if !has_fuse() {
+        Some(LACKS_FUSE)
     } else if exists
         && symlinks::resolve(path, true)
             .ok()
@@ -110,19 +151,28 @@ fn preference(tree: &Tree, path: &[u8]) -> Option<&'static str> {
 }
 
 /// Drops from the image the directories that this host does not mount, and returns the notes and refusals. `is_home`
-/// says whether the server is on this host, and `may_mount` whether the processes are root's to migrate.
+/// says whether the server is on this host, and `is_confined` whether the source may only act for a user.
 ///
 /// The calling thread must be in the host's mount namespace.
-pub fn decide(tree: &mut Tree, is_home: bool, may_mount: bool) -> Vec<Found> {
+pub fn decide(tree: &mut Tree, is_home: bool, is_confined: bool) -> Vec<Found> {
     let Some(mut image) = tree.homefs.image.take() else {
         return Vec::new();
     };
     let (is_first, is_back) = (image.home.is_none(), is_home && !image.has_locked);
+    if image.view.is_some() {
+        (tree.homefs.image, tree.homefs.is_back) = ((!is_back).then_some(image), is_back);
+        let flaw = lay_out(tree, is_confined).err();
+        return Vec::from_iter(
+            flaw.map(|error| {
+                Found::new(&destination::DIRECTORY_UNMOUNTABLE, format!("/ ({error})"))
+            }),
+        );
+    }
     let mut found = Vec::new();
     image.directories.retain(|one| {
         let name = path_of(&one.path).display();
         let reason = match () {
-            () if !may_mount => Some("the user may not mount it here"),
+            () if is_confined => Some("the user may not mount it here"),
             () if is_first => preference(tree, &one.path),
             () if is_back => Some(IS_HOME),
             () => None,
@@ -144,9 +194,9 @@ pub fn decide(tree: &mut Tree, is_home: bool, may_mount: bool) -> Vec<Found> {
 
 /// Returns a survey without its served directories, for a user who may not mount them, and the notes on that.
 pub fn decline(records: &[u8]) -> Option<(Vec<u8>, Vec<Found>)> {
-    HomefsImage::among(records)?;
+    HomefsImage::among(records).filter(|image| image.view.is_none())?;
     let mut tree = Tree::from_records(records).ok()?;
-    let notes = decide(&mut tree, false, false);
+    let notes = decide(&mut tree, false, true);
     Some((tree.to_records(), notes))
 }
 
@@ -174,32 +224,30 @@ fn make_mount_point(directory: &ServedDirectory) -> io::Result<()> {
     Ok(())
 }
 
-/// Starts a client. Returns it with a detached mount of its file system.
-fn start(tree: &Tree, image: &HomefsImage) -> io::Result<(Spawned, OwnedFd)> {
-    image.directories.iter().try_for_each(make_mount_point)?;
-    let roots = export::open_all(image)?;
-    let client = Spawned::new(program::FILE_CLIENT)?;
-    scope::adopt_relay(client.pid)?;
-    client.exempt_from_oom_killer()?;
+fn client_setup(tree: &Tree, image: &HomefsImage) -> ClientSetup {
     let uses = tree.uses();
-    let is_code = |of: &&OpenFile| uses.descriptors(of.id()).is_empty() && !of.is_writable();
+    let is_code = |of: &&OpenFile| {
+        uses.descriptors(of.id()).is_empty() && !of.is_writable() && tree.homefs.serves(&of.path)
+    };
     let mapped = tree.files.iter().filter(is_code);
     let twins = mapped.filter_map(|of| image.place_of(&of.path).filter(|_| is_here(tree, of)));
-    let setup = ClientSetup {
+    ClientSetup {
         user: image.user.clone(),
         roots: image.directories.iter().map(|one| one.index).collect(),
         twins: twins.collect(),
         image: image.to_bytes(),
-    };
-    let top = client.mount(setup, roots)?;
-    Ok((client, top))
+    }
 }
 
-/// Starts a client and returns it, with a mount namespace that has the directories of `image`. It ends with that
-/// namespace, and no file can be used before it is linked to its server.
-pub fn mount(tree: &Tree, image: &HomefsImage) -> io::Result<(Spawned, PreparedNamespaces)> {
-    let (client, top) = start(tree, image)?;
-    let mounts: OwnedFd = setns::aside(|| {
+/// Returns a mount namespace with the directories of `image`.
+fn mount_directories(
+    client: &Spawned,
+    setup: ClientSetup,
+    image: &HomefsImage,
+) -> io::Result<OwnedFd> {
+    image.directories.iter().try_for_each(make_mount_point)?;
+    let top = client.mount(setup, export::open_all(image)?)?;
+    setns::aside(|| {
         let of = |one: &ServedDirectory| {
             let path = format!("{}/{}", procfs::path::own_fd(top.as_raw_fd()), one.index);
             mount::copy(&CString::new(path)?, false)
@@ -220,8 +268,40 @@ pub fn mount(tree: &Tree, image: &HomefsImage) -> io::Result<(Spawned, PreparedN
             )?;
         }
         Ok(setns::file(THREAD_SELF, CloneFlags::CLONE_NEWNS)?.into())
-    })?;
+    })
+}
+
+/// Starts a client and returns it, with a mount namespace that has what `image` serves. It ends with that namespace, and no
+/// served file can be used before it is linked to its server.
+pub fn mount(tree: &Tree, image: &HomefsImage) -> io::Result<(Spawned, PreparedNamespaces)> {
+    let client = Spawned::new(program::FILE_CLIENT)?;
+    scope::adopt_relay(client.pid)?;
+    client.exempt_from_oom_killer()?;
+    let setup = client_setup(tree, image);
+    let mounts = match image.view {
+        Some(_) => {
+            let view = ViewSetup {
+                mount_points: tree
+                    .homefs
+                    .mount_points
+                    .clone()
+                    .ok_or(io::ErrorKind::Unsupported)?,
+                is_confined: tree.guest.is_some(),
+                ..ViewSetup::default()
+            };
+            let root = export::open_all(image)?
+                .pop()
+                .ok_or(io::ErrorKind::InvalidData)?;
+            client.mount_view(setup, view, root)?
+        }
+        None => mount_directories(&client, setup, image)?,
+    };
     let view = Arc::new(NamespaceView::new(Some((&mounts, &[][..])), Vec::new())?);
     let mounts = Some(mounts);
-    Ok((client, PreparedNamespaces { mounts, view }))
+    let namespaces = PreparedNamespaces {
+        mounts,
+        view,
+        client: Some(client.mailbox.try_clone()?),
+    };
+    Ok((client, namespaces))
 }

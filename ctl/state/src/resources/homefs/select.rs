@@ -1,132 +1,124 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Selects the directories that are served: working directories, and those of open data files.
-
-use std::collections::BTreeSet;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
-
-use nix::fcntl::AtFlags;
-use nix::fcntl::AT_FDCWD;
-use nix::unistd::AccessFlags;
-use pmig_core::obstacle::source;
-use pmig_proto::HomeMode;
-use pmig_proto::MigrateOptions;
-use pmig_proto::MigrationId;
-use pmig_relay::files::FileUser;
-use pmig_relay::program;
-use pmig_sys::process;
-use pmig_sys::setns;
-use pmig_wire::file::open;
-use pmig_wire::file::FileKind;
+//! Decides whether processes visit, and so keep the files of their home node, or emigrate.
 
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::compat::facts::HostNamespaces;
 use crate::filesync::manifest;
 use crate::filesync::stale_copies::restore::try_stale_copies_of;
-use crate::filesync::trees::select as trees;
-use crate::filesync::trees::select::Origin;
+use crate::filesync::trees::select::working_directories;
 use crate::host::found::Found;
 use crate::image::file::OpenFile;
-use crate::image::paths::ancestor_directories;
-use crate::image::paths::is_below;
 use crate::image::paths::is_plain;
 use crate::image::paths::path_of;
-use crate::image::paths::split;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::homefs::capture;
-use crate::resources::homefs::expected;
+use crate::resources::homefs::directories;
+use crate::resources::homefs::image::is_system;
 use crate::resources::homefs::image::HomefsImage;
-use crate::resources::homefs::image::ServedDirectory;
-use crate::resources::homefs::image::MAX_BYTES;
-use crate::resources::homefs::image::MAX_DIRECTORIES;
+use crate::resources::homefs::image::View;
+use crate::resources::homefs::intercept;
+use crate::resources::homefs::network;
 use crate::resources::ties::capture::may_have_ties;
+use pmig_core::obstacle::source;
+use pmig_proto::HomeMode;
+use pmig_proto::MigrateOptions;
+use pmig_proto::MigrationId;
+use pmig_relay::files::FileUser;
+use pmig_relay::program;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use std::ffi::CString;
+
+/// What [`source::TIE_FILES`] calls the files of a view.
+const VIEW: &str = "every path outside the operating system";
 
 /// Sets the image of a survey, and returns the notes and refusals. `copies_files` stands for `--copy-files`.
 ///
-/// The calling thread must be in the host's mount namespace.
+/// The calling thread must be in the host's mount namespace, and the ties must have been found.
 pub fn select(
     tree: &mut Tree,
     copies_files: bool,
     options: &MigrateOptions,
 ) -> Result<Vec<Found>, CaptureError> {
-    let is_possible =
-        !options.without_homefs && may_have_ties(tree, options.home) && has_hosts_ipc(tree);
+    let is_plain = may_have_ties(tree, options.home) && has_hosts_ipc(tree);
     if let Some((image, is_linked)) = capture::served(tree)? {
-        let obstacle = match (is_possible, is_linked) {
-            (false, _) => &source::SERVED_DIRECTORY,
-            (true, false) => &source::SERVED_UNREACHABLE,
-            (true, true) => &source::TIE_FILES,
-        };
-        let all = image.directories.iter();
-        let found = all.map(|one| Found::new(obstacle, path_of(&one.path).display()));
-        let found = found.collect();
-        tree.homefs.image = is_possible.then_some(image);
-        return Ok(found);
+        return Ok(go_on(tree, (image, is_linked), is_plain, options));
     }
-    let (expected, inherited) = if options.is_unattended && tree.container.is_none() {
-        (expected::directories(tree), expected::inherited(tree))
-    } else {
-        Default::default()
+    let is_possible = is_plain && !options.without_view && program::open().is_ok();
+    if options.home == HomeMode::Always && !is_possible {
+        let reason = match () {
+            () if options.without_view => {
+                "the destination is reached by ssh, or runs an earlier release"
+            }
+            () if is_plain => "this host lacks pmig-relay",
+            () => "it is a service or a container, or has namespaces or an AppArmor profile",
+        };
+        return Ok(vec![refusal("the process", reason)]);
+    }
+    if options.without_view {
+        return directories::select(tree, is_plain && !copies_files, options);
+    }
+    let visits = match options.home {
+        _ if !is_possible || options.is_checkpoint => false,
+        HomeMode::Always | HomeMode::Temporary => true,
+        HomeMode::Auto if !copies_files && !has_copies(tree)? => {
+            options.is_unattended || tree.ties.image.is_some() || uses_local_files(tree)
+        }
+        _ => false,
     };
-    // A drained host is about to go away, and copies go on following their processes.
-    let mut found = match is_possible && options.home == HomeMode::Auto && !copies_files {
-        true => serve(tree, &(&expected | &inherited))?,
-        false => Vec::new(),
-    };
-    let is_left = |path: &&Vec<u8>| {
-        tree.homefs
-            .image
-            .as_ref()
-            .is_none_or(|image| image.place_of(path).is_none())
-    };
-    found.extend(
-        expected
-            .iter()
-            .filter(is_left)
-            .map(|path| Found::new(&source::DIRECTORY_STAYS, path_of(path).display())),
-    );
-    Ok(found)
+    match visits {
+        true => visit(tree, options),
+        false => Ok(Vec::new()),
+    }
 }
 
-/// Sets the image for a first migration.
-fn serve(tree: &mut Tree, expected: &BTreeSet<Vec<u8>>) -> Result<Vec<Found>, CaptureError> {
-    let candidates = candidates(tree, expected);
-    let first = tree.first().map_or(0, Image::host_pid);
-    let stale = || try_stale_copies_of(first).map_err(io("read the record of stale copies"));
-    if candidates.is_empty() || !stale()?.is_empty() || program::open().is_err() {
-        return Ok(Vec::new());
-    }
-    let Some(user) = user_of(tree) else {
-        return Ok(Vec::new());
+/// Returns a refusal for each working directory that processes would lose because they were told to emigrate. The trees
+/// that are copied must be known. systemd and podman make the directories of their own.
+pub fn lost_directories(tree: &Tree, copies_files: bool, options: &MigrateOptions) -> Vec<Found> {
+    let is_told = match options.home {
+        HomeMode::Never | HomeMode::Drain => true,
+        HomeMode::Auto => copies_files,
+        _ => false,
     };
-    let mut image = HomefsImage {
-        export: MigrationId::random()
-            .map_err(std::io::Error::other)
-            .map_err(io("name the file server"))?,
-        home: None,
-        user,
-        directories: Vec::new(),
-        has_locked: false,
-    };
-    let mut found = Vec::new();
-    for path in &candidates {
-        if image.place_of(path).is_some() {
-            continue;
-        }
-        let name = path_of(path).display();
-        let added = match objection(tree, &image.user, path) {
-            Some(reason) => Err(reason),
-            None => add(&mut image, path),
-        };
-        found.push(match added {
-            Ok(()) => Found::new(&source::TIE_FILES, name),
-            Err(reason) => Found::new(&source::DIRECTORY_NOT_SERVED, format!("{name} ({reason})")),
-        });
+    let is_managed = !tree.services.is_empty() || tree.container.is_some() || tree.has_other_root();
+    if !is_told || is_managed || options.without_view || tree.homefs.image.is_some() {
+        return Vec::new();
     }
-    tree.homefs.image = Some(image).filter(|image| !image.directories.is_empty());
-    Ok(found)
+    let is_lost =
+        |path: &&[u8]| is_local(path) && !tree.is_private(path) && !tree.copied.contains(path);
+    let lost = working_directories(tree).into_iter().filter(is_lost);
+    lost.map(|path| Found::new(&source::DIRECTORY_LOST, path_of(path).display()))
+        .collect()
+}
+
+/// Keeps what processes see of their home node, if the destination can.
+fn go_on(
+    tree: &mut Tree,
+    (image, is_linked): (HomefsImage, bool),
+    is_plain: bool,
+    options: &MigrateOptions,
+) -> Vec<Found> {
+    let is_possible = match image.view {
+        // It names the files by their paths, which are the home node's.
+        Some(_) if options.is_checkpoint && is_linked => return Vec::new(),
+        Some(_) => is_plain && !options.without_view,
+        None => is_plain && !options.without_homefs,
+    };
+    let obstacle = match (is_possible, is_linked) {
+        (false, _) => &source::SERVED_DIRECTORY,
+        (true, false) => &source::SERVED_UNREACHABLE,
+        (true, true) => &source::TIE_FILES,
+    };
+    let all = image.directories.iter();
+    let found = all.map(|one| match image.view {
+        Some(_) => Found::new(obstacle, VIEW),
+        None => Found::new(obstacle, path_of(&one.path).display()),
+    });
+    let found = found.collect();
+    tree.homefs.image = is_possible.then_some(image);
+    found
 }
 
 fn has_hosts_ipc(tree: &Tree) -> bool {
@@ -134,29 +126,45 @@ fn has_hosts_ipc(tree: &Tree) -> bool {
     all.all(|image| image.namespaces.ipc.get() == HostNamespaces::own().ipc)
 }
 
-/// Returns the directories that only this host has, parents first. What is on tmpfs is copied instead.
-fn candidates(tree: &Tree, expected: &BTreeSet<Vec<u8>>) -> BTreeSet<Vec<u8>> {
+/// Returns whether files follow the processes since they have emigrated. Those on the earlier hosts are stale.
+fn has_copies(tree: &Tree) -> Result<bool, CaptureError> {
+    let first = tree.first().map_or(0, Image::host_pid);
+    let all = try_stale_copies_of(first).map_err(io("read the record of stale copies"))?;
+    Ok(all.iter().any(|one| !is_system(&one.path)))
+}
+
+/// Returns whether only this host has a path.
+fn is_local(path: &[u8]) -> bool {
+    is_plain(path)
+        && !is_system(path)
+        && CString::new(path).is_ok_and(|path| !manifest::is_elsewhere(&path))
+}
+
+/// Returns whether only this host has a working directory or an open data file of the processes.
+fn uses_local_files(tree: &Tree) -> bool {
     let uses = tree.uses();
     let is_data = |of: &&OpenFile| {
         of.kind() == FileKind::Regular
             && !of.has(open::UNLINKED)
             && !uses.descriptors(of.id()).is_empty()
     };
-    let data = tree.files.iter().filter(is_data);
-    let mut all = trees::working_directories(tree);
-    all.extend(expected.iter().map(Vec::as_slice));
-    all.extend(data.filter_map(|of| Some(split(&of.path)?.0)));
-    let is_own = |path: &&[u8]| {
-        is_plain(path)
-            && !trees::is_system(path, Origin::Working)
-            && manifest::is_on_local_disk(path)
-            && !trees::is_scratch(path)
-    };
-    all.into_iter().filter(is_own).map(<[u8]>::to_vec).collect()
+    let data = tree
+        .files
+        .iter()
+        .filter(is_data)
+        .map(|of| of.path.as_slice());
+    working_directories(tree)
+        .into_iter()
+        .chain(data)
+        .any(is_local)
+}
+
+fn refusal(object: impl std::fmt::Display, reason: &str) -> Found {
+    Found::new(&source::VISIT_IMPOSSIBLE, format!("{object} ({reason})"))
 }
 
 /// Returns the rights for the server: those of all processes, or root's if the first is root's.
-fn user_of(tree: &Tree) -> Option<FileUser> {
+pub(super) fn user_of(tree: &Tree) -> Option<FileUser> {
     let of = |image: &Image| {
         let own = image.threads.first()?.credentials.as_ref()?;
         let (uid, gid) = image.file_user();
@@ -168,70 +176,55 @@ fn user_of(tree: &Tree) -> Option<FileUser> {
     (first.uid == 0 || all.all(|other| other == first)).then_some(first)
 }
 
-/// Returns why the processes could not be restored on a FUSE mount of a directory.
-fn objection(tree: &Tree, user: &FileUser, directory: &[u8]) -> Option<&'static str> {
-    let is_in = |path: &[u8]| is_below(path, directory);
-    let files: Vec<&OpenFile> = tree.files.iter().filter(|of| is_in(&of.path)).collect();
-    let may_open = || {
-        process::set_thread_groups(&user.groups)?;
-        process::set_thread_effective_ids(user.uid, user.gid)?;
-        let may =
-            |path: &[u8], how| nix::unistd::faccessat(AT_FDCWD, path, how, AtFlags::AT_EACCESS);
-        let is_denied = |of: &&OpenFile| {
-            let mut how = AccessFlags::empty();
-            how.set(AccessFlags::R_OK, of.has(open::READ));
-            how.set(AccessFlags::W_OK, of.has(open::WRITE));
-            may(of.path.as_slice(), how) == Err(nix::errno::Errno::EACCES)
-        };
-        Ok(
-            may(directory, AccessFlags::R_OK | AccessFlags::X_OK).is_ok()
-                && !files.iter().any(is_denied),
-        )
-    };
-    let is_special = |of: &&OpenFile| {
-        matches!(of.kind(), FileKind::Fifo | FileKind::MemoryDevice) || of.has(open::WRITE_LEASE)
-    };
-    // Each host would have its own copy of the pages. Locks show that other processes are expected, as by SQLite's WAL.
-    let uses = tree.uses();
-    let is_shared_memory = |of: &&OpenFile| {
-        let mut same = files.iter().filter(|other| other.object() == of.object());
-        uses.is_mapped_for_writing(of.id())
-            && same.any(|own| own.has(open::LOCKED) || own.has(open::CONTENT_SHARED))
-    };
-    if files.iter().any(is_shared_memory) {
-        Some("a file there is shared memory of several processes")
-    } else if tree
-        .unix_sockets
-        .iter()
-        .any(|end| is_in(tree.unix_path(end)))
-    {
-        Some("a unix socket is bound there")
-    } else if tree.watches.iter().any(|one| is_in(&one.path)) {
-        Some("it is watched")
-    } else if files.iter().any(is_special) {
-        Some("a FIFO, a device or a lease is in use there")
-    } else if !setns::aside(may_open).unwrap_or(false) {
-        Some("the user could not open it, or its open files, again")
-    } else {
-        None
-    }
+pub(super) fn new_export() -> Result<MigrationId, CaptureError> {
+    let id = MigrationId::random().map_err(std::io::Error::other);
+    id.map_err(io("name the file server"))
 }
 
-fn add(image: &mut HomefsImage, path: &[u8]) -> Result<(), &'static str> {
-    let of =
-        |path: &[u8]| fs::metadata(path_of(path)).map(|own| [own.mode(), own.uid(), own.gid()]);
-    let components = ancestor_directories(path).into_iter().chain([path]).map(of);
-    image.directories.push(ServedDirectory {
-        index: image.directories.len() as u32,
-        path: path.to_vec(),
-        components: components
-            .collect::<Result<_, _>>()
-            .map_err(|_| "it is gone")?,
-    });
-    // The home node's address is added later.
-    if image.directories.len() > MAX_DIRECTORIES || image.to_bytes().len() > MAX_BYTES / 2 {
-        image.directories.pop();
-        return Err("too many directories");
+/// Sets the image for a first migration.
+fn visit(tree: &mut Tree, options: &MigrateOptions) -> Result<Vec<Found>, CaptureError> {
+    let Some(user) = user_of(tree) else {
+        return Ok(vec![refusal(
+            "the tree",
+            "its processes have different users or groups",
+        )]);
+    };
+    let view = View {
+        network: network::mounts().map_err(io("list the mounts"))?,
+        is_temporary: options.home == HomeMode::Temporary,
+        pids: intercept::other_pids(tree, user.uid).map_err(io("list the processes"))?,
+    };
+    let image = HomefsImage::of_view(new_export()?, user, view);
+    let Some(image) = image else {
+        return Ok(vec![refusal(
+            "the process",
+            "this host has too many network file systems",
+        )]);
+    };
+    tree.homefs.image = Some(image);
+    let mut found = vec![Found::new(&source::TIE_FILES, VIEW)];
+    let uses = tree.uses();
+    let working = working_directories(tree);
+    for of in tree.files.iter().filter(|of| tree.homefs.serves(&of.path)) {
+        let is_data = !uses.descriptors(of.id()).is_empty() || working.contains(&of.path[..]);
+        let reason = match of.kind() {
+            FileKind::MemoryDevice => "devices are not served",
+            _ if of.has(open::WRITE_LEASE) => "leases are not served",
+            _ if of.has(open::HUGE_PAGES) => "huge pages are not served",
+            _ if of.has(open::CONTENT_SHARED) && uses.is_mapped_for_writing(of.id()) => {
+                "it is shared memory of other processes"
+            }
+            FileKind::Regular | FileKind::Directory
+                if options.home == HomeMode::Temporary && is_data =>
+            {
+                match of.has(open::UNLINKED) || manifest::is_on_tmpfs(&of.path) {
+                    true => "it would not outlive the reboot",
+                    false => continue,
+                }
+            }
+            _ => continue,
+        };
+        found.push(refusal(of.display(), reason));
     }
-    Ok(())
+    Ok(found)
 }

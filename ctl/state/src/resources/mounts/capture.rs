@@ -90,7 +90,7 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
     // A mount over the boot ID comes from an earlier migration.
     theirs.retain(|one| one.point != BOOT_ID_PATH);
     let (Ok(client), Ok(group)) = (
-        homefs::capture::take_mounts(&mut theirs),
+        homefs::capture::take_mounts(&mut theirs, &own),
         cgroup::capture::root(tree, tid),
     ) else {
         return;
@@ -539,6 +539,7 @@ mod tests {
             is_shared: true,
             follows: false,
             kind: "tmpfs".to_owned(),
+            source: Vec::new(),
             file_system_options: vec![
                 "rw".to_owned(),
                 "size=4096k".to_owned(),

@@ -37,6 +37,8 @@ pub struct PreparedNamespaces {
     pub(crate) mounts: Option<OwnedFd>,
     /// Lets the agent enter all of them.
     pub view: Arc<NamespaceView>,
+    /// The mailbox of the homefs client whose mounts they have.
+    pub(crate) client: Option<OwnedFd>,
 }
 
 /// Where the host ends of veth pairs are created.
@@ -73,6 +75,7 @@ pub(crate) fn make(
     Ok(Some(PreparedNamespaces {
         mounts,
         view: Arc::new(view),
+        client: None,
     }))
 }
 
@@ -106,6 +109,7 @@ pub(crate) fn of_container(tree: &Tree, pid: u32) -> Result<PreparedNamespaces, 
     let view = NamespaceView::new(Some((&mounts, &memory[..])), others);
     Ok(PreparedNamespaces {
         mounts: Some(mounts),
+        client: None,
         view: Arc::new(view.map_err(VesselError::agent("enter a container"))?),
     })
 }

@@ -261,6 +261,7 @@ mod tests {
             is_shared: false,
             follows: false,
             kind: "ext4".to_owned(),
+            source: Vec::new(),
             file_system_options: Vec::new(),
         }
     }

@@ -128,7 +128,7 @@ impl TieFinder {
         self.connections = find::connections(tree);
         match &self.proxy {
             Some(proxy) => self.connections.extend(proxy.connections(tree)),
-            None if self.mode == HomeMode::Auto => self.listeners = listeners::find(tree),
+            None if !self.mode.is_drain() => self.listeners = listeners::find(tree),
             None => {}
         }
     }
@@ -175,14 +175,14 @@ impl TieFinder {
         let mut ties = self.ties(tree, root).map_err(failed())?;
         if let Some(proxy) = &self.proxy {
             if let Some(mut image) = proxy.hand_over(tree, &ties)? {
-                image.state.is_drained |= self.mode != HomeMode::Auto;
+                image.state.is_drained |= self.mode.is_drain();
                 replace(tree, image).map_err(failed())?;
                 return Ok(Some(Duty::Proxy(proxy.pid())));
             }
         }
         // The proxy is then a parent and a peer like any other.
         self.proxy = None;
-        if self.mode == HomeMode::Drain {
+        if matches!(self.mode, HomeMode::Drain | HomeMode::Temporary) {
             ties.retain(|tie| tie.endpoint.is_terminal());
         }
         // One deputy cannot answer to several parents.
@@ -192,7 +192,7 @@ impl TieFinder {
         ties.extend(find::socket_ties(tree, &self.listeners));
         let (mut image, takes_foreground) = new_image(tree, root, ties).map_err(failed())?;
         image.has_parent = has_parent;
-        image.state.is_drained = self.mode != HomeMode::Auto;
+        image.state.is_drained = self.mode.is_drain();
         let plan = DeputyPlan::of(tree, &image, takes_foreground);
         listeners::keep_moving(tree, &mut image, &self.listeners);
         replace(tree, image).map_err(failed())?;

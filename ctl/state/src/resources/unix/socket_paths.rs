@@ -389,6 +389,8 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
             Ok(found) if !found.file_type().is_socket() => {
                 report.add(&destination::FILE_KIND_DIFFERS, object);
             }
+            // On the home node the processes' own server is bound to it.
+            Ok(_) if tree.homefs.is_back || tree.homefs.serves(name) => {}
             // A stale socket file is no obstacle.
             Ok(_) => match is_in_use(name) {
                 Ok(false) => {}

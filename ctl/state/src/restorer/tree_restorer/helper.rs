@@ -4,6 +4,7 @@
 use crate::image::tree::Tree;
 use crate::resource::ResourceState;
 use crate::resources::cgroup::scope::is_for_arrival;
+use crate::resources::homefs;
 use crate::resources::mounts;
 use crate::resources::namespaces::restore::Users;
 use crate::resources::nested_namespaces::restore::SubNamespaces;
@@ -116,6 +117,7 @@ impl TreeRestorer {
             ) {
                 Ok(spawned) => {
                     let mut restorer = Self::from_spawned(spawned, own, options);
+                    homefs::intercept::install(&restorer.restore_helper, tree, options)?;
                     restorer.users = Users::of(None, tree)?;
                     if inside && !tree.mounts.is_empty() {
                         mounts::restore::renew_proc(tree, restorer.restore_helper.pid())?;

@@ -65,7 +65,7 @@ impl Received {
     }
 }
 
-fn decode<T: DeserializeOwned + Type>(bytes: &[u8]) -> io::Result<T> {
+pub(super) fn decode<T: DeserializeOwned + Type>(bytes: &[u8]) -> io::Result<T> {
     let data = Data::new(bytes, Context::new_dbus(LE, 0));
     let (value, _) = data.deserialize().map_err(io::Error::other)?;
     Ok(value)

@@ -10,6 +10,7 @@ use serde::Serialize;
 use std::collections::HashMap;
 use std::io;
 use zbus::zvariant::DynamicType;
+use zbus::zvariant::OwnedObjectPath;
 use zbus::zvariant::Value;
 
 /// GID of the group `nogroup`.
@@ -239,6 +240,25 @@ pub(crate) fn parse(text: &str) -> Properties {
 /// Returns whether systemd is shutting this host down.
 pub fn is_shutting_down() -> io::Result<bool> {
     Ok(is_init() && Manager::System.is_stopping()?)
+}
+
+/// Returns whether systemd's shutdown ends in a reboot.
+pub fn is_rebooting() -> io::Result<bool> {
+    const TARGETS: [&str; 3] = ["reboot.target", "kexec.target", "soft-reboot.target"];
+    /// The ID, unit, type and state, and the paths of the job and of the unit.
+    type Job = (
+        u32,
+        String,
+        String,
+        String,
+        OwnedObjectPath,
+        OwnedObjectPath,
+    );
+    let reply = Manager::System.connect()?.call_manager("ListJobs", &());
+    let jobs: Vec<Job> = super::dbus::decode(&reply.map_err(failed("ListJobs"))?)?;
+    Ok(jobs
+        .iter()
+        .any(|job| TARGETS.contains(&job.1.as_str()) && job.2 == "start"))
 }
 
 /// Returns whether systemd is the init of this host, as sd_booted(3) does.

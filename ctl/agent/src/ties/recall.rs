@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: GPL-2.0
+//! `undrain --recall`: the home node asks the hosts of the jobs that `drain --temporary` has sent away to send them back.
+
+use crate::agent::Agent;
+use crate::api::MigrateRequest;
+use crate::api::Recalled;
+use crate::cluster::api::Answer;
+use crate::peer;
+use crate::ties::record::End;
+use crate::ties::record::Record;
+use crate::ties::table::TieTable;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::read_body;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateOptions;
+use pmig_proto::MigrationId;
+use pmig_proto::MigrationReport;
+use pmig_proto::Purpose;
+use pmig_proto::Target;
+use pmig_state::resources::homefs::capture::client_of;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How long the hosts may take to notice that this one is back.
+const LINK_LIMIT: Duration = Duration::from_secs(30);
+const LINK_INTERVAL: Duration = Duration::from_millis(100);
+/// How long one migration may take.
+const MIGRATION_LIMIT: Duration = Duration::from_secs(3600);
+
+/// Recalls one job after the other.
+pub(crate) fn all(agent: &Agent) -> Vec<Recalled> {
+    let Some(table) = agent.machine.ties() else {
+        return Vec::new();
+    };
+    let deadline = Instant::now() + LINK_LIMIT;
+    let is_away = |one: &Record| {
+        matches!(
+            one.end,
+            End::FileServer {
+                is_temporary: true,
+                ..
+            }
+        )
+    };
+    let away = table.records().into_iter().filter(is_away);
+    away.filter_map(|record| one(agent, &table, &record, deadline))
+        .collect()
+}
+
+/// Returns `None` for a job that has ended.
+fn one(agent: &Agent, table: &TieTable, record: &Record, deadline: Instant) -> Option<Recalled> {
+    while !table.is_linked(record.key())? && Instant::now() < deadline {
+        thread::sleep(LINK_INTERVAL);
+    }
+    let End::FileServer { peer: host, .. } = table.get(record.key())?.end else {
+        return None;
+    };
+    let ask = || {
+        let nodes = agent.cluster.candidates().unwrap_or_default();
+        let address = nodes
+            .iter()
+            .find(|node| node.name == host)
+            .map(|node| node.address.into());
+        let address = address.unwrap_or_else(|| PeerAddress {
+            host: host.clone(),
+            port: agent.port(),
+        });
+        let mut connection = peer::call(
+            agent.transport.as_ref(),
+            &address,
+            Purpose::Recall(record.migration),
+        )?;
+        connection
+            .set_read_timeout(Some(MIGRATION_LIMIT))
+            .map_err(system_error("the connection"))?;
+        let answer = read_body::<Answer<MigrationReport>>(connection.as_mut())?;
+        answer
+            .0
+            .map(|report| report.destination_pid)
+            .map_err(Failure::sanitized)
+    };
+    let result = ask();
+    Some(Recalled {
+        pid: record.pid(),
+        host,
+        result,
+    })
+}
+
+/// Migrates the job with the server `export` to its home node. The caller knows that ID only if it is or was given the job.
+pub(crate) fn answer(agent: &Agent, export: MigrationId) -> Result<MigrationReport, Failure> {
+    let records = agent.machine.ties().map(|table| table.records());
+    for record in records.unwrap_or_default() {
+        let End::FileClient { root, origin } = record.end else {
+            continue;
+        };
+        let is_alive = || client_of(root).map_err(system_error("the process"));
+        if origin.migration == export && root != 0 && is_alive()? == Some(record.process.pid) {
+            let request = MigrateRequest {
+                host: origin.host,
+                port: origin.port,
+                ..MigrateRequest::of(Target::Process(root))
+            };
+            return agent.migrate_with(
+                &request,
+                &MigrateOptions::default(),
+                &Cancel::new(),
+                &|_| {},
+            );
+        }
+    }
+    let text = "its first process has ended: migrate the others from that host";
+    Err(Failure::new(FailureCode::NoSuchProcess, text))
+}

@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Keeps the server of a view across a reboot of this host, in a file beside its record. Its clients wait meanwhile.
+
+use crate::process::Process;
+use crate::ties::record::End;
+use crate::ties::record::Record;
+use crate::ties::table::TieTable;
+use pmig_relay::files::Suspended;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use pmig_state::resources::homefs::export;
+use pmig_state::runtime::systemd::manager;
+use pmig_sys::gone::UnlessGone;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::io::Write;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// How long a server may take to describe all its files.
+const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+
+fn path(table: &TieTable, record: &Record) -> PathBuf {
+    table
+        .directory()
+        .join(format!("{}.suspended", record.migration))
+}
+
+fn sync_directory_of(path: &Path) -> io::Result<()> {
+    File::open(path.parent().unwrap_or(path))?.sync_all()
+}
+
+/// Returns whether an agent that stops expects its host to go away and come back. Without systemd only a drain tells.
+pub(super) fn is_due(record: &Record) -> io::Result<bool> {
+    let End::FileServer {
+        is_view: true,
+        is_temporary,
+        ..
+    } = record.end
+    else {
+        return Ok(false);
+    };
+    Ok(match manager::is_init() {
+        true => manager::is_shutting_down()? && (is_temporary || manager::is_rebooting()?),
+        false => is_temporary,
+    })
+}
+
+/// Stores the state of a server, which exits.
+pub(super) fn suspend(table: &TieTable, record: &Record, server: BorrowedFd<'_>) -> io::Result<()> {
+    let (own, theirs) = mailbox::pair()?;
+    mailbox::send(server, &Order::Suspend, &[theirs.as_fd()])?;
+    drop(theirs);
+    if !mailbox::wait(&[own.as_fd()], ANSWER_LIMIT)? {
+        return Err(io::ErrorKind::TimedOut.into());
+    }
+    let state = mailbox::receive::<Result<Suspended, String>>(own.as_fd())?.0;
+    let bytes = postcard::to_stdvec(&state.map_err(io::Error::other)?).map_err(io::Error::other)?;
+    let path = path(table, record);
+    let temporary = path.with_extension("unfinished");
+    let mut file = File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&temporary)?;
+    file.write_all(&bytes)?;
+    file.sync_data()?;
+    fs::rename(temporary, &path)?;
+    // It syncs the directory too.
+    table.update(record.key(), true, |_| ())
+}
+
+/// Starts the server of `record` again if it was suspended, and returns the record.
+pub(super) fn resume(table: &TieTable, mut record: Record) -> io::Result<Record> {
+    let path = path(table, &record);
+    let Some(bytes) = fs::read(&path).unless_gone()? else {
+        return Ok(record);
+    };
+    // An earlier agent may have got as far as the record.
+    if record.process.find()?.is_none() {
+        let pid = export::resume(postcard::from_bytes(&bytes).map_err(io::Error::other)?)?;
+        record.process = Process::of(pid)?;
+        table.update(record.key(), true, |own| {
+            own.process = record.process.clone()
+        })?;
+    }
+    // Once the server has answered a request, that state would repeat it.
+    fs::remove_file(&path)?;
+    sync_directory_of(&path).map(|()| record)
+}
+
+/// Gives up a suspended server. Returns whether there was one.
+pub(super) fn discard(table: &TieTable, record: &Record) -> io::Result<bool> {
+    Ok(fs::remove_file(path(table, record))
+        .unless_gone()?
+        .is_some())
+}

@@ -1,0 +1,399 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The fill-in: a second, read-only FUSE file system with what this host lacks in /usr and /etc. It is the lower layer of
+//! their overlayfs.
+//!
+//! overlayfs answers `ESTALE` for good once a dentry of a layer has become invalid, and never revalidates a negative one. So
+//! nodes are paths, entries never expire, and a directory is listed once. It also looks up each directory of the upper
+//! layer here, which is answered without the server. So nothing that this host has waits for the home node.
+
+use crate::client::calls::data;
+use crate::client::calls::sequel;
+use crate::client::calls::FOREVER;
+use crate::client::calls::GENERATION;
+use crate::client::notifier::Notifier;
+use crate::client::notifier::Stale;
+use crate::client::queue::Sender;
+use crate::client::replies::attributes;
+use crate::client::replies::errno;
+use crate::client::replies::file_type;
+use crate::client::replies::placeholder;
+use crate::client::Answered;
+use crate::client::Client;
+use crate::client::Sequel;
+use crate::credentials;
+use crate::protocol::Attributes;
+use crate::protocol::Context;
+use crate::protocol::Handle;
+use crate::protocol::Outcome;
+use crate::protocol::Request as Call;
+use crate::protocol::Target;
+use crate::store::paths;
+use fuser::Config;
+use fuser::Errno;
+use fuser::FileHandle;
+use fuser::Filesystem;
+use fuser::FopenFlags;
+use fuser::INodeNo;
+use fuser::InitFlags;
+use fuser::KernelConfig;
+use fuser::LockOwner;
+use fuser::OpenFlags;
+use fuser::ReplyAttr;
+use fuser::ReplyData;
+use fuser::ReplyDirectory;
+use fuser::ReplyEmpty;
+use fuser::ReplyEntry;
+use fuser::ReplyOpen;
+use fuser::Request;
+use fuser::Session;
+use fuser::SessionACL;
+use pmig_relay::files::Place;
+use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::ffi::OsStr;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::rc::Rc;
+use std::thread;
+
+/// Listed at the start, so that searching `PATH` and starting a program need no home node.
+const LISTED_AHEAD: [&str; 8] = [
+    "etc",
+    "usr/bin",
+    "usr/games",
+    "usr/lib/locale",
+    "usr/local/bin",
+    "usr/local/sbin",
+    "usr/sbin",
+    "usr/share/locale",
+];
+
+/// The names of a directory at home, each with its inode number and `d_type`.
+type Listing = BTreeMap<Vec<u8>, (u64, u8)>;
+/// What is done with a listing, or with the error number instead.
+type WithListing = Box<dyn FnOnce(&mut Client, Result<Rc<Listing>, i32>)>;
+
+#[derive(Debug)]
+struct Node {
+    /// Relative to the root directory.
+    path: Vec<u8>,
+    attributes: Attributes,
+    /// While it is open, each further open gets that version: they share the page cache.
+    handles: Vec<Handle>,
+}
+
+/// Nodes are never forgotten. There are no more than both hosts have files in those directories.
+pub(super) struct FillIn {
+    notifier: Notifier,
+    /// By node ID, which starts at 1.
+    nodes: Vec<Node>,
+    by_path: HashMap<Vec<u8>, u64>,
+    listings: HashMap<Vec<u8>, Rc<Listing>>,
+}
+
+fn place(path: &[u8]) -> Place {
+    Place {
+        root: 0,
+        path: path.to_vec(),
+    }
+}
+
+impl FillIn {
+    /// Starts the thread that reads `device`.
+    pub(super) fn start(device: OwnedFd, client: &Sender) -> io::Result<Self> {
+        let requests = Requests(client.clone());
+        let session = Session::from_fd(requests, device, SessionACL::All, Config::default())?;
+        let mut new = Self {
+            notifier: Notifier::start(session.notifier(), client)?,
+            nodes: Vec::new(),
+            by_path: HashMap::new(),
+            listings: HashMap::new(),
+        };
+        new.add(Vec::new(), placeholder());
+        thread::Builder::new().spawn(move || session.run())?;
+        Ok(new)
+    }
+
+    fn node(&mut self, id: INodeNo) -> Option<&mut Node> {
+        self.nodes
+            .get_mut(usize::try_from(id.0).ok()?.checked_sub(1)?)
+    }
+
+    fn add(&mut self, path: Vec<u8>, attributes: Attributes) -> INodeNo {
+        INodeNo(*self.by_path.entry(path.clone()).or_insert_with(|| {
+            self.nodes.push(Node {
+                path,
+                attributes,
+                handles: Vec::new(),
+            });
+            self.nodes.len() as u64
+        }))
+    }
+
+    fn reply(&mut self, id: INodeNo, reply: ReplyEntry) {
+        if let Some(node) = self.node(id) {
+            let own = attributes(&node.attributes, id.0);
+            reply.entry_with_ttls(&FOREVER, &FOREVER, &own, GENERATION);
+        }
+    }
+
+    /// Returns the listing of a directory, if that needs no request.
+    fn listing(&self, path: &[u8]) -> Option<Rc<Listing>> {
+        let slash = path.iter().rposition(|byte| *byte == b'/');
+        let is_missing = slash.is_some_and(|slash| {
+            let parent = self.listing(&path[..slash]);
+            parent.is_some_and(|parent| !parent.contains_key(&path[slash + 1..]))
+        });
+        match is_missing {
+            true => Some(Rc::default()),
+            false => self.listings.get(path).cloned(),
+        }
+    }
+}
+
+impl Client {
+    fn filled(&mut self, id: INodeNo) -> Option<&mut Node> {
+        self.fill_in.as_mut()?.node(id)
+    }
+
+    /// Sends a request for the task `tid`. The IDs of this FUSE connection could be those of the other one.
+    fn call_for(&mut self, tid: u32, request: Call, sequel: Sequel) {
+        let (id, _) = self.own_caller();
+        self.call((id, tid), (request, Context::default()), &[], sequel);
+    }
+
+    pub(super) fn list_ahead(&mut self) {
+        for path in LISTED_AHEAD {
+            // After an error it is listed when it is needed.
+            self.list(0, path.as_bytes().to_vec(), Box::new(|_, _| {}));
+        }
+    }
+
+    fn list(&mut self, tid: u32, path: Vec<u8>, then: WithListing) {
+        match self.fill_in.as_ref().and_then(|own| own.listing(&path)) {
+            Some(known) => then(self, Ok(known)),
+            None => self.list_from(tid, (path, 0), Listing::new(), then),
+        }
+    }
+
+    fn list_from(
+        &mut self,
+        tid: u32,
+        (path, offset): (Vec<u8>, u64),
+        mut all: Listing,
+        then: WithListing,
+    ) {
+        let request = Call::Names(place(&path), offset);
+        let sequel = move |client: &mut Self, answer: Answered| {
+            match answer.outcome {
+                Outcome::Entries(some) => {
+                    let next = some.last().map(|(_, next, ..)| *next);
+                    // A device could be taken for a whiteout.
+                    let kinds = [libc::DT_DIR, libc::DT_LNK, libc::DT_REG, libc::DT_UNKNOWN];
+                    let some = some.into_iter().filter(|one| kinds.contains(&one.2));
+                    all.extend(some.map(|(inode, _, kind, name)| (name, (inode, kind))));
+                    if let Some(next) = next.filter(|_| !answer.data.is_empty()) {
+                        return client.list_from(tid, (path, next), all, then);
+                    }
+                }
+                // The user has no such directory at home.
+                Outcome::Failed(libc::ENOENT | libc::ENOTDIR | libc::ELOOP | libc::EACCES) => {}
+                Outcome::Failed(number) => return then(client, Err(number)),
+                _ => return then(client, Err(libc::EIO)),
+            }
+            let all = Rc::new(all);
+            if let Some(own) = &mut client.fill_in {
+                own.listings.insert(path, all.clone());
+            }
+            then(client, Ok(all));
+        };
+        self.call_for(tid, request, Box::new(sequel));
+    }
+
+    fn has_own_directory(&self, path: &[u8]) -> io::Result<bool> {
+        let find = || paths::stat(&self.local_roots.find(&place(path))?);
+        // overlayfs has just found it there, or not, with root's rights.
+        match credentials::as_root(find) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            found => Ok(found?.is_directory()),
+        }
+    }
+
+    fn look_up_filled(&mut self, tid: u32, parent: INodeNo, name: Vec<u8>, reply: ReplyEntry) {
+        let Some(directory) = self.filled(parent).map(|node| node.path.clone()) else {
+            return reply.error(Errno::ENOENT);
+        };
+        let path = match directory.is_empty() {
+            true => name.clone(),
+            false => [&directory, &b"/"[..], &name].concat(),
+        };
+        let found = |client: &mut Self, path, own, reply| {
+            if let Some(fill_in) = &mut client.fill_in {
+                let id = fill_in.add(path, own);
+                fill_in.reply(id, reply);
+            }
+        };
+        let is_known = self
+            .fill_in
+            .iter()
+            .any(|own| own.by_path.contains_key(&path));
+        match self.has_own_directory(&path).map(|has| has || is_known) {
+            Ok(true) => return found(self, path, placeholder(), reply),
+            Ok(false) => {}
+            Err(error) => return reply.error(errno(error.raw_os_error().unwrap_or(libc::EIO))),
+        }
+        let then = move |client: &mut Self, listing: Result<Rc<Listing>, i32>| match listing {
+            Ok(all) if all.contains_key(&name) => {
+                let stat = Call::Stat(Target::Path(place(&path)));
+                let then = move |client: &mut Self, answer: Answered, reply| {
+                    if let Some(status) = answer.outcome.status() {
+                        found(client, path, status.attributes, reply);
+                    }
+                };
+                client.call_for(tid, stat, sequel(reply, then));
+            }
+            Ok(_) => reply.error(Errno::ENOENT),
+            Err(number) => reply.error(errno(number)),
+        };
+        self.list(tid, directory, Box::new(then));
+    }
+
+    fn open_filled(&mut self, tid: u32, id: INodeNo, reply: ReplyOpen) {
+        let handle = self.new_handle();
+        let Some(node) = self.filled(id) else {
+            return reply.error(Errno::ENOENT);
+        };
+        let open = node.handles.first().map(|other| Target::Open(*other));
+        let request = Call::Open {
+            handle,
+            target: open.unwrap_or_else(|| Target::Path(place(&node.path))),
+            flags: libc::O_RDONLY,
+            mode: 0,
+            creator: (0, 0),
+        };
+        let then = move |client: &mut Self, answer: Answered, reply: ReplyOpen| {
+            let Some((status, node)) = answer.outcome.status().zip(client.filled(id)) else {
+                return;
+            };
+            node.handles.push(handle);
+            let before = std::mem::replace(&mut node.attributes, status.attributes);
+            if before.is_like(&status.attributes) {
+                reply.opened(FileHandle(handle), FopenFlags::FOPEN_KEEP_CACHE);
+            } else if let Some(own) = &client.fill_in {
+                own.notifier
+                    .after_invalidating(id.0, Stale::Attributes, move |_| {
+                        reply.opened(FileHandle(handle), FopenFlags::empty())
+                    });
+            }
+        };
+        self.call_for(tid, request, sequel(reply, then));
+    }
+}
+
+/// The file system, as fuser sees it.
+struct Requests(Sender);
+
+impl Filesystem for Requests {
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
+        let wanted = InitFlags::FUSE_PARALLEL_DIROPS
+            | InitFlags::FUSE_AUTO_INVAL_DATA
+            | InitFlags::FUSE_CACHE_SYMLINKS;
+        let set = config.add_capabilities(wanted);
+        set.map_err(|_| io::ErrorKind::Unsupported.into())
+    }
+
+    fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let (tid, name) = (request.pid(), name.as_bytes().to_vec());
+        self.0
+            .push(move |client| client.look_up_filled(tid, parent, name, reply));
+    }
+
+    fn getattr(&self, _: &Request, id: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
+        self.0.push(move |client| {
+            if let Some(node) = client.filled(id) {
+                reply.attr(&FOREVER, &attributes(&node.attributes, id.0));
+            }
+        });
+    }
+
+    fn readlink(&self, request: &Request, id: INodeNo, reply: ReplyData) {
+        let tid = request.pid();
+        self.0.push(move |client| {
+            if let Some(link) = client.filled(id).map(|node| place(&node.path)) {
+                client.call_for(tid, Call::ReadLink(Target::Path(link)), sequel(reply, data));
+            }
+        });
+    }
+
+    fn open(&self, request: &Request, id: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
+        let tid = request.pid();
+        self.0
+            .push(move |client| client.open_filled(tid, id, reply));
+    }
+
+    fn read(
+        &self,
+        request: &Request,
+        _: INodeNo,
+        handle: FileHandle,
+        offset: u64,
+        size: u32,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        let (tid, read) = (request.pid(), Call::Read(handle.0, offset, size));
+        self.0
+            .push(move |client| client.call_for(tid, read, sequel(reply, data)));
+    }
+
+    fn release(
+        &self,
+        _: &Request,
+        id: INodeNo,
+        handle: FileHandle,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        _: bool,
+        reply: ReplyEmpty,
+    ) {
+        self.0.push(move |client| {
+            if let Some(node) = client.filled(id) {
+                node.handles.retain(|own| *own != handle.0);
+            }
+            client.tell(client.side(), Call::Close(handle.0));
+        });
+        reply.ok();
+    }
+
+    fn readdir(
+        &self,
+        request: &Request,
+        id: INodeNo,
+        _: FileHandle,
+        offset: u64,
+        mut reply: ReplyDirectory,
+    ) {
+        let tid = request.pid();
+        self.0.push(move |client| {
+            let Some(path) = client.filled(id).map(|node| node.path.clone()) else {
+                return;
+            };
+            let then = move |_: &mut Client, listing: Result<Rc<Listing>, i32>| {
+                let all = match listing {
+                    Ok(all) => all,
+                    Err(number) => return reply.error(errno(number)),
+                };
+                for (next, (name, (inode, kind))) in (1..).zip(all.iter()).skip(offset as usize) {
+                    let kind = file_type(u32::from(*kind) << 12);
+                    if reply.add(INodeNo(*inode), next, kind, OsStr::from_bytes(name)) {
+                        break;
+                    }
+                }
+                reply.ok();
+            };
+            client.list(tid, path, Box::new(then));
+        });
+    }
+}

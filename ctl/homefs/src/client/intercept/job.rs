@@ -1,0 +1,171 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Inspects the processes of a view: those whose root directory is in its file system.
+
+use pmig_relay::files::FileUser;
+use pmig_relay::program;
+use pmig_sys::file;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::process;
+use pmig_sys::procfs;
+use pmig_sys::procfs::status::Status;
+use pmig_sys::procfs::tasks;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::OpenOptionsExt;
+
+/// A task and one of its file descriptors.
+pub(super) type Holder = (u32, u32);
+
+pub(super) struct Job {
+    device: u64,
+}
+
+/// Turns the refusal to inspect a task into an error without an errno, which is not the result of its call.
+fn inspecting<T>(result: io::Result<T>) -> io::Result<T> {
+    result.map_err(|error| match error.kind() {
+        io::ErrorKind::PermissionDenied => {
+            io::Error::other(format!("cannot inspect a process: {error}"))
+        }
+        _ => error,
+    })
+}
+
+pub(super) fn open_link(task: u32, name: &str) -> io::Result<File> {
+    let mut options = File::options();
+    options.read(true).custom_flags(libc::O_PATH);
+    options.open(procfs::path::of(task, name))
+}
+
+/// Returns `None` if the task does not have that memory.
+pub(super) fn read_memory(tid: u32, address: u64, length: usize) -> io::Result<Option<Vec<u8>>> {
+    let (memory, mut bytes) = (
+        inspecting(File::open(procfs::path::mem(tid)))?,
+        vec![0; length],
+    );
+    Ok(memory
+        .read_exact_at(&mut bytes, address)
+        .is_ok()
+        .then_some(bytes))
+}
+
+/// Returns a copy of a file descriptor, and its inode number.
+pub(super) fn copy(holder: Holder) -> io::Result<(OwnedFd, u64)> {
+    let copy = inspecting(process::copy_descriptor(holder))?;
+    let inode = file::status_of_cached(copy.as_fd())?.inode;
+    Ok((copy, inode))
+}
+
+/// Returns the inode number of a socket, or `None` for another or no file.
+pub(super) fn socket_at((task, fd): Holder) -> io::Result<Option<u64>> {
+    let link = fs::read_link(procfs::path::fd(task, fd)).unless_gone()?;
+    Ok(link.and_then(|link| {
+        link.to_str()?
+            .strip_prefix("socket:[")?
+            .strip_suffix(']')?
+            .parse()
+            .ok()
+    }))
+}
+
+fn numbers(status: &Status, key: &str) -> Vec<u32> {
+    let words = status
+        .field(key)
+        .unwrap_or_default()
+        .split_ascii_whitespace();
+    words.filter_map(|word| word.parse().ok()).collect()
+}
+
+/// Returns the effective IDs of a task.
+pub(super) fn user_of(tid: u32) -> io::Result<FileUser> {
+    let status = Status::read(tid)?;
+    let effective = |key| {
+        numbers(&status, key)
+            .get(1)
+            .copied()
+            .ok_or(io::ErrorKind::InvalidData)
+    };
+    Ok(FileUser {
+        uid: effective("Uid:")?,
+        gid: effective("Gid:")?,
+        groups: numbers(&status, "Groups:"),
+    })
+}
+
+/// Returns whether a task is in the network namespace of this host, and is not the proxy.
+pub(super) fn shares_network(tid: u32) -> io::Result<bool> {
+    let of = |task: String| fs::metadata(procfs::path::ns(task, "net")).map(|own| own.ino());
+    Ok(of(tid.to_string())? == of(procfs::path::SELF.to_owned())? && !program::is_proxy(tid)?)
+}
+
+impl Job {
+    pub(super) fn new(device: u64) -> Self {
+        Self { device }
+    }
+
+    pub(super) fn serves(&self, file: &File) -> io::Result<bool> {
+        Ok(file::status_of_cached(file.as_fd())?.device == self.device)
+    }
+
+    /// Returns a live task of each process, without the proxy, which stands for the parent.
+    fn members(&self) -> io::Result<Vec<u32>> {
+        let mut all = Vec::new();
+        for pid in tasks::processes()? {
+            let pid = pid?;
+            let root = |tid: u32| {
+                io::Result::Ok(
+                    open_link(tid, "root")
+                        .unless_unreadable()?
+                        .map(|root| (tid, root)),
+                )
+            };
+            let mut found = root(pid)?;
+            // Its first thread may have exited.
+            if found.is_none() {
+                found = tasks::threads_unless_gone(pid)?
+                    .into_iter()
+                    .find_map(|tid| root(tid).transpose())
+                    .transpose()?;
+            }
+            if let Some((tid, root)) = found {
+                all.extend((self.serves(&root)? && !program::is_proxy(pid)?).then_some(tid));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the inode number of each socket of the processes, with a holder.
+    pub(super) fn sockets(&self) -> io::Result<Vec<(u64, Holder)>> {
+        let mut all = Vec::new();
+        for task in self.members()? {
+            for fd in tasks::fds(task).unless_gone()?.into_iter().flatten() {
+                let Some(holder) = fd.unless_gone()?.map(|fd| (task, fd)) else {
+                    break;
+                };
+                all.extend(socket_at(holder)?.map(|inode| (inode, holder)));
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns whether the first argument of a task's `kill` means something else than it would at home.
+    pub(super) fn is_local_signal(&self, tid: u32, pid: i32) -> io::Result<bool> {
+        let depth = Status::read(tid)?.namespace_pids().len();
+        let key = if pid < 0 { "NSpgid:" } else { "NStgid:" };
+        for task in self.members()? {
+            let Some(status) = Status::read(task).unless_gone()? else {
+                continue;
+            };
+            let all = numbers(&status, key);
+            // The caller is in a PID namespace that the processes have made.
+            if all.len() < depth || all.get(depth.saturating_sub(1)) == Some(&pid.unsigned_abs()) {
+                return Ok(true);
+            }
+        }
+        program::is_proxy(tid)
+    }
+}

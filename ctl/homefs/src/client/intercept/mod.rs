@@ -1,0 +1,209 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Handles the system calls that the [filter](pmig_relay::filter) of a view intercepts.
+//!
+//! Reading a task's memory or resolving its path may need the client's own file system. So each call has a thread, which
+//! has root's rights and asks the client's thread for what it needs of the server.
+
+mod connect;
+mod job;
+pub(super) mod listeners;
+
+use crate::client::intercept::job::Job;
+use crate::client::intercept::listeners::Listeners;
+use crate::client::queue::Sender;
+use crate::client::Answered;
+use crate::client::Client;
+use crate::protocol::Context;
+use crate::protocol::Outcome;
+use crate::protocol::Request;
+use crate::protocol::SocketRequest;
+use nix::errno::Errno;
+use pmig_relay::files::ViewSetup;
+use pmig_relay::spec::ChannelId;
+use pmig_sys::process;
+use pmig_sys::seccomp::Listener;
+use pmig_sys::seccomp::Notification;
+use pmig_sys::seccomp::Verdict;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc;
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::thread;
+use std::time::Duration;
+
+/// How often the listeners are checked, so that the home node closes those that are gone.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause before a thread is created again.
+const SPAWN_PAUSE: Duration = Duration::from_millis(20);
+
+/// What the threads share.
+pub(super) struct Interceptor {
+    client: Sender,
+    job: Job,
+    is_confined: bool,
+    is_committed: AtomicBool,
+    listeners: Mutex<Listeners>,
+    connections: AtomicU32,
+}
+
+/// Runs `work` in a thread with root's rights. Without a thread a call would wait for good, so this waits for one.
+fn spawn(work: impl FnOnce() + Send + 'static) {
+    let (sender, receiver) = mpsc::channel::<Box<dyn FnOnce() + Send>>();
+    let receiver = Arc::new(Mutex::new(receiver));
+    // The receiver is still here.
+    let _ = sender.send(Box::new(work));
+    let run = move || {
+        // After an error the work fails, and says so.
+        let _ = process::set_thread_effective_ids(0, 0);
+        let work = receiver.lock().ok().and_then(|own| own.try_recv().ok());
+        work.into_iter().for_each(|work| work());
+    };
+    while thread::Builder::new().spawn(run.clone()).is_err() {
+        thread::sleep(SPAWN_PAUSE);
+    }
+}
+
+impl Interceptor {
+    pub(super) fn new(client: Sender, view: &ViewSetup) -> Arc<Self> {
+        Arc::new(Self {
+            client,
+            job: Job::new(view.device),
+            is_confined: view.is_confined,
+            is_committed: AtomicBool::new(false),
+            listeners: Mutex::default(),
+            connections: AtomicU32::new(0),
+        })
+    }
+
+    /// Serves the listener of a filter. A restore that starts over has a new one.
+    pub(super) fn listen(self: &Arc<Self>, listener: OwnedFd) {
+        let own = self.clone();
+        let serve = move || {
+            let listener = Arc::new(Listener::new(listener)?);
+            while let Some(call) = listener.receive()? {
+                let (own, listener) = (own.clone(), listener.clone());
+                // The answer fails only if the task has been killed.
+                spawn(move || drop(listener.answer(&call, own.judge(&listener, &call))));
+            }
+            Ok(())
+        };
+        let own = self.clone();
+        spawn(move || own.report("connect() and listen() fail", serve()));
+    }
+
+    /// After the commit: offers the listeners of the processes at home, for as long as they exist.
+    pub(super) fn commit(self: &Arc<Self>) {
+        if self.is_committed.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        let own = self.clone();
+        spawn(move || loop {
+            own.report(
+                "the home node may not reach a listener",
+                own.check_listeners(),
+            );
+            thread::sleep(CHECK_INTERVAL);
+        });
+    }
+
+    fn report(&self, effect: &'static str, result: io::Result<()>) {
+        if let Err(error) = result {
+            self.client
+                .push(move |client| client.stream.report(&format!("{effect}: {error}")));
+        }
+    }
+
+    /// Returns what `work` sends from the client's thread, at once or later.
+    fn ask<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Client, mpsc::Sender<T>) + Send + 'static,
+    ) -> io::Result<T> {
+        let (sender, receiver) = mpsc::channel();
+        self.client.push(move |client| work(client, sender));
+        receiver.recv().map_err(|_| Errno::EIO.into())
+    }
+
+    /// Returns the server's answer for the task `tid`, or `None` once the tie is severed.
+    fn call(&self, tid: u32, request: SocketRequest) -> io::Result<Option<Outcome>> {
+        let outcome = self.ask(move |client, sender| {
+            let sequel = move |client: &mut Client, answer: Answered| {
+                // The receiver waits for it.
+                let _ = sender.send((!client.is_severed).then_some(answer.outcome));
+            };
+            let (id, _) = client.own_caller();
+            client.call(
+                (id, tid),
+                (Request::Socket(request), Context::default()),
+                &[],
+                Box::new(sequel),
+            );
+        })?;
+        match outcome {
+            Some(Outcome::Failed(number)) => Err(io::Error::from_raw_os_error(number)),
+            outcome => Ok(outcome),
+        }
+    }
+
+    fn tell(&self, request: SocketRequest) {
+        self.client
+            .push(move |client| client.tell(client.side(), Request::Socket(request)));
+    }
+
+    /// Relays a connection that the server has, or without a `socket` closes it.
+    fn take(&self, channel: ChannelId, socket: Option<OwnedFd>) {
+        self.client.push(move |client| {
+            let socket = socket.filter(|_| !client.is_severed);
+            let is_taken =
+                socket.is_some_and(|own| client.channels.add_socket(channel, own).is_ok());
+            client.has_connected |= is_taken;
+            client.tell(
+                client.side(),
+                Request::Socket(SocketRequest::Take(channel, is_taken)),
+            );
+        });
+    }
+
+    fn judge(&self, listener: &Listener, call: &Notification) -> Verdict {
+        let judge = || {
+            // The order of the commit may be unread. Before it, the calls are those of the restore.
+            let is_committed = self.is_committed.load(Ordering::Acquire)
+                || self.ask(|client, sender| sender.send(client.origin.is_some()).unwrap_or(()))?;
+            match call.call {
+                _ if !is_committed => Ok(Verdict::Continue),
+                libc::SYS_connect => self.connect(listener, call),
+                libc::SYS_listen => self.note_listen(call).map(|()| Verdict::Continue),
+                _ => self.kill(call),
+            }
+        };
+        judge().unwrap_or_else(|error| match error.raw_os_error() {
+            Some(number) => Verdict::Failed(number),
+            // As with `kernel.yama.ptrace_scope=3`. Failing would also end the connections to other hosts.
+            None => {
+                self.report(
+                    "connections to this host may not reach the home node",
+                    Err(error),
+                );
+                Verdict::Continue
+            }
+        })
+    }
+
+    fn kill(&self, call: &Notification) -> io::Result<Verdict> {
+        let (pid, signal) = (call.arguments[0] as i32, call.arguments[1] as i32);
+        if self.job.is_local_signal(call.tid, pid)? {
+            return Ok(Verdict::Continue);
+        }
+        let user = job::user_of(call.tid)?;
+        Ok(
+            match self.call(call.tid, SocketRequest::Kill { pid, signal, user })? {
+                Some(_) => Verdict::Done,
+                // A process of this host that has the PID is a stranger.
+                None => Verdict::Failed(libc::ESRCH),
+            },
+        )
+    }
+}

@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The nodes of a view that never wait for the home node: the mount points of this host, and the directories above them.
+//!
+//! Their dentries are valid for good, since the kernel detaches the mounts below one that is not. Such a directory stays the
+//! inode that it was at the start.
+
+use crate::client::calls::NO_CACHE;
+use crate::client::nodes::Entry;
+use crate::client::nodes::NodeId;
+use crate::client::nodes::Pin;
+use crate::client::nodes::Side;
+use crate::client::Answered;
+use crate::client::Client;
+use crate::protocol::Context;
+use crate::protocol::Outcome;
+use crate::protocol::Request;
+use crate::protocol::Target;
+use crate::protocol::CACHE_TIME;
+use pmig_relay::files::MountPoint;
+use std::os::unix::ffi::OsStrExt;
+use std::time::Duration;
+
+/// With `default_permissions` each path walk needs their attributes. It gets the last known ones after this long.
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+
+impl Client {
+    pub(super) fn pin(&mut self, points: &[MountPoint]) {
+        let root = self.nodes.pin_root();
+        let mut directories = vec![root];
+        for point in points {
+            let mut names = point.path.iter().skip(1).peekable();
+            let mut parent = root;
+            while let Some(name) = names.next() {
+                let name = name.as_bytes().to_vec();
+                let (pin, is_directory) = match names.peek() {
+                    Some(_) => (Pin::Ancestor, true),
+                    None => (Pin::MountPoint, point.is_directory),
+                };
+                parent = self.nodes.pin(Entry { parent, name }, pin, is_directory);
+                if pin == Pin::Ancestor && !directories.contains(&parent) {
+                    directories.push(parent);
+                }
+            }
+        }
+        // Their children are cached only once they have numbers. A directory that the home node lacks stays empty.
+        for id in directories {
+            self.stat_pinned(id, Box::new(|_| {}));
+        }
+    }
+
+    /// Returns whether an entry is the old mount point of selinuxfs. Every program with libselinux looks for it, as `ls` does.
+    pub(super) fn is_absent(&self, entry: &Entry) -> bool {
+        let is_root = self.nodes.with_number(0) == Some(entry.parent);
+        self.fill_in.is_some() && is_root && entry.name == b"selinux"
+    }
+
+    /// Updates the attributes of a pinned directory, or keeps them if that fails.
+    fn stat_pinned(&mut self, id: NodeId, then: Box<dyn FnOnce(&mut Self)>) {
+        let Some(place) = self.nodes.place(id) else {
+            return then(self);
+        };
+        let sequel = move |client: &mut Self, answer: Answered| {
+            let status = answer.outcome.status();
+            if let Some(status) = status.filter(|own| own.attributes.is_directory()) {
+                client.nodes.adopt(id, status.number);
+                client.refresh(id, &status, &answer);
+            }
+            then(client);
+        };
+        let (caller, stat) = (self.own_caller(), Request::Stat(Target::Path(place)));
+        self.call(caller, (stat, Context::default()), &[], Box::new(sequel));
+    }
+
+    /// Gives `then` how long the kernel may keep the attributes of a pinned node, once it has the best ones to be had.
+    pub(super) fn with_pinned(
+        &mut self,
+        id: NodeId,
+        then: impl FnOnce(&mut Self, Duration) + 'static,
+    ) {
+        let is_away = self.side() == Side::Home && !self.stream.is_linked();
+        match self.nodes.get(id).and_then(|node| node.pin) {
+            Some(Pin::MountPoint) => then(self, CACHE_TIME),
+            // Those of the placeholder must not outlast the mounting.
+            _ if is_away && self.origin.is_none() => then(self, NO_CACHE),
+            _ if is_away => then(self, PATIENCE),
+            _ => {
+                let (id_of_request, _) = self.next_own_caller();
+                self.impatient.push(id_of_request);
+                let then = move |client: &mut Self| {
+                    let known = client
+                        .nodes
+                        .get(id)
+                        .map(|node| node.cached.attributes_time());
+                    then(client, known.unwrap_or_default().max(PATIENCE));
+                };
+                self.stat_pinned(id, Box::new(then));
+            }
+        }
+    }
+
+    /// Ends the waits for such attributes that have lasted too long. Returns when to look again.
+    pub(super) fn expire_pinned(&mut self) -> Option<Duration> {
+        self.impatient.retain(|id| self.pending.contains_key(id));
+        let id = *self.impatient.first()?;
+        let left = PATIENCE.saturating_sub(self.pending.get(&id)?.asked_at.elapsed());
+        if left.is_zero() {
+            self.finish(
+                id,
+                Side::Home,
+                (Outcome::Failed(libc::ETIMEDOUT), Vec::new()),
+            );
+        }
+        Some(left)
+    }
+}

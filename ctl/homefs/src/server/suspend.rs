@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The state of a server across a reboot of its host.
+//!
+//! It has the streams, so no request is lost or carried out twice, and a client notices only the wait. Files are found again by
+//! their paths, and only if they are the same inodes.
+
+use crate::credentials;
+use crate::server::session::SavedSession;
+use crate::store::paths;
+use crate::store::SavedStore;
+use crate::store::SessionId;
+use nix::errno::Errno;
+use nix::sys::statfs;
+use pmig_sys::file;
+use pmig_sys::gone::UnlessGone;
+use serde::Deserialize;
+use serde::Serialize;
+use std::ffi::OsStr;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+
+/// It is stored, and may be read by a later release. So variants are only ever added.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Saved {
+    First {
+        sessions: Vec<(SessionId, SavedSession)>,
+        store: SavedStore,
+    },
+}
+
+/// How a file is found again.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Trail {
+    /// Below the root directory.
+    path: Vec<u8>,
+    inode: u64,
+    /// Its file handle, which has the generation.
+    handle: Option<(i32, Vec<u8>)>,
+}
+
+fn path_of(file: &File) -> io::Result<PathBuf> {
+    fs::read_link(OsStr::from_bytes(paths::link(file)?.as_bytes()))
+}
+
+fn handle_of(file: &File) -> io::Result<Option<(i32, Vec<u8>)>> {
+    match file::handle_of(&paths::link(file)?) {
+        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(None),
+        handle => handle.map(Some),
+    }
+}
+
+impl Trail {
+    /// Returns `None` for a file without a name.
+    pub(crate) fn of(root: &File, file: &File) -> io::Result<Option<Self>> {
+        let (path, own) = (path_of(file)?, paths::stat(file)?);
+        let Some(path) = path
+            .strip_prefix(path_of(root)?)
+            .ok()
+            .filter(|_| own.links != 0)
+        else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            path: path.as_os_str().as_bytes().to_vec(),
+            inode: own.inode,
+            handle: handle_of(file)?,
+        }))
+    }
+
+    /// Opens the file with `O_PATH`. Returns `None` if it is gone.
+    pub(crate) fn follow(&self, root: &File) -> io::Result<Option<File>> {
+        let gone = |error: io::Error| match error.raw_os_error() {
+            Some(libc::ELOOP | libc::ENOTDIR | libc::EACCES) => Errno::ENOENT.into(),
+            _ => error,
+        };
+        // The user has had that very inode. A file server may trust only him.
+        let of_user = paths::resolve(root, &self.path)
+            .map_err(gone)
+            .unless_gone()?;
+        let is_reached = of_user.is_some();
+        let found = match of_user {
+            None => credentials::as_root(|| paths::resolve(root, &self.path))
+                .map_err(gone)
+                .unless_gone()?,
+            found => found,
+        };
+        let Some(file) = found else {
+            return Ok(None);
+        };
+        let own = paths::stat(&file)?;
+        // /run and /tmp are new at each boot.
+        let is_renewed = || {
+            let is_tmpfs = statfs::fstatfs(&file)?.filesystem_type() == statfs::TMPFS_MAGIC;
+            io::Result::Ok(is_tmpfs && is_reached && own.is_directory())
+        };
+        let is_same = own.inode == self.inode && handle_of(&file)? == self.handle;
+        Ok((is_same || is_renewed()?).then_some(file))
+    }
+}

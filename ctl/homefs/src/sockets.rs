@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Makes sockets for the addresses of [`crate::protocol`], at either end.
+
+use crate::protocol::Address;
+use crate::store::paths;
+use nix::errno::Errno;
+use pmig_relay::files::Place;
+use pmig_sys::net;
+use std::fs::File;
+use std::io;
+use std::net::IpAddr;
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+
+/// Returns the root directory of a view.
+pub(crate) fn root() -> Place {
+    Place {
+        root: 0,
+        path: Vec::new(),
+    }
+}
+
+/// Returns a `struct sockaddr_un`.
+pub(crate) fn unix_name(path: &[u8]) -> Vec<u8> {
+    [&(libc::AF_UNIX as u16).to_ne_bytes(), path].concat()
+}
+
+/// Returns a `struct sockaddr_in` or `sockaddr_in6`.
+pub(crate) fn inet_name(address: SocketAddr) -> Vec<u8> {
+    let (family, rest) = match address.ip() {
+        IpAddr::V4(ip) => (libc::AF_INET, [&ip.octets()[..], &[0; 8]].concat()),
+        IpAddr::V6(ip) => (
+            libc::AF_INET6,
+            [&[0; 4], &ip.octets()[..], &[0; 4]].concat(),
+        ),
+    };
+    [
+        &(family as u16).to_ne_bytes()[..],
+        &address.port().to_be_bytes(),
+        &rest,
+    ]
+    .concat()
+}
+
+/// Parses a `struct sockaddr`. A path may be relative, and an IP address any.
+pub(crate) fn parse(name: &[u8]) -> Option<Address> {
+    let (family, rest) = name.split_first_chunk()?;
+    let inet = |ip: IpAddr| {
+        Some(Address::Tcp(SocketAddr::new(
+            ip,
+            u16::from_be_bytes(*rest.first_chunk()?),
+        )))
+    };
+    match (i32::from(u16::from_ne_bytes(*family)), rest) {
+        (libc::AF_INET, _) => inet((*rest.get(2..)?.first_chunk::<4>()?).into()),
+        (libc::AF_INET6, _) => inet((*rest.get(6..)?.first_chunk::<16>()?).into()),
+        (libc::AF_UNIX, [0, name @ ..]) => Some(Address::Abstract(name.to_vec())),
+        (libc::AF_UNIX, [_, ..]) => Some(Address::File(
+            rest.split(|byte| *byte == 0).next()?.to_vec(),
+        )),
+        _ => None,
+    }
+}
+
+/// Returns a new socket for a loopback address or an abstract name, and the `struct sockaddr` of that.
+pub(crate) fn open(kind: i32, address: &Address) -> io::Result<(OwnedFd, Vec<u8>)> {
+    let (family, name) = match address {
+        Address::Tcp(own) if !own.ip().to_canonical().is_loopback() => {
+            return Err(Errno::EACCES.into())
+        }
+        Address::Tcp(own) if own.is_ipv4() => (libc::AF_INET, inet_name(*own)),
+        Address::Tcp(own) => (libc::AF_INET6, inet_name(*own)),
+        Address::Abstract(name) => (libc::AF_UNIX, unix_name(&[&[0], &name[..]].concat())),
+        Address::File(_) => return Err(Errno::EINVAL.into()),
+    };
+    Ok((socket(family, kind)?, name))
+}
+
+/// Returns a new socket of a kind that has connections.
+pub(crate) fn socket(family: i32, kind: i32) -> io::Result<OwnedFd> {
+    match kind & !libc::SOCK_NONBLOCK {
+        libc::SOCK_STREAM => net::socket(family, kind, 0),
+        libc::SOCK_SEQPACKET if family == libc::AF_UNIX => net::socket(family, kind, 0),
+        _ => Err(Errno::ESOCKTNOSUPPORT.into()),
+    }
+}
+
+pub(crate) fn connect(kind: i32, address: &Address) -> io::Result<OwnedFd> {
+    let (socket, name) = open(kind, address)?;
+    net::connect(socket.as_fd(), &name).map(|()| socket)
+}
+
+/// Returns the `struct sockaddr` by which this process reaches an open socket file.
+pub(crate) fn name_of(file: &File) -> io::Result<Vec<u8>> {
+    Ok(unix_name(paths::link(file)?.as_bytes()))
+}
+
+pub(crate) fn connect_to_file(kind: i32, file: &File) -> io::Result<OwnedFd> {
+    let socket = socket(libc::AF_UNIX, kind)?;
+    net::connect(socket.as_fd(), &name_of(file)?).map(|()| socket)
+}

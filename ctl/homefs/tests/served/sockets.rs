@@ -1,0 +1,230 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Connections and signals of a view, which has another network namespace than its home node.
+
+use crate::rig::order;
+use crate::until;
+use crate::Served;
+use crate::NOBODY;
+use nix::sys::socket::getsockopt;
+use nix::sys::socket::sockopt::PeerCredentials;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use std::io::BufRead;
+use std::io::BufReader;
+use std::io::Read;
+use std::io::Write;
+use std::net::TcpListener;
+use std::net::TcpStream;
+use std::os::fd::AsFd;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::SocketAddr;
+use std::os::unix::net::UnixListener;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::os::unix::process::ExitStatusExt;
+use std::process::Child;
+use std::process::Command;
+use std::thread;
+
+fn read_all(mut from: impl Read) -> String {
+    let mut text = String::new();
+    from.read_to_string(&mut text).expect("read");
+    text
+}
+
+/// Starts a program, and returns it with its first line.
+fn start(view: &Served, program: &str) -> (Child, String) {
+    let mut child = view.spawn(&format!(
+        "exec python3 -Iuc \"import os, socket, struct, sys\n{program}\""
+    ));
+    let mut line = String::new();
+    let mut output = BufReader::new(child.stdout.as_mut().expect("a pipe"));
+    output.read_line(&mut line).expect("read");
+    assert!(
+        !line.is_empty(),
+        "{}",
+        read_all(child.stderr.as_mut().expect("a pipe"))
+    );
+    (child, line.trim().to_owned())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn loopback_is_that_of_home_with_its_errors() {
+    let view = Served::view();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bound");
+    let port = listener.local_addr().expect("an address").port();
+    let echo = thread::spawn(move || {
+        for connection in listener.incoming().take(3) {
+            let connection = connection.expect("accepted");
+            std::io::copy(&mut &connection, &mut &connection).expect("echoed");
+        }
+    });
+    let program = format!(
+        "data = os.urandom(3 << 20)
+for family, host, timeout in [(socket.AF_INET, '127.0.0.1', None), (socket.AF_INET, '0.0.0.0', 9), (socket.AF_INET6, '::ffff:127.0.0.1', 9)]:
+    own = socket.socket(family); own.settimeout(timeout); own.connect((host, {port}))
+    threading.Thread(target=lambda: (own.sendall(data), own.shutdown(socket.SHUT_WR))).start()
+    print(own.makefile('rb').read() == data)
+until(lambda: fails(lambda: socket.create_connection(('127.0.0.1', {port}))) == 'ECONNREFUSED')
+print(fails(lambda: socket.create_connection(('192.0.2.1', 9))))"
+    );
+    assert_eq!(view.python(&program), "True\nTrue\nTrue\nENETUNREACH\n");
+    echo.join().expect("echoed");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn unix_sockets_of_home_see_the_user_and_check_his_rights() {
+    let view = Served::view_of("mkdir -p run var; ln -s /run var/run");
+    let name = format!("pmig-test-{}", std::process::id());
+    let hidden = SocketAddr::from_abstract_name(&name).expect("a name");
+    let listeners = [
+        UnixListener::bind(view.home.join("run/open")),
+        UnixListener::bind_addr(&hidden),
+    ];
+    let _closed = UnixListener::bind(view.home.join("run/closed")).expect("bound");
+    drop(UnixListener::bind(view.home.join("run/stale")));
+    view.at_home("chmod 777 run/open run/stale; chmod 700 run/closed");
+    for listener in listeners {
+        let answer = |connection: std::io::Result<UnixStream>| {
+            let mut connection = connection.expect("accepted");
+            let uid = getsockopt(&connection, PeerCredentials)
+                .expect("known")
+                .uid();
+            write!(connection, "{uid}").expect("written");
+        };
+        thread::spawn(move || listener.expect("bound").incoming().for_each(answer));
+    }
+    let program = format!(
+        "def ask(name):
+    own = socket.socket(socket.AF_UNIX); own.connect(name)
+    return own.recv(9).decode(), struct.unpack('3i', own.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[1]
+os.chdir('/var')
+print(*{{ask(name) for name in ['/run/open', '/var/run/open', 'run/open', '../run/open', '\\0{name}']}})
+print(*(fails(lambda: ask(name)) for name in ['/run/closed', '/run/stale', '/run/missing', '\\0{name}-not']))"
+    );
+    assert_eq!(
+        view.python(&program),
+        "('65534', 0)\nEACCES ECONNREFUSED ENOENT ECONNREFUSED\n"
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn listeners_are_reached_from_home_until_they_are_closed() {
+    let view = Served::view();
+    let name = format!("pmig-job-{}", std::process::id());
+    let program = format!(
+        "all = [socket.socket(family) for family in (socket.AF_UNIX, socket.AF_UNIX, socket.AF_INET)]
+for own, name in zip(all, ['/file', '\\0{name}', ('', 0)]):
+    own.bind(name); own.listen()
+print(all[2].getsockname()[1])
+for own in all:
+    with own.accept()[0] as new:
+        new.send(b'%d' % struct.unpack('3i', new.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[1])
+sys.stdin.readline()
+[own.close() for own in all]
+sys.stdin.read()"
+    );
+    let (mut child, port) = start(&view, &program);
+    let (address, file) = (format!("127.0.0.1:{port}"), view.home.join("file"));
+    // Its answer follows the requests to listen.
+    view.run("ls /");
+    assert_eq!(
+        read_all(UnixStream::connect(&file).expect("connected")),
+        "0"
+    );
+    let hidden = SocketAddr::from_abstract_name(&name).expect("a name");
+    assert_eq!(
+        read_all(UnixStream::connect_addr(&hidden).expect("connected")),
+        "0"
+    );
+
+    // A homecoming needs the address.
+    let (lease, theirs) = mailbox::pair().expect("a pair");
+    mailbox::send(
+        view.server.mailbox.as_fd(),
+        &Order::Yield,
+        &[theirs.as_fd()],
+    )
+    .expect("sent");
+    mailbox::receive::<()>(lease.as_fd()).expect("an answer");
+    drop((TcpListener::bind(&address).expect("free"), lease, theirs));
+    let mut connection = None;
+    until(|| {
+        connection = TcpStream::connect(&address).ok();
+        connection.is_some()
+    });
+    assert_eq!(read_all(connection.expect("connected")), "-1");
+
+    writeln!(child.stdin.as_ref().expect("a pipe")).expect("written");
+    until(|| TcpListener::bind(&address).is_ok() && UnixStream::connect(&file).is_err());
+    drop(child.stdin.take());
+    assert!(child.wait().expect("a status").success());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_job_reaches_its_own_listeners_without_a_detour() {
+    let view = Served::view();
+    let program = "for family, name in [(socket.AF_UNIX, '/file'), (socket.AF_UNIX, '\\0pmig-own'), (socket.AF_INET, ('', 0))]:
+    listener = socket.socket(family); listener.bind(name); listener.listen()
+    own = socket.socket(family); own.connect(listener.getsockname()); new = listener.accept()[0]
+    peer = struct.unpack('3i', new.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
+    print(peer == os.getpid() if family == socket.AF_UNIX else new.getpeername() == own.getsockname())";
+    assert_eq!(view.python(program), "True\nTrue\nTrue\n");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_connection_waits_for_home_and_is_reset_by_a_sever() {
+    let view = Served::view();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("bound");
+    let port = listener.local_addr().expect("an address").port();
+    let program = format!(
+        "print(1); sys.stdin.readline(); socket.create_connection(('127.0.0.1', {port})).recv(1)"
+    );
+    let (child, _) = start(&view, &format!("import encodings.idna\n{program}"));
+    view.link.cut();
+    writeln!(child.stdin.as_ref().expect("a pipe")).expect("written");
+    let waits_in = |call: i64| {
+        let now = std::fs::read_to_string(format!("/proc/{}/syscall", child.id()));
+        now.expect("alive").starts_with(&format!("{call} "))
+    };
+    until(|| waits_in(libc::SYS_connect));
+    view.connect();
+    let _connection = listener.accept().expect("accepted");
+    until(|| waits_in(libc::SYS_recvfrom));
+    order(&view.client, &Order::Sever);
+    let errors = child.wait_with_output().expect("a status").stderr;
+    assert!(String::from_utf8_lossy(&errors).contains("ConnectionResetError"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn signals_reach_the_processes_of_the_user_at_home() {
+    let sleep = |uid| {
+        Command::new("sleep")
+            .arg("60")
+            .uid(uid)
+            .process_group(0)
+            .spawn()
+            .expect("started")
+    };
+    let [mut one, mut group, mut roots] = [NOBODY, NOBODY, 0].map(sleep);
+    let pids = [one.id(), group.id(), roots.id()];
+    let view = Served::with(|setup| (setup.view, setup.pids) = (Some(""), pids.to_vec()));
+    let program = format!(
+        "one, group, roots = {pids:?}
+print(*(fails(lambda: os.kill(*call)) for call in [(one, 0), (roots, 9), (one, 15), (-group, 10)]))"
+    );
+
+    assert_eq!(view.python(&program), "None EPERM None None\n");
+    let signals = [&mut one, &mut group].map(|child| child.wait().expect("a status").signal());
+    assert_eq!(signals, [Some(libc::SIGTERM), Some(libc::SIGUSR1)]);
+    order(&view.client, &Order::Sever);
+    // Both hosts have one PID namespace here, where this would be `EPERM`.
+    until(|| view.python(&format!("print(fails(lambda: os.kill({}, 0)))", pids[2])) == "ESRCH\n");
+    roots.kill().and_then(|()| roots.wait()).expect("killed");
+}

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The seccomp filter of a view. It hands `connect`, `listen`, and `kill` for the home node's processes to the client.
+//!
+//! The module leaves it out of a capture, and restores a process's own filters on top of it.
+
+use pmig_wire::seccomp::VIEW_MARK;
+
+/// The most PIDs. Each takes two of `BPF_MAXINSNS`.
+pub const MAX_PIDS: usize = 2000;
+/// `AUDIT_ARCH_X86_64`
+const ARCHITECTURE: u32 = 0xc000_003e;
+/// Offsets in `struct seccomp_data`.
+const NUMBER_AT: u32 = 0;
+const ARCHITECTURE_AT: u32 = 4;
+const FIRST_ARGUMENT_AT: u32 = 16;
+
+/// Returns the `struct sock_filter`s. `pids` also stand for their process groups.
+pub fn program(pids: &[u32]) -> Vec<u8> {
+    let load = |offset| (libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, offset);
+    let equals = |k, yes, no| (libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, yes, no, k);
+    let end = |action| (libc::BPF_RET | libc::BPF_K, 0, 0, action);
+    let (allow, notify) = (
+        end(libc::SECCOMP_RET_ALLOW),
+        end(libc::SECCOMP_RET_USER_NOTIF),
+    );
+    // Other calls meet only what `seccomp_is_const_allow()` knows, so the kernel skips the filter for them.
+    let mut all = vec![
+        load(ARCHITECTURE_AT),
+        equals(ARCHITECTURE, 1, 0),
+        allow,
+        load(NUMBER_AT),
+        equals(libc::SYS_connect as u32, 1, 0),
+        equals(libc::SYS_listen as u32, 0, 1),
+        notify,
+        equals(libc::SYS_kill as u32, 1, 0),
+        allow,
+        load(FIRST_ARGUMENT_AT),
+        (libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K, 0, 1, 1 << 31),
+        (libc::BPF_ALU | libc::BPF_NEG, 0, 0, 0),
+    ];
+    all.extend(
+        pids.iter()
+            .take(MAX_PIDS)
+            .flat_map(|pid| [equals(*pid, 0, 1), notify]),
+    );
+    all.extend([allow, end(VIEW_MARK)]);
+    let bytes = |(code, yes, no, k): (u32, u8, u8, u32)| {
+        [
+            &(code as u16).to_le_bytes()[..],
+            &[yes, no],
+            &k.to_le_bytes(),
+        ]
+        .concat()
+    };
+    all.into_iter().flat_map(bytes).collect()
+}

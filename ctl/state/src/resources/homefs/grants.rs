@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Finds the served files that the processes have open, and that their user could not open by name.
+
+use crate::host::view;
+use crate::image::file::OpenFile;
+use crate::image::paths::ancestor_directories;
+use crate::image::paths::is_below;
+use crate::image::paths::path_of;
+use crate::image::paths::split;
+use crate::image::tree::Tree;
+use crate::resources::files::opener;
+use nix::errno::Errno;
+use nix::fcntl;
+use nix::fcntl::AtFlags;
+use nix::fcntl::OFlag;
+use nix::fcntl::AT_FDCWD;
+use nix::sys::stat::Mode;
+use nix::unistd::AccessFlags;
+use pmig_relay::files::FileUser;
+use pmig_relay::files::Grant;
+use pmig_sys::file;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::process;
+use pmig_sys::setns;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+
+/// Returns the grants, each with its file.
+pub(super) fn find(tree: &Tree, user: &FileUser) -> io::Result<Vec<(Grant, OwnedFd)>> {
+    if user.uid == 0 {
+        return Ok(Vec::new());
+    }
+    let kinds = [FileKind::Regular, FileKind::Directory, FileKind::Path];
+    let served = tree.files.iter().filter(|of| {
+        kinds.contains(&of.kind()) && !of.has(open::UNLINKED) && tree.homefs.serves(&of.path)
+    });
+    let served: Vec<&OpenFile> = served.collect();
+    // Each with the number of its ancestors that the user can reach.
+    let denied = setns::outside(|| {
+        process::set_thread_groups(&user.groups)?;
+        process::set_thread_effective_ids(user.uid, user.gid)?;
+        let is_denied = |path: &[u8], how| {
+            let flags = AtFlags::AT_EACCESS | AtFlags::AT_SYMLINK_NOFOLLOW;
+            nix::unistd::faccessat(AT_FDCWD, path, how, flags) == Err(Errno::EACCES)
+        };
+        let denied = served.iter().filter(|of| {
+            let mut how = AccessFlags::empty();
+            how.set(AccessFlags::R_OK, of.has(open::READ));
+            how.set(AccessFlags::W_OK, of.has(open::WRITE));
+            is_denied(&of.path, how)
+        });
+        let reached = |of: &OpenFile| {
+            let all = ancestor_directories(&of.path).into_iter();
+            all.take_while(|path| !is_denied(path, AccessFlags::F_OK))
+                .count()
+        };
+        Ok(denied.map(|of| (*of, reached(of))).collect::<Vec<_>>())
+    })?;
+    let is_own = |path: &[u8]| {
+        served
+            .iter()
+            .any(|of| is_below(path, &of.path) && of.path != b"/")
+    };
+    let mut all = Vec::new();
+    for (of, reached) in denied {
+        // A running process may have removed it.
+        all.extend(
+            along(of, reached, is_own)
+                .unless_gone()?
+                .into_iter()
+                .flatten(),
+        );
+    }
+    Ok(all)
+}
+
+/// Returns the grants for the path of a file, without its first `reached` directories.
+fn along(
+    of: &OpenFile,
+    reached: usize,
+    is_own: impl Fn(&[u8]) -> bool,
+) -> io::Result<Vec<(Grant, OwnedFd)>> {
+    let identity =
+        |file: &OwnedFd| file::status_of(file.as_fd()).map(|own| (own.device, own.inode));
+    let (mut directory, mut all) = (
+        OwnedFd::from(File::open(view::on_host(path_of(b"/")))?),
+        Vec::new(),
+    );
+    for path in ancestor_directories(&of.path)
+        .into_iter()
+        .chain([&of.path[..]])
+    {
+        let name = split(path).ok_or(io::ErrorKind::NotFound)?.1;
+        let how = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+        let file = fcntl::openat(&directory, name, how, Mode::empty())?;
+        let is_opened = path == of.path && (of.has(open::READ) || of.has(open::WRITE));
+        let grant = Grant {
+            directory: identity(&directory)?,
+            name: name.to_vec(),
+            access: is_opened.then(|| opener::access(of)),
+            is_passage: !is_own(path),
+        };
+        directory = file.try_clone()?;
+        all.push((grant, file));
+    }
+    match identity(&directory)? == (of.file.device.get(), of.file.inode.get()) {
+        true => Ok(all.split_off(reached)),
+        false => Err(io::ErrorKind::NotFound.into()),
+    }
+}

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Finds the network file systems that two hosts mount alike. A visitor uses those directly.
+
+use crate::image::paths::is_plain;
+use crate::resources::homefs::image::is_system;
+use crate::resources::homefs::image::NetworkMount;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
+use pmig_sys::procfs::path::SELF;
+use std::io;
+
+/// Those whose source names the same files on every host. Any other is served by the home node, which is only slower.
+const KINDS: [&str; 17] = [
+    "9p",
+    "afs",
+    "beegfs",
+    "ceph",
+    "cifs",
+    "fuse.ceph-fuse",
+    "fuse.glusterfs",
+    "gfs2",
+    "gpfs",
+    "lustre",
+    "nfs",
+    "nfs4",
+    "ocfs2",
+    "panfs",
+    "smb3",
+    "virtiofs",
+    "wekafs",
+];
+
+fn of(one: MountInfo) -> Option<NetworkMount> {
+    // A direct map may mount a local disk, as systemd's automount units do.
+    let is_map =
+        one.kind == "autofs" && one.file_system_options.iter().any(|own| own == "indirect");
+    let is_loopback = one.source.starts_with(b"localhost:") || one.source.starts_with(b"127.");
+    let is_network = (is_map || KINDS.contains(&one.kind.as_str())) && !is_loopback;
+    (is_network && is_plain(&one.point) && !is_system(&one.point)).then_some(NetworkMount {
+        point: one.point,
+        kind: one.kind,
+        source: one.source,
+        root: one.root,
+    })
+}
+
+/// Returns those of this host.
+pub(super) fn mounts() -> io::Result<Vec<NetworkMount>> {
+    Ok(mountinfo::of(SELF)?.into_iter().filter_map(of).collect())
+}
+
+/// Returns the mount points of those among `theirs` that this host has too. A confined view gets no later mounts, and
+/// so no automounter.
+pub(super) fn common(theirs: &[NetworkMount], is_confined: bool) -> io::Result<Vec<Vec<u8>>> {
+    let own = mounts()?.into_iter();
+    let own = own.filter(|one| theirs.contains(one) && !(is_confined && one.kind == "autofs"));
+    Ok(own.map(|one| one.point).collect())
+}

@@ -1,0 +1,198 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""Away from home, a job sees what it saw at home."""
+
+import json
+import os
+import shutil
+import signal
+import socket
+import sqlite3
+import struct
+import subprocess
+from pathlib import Path
+
+from home_harness import NOBODY, PATIENCE, TOOL, Evaluator, Moved, ask, main, run, until, wait_for
+
+TOP = Path("/srv/home-view")
+SOURCES = TOP / "project/src"
+TIES = ("parent", "pipe")
+ONLY_AT_HOME = "/usr/bin/only-at-home"
+
+
+def prepare():
+    shutil.rmtree(TOP, ignore_errors=True)
+    for path in (SOURCES, TOP / "project/results", TOP / "data"):
+        path.mkdir(parents=True)
+    (TOP / "data/input").write_text("input")
+    shutil.copy("/usr/bin/echo", TOP / "built")
+    shutil.copy("/usr/bin/echo", ONLY_AT_HOME)
+    run(0, f"chown -R 65534:65534 {TOP}; rm -f /tmp/quick.out")
+
+
+def serve(family, address):
+    server = socket.create_server(address, family=family)
+    server.settimeout(PATIENCE)
+    if str(address).startswith("/"):
+        os.chmod(address, 0o777)
+    return server
+
+
+def day(by_user=0):
+    """A job of a user with files, services and other processes on its host, which root or he himself migrates."""
+    prepare()
+    servers = [serve(socket.AF_INET, ("127.0.0.1", 0)), serve(socket.AF_UNIX, str(TOP / "server")), serve(socket.AF_UNIX, "\0home-view")]
+    other = subprocess.Popen([*NOBODY, "sleep", "7044"])
+    job = Evaluator(SOURCES)
+    job("quick = open('/tmp/quick.out', 'a', 1); quick.write('home\\n')")
+    job("own = socket.create_server('own', family=socket.AF_UNIX)")
+    job("database = sqlite3.connect('wal', isolation_level=None); _ = database.executescript('PRAGMA journal_mode=WAL; CREATE TABLE t(n)')")
+    if by_user:
+        job.prefix = " ".join(NOBODY)
+    job.move(1, *TIES)
+    job("_ = open('../results/fit', 'w').write(socket.gethostname()); quick.write('away\\n'); quick.close()")
+    job(f"open('{TOP}/data/input').read()", "input")
+    assert (SOURCES / "../results/fit").read_text() == "node2" and Path("/tmp/quick.out").read_text() == "home\naway\n"
+    job(f"[subprocess.check_output([path, 'runs']) for path in ('{TOP}/built', 'only-at-home')]", [b"runs\n"] * 2)
+    job("open('/root/.profile')", "EACCES")
+    job("_ = database.executemany('INSERT INTO t VALUES (?)', [(1,), (2,)]); database.close()")
+    assert list(sqlite3.connect(SOURCES / "wal").execute("SELECT n FROM t")) == [(1,), (2,)]
+    for server in servers:
+        job(f"client = socket.socket({int(server.family)}); client.connect({server.getsockname()!r}); _ = client.send(b'new'); client.close()")
+        with server, server.accept()[0] as connection:
+            assert connection.recv(9) == b"new"
+            uid = struct.unpack("3i", connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[1]
+            assert uid == (65534 if server.family == socket.AF_UNIX else -1)
+    job("port = socket.create_server(('127.0.0.1', 7044)); _ = os.listdir()")
+
+    def reach():
+        for name, family, address in (("own", socket.AF_UNIX, str(SOURCES / "own")), ("port", socket.AF_INET, ("127.0.0.1", 7044))):
+            with socket.socket(family) as client:
+                wait_for(lambda: client.connect_ex(address) == 0, "the listener")  # noqa: B023
+                job(f"{name}.accept()[0].send(b'answer')", 6)
+                assert client.recv(9) == b"answer"
+
+    reach()
+    job(f"os.kill({other.pid}, 0), os.kill({other.pid}, signal.SIGUSR1)", (None, None))
+    assert other.wait(PATIENCE) == -signal.SIGUSR1
+    job(f"os.kill({other.pid}, 0)", "ESRCH")
+    job("os.kill(1, 0)", "EPERM")
+    assert run(1, f"test ! -e {TOP} && test ! -e /tmp/quick.out && echo clean") == "clean"
+
+    job.prefix = ""
+    job.come_home()
+    job("os.stat('.').st_dev, 'Seccomp:\\t0' in open('/proc/self/status').read()", (SOURCES.stat().st_dev, True))
+    reach()
+    job.end()
+    os.unlink(ONLY_AT_HOME)
+
+
+def onward():
+    """A visitor with a seccomp filter of its own and a program of its home node moves on, and is checkpointed."""
+    prepare()
+    (TOP / "closed").mkdir(0o700)
+    with (TOP / "closed/log").open("ab") as log:
+        job = Evaluator(SOURCES, pass_fds=[log.fileno()])
+        number = log.fileno()
+    job("import ctypes; libc = ctypes.CDLL(None); assert libc.prctl(38, 1, 0, 0, 0) == 0")
+    # `sync` fails with EDOM.
+    job("code = ctypes.create_string_buffer(struct.pack('HBBI' * 4, 0x20, 0, 0, 0, 0x15, 0, 1, 162, 6, 0, 0, 0x50021, 6, 0, 0, 0x7FFF0000))")
+    job("libc.prctl(22, 2, struct.pack('HP', 4, ctypes.addressof(code)))", 0)
+    job(f"program = open('{ONLY_AT_HOME}', 'rb'); mapped = mmap.mmap(program.fileno(), 0, prot=mmap.PROT_READ)")
+    with serve(socket.AF_INET, ("127.0.0.1", 0)) as server:
+        for host in (1, 2):
+            job.move(host, *TIES)
+            job(f"libc.syscall(162), mapped[1:4], os.write({number}, b'{host}'), os.fsync({number})", (-1, b"ELF", 1, None))
+            job(f"open('{TOP}/closed/log')", "EACCES")
+            job(f"socket.create_connection({server.getsockname()}).close(); _ = open('../results/{host}', 'w')")
+            server.accept()[0].close()
+    assert (TOP / "closed/log").read_text() == "12" and sorted(os.listdir(TOP / "project/results")) == ["1", "2"]
+    job.end()
+
+    script = "while sleep 0.2; do uname -n >>log; done"
+    start = f"cd /; setsid sh -c 'cd {SOURCES}; {script}' </dev/null >/dev/null 2>&1 & echo $!"
+    moved = Moved(int(run(0, start)))
+    until(0, f"test -s {SOURCES}/log")
+    moved.move(1, "files")
+    until(0, f"grep -q node2 {SOURCES}/log")
+    run(1, f"{TOOL} checkpoint --stop {moved.pid} /shared/visitor.pmig")
+    pid = json.loads(run(0, f"{TOOL} --json restore --detach /shared/visitor.pmig"))["pid"]
+    until(0, f"tail -1 {SOURCES}/log | grep -q node1")
+    run(0, f"kill {pid}")
+
+    # Without a tie it visits only on request.
+    moved = Moved(int(run(0, "cd /; setsid sleep 7045 </dev/null >/dev/null 2>&1 & echo $!")))
+    moved.options = "--home=always"
+    moved.move(1, "files")
+    assert run(1, f"cat /proc/{moved.pid}/root{TOP}/data/input; kill {moved.pid}") == "input"
+    os.unlink(ONLY_AT_HOME)
+
+
+def bare():
+    """The destination has neither numpy nor a compiler."""
+    prepare()
+    hidden = "/usr/lib/python3/dist-packages/numpy /usr/bin/make /usr/bin/cc /usr/bin/gcc /usr/libexec/gcc /usr/include"
+    run(1, f"for path in {hidden}; do mv $path $path.away; done")
+    try:
+        run(0, f"{' '.join(NOBODY)} python3 -m venv --without-pip --system-site-packages {TOP}/venv")
+        for n in range(4):
+            (SOURCES / f"f{n}.c").write_text(f"#include <stdint.h>\nint32_t f{n}(void) {{ return {n}; }}\n")
+        (SOURCES / "main.c").write_text("int f0(), f1(), f2(), f3(); int main() { return f0() + f1() + f2() + f3(); }\n")
+        (SOURCES / "Makefile").write_text("main: main.o f0.o f1.o f2.o f3.o\n")
+        job = Evaluator(SOURCES, python=[f"{TOP}/venv/bin/python"])
+        job("import numpy; numbers = numpy.arange(9.0)")
+        job.move(1, *TIES)
+        job("import numpy.fft; numpy.savetxt('../results/sum', numpy.fft.fft(numbers).real[:1], '%d')")
+        job("subprocess.call(['make', '-s', '-j4'])", 0)
+        job.end()
+    finally:
+        run(1, f"for path in {hidden}; do mv $path.away $path; done")
+    assert (TOP / "project/results/sum").read_text() == "36\n" and subprocess.call(SOURCES / "main") == 6
+    os.unlink(ONLY_AT_HOME)
+
+
+def reboot():
+    """The home node is the second host, since this script runs on the first."""
+    work = "n=0; until test -e stop; do n=$((n + 1)); read x <next-input; echo $n $x >>log; mkdir d$n; rmdir d$n; done; echo done $(uname -n)"
+    run(1, f"mkdir -p {TOP}; cd {TOP}; echo input >next-input; echo '{work}' >work; chown -R 1000 .")
+    start = f"cd {TOP}; setsid setpriv --reuid=1000 --regid=1000 --clear-groups sh -e work </dev/null >out 2>&1 & echo $!"
+    pid = int(run(1, start))
+
+    def goes_on():
+        count = run(1, f"cat {TOP}/log | wc -l")
+        until(1, f"[ $(wc -l <{TOP}/log) -gt $(({count} + 1)) ] || test -s {TOP}/out")
+        assert run(1, f"cat {TOP}/out") == ""
+
+    until(1, f"test -s {TOP}/log")
+    run(1, f"{TOOL} drain --temporary --pid {pid} --to node1")
+    for number in range(20):
+        goes_on()
+        for verb in ("cut", "restore") if number % 4 < 2 else ("kill", "start"):
+            ask(verb, number % 2)
+    goes_on()
+    ask("stop", 1)
+    run(1, "sync")
+    ask("crash", 1)
+    goes_on()
+    (recalled,) = json.loads(run(1, f"{TOOL} --json undrain --recall"))["recalled"]
+    assert (recalled["pid"], recalled["host"], recalled["failure"]) == (pid, "node1", None), recalled
+    goes_on()
+    run(1, f"touch {TOP}/stop")
+    until(1, f"test -s {TOP}/out")
+    lines = run(1, f"cat {TOP}/log").splitlines()
+    assert run(1, f"cat {TOP}/out") == "done node2" and lines == [f"{n + 1} input" for n in range(len(lines))], lines[-9:]
+
+
+def emigrants():
+    """What is told to leave for good stays if it would lose its working directory."""
+    start = "cd ~user; setsid setpriv --reuid=1000 --regid=1000 --clear-groups sleep 7046 </dev/null >/dev/null 2>&1 & echo $!"
+    pid = int(run(0, start))
+    until(0, f"grep -q ^sleep /proc/{pid}/comm")
+    for command, expected in ((f"drain --copy-files --pid {pid} --to node2", 12), (f"migrate --home=never {pid} node2", 4)):
+        status, text = ask("run", 0, f"{TOOL} {command}")
+        assert status == expected and "directory-lost" in text and "--temporary" in text, text
+    run(0, f"kill {pid}")
+
+
+if __name__ == "__main__":
+    main({"day": day, "onward": onward, "bare": bare, "reboot": reboot, "emigrants": emigrants})
