@@ -11,7 +11,7 @@ pub(crate) fn cases() -> Vec<Case> {
         ("o4_placement: --to-best and drain choose by load, labels and obstacles, and ps and top show it", "cluster_nodes.py placement"),
         ("p8_run: a program runs elsewhere with the caller's terminal, files and exit status, or stays", "cluster_run.py basics"),
         ("p8_make: make -j8 with `pmigctl run` over three hosts builds the same binary", "cluster_run.py make"),
-        ("o3_load: selected jobs spread until the load is even, and those of Slurm or with files in /tmp stay", "cluster_balance.py load"),
+        ("o3_load: selected jobs spread until the load is even, and those of Slurm or with files in /dev/shm stay", "cluster_balance.py load"),
         ("o3_causes: a host sheds a job before it runs out of memory, evicts guests for its owner, and ties draw a job home", "cluster_balance.py causes"),
     ];
     let mut all: Vec<_> = all

@@ -131,8 +131,8 @@ fn inputs(cluster: &Cluster) -> Result<()> {
     told(
         &agents,
         &format!("explain --home=never {pid}"),
-        0,
-        "directory-stays",
+        exit::NOT_MOVABLE,
+        "directory-lost",
     )?;
     let command = format!("migrate --dry-run --copy-files {pid} node2");
     let text = told(&agents, &command, 0, "directory-copied")?;
@@ -262,15 +262,15 @@ fn limits(cluster: &Cluster) -> Result<()> {
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     node1.run_ok(&format!("mkdir {HUGE}; cd {HUGE}; seq 10000 | xargs touch"))?;
     node2.run_ok(&format!("mkdir {HUGE}"))?;
-    for (directory, reason) in [
-        ("/", "a system directory"),
-        ("/tmp", "a scratch directory"),
-        ("/root", "a whole home directory"),
-        (HUGE, "over the limit"),
+    for (directory, reason, status) in [
+        ("/", "a system directory", 0),
+        ("/tmp", "a scratch directory", exit::NOT_MOVABLE),
+        ("/root", "a whole home directory", exit::NOT_MOVABLE),
+        (HUGE, "over the limit", 0),
     ] {
         let pid = idle(node1, directory)?.pid;
         let command = format!("migrate --dry-run --copy-files {pid} node2");
-        let text = told(&agents, &command, 0, "directory-not-copied")?;
+        let text = told(&agents, &command, status, "directory-not-copied")?;
         ensure!(text.contains(&format!("{directory} ({reason}")), "{text}");
         node1.run_ok(&format!("kill {pid}"))?;
     }

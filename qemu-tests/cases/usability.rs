@@ -93,9 +93,9 @@ fn texts(cluster: &Cluster) -> Result<()> {
         let lines: Vec<&str> = text.lines().skip(1).collect();
         let is_right = matches!(
             lines.as_slice(),
-            ["Refusals:", refusal, remedy, rest @ ..]
-                if refusal.contains("/var/tmp/only-here")
-                    && remedy.starts_with("    → ")
+            ["Refusals:", lost, remedy, missing, second, rest @ ..]
+                if [lost, missing].iter().all(|line| line.contains("/var/tmp/only-here"))
+                    && [remedy, second].iter().all(|line| line.starts_with("    → "))
                     && rest.first().is_none_or(|title| *title == "Notes:")
         );
         ensure!(

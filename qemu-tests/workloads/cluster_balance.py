@@ -39,7 +39,7 @@ def load():
     wait_for_cluster()
     # On one CPU, so that the guests leave the machine some time.
     work = "exec taskset 1 sha1sum /dev/zero"
-    jobs = [spawn(script) for script in (f"{work} >/tmp/balanced", f"SLURM_JOB_ID=1 {work}", work, work)]
+    jobs = [spawn(script) for script in (f"{work} >/dev/shm/balanced", f"SLURM_JOB_ID=1 {work}", work, work)]
     roots = start(0, work.removeprefix("exec "))
     poll(lambda: offers(1)["node1"]["load"] >= 5, "the load")
     assert "balancing is off" in run(0, f"{TOOL} balance --dry-run")
@@ -60,7 +60,7 @@ def load():
     for job in jobs:
         job.terminate()
         assert job.wait() == -signal.SIGTERM
-    os.unlink("/tmp/balanced")
+    os.unlink("/dev/shm/balanced")
 
 
 def grow(available):
