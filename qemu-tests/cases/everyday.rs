@@ -50,9 +50,10 @@ fn round_trip(
     let log = || cluster.guest(0).get_text(LOG).unwrap_or_default();
     for (from, to) in [(0, 1), (1, 0)] {
         agents.migrate(from, pid, to).with_context(log)?;
-        cluster
-            .guest(from)
-            .wait_until(20, &format!("[ ! -d /proc/{pid} ]"))?;
+        cluster.guest(from).wait_until(
+            20,
+            &format!("[ ! -d /proc/{pid} ] || readlink /proc/{pid}/exe | grep -q pmig-relay"),
+        )?;
         check(cluster.guest(to)).with_context(log)?;
     }
     Ok(())
@@ -94,7 +95,9 @@ fn compressors(cluster: &Cluster) -> Result<()> {
             60,
             &format!("[ $(wc -l </shared/counts) -gt $(({before} + 1)) ]"),
         )?;
-        guest.run_ok("grep -qx kept /tmp/tmp.*").map(drop)
+        guest
+            .run_ok("grep -qx kept /proc/$(pgrep -x xz)/root/tmp/tmp.*")
+            .map(drop)
     };
     goes_on(node1)?;
     round_trip(cluster, &agents, pid, |guest| {

@@ -125,6 +125,8 @@ pub(crate) fn cases() -> Vec<Case> {
             "home_files.py wal",
         )
         .guests(3),
+        case("visitor_stays_visible: ps and pkill at home find the children of a script, on a third host too", "home_view.py visible").guests(3),
+        case("killed_visitor_frees_its_locks: also while its host is unreachable", "home_view.py killed"),
         case(
             "visitor_sees_its_home_node: its files, programs, services and processes, and its listeners are reached from there",
             "home_view.py day",
@@ -143,6 +145,10 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .spoils()
         .timeout(900),
+        case(
+            "visitor_waits_after_a_crash: its paths do not become the destination's when its file server is killed",
+            "home_view.py crash",
+        ),
         case(
             "emigrant_keeps_its_working_directory: a drain and --home=never refuse it otherwise", "home_view.py emigrants").shares_agents(),
         case(

@@ -125,7 +125,7 @@ fn users(cluster: &Cluster) -> Result<()> {
     refuses(
         node1,
         "alice",
-        &placed.pid.to_string(),
+        &format!("--home=never {}", placed.pid),
         (exit::NOT_MOVABLE, "\"user-place\""),
     )?;
     placed.finish(node1)?;

@@ -54,11 +54,12 @@ def linked(child, moved):
     return child, moved
 
 
-def goes_on(moved):
-    """Checks that it has outlived its relay, and ends it."""
-    until(1, 'test -z "$(ls /var/lib/pmig/ties)"')
+def goes_on(moved, has_view=True):
+    """Checks that it has outlived its relay, and ends it. Only `sever` takes its view."""
+    wait_for(lambda: [one["ties"] for one in relays(1)] == ([["files"]] if has_view else []), "the end of the relay")
     moved.wait_for_state("S")
     run(1, f"kill {moved.pid}")
+    until(1, 'test -z "$(ls /var/lib/pmig/ties)"')
 
 
 def crash(pid):
@@ -82,7 +83,7 @@ def ends():
     events.kill()
     events.wait()
     run(0, f"{TOOL} sever {child.pid}")
-    goes_on(moved)
+    goes_on(moved, has_view=False)
     assert child.poll() is None
     child.terminate()
     assert child.wait() == -signal.SIGTERM

@@ -142,9 +142,10 @@ def shutdown():
         if is_deputy_late:
             # The deputy asks it about each signal.
             os.kill(witness, signal.SIGSTOP)
-        # Both get it at once, as from kill(-1).
+        # All get it at once, as from kill(-1).
         os.kill(agent, signal.SIGSTOP)
         child.terminate()
+        run(0, "pkill -x pmig-export; while pgrep -r RSD -x pmig-export; do sleep 0.1; done")
         os.kill(agent, signal.SIGTERM)
         os.kill(agent, signal.SIGCONT)
         assert child.wait(PATIENCE) == -signal.SIGTERM

@@ -147,7 +147,7 @@ def attach():
     terminal.type("one\n")
     terminal.expect("got one on node2")
     (relay,) = json.loads(run(0, f"{TOOL} --json ties"))["relays"]
-    assert relay == {"pid": moved.home_pid, "is_home": True, "peer": "node2", "connected": True, "ties": list(TIES)}
+    assert relay == {"pid": moved.home_pid, "is_home": True, "peer": "node2", "connected": True, "ties": [*TIES, "files"]}, relay
     assert "still relayed" in ask("run", 1, f"script -qec '{TOOL} attach {moved.pid}' /dev/null")[1]
     run(0, f"{TOOL} sever {moved.home_pid}")
     until(1, 'test -z "$(ls /var/lib/pmig/ties)"')

@@ -38,6 +38,10 @@ def serve(family, address):
     return server
 
 
+def is_locked(path):
+    return subprocess.call(["flock", "-n", path, "true"]) == 1
+
+
 def day(by_user=0):
     """A job of a user with files, services and other processes on its host, which root or he himself migrates."""
     prepare()
@@ -77,6 +81,10 @@ def day(by_user=0):
     assert other.wait(PATIENCE) == -signal.SIGUSR1
     job(f"os.kill({other.pid}, 0)", "ESRCH")
     job("os.kill(1, 0)", "EPERM")
+    job("fcntl.flock(inner := os.open('.', os.O_RDONLY), fcntl.LOCK_EX)")
+    assert is_locked(SOURCES)
+    job("os.close(inner)")
+    wait_for(lambda: not is_locked(SOURCES), "the unlock")
     assert run(1, f"test ! -e {TOP} && test ! -e /tmp/quick.out && echo clean") == "clean"
 
     job.prefix = ""
@@ -92,6 +100,7 @@ def onward():
     prepare()
     (TOP / "closed").mkdir(0o700)
     with (TOP / "closed/log").open("ab") as log:
+        os.fchmod(log.fileno(), 0o600)
         job = Evaluator(SOURCES, pass_fds=[log.fileno()])
         number = log.fileno()
     job("import ctypes; libc = ctypes.CDLL(None); assert libc.prctl(38, 1, 0, 0, 0) == 0")
@@ -99,9 +108,11 @@ def onward():
     job("code = ctypes.create_string_buffer(struct.pack('HBBI' * 4, 0x20, 0, 0, 0, 0x15, 0, 1, 162, 6, 0, 0, 0x50021, 6, 0, 0, 0x7FFF0000))")
     job("libc.prctl(22, 2, struct.pack('HP', 4, ctypes.addressof(code)))", 0)
     job(f"program = open('{ONLY_AT_HOME}', 'rb'); mapped = mmap.mmap(program.fileno(), 0, prot=mmap.PROT_READ)")
+    job("fcntl.flock(os.open('..', os.O_RDONLY), fcntl.LOCK_EX)")
     with serve(socket.AF_INET, ("127.0.0.1", 0)) as server:
         for host in (1, 2):
             job.move(host, *TIES)
+            assert is_locked(TOP / "project")
             job(f"libc.syscall(162), mapped[1:4], os.write({number}, b'{host}'), os.fsync({number})", (-1, b"ELF", 1, None))
             job(f"open('{TOP}/closed/log')", "EACCES")
             job(f"socket.create_connection({server.getsockname()}).close(); _ = open('../results/{host}', 'w')")
@@ -125,6 +136,52 @@ def onward():
     moved.options = "--home=always"
     moved.move(1, "files")
     assert run(1, f"cat /proc/{moved.pid}/root{TOP}/data/input; kill {moved.pid}") == "input"
+    os.unlink(ONLY_AT_HOME)
+
+
+def visible():
+    """The children of a script are found and signalled at home, and have their PIDs again when they come back."""
+    prepare()
+    script = "for n in 1 2 3; do (sleep 705$n; echo $? $(uname -n) >>statuses) & done; wait"
+    child = subprocess.Popen([*NOBODY, "sh", "-c", script], cwd=SOURCES, stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    shown = "ps -U nobody -o pid=,user=,comm=,args= | grep ' sleep 705.$'"
+
+    def shows(count):
+        wait_for(lambda: len(ask("run", 0, shown)[1].splitlines()) == count, f"{count} processes")
+        return run(0, shown).splitlines()
+
+    def ends(number, option, status):
+        run(0, f"{' '.join(NOBODY)} pkill {option} -fx 'sleep 705{number}'")
+        until(0, f'grep -qx "{status}" {SOURCES}/statuses')
+
+    before = shows(3)
+    moved = Moved(child.pid).move(1, "parent")
+    assert shows(3) == before
+    ends(1, "", "143 node2")
+    moved.move(2, "parent")
+    for name, state in (("STOP", "T"), ("CONT", "S")):
+        run(0, f"pkill -{name} -fx 'sleep 7052'")
+        until(2, f'pgrep -r {state} -fx "sleep 7052"')
+    ends(2, "-KILL", "137 node3")
+    last = shows(1)
+    moved.come_home()
+    assert shows(1) == last and last[0].split() in [line.split() for line in before]
+    ends(3, "", "143 node1")
+    assert child.wait(PATIENCE) == 0
+    os.unlink(ONLY_AT_HOME)
+
+
+def killed():
+    """The user kills a job whose host is unreachable."""
+    prepare()
+    job = Evaluator(SOURCES).move(1, *TIES)
+    job("fcntl.flock(lock := open('lock', 'w'), fcntl.LOCK_EX)")
+    ask("cut", 1)
+    assert is_locked(SOURCES / "lock")
+    job.child.kill()
+    wait_for(lambda: not is_locked(SOURCES / "lock"), "the unlock")
+    ask("restore", 1)
+    job.wait_for_end()
     os.unlink(ONLY_AT_HOME)
 
 
@@ -183,6 +240,22 @@ def reboot():
     assert run(1, f"cat {TOP}/out") == "done node2" and lines == [f"{n + 1} input" for n in range(len(lines))], lines[-9:]
 
 
+def crash():
+    """A job whose file server has crashed does not take the destination's paths for its own."""
+    prepare()
+    run(1, f"mkdir -p {SOURCES}; chown 65534 {SOURCES}")
+    job = Evaluator(SOURCES).move(1, *TIES)
+    run(0, "pkill -KILL -x pmig-export")
+    job.tell("open('result', 'w').write('late')")
+    for host in (0, 1):
+        until(host, f'{TOOL} ties | grep -q "file access waits"')
+    run(1, f"test ! -e {SOURCES}/result && grep -q fuse_ /proc/{job.pid}/stack")
+    job.child.kill()
+    job.wait_for_end()
+    run(1, f"rm -r {TOP}")
+    os.unlink(ONLY_AT_HOME)
+
+
 def emigrants():
     """What is told to leave for good stays if it would lose its working directory."""
     start = "cd ~user; setsid setpriv --reuid=1000 --regid=1000 --clear-groups sleep 7046 </dev/null >/dev/null 2>&1 & echo $!"
@@ -195,4 +268,4 @@ def emigrants():
 
 
 if __name__ == "__main__":
-    main({"day": day, "onward": onward, "bare": bare, "reboot": reboot, "emigrants": emigrants})
+    main({"day": day, "onward": onward, "visible": visible, "killed": killed, "bare": bare, "crash": crash, "reboot": reboot, "emigrants": emigrants})

@@ -27,6 +27,7 @@ fn main() -> Result<ExitCode, Box<dyn std::error::Error>> {
         link: link::Link::default(),
         view: None,
         is_confined: false,
+        etc: None,
         pids: Vec::new(),
     });
     let status = rig.shell(&rig.away, command).status()?;

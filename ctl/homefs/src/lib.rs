@@ -20,6 +20,7 @@ mod protocol;
 mod released;
 mod server;
 mod sockets;
+mod stand_in;
 mod store;
 
 use pmig_relay::files::FilesSetup;
@@ -36,6 +37,7 @@ pub fn run(mailbox: Mailbox, setup: FilesSetup, mut files: Vec<OwnedFd>) -> io::
         FilesSetup::Server(user) => server::run(&mailbox, (user, false), files, last),
         FilesSetup::ViewServer(user) => server::run(&mailbox, (user, true), files, last),
         FilesSetup::Resumed(suspended) => server::resume(&mailbox, suspended, last),
+        FilesSetup::StandIn(own) => stand_in::run(own, last),
         FilesSetup::Client(setup) => client::run(&mailbox, setup, None, files, last),
         FilesSetup::View(setup, view) => {
             let fill_in = files.pop().ok_or(io::ErrorKind::InvalidData)?;

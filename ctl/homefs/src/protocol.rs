@@ -184,6 +184,8 @@ pub(crate) enum SocketRequest {
         signal: i32,
         user: FileUser,
     },
+    /// sync(2)
+    Sync,
 }
 
 /// An operation on the locks of one owner.
@@ -262,6 +264,9 @@ pub(crate) enum Request {
     /// Like [`Self::List`] without an open. The answer has a byte unless those entries are the last.
     Names(Place, u64),
     Socket(SocketRequest),
+    SyncFs(Handle),
+    /// The processes of the client that are alive, of those that it has restored.
+    Members(Vec<u32>),
 }
 
 impl Request {
@@ -285,6 +290,7 @@ impl Request {
             | Self::Write(handle, _)
             | Self::List(handle, _)
             | Self::Sync(handle, _)
+            | Self::SyncFs(handle)
             | Self::Allocate(handle, ..)
             | Self::Lock(Lock { handle, .. })
             | Self::Flush(handle, _)
@@ -382,6 +388,10 @@ pub(crate) enum Outcome {
         channel: ChannelId,
         peer_ids: [u32; 2],
     },
+    /// The sockets of [`New::Socket`] are gone with a reboot.
+    Unbound,
+    /// The stand-in of one of the [`Request::Members`] has got this signal.
+    Signal(u32, i32),
 }
 
 impl Outcome {

@@ -11,6 +11,7 @@ use crate::datagram;
 use crate::frame::Kind;
 use crate::message::Event;
 use crate::message::Message;
+use crate::passing;
 use crate::passing::Passing;
 use crate::spec::ChannelSpec;
 use crate::spec::Endpoint;
@@ -374,6 +375,9 @@ impl Channel {
                 }
                 Endpoint::Pipe { .. } | Endpoint::Terminal { .. } => {
                     nix::unistd::write(&self.fd, rest)?
+                }
+                Endpoint::Unix { .. } if self.passing.sender.is_some() => {
+                    passing::send_for(self.passing.sender, &self.fd, rest, &[]).map_err(errno)?
                 }
                 _ => socket::send(self.fd.as_raw_fd(), rest, flags)?,
             };

@@ -50,8 +50,9 @@ impl ChannelSet {
         }
     }
 
-    /// Adds a connected unix or TCP socket that no other process has.
-    pub fn add_socket(&mut self, id: ChannelId, fd: OwnedFd) -> io::Result<()> {
+    /// Adds a connected unix or TCP socket that no other process has. `sender` are the IDs of the process at the other
+    /// end of the channel.
+    pub fn add_socket(&mut self, id: ChannelId, fd: OwnedFd, sender: [u32; 2]) -> io::Result<()> {
         let option = |name| net::number_option(fd.as_fd(), (libc::SOL_SOCKET, name));
         let (endpoint, fd) = if option(libc::SO_DOMAIN)? == libc::AF_UNIX {
             let peer = socket::getsockopt(&fd, sockopt::PeerCredentials)?;
@@ -78,8 +79,9 @@ impl ChannelSet {
             endpoint,
             is_shared,
         };
-        self.all
-            .insert(id, Channel::new(spec, self.side, fd, Flow::default()));
+        let mut channel = Channel::new(spec, self.side, fd, Flow::default());
+        channel.passing.sender = Some(sender);
+        self.all.insert(id, channel);
         Ok(())
     }
 

@@ -31,6 +31,25 @@ pub enum FilesSetup {
     ViewServer(FileUser),
     /// It comes with the root directory.
     Resumed(Suspended),
+    /// It comes with a socket for its signals.
+    StandIn(StandIn),
+}
+
+/// A migrated process, as its home node goes on showing it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandIn {
+    /// The PID that it knows itself by.
+    pub pid: u32,
+    /// The PID that the home node knows it by.
+    pub host_pid: u32,
+    /// Its `comm`.
+    pub name: Vec<u8>,
+    /// As in `/proc/PID/cmdline`.
+    pub arguments: Vec<u8>,
+    /// The real and the effective UID.
+    pub uids: [u32; 2],
+    /// The GID.
+    pub gid: u32,
 }
 
 /// The server of a view while its host reboots.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The seccomp filter of a view. It hands `connect`, `listen`, and `kill` for the home node's processes to the client.
+//! The seccomp filter of a view. It hands the client the calls that concern the home node and that FUSE does not see.
 //!
 //! The module leaves it out of a capture, and restores a process's own filters on top of it.
 
@@ -7,6 +7,14 @@ use pmig_wire::seccomp::VIEW_MARK;
 
 /// The most PIDs. Each takes two of `BPF_MAXINSNS`.
 pub const MAX_PIDS: usize = 2000;
+/// The calls that it hands over whatever their arguments are.
+const ALWAYS: [i64; 5] = [
+    libc::SYS_connect,
+    libc::SYS_listen,
+    libc::SYS_flock,
+    libc::SYS_syncfs,
+    libc::SYS_sync,
+];
 /// `AUDIT_ARCH_X86_64`
 const ARCHITECTURE: u32 = 0xc000_003e;
 /// Offsets in `struct seccomp_data`.
@@ -29,15 +37,19 @@ pub fn program(pids: &[u32]) -> Vec<u8> {
         equals(ARCHITECTURE, 1, 0),
         allow,
         load(NUMBER_AT),
-        equals(libc::SYS_connect as u32, 1, 0),
-        equals(libc::SYS_listen as u32, 0, 1),
-        notify,
+    ];
+    all.extend(
+        ALWAYS
+            .into_iter()
+            .flat_map(|call| [equals(call as u32, 0, 1), notify]),
+    );
+    all.extend([
         equals(libc::SYS_kill as u32, 1, 0),
         allow,
         load(FIRST_ARGUMENT_AT),
         (libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K, 0, 1, 1 << 31),
         (libc::BPF_ALU | libc::BPF_NEG, 0, 0, 0),
-    ];
+    ]);
     all.extend(
         pids.iter()
             .take(MAX_PIDS)

@@ -12,6 +12,7 @@
 use crate::doorbell;
 use crate::doorbell::Doorbell;
 use crate::files::Grant;
+use crate::files::StandIn;
 use crate::spec::Origin;
 use crate::spec::Setup;
 use nix::sys::socket::socketpair;
@@ -93,6 +94,14 @@ pub enum Order {
     Intercept,
     /// To the server of a view: answer on the socket that comes with this with a `Result<Suspended, String>`, and exit.
     Suspend,
+    /// To the server of a view: keep these for as long as a client has their processes.
+    StandIns(Vec<StandIn>),
+    /// To the client of a view: these are the [`StandIn::pid`]s of its processes, whose pidfds come with this.
+    Members(Vec<u32>),
+    /// To the server of a view: like [`Self::Yield`], for the PIDs of the stand-ins.
+    YieldPids,
+    /// To the server of a view: release the locks of the clients without a link. Their locked files give `EIO`.
+    DropLocks,
 }
 
 /// Creates a socket pair that keeps the boundaries of messages.

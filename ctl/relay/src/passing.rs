@@ -38,6 +38,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
@@ -57,6 +58,40 @@ pub(crate) struct Passing {
     queued: VecDeque<(u64, Files)>,
     /// The new channels, until their set takes them.
     pub(crate) channels: Vec<Channel>,
+    /// The UID and GID of the process at the other end of a unix socket, if the relay's own must not show.
+    pub(crate) sender: Option<[u32; 2]>,
+}
+
+/// Runs `work` with these effective IDs. The real UID must be 0.
+fn as_user<T>([uid, gid]: [u32; 2], work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let own = (
+        nix::unistd::geteuid().as_raw(),
+        nix::unistd::getegid().as_raw(),
+    );
+    if own == (uid, gid) {
+        return work();
+    }
+    let set = |(uid, gid)| {
+        process::set_thread_effective_ids(0, nix::unistd::getegid().as_raw())?;
+        process::set_thread_effective_ids(uid, gid)
+    };
+    let result = set((uid, gid)).and_then(|()| work());
+    if set(own).is_err() {
+        // Nothing else may run with those rights.
+        std::process::abort();
+    }
+    result
+}
+
+/// Sends on a unix socket.
+pub(crate) fn send_for(
+    sender: Option<[u32; 2]>,
+    socket: &OwnedFd,
+    data: &[u8],
+    files: &[BorrowedFd<'_>],
+) -> io::Result<usize> {
+    let send = || rights::send_as(socket.as_fd(), data, files, sender);
+    sender.map_or_else(send, |ids| as_user(ids, send))
 }
 
 impl Passing {
@@ -112,7 +147,7 @@ impl Passing {
         if let Some(filler) = &filler {
             all.resize(rights::MAX_FILES, filler.as_fd());
         }
-        let sent = rights::send_some(socket.as_fd(), data, &all);
+        let sent = send_for(self.sender, socket, data, &all);
         if sent.is_ok() {
             self.queued.pop_front();
         }
@@ -226,6 +261,7 @@ impl Channel {
             let mut channel = Channel::new(spec, self.side, fd, Flow::default());
             // Both ends of a pipe have one inode.
             channel.identity = fstat(&channel.fd).ok().map(|own| own.st_ino);
+            channel.passing.sender = self.passing.sender;
             self.passing.channels.push(channel);
         }
         if !is_whole {
@@ -247,6 +283,7 @@ impl Channel {
             (Some(spec), Some((own, theirs))) => {
                 let mut channel = Channel::new(spec, self.side, own, Flow::default());
                 channel.identity = fstat(&theirs).ok().map(|own| own.st_ino);
+                channel.passing.sender = self.passing.sender;
                 self.passing.channels.push(channel);
                 Some(theirs)
             }
@@ -263,12 +300,14 @@ impl Channel {
 
     /// Creates files as the peer of this socket. A socket of the proxy, which is root, would vouch for root.
     fn as_peer<T>(&self, create: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-        if self.side == Side::Home {
-            return create();
-        }
-        let peer = socket::getsockopt(&self.fd, sockopt::PeerCredentials)?;
-        let made =
-            process::set_thread_effective_ids(peer.uid(), peer.gid()).and_then(|()| create());
-        process::set_thread_effective_ids(0, 0).and(made)
+        let ids = match self.passing.sender {
+            Some(ids) => ids,
+            None if self.side == Side::Home => return create(),
+            None => {
+                let peer = socket::getsockopt(&self.fd, sockopt::PeerCredentials)?;
+                [peer.uid(), peer.gid()]
+            }
+        };
+        as_user(ids, create)
     }
 }

@@ -19,6 +19,7 @@ use pmig_sys::procfs::stat::Stat;
 use pmig_sys::procfs::status::Status;
 use pmig_wire::netlink::DEPUTY_VARIABLE;
 use std::ffi::CStr;
+use std::ffi::CString;
 use std::fs;
 use std::fs::File;
 use std::fs::Permissions;
@@ -165,6 +166,24 @@ impl Spawned {
             _ => Err(io::Error::other("it does not start")),
         }
     }
+}
+
+/// Executes this program again with this PID and these arguments, which are separated by NUL. Fails with `EEXIST` if the PID is
+/// in use. It does not wait.
+pub fn spawn_as(pid: u32, arguments: &[u8], setup: FilesSetup, file: OwnedFd) -> io::Result<()> {
+    let (own, theirs) = mailbox::pair()?;
+    mailbox::send(
+        own.as_fd(),
+        &Setup::Files(setup),
+        &[own.as_fd(), file.as_fd()],
+    )?;
+    let arguments = arguments.split(|byte| *byte == 0).map(CString::new);
+    let lists = [
+        &arguments.collect::<Result<Vec<_>, _>>()?[..],
+        &[CString::new(format!("{DEPUTY_VARIABLE}=0"))?],
+    ];
+    let program = CString::new(procfs::path::of(procfs::path::SELF, "exe"))?;
+    pmig_sys::job::spawn_with_pid(pid, &program, lists, theirs.as_fd())
 }
 
 /// Returns the device of a new FUSE file system, and a detached mount.

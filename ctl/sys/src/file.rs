@@ -531,6 +531,23 @@ pub fn homefs_locks(file: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
     check_errno(result.into()).map(|_| answer)
 }
 
+/// The ioctls that do `flock` with this operation and `LOCK_NB`, and `syncfs`, on the home node.
+pub const HOMEFS_FLOCK: u32 = nix::request_code_write!(0xf7, 0x6d, size_of::<i32>()) as u32;
+/// See [`HOMEFS_FLOCK`].
+pub const HOMEFS_SYNCFS: u32 = nix::request_code_write!(0xf7, 0x6e, size_of::<i32>()) as u32;
+
+/// Makes one of those two.
+pub fn homefs_call(file: BorrowedFd<'_>, command: u32, argument: i32) -> io::Result<()> {
+    if ![HOMEFS_FLOCK, HOMEFS_SYNCFS].contains(&command) {
+        return Err(io::ErrorKind::InvalidInput.into());
+    }
+    // SAFETY: both commands only read an `int`.
+    check_errno(
+        unsafe { libc::ioctl(file.as_raw_fd(), command.into(), &raw const argument) }.into(),
+    )
+    .map(drop)
+}
+
 /// Flushes an open file's data and metadata to storage.
 pub fn sync(file: BorrowedFd<'_>) -> io::Result<()> {
     // SAFETY: no pointer is passed.

@@ -5,8 +5,11 @@
 use crate::check_errno;
 use crate::procfs::tasks;
 use nix::sys::signal::SigSet;
+use nix::sys::signal::SigmaskHow;
 use nix::sys::signalfd::SfdFlags;
 use nix::sys::signalfd::SignalFd;
+use std::ffi::CStr;
+use std::ffi::CString;
 use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::AsRawFd;
@@ -135,6 +138,45 @@ pub fn has_children() -> bool {
 /// Returns whether a child has the PID `id`, or with `is_group` is in the process group `id`.
 pub fn has_child(id: u32, is_group: bool) -> bool {
     id != 0 && finds_child(if is_group { libc::P_PGID } else { libc::P_PID }, id)
+}
+
+/// Executes `program` in a child with this PID, a session of its own, all signals blocked, and `input` as its stdin. Fails
+/// with `EEXIST` if the PID is in use. A child that cannot execute it exits with 127.
+pub fn spawn_with_pid(
+    pid: u32,
+    program: &CStr,
+    lists: [&[CString]; 2],
+    input: BorrowedFd<'_>,
+) -> io::Result<()> {
+    let [arguments, environment] = lists.map(|all| {
+        all.iter()
+            .map(|one| one.as_ptr())
+            .chain([ptr::null()])
+            .collect::<Vec<_>>()
+    });
+    // SAFETY: it consists of integers.
+    let mut how: libc::clone_args = unsafe { std::mem::zeroed() };
+    (how.exit_signal, how.set_tid, how.set_tid_size) =
+        (libc::SIGCHLD as u64, &raw const pid as u64, 1);
+    let usual = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    // SAFETY: `how` and `pid` outlive the call. The child has a copy of the memory, makes only async-signal-safe calls with
+    // the null-terminated lists above, and never returns.
+    let result = unsafe {
+        let result = libc::syscall(
+            libc::SYS_clone3,
+            &raw const how,
+            size_of::<libc::clone_args>(),
+        );
+        if result == 0 {
+            libc::setsid();
+            libc::dup2(input.as_raw_fd(), libc::STDIN_FILENO);
+            libc::execve(program.as_ptr(), arguments.as_ptr(), environment.as_ptr());
+            libc::_exit(127);
+        }
+        check_errno(result)
+    };
+    usual.thread_set_mask()?;
+    result.map(drop)
 }
 
 /// Proof that this process has one thread, and no file descriptor that a value owns.

@@ -57,6 +57,28 @@ impl FileSystem {
         Ok(Self(unsafe { OwnedFd::from_raw_fd(fd as i32) }))
     }
 
+    /// Frees the unused dentries of the overlayfs without an upper layer that is mounted at `path` (`reconfigure_super()`).
+    /// Fails with `EINVAL` for anything else.
+    pub fn drop_dentries(path: &CStr) -> io::Result<()> {
+        const RECONFIGURE: u32 = general::fsconfig_command::FSCONFIG_CMD_RECONFIGURE as u32;
+        let flags = general::FSPICK_CLOEXEC
+            | general::FSPICK_SYMLINK_NOFOLLOW
+            | general::FSPICK_NO_AUTOMOUNT;
+        // SAFETY: the path is NUL-terminated and outlives the call.
+        let fd = check_errno(unsafe {
+            libc::syscall(libc::SYS_fspick, libc::AT_FDCWD, path.as_ptr(), flags)
+        })?;
+        // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
+        let system = Self(unsafe { OwnedFd::from_raw_fd(fd as i32) });
+        let own = nix::sys::statfs::statfs(path)?;
+        let is_read_only = own.flags().contains(nix::sys::statvfs::FsFlags::ST_RDONLY);
+        if own.filesystem_type() != nix::sys::statfs::OVERLAYFS_SUPER_MAGIC || !is_read_only {
+            return Err(io::Error::from_raw_os_error(libc::EINVAL));
+        }
+        system.set("ro")?;
+        system.fsconfig(RECONFIGURE, [None, None], 0)
+    }
+
     fn fsconfig(&self, command: u32, texts: [Option<&CStr>; 2], number: i32) -> io::Result<()> {
         let [key, value] = texts.map(|text| text.map_or(std::ptr::null(), CStr::as_ptr));
         let system = self.0.as_raw_fd();

@@ -24,6 +24,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_relay::mailbox::Order;
 use pmig_relay::program::Spawned;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::compat::facts::HostClocks;
@@ -167,8 +168,8 @@ pub(crate) struct HostDestination {
     /// The client of their served directories, before and after it is linked.
     pub(crate) homefs_client: Option<Spawned>,
     pub(crate) linked_client: Option<LinkedClient>,
-    /// On their home node: keeps the addresses of their listeners free.
-    pub(crate) yielded: Option<OwnedFd>,
+    /// On their home node: keeps their PIDs and the addresses of their listeners free.
+    pub(crate) yielded: Vec<OwnedFd>,
     pub(crate) options: SpawnOptions,
     pub(crate) allowance: Allowance,
     /// The page streams. Dropped before the vessels, whose memory they may hold.
@@ -271,7 +272,8 @@ impl Destination for HostDestination {
 
     fn build_with(&mut self, captured: &Captured, ask: Ask<'_>) -> Result<(), Failure> {
         let mut tree = allowed_tree(&captured.records, &self.allowance, self.migration)?;
-        self.yielded = self.machine.yield_listeners(&tree)?;
+        self.yielded
+            .extend(self.machine.yield_to_homecoming(&tree, &Order::Yield)?);
         // What is mounted was decided from the survey.
         tree.homefs = self.tree.homefs.clone();
         self.machine.return_listeners(&mut tree)?;
@@ -546,7 +548,11 @@ impl Destination for HostDestination {
             if let Some((client, table)) =
                 self.linked_client.as_ref().zip(self.machine.ties.as_ref())
             {
-                client.keep(table, pid)?;
+                let all = self.tree.processes.iter().enumerate();
+                let members: Vec<_> = all
+                    .filter_map(|(index, image)| Some((image.pid(), restorer.pid(index)?)))
+                    .collect();
+                client.keep(table, pid, &members)?;
             }
             let Some((proxy, image)) = proxy.as_ref().zip(self.tree.ties.image.as_ref()) else {
                 return Ok(());

@@ -38,6 +38,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_proto::Target;
+use pmig_relay::mailbox::Order;
 use pmig_state::authz::user::User;
 use pmig_state::capture;
 use pmig_state::capture::leftovers::Leftovers;
@@ -156,7 +157,7 @@ impl Machine for HostMachine {
             return Ok(reports(&all));
         }
         all.extend(prepare_service(&mut tree)?);
-        let _yielded = self.yield_listeners(&tree)?;
+        let _yielded = self.yield_to_homecoming(&tree, &Order::Yield)?;
         all.extend(self.decide_homefs(&mut tree, false));
         self.return_listeners(&mut tree)?;
         let mut findings = restorer::check_mounts(&tree);
@@ -212,6 +213,7 @@ impl Machine for HostMachine {
         allowance: &Allowance,
     ) -> Result<Box<dyn Destination>, Failure> {
         let mut tree = allowed_tree(survey, allowance, migration)?;
+        let pids = self.yield_to_homecoming(&tree, &Order::YieldPids)?;
         self.decide_homefs(&mut tree, allowance.unprivileged.is_some());
         self.return_listeners(&mut tree)?;
         let mounted = tree
@@ -279,7 +281,7 @@ impl Machine for HostMachine {
             source: None,
             homefs_client,
             linked_client: None,
-            yielded: None,
+            yielded: Vec::from_iter(pids),
             private_copies: None,
             allowance: allowance.clone(),
             vessels,
@@ -423,10 +425,17 @@ impl HostMachine {
         }))
     }
 
-    /// See [`ties::homefs::yield_listeners`].
-    pub(super) fn yield_listeners(&self, tree: &Tree) -> Result<Option<OwnedFd>, Failure> {
-        let yielded =
-            ties::homefs::yield_listeners(self.ties.as_deref(), tree.homefs.image.as_ref());
+    /// See [`ties::homefs::yield_to_homecoming`].
+    pub(super) fn yield_to_homecoming(
+        &self,
+        tree: &Tree,
+        order: &Order,
+    ) -> Result<Option<OwnedFd>, Failure> {
+        let yielded = ties::homefs::yield_to_homecoming(
+            self.ties.as_deref(),
+            tree.homefs.image.as_ref(),
+            order,
+        );
         yielded.map_err(pmig_proto::system_error("the file server"))
     }
 

@@ -87,6 +87,23 @@ fn set_timeouts(connection: &dyn Connection) -> io::Result<()> {
     connection.set_write_timeout(Some(SILENCE_LIMIT))
 }
 
+/// Tells a caller why it gets no link, and keeps it for a while: it would call again at once. Returns whether it has said
+/// its last word.
+pub(super) fn turn_away(mut connection: Box<dyn Connection>, notice: &Notice) -> io::Result<bool> {
+    set_timeouts(connection.as_ref())?;
+    connection.write_all(Frame::of(notice).bytes())?;
+    let (deadline, mut input) = (Instant::now() + PING_INTERVAL, BufReader::new(connection));
+    while Instant::now() < deadline {
+        if is_last_word(&Frame::read(&mut input)?) {
+            return input
+                .get_mut()
+                .write_all(Frame::of(&Notice::Done).bytes())
+                .map(|()| true);
+        }
+    }
+    Ok(false)
+}
+
 /// Sends the last word of a local end that is gone, and waits for that of the other.
 pub(super) fn part(mut connection: Box<dyn Connection>, notice: &Notice) -> io::Result<()> {
     set_timeouts(connection.as_ref())?;

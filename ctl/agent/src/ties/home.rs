@@ -5,6 +5,7 @@ use crate::agent::Agent;
 use crate::process::Process;
 use crate::ties::carrier;
 use crate::ties::carrier::Carrier;
+use crate::ties::homefs;
 use crate::ties::liveness;
 use crate::ties::liveness::Liveness;
 use crate::ties::record::Key;
@@ -46,6 +47,8 @@ const WITNESS_LIMIT: Duration = Duration::from_secs(5);
 const FLUSH_LIMIT: Duration = Duration::from_secs(10);
 /// How much later than a deputy the agent may notice the signal of a shutdown.
 const SHUTDOWN_LIMIT: Duration = Duration::from_millis(500);
+/// How long the locks of a killed process wait for its host.
+const LOCK_LIMIT: Duration = Duration::from_secs(10);
 
 /// Why a deputy is served no longer.
 enum Ending {
@@ -146,7 +149,12 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
     if notice == Notice::Severed {
         return table.remove(key);
     }
+    let mut since = Instant::now();
     while !agent.is_ended() {
+        if since.elapsed() >= LOCK_LIMIT {
+            homefs::drop_locks(table, record.migration);
+            since = Instant::now();
+        }
         match callers.recv_timeout(INTERVAL) {
             Ok((caller, _)) => {
                 if carrier::part(caller, &notice).is_ok() {

@@ -6,6 +6,7 @@
 
 use crate::agent::Agent;
 use crate::process::Process;
+use crate::ties::carrier;
 use crate::ties::carrier::Carrier;
 use crate::ties::home;
 use crate::ties::liveness;
@@ -32,6 +33,8 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::process::ExitStatusExt;
+use std::process::ExitStatus;
 use std::sync::mpsc::Receiver;
 use std::sync::mpsc::RecvTimeoutError;
 use std::thread;
@@ -41,6 +44,8 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_millis(200);
 /// How long a server may take to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const LOST: &str =
+    "the file server has crashed, or its host has: file access waits until `pmigctl sever`";
 /// The kind of this tie.
 const KIND: &str = "files";
 
@@ -65,11 +70,12 @@ pub(crate) fn is_home(table: Option<&TieTable>, image: &HomefsImage) -> bool {
     table.is_some_and(|table| table.has((image.export, Role::Source)))
 }
 
-/// If the server of a view is on this host: has it free the addresses of the processes' listeners, until the result is
-/// dropped.
-pub(crate) fn yield_listeners(
+/// If the server of a view is on this host: has it free the addresses of the processes' listeners or their PIDs, as `order`
+/// says, until the result is dropped.
+pub(crate) fn yield_to_homecoming(
     table: Option<&TieTable>,
     image: Option<&HomefsImage>,
+    order: &Order,
 ) -> io::Result<Option<OwnedFd>> {
     let both = table.zip(image.filter(|image| image.view.is_some()));
     let Some(record) = both.and_then(|(table, image)| table.get((image.export, Role::Source)))
@@ -80,7 +86,7 @@ pub(crate) fn yield_listeners(
         return Ok(None);
     };
     let (own, theirs) = mailbox::pair()?;
-    mailbox::send(mailbox.as_fd(), &Order::Yield, &[theirs.as_fd()])?;
+    mailbox::send(mailbox.as_fd(), order, &[theirs.as_fd()])?;
     drop(theirs);
     match mailbox::wait(&[own.as_fd()], ANSWER_LIMIT)? {
         true => mailbox::receive::<()>(own.as_fd()).map(|_| Some(own)),
@@ -107,14 +113,37 @@ pub(crate) fn add_server(
 
 /// Ends the server that an aborted migration has started: it may hold locks of the processes, which stay.
 pub(super) fn abort(table: &TieTable, migration: MigrationId) {
-    let is_its = |one: &&Record| matches!(one.end, End::FileServer { started_by, .. } if started_by == migration);
-    table.records().iter().filter(is_its).for_each(end_server);
+    started_by(table, migration).for_each(|record| end_server(table, &record));
 }
 
-/// Kills a server. Its clients hear that the tie is severed.
-pub(super) fn end_server(record: &Record) {
-    if let Err(error) = liveness::kill(&record.process) {
-        tracing::error!(pid = record.process.pid, %error, "cannot end a file server");
+/// Releases the locks of the processes that `migration` has moved, if their host is unreachable.
+pub(super) fn drop_locks(table: &TieTable, migration: MigrationId) {
+    for record in started_by(table, migration) {
+        let order = || match liveness::of(&record.process)? {
+            Liveness::Alive { mailbox, .. } => {
+                mailbox::send(mailbox.as_fd(), &Order::DropLocks, &[])
+            }
+            Liveness::Ended(_) => Ok(()),
+        };
+        if let Err(error) = order() {
+            table.report(
+                &record,
+                &format!("cannot release the locks of the killed process: {error}"),
+            );
+        }
+    }
+}
+
+fn started_by(table: &TieTable, migration: MigrationId) -> impl Iterator<Item = Record> {
+    let is_its = move |one: &Record| matches!(one.end, End::FileServer { started_by, .. } if started_by == migration);
+    table.records().into_iter().filter(is_its)
+}
+
+/// Kills a server, or gives up one that is suspended or lost. Its clients hear that the tie is severed.
+pub(super) fn end_server(table: &TieTable, record: &Record) {
+    match liveness::kill(&record.process).and_then(|()| suspend::discard(table, record)) {
+        Ok(()) => table.remove(record.key()),
+        Err(error) => table.report(record, &format!("cannot end the file server: {error}")),
     }
 }
 
@@ -124,6 +153,7 @@ pub(crate) struct LinkedClient {
     client: Spawned,
     key: Key,
     origin: Origin,
+    is_view: bool,
 }
 
 impl LinkedClient {
@@ -146,6 +176,10 @@ impl LinkedClient {
         let end = End::FileClient {
             root: 0,
             origin: origin.clone(),
+            is_recallable: image
+                .view
+                .iter()
+                .any(|view| view.is_temporary && !view.is_confined),
         };
         let id = MigrationId::random().map_err(io::Error::other)?;
         let key = insert(table, id, client.pid, end)?;
@@ -153,11 +187,28 @@ impl LinkedClient {
             client,
             key,
             origin,
+            is_view: image.view.is_some(),
         })
     }
 
-    /// Before the processes are committed. `pid` is the first one's.
-    pub(crate) fn keep(&self, table: &TieTable, pid: u32) -> io::Result<()> {
+    /// Before the processes are committed. `pid` is the first one's, and `members` are the own and the host PID of each.
+    pub(crate) fn keep(
+        &self,
+        table: &TieTable,
+        pid: u32,
+        members: &[(u32, u32)],
+    ) -> io::Result<()> {
+        // At home they need no stand-ins.
+        if self.is_view && !table.has((self.origin.migration, Role::Source)) {
+            let pidfds = members.iter().map(|(_, pid)| process::pidfd_open(*pid));
+            let pidfds = pidfds.collect::<io::Result<Vec<_>>>()?;
+            let order = Order::Members(members.iter().map(|(pid, _)| *pid).collect());
+            mailbox::send(
+                self.client.mailbox.as_fd(),
+                &order,
+                &pidfds.iter().map(AsFd::as_fd).collect::<Vec<_>>(),
+            )?;
+        }
         let order = Order::Keep(Some(self.origin.clone()));
         mailbox::send(self.client.mailbox.as_fd(), &order, &[])?;
         table.update(self.key, false, |record| {
@@ -185,7 +236,7 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
     let (pidfd, mailbox) =
         match home::until_known(agent, table, record, callers, "the file server", open) {
             Some(Liveness::Alive { pidfd, mailbox }) => (pidfd, mailbox),
-            Some(Liveness::Ended(_)) => return table.remove(record.key()),
+            Some(Liveness::Ended(status)) => return outlive(agent, table, record, callers, status),
             None => return,
         };
     let (pidfd, mailbox) = (pidfd.as_fd(), mailbox.as_fd());
@@ -216,26 +267,51 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
             );
         }
     });
-    if agent.is_ended() && !process::pidfd_wait(pidfd, Duration::ZERO) {
-        match suspend::is_due(record).and_then(|is_due| {
-            is_due
-                .then(|| suspend::suspend(table, record, mailbox))
-                .transpose()
-        }) {
-            Ok(Some(())) => return,
-            Ok(None) => {}
-            Err(error) => table.report(
-                record,
-                &format!("the file server may not outlive a reboot: {error}"),
-            ),
+    if process::pidfd_wait(pidfd, Duration::ZERO) {
+        let status = liveness::insist(|| liveness::exit_status(record.process.pid, pidfd));
+        return outlive(agent, table, record, callers, status.ok());
+    }
+    let stop = || match suspend::is_due(record)? {
+        _ if !agent.is_ended() => Ok(()),
+        true => suspend::suspend(table, record, mailbox),
+        false if manager::is_shutting_down()? => {
+            end_server(table, record);
+            io::Result::Ok(())
+        }
+        false => Ok(()),
+    };
+    if let Err(error) = stop() {
+        table.report(
+            record,
+            &format!("the file server may not outlive a reboot: {error}"),
+        );
+    }
+}
+
+/// Forgets a server that has ended with its last client, or at a shutdown without systemd. After a crash the client of a
+/// view must not take the paths of its own host for these, so it waits until it ends or is severed.
+fn outlive(
+    agent: &Agent,
+    table: &TieTable,
+    record: &Record,
+    callers: &Receiver<Caller>,
+    status: Option<ExitStatus>,
+) {
+    let is_orderly = status.is_some_and(|own| own.success() || own.signal() == Some(libc::SIGTERM));
+    if is_orderly || !matches!(record.end, End::FileServer { is_view: true, .. }) {
+        return table.remove(record.key());
+    }
+    let mut is_reported = false;
+    while !agent.is_ended() && table.has(record.key()) {
+        let Ok((connection, _)) = callers.recv_timeout(INTERVAL) else {
+            continue;
+        };
+        match carrier::turn_away(connection, &Notice::Failed(LOST.to_owned())) {
+            Ok(true) => return table.remove(record.key()),
+            _ if !std::mem::replace(&mut is_reported, true) => table.report(record, LOST),
+            _ => {}
         }
     }
-    if agent.is_ended() && matches!(manager::is_shutting_down(), Ok(true)) {
-        end_server(record);
-    } else if !process::pidfd_wait(pidfd, Duration::ZERO) {
-        return;
-    }
-    table.remove(record.key());
 }
 
 fn carry(

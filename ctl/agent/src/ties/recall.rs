@@ -95,7 +95,12 @@ fn one(agent: &Agent, table: &TieTable, record: &Record, deadline: Instant) -> O
 pub(crate) fn answer(agent: &Agent, export: MigrationId) -> Result<MigrationReport, Failure> {
     let records = agent.machine.ties().map(|table| table.records());
     for record in records.unwrap_or_default() {
-        let End::FileClient { root, origin } = record.end else {
+        let End::FileClient {
+            root,
+            origin,
+            is_recallable: true,
+        } = record.end
+        else {
             continue;
         };
         let is_alive = || client_of(root).map_err(system_error("the process"));
@@ -113,6 +118,6 @@ pub(crate) fn answer(agent: &Agent, export: MigrationId) -> Result<MigrationRepo
             );
         }
     }
-    let text = "its first process has ended: migrate the others from that host";
+    let text = "its first process has ended, or that host restricts this one to users: migrate it from there";
     Err(Failure::new(FailureCode::NoSuchProcess, text))
 }

@@ -89,6 +89,9 @@ pub(super) enum End {
         /// The PID of the process; 0 before the commit.
         root: u32,
         origin: Origin,
+        /// Whether root of the home node has sent it away with `drain --temporary`.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_recallable: bool,
     },
 }
 

@@ -7,7 +7,6 @@ use crate::ties::home;
 use crate::ties::homefs;
 use crate::ties::record::End;
 use crate::ties::record::Record;
-use crate::ties::suspend;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
@@ -87,10 +86,7 @@ pub(crate) fn sever(agent: &Agent, pid: u32) -> Result<(), Failure> {
     if let Some(table) = agent.machine.ties() {
         let is_its = |one: &&Record| matches!(one.end, End::FileServer { root, .. } if root == pid);
         for server in table.records().iter().filter(is_its) {
-            homefs::end_server(server);
-            if suspend::discard(&table, server).map_err(&failed)? {
-                table.remove(server.key());
-            }
+            homefs::end_server(&table, server);
             had_files = true;
         }
         for record in table.records().iter().filter(|one| one.process.pid == pid) {

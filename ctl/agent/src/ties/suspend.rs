@@ -95,9 +95,7 @@ pub(super) fn resume(table: &TieTable, mut record: Record) -> io::Result<Record>
     sync_directory_of(&path).map(|()| record)
 }
 
-/// Gives up a suspended server. Returns whether there was one.
-pub(super) fn discard(table: &TieTable, record: &Record) -> io::Result<bool> {
-    Ok(fs::remove_file(path(table, record))
-        .unless_gone()?
-        .is_some())
+/// Removes the state of a server, if it is suspended.
+pub(super) fn discard(table: &TieTable, record: &Record) -> io::Result<()> {
+    fs::remove_file(path(table, record)).unless_gone().map(drop)
 }

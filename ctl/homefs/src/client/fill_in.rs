@@ -30,6 +30,7 @@ use crate::protocol::Target;
 use crate::store::paths;
 use fuser::Config;
 use fuser::Errno;
+use fuser::FileAttr;
 use fuser::FileHandle;
 use fuser::Filesystem;
 use fuser::FopenFlags;
@@ -99,6 +100,15 @@ fn place(path: &[u8]) -> Place {
     }
 }
 
+impl Node {
+    /// Like any served file it is not setuid, although the mount of the overlayfs may allow that.
+    fn shown(&self, id: INodeNo) -> FileAttr {
+        let mut own = attributes(&self.attributes, id.0);
+        own.perm &= !((libc::S_ISUID | libc::S_ISGID) as u16);
+        own
+    }
+}
+
 impl FillIn {
     /// Starts the thread that reads `device`.
     pub(super) fn start(device: OwnedFd, client: &Sender) -> io::Result<Self> {
@@ -133,7 +143,7 @@ impl FillIn {
 
     fn reply(&mut self, id: INodeNo, reply: ReplyEntry) {
         if let Some(node) = self.node(id) {
-            let own = attributes(&node.attributes, id.0);
+            let own = node.shown(id);
             reply.entry_with_ttls(&FOREVER, &FOREVER, &own, GENERATION);
         }
     }
@@ -312,7 +322,7 @@ impl Filesystem for Requests {
     fn getattr(&self, _: &Request, id: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
         self.0.push(move |client| {
             if let Some(node) = client.filled(id) {
-                reply.attr(&FOREVER, &attributes(&node.attributes, id.0));
+                reply.attr(&FOREVER, &node.shown(id));
             }
         });
     }

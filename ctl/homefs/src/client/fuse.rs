@@ -12,6 +12,7 @@ use crate::client::calls::FOREVER;
 use crate::client::calls::GENERATION;
 use crate::client::calls::NO_CACHE;
 use crate::client::locks::lock_of;
+use crate::client::locks::WHOLE;
 use crate::client::nodes::Entry;
 use crate::client::notifier::Notifier;
 use crate::client::queue::Sender;
@@ -60,7 +61,9 @@ use fuser::Session;
 use fuser::SessionACL;
 use fuser::TimeOrNow;
 use fuser::WriteFlags;
+use pmig_sys::file::HOMEFS_FLOCK;
 use pmig_sys::file::HOMEFS_LOCKS;
+use pmig_sys::file::HOMEFS_SYNCFS;
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -68,9 +71,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::thread;
 use std::time::SystemTime;
-
-/// The range of `flock`.
-const WHOLE: (u64, u64) = (0, i64::MAX as u64);
 
 /// Starts the thread that reads `device`, until its last mount is gone.
 pub(super) fn start(device: OwnedFd, client: &Sender) -> io::Result<Notifier> {
@@ -593,12 +593,20 @@ impl Filesystem for Requests {
         handle: FileHandle,
         _: IoctlFlags,
         command: u32,
-        _: &[u8],
+        argument: &[u8],
         size: u32,
         reply: ReplyIoctl,
     ) {
-        if command != HOMEFS_LOCKS {
-            return reply.error(Errno::ENOTTY);
+        match (command, argument.try_into().map(i32::from_ne_bytes)) {
+            (HOMEFS_LOCKS, _) => {}
+            (HOMEFS_FLOCK, Ok(how)) => return self.lock_directory(request, handle, how, reply),
+            (HOMEFS_SYNCFS, _) => {
+                let make = move |_: &mut Client| Some(Call::SyncFs(handle.0));
+                return self.call((request, &[]), reply, make, |_, _, reply| {
+                    reply.ioctl(0, &[])
+                });
+            }
+            _ => return reply.error(Errno::ENOTTY),
         }
         self.call(
             (request, &[]),

@@ -17,8 +17,12 @@ use fuser::Errno;
 use fuser::FileHandle;
 use fuser::LockOwner;
 use fuser::ReplyEmpty;
+use fuser::ReplyIoctl;
 use fuser::Request;
 use pmig_relay::files::LockRange;
+
+/// The range of `flock`.
+pub(super) const WHOLE: (u64, u64) = (0, i64::MAX as u64);
 
 impl Client {
     /// Returns whether a file could have dirty pages.
@@ -31,6 +35,16 @@ impl Client {
         handles
             .filter_map(|handle| self.files.get(handle))
             .any(|file| file.is_cached && file.read_only.is_none())
+    }
+
+    /// Returns the node of a request, and whether its open file was locked before.
+    fn note_lock(&mut self, lock: &mut Lock) -> Option<(NodeId, bool)> {
+        if self.origin.is_none() && lock.action == LockAction::Try {
+            lock.action = LockAction::Restore;
+        }
+        self.has_locked = true;
+        let file = self.files.get_mut(&lock.handle)?;
+        Some((file.node, std::mem::replace(&mut file.was_locked, true)))
     }
 
     fn lock(&mut self, caller: Caller, node: NodeId, lock: Lock, reply: ReplyEmpty) {
@@ -59,16 +73,35 @@ impl Client {
 }
 
 impl Requests {
+    /// Carries out [`pmig_sys::file::HOMEFS_FLOCK`]. The open file is the owner.
+    pub(super) fn lock_directory(
+        &self,
+        request: &Request,
+        handle: FileHandle,
+        how: i32,
+        reply: ReplyIoctl,
+    ) {
+        let kind = match how {
+            libc::LOCK_SH => libc::F_RDLCK,
+            libc::LOCK_EX => libc::F_WRLCK,
+            libc::LOCK_UN => libc::F_UNLCK,
+            _ => return reply.error(Errno::EINVAL),
+        };
+        let mut lock = Lock {
+            is_whole: true,
+            ..lock_of((handle, LockOwner(handle.0), 0), WHOLE, kind, false)
+        };
+        let make = move |client: &mut Client| client.note_lock(&mut lock).map(|_| Call::Lock(lock));
+        self.call((request, &[]), reply, make, |_, _, reply| {
+            reply.ioctl(0, &[])
+        });
+    }
+
     pub(super) fn lock(&self, request: &Request, mut lock: Lock, reply: ReplyEmpty) {
         self.with(request, move |client, caller| {
-            if client.origin.is_none() && lock.action == LockAction::Try {
-                lock.action = LockAction::Restore;
-            }
-            client.has_locked = true;
-            let Some(file) = client.files.get_mut(&lock.handle) else {
+            let Some((node, was_locked)) = client.note_lock(&mut lock) else {
                 return reply.error(Errno::EBADF);
             };
-            let (node, was_locked) = (file.node, std::mem::replace(&mut file.was_locked, true));
             // A wait is sent at once, so that a signal finds it.
             let may_release =
                 was_locked && matches!(lock.action, LockAction::Try | LockAction::Unlock);

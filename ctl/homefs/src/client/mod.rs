@@ -8,6 +8,7 @@ mod fill_in;
 mod fuse;
 mod intercept;
 mod locks;
+mod members;
 mod nodes;
 mod notifier;
 mod opens;
@@ -19,6 +20,7 @@ mod writes;
 
 use crate::client::fill_in::FillIn;
 use crate::client::intercept::Interceptor;
+use crate::client::members::Members;
 use crate::client::nodes::Nodes;
 use crate::client::nodes::Side;
 use crate::client::notifier::Notifier;
@@ -100,6 +102,7 @@ struct Client {
     /// The processes' connections with the home node, and whether the server may lack some of their data.
     channels: ChannelSet,
     has_connected: bool,
+    members: Members,
     files: HashMap<Handle, OpenFile>,
     last_handle: Handle,
     writes: Writes,
@@ -153,6 +156,7 @@ pub(crate) fn run(
             .map(|view| Interceptor::new(sender.clone(), view)),
         channels: ChannelSet::remote(),
         has_connected: false,
+        members: Members::new(),
         files: HashMap::new(),
         last_handle: 0,
         writes: Writes::default(),
@@ -191,13 +195,13 @@ pub(crate) fn run(
             client.receive();
         }
         if entries[0].revents != 0 {
-            client.obey(mailbox);
+            client.obey(mailbox, &sender);
         }
         if entries[2].revents != 0 {
             let all: Vec<_> = queue.take().collect();
             // The commit was ordered before the processes have made any call.
             while client.origin.is_none() && mailbox.has_order()? {
-                client.obey(mailbox);
+                client.obey(mailbox, &sender);
             }
             all.into_iter().for_each(|work| work(&mut client));
         }
@@ -355,6 +359,10 @@ impl Client {
                     self.stream.notify(&Notice::Failed(text));
                 }
             }
+            Outcome::Unbound => self.stream.report(
+                "since its reboot, the home node no longer reaches the socket files of the process",
+            ),
+            Outcome::Signal(pid, signal) => self.signal(pid, signal),
             Outcome::Changed(all) => all.into_iter().for_each(|change| self.invalidate(change)),
             Outcome::Accepted {
                 listener,
@@ -362,7 +370,7 @@ impl Client {
                 peer_ids,
             } => {
                 if let Some(own) = &self.interceptor {
-                    own.accept(listener, channel, peer_ids, self.setup.user.uid);
+                    own.accept(listener, channel, peer_ids, &self.setup.user);
                 }
             }
             outcome => {
@@ -385,8 +393,14 @@ impl Client {
         }
     }
 
-    fn obey(&mut self, mailbox: &Mailbox) {
-        match mailbox.next() {
+    fn obey(&mut self, mailbox: &Mailbox, sender: &queue::Sender) {
+        let next = match mailbox.next_with_files() {
+            Some((Order::Members(pids), pidfds)) => {
+                return self.adopt(pids, pidfds, sender.clone())
+            }
+            next => next.map(|(order, mut files)| (order, files.pop())),
+        };
+        match next {
             Some((Order::Link, Some(socket))) => {
                 self.stream.attach(socket);
                 if self.is_severed {

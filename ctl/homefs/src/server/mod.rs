@@ -6,6 +6,7 @@ mod nodes;
 mod opens;
 mod session;
 mod sockets;
+mod stand_ins;
 pub(crate) mod suspend;
 mod tracker;
 mod watches;
@@ -13,6 +14,7 @@ mod watches;
 use crate::credentials;
 use crate::server::grants::Grants;
 use crate::server::session::Session;
+use crate::server::stand_ins::StandIns;
 use crate::server::suspend::Saved;
 use crate::store::paths::Roots;
 use crate::store::SessionId;
@@ -46,8 +48,9 @@ struct Server {
     /// Until the first migration is committed.
     lease: Option<OwnedFd>,
     is_view: bool,
-    /// The sockets of agents for which the listeners are [yielded](Order::Yield).
-    yields: Vec<OwnedFd>,
+    stand_ins: StandIns,
+    /// The sockets of agents, each with its [`Order::Yield`] or [`Order::YieldPids`].
+    yields: Vec<(Order, OwnedFd)>,
 }
 
 /// Serves `roots`. Until the commit it ends with `lease`, so that it holds no lock of a process that stays.
@@ -94,6 +97,7 @@ impl Server {
             sessions: BTreeMap::new(),
             lease: None,
             is_view,
+            stand_ins: StandIns::new()?,
             yields: Vec::new(),
         })
     }
@@ -101,15 +105,19 @@ impl Server {
     fn run(mut self, mailbox: &Mailbox) -> io::Result<()> {
         mailbox.sign(mailbox::STARTED);
         while self.lease.is_some() || !self.sessions.is_empty() {
-            let mut entries = vec![mailbox.entry()];
+            let mut entries = [vec![mailbox.entry()], self.stand_ins.entries()].concat();
+            let first = entries.len();
             let of_sessions: Vec<_> = self.sessions.values_mut().map(Session::flush).collect();
             entries.extend(of_sessions.iter().flatten());
-            let sockets = self.yields.iter().chain(&self.lease);
+            let sockets = self.yields.iter().map(|(_, one)| one).chain(&self.lease);
             entries.extend(sockets.map(|one| mailbox::entry(one.as_fd(), libc::POLLIN)));
             let timeouts = self.sessions.values().map(Session::timeout);
             job::poll(
                 &mut entries,
-                timeouts.chain([self.store.timeout()]).flatten().min(),
+                timeouts
+                    .chain([self.store.timeout(), self.stand_ins.timeout()])
+                    .flatten()
+                    .min(),
             )?;
             // Orders come first: they were sent before the requests that rely on them, and before the lease has ended.
             if entries[0].revents != 0 {
@@ -119,8 +127,10 @@ impl Server {
             if self.lease.is_some() && entries.pop().is_some_and(|lease| lease.revents != 0) {
                 break;
             }
-            self.serve(&entries[1..], of_sessions.iter().map(Vec::len));
+            self.serve_stand_ins(entries[1..first].iter().any(|entry| entry.revents != 0));
+            self.serve(&entries[first..], of_sessions.iter().map(Vec::len));
         }
+        self.stand_ins.want(|_| false);
         Ok(())
     }
 
@@ -144,10 +154,10 @@ impl Server {
         match order {
             Order::Suspend => {
                 let state = self.suspend().map_err(|error| error.to_string());
-                // The agent takes a closed socket as a failure too.
-                files
-                    .pop()
-                    .map(|agent| mailbox::send(agent.as_fd(), &state, &[]));
+                if let Some(agent) = files.pop() {
+                    // The agent takes a closed socket as a failure too.
+                    let _ = mailbox::send(agent.as_fd(), &state, &[]);
+                }
                 (self.lease, self.sessions) = (None, BTreeMap::new());
             }
             Order::Session(id) => {
@@ -162,33 +172,78 @@ impl Server {
             Order::Lend(pids) => self.store.borrow(pids, files),
             // After an error the restore fails to open the file.
             Order::Grant(all) => drop(self.grants.add(all, files)),
-            Order::Yield => {
-                self.yields.extend(files.pop());
+            Order::Yield | Order::YieldPids => {
+                self.yields.extend(files.pop().map(|agent| (order, agent)));
                 self.update_yielding();
-                // The agent takes a closed socket as a failure too.
-                self.yields
-                    .last()
-                    .map(|agent| mailbox::send(agent.as_fd(), &(), &[]));
+                if let Some((_, agent)) = self.yields.last() {
+                    // The agent takes a closed socket as a failure too.
+                    let _ = mailbox::send(agent.as_fd(), &(), &[]);
+                }
             }
+            Order::StandIns(all) => {
+                self.stand_ins.add(all);
+                self.update_stand_ins();
+            }
+            Order::DropLocks => self
+                .sessions
+                .values_mut()
+                .for_each(|one| one.drop_locks(&mut self.store)),
             Order::Keep(_) => self.lease = None,
             _ => {}
         }
     }
 
+    fn has_yielded(&self, what: &Order) -> bool {
+        self.yields.iter().any(|(order, _)| order == what)
+    }
+
     fn update_yielding(&mut self) {
+        let is_yielding = self.has_yielded(&Order::Yield);
         let all = self
             .sessions
             .values_mut()
             .filter_map(|one| one.sockets.as_mut());
-        all.for_each(|sockets| sockets.set_yielding(!self.yields.is_empty()));
+        all.for_each(|sockets| sockets.set_yielding(is_yielding));
+        self.update_stand_ins();
+    }
+
+    fn update_stand_ins(&mut self) {
+        let is_yielding = self.has_yielded(&Order::YieldPids);
+        self.stand_ins.want(|pid| {
+            !is_yielding && self.sessions.values().any(|one| one.members.contains(&pid))
+        });
+    }
+
+    /// During a further migration two clients have a process, and only one of those copies goes on.
+    fn serve_stand_ins(&mut self, has_events: bool) {
+        let mut all = if has_events {
+            self.stand_ins.take_signals()
+        } else {
+            Vec::new()
+        };
+        all.extend(self.stand_ins.start_next().err().map(Err));
+        for found in all {
+            self.sessions.values_mut().for_each(|session| match &found {
+                Ok((pid, signal)) => session.signal(*pid, *signal),
+                Err(error) => {
+                    session.report(&format!("the home node does not show a process: {error}"))
+                }
+            });
+        }
     }
 
     /// `entries` are those of [`Session::flush`], so many for each session, and then those of the yields.
     fn serve(&mut self, mut entries: &[libc::pollfd], mut counts: impl Iterator<Item = usize>) {
+        let mut has_new_members = false;
         self.sessions.retain(|_, session| {
             let own = entries.split_off(..counts.next().unwrap_or(0));
-            session.serve(&mut self.store, &self.grants, own.unwrap_or_default())
+            let goes_on = session.serve(&mut self.store, &self.grants, own.unwrap_or_default());
+            has_new_members |= std::mem::take(&mut session.has_new_members);
+            goes_on
         });
+        if has_new_members {
+            self.update_stand_ins();
+        }
         if entries.iter().any(|entry| entry.revents != 0) {
             let mut entries = entries.iter();
             self.yields

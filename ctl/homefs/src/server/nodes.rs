@@ -126,7 +126,7 @@ impl Nodes {
     pub(super) fn resume(&mut self, root: &File, (last, all): SavedNodes) -> io::Result<()> {
         self.last = last;
         for (number, references, trail) in all {
-            if let Some(file) = trail.follow(root)? {
+            if let Some((file, _)) = trail.follow(root)? {
                 let own = paths::stat(&file)?;
                 let identity = identity(&file, &own)?;
                 let anchor = self.anchor_of(&file, &own, identity.0)?;

@@ -26,6 +26,7 @@ use pmig_relay::stream::Incoming;
 use pmig_relay::stream::Stream;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::HashSet;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
@@ -45,6 +46,9 @@ pub(super) struct Session {
     deferred: VecDeque<(u64, Request)>,
     /// `None` unless it is of a view.
     pub(super) sockets: Option<Sockets>,
+    /// See [`Request::Members`]; and whether they have changed since the server last looked.
+    pub(super) members: HashSet<u32>,
+    pub(super) has_new_members: bool,
     /// Whether the client is gone. What it has written to its connections is still delivered.
     is_over: bool,
     /// `None` for a client of 0.3.0, which knows only paths and caches nothing.
@@ -117,6 +121,8 @@ impl Session {
             tracker: None,
             error,
             sockets,
+            members: HashSet::new(),
+            has_new_members: false,
             is_over: false,
         }
     }
@@ -168,6 +174,7 @@ impl Session {
         if !self.is_over && !self.serve_client(store, grants, own) {
             (self.is_over, self.tracker, self.stream) = (true, None, Stream::default());
             self.sockets.iter_mut().for_each(Sockets::end);
+            (self.members, self.has_new_members) = (HashSet::new(), true);
             store.end(self.id);
         }
         !self.is_over
@@ -220,6 +227,38 @@ impl Session {
         protocol::send(&mut self.stream, id, outcome, data);
     }
 
+    /// Passes on the signal of a stand-in, if this client has its process.
+    pub(super) fn signal(&mut self, pid: u32, signal: i32) {
+        match self.stream.unacknowledged() < MAX_BACKLOG / 2 {
+            _ if !self.members.contains(&pid) => {}
+            true => protocol::send(
+                &mut self.stream,
+                NO_REPLY,
+                &Outcome::Signal(pid, signal),
+                &[],
+            ),
+            false => self
+                .report("signals were dropped: too many have waited for the host of the process"),
+        }
+    }
+
+    pub(super) fn report(&mut self, text: &str) {
+        self.stream.report(text);
+    }
+
+    /// See [`pmig_relay::mailbox::Order::DropLocks`].
+    pub(super) fn drop_locks(&mut self, store: &mut Store) {
+        match (!self.stream.is_linked()).then(|| store.drop_locks(self.id)) {
+            Some(Ok(true)) => self.report(
+                "locked files give EIO: the deputy was killed while their host was unreachable",
+            ),
+            Some(Err(error)) => self.report(&format!(
+                "cannot release the locks of the killed process: {error}"
+            )),
+            _ => {}
+        }
+    }
+
     fn has_room(&self) -> bool {
         self.stream.unacknowledged() < WINDOW
     }
@@ -236,6 +275,9 @@ impl Session {
         match body {
             None => self.answer(id, &failed(Errno::EOPNOTSUPP)),
             Some((Request::Hello, _)) => self.welcome(),
+            Some((Request::Members(all), _)) => {
+                (self.members, self.has_new_members) = (all.into_iter().collect(), true)
+            }
             Some((
                 request @ (Request::Read(..)
                 | Request::List(..)

@@ -50,7 +50,9 @@ const BIND_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_EACH: usize = 1024;
 
 /// The ID of a request, and what its thread has come to: perhaps a connection for a channel.
-type Finished = (u64, io::Result<Option<(ChannelId, OwnedFd)>>);
+type Finished = (u64, io::Result<Option<(ChannelId, Connection)>>);
+/// A socket, and the IDs that its peer is to see.
+type Connection = (OwnedFd, [u32; 2]);
 
 /// The number of accepted connections, and the type and address of each listener.
 pub(super) type SavedListeners = (ChannelId, Vec<(ListenerId, (i32, Address))>);
@@ -66,7 +68,7 @@ struct Listener {
 #[derive(Debug)]
 pub(super) struct Sockets {
     pub(super) channels: ChannelSet,
-    offered: HashMap<ChannelId, OwnedFd>,
+    offered: HashMap<ChannelId, Connection>,
     listeners: BTreeMap<ListenerId, Listener>,
     accepted: ChannelId,
     /// When binding or accepting is tried again.
@@ -95,6 +97,13 @@ fn act_for(user: &FileUser) -> io::Result<()> {
         true => credentials::become_user(user),
         false => Ok(()),
     }
+}
+
+fn effective_ids() -> [u32; 2] {
+    [
+        nix::unistd::geteuid().as_raw(),
+        nix::unistd::getegid().as_raw(),
+    ]
 }
 
 impl Sockets {
@@ -151,7 +160,7 @@ impl Sockets {
                         }
                         other => sockets::connect(kind, other)?,
                     };
-                    Ok(Some((channel, socket)))
+                    Ok(Some((channel, (socket, effective_ids()))))
                 });
             }
             SocketRequest::Kill { pid, signal, user } => {
@@ -164,9 +173,15 @@ impl Sockets {
                     job::kill(pid, signal).map(|()| None)
                 });
             }
+            SocketRequest::Sync => {
+                return self.start(id, || {
+                    nix::unistd::sync();
+                    Ok(None)
+                });
+            }
             SocketRequest::Take(channel, is_taken) => {
-                if let Some(socket) = self.offered.remove(&channel).filter(|_| is_taken) {
-                    self.channels.add_socket(channel, socket)?;
+                if let Some((socket, ids)) = self.offered.remove(&channel).filter(|_| is_taken) {
+                    self.channels.add_socket(channel, socket, ids)?;
                 }
             }
             SocketRequest::Listen(id, None) => {
@@ -189,7 +204,7 @@ impl Sockets {
     fn start(
         &mut self,
         id: u64,
-        work: impl FnOnce() -> io::Result<Option<(ChannelId, OwnedFd)>> + Send + 'static,
+        work: impl FnOnce() -> io::Result<Option<(ChannelId, Connection)>> + Send + 'static,
     ) -> io::Result<Option<Outcome>> {
         if self.running.len() >= MAX_EACH || self.offered.len() >= MAX_EACH {
             return Err(Errno::ENOBUFS.into());
@@ -243,6 +258,9 @@ impl Sockets {
         }
         for id in std::mem::take(&mut self.running) {
             protocol::send(stream, id, &Outcome::Failed(libc::ECONNRESET), &[]);
+        }
+        if self.listeners.values().any(|one| one.address.is_none()) {
+            protocol::send(stream, NO_REPLY, &Outcome::Unbound, &[]);
         }
         let all = self.listeners.iter();
         let all = all.filter_map(|(id, one)| Some((*id, one.address.clone()?)));
@@ -319,7 +337,7 @@ impl Sockets {
         for (listener, socket) in accepted.collect::<Vec<_>>() {
             self.accepted = (self.accepted + 1) % FIRST_ACCEPTED;
             let channel = FIRST_ACCEPTED + self.accepted;
-            match socket.and_then(|socket| self.offer(channel, socket)) {
+            match socket.and_then(|socket| self.offer(channel, (socket, effective_ids()))) {
                 Ok(peer_ids) => protocol::send(
                     stream,
                     NO_REPLY,
@@ -338,9 +356,9 @@ impl Sockets {
     }
 
     /// Keeps a connection for the client, and returns the IDs of its peer.
-    fn offer(&mut self, channel: ChannelId, socket: OwnedFd) -> io::Result<[u32; 2]> {
-        let peer = socket::getsockopt(&socket, sockopt::PeerCredentials)?;
-        self.offered.insert(channel, socket);
+    fn offer(&mut self, channel: ChannelId, connection: Connection) -> io::Result<[u32; 2]> {
+        let peer = socket::getsockopt(&connection.0, sockopt::PeerCredentials)?;
+        self.offered.insert(channel, connection);
         Ok([peer.uid(), peer.gid()])
     }
 }

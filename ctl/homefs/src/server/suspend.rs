@@ -70,8 +70,8 @@ impl Trail {
         }))
     }
 
-    /// Opens the file with `O_PATH`. Returns `None` if it is gone.
-    pub(crate) fn follow(&self, root: &File) -> io::Result<Option<File>> {
+    /// Opens the file with `O_PATH`. Returns `None` if it is gone, and otherwise also whether it is the same inode.
+    pub(crate) fn follow(&self, root: &File) -> io::Result<Option<(File, bool)>> {
         let gone = |error: io::Error| match error.raw_os_error() {
             Some(libc::ELOOP | libc::ENOTDIR | libc::EACCES) => Errno::ENOENT.into(),
             _ => error,
@@ -97,6 +97,6 @@ impl Trail {
             io::Result::Ok(is_tmpfs && is_reached && own.is_directory())
         };
         let is_same = own.inode == self.inode && handle_of(&file)? == self.handle;
-        Ok((is_same || is_renewed()?).then_some(file))
+        Ok((is_same || is_renewed()?).then_some((file, is_same)))
     }
 }

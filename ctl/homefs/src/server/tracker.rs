@@ -152,9 +152,6 @@ impl Tracker {
                 grants.check(&*self.nodes.open(*directory)?)?;
                 return self.prefetch(store, *directory).map(only);
             }
-            Request::Write(handle, _) if context.is_write_back => {
-                store.note_write_back(self.session, *handle)?
-            }
             Request::Close(handle) => self.opens.remove(*handle),
             _ => {}
         }
@@ -188,7 +185,12 @@ impl Tracker {
         let mut starts = roots.0.values().filter(|_| !is_own_stat);
         let done = starts
             .try_for_each(|root| grants.check(root))
-            .and_then(|()| store.execute(&roots, (self.session, id), request.clone(), data));
+            .and_then(|()| match request {
+                Request::Write(handle, Some(start)) if context.is_write_back => {
+                    store.write_back((self.session, handle), start, data)
+                }
+                _ => store.execute(&roots, (self.session, id), request.clone(), data),
+            });
         umask(usual);
         let done = match done {
             Err(error) if error.raw_os_error() == Some(libc::EACCES) => {

@@ -2,6 +2,7 @@
 //! Carries out requests on the directories of this host. The requests are not trusted.
 
 mod locks;
+mod merge;
 pub(crate) mod paths;
 mod saved;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use crate::protocol::Target;
 use crate::protocol::MAX_DATA;
 use crate::store::locks::deadlock::Waiter;
 use crate::store::locks::Locks;
+use crate::store::merge::Bases;
 use crate::store::paths::Roots;
 use nix::errno::Errno;
 use nix::fcntl;
@@ -67,9 +69,10 @@ pub(crate) enum Done {
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     files: HashMap<(SessionId, Handle), File>,
-    /// Those that have not outlived a reboot. They give `EIO`.
+    /// Those that have lost their locks, or have not outlived a reboot. They give `EIO`.
     lost: HashSet<(SessionId, Handle)>,
     locks: Locks,
+    bases: Bases,
     /// The socket of the last [`crate::protocol::New::Socket`], until the caller takes it.
     pub(crate) bound: Option<OwnedFd>,
     waiting: Vec<(SessionId, u64, Request)>,
@@ -115,6 +118,7 @@ impl Store {
         data: &[u8],
     ) -> io::Result<Done> {
         let done = self.attempt(roots, session, &request, data)?;
+        self.update_bases(session, &request, data, &done)?;
         if matches!(done, Done::Waiting) {
             if self.waiting.len() >= MAX_WAITING {
                 return Err(Errno::ENOLCK.into());
@@ -122,6 +126,63 @@ impl Store {
             self.waiting.push((session, id, request));
         }
         Ok(done)
+    }
+
+    /// Follows the client's page cache of a locked file.
+    fn update_bases(
+        &mut self,
+        session: SessionId,
+        request: &Request,
+        data: &[u8],
+        done: &Done,
+    ) -> io::Result<()> {
+        if self.bases.is_empty() && !self.locks.has_any() {
+            return Ok(());
+        }
+        self.bases.retain(|inode| self.locks.has_holder(inode));
+        let (file, known) = match (request, done) {
+            (Request::Read(handle, start, _), Done::Answer((_, bytes))) => {
+                (self.file(session, *handle)?, Some((*start, &bytes[..])))
+            }
+            (Request::Write(handle, Some(start)), Done::Answer((Outcome::Written(count), _))) => (
+                self.file(session, *handle)?,
+                data.get(..*count as usize).map(|data| (*start, data)),
+            ),
+            (Request::Write(handle, None) | Request::Allocate(handle, ..), _) => {
+                (self.file(session, *handle)?, None)
+            }
+            (Request::Open { .. } | Request::Change(..), Done::File(file)) => (file, None),
+            _ => return Ok(()),
+        };
+        let inode = paths::inode(file)?;
+        match known {
+            Some((start, bytes)) if self.locks.has_holder(inode) => {
+                self.bases.note((session, inode), start, bytes)
+            }
+            _ => self.bases.retain(|other| other != inode),
+        }
+        Ok(())
+    }
+
+    /// Carries out a write that comes from a shared mapping.
+    pub(crate) fn write_back(
+        &mut self,
+        (session, handle): (SessionId, Handle),
+        start: u64,
+        data: &[u8],
+    ) -> io::Result<Done> {
+        self.note_write_back(session, handle)?;
+        self.bases.retain(|inode| self.locks.has_holder(inode));
+        let file = self.file(session, handle)?.try_clone()?;
+        let inode = paths::inode(&file)?;
+        let count = match self.locks.has_holder(inode) {
+            true => self
+                .bases
+                .write_back((session, inode), &file, start, data)
+                .map(|()| data.len())?,
+            false => file::write_at(file.as_fd(), data, Some(start))?,
+        };
+        Ok(Done::Answer((Outcome::Written(count as u32), Vec::new())))
     }
 
     /// Returns when [`Self::retry`] is due.
@@ -171,7 +232,7 @@ impl Store {
     }
 
     /// Notes that a shared mapping of an open file has been written to.
-    pub(crate) fn note_write_back(&mut self, session: SessionId, handle: Handle) -> io::Result<()> {
+    fn note_write_back(&mut self, session: SessionId, handle: Handle) -> io::Result<()> {
         let inode = paths::inode(self.file(session, handle)?)?;
         self.locks.seize(inode)
     }
@@ -213,6 +274,25 @@ impl Store {
         self.lost.retain(|(own, _)| *own != session);
         self.waiting.retain(|(own, ..)| *own != session);
         self.locks.end(session);
+    }
+
+    /// Releases the locks of a session, and returns whether it had any. Its open files on those inodes must not be used
+    /// any more.
+    pub(crate) fn drop_locks(&mut self, session: SessionId) -> io::Result<bool> {
+        let (inodes, mut lost) = (self.locks.locked_by(session)?, Vec::new());
+        for (handle, file) in self.files_of(session) {
+            lost.extend(
+                inodes
+                    .contains(&paths::inode(file)?)
+                    .then_some((session, handle)),
+            );
+        }
+        for key in lost {
+            self.files.remove(&key);
+            self.locks.close(session, key.1);
+            self.lost.insert(key);
+        }
+        Ok(!inodes.is_empty())
     }
 
     pub(crate) fn file(&self, session: SessionId, handle: Handle) -> io::Result<&File> {
@@ -320,6 +400,7 @@ impl Store {
             }
             Request::Sync(handle, true) => file(handle)?.sync_data().map(done)?,
             Request::Sync(handle, false) => file(handle)?.sync_all().map(done)?,
+            Request::SyncFs(handle) => unistd::syncfs(file(handle)?).map(done)?,
             Request::Allocate(handle, mode, start, length) => {
                 let mode = FallocateFlags::from_bits_retain(*mode);
                 fcntl::fallocate(file(handle)?, mode, offset(*start)?, offset(*length)?)
@@ -363,6 +444,7 @@ impl Store {
             Request::Locks(handle) => Outcome::Locks(self.locks.of(session, *handle)?),
             Request::Hello
             | Request::Socket(_)
+            | Request::Members(_)
             | Request::With(_)
             | Request::Forget(_)
             | Request::Prefetch(_) => return Err(Errno::EOPNOTSUPP.into()),

@@ -61,7 +61,7 @@ impl Store {
         let (mut store, mut mapped) = (Self::default(), Vec::new());
         for one in saved.files {
             let found = one.trail.map(|trail| trail.follow(root)).transpose()?;
-            let Some(found) = found.flatten() else {
+            let Some((found, true)) = found.flatten() else {
                 store.lost.insert(one.key);
                 continue;
             };

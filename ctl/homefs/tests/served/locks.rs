@@ -127,3 +127,17 @@ for n in range(12):
 print(n)";
     assert_eq!(rig.python(&format!("{WAL}{script}")), "11\n");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn the_write_back_of_a_locked_mapping_keeps_what_was_stored_at_home() {
+    let rig = Served::new();
+    let script = "
+with open(H + '/f', 'w') as file: file.write('abcd')
+with open('f', 'r+b') as file, mmap.mmap(file.fileno(), 4) as pages:
+    fcntl.lockf(file, fcntl.LOCK_SH, 1, 9); pages[:1] = b'A'
+    with open(H + '/f', 'r+b') as other, mmap.mmap(other.fileno(), 4) as theirs:
+        theirs[2:3] = b'C'; pages.flush(); print(theirs[:].decode())
+        pages[:1] = b'a'; pages.flush(); print(theirs[:].decode())";
+    assert_eq!(rig.python(script), "AbCd\nabCd\n");
+}

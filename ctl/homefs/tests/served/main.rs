@@ -8,6 +8,7 @@ mod names;
 mod outages;
 mod rig;
 mod sockets;
+mod stand_ins;
 mod view;
 mod writes;
 
@@ -51,6 +52,7 @@ impl Served {
             link: Link::default(),
             view: None,
             is_confined: false,
+            etc: None,
             pids: Vec::new(),
         };
         change(&mut setup);

@@ -49,6 +49,8 @@ pub(crate) struct Setup<'a> {
     /// If the directory is the root of a view: a script that fills it.
     pub(crate) view: Option<&'a str>,
     pub(crate) is_confined: bool,
+    /// A script that fills a tmpfs, which is then the /etc of this thread and of the view.
+    pub(crate) etc: Option<&'a str>,
     /// The processes that signals go home for.
     pub(crate) pids: Vec<u32>,
 }
@@ -84,6 +86,13 @@ fn spawn(program: &Path) -> (Spawned, Child) {
         },
         child,
     )
+}
+
+fn enter_private_mounts() {
+    let none = None::<&str>;
+    nix::sched::unshare(CloneFlags::CLONE_NEWNS).expect("a mount namespace");
+    nix::mount::mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)
+        .expect("private");
 }
 
 fn new_network() -> File {
@@ -138,6 +147,22 @@ fn mount_view(
 
 impl Rig {
     pub(crate) fn start(setup: Setup<'_>) -> Self {
+        if let Some(script) = setup.etc {
+            enter_private_mounts();
+            nix::mount::mount(
+                None::<&str>,
+                "/etc",
+                Some("tmpfs"),
+                MsFlags::empty(),
+                None::<&str>,
+            )
+            .expect("a tmpfs");
+            let filled = Command::new("sh")
+                .args(["-ec", script])
+                .current_dir("/etc")
+                .status();
+            assert!(filled.expect("a shell").success());
+        }
         let (server, first) = spawn(setup.programs[0]);
         // The server stays in the network namespace of this thread, and the rest of a view has another.
         let network = setup.view.map(|_| new_network());
@@ -150,9 +175,7 @@ impl Rig {
         let top = tempfile::tempdir().expect("a directory");
         fs::set_permissions(&top, PermissionsExt::from_mode(0o755)).expect("opened to all");
         let none = None::<&str>;
-        nix::sched::unshare(CloneFlags::CLONE_NEWNS).expect("a mount namespace");
-        nix::mount::mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)
-            .expect("private");
+        enter_private_mounts();
         let [home, away, covered] = ["home", "away", "covered"].map(|name| top.path().join(name));
         for path in [&home, &away, &covered] {
             fs::create_dir(path).expect("made");

@@ -112,6 +112,31 @@ print(*(fails(lambda: ask(name)) for name in ['/run/closed', '/run/stale', '/run
 
 #[test]
 #[ignore = "needs root"]
+fn messages_have_the_credentials_of_their_senders() {
+    const RECEIVE: &str = "
+def sender(own):
+    own.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1); own.send(b'.')
+    return struct.unpack('3i', own.recvmsg(1, 64)[1][0][2])[1]";
+    let view = Served::view();
+    let program = format!("{RECEIVE}
+own = socket.create_server('/job', family=socket.AF_UNIX); os.chmod('/job', 0o777); os.listdir('/'); print(1)
+new = own.accept()[0]; new.recv(1); new.send(b'.'); new.recv(1); print(sender(new))");
+    let (child, _) = start(&view, &program);
+    let program = format!("import socket, struct{RECEIVE}
+own = socket.socket(socket.AF_UNIX); own.connect('job'); print(sender(own)); own.send(b'.'); own.recv(1); own.send(b'.')");
+    let mut client = Command::new("/usr/bin/python3");
+    let output = client
+        .args(["-c", &program])
+        .current_dir(&view.home)
+        .uid(7)
+        .gid(7)
+        .output();
+    assert_eq!(output.expect("started").stdout, b"65534\n");
+    assert_eq!(child.wait_with_output().expect("a status").stdout, b"7\n");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn listeners_are_reached_from_home_until_they_are_closed() {
     let view = Served::view();
     let name = format!("pmig-job-{}", std::process::id());

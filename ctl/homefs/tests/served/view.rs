@@ -2,6 +2,7 @@
 //! The whole view: the served directory is the root, and the operating system is this host's.
 
 use crate::rig::order;
+use crate::until;
 use crate::Served;
 use crate::NOBODY;
 use nix::mount::MsFlags;
@@ -95,6 +96,22 @@ fn the_operating_system_works_while_home_is_unreachable() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_file_that_this_host_replaces_in_etc_is_seen() {
+    let view = Served::with(|setup| (setup.view, setup.etc) = (Some(""), Some("echo old >file")));
+    let mut child = view.spawn("cat /etc/file; until grep new /etc/file; do sleep 0.1; done");
+    let mut first = [0; 4];
+    std::io::Read::read_exact(child.stdout.as_mut().expect("a pipe"), &mut first).expect("read");
+    fs::write("/etc/next", "new\n").expect("written");
+    fs::rename("/etc/next", "/etc/file").expect("renamed");
+    crate::until(|| child.try_wait().expect("a child").is_some());
+    assert_eq!(
+        (&first, child.wait_with_output().expect("a status").stdout),
+        (b"old\n", b"new\n".to_vec())
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
 fn files_of_different_devices_are_not_taken_for_one() {
     let view = Served::view();
     for path in ["a", "a/b"] {
@@ -168,4 +185,52 @@ fn a_severed_view_has_the_paths_of_this_host() {
     assert_eq!(view.run(&script), "missing\n");
     order(&view.client, &Order::Sever);
     crate::until(|| view.run(&script) == "local");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_lock_on_a_directory_excludes_the_home_node_and_its_wait_ends_with_a_signal() {
+    let view = Served::view_of("mkdir d");
+    let at_home = std::fs::File::open(view.home.join("d")).expect("opened");
+    let lock = |how| pmig_sys::file::flock(std::os::fd::AsFd::as_fd(&at_home), how).is_ok();
+    let mut holder = view.spawn("exec flock d sh -c 'echo; read line'");
+    std::io::Read::read_exact(holder.stdout.as_mut().expect("a pipe"), &mut [0]).expect("locked");
+    assert!(!lock(Some(false)));
+    assert_eq!(view.run("flock -n d true || echo $?"), "1\n");
+    holder.wait().expect("a status");
+
+    until(|| lock(Some(false)));
+    assert_eq!(
+        view.run("flock -s d echo shared; flock -w 0.1 d true || echo $?"),
+        "shared\n1\n"
+    );
+    let waiter = view.spawn("exec flock d echo got");
+    let path = format!("/proc/{}/syscall", waiter.id());
+    until(|| {
+        std::fs::read_to_string(&path)
+            .is_ok_and(|now| now.starts_with(&format!("{} ", libc::SYS_flock)))
+    });
+    assert!(lock(None));
+    assert_eq!(
+        waiter.wait_with_output().expect("a status").stdout,
+        b"got\n"
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn syncfs_and_sync_wait_for_the_home_node() {
+    let view = Served::view();
+    for call in [libc::SYS_syncfs, libc::SYS_sync] {
+        let program = format!("import ctypes, os; fd = os.open('/', 0); print(); input(); print(ctypes.CDLL(None).syscall({call}, fd))");
+        let mut child = view.spawn(&format!("exec python3 -Iuc \"{program}\""));
+        std::io::Read::read_exact(child.stdout.as_mut().expect("a pipe"), &mut [0])
+            .expect("started");
+        let (requests, _) = view.traffic(|| {
+            std::io::Write::write_all(child.stdin.as_mut().expect("a pipe"), b"\n")
+                .expect("written");
+            assert_eq!(child.wait_with_output().expect("a status").stdout, b"0\n");
+        });
+        assert_ne!(requests, 0);
+    }
 }

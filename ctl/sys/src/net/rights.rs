@@ -31,8 +31,21 @@ pub fn send_some(
     bytes: &[u8],
     files: &[BorrowedFd<'_>],
 ) -> io::Result<usize> {
+    send_as(socket, bytes, files, None)
+}
+
+/// Like [`send_some`]. A receiver with `SO_PASSCRED` sees the UID and GID of `sender`, in place of this thread's real ones.
+pub fn send_as(
+    socket: BorrowedFd<'_>,
+    bytes: &[u8],
+    files: &[BorrowedFd<'_>],
+    sender: Option<[u32; 2]>,
+) -> io::Result<usize> {
     let numbers: Vec<RawFd> = files.iter().map(AsRawFd::as_raw_fd).collect();
-    let control = [ControlMessage::ScmRights(&numbers)];
+    let pid = std::process::id() as i32;
+    let credentials = sender.map(|[uid, gid]| libc::ucred { pid, uid, gid }.into());
+    let mut control = vec![ControlMessage::ScmRights(&numbers)];
+    control.extend(credentials.as_ref().map(ControlMessage::ScmCredentials));
     let flags = MsgFlags::MSG_NOSIGNAL | MsgFlags::MSG_DONTWAIT;
     let parts = [IoSlice::new(bytes)];
     Ok(sendmsg::<()>(

@@ -11,6 +11,7 @@ mod busy;
 mod checkpoints;
 mod comparison;
 mod counted;
+mod files;
 mod goals;
 mod hosts;
 mod page;
@@ -94,6 +95,9 @@ struct Arguments {
     /// Only measure checkpoints
     #[arg(long, conflicts_with = "only")]
     checkpoints: bool,
+    /// Only compare the file access of a visitor with NFS
+    #[arg(long, conflicts_with = "only")]
+    files: bool,
     /// Only compare load balancing with other placement policies
     #[arg(long)]
     balancing: bool,
@@ -155,6 +159,8 @@ struct Results {
     pause_runs: u32,
     checkpoints: Vec<Comparison>,
     checkpoint_runs: u32,
+    files: Vec<Comparison>,
+    file_pairs: u32,
     balancing: Vec<balancing::Outcome>,
 }
 
@@ -176,6 +182,7 @@ fn main() -> Result<ExitCode> {
         pause,
         services,
         checkpoints,
+        files,
         balancing,
         ..
     } = arguments;
@@ -186,6 +193,7 @@ fn main() -> Result<ExitCode> {
         || pause
         || services
         || checkpoints
+        || files
         || balancing
         || arguments.only.is_some());
     if counted || all {
@@ -214,6 +222,11 @@ fn main() -> Result<ExitCode> {
     if checkpoints || all {
         results.checkpoints = checkpoints::measure(&rig, &arguments.criu, runs)?;
         results.checkpoint_runs = runs;
+        save(&arguments, &mut results)?;
+    }
+    if files || all {
+        results.files = files::measure(&rig, runs)?;
+        results.file_pairs = runs;
         save(&arguments, &mut results)?;
     }
     if clients || all {

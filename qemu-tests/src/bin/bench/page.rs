@@ -157,6 +157,7 @@ pub(crate) fn text(results: &Results) -> String {
     }
     text.push_str(&stalls(results));
     text.push_str(&relays(results));
+    text.push_str(&files(results));
     text
 }
 
@@ -171,6 +172,18 @@ fn relays(results: &Results) -> String {
         results.relay_pairs
     );
     text + &table(results.relays.iter())
+}
+
+fn files(results: &Results) -> String {
+    if results.files.is_empty() {
+        return String::new();
+    }
+    let text = format!(
+        "\n## Files of a visitor\n\nA Python program in its [view](files.md), compared with the same on NFS 4.2, exported `async`. Two guests with one CPU\n\
+         each, without TLS; medians of {} pairs, each with new mounts.\n\n",
+        results.file_pairs
+    );
+    text + &table(results.files.iter())
 }
 
 fn pause(results: &Results) -> String {

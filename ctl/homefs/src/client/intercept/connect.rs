@@ -213,9 +213,18 @@ impl Interceptor {
             return Ok(Verdict::Continue);
         }
         let channel = self.connections.fetch_add(1, Ordering::Relaxed) % FIRST_ACCEPTED;
+        // With a full backlog that gives `EAGAIN`.
+        let is_unix = !matches!(address, Address::Tcp(_));
+        let is_nonblocking =
+            fcntl::fcntl(&theirs, fcntl::FcntlArg::F_GETFL)? & libc::O_NONBLOCK != 0;
         let request = SocketRequest::Connect {
             channel,
-            kind,
+            kind: kind
+                | if is_unix && is_nonblocking {
+                    libc::SOCK_NONBLOCK
+                } else {
+                    0
+                },
             address: address.clone(),
             user: user.clone(),
         };
@@ -234,7 +243,7 @@ impl Interceptor {
             (None, _) => return Ok(Verdict::Continue),
         };
         match wire(&theirs, kind, &asked, peer_ids) {
-            Ok(own) => self.take(channel, Some(own)),
+            Ok(own) => self.take(channel, Some((own, peer_ids))),
             Err(error) => {
                 self.take(channel, None);
                 return Err(error);

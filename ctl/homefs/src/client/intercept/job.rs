@@ -9,6 +9,7 @@ use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::status::Status;
 use pmig_sys::procfs::tasks;
+use std::collections::HashSet;
 use std::fs;
 use std::fs::File;
 use std::io;
@@ -26,7 +27,7 @@ pub(super) struct Job {
 }
 
 /// Turns the refusal to inspect a task into an error without an errno, which is not the result of its call.
-fn inspecting<T>(result: io::Result<T>) -> io::Result<T> {
+pub(super) fn inspecting<T>(result: io::Result<T>) -> io::Result<T> {
     result.map_err(|error| match error.kind() {
         io::ErrorKind::PermissionDenied => {
             io::Error::other(format!("cannot inspect a process: {error}"))
@@ -112,7 +113,7 @@ impl Job {
     }
 
     /// Returns a live task of each process, without the proxy, which stands for the parent.
-    fn members(&self) -> io::Result<Vec<u32>> {
+    pub(super) fn members(&self) -> io::Result<Vec<u32>> {
         let mut all = Vec::new();
         for pid in tasks::processes()? {
             let pid = pid?;
@@ -152,14 +153,36 @@ impl Job {
         Ok(all)
     }
 
+    /// Returns the status of the processes and of their descendants. A zombie has no root directory, and a sandbox another.
+    fn family(&self) -> io::Result<Vec<Status>> {
+        let (mut found, mut rest) = (Vec::new(), Vec::new());
+        for task in self.members()? {
+            found.extend(Status::read(task).unless_gone()?);
+        }
+        let mut pids: HashSet<u32> = found.iter().filter_map(Status::tgid).collect();
+        for pid in tasks::processes()? {
+            let pid = pid?;
+            if !pids.contains(&pid) {
+                rest.extend(Status::read(pid).unless_unreadable()?);
+            }
+        }
+        loop {
+            let is_child =
+                |one: &mut Status| one.ppid().is_some_and(|parent| pids.contains(&parent));
+            let children: Vec<Status> = rest.extract_if(.., is_child).collect();
+            if children.is_empty() {
+                return Ok(found);
+            }
+            pids.extend(children.iter().filter_map(Status::tgid));
+            found.extend(children);
+        }
+    }
+
     /// Returns whether the first argument of a task's `kill` means something else than it would at home.
     pub(super) fn is_local_signal(&self, tid: u32, pid: i32) -> io::Result<bool> {
         let depth = Status::read(tid)?.namespace_pids().len();
         let key = if pid < 0 { "NSpgid:" } else { "NStgid:" };
-        for task in self.members()? {
-            let Some(status) = Status::read(task).unless_gone()? else {
-                continue;
-            };
+        for status in self.family()? {
             let all = numbers(&status, key);
             // The caller is in a PID namespace that the processes have made.
             if all.len() < depth || all.get(depth.saturating_sub(1)) == Some(&pid.unsigned_abs()) {

@@ -15,6 +15,7 @@ use crate::protocol::New;
 use crate::protocol::SocketRequest;
 use crate::sockets;
 use nix::errno::Errno;
+use pmig_relay::files::FileUser;
 use pmig_relay::spec::ChannelId;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
@@ -31,7 +32,11 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
+use std::time::Duration;
+use std::time::Instant;
 
+/// How long a task that has sent a FUSE request may take to wait for it.
+const SLEEP_LIMIT: Duration = Duration::from_secs(5);
 /// The UID and GID that stand for another user in a confined view.
 const OVERFLOW_ID: u32 = 65534;
 
@@ -56,8 +61,15 @@ pub(super) struct Listeners {
 /// since no socket can be bound to an existing file.
 pub(in crate::client) fn new_socket(tid: u32, mode: u32) -> io::Result<New> {
     credentials::as_root(|| {
-        let Some((libc::SYS_bind, [fd, _])) = tasks::try_syscall(tid)? else {
-            return Ok(New::Node(mode));
+        // procfs has the call only once the task sleeps, which it is about to.
+        let deadline = Instant::now() + SLEEP_LIMIT;
+        let fd = loop {
+            match tasks::try_syscall(tid)? {
+                Some((libc::SYS_bind, [fd, _])) => break fd,
+                Some(_) => return Ok(New::Node(mode)),
+                None if Instant::now() >= deadline => return Err(io::ErrorKind::TimedOut.into()),
+                None => std::thread::sleep(Duration::from_micros(200)),
+            }
         };
         let (socket, inode) = job::copy((tid, fd as u32))?;
         Ok(
@@ -213,8 +225,14 @@ impl Interceptor {
         (inode, index): ListenerId,
         channel: ChannelId,
         peer_ids: [u32; 2],
-        uid: u32,
+        user: &FileUser,
     ) {
+        // See `Interceptor::connect`.
+        let [uid, gid] = match (self.is_confined, peer_ids[0] == user.uid) {
+            (false, _) => peer_ids,
+            (true, true) => [user.uid, user.gid],
+            (true, false) => [OVERFLOW_ID; 2],
+        };
         let own = self.clone();
         let connect = move || {
             let listeners = own.current()?;
@@ -231,12 +249,6 @@ impl Interceptor {
             }
             let file = || io::Result::Ok(File::from(net::unix_file(job::copy(holder)?.0.as_fd())?));
             let file = address.is_none().then(file).transpose()?;
-            // See `Interceptor::connect`.
-            let [uid, gid] = if own.is_confined && peer_ids[0] != uid {
-                [OVERFLOW_ID; 2]
-            } else {
-                peer_ids
-            };
             process::set_thread_effective_ids(uid, gid)?;
             // The home node has checked the permissions, with the peer's groups.
             nix::unistd::setfsuid(0.into());
@@ -247,7 +259,7 @@ impl Interceptor {
         };
         let own = self.clone();
         spawn(move || match connect() {
-            Ok(socket) => own.take(channel, Some(socket)),
+            Ok(socket) => own.take(channel, Some((socket, [uid, gid]))),
             Err(error) => {
                 own.take(channel, None);
                 if error.kind() != io::ErrorKind::ConnectionRefused {

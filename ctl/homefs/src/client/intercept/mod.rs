@@ -5,11 +5,14 @@
 //! has root's rights and asks the client's thread for what it needs of the server.
 
 mod connect;
+mod files;
 mod job;
 pub(super) mod listeners;
+mod overlays;
 
 use crate::client::intercept::job::Job;
 use crate::client::intercept::listeners::Listeners;
+use crate::client::intercept::overlays::Overlays;
 use crate::client::queue::Sender;
 use crate::client::Answered;
 use crate::client::Client;
@@ -84,10 +87,17 @@ impl Interceptor {
         let own = self.clone();
         let serve = move || {
             let listener = Arc::new(Listener::new(listener)?);
+            // A signal interrupts a call until it is received, so this thread does nothing else.
+            let ((sender, calls), shared) = (mpsc::channel(), listener.clone());
+            spawn(move || {
+                for call in calls {
+                    let (own, listener) = (own.clone(), shared.clone());
+                    // The answer fails only if the task has been killed.
+                    spawn(move || drop(listener.answer(&call, own.judge(&listener, &call))));
+                }
+            });
             while let Some(call) = listener.receive()? {
-                let (own, listener) = (own.clone(), listener.clone());
-                // The answer fails only if the task has been killed.
-                spawn(move || drop(listener.answer(&call, own.judge(&listener, &call))));
+                sender.send(call).map_err(io::Error::other)?;
             }
             Ok(())
         };
@@ -101,7 +111,12 @@ impl Interceptor {
             return;
         }
         let own = self.clone();
+        let mut overlays = Overlays::default();
         spawn(move || loop {
+            own.report(
+                "changes of /usr and /etc may not be seen",
+                overlays.refresh(&own.job),
+            );
             own.report(
                 "the home node may not reach a listener",
                 own.check_listeners(),
@@ -153,12 +168,12 @@ impl Interceptor {
             .push(move |client| client.tell(client.side(), Request::Socket(request)));
     }
 
-    /// Relays a connection that the server has, or without a `socket` closes it.
-    fn take(&self, channel: ChannelId, socket: Option<OwnedFd>) {
+    /// Relays a connection that the server has, or without a `socket` closes it. The IDs are those of its peer at home.
+    fn take(&self, channel: ChannelId, socket: Option<(OwnedFd, [u32; 2])>) {
         self.client.push(move |client| {
             let socket = socket.filter(|_| !client.is_severed);
-            let is_taken =
-                socket.is_some_and(|own| client.channels.add_socket(channel, own).is_ok());
+            let is_taken = socket
+                .is_some_and(|(own, ids)| client.channels.add_socket(channel, own, ids).is_ok());
             client.has_connected |= is_taken;
             client.tell(
                 client.side(),
@@ -173,9 +188,12 @@ impl Interceptor {
             let is_committed = self.is_committed.load(Ordering::Acquire)
                 || self.ask(|client, sender| sender.send(client.origin.is_some()).unwrap_or(()))?;
             match call.call {
+                libc::SYS_flock => self.flock(listener, call),
                 _ if !is_committed => Ok(Verdict::Continue),
                 libc::SYS_connect => self.connect(listener, call),
                 libc::SYS_listen => self.note_listen(call).map(|()| Verdict::Continue),
+                libc::SYS_syncfs => self.syncfs(call),
+                libc::SYS_sync => self.sync(call),
                 _ => self.kill(call),
             }
         };
@@ -184,7 +202,7 @@ impl Interceptor {
             // As with `kernel.yama.ptrace_scope=3`. Failing would also end the connections to other hosts.
             None => {
                 self.report(
-                    "connections to this host may not reach the home node",
+                    "connections to this host and locks on directories may not reach the home node",
                     Err(error),
                 );
                 Verdict::Continue

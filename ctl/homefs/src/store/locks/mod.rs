@@ -199,8 +199,25 @@ impl Locks {
         outcome
     }
 
+    pub(super) fn has_any(&self) -> bool {
+        !self.holders.is_empty()
+    }
+
     pub(super) fn has_holder(&self, inode: Inode) -> bool {
         self.holders.keys().any(|key| key.inode == inode)
+    }
+
+    /// Returns the inodes on which a session holds locks.
+    pub(super) fn locked_by(&self, session: SessionId) -> io::Result<Vec<Inode>> {
+        let mut all = Vec::new();
+        for (key, holder) in self
+            .holders
+            .iter()
+            .filter(|(key, _)| key.session == session)
+        {
+            all.extend(held(&holder.file, key.is_whole)?.first().map(|_| key.inode));
+        }
+        Ok(all)
     }
 
     fn insert(&mut self, key: Key, lock: &Lock, file: Rc<File>) {

@@ -138,7 +138,7 @@ pub(super) fn locks(tree: &mut Tree) -> Result<(), CaptureError> {
         return Ok(());
     }
     let (uses, mut found, mut count) = (tree.uses(), Vec::new(), 0);
-    let kinds = [FileKind::Regular];
+    let kinds = [FileKind::Regular, FileKind::Directory];
     for of in tree
         .files
         .iter()

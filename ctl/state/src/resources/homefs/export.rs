@@ -9,7 +9,9 @@ use crate::image::tree::Tree;
 use crate::resources::cgroup::scope;
 use crate::resources::homefs::grants;
 use crate::resources::homefs::image::HomefsImage;
+use crate::resources::homefs::stand_ins;
 use pmig_relay::files::FilesSetup;
+use pmig_relay::files::StandIn;
 use pmig_relay::files::Suspended;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
@@ -37,6 +39,7 @@ pub struct Export {
     /// The file descriptors through which the frozen processes hold locks, and those processes.
     locked: Vec<(u32, u32)>,
     pids: Vec<u32>,
+    stand_ins: Vec<StandIn>,
 }
 
 /// Opens the served directories as they are on this host.
@@ -80,6 +83,7 @@ impl Export {
             _lease: lease,
             locked: Vec::new(),
             pids: Vec::new(),
+            stand_ins: Vec::new(),
         })
     }
 
@@ -106,10 +110,14 @@ impl Export {
         }
     }
 
-    /// Notes the locks of the captured processes, and grants their files.
+    /// Notes the captured processes and their locks, and grants their files.
     pub fn find_locks(&mut self, tree: &Tree) -> Result<(), CaptureError> {
         self.grant(tree)
             .map_err(io("give the file server the open files"))?;
+        if tree.homefs.view().is_some() {
+            self.stand_ins =
+                stand_ins::describe(tree).map_err(io("read the arguments of the processes"))?;
+        }
         let uses = tree.uses();
         self.pids = tree.processes.iter().map(Image::host_pid).collect();
         self.locked.clear();
@@ -180,6 +188,11 @@ impl Export {
 
     /// Lets the server outlive this value and this agent.
     pub fn keep(self) -> io::Result<()> {
+        mailbox::send(
+            self.server.mailbox.as_fd(),
+            &Order::StandIns(self.stand_ins),
+            &[],
+        )?;
         mailbox::send(self.server.mailbox.as_fd(), &Order::Keep(None), &[])
     }
 }

@@ -4,7 +4,6 @@
 use crate::host::view;
 use crate::image::file::OpenFile;
 use crate::image::paths::ancestor_directories;
-use crate::image::paths::is_below;
 use crate::image::paths::path_of;
 use crate::image::paths::split;
 use crate::image::tree::Tree;
@@ -29,6 +28,14 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 
+fn as_user<T: Send>(user: &FileUser, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
+    setns::outside(|| {
+        process::set_thread_groups(&user.groups)?;
+        process::set_thread_effective_ids(user.uid, user.gid)?;
+        work()
+    })
+}
+
 /// Returns the grants, each with its file.
 pub(super) fn find(tree: &Tree, user: &FileUser) -> io::Result<Vec<(Grant, OwnedFd)>> {
     if user.uid == 0 {
@@ -40,9 +47,7 @@ pub(super) fn find(tree: &Tree, user: &FileUser) -> io::Result<Vec<(Grant, Owned
     });
     let served: Vec<&OpenFile> = served.collect();
     // Each with the number of its ancestors that the user can reach.
-    let denied = setns::outside(|| {
-        process::set_thread_groups(&user.groups)?;
-        process::set_thread_effective_ids(user.uid, user.gid)?;
+    let denied = as_user(user, || {
         let is_denied = |path: &[u8], how| {
             let flags = AtFlags::AT_EACCESS | AtFlags::AT_SYMLINK_NOFOLLOW;
             nix::unistd::faccessat(AT_FDCWD, path, how, flags) == Err(Errno::EACCES)
@@ -60,16 +65,12 @@ pub(super) fn find(tree: &Tree, user: &FileUser) -> io::Result<Vec<(Grant, Owned
         };
         Ok(denied.map(|of| (*of, reached(of))).collect::<Vec<_>>())
     })?;
-    let is_own = |path: &[u8]| {
-        served
-            .iter()
-            .any(|of| is_below(path, &of.path) && of.path != b"/")
-    };
+    let is_own = |path: &[u8]| served.iter().any(|of| of.path == path);
     let mut all = Vec::new();
     for (of, reached) in denied {
         // A running process may have removed it.
         all.extend(
-            along(of, reached, is_own)
+            along(of, user, reached, is_own)
                 .unless_gone()?
                 .into_iter()
                 .flatten(),
@@ -81,6 +82,7 @@ pub(super) fn find(tree: &Tree, user: &FileUser) -> io::Result<Vec<(Grant, Owned
 /// Returns the grants for the path of a file, without its first `reached` directories.
 fn along(
     of: &OpenFile,
+    user: &FileUser,
     reached: usize,
     is_own: impl Fn(&[u8]) -> bool,
 ) -> io::Result<Vec<(Grant, OwnedFd)>> {
@@ -90,6 +92,8 @@ fn along(
         OwnedFd::from(File::open(view::on_host(path_of(b"/")))?),
         Vec::new(),
     );
+    // Whether the user gets there from the root directory, or from one that the processes have open.
+    let mut is_reached = true;
     for path in ancestor_directories(&of.path)
         .into_iter()
         .chain([&of.path[..]])
@@ -98,11 +102,16 @@ fn along(
         let how = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         let file = fcntl::openat(&directory, name, how, Mode::empty())?;
         let is_opened = path == of.path && (of.has(open::READ) || of.has(open::WRITE));
+        let is_searched = || {
+            let flags = AtFlags::AT_EACCESS | AtFlags::AT_EMPTY_PATH;
+            Ok(nix::unistd::faccessat(&directory, "", AccessFlags::X_OK, flags).is_ok())
+        };
+        is_reached = is_own(path) || (is_reached && as_user(user, is_searched)?);
         let grant = Grant {
             directory: identity(&directory)?,
             name: name.to_vec(),
             access: is_opened.then(|| opener::access(of)),
-            is_passage: !is_own(path),
+            is_passage: !is_reached,
         };
         directory = file.try_clone()?;
         all.push((grant, file));

@@ -48,6 +48,8 @@ pub struct View {
     pub pids: Vec<u32>,
     /// Whether `drain --temporary` has made it.
     pub is_temporary: bool,
+    /// Whether a host has got it from a source that may only act for the user. It stays so on all further hosts.
+    pub is_confined: bool,
 }
 
 /// A directory that is served.
@@ -228,9 +230,10 @@ mod tests {
                 network: vec![nfs],
                 pids: vec![7],
                 is_temporary: false,
+                is_confined: false,
             },
         );
-        let golden = b"\0\0\0\0\x01\0\x01/\0\0\x01\x02/n\x03nfs\x03s:/\x01/\x01\x07\0";
+        let golden = b"\0\0\0\0\x01\0\x01/\0\0\x01\x02/n\x03nfs\x03s:/\x01/\x01\x07\0\0";
         let bytes = [&[0; 16], &golden[..]].concat();
         assert_eq!(
             image.as_ref().map(HomefsImage::to_bytes),

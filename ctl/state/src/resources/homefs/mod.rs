@@ -18,3 +18,4 @@ mod network;
 pub mod resource;
 pub mod restore;
 pub mod select;
+mod stand_ins;

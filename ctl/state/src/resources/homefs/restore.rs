@@ -77,7 +77,7 @@ fn has_fuse() -> bool {
 }
 
 /// Decides which paths of a view are this host's.
-fn lay_out(tree: &mut Tree, is_confined: bool) -> io::Result<()> {
+fn lay_out(tree: &mut Tree) -> io::Result<()> {
     let Some(own) = tree.homefs.view() else {
         return Ok(());
     };
@@ -86,7 +86,7 @@ fn lay_out(tree: &mut Tree, is_confined: bool) -> io::Result<()> {
     }
     mount::FileSystem::new(c"overlay")
         .map_err(|error| io::Error::other(format!("overlayfs: {error}")))?;
-    let common = network::common(&own.network, is_confined)?;
+    let common = network::common(&own.network, own.is_confined)?;
     let common = common.iter().map(|path| path_of(path).to_owned());
     tree.homefs.mount_points = Some(view::mount_points(common)?);
     // They are read-only, which a working directory may not be meant to be.
@@ -159,9 +159,10 @@ pub fn decide(tree: &mut Tree, is_home: bool, is_confined: bool) -> Vec<Found> {
         return Vec::new();
     };
     let (is_first, is_back) = (image.home.is_none(), is_home && !image.has_locked);
-    if image.view.is_some() {
+    if let Some(view) = &mut image.view {
+        view.is_confined |= is_confined;
         (tree.homefs.image, tree.homefs.is_back) = ((!is_back).then_some(image), is_back);
-        let flaw = lay_out(tree, is_confined).err();
+        let flaw = lay_out(tree).err();
         return Vec::from_iter(
             flaw.map(|error| {
                 Found::new(&destination::DIRECTORY_UNMOUNTABLE, format!("/ ({error})"))
@@ -278,15 +279,15 @@ pub fn mount(tree: &Tree, image: &HomefsImage) -> io::Result<(Spawned, PreparedN
     scope::adopt_relay(client.pid)?;
     client.exempt_from_oom_killer()?;
     let setup = client_setup(tree, image);
-    let mounts = match image.view {
-        Some(_) => {
+    let mounts = match &image.view {
+        Some(own) => {
             let view = ViewSetup {
                 mount_points: tree
                     .homefs
                     .mount_points
                     .clone()
                     .ok_or(io::ErrorKind::Unsupported)?,
-                is_confined: tree.guest.is_some(),
+                is_confined: own.is_confined,
                 ..ViewSetup::default()
             };
             let root = export::open_all(image)?

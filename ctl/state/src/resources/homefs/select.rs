@@ -192,6 +192,7 @@ fn visit(tree: &mut Tree, options: &MigrateOptions) -> Result<Vec<Found>, Captur
     let view = View {
         network: network::mounts().map_err(io("list the mounts"))?,
         is_temporary: options.home == HomeMode::Temporary,
+        is_confined: false,
         pids: intercept::other_pids(tree, user.uid).map_err(io("list the processes"))?,
     };
     let image = HomefsImage::of_view(new_export()?, user, view);

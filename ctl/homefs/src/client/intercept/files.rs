@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The calls that FUSE does not pass to its daemon: `flock` on a directory, `syncfs` and `sync`. An ioctl on a copy of the
+//! file descriptor tells the client which open file is meant.
+
+use crate::client::intercept::job;
+use crate::client::intercept::Interceptor;
+use crate::protocol::SocketRequest;
+use pmig_sys::file;
+use pmig_sys::file::HOMEFS_FLOCK;
+use pmig_sys::file::HOMEFS_SYNCFS;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs::status::Status;
+use pmig_sys::seccomp::Listener;
+use pmig_sys::seccomp::Notification;
+use pmig_sys::seccomp::Verdict;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::thread;
+use std::time::Duration;
+
+/// How often a lock is tried while a task waits for it.
+const LOCK_INTERVAL: Duration = Duration::from_millis(50);
+/// The kernel turns it into `EINTR` or a restart when it delivers the signal (include/linux/errno.h).
+const ERESTARTSYS: i32 = 512;
+
+/// Returns the signals that are pending for a task, and that it does not block.
+fn deliverable(tid: u32) -> io::Result<u64> {
+    let status = Status::read(tid)?;
+    let set = |key| status.capabilities(key).ok_or(io::ErrorKind::InvalidData);
+    Ok((set("SigPnd:")? | set("ShdPnd:")?) & !set("SigBlk:")?)
+}
+
+impl Interceptor {
+    /// Returns a copy of the file descriptor in a call's first argument, if it is served and of one of these `kinds`.
+    fn served_file(&self, call: &Notification, kinds: &[u32]) -> io::Result<Option<OwnedFd>> {
+        let fd = call.arguments[0] as u32;
+        let Some(link) =
+            job::inspecting(job::open_link(call.tid, &format!("fd/{fd}"))).unless_gone()?
+        else {
+            return Ok(None);
+        };
+        let is_meant = self.job.serves(&link)?
+            && kinds.contains(&file::status_of_cached(link.as_fd())?.kind());
+        is_meant
+            .then(|| Ok(job::copy((call.tid, fd))?.0))
+            .transpose()
+    }
+
+    pub(super) fn flock(&self, listener: &Listener, call: &Notification) -> io::Result<Verdict> {
+        let Some(directory) = self.served_file(call, &[libc::S_IFDIR])? else {
+            return Ok(Verdict::Continue);
+        };
+        let (how, mut pending) = (call.arguments[1] as i32, 0);
+        loop {
+            match file::homefs_call(directory.as_fd(), HOMEFS_FLOCK, how & !libc::LOCK_NB) {
+                Err(error)
+                    if error.kind() == io::ErrorKind::WouldBlock && how & libc::LOCK_NB == 0 => {}
+                result => return result.map(|()| Verdict::Done),
+            }
+            thread::sleep(LOCK_INTERVAL);
+            // Another thread would have taken a signal of the process in that time.
+            let before = std::mem::replace(&mut pending, deliverable(call.tid)?);
+            if before & pending != 0 || !listener.is_waiting(call) {
+                return Ok(Verdict::Failed(ERESTARTSYS));
+            }
+        }
+    }
+
+    pub(super) fn syncfs(&self, call: &Notification) -> io::Result<Verdict> {
+        let Some(file) = self.served_file(call, &[libc::S_IFDIR, libc::S_IFREG])? else {
+            return Ok(Verdict::Continue);
+        };
+        // First the dirty pages of shared mappings.
+        nix::unistd::syncfs(&file)?;
+        file::homefs_call(file.as_fd(), HOMEFS_SYNCFS, 0).map(|()| Verdict::Done)
+    }
+
+    pub(super) fn sync(&self, call: &Notification) -> io::Result<Verdict> {
+        nix::unistd::sync();
+        self.call(call.tid, SocketRequest::Sync)
+            .map(|_| Verdict::Done)
+    }
+}

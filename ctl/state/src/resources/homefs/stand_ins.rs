@@ -1,0 +1,45 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Describes the frozen processes of a visitor, so that they stay visible on their home node.
+
+use crate::image::tree::Tree;
+use pmig_relay::files::StandIn;
+use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
+use pmig_sys::procfs::status::Status;
+use std::fs::File;
+use std::io;
+use std::io::Read;
+
+/// The most bytes of arguments. `ps` shows no more.
+const MAX_ARGUMENTS: u64 = 128 << 10;
+
+/// Returns one for each process but the one that has a deputy.
+pub(super) fn describe(tree: &Tree) -> io::Result<Vec<StandIn>> {
+    let with_deputy = tree.ties.image.as_ref().map(|image| image.job.pid);
+    let mut all = Vec::new();
+    for image in tree
+        .processes
+        .iter()
+        .filter(|image| image.is_alive() && Some(image.pid()) != with_deputy)
+    {
+        let (tid, mut arguments) = (image.host_tid(), Vec::new());
+        File::open(procfs::path::of(tid, "cmdline"))?
+            .take(MAX_ARGUMENTS - 1)
+            .read_to_end(&mut arguments)?;
+        let [real, effective, ..] = Status::read(tid)?
+            .uids()
+            .ok_or(io::ErrorKind::InvalidData)?;
+        all.push(StandIn {
+            pid: image.pid(),
+            host_pid: image.host_pid(),
+            name: Stat::read(image.host_pid())?
+                .comm()
+                .unwrap_or_default()
+                .to_vec(),
+            arguments,
+            uids: [real, effective],
+            gid: image.file_user().1,
+        });
+    }
+    Ok(all)
+}
