@@ -168,6 +168,14 @@ def visible():
     assert shows(1) == last and last[0].split() in [line.split() for line in before]
     ends(3, "", "143 node1")
     assert child.wait(PATIENCE) == 0
+
+    # Without a deputy, and by its process group.
+    pid = int(run(0, f"cd {SOURCES}; setsid {' '.join(NOBODY)} sh -c 'sleep 7054 & sleep 7055; :' </dev/null >/dev/null 2>&1 & echo $!"))
+    shows(2)
+    Moved(pid).move(1, "files")
+    until(0, f"[ $(pgrep -r S -c -g {pid}) = 3 ]")
+    run(0, f"kill -- -{pid}")
+    until(1, '! pgrep -f "^sleep 705"')
     os.unlink(ONLY_AT_HOME)
 
 
@@ -265,6 +273,13 @@ def emigrants():
         status, text = ask("run", 0, f"{TOOL} {command}")
         assert status == expected and "directory-lost" in text and "--temporary" in text, text
     run(0, f"kill {pid}")
+
+    # Nor can a job wait through a reboot with a file on tmpfs.
+    pid = int(run(0, "cd /; setsid sleep 7047 </dev/null >/run/visitor.out 2>&1 & echo $!"))
+    until(0, f"grep -q ^sleep /proc/{pid}/comm")
+    status, text = ask("run", 0, f"{TOOL} drain --temporary --pid {pid} --to node2")
+    assert status == 12 and "visit-impossible" in text and "/run/visitor.out" in text, text
+    run(0, f"kill {pid}; rm /run/visitor.out")
 
 
 if __name__ == "__main__":

@@ -4,6 +4,7 @@
 
 use nix::sys::prctl;
 use nix::unistd;
+use nix::unistd::Pid;
 use pmig_relay::files::StandIn;
 use pmig_relay::mailbox;
 use pmig_sys::job;
@@ -11,19 +12,25 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+/// How often it tries to join its process group, whose leader may come later.
+const JOIN_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) fn run(own: StandIn, server: OwnedFd) -> io::Result<()> {
     let signals = job::catch_signals()?;
-    let ([real, effective], gid) = (own.uids.map(Into::into), own.gid.into());
+    let ([real, effective, saved], gid) = (own.uids.map(Into::into), own.gid.into());
     unistd::setgroups(&[])?;
     unistd::setresgid(gid, gid, gid)?;
-    unistd::setresuid(real, effective, effective)?;
+    unistd::setresuid(real, effective, saved)?;
     prctl::set_dumpable(false)?;
     prctl::set_name(&CString::new(own.name)?)?;
+    let mut group = own.group.map(|id| Pid::from_raw(id as i32));
     loop {
+        group.take_if(|id| unistd::setpgid(Pid::this(), *id).is_ok());
         let mut entries =
             [server.as_fd(), signals.as_fd()].map(|fd| mailbox::entry(fd, libc::POLLIN));
-        job::poll(&mut entries, None)?;
+        job::poll(&mut entries, group.map(|_| JOIN_INTERVAL))?;
         if entries[0].revents != 0 {
             return Ok(());
         }

@@ -46,8 +46,10 @@ pub struct StandIn {
     pub name: Vec<u8>,
     /// As in `/proc/PID/cmdline`.
     pub arguments: Vec<u8>,
-    /// The real and the effective UID.
-    pub uids: [u32; 2],
+    /// Its process group, if a stand-in leads that.
+    pub group: Option<u32>,
+    /// The real, the effective and the saved UID.
+    pub uids: [u32; 3],
     /// The GID.
     pub gid: u32,
 }

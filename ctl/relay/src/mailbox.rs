@@ -100,7 +100,7 @@ pub enum Order {
     Members(Vec<u32>),
     /// To the server of a view: like [`Self::Yield`], for the PIDs of the stand-ins.
     YieldPids,
-    /// To the server of a view: release the locks of the clients without a link. Their locked files give `EIO`.
+    /// To the server of a view: release the locks of the clients without a link. All their requests give `EIO`.
     DropLocks,
 }
 

@@ -13,13 +13,14 @@ use serde::Deserialize;
 use serde::Serialize;
 use std::collections::VecDeque;
 use std::io;
+use std::io::IoSlice;
 use std::io::Read;
 use std::io::Write;
 use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// No more is read from files or signals while this much is unacknowledged.
@@ -30,6 +31,8 @@ const ACK_BYTES: usize = 64 << 10;
 const ACK_FRAMES: usize = 32;
 /// How much is read from the link at once.
 const READ_BYTES: usize = 96 << 10;
+/// How many frames are written at once.
+const WRITE_FRAMES: usize = 16;
 /// How many different failures are reported.
 const MAX_REPORTS: usize = 16;
 
@@ -75,7 +78,7 @@ struct Link {
     socket: UnixStream,
     /// The start of an incomplete frame.
     input: Vec<u8>,
-    output: VecDeque<Rc<Frame>>,
+    output: VecDeque<Arc<Frame>>,
     /// How much of the first frame of `output` is written.
     written: usize,
     /// Bytes and frames received since the last acknowledgement.
@@ -95,7 +98,7 @@ impl Link {
 /// One end of the stream.
 #[derive(Debug, Default)]
 pub struct Stream {
-    unacked: VecDeque<Rc<Frame>>,
+    unacked: VecDeque<Arc<Frame>>,
     unacked_bytes: usize,
     sent: u64,
     received: u64,
@@ -107,7 +110,7 @@ impl From<Backlog> for Stream {
     fn from(backlog: Backlog) -> Self {
         Self {
             unacked_bytes: backlog.unacked.iter().map(|one| one.bytes().len()).sum(),
-            unacked: backlog.unacked.into_iter().map(Rc::new).collect(),
+            unacked: backlog.unacked.into_iter().map(Arc::new).collect(),
             sent: backlog.sent,
             received: backlog.received,
             link: None,
@@ -183,7 +186,7 @@ impl Stream {
     }
 
     pub(crate) fn send_as(&mut self, kind: Kind, message: &Message, data: &[u8]) {
-        let frame = Rc::new(Frame::new(kind, self.sent, message, data));
+        let frame = Arc::new(Frame::new(kind, self.sent, message, data));
         self.sent += 1;
         self.unacked_bytes += frame.bytes().len();
         self.unacked.push_back(frame.clone());
@@ -192,7 +195,7 @@ impl Stream {
 
     /// Sends a notice, if there is a link.
     pub fn notify(&mut self, notice: &Notice) {
-        self.enqueue(Rc::new(Frame::of(notice)));
+        self.enqueue(Arc::new(Frame::of(notice)));
     }
 
     /// Tells the users of a failure. Each new link repeats it, because a notice can be lost.
@@ -214,14 +217,14 @@ impl Stream {
         self.unacked_bytes = 0;
     }
 
-    fn enqueue(&mut self, frame: Rc<Frame>) {
+    fn enqueue(&mut self, frame: Arc<Frame>) {
         if let Some(link) = &mut self.link {
             link.output.push_back(frame);
         }
     }
 
     fn acknowledge(&mut self) {
-        self.enqueue(Rc::new(Frame::new(Kind::Ack, self.received, &(), &[])));
+        self.enqueue(Arc::new(Frame::new(Kind::Ack, self.received, &(), &[])));
     }
 
     /// Returns what to wait for. Without a link the entry is ignored.
@@ -242,12 +245,23 @@ impl Stream {
     /// Writes as much as the link takes.
     pub fn flush(&mut self) {
         let Some(link) = &mut self.link else { return };
-        while let Some(frame) = link.output.front() {
-            match link.socket.write(&frame.bytes()[link.written..]) {
-                Ok(count) if link.written + count < frame.bytes().len() => link.written += count,
-                Ok(_) => {
-                    link.output.pop_front();
-                    link.written = 0;
+        while !link.output.is_empty() {
+            // One call wakes the agent once.
+            let frames = link.output.iter().take(WRITE_FRAMES);
+            let mut parts: Vec<_> = frames.map(|frame| IoSlice::new(frame.bytes())).collect();
+            parts[0].advance(link.written);
+            match link.socket.write_vectored(&parts) {
+                Ok(count) => {
+                    link.written += count;
+                    while let Some(size) = link
+                        .output
+                        .front()
+                        .map(|frame| frame.bytes().len())
+                        .filter(|size| *size <= link.written)
+                    {
+                        link.output.pop_front();
+                        link.written -= size;
+                    }
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(_) => return link.close_output(),

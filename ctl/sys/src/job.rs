@@ -140,7 +140,7 @@ pub fn has_child(id: u32, is_group: bool) -> bool {
     id != 0 && finds_child(if is_group { libc::P_PGID } else { libc::P_PID }, id)
 }
 
-/// Executes `program` in a child with this PID, a session of its own, all signals blocked, and `input` as its stdin. Fails
+/// Executes `program` in a child with this PID, a process group of its own, all signals blocked, and `input` as its stdin. Fails
 /// with `EEXIST` if the PID is in use. A child that cannot execute it exits with 127.
 pub fn spawn_with_pid(
     pid: u32,
@@ -168,7 +168,7 @@ pub fn spawn_with_pid(
             size_of::<libc::clone_args>(),
         );
         if result == 0 {
-            libc::setsid();
+            libc::setpgid(0, 0);
             libc::dup2(input.as_raw_fd(), libc::STDIN_FILENO);
             libc::execve(program.as_ptr(), arguments.as_ptr(), environment.as_ptr());
             libc::_exit(127);

@@ -51,7 +51,7 @@ pub(super) fn target(client: &Client, node: INodeNo, handle: Option<FileHandle>)
 /// Gives an answer to `then`, unless it is a failure. A reply that is dropped gives `EIO`.
 pub(super) fn sequel<R: Reply>(
     reply: R,
-    then: impl FnOnce(&mut Client, Answered, R) + 'static,
+    then: impl FnOnce(&mut Client, Answered, R) + Send + 'static,
 ) -> Sequel {
     Box::new(move |client, answer| match answer.outcome {
         Outcome::Failed(number) => reply.fail(errno(number)),
@@ -138,17 +138,17 @@ impl Client {
 }
 
 impl Requests {
-    /// Queues the work for a request.
+    /// Does the work for a request.
     pub(super) fn with(
         &self,
         request: &Request,
         work: impl FnOnce(&mut Client, Caller) + Send + 'static,
     ) {
         let caller = (request.request_id().0, request.pid());
-        self.0.push(move |client| work(client, caller));
+        self.0.run(move |client| work(client, caller));
     }
 
-    /// Queues a request that `make` builds. See [`sequel`] for `then`.
+    /// Makes a request that `make` builds. See [`sequel`] for `then`.
     pub(super) fn call<R: Reply>(
         &self,
         (request, bytes): (&Request, &[u8]),

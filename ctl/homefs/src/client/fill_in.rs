@@ -55,7 +55,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::thread;
 
 /// Listed at the start, so that searching `PATH` and starting a program need no home node.
@@ -73,7 +73,7 @@ const LISTED_AHEAD: [&str; 8] = [
 /// The names of a directory at home, each with its inode number and `d_type`.
 type Listing = BTreeMap<Vec<u8>, (u64, u8)>;
 /// What is done with a listing, or with the error number instead.
-type WithListing = Box<dyn FnOnce(&mut Client, Result<Rc<Listing>, i32>)>;
+type WithListing = Box<dyn FnOnce(&mut Client, Result<Arc<Listing>, i32>) + Send>;
 
 #[derive(Debug)]
 struct Node {
@@ -90,7 +90,7 @@ pub(super) struct FillIn {
     /// By node ID, which starts at 1.
     nodes: Vec<Node>,
     by_path: HashMap<Vec<u8>, u64>,
-    listings: HashMap<Vec<u8>, Rc<Listing>>,
+    listings: HashMap<Vec<u8>, Arc<Listing>>,
 }
 
 fn place(path: &[u8]) -> Place {
@@ -149,14 +149,14 @@ impl FillIn {
     }
 
     /// Returns the listing of a directory, if that needs no request.
-    fn listing(&self, path: &[u8]) -> Option<Rc<Listing>> {
+    fn listing(&self, path: &[u8]) -> Option<Arc<Listing>> {
         let slash = path.iter().rposition(|byte| *byte == b'/');
         let is_missing = slash.is_some_and(|slash| {
             let parent = self.listing(&path[..slash]);
             parent.is_some_and(|parent| !parent.contains_key(&path[slash + 1..]))
         });
         match is_missing {
-            true => Some(Rc::default()),
+            true => Some(Arc::default()),
             false => self.listings.get(path).cloned(),
         }
     }
@@ -212,7 +212,7 @@ impl Client {
                 Outcome::Failed(number) => return then(client, Err(number)),
                 _ => return then(client, Err(libc::EIO)),
             }
-            let all = Rc::new(all);
+            let all = Arc::new(all);
             if let Some(own) = &mut client.fill_in {
                 own.listings.insert(path, all.clone());
             }
@@ -253,7 +253,7 @@ impl Client {
             Ok(false) => {}
             Err(error) => return reply.error(errno(error.raw_os_error().unwrap_or(libc::EIO))),
         }
-        let then = move |client: &mut Self, listing: Result<Rc<Listing>, i32>| match listing {
+        let then = move |client: &mut Self, listing: Result<Arc<Listing>, i32>| match listing {
             Ok(all) if all.contains_key(&name) => {
                 let stat = Call::Stat(Target::Path(place(&path)));
                 let then = move |client: &mut Self, answer: Answered, reply| {
@@ -390,7 +390,7 @@ impl Filesystem for Requests {
             let Some(path) = client.filled(id).map(|node| node.path.clone()) else {
                 return;
             };
-            let then = move |_: &mut Client, listing: Result<Rc<Listing>, i32>| {
+            let then = move |_: &mut Client, listing: Result<Arc<Listing>, i32>| {
                 let all = match listing {
                     Ok(all) => all,
                     Err(number) => return reply.error(errno(number)),

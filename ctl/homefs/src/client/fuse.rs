@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Turns FUSE requests into those of [`crate::protocol`]. A thread reads them, and queues them for the client's.
+//! Turns FUSE requests into those of [`crate::protocol`]. A thread of its own reads them.
 //!
 //! The root has one entry for each served directory, named by its index, which the agent bind-mounts.
 
@@ -121,7 +121,7 @@ impl Filesystem for Requests {
 
     fn forget(&self, _: &Request, node: INodeNo, lookups: u64) {
         self.0
-            .push(move |client| client.nodes.forget(node.0, lookups));
+            .run(move |client| client.nodes.forget(node.0, lookups));
     }
 
     fn getattr(

@@ -64,7 +64,11 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 use std::time::Instant;
+
+/// How much later than due the client may wake up.
+const TIMER_SLACK: Duration = Duration::from_millis(5);
 
 /// The FUSE request and the TID of its task.
 type Caller = (u64, u32);
@@ -78,7 +82,7 @@ struct Answered {
 }
 
 /// What is done with an answer.
-type Sequel = Box<dyn FnOnce(&mut Client, Answered)>;
+type Sequel = Box<dyn FnOnce(&mut Client, Answered) + Send>;
 
 struct Pending {
     tid: u32,
@@ -121,6 +125,8 @@ struct Client {
     is_severed: bool,
     has_locked: bool,
     is_unmounted: bool,
+    /// When its own thread wakes up at the latest.
+    wakes_at: Option<Instant>,
 }
 
 /// Serves the FUSE connection `device`. `roots` are the directories that its mounts cover. A `view` comes with the
@@ -171,25 +177,30 @@ pub(crate) fn run(
         is_severed: false,
         has_locked: false,
         is_unmounted: false,
+        wakes_at: None,
     };
     client.tell(Side::Home, Request::Hello);
     if let Some(view) = &view {
         client.pin(&view.mount_points);
     }
     mailbox.sign(mailbox::STARTED);
-    while !client.is_done() {
-        let timeouts = [
-            client.watch_link(),
-            client.expire_pinned(),
-            client.send_due_writes(),
-            client.local.timeout(),
-        ];
-        client.prune();
-        client.return_nodes();
-        client.stream.flush();
+    let shared = queue.share(client);
+    let lock = || {
+        shared
+            .lock()
+            .map_err(|_| io::Error::other("a thread has panicked"))
+    };
+    let mut guard = lock()?;
+    while !guard.is_done() {
+        let client = &mut *guard;
+        let timeout = client.prepare_wait();
+        client.wakes_at = timeout.map(|time| Instant::now() + time);
         let mut entries = vec![mailbox.entry(), client.stream.entry(), queue.entry()];
         entries.extend(client.channels.entries(&client.stream));
-        job::poll(&mut entries, timeouts.into_iter().flatten().min())?;
+        drop(guard);
+        job::poll(&mut entries, timeout)?;
+        guard = lock()?;
+        let client = &mut *guard;
         client.channels.serve(&entries[3..], &mut client.stream);
         if entries[1].revents & !libc::POLLOUT != 0 {
             client.receive();
@@ -198,23 +209,46 @@ pub(crate) fn run(
             client.obey(mailbox, &sender);
         }
         if entries[2].revents != 0 {
-            let all: Vec<_> = queue.take().collect();
+            let all = queue.take();
             // The commit was ordered before the processes have made any call.
             while client.origin.is_none() && mailbox.has_order()? {
                 client.obey(mailbox, &sender);
             }
-            all.into_iter().for_each(|work| work(&mut client));
+            all.into_iter().for_each(|work| work(client));
         }
         for (_, id, answer) in client.local.retry() {
             client.finish(id, Side::Local, answer);
         }
     }
-    client.stream.notify(&Notice::Done);
-    client.stream.flush_all();
+    guard.stream.notify(&Notice::Done);
+    guard.stream.flush_all();
     Ok(())
 }
 
 impl Client {
+    /// Does what is due, and returns when to look again.
+    fn prepare_wait(&mut self) -> Option<Duration> {
+        let timeouts = [
+            self.watch_link(),
+            self.expire_pinned(),
+            self.send_due_writes(),
+            self.local.timeout(),
+        ];
+        self.prune();
+        self.return_nodes();
+        self.stream.flush();
+        timeouts.into_iter().flatten().min()
+    }
+
+    /// After the work of another thread: returns whether the client's own waits for too little, or for too long.
+    fn needs_own_thread(&mut self) -> bool {
+        let due_at = self
+            .prepare_wait()
+            .map(|time| Instant::now() + time + TIMER_SLACK);
+        let is_late = due_at.is_some_and(|due| self.wakes_at.is_none_or(|at| due < at));
+        is_late || self.stream.entry().events & libc::POLLOUT != 0
+    }
+
     /// Returns whether the processes are gone, and the server has all that they have written.
     fn is_done(&mut self) -> bool {
         // A killed process has not waited for its delayed writes.

@@ -228,7 +228,10 @@ impl Client {
             node.handles.retain(|own| *own != handle);
             node.cached.content.take_if(|_| node.handles.is_empty());
         }
-        self.tell(file.side, Call::Close(handle));
+        match file.side == Side::Home && file.read_only.is_some() && !file.was_locked {
+            true => self.close_later(handle),
+            false => self.tell(file.side, Call::Close(handle)),
+        }
     }
 }
 
@@ -361,7 +364,7 @@ impl Requests {
     }
 
     pub(super) fn close(&self, handle: FileHandle, reply: ReplyEmpty) {
-        self.0.push(move |client| client.close(handle.0));
+        self.0.run(move |client| client.close(handle.0));
         reply.ok();
     }
 }

@@ -55,7 +55,7 @@ impl Client {
     }
 
     /// Updates the attributes of a pinned directory, or keeps them if that fails.
-    fn stat_pinned(&mut self, id: NodeId, then: Box<dyn FnOnce(&mut Self)>) {
+    fn stat_pinned(&mut self, id: NodeId, then: Box<dyn FnOnce(&mut Self) + Send>) {
         let Some(place) = self.nodes.place(id) else {
             return then(self);
         };
@@ -75,7 +75,7 @@ impl Client {
     pub(super) fn with_pinned(
         &mut self,
         id: NodeId,
-        then: impl FnOnce(&mut Self, Duration) + 'static,
+        then: impl FnOnce(&mut Self, Duration) + Send + 'static,
     ) {
         let is_away = self.side() == Side::Home && !self.stream.is_linked();
         match self.nodes.get(id).and_then(|node| node.pin) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Passes work from fuser's threads to the client's, which waits in `poll`.
+//! Shares the client between its own thread, which waits in `poll`, and the others.
 
 use crate::client::Client;
 use nix::sys::eventfd::EfdFlags;
@@ -7,38 +7,85 @@ use nix::sys::eventfd::EventFd;
 use pmig_relay::mailbox;
 use std::io;
 use std::os::fd::AsFd;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::OnceLock;
 
 pub(super) type Work = Box<dyn FnOnce(&mut Client) + Send>;
 
-#[derive(Clone)]
-pub(super) struct Sender(mpsc::Sender<Work>, Arc<EventFd>);
+struct Shared {
+    event: EventFd,
+    queued: AtomicUsize,
+    client: OnceLock<Mutex<Client>>,
+}
 
-pub(super) struct Queue(mpsc::Receiver<Work>, Arc<EventFd>);
+#[derive(Clone)]
+pub(super) struct Sender(mpsc::Sender<Work>, Arc<Shared>);
+
+pub(super) struct Queue(mpsc::Receiver<Work>, Arc<Shared>);
 
 pub(super) fn new() -> io::Result<(Sender, Queue)> {
     let (sender, receiver) = mpsc::channel();
-    let event = Arc::new(EventFd::from_flags(EfdFlags::EFD_NONBLOCK)?);
-    Ok((Sender(sender, event.clone()), Queue(receiver, event)))
+    let shared = Arc::new(Shared {
+        event: EventFd::from_flags(EfdFlags::EFD_NONBLOCK)?,
+        queued: AtomicUsize::new(0),
+        client: OnceLock::new(),
+    });
+    Ok((Sender(sender, shared.clone()), Queue(receiver, shared)))
 }
 
 impl Sender {
+    /// Has the client's thread do `work`.
     pub(super) fn push(&self, work: impl FnOnce(&mut Client) + Send + 'static) {
-        // Both fail only while the program exits.
+        self.1.queued.fetch_add(1, Ordering::AcqRel);
+        // It fails only while the program exits.
         let _ = self.0.send(Box::new(work));
-        let _ = self.1.write(1);
+        self.wake();
+    }
+
+    /// Does `work` in this thread, which saves two context switches, unless it would overtake the queue or the commit. It
+    /// must not add or remove a channel, and this thread must have the user's rights.
+    pub(super) fn run(&self, work: impl FnOnce(&mut Client) + Send + 'static) {
+        let client = self.1.client.get().and_then(|client| client.lock().ok());
+        let is_next = |client: &MutexGuard<'_, Client>| {
+            client.origin.is_some() && self.1.queued.load(Ordering::Acquire) == 0
+        };
+        let Some(mut client) = client.filter(is_next) else {
+            return self.push(work);
+        };
+        work(&mut client);
+        let is_needed = client.needs_own_thread();
+        drop(client);
+        if is_needed {
+            self.wake();
+        }
+    }
+
+    fn wake(&self) {
+        // It fails only while the program exits.
+        let _ = self.1.event.write(1);
     }
 }
 
 impl Queue {
-    pub(super) fn entry(&self) -> libc::pollfd {
-        mailbox::entry(self.1.as_fd(), libc::POLLIN)
+    pub(super) fn share(&self, client: Client) -> &Mutex<Client> {
+        self.1.client.get_or_init(|| Mutex::new(client))
     }
 
-    pub(super) fn take(&self) -> impl Iterator<Item = Work> + '_ {
+    pub(super) fn entry(&self) -> libc::pollfd {
+        mailbox::entry(self.1.event.as_fd(), libc::POLLIN)
+    }
+
+    /// The client must stay locked until the work is done.
+    pub(super) fn take(&self) -> Vec<Work> {
         // It fails if the last call has taken that work already.
-        let _ = self.1.read();
-        self.0.try_iter()
+        let _ = self.1.event.read();
+        let all: Vec<_> = self.0.try_iter().collect();
+        self.1.queued.fetch_sub(all.len(), Ordering::AcqRel);
+        all
     }
 }

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Delays the writes to files that nobody else has open.
 //!
-//! Such a write returns at once. It is sent at once too, unless another is on its way: then those that follow each other
-//! are sent as one. Every other request comes after them. An error is that of the next `write`, and until then of each
+//! Such a write returns at once. It is sent at once too, unless another is on its way or was just sent: then those that
+//! follow each other are sent as one. Every other request comes after them. An error is that of the next `write`, and until then of each
 //! `fsync` and `close`.
 
 use crate::client::nodes::NodeId;
@@ -12,6 +12,7 @@ use crate::client::replies::errno;
 use crate::client::Answered;
 use crate::client::Caller;
 use crate::client::Client;
+use crate::protocol;
 use crate::protocol::Changes;
 use crate::protocol::Context;
 use crate::protocol::Handle;
@@ -30,6 +31,8 @@ const WINDOW: usize = 8 << 20;
 /// The kernel splits a write through the page cache at the end of its first page (`fuse_fill_write_pages()`). An append
 /// that ends there waits so long for its rest, so that no other process's line comes in between.
 const FRAGMENT_TIME: Duration = Duration::from_millis(50);
+/// Each request wakes four threads on two hosts, so writes and closes that nobody waits for are sent at most this often.
+const INTERVAL: Duration = Duration::from_millis(40);
 const PAGE_SIZE: u64 = 4096;
 
 /// A FUSE request to write.
@@ -66,6 +69,10 @@ pub(super) struct Writes {
     held_until: Option<Instant>,
     /// The bytes that are sent and not answered.
     unanswered: usize,
+    /// Until when nothing more is sent for its own sake.
+    quiet_until: Option<Instant>,
+    /// The read-only files that the server has yet to close.
+    closed: Vec<Handle>,
 }
 
 impl Writes {
@@ -169,13 +176,33 @@ impl Client {
 
     pub(super) fn send_writes(&mut self) {
         self.send_unsent(None);
+        for handle in std::mem::take(&mut self.writes.closed)
+            .into_iter()
+            .filter(|_| !self.is_severed)
+        {
+            protocol::send(
+                &mut self.stream,
+                protocol::NO_REPLY,
+                &Request::Close(handle),
+                &[],
+            );
+        }
+    }
+
+    /// Closes a file at home with the next request.
+    pub(super) fn close_later(&mut self, handle: Handle) {
+        self.writes.closed.push(handle);
+        self.writes.quiet_until = Some(Instant::now() + INTERVAL);
     }
 
     /// Sends what has nothing to wait for. Returns when to look again, unless an answer comes.
     pub(super) fn send_due_writes(&mut self) -> Option<Duration> {
+        let has_any = self.writes.unsent.is_some() || !self.writes.closed.is_empty();
         let held = self
             .writes
             .held_until
+            .max(self.writes.quiet_until)
+            .filter(|_| has_any)
             .and_then(|end| end.checked_duration_since(Instant::now()));
         if held.is_none() && self.writes.unanswered == 0 {
             self.send_writes();
@@ -188,7 +215,7 @@ impl Client {
             return;
         };
         let total = write.data.len();
-        self.writes.held_until = None;
+        (self.writes.held_until, self.writes.quiet_until) = (None, Some(Instant::now() + INTERVAL));
         self.writes.unanswered += total;
         let caller = waiter
             .as_ref()

@@ -21,8 +21,8 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
-use std::rc::Rc;
-use std::rc::Weak;
+use std::sync::Arc;
+use std::sync::Weak;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -44,7 +44,7 @@ pub(super) type SavedNodes = (NodeNumber, Vec<(NodeNumber, u64, Trail)>);
 /// What `open_by_handle_at` needs.
 #[derive(Debug)]
 struct FileHandle {
-    mount: Rc<File>,
+    mount: Arc<File>,
     /// The type and the bytes, which include the generation.
     value: (i32, Vec<u8>),
 }
@@ -53,7 +53,7 @@ struct FileHandle {
 enum Anchor {
     Handle(FileHandle),
     /// For a file system whose handles are not known to last.
-    File(Rc<File>),
+    File(Arc<File>),
 }
 
 #[derive(Debug)]
@@ -68,7 +68,7 @@ pub(super) struct Nodes {
     all: HashMap<NodeNumber, Node>,
     by_identity: HashMap<Identity, NodeNumber>,
     /// The `O_PATH` file descriptors of nodes with a file handle, and when each was last used.
-    held: HashMap<NodeNumber, (Rc<File>, Instant)>,
+    held: HashMap<NodeNumber, (Arc<File>, Instant)>,
     mounts: HashMap<u64, Weak<File>>,
     last: NodeNumber,
 }
@@ -78,9 +78,9 @@ fn identity(file: &File, own: &Attributes) -> io::Result<Identity> {
 }
 
 /// Returns an `O_PATH` file descriptor, which neither keeps locks nor counts as an open.
-fn path_of(file: &File) -> io::Result<Rc<File>> {
+fn path_of(file: &File) -> io::Result<Arc<File>> {
     let flags = OFlag::O_PATH | OFlag::O_CLOEXEC;
-    Ok(Rc::new(
+    Ok(Arc::new(
         fcntl::open(paths::link(file)?.as_c_str(), flags, Mode::empty())?.into(),
     ))
 }
@@ -166,11 +166,11 @@ impl Nodes {
             Some(mount) => mount,
             None if !own.is_directory() || file::may_be_shared(file.as_fd()) => return Ok(None),
             // It must not have `O_PATH`, and is never read.
-            None => Rc::new(credentials::as_root(|| {
+            None => Arc::new(credentials::as_root(|| {
                 paths::reopen(file, libc::O_RDONLY)
             })?),
         };
-        self.mounts.insert(mount_id, Rc::downgrade(&mount));
+        self.mounts.insert(mount_id, Arc::downgrade(&mount));
         match file::handle_of(&paths::link(file)?) {
             Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => Ok(None),
             value => Ok(Some(FileHandle {
@@ -227,7 +227,7 @@ impl Nodes {
         }
     }
 
-    fn hold(&mut self, number: NodeNumber, file: Rc<File>) {
+    fn hold(&mut self, number: NodeNumber, file: Arc<File>) {
         if self.held.len() >= MAX_HELD {
             let mut times: Vec<Instant> = self.held.values().map(|(_, used_at)| *used_at).collect();
             let median = *times.select_nth_unstable(MAX_HELD / 2).1;
@@ -237,7 +237,7 @@ impl Nodes {
     }
 
     /// Returns an `O_PATH` file descriptor. It fails with `ENOENT` for a file that has been removed.
-    pub(super) fn open(&mut self, number: NodeNumber) -> io::Result<Rc<File>> {
+    pub(super) fn open(&mut self, number: NodeNumber) -> io::Result<Arc<File>> {
         if let Some((file, used_at)) = self.held.get_mut(&number) {
             *used_at = Instant::now();
             return Ok(file.clone());
@@ -252,7 +252,7 @@ impl Nodes {
                 Err(error) if error.raw_os_error() == Some(libc::ESTALE) => {
                     return Err(Errno::ENOENT.into())
                 }
-                file => Rc::new(File::from(file?)),
+                file => Arc::new(File::from(file?)),
             };
         self.hold(number, file.clone());
         Ok(file)
@@ -287,6 +287,10 @@ impl Nodes {
         true
     }
 
+    pub(super) fn contains(&self, number: NodeNumber) -> bool {
+        self.all.contains_key(&number)
+    }
+
     pub(super) fn holds_files(&self) -> bool {
         !self.held.is_empty()
     }
@@ -300,6 +304,6 @@ impl Nodes {
     /// One that somebody else refers to stays: the handle of an open file does not open once it is removed.
     fn close_unused_since(&mut self, limit: Instant) {
         self.held
-            .retain(|_, (file, used_at)| *used_at > limit || Rc::strong_count(file) > 1);
+            .retain(|_, (file, used_at)| *used_at > limit || Arc::strong_count(file) > 1);
     }
 }

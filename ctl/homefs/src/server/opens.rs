@@ -18,7 +18,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
-use std::rc::Rc;
+use std::sync::Arc;
 
 #[derive(Debug)]
 struct OpenNode {
@@ -28,7 +28,7 @@ struct OpenNode {
     /// Whether another process had it open for writing when that could last be told.
     has_writer: bool,
     /// Keeps the node open.
-    _path: Rc<File>,
+    _path: Arc<File>,
 }
 
 #[derive(Debug, Default)]
@@ -88,7 +88,7 @@ impl Opens {
 
     pub(super) fn add(
         &mut self,
-        (number, path): (NodeNumber, Rc<File>),
+        (number, path): (NodeNumber, Arc<File>),
         handle: (Handle, bool),
         has_writer: bool,
     ) {

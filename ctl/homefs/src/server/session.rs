@@ -53,7 +53,7 @@ pub(super) struct Session {
     is_over: bool,
     /// `None` for a client of 0.3.0, which knows only paths and caches nothing.
     tracker: Option<Tracker>,
-    /// Why there is no tracker for a client that has asked for one. It fails each request, and so the restore.
+    /// What each request fails with: why there is no tracker for a client that has asked for one, or that it has lost its locks.
     error: Option<io::Error>,
 }
 
@@ -64,6 +64,7 @@ pub(super) struct SavedSession {
     deferred: VecDeque<(u64, Request)>,
     nodes: Option<SavedNodes>,
     listeners: Option<SavedListeners>,
+    has_failed: bool,
 }
 
 impl Session {
@@ -80,6 +81,7 @@ impl Session {
             deferred: self.deferred.clone(),
             nodes: nodes.transpose()?,
             listeners,
+            has_failed: self.error.is_some(),
         };
         Ok((!self.is_over).then_some(saved))
     }
@@ -91,6 +93,10 @@ impl Session {
         store: &Store,
     ) -> io::Result<()> {
         (self.stream, self.deferred) = (saved.backlog.into(), saved.deferred);
+        self.error = self
+            .error
+            .take()
+            .or(saved.has_failed.then(|| Errno::EIO.into()));
         if let Some(nodes) = saved.nodes {
             let tracker = self.tracker.insert(Tracker::new(self.id, &self.roots)?.0);
             tracker.resume(root, nodes, store)?;
@@ -249,9 +255,11 @@ impl Session {
     /// See [`pmig_relay::mailbox::Order::DropLocks`].
     pub(super) fn drop_locks(&mut self, store: &mut Store) {
         match (!self.stream.is_linked()).then(|| store.drop_locks(self.id)) {
-            Some(Ok(true)) => self.report(
-                "locked files give EIO: the deputy was killed while their host was unreachable",
-            ),
+            Some(Ok(true)) => {
+                // Another process may now use what the locks have guarded.
+                self.error = Some(Errno::EIO.into());
+                self.report("file access gives EIO: the process was killed with its locks while its host was unreachable");
+            }
             Some(Err(error)) => self.report(&format!(
                 "cannot release the locks of the killed process: {error}"
             )),

@@ -228,7 +228,12 @@ impl Tracker {
             (Done::File(file), Request::Open { handle, flags, .. }) => {
                 let opened = self.opened(store, &file, (handle, flags), places.first(), has_writer);
                 let answer = opened.and_then(|status| {
-                    Ok((Outcome::Node(status), content(&file, &status, context)?))
+                    // The base of a merge follows only reads.
+                    let bytes = match store.has_lock_holder(&file)? {
+                        true => Vec::new(),
+                        false => content(&file, &status, context)?,
+                    };
+                    Ok((Outcome::Node(status), bytes))
                 });
                 if answer.is_err() {
                     self.opens.remove(handle);
@@ -334,9 +339,12 @@ impl Tracker {
         };
         let number = match target {
             Target::Path(place) => place.path.is_empty().then_some(place.root),
-            Target::Open(handle) => self.opens.node_of(*handle),
+            // The fill-in keeps no reference to the nodes of its open files.
+            Target::Open(handle) => self
+                .opens
+                .node_of(*handle)
+                .filter(|number| self.nodes.contains(*number)),
         };
-
         match number.filter(|_| flags & libc::O_DIRECTORY == 0) {
             Some(number) => self
                 .opens

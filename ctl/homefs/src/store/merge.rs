@@ -40,6 +40,12 @@ impl Bases {
             .for_each(|(old, new)| *old = Some(*new));
     }
 
+    pub(super) fn truncate(&mut self, key: (SessionId, Inode), size: u64) {
+        self.0
+            .entry(key)
+            .and_modify(|base| base.truncate(size.try_into().unwrap_or(usize::MAX)));
+    }
+
     pub(super) fn retain(&mut self, mut is_kept: impl FnMut(Inode) -> bool) {
         self.0.retain(|(_, inode), _| is_kept(*inode));
     }

@@ -69,7 +69,7 @@ pub(crate) enum Done {
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     files: HashMap<(SessionId, Handle), File>,
-    /// Those that have lost their locks, or have not outlived a reboot. They give `EIO`.
+    /// Those that have not outlived a reboot. They give `EIO`.
     lost: HashSet<(SessionId, Handle)>,
     locks: Locks,
     bases: Bases,
@@ -151,7 +151,12 @@ impl Store {
             (Request::Write(handle, None) | Request::Allocate(handle, ..), _) => {
                 (self.file(session, *handle)?, None)
             }
-            (Request::Open { .. } | Request::Change(..), Done::File(file)) => (file, None),
+            (Request::Open { flags, .. }, Done::File(file)) if flags & libc::O_TRUNC != 0 => {
+                (file, None)
+            }
+            (Request::Change(_, changes), Done::File(file)) if changes.size.is_some() => {
+                (file, None)
+            }
             _ => return Ok(()),
         };
         let inode = paths::inode(file)?;
@@ -160,6 +165,12 @@ impl Store {
                 self.bases.note((session, inode), start, bytes)
             }
             _ => self.bases.retain(|other| other != inode),
+        }
+        if let (Request::Read(.., size), Some((start, bytes))) = (request, known) {
+            if bytes.len() < *size as usize {
+                self.bases
+                    .truncate((session, inode), start + bytes.len() as u64);
+            }
         }
         Ok(())
     }
@@ -239,7 +250,7 @@ impl Store {
 
     /// Returns whether a lock owner has an open file of its own on this inode.
     pub(crate) fn has_lock_holder(&self, file: &File) -> io::Result<bool> {
-        Ok(self.locks.has_holder(paths::inode(file)?))
+        Ok(self.locks.has_any() && self.locks.has_holder(paths::inode(file)?))
     }
 
     /// Returns whether any session has a file open in a mode that includes that of `flags`.
@@ -276,23 +287,15 @@ impl Store {
         self.locks.end(session);
     }
 
-    /// Releases the locks of a session, and returns whether it had any. Its open files on those inodes must not be used
-    /// any more.
+    /// Releases the locks of a session and ends its waits, if it holds any. Returns whether it did.
     pub(crate) fn drop_locks(&mut self, session: SessionId) -> io::Result<bool> {
-        let (inodes, mut lost) = (self.locks.locked_by(session)?, Vec::new());
-        for (handle, file) in self.files_of(session) {
-            lost.extend(
-                inodes
-                    .contains(&paths::inode(file)?)
-                    .then_some((session, handle)),
-            );
+        let has_locks = self.locks.has_locks(session)?;
+        if has_locks {
+            self.locks.end(session);
+            let waiting = self.waiting.iter_mut().filter(|one| one.0 == session);
+            waiting.for_each(|one| one.2 = Request::Cancel(one.1));
         }
-        for key in lost {
-            self.files.remove(&key);
-            self.locks.close(session, key.1);
-            self.lost.insert(key);
-        }
-        Ok(!inodes.is_empty())
+        Ok(has_locks)
     }
 
     pub(crate) fn file(&self, session: SessionId, handle: Handle) -> io::Result<&File> {

@@ -37,7 +37,7 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
-use std::rc::Rc;
+use std::sync::Arc;
 
 /// The open flags that apply here. Each write says whether it appends, and the buffers are not aligned for `O_DIRECT`.
 const FLAGS: i32 = libc::O_ACCMODE | libc::O_TRUNC | libc::O_SYNC | libc::O_DIRECTORY;
@@ -47,7 +47,7 @@ pub(crate) type Inode = (u64, u64);
 
 /// The files that places start from.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Roots(pub(crate) HashMap<u32, Rc<File>>);
+pub(crate) struct Roots(pub(crate) HashMap<u32, Arc<File>>);
 
 pub(crate) fn stat(file: &File) -> io::Result<Attributes> {
     let own = file.metadata()?;
@@ -149,7 +149,7 @@ impl Roots {
     pub(crate) fn new(roots: impl Iterator<Item = (u32, OwnedFd)>) -> Self {
         Self(
             roots
-                .map(|(index, root)| (index, Rc::new(root.into())))
+                .map(|(index, root)| (index, Arc::new(root.into())))
                 .collect(),
         )
     }

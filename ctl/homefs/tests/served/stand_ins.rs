@@ -34,7 +34,8 @@ fn migrate(view: &Served) -> [Child; 2] {
         host_pid: frozen.id(),
         name: b"name".to_vec(),
         arguments: b"one\0two\0".to_vec(),
-        uids: [NOBODY; 2],
+        group: None,
+        uids: [NOBODY; 3],
         gid: NOBODY,
     };
     order(&view.server, &Order::StandIns(vec![own]));

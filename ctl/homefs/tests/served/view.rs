@@ -234,3 +234,13 @@ fn syncfs_and_sync_wait_for_the_home_node() {
         assert_ne!(requests, 0);
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_file_that_only_home_has_can_be_open_twice() {
+    let view = Served::view_of("mkdir -p usr/share; echo text >usr/share/only-at-home");
+    assert_eq!(
+        view.run("exec 3</usr/share/only-at-home; ls / >/dev/null; cat /usr/share/only-at-home"),
+        "text\n"
+    );
+}

@@ -132,7 +132,7 @@ obstacles! {
         "let the process emigrate instead, with --copy-files or --home=never";
     DIRECTORY_LOST, Refusal, Source, "F2", "directory-lost",
         "the working directory {object} is neither on a network file system nor copied",
-        "copy it with --copy-files or --copy-dir, or keep this host as the home node: migrate without those flags, or drain --temporary";
+        "copy it with --copy-files or --copy-dir, or keep the home node: use no such flag, or drain --temporary";
     SERVED_DIRECTORY, Refusal, Source, "P6", "served-directory",
         "{object} is served from the home node, which this migration or checkpoint cannot preserve",
         "migrate with --home=auto, without ssh, to this release, or give up those files with `pmigctl sever`";

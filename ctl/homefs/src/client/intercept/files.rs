@@ -24,11 +24,18 @@ const LOCK_INTERVAL: Duration = Duration::from_millis(50);
 /// The kernel turns it into `EINTR` or a restart when it delivers the signal (include/linux/errno.h).
 const ERESTARTSYS: i32 = 512;
 
-/// Returns the signals that are pending for a task, and that it does not block.
-fn deliverable(tid: u32) -> io::Result<u64> {
+/// Returns the errno with which a signal ends a task's wait. `shared` keeps the pending signals of its process between calls.
+fn interruption(tid: u32, shared: &mut u64) -> io::Result<Option<i32>> {
     let status = Status::read(tid)?;
     let set = |key| status.capabilities(key).ok_or(io::ErrorKind::InvalidData);
-    Ok((set("SigPnd:")? | set("ShdPnd:")?) & !set("SigBlk:")?)
+    let open = !set("SigBlk:")?;
+    let before = std::mem::replace(shared, set("ShdPnd:")? & open);
+    Ok(match status.threads() {
+        _ if set("SigPnd:")? & open != 0 => Some(ERESTARTSYS),
+        Some(1) => (*shared != 0).then_some(ERESTARTSYS),
+        // No other thread has taken it. The kernel prefers the leader, but may have chosen one that sleeps.
+        _ => (before & *shared != 0 && status.tgid() == Some(tid)).then_some(libc::EINTR),
+    })
 }
 
 impl Interceptor {
@@ -59,10 +66,11 @@ impl Interceptor {
                 result => return result.map(|()| Verdict::Done),
             }
             thread::sleep(LOCK_INTERVAL);
-            // Another thread would have taken a signal of the process in that time.
-            let before = std::mem::replace(&mut pending, deliverable(call.tid)?);
-            if before & pending != 0 || !listener.is_waiting(call) {
-                return Ok(Verdict::Failed(ERESTARTSYS));
+            let is_killed = !listener.is_waiting(call);
+            if let Some(number) =
+                interruption(call.tid, &mut pending)?.or(is_killed.then_some(libc::EINTR))
+            {
+                return Ok(Verdict::Failed(number));
             }
         }
     }

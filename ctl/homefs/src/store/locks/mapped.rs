@@ -21,7 +21,7 @@ use pmig_sys::memory;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
-use std::rc::Rc;
+use std::sync::Arc;
 
 const WHOLE: LockRange = LockRange {
     start: 0,
@@ -32,7 +32,7 @@ const WHOLE: LockRange = LockRange {
 #[derive(Debug)]
 pub(super) enum Mapped {
     /// The lock on the whole file is that of `_guard`.
-    Seized { _guard: Rc<File>, shadow: File },
+    Seized { _guard: Arc<File>, shadow: File },
     /// A process at home holds a lock too. The client gets no further one, and so an error instead of other data.
     Incoherent,
 }
@@ -42,10 +42,10 @@ fn set(file: &File, range: LockRange, is_unlock: bool) -> nix::Result<()> {
 }
 
 /// An open file of lock owners, which those of two sessions may share, and its locks.
-type Held = (Rc<File>, Vec<LockRange>);
+type Held = (Arc<File>, Vec<LockRange>);
 
 /// Makes the first of `all` lock the whole file, in place of them all. If that fails, each has its locks again.
-fn lock_whole(all: &[Held]) -> nix::Result<Rc<File>> {
+fn lock_whole(all: &[Held]) -> nix::Result<Arc<File>> {
     let ((first, _), others) = all.split_first().ok_or(Errno::ENOLCK)?;
     others
         .iter()
@@ -91,7 +91,7 @@ impl Locks {
         }
         let mut all: Vec<Held> = Vec::new();
         for holder in self.holders_of(inode) {
-            if !all.iter().any(|(file, _)| Rc::ptr_eq(file, &holder.file)) {
+            if !all.iter().any(|(file, _)| Arc::ptr_eq(file, &holder.file)) {
                 all.push((holder.file.clone(), held(&holder.file, false)?));
             }
         }
@@ -105,14 +105,14 @@ impl Locks {
             ranges
                 .iter()
                 .try_for_each(|range| set(&copy, *range, false))?;
-            copies.insert(Rc::as_ptr(file), Rc::new(copy));
+            copies.insert(Arc::as_ptr(file), Arc::new(copy));
         }
         let Ok(guard) = lock_whole(&all) else {
             self.mapped.insert(inode, Mapped::Incoherent);
             return Ok(());
         };
         for holder in self.holders.values_mut() {
-            if let Some(copy) = copies.get(&Rc::as_ptr(&holder.file)) {
+            if let Some(copy) = copies.get(&Arc::as_ptr(&holder.file)) {
                 holder.file = copy.clone();
             }
         }

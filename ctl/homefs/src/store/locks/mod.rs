@@ -32,7 +32,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::thread;
 use std::thread::JoinHandle;
 
@@ -49,7 +49,7 @@ struct Key {
 
 #[derive(Debug)]
 struct Holder {
-    file: Rc<File>,
+    file: Arc<File>,
     /// The handle and the PID of its last request.
     handle: Handle,
     pid: u32,
@@ -62,7 +62,7 @@ pub(super) struct Locks {
     holders: HashMap<Key, Holder>,
     /// The frozen processes, and those of their open files that no owner has taken over yet.
     frozen: Vec<u32>,
-    borrowed: Vec<Rc<File>>,
+    borrowed: Vec<Arc<File>>,
     /// The owner that has last tested a lock through each handle.
     testers: HashMap<(SessionId, Handle), u64>,
     mapped: HashMap<Inode, Mapped>,
@@ -137,7 +137,7 @@ impl Locks {
     pub(super) fn borrow(&mut self, pids: Vec<u32>, files: Vec<OwnedFd>) {
         self.frozen.extend(pids);
         let files = files.into_iter().map(File::from);
-        self.borrowed.extend(files.map(Rc::new));
+        self.borrowed.extend(files.map(Arc::new));
     }
 
     /// Carries out an operation through the open file `through`. Returns `None` if it has to wait.
@@ -186,7 +186,7 @@ impl Locks {
         }
         let file = match self.holders.get(&key) {
             Some(holder) => holder.file.clone(),
-            None => Rc::new(open_for_owner(
+            None => Arc::new(open_for_owner(
                 self.shadow(key).unwrap_or(through),
                 key.is_whole,
             )?),
@@ -207,20 +207,17 @@ impl Locks {
         self.holders.keys().any(|key| key.inode == inode)
     }
 
-    /// Returns the inodes on which a session holds locks.
-    pub(super) fn locked_by(&self, session: SessionId) -> io::Result<Vec<Inode>> {
-        let mut all = Vec::new();
-        for (key, holder) in self
+    pub(super) fn has_locks(&self, session: SessionId) -> io::Result<bool> {
+        let mut own = self
             .holders
             .iter()
-            .filter(|(key, _)| key.session == session)
-        {
-            all.extend(held(&holder.file, key.is_whole)?.first().map(|_| key.inode));
-        }
-        Ok(all)
+            .filter(|(key, _)| key.session == session);
+        own.try_fold(false, |found, (key, holder)| {
+            Ok(found || !held(&holder.file, key.is_whole)?.is_empty())
+        })
     }
 
-    fn insert(&mut self, key: Key, lock: &Lock, file: Rc<File>) {
+    fn insert(&mut self, key: Key, lock: &Lock, file: Arc<File>) {
         let old = self.holders.remove(&key);
         let holder = Holder {
             file,
@@ -269,9 +266,9 @@ impl Locks {
     }
 
     /// Returns the open file that holds exactly this lock for the owner's predecessor.
-    fn predecessor(&mut self, key: Key, range: LockRange) -> Option<Rc<File>> {
+    fn predecessor(&mut self, key: Key, range: LockRange) -> Option<Arc<File>> {
         let locked = self.shadow(key).map_or(Ok(key.inode), paths::inode).ok()?;
-        let has_it = |file: &Rc<File>| {
+        let has_it = |file: &Arc<File>| {
             paths::inode(file).is_ok_and(|inode| inode == locked)
                 && held(file, key.is_whole).is_ok_and(|all| all.contains(&range))
         };
@@ -281,9 +278,9 @@ impl Locks {
         if let Some(index) = self.borrowed.iter().position(has_it) {
             return Some(self.borrowed.swap_remove(index));
         }
-        let is_taken = |file: &Rc<File>| {
+        let is_taken = |file: &Arc<File>| {
             let mut all = self.holders.iter();
-            all.any(|(other, own)| other.session == key.session && Rc::ptr_eq(&own.file, file))
+            all.any(|(other, own)| other.session == key.session && Arc::ptr_eq(&own.file, file))
         };
         let mut all = self.holders.values().map(|holder| &holder.file);
         all.find(|file| !is_taken(file) && has_it(file)).cloned()

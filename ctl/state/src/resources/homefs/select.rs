@@ -64,7 +64,8 @@ pub fn select(
         _ if !is_possible || options.is_checkpoint => false,
         HomeMode::Always | HomeMode::Temporary => true,
         HomeMode::Auto if !copies_files && !has_copies(tree)? => {
-            options.is_unattended || tree.ties.image.is_some() || uses_local_files(tree)
+            let has_ties = tree.ties.image.iter().any(|image| !image.state.is_severed);
+            options.is_unattended || has_ties || uses_local_files(tree)
         }
         _ => false,
     };
