@@ -321,13 +321,14 @@ impl Rig {
             .current_dir(directory)
             .uid(self.uid)
             .gid(self.uid);
+        // Cargo's `LD_LIBRARY_PATH` would make each program wait for the home node.
         command
+            .env_clear()
             .env("H", &self.home)
             .env("A", &self.away)
             .env("HOME", "/nonexistent")
             .env("LC_ALL", "C");
         command.env("PATH", "/usr/bin:/bin:/usr/local/bin");
-        command.env_remove("PWD").env_remove("OLDPWD");
         command
     }
 }
