@@ -61,7 +61,7 @@ def read_large() -> None:
 def log() -> None:
     with open("log", "wb", 0) as file:
         for _ in range(2000):
-            file.write(b"one line of a log\n")
+            os.write(file.fileno(), b"one line of a log\n")
 
 
 def compute() -> None:

@@ -12,7 +12,18 @@ import struct
 import subprocess
 from pathlib import Path
 
-from home_harness import NOBODY, PATIENCE, TOOL, Evaluator, Moved, ask, main, run, until, wait_for
+from home_harness import (
+    NOBODY,
+    PATIENCE,
+    TOOL,
+    Evaluator,
+    Moved,
+    ask,
+    main,
+    run,
+    until,
+    wait_for,
+)
 
 TOP = Path("/srv/home-view")
 SOURCES = TOP / "project/src"

@@ -46,18 +46,21 @@ pub fn select(
     if let Some((image, is_linked)) = capture::served(tree)? {
         return Ok(go_on(tree, (image, is_linked), is_plain, options));
     }
-    let is_possible = is_plain && !options.without_view && program::open().is_ok();
+    // Its home node has given it no view, and this host is not its home.
+    let without_view = options.without_view || tree.ties.is_continued;
+    let is_possible = is_plain && !without_view && program::open().is_ok();
     if options.home == HomeMode::Always && !is_possible {
         let reason = match () {
             () if options.without_view => {
                 "the destination is reached by ssh, or runs an earlier release"
             }
+            () if without_view => "it has another home node",
             () if is_plain => "this host lacks pmig-relay",
             () => "it is a service or a container, or has namespaces or an AppArmor profile",
         };
         return Ok(vec![refusal("the process", reason)]);
     }
-    if options.without_view {
+    if without_view {
         return directories::select(tree, is_plain && !copies_files, options);
     }
     let visits = match options.home {

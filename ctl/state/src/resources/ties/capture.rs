@@ -176,6 +176,7 @@ impl TieFinder {
         if let Some(proxy) = &self.proxy {
             if let Some(mut image) = proxy.hand_over(tree, &ties)? {
                 image.state.is_drained |= self.mode.is_drain();
+                tree.ties.is_continued = !image.state.is_severed;
                 replace(tree, image).map_err(failed())?;
                 return Ok(Some(Duty::Proxy(proxy.pid())));
             }

@@ -66,6 +66,8 @@ pub struct TieRecords {
     pub image: Option<TiesImage>,
     /// The chunks of an image that is not complete yet.
     pub(crate) chunks: Vec<u8>,
+    /// On the source: whether the image continues a relay, so that another host is the home node.
+    pub(crate) is_continued: bool,
     /// Set by the home node, if the process takes its deputy's place.
     pub place: Option<Arc<DeputyPlace>>,
 }
