@@ -6,6 +6,7 @@
 
 pub mod bpf;
 pub mod command;
+pub mod credentials;
 pub mod file;
 pub mod gone;
 pub mod job;

@@ -113,6 +113,23 @@ pub fn pidfd_info(pidfd: BorrowedFd<'_>) -> io::Result<PidfdInfo> {
     })
 }
 
+/// Returns whether two file descriptors, each a pair of TID and number, are open and lead to one open file.
+pub fn is_same_file(one: (u32, u32), other: (u32, u32)) -> bool {
+    /// `KCMP_FILE` of include/uapi/linux/kcmp.h.
+    const KCMP_FILE: u32 = 0;
+    // SAFETY: no pointer is passed.
+    unsafe {
+        libc::syscall(
+            libc::SYS_kcmp,
+            one.0,
+            other.0,
+            KCMP_FILE,
+            u64::from(one.1),
+            u64::from(other.1),
+        ) == 0
+    }
+}
+
 /// Returns whether an epoll entry watches the open file `candidate`. The entry is the `index`th one added as `fd` to
 /// the epoll instance `set`. Both `set` and `candidate` are pairs of PID and descriptor.
 pub fn epoll_watches(

@@ -197,6 +197,19 @@ pub fn zero(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<u64> {
     partly(result, zero.done)
 }
 
+/// Like [`zero`], but an access to the pages raises `SIGBUS`.
+pub fn poison(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<u64> {
+    // `struct uffdio_poison` has the same layout.
+    let mut poison = Zero {
+        start: part.start,
+        length: part.end.saturating_sub(part.start),
+        mode: 0,
+        done: 0,
+    };
+    let result = control(supply, IOWR, 8, &mut poison);
+    partly(result, poison.done)
+}
+
 /// Returns whether the address space of the userfaultfd is gone.
 pub fn is_orphan(supply: BorrowedFd<'_>) -> bool {
     /// `UFFDIO_WRITEPROTECT_MODE_DONTWAKE`

@@ -1,0 +1,187 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The credentials with which a thread of the agent accesses files.
+//!
+//! A file server sees only the fsuid, the fsgid and the groups, and may squash root. A local file system also honours
+//! capabilities.
+
+use crate::check_errno;
+use crate::process::set_thread_groups;
+use linux_raw_sys::general as uapi;
+use nix::unistd;
+use serde::Deserialize;
+use serde::Serialize;
+use std::io;
+use std::marker::PhantomData;
+
+/// Overrides disk quotas.
+const QUOTAS: u64 = 1 << uapi::CAP_SYS_RESOURCE;
+/// `CAP_FS_SET` (include/linux/capability.h).
+const PERMISSIONS: u64 = 1 << uapi::CAP_CHOWN
+    | 1 << uapi::CAP_DAC_OVERRIDE
+    | 1 << uapi::CAP_DAC_READ_SEARCH
+    | 1 << uapi::CAP_FOWNER
+    | 1 << uapi::CAP_FSETID
+    | 1 << uapi::CAP_LINUX_IMMUTABLE
+    | 1 << uapi::CAP_MKNOD
+    | 1 << uapi::CAP_MAC_OVERRIDE;
+
+/// What a thread keeps of root's capabilities.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Privileges {
+    /// All of them.
+    #[default]
+    All,
+    /// All but that over disk quotas.
+    WithinQuota,
+    /// None over files.
+    None,
+}
+
+/// The default is root.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileCredentials {
+    /// The fsuid.
+    pub uid: u32,
+    /// The fsgid.
+    pub gid: u32,
+    /// The supplementary groups.
+    pub groups: Vec<u32>,
+    /// The capabilities.
+    pub privileges: Privileges,
+}
+
+/// Gives the thread its former credentials back when it is dropped.
+#[derive(Debug)]
+pub struct CredentialsGuard {
+    before: Option<(FileCredentials, u64)>,
+    thread: PhantomData<*const ()>,
+}
+
+/// Makes `call`, which is `capget` or `capset`, for the effective, permitted and inheritable set: low words, then high ones.
+fn capabilities(call: libc::c_long, sets: &mut [u32; 6]) -> io::Result<()> {
+    let mut header = [uapi::_LINUX_CAPABILITY_VERSION_3, 0];
+    // SAFETY: both arrays have the layout of this version, and outlive the call.
+    check_errno(unsafe { libc::syscall(call, header.as_mut_ptr(), sets.as_mut_ptr()) }).map(drop)
+}
+
+impl FileCredentials {
+    /// Returns the same IDs with other privileges.
+    pub fn with(self, privileges: Privileges) -> Self {
+        Self { privileges, ..self }
+    }
+
+    /// Those of the calling thread. An invalid ID changes nothing.
+    fn current() -> io::Result<Self> {
+        Ok(Self {
+            uid: unistd::setfsuid(u32::MAX.into()).as_raw(),
+            gid: unistd::setfsgid(u32::MAX.into()).as_raw(),
+            groups: unistd::getgroups()?.into_iter().map(u32::from).collect(),
+            privileges: Privileges::All,
+        })
+    }
+
+    /// Sets the IDs, and then the `effective` set as far as it is permitted. Returns the former one.
+    fn set(&self, effective: u64) -> io::Result<u64> {
+        let mut sets = [0; 6];
+        capabilities(libc::SYS_capget, &mut sets)?;
+        let before = u64::from(sets[3]) << 32 | u64::from(sets[0]);
+        set_thread_groups(&self.groups)?;
+        unistd::setfsgid(self.gid.into());
+        unistd::setfsuid(self.uid.into());
+        // Neither reports an error.
+        let now = (
+            unistd::setfsuid(u32::MAX.into()),
+            unistd::setfsgid(u32::MAX.into()),
+        );
+        if now != (self.uid.into(), self.gid.into()) {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        (sets[0], sets[3]) = (
+            effective as u32 & sets[1],
+            (effective >> 32) as u32 & sets[4],
+        );
+        capabilities(libc::SYS_capset, &mut sets).map(|()| before)
+    }
+}
+
+/// Has the calling thread, and those that it spawns, access files as `user`. One that is not root's stays as it is.
+pub fn assume(user: Option<&FileCredentials>) -> io::Result<CredentialsGuard> {
+    let mut guard = CredentialsGuard {
+        before: None,
+        thread: PhantomData,
+    };
+    if let Some(user) = user.filter(|_| unistd::geteuid().is_root()) {
+        let (_, effective) = guard.before.insert((FileCredentials::current()?, u64::MAX));
+        *effective = user.set(match user.privileges {
+            Privileges::All => u64::MAX,
+            Privileges::WithinQuota => !QUOTAS,
+            Privileges::None => !(QUOTAS | PERMISSIONS),
+        })?;
+    }
+    Ok(guard)
+}
+
+/// Runs `work` as `user`. If he has privileges and is denied, root tries: a file server may trust only root.
+pub fn act<T>(
+    user: Option<&FileCredentials>,
+    mut work: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
+    let has_privileges = user.is_some_and(|own| own.privileges == Privileges::All);
+    match assume(user).and_then(|_guard| work()) {
+        Err(error) if has_privileges && error.kind() == io::ErrorKind::PermissionDenied => {
+            let _guard = assume(Some(&FileCredentials::default()))?;
+            work().map_err(|_| error)
+        }
+        result => result,
+    }
+}
+
+impl Drop for CredentialsGuard {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self
+            .before
+            .as_ref()
+            .map(|(own, effective)| own.set(*effective))
+        {
+            // It would go on with another's rights. The next agent recovers what this one leaves.
+            eprintln!("a thread cannot get its credentials back: {error}");
+            std::process::abort();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::fs;
+    use std::os::unix::fs::MetadataExt;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn privileges_hold_as_given_however_guards_are_nested() {
+        let closed = tempfile::tempdir().expect("a directory");
+        let owner_of_new = || {
+            let file = tempfile::tempfile_in(&closed)?;
+            file.metadata().map(|own| (own.uid(), own.gid()))
+        };
+        let user = FileCredentials {
+            uid: 1500,
+            gid: 1501,
+            groups: vec![7],
+            privileges: Privileges::All,
+        };
+        let before = FileCredentials::current().expect("read");
+        let guard = assume(Some(&user)).expect("assumed");
+        assert_eq!(owner_of_new().ok(), Some((1500, 1501)));
+        assert!(act(Some(&user.clone().with(Privileges::None)), owner_of_new).is_err());
+        assert_eq!(
+            act(Some(&FileCredentials::default()), owner_of_new).ok(),
+            Some((0, 0))
+        );
+        assert_eq!(FileCredentials::current().ok(), Some(user));
+        assert!(fs::read_dir(&closed).is_ok());
+        drop(guard);
+        assert_eq!(FileCredentials::current().ok(), Some(before));
+    }
+}
