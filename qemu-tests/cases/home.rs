@@ -138,7 +138,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "home_view.py onward",
         )
         .guests(3),
-        case("visitor_needs_no_packages: numpy in a virtualenv and make -j4 come from home", "home_view.py bare").timeout(600),
+        case("visitor_needs_no_packages: numpy in a virtualenv, make -j4 and R come from home", "home_view.py bare").timeout(600),
         case(
             "visitor_waits_through_a_reboot: a job that drain --temporary has sent away ends right after 20 faults and a recall",
             "home_view.py reboot",

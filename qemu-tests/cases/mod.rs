@@ -58,6 +58,7 @@ mod rings;
 mod scale;
 mod servers;
 mod services;
+mod sites;
 mod soak;
 mod socket_states;
 mod sockets;
@@ -146,6 +147,7 @@ pub(crate) fn all() -> Result<Vec<Case>> {
     cases.extend(services::cases());
     cases.extend(drain::cases());
     cases.extend(outages::cases());
+    cases.extend(sites::cases());
     cases.extend(login_node::cases());
     cases.extend(hundred::cases());
     cases.extend(faults::cases());

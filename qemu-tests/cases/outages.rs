@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Checkpoints that carry jobs over reboots, crashes and the end of Slurm's allocations.
+//! Checkpoints that carry jobs over reboots and crashes.
 
 use std::hash::BuildHasher;
 use std::hash::RandomState;
@@ -20,7 +20,6 @@ use crate::cases::workload::agents;
 use crate::cases::workload::Workload;
 
 const JOB: &str = "/pmig/workloads/checkpoint_job.py";
-const AS_USER: &str = "cd /shared/work && setpriv --reuid user --regid user --init-groups";
 
 pub(crate) fn cases() -> Vec<Case> {
     let case =
@@ -29,10 +28,6 @@ pub(crate) fn cases() -> Vec<Case> {
         case("o5_boot: the packages save a job and a service at shutdown, and restore them at boot", boot).systemd().thorough(),
         case("o5_programs: numpy, a JVM, PostgreSQL, tmux and a container go on after a reboot, and on another host", programs).systemd().thorough(),
         case("o6_crashes: a job ends right although its host is killed 20 times", crashes).thorough(),
-        case("o20_requeued: a job of Slurm is preempted, and ends right on another node", |cluster| preempted(cluster, 1)).systemd(),
-        case("o20_preempted: so it does after three preemptions", |cluster| preempted(cluster, 3)).systemd().thorough(),
-        case("o20_time_limit: a job goes on after its time limit, and a cancelled one does not", time_limit).systemd().thorough(),
-        case("o20_warned: a job of Slurm is saved periodically, and requeues itself at --signal", warned).systemd().thorough(),
     ]
 }
 
@@ -50,9 +45,7 @@ fn finish(guest: &Guest, log: &str) -> Result<()> {
     guest.run_ok(&format!("touch {log}.end"))?;
     guest.wait_until(60, &format!("grep -q ^result {log}"))?;
     guest
-        .run_ok(&format!(
-            "diff <(grep -v '^slurmstepd.*JOB' {log}) <({JOB} $(grep -c ^step {log}) 8)"
-        ))
+        .run_ok(&format!("diff {log} <({JOB} $(grep -c ^step {log}) 8)"))
         .map(drop)
 }
 
@@ -193,89 +186,4 @@ fn crashes(cluster: &Cluster) -> Result<()> {
         agents.start(index)?;
     }
     finish(cluster.guest(0), LOG)
-}
-
-/// Starts Slurm, and runs `scenario` with the guest of its controller.
-fn with_slurm(cluster: &Cluster, scenario: impl Fn(&Guest) -> Result<()>) -> Result<()> {
-    let (_agents, head) = (agents(cluster)?, cluster.guest(0));
-    cluster.in_each_guest(|_, guest| guest.run_ok_within(120, "/pmig/workloads/slurm_node.sh"))?;
-    head.run_ok("install -d -o user /shared/work")?;
-    let script =
-        format!("#!/bin/sh\nexec /pmig/pmigctl slurm {JOB} slurm-$SLURM_JOB_ID.out.end 8\n");
-    head.put("/shared/work/job", script.as_bytes(), 0o644)?;
-    let told = "grep -v ^step /shared/work/*.out; ls -RA /shared/work; squeue -t all; sinfo; journalctl -n 30 -u 'slurm*'";
-    scenario(head).with_context(|| {
-        head.run(told)
-            .map(|output| output.text())
-            .unwrap_or_default()
-    })
-}
-
-/// Submits the job, and waits until it works. Returns its ID and its output.
-fn submit(head: &Guest, options: &str) -> Result<(String, String)> {
-    let id = head.run_ok(&format!(
-        "{AS_USER} sbatch --parsable --mem 200 {options} job"
-    ))?;
-    let log = format!("/shared/work/slurm-{id}.out");
-    goes_on(head, &log).map(|()| (id, log))
-}
-
-fn await_job(head: &Guest, id: &str, pattern: &str) -> Result<()> {
-    head.wait_until(
-        240,
-        &format!("scontrol -o show job {id} | grep -q '{pattern}' || ! sleep 1"),
-    )
-}
-
-/// Waits until the job is restored on `node`, in its allocation, and has not begun anew.
-fn await_restore(node: &Guest, id: &str, log: &str) -> Result<()> {
-    node.wait_until(240, "pgrep -x pmig-witness || ! sleep 1")?;
-    goes_on(node, log)?;
-    let (job, script) = (
-        "/proc/$(pgrep ^checkpoint_job)",
-        "/proc/$(pgrep -f '^/pmig/pmigctl slurm')",
-    );
-    node.run_ok(&format!("grep /job_{id}/ {job}/cgroup && diff <(grep ^Cpus_allowed {job}/status) <(grep ^Cpus_allowed {script}/status)")).map(drop)
-}
-
-fn preempted(cluster: &Cluster, count: usize) -> Result<()> {
-    with_slurm(cluster, |head| {
-        let (id, log) = submit(head, "--exclude node2")?;
-        for round in 1..=count {
-            let (from, to) = (cluster.guest(1 - round % 2), cluster.guest(round % 2));
-            let urgent = head.run_ok(&format!(
-                "sbatch --parsable -p urgent --exclusive -w {} -o /dev/null --wrap 'sleep 1000'",
-                from.name()
-            ))?;
-            await_job(head, &id, &format!("JobState=PENDING.* Restarts={round} "))?;
-            head.run_ok(&format!("scontrol update job {id} ExcNodeList="))?;
-            await_restore(to, &id, &log)?;
-            head.run_ok(&format!("scancel {urgent}"))?;
-        }
-        finish(head, &log)?;
-        await_job(head, &id, &format!(" Restarts={count} .* ExitCode=7:0 "))
-    })
-}
-
-fn time_limit(cluster: &Cluster) -> Result<()> {
-    with_slurm(cluster, |head| {
-        let (id, log) = submit(head, "--time 1 -w node2")?;
-        let (cancelled, _) = submit(head, "-w node1")?;
-        head.run_ok(&format!("scancel {cancelled}"))?;
-        await_restore(cluster.guest(1), &id, &log)?;
-        finish(head, &log)?;
-        await_job(head, &id, " Restarts=1 .* ExitCode=7:0 ")?;
-        await_job(head, &cancelled, "JobState=CANCELLED.* Restarts=0 ")
-    })
-}
-
-fn warned(cluster: &Cluster) -> Result<()> {
-    with_slurm(cluster, |head| {
-        head.run_ok("sed -i 's/pmigctl slurm/& --every 5s/' /shared/work/job")?;
-        let (id, log) = submit(head, "--time 7 --signal=B:TERM@300 -w node2")?;
-        head.wait_until(120, &format!("ls /shared/work/pmig-{id}/000003.*"))?;
-        await_restore(cluster.guest(1), &id, &log)?;
-        finish(head, &log)?;
-        await_job(head, &id, " Restarts=1 .* ExitCode=7:0 ")
-    })
 }

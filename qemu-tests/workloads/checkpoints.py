@@ -340,7 +340,7 @@ def users():
     own, other = Job(prefix=USER), Job(name="other")
     refused(f"checkpoint {other.pid} file", "is not yours", prefix=USER)
     refused(f"checkpoint --stop {own.pid} /etc/file", "Permission denied", prefix=USER)
-    refused(f"checkpoint --copy-dir /root {own.pid} file", "only root", prefix=USER)
+    refused(f"checkpoint --copy-dir /root {own.pid} file", "copy-dir-refused", "Permission denied", prefix=USER)
     tool(f"checkpoint --stop {other.pid} roots")
     refused("restore roots", "[checkpoint-unreadable]", prefix=USER)
     os.chown("roots", 1000, 1000)
@@ -413,4 +413,5 @@ def drain():
     moved.finish()
 
 
-main({one.__name__: one for one in (once, streams, terminal, renamed, periodic, faults, unsynced, onward, gives_way, users, damaged, copies, drain)})
+if __name__ == "__main__":
+    main({one.__name__: one for one in (once, streams, terminal, renamed, periodic, faults, unsynced, onward, gives_way, users, damaged, copies, drain)})

@@ -205,9 +205,9 @@ def killed():
 
 
 def bare():
-    """The destination has neither numpy nor a compiler."""
+    """The destination has neither numpy, nor a compiler, nor R."""
     prepare()
-    hidden = "/usr/lib/python3/dist-packages/numpy /usr/bin/make /usr/bin/cc /usr/bin/gcc /usr/libexec/gcc /usr/include"
+    hidden = "/usr/lib/python3/dist-packages/numpy /usr/bin/make /usr/bin/cc /usr/bin/gcc /usr/libexec/gcc /usr/include /usr/lib/R /etc/R /usr/bin/Rscript"
     run(1, f"for path in {hidden}; do mv $path $path.away; done")
     try:
         run(0, f"{' '.join(NOBODY)} python3 -m venv --without-pip --system-site-packages {TOP}/venv")
@@ -221,6 +221,11 @@ def bare():
         job("import numpy.fft; numpy.savetxt('../results/sum', numpy.fft.fft(numbers).real[:1], '%d')")
         job("subprocess.call(['make', '-s', '-j4'])", 0)
         job.end()
+        fit = "x <- 1:9; cat('\\n'); n <- scan('stdin', quiet = TRUE); library(splines); cat(round(coef(lm(x * n ~ x))[2]), file = '../results/slope')"
+        script = subprocess.Popen([*NOBODY, "Rscript", "-e", fit], cwd=SOURCES, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        script.stdout.readline()
+        Moved(script.pid).move(1, *TIES)
+        assert (script.communicate(b"3\n")[0], script.returncode, (TOP / "project/results/slope").read_text()) == (b"", 0, "3")
     finally:
         run(1, f"for path in {hidden}; do mv $path.away $path; done")
     assert (TOP / "project/results/sum").read_text() == "36\n" and subprocess.call(SOURCES / "main") == 6

@@ -349,15 +349,13 @@ static void inotify(void)
 	unlink(path);
 }
 
-static void inotify_deleted(void)
+static void inotify_pipe(void)
 {
-	int instance = CHECK_CALL("inotify_init1", inotify_init1(0)), file;
+	int instance = CHECK_CALL("inotify_init1", inotify_init1(0)), fds[2];
 
-	snprintf(path, PATH_MAX, "/tmp/pmig-watched.%d", check.pid);
-	file = CHECK_CALL("open", open(path, O_WRONLY | O_CREAT, 0600));
+	CHECK_CALL("pipe", pipe(fds));
+	snprintf(path, PATH_MAX, "/proc/self/fd/%d", fds[0]);
 	CHECK_CALL("inotify_add_watch", inotify_add_watch(instance, path, IN_MODIFY));
-	CHECK_CALL("dup", dup(file));
-	unlink(path);
 }
 
 static void a_pidfd(void)
@@ -922,17 +920,17 @@ static void kernel_log(void)
 
 static void namespace_file(void)
 {
-	CHECK_CALL("open", open("/proc/self/ns/uts", O_RDONLY));
+	CHECK_CALL("open", open("/proc/self/ns/pid", O_RDONLY));
 }
 
 static void file_of_another(void)
 {
-	CHECK_CALL("open", open("/proc/1/status", O_RDONLY));
+	CHECK_CALL("open", open("/proc/2/status", O_RDONLY));
 }
 
 static void path_of_another(void)
 {
-	CHECK_CALL("open", open("/proc/1/status", O_PATH));
+	CHECK_CALL("open", open("/proc/2/status", O_PATH));
 }
 
 static void file_of_ended(void)
@@ -1245,7 +1243,7 @@ static const struct {
 	{ "epoll-target", "epoll-target", epoll_target },
 	{ "shared-eventfd", "event-descriptor-shared", shared_eventfd },
 	{ "inotify-events", "inotify-events-waiting", inotify },
-	{ "inotify-deleted", "inotify", inotify_deleted },
+	{ "inotify-pipe", "inotify", inotify_pipe },
 	{ "pidfd", "pidfd", a_pidfd },
 	{ "shared-memfd", "memfd-shared", memfd },
 	{ "anonymous-file", "memfd", anonymous_file },

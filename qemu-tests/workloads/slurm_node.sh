@@ -1,6 +1,7 @@
 #!/bin/sh
 # SPDX-License-Identifier: GPL-2.0
 # Starts Debian's Slurm in a guest. node1 is the controller too, and jobs of the partition `urgent` preempt the others.
+# Arguments are further lines of its configuration.
 set -eu
 cat >/etc/slurm/slurm.conf <<END
 ClusterName=test
@@ -18,11 +19,15 @@ KillWait=90
 AuthInfo=cred_expire=20
 SchedulerParameters=sched_interval=2
 SlurmdParameters=config_overrides
-NodeName=node[1-2] CPUs=2 RealMemory=500
+$(printf '%s\n' "$@")
+NodeName=node[1-2] CPUs=${CPUS:-2} RealMemory=500
 PartitionName=batch Nodes=ALL Default=YES PriorityTier=1
 PartitionName=urgent Nodes=ALL PriorityTier=2
 END
 printf 'ConstrainCores=yes\nConstrainRAMSpace=yes\n' >/etc/slurm/cgroup.conf
+# Tasks cannot be bound to CPUs that the guest lacks.
+[ -z "${CPUS:-}" ] || sed -i '/^TaskPlugin/d' /etc/slurm/slurm.conf
+printf 'AutoBasePath=true\nBasePath=/var/spool/job_tmp\n' >/etc/slurm/job_container.conf
 systemctl start munge
 [ "$(hostname)" != node1 ] || systemctl start slurmctld
 systemctl start slurmd

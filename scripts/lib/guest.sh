@@ -19,7 +19,7 @@ GUEST_PACKAGES=(
 	openssh-server perl podman postgresql procps psmisc python3 python3-mpi4py python3-numpy python3-websockets
 	python3-yaml redis-server redis-tools runc sqlite3 strace sudo systemd systemd-sysv tmux util-linux vim-tiny x11-apps
 	x11-utils xdotool xterm xvfb xz-utils zstd
-	age munge slurm-client slurmctld slurmd
+	age munge nfs-kernel-server r-base-core slurm-client slurmctld slurmd
 )
 
 # Drivers that the initramfs loads, where they are not built in.
@@ -96,7 +96,7 @@ guest_programs() {
 
 	for unit in "$root"/etc/systemd/system/*.wants/*; do
 		case ${unit##*/} in
-		caddy* | iperf3* | memcached* | munge* | nginx* | postgresql* | redis* | slurm* | ssh*) rm -f "$unit" ;;
+		caddy* | iperf3* | memcached* | munge* | nfs* | nginx* | postgresql* | redis* | remote-fs* | rpc* | slurm* | ssh*) rm -f "$unit" ;;
 		esac
 	done
 	for unit in "${GUEST_MASKED_UNITS[@]}"; do

@@ -3,7 +3,6 @@
 
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::AtomicU16;
-use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +30,7 @@ use crate::migrate::postcopy::PostcopyTable;
 use crate::options::Options;
 use crate::policy::Arrivals;
 use crate::registry::Registry;
+use crate::shares::Shares;
 
 /// The agent of one host.
 #[derive(Debug)]
@@ -47,8 +47,7 @@ pub struct Agent {
     pub(crate) events: Events,
     pub(crate) checkpoints: Store,
     pub(crate) cluster: Cluster,
-    /// The number of active migrations of unprivileged users.
-    pub(crate) users: AtomicUsize,
+    pub(crate) shares: Shares,
     pub(crate) port: AtomicU16,
     ended: AtomicBool,
 }
@@ -66,6 +65,7 @@ impl Agent {
         Arc::new(Self {
             checkpoints: Store::new(machine.state_directory()),
             cluster: Cluster::new(machine.state_directory()),
+            shares: Shares::new(options.max_migrations),
             machine,
             transport,
             journal,
@@ -76,7 +76,6 @@ impl Agent {
             postcopy_table: PostcopyTable::default(),
             arrivals: Arrivals::default(),
             events: Events::default(),
-            users: AtomicUsize::new(0),
             port: AtomicU16::new(DEFAULT_PORT),
             ended: AtomicBool::new(false),
         })

@@ -10,7 +10,10 @@ use crate::machine::Rounds;
 use crate::machine::Source;
 use crate::peer::realtime_ns;
 use crate::policy::Allowance;
+use crate::process::Process;
 use crate::survey::Survey;
+use pmig_checkpoint::format::Description;
+use pmig_checkpoint::writer::Writer;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -21,6 +24,8 @@ use pmig_proto::Role;
 use pmig_proto::Severity;
 use pmig_proto::Side;
 use pmig_proto::Target;
+use pmig_state::authz::user::User;
+use pmig_state::compat::facts::HostFacts;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_sys::kernel::fake::FakeHost;
@@ -33,6 +38,8 @@ use std::collections::HashSet;
 use std::fmt;
 use std::io::Read;
 use std::io::Write;
+use std::path::Path;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
@@ -48,6 +55,18 @@ const MEMORY: u64 = 3 * 4096;
 pub struct FakeMachine {
     host: FakeHost,
     life: Arc<Mutex<Life>>,
+    checkpoints: Option<Arc<FakeCheckpoints>>,
+}
+
+/// What a fake machine needs to take checkpoints.
+#[derive(Debug)]
+pub struct FakeCheckpoints {
+    /// The agent's state directory.
+    pub directory: PathBuf,
+    /// The facts and the records that each has, as those of a real one. The fake process is saved as its container.
+    pub facts: HostFacts,
+    /// See `facts`.
+    pub records: Vec<u8>,
 }
 
 #[derive(Default)]
@@ -77,7 +96,22 @@ impl FakeMachine {
         Self {
             host,
             life: Arc::default(),
+            checkpoints: None,
         }
+    }
+
+    /// Lets it take and restore checkpoints.
+    pub fn with_checkpoints(self, checkpoints: Arc<FakeCheckpoints>) -> Self {
+        Self {
+            checkpoints: Some(checkpoints),
+            ..self
+        }
+    }
+
+    fn checkpoints(&self) -> Result<&FakeCheckpoints, Failure> {
+        self.checkpoints
+            .as_deref()
+            .ok_or_else(|| Failure::new(FailureCode::SystemError, "it takes no checkpoints"))
     }
 
     fn life(&self) -> MutexGuard<'_, Life> {
@@ -244,7 +278,31 @@ impl Machine for FakeMachine {
             migration,
             session,
             pid,
+            captured: Vec::new(),
         }))
+    }
+
+    fn source_to_save(
+        &self,
+        id: MigrationId,
+        target: &Target,
+        survey: &Survey,
+        _user: Option<&User>,
+        _stops: bool,
+    ) -> Result<Box<dyn Source>, Failure> {
+        self.source(id, target, survey)
+    }
+
+    fn saved_facts(&self) -> Result<HostFacts, Failure> {
+        Ok(self.checkpoints()?.facts.clone())
+    }
+
+    fn identify(&self, pid: u32) -> std::io::Result<Process> {
+        Ok(Process::fake(pid))
+    }
+
+    fn state_directory(&self) -> Option<&Path> {
+        Some(&self.checkpoints.as_ref()?.directory)
     }
 
     fn destination(
@@ -252,7 +310,7 @@ impl Machine for FakeMachine {
         migration: MigrationId,
         _survey: &[u8],
         _clock_offset_ns: i64,
-        _container: &[u8],
+        container: &[u8],
         _allowance: &Allowance,
     ) -> Result<Box<dyn Destination>, Failure> {
         self.step("vessel")?;
@@ -267,7 +325,8 @@ impl Machine for FakeMachine {
             kernel,
             session,
             pid,
-            captured: Vec::new(),
+            captured: container.to_vec(),
+            is_restore: !container.is_empty(),
         }))
     }
 
@@ -309,6 +368,7 @@ struct FakeSource {
     migration: MigrationId,
     session: u32,
     pid: u32,
+    captured: Vec<u8>,
 }
 
 impl Source for FakeSource {
@@ -333,6 +393,15 @@ impl Source for FakeSource {
 
     fn forget_ahead(&mut self) {}
 
+    fn save(&mut self, _writer: &mut Writer) -> Result<Description, Failure> {
+        self.kernel.machine.step("send")?;
+        Ok(Description {
+            records: self.kernel.machine.checkpoints()?.records.clone(),
+            container: self.captured.clone(),
+            ..Description::default()
+        })
+    }
+
     fn freeze(&mut self, deadline: Duration) -> Result<(), Failure> {
         self.kernel.machine.step("freeze")?;
         self.kernel
@@ -345,6 +414,7 @@ impl Source for FakeSource {
         let records = self
             .kernel
             .call(|kernel| kernel.capture(self.session, &[self.pid]))?;
+        self.captured.clone_from(&records);
         Ok(Captured {
             records,
             memory_bytes: MEMORY,
@@ -406,6 +476,7 @@ struct FakeDestination {
     session: u32,
     pid: u32,
     captured: Vec<u8>,
+    is_restore: bool,
 }
 
 impl Destination for FakeDestination {
@@ -425,7 +496,9 @@ impl Destination for FakeDestination {
             let missing = obstacle("file-missing", Side::Destination);
             return Err(Failure::not_movable(vec![missing]));
         }
-        self.captured.clone_from(&captured.records);
+        if !self.is_restore {
+            self.captured.clone_from(&captured.records);
+        }
         Ok(())
     }
 
@@ -449,7 +522,11 @@ impl Destination for FakeDestination {
             Failure::new(FailureCode::KernelError, format!("receive_pages: {error}"))
         };
         let mut stream = connection.try_clone().map_err(lost)?;
-        stream.read_exact(&mut [0; MEMORY as usize]).map_err(lost)?;
+        match self.is_restore {
+            true => stream.read_to_end(&mut Vec::new()).map(drop),
+            false => stream.read_exact(&mut [0; MEMORY as usize]),
+        }
+        .map_err(lost)?;
         Ok(PageTotals {
             pages: MEMORY / 4096,
             zero_pages: 0,

@@ -31,6 +31,7 @@ mod process;
 pub mod registry;
 pub mod requests;
 mod service;
+mod shares;
 pub mod survey;
 pub mod ties;
 mod users;

@@ -7,6 +7,7 @@
 //! even if dropped.
 
 use crate::policy::Allowance;
+use crate::process::Process;
 use crate::survey::Survey;
 use crate::ties::table::TieTable;
 use pmig_checkpoint::format::Description;
@@ -24,6 +25,7 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_proto::Target;
 use pmig_state::authz::user::User;
+use pmig_state::compat::facts::HostFacts;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
@@ -31,6 +33,7 @@ use pmig_state::resources::private_copies::transfer::Ask;
 use pmig_sys::kernel::PageTotals;
 use pmig_sys::kernel::SessionInfo;
 use std::fmt;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,6 +88,17 @@ pub trait Machine: Send + Sync + fmt::Debug {
     ) -> Result<Box<dyn Source>, Failure> {
         no_checkpoints()
     }
+    /// Returns the facts that a checkpoint keeps of this host.
+    fn saved_facts(&self) -> Result<HostFacts, Failure> {
+        HostFacts::from_bytes(&self.facts()?)
+            .map_err(|error| Failure::new(FailureCode::SystemError, error.to_string()))
+    }
+
+    /// Identifies a process for stored records.
+    fn identify(&self, pid: u32) -> io::Result<Process> {
+        Process::of(pid)
+    }
+
     /// Returns the agent's state directory, if it has one.
     fn state_directory(&self) -> Option<&Path> {
         None

@@ -16,6 +16,7 @@ use pmig_state::authz::user::User;
 use pmig_state::host::found::Found;
 use pmig_state::image::file::OpenFile;
 use pmig_state::image::tree::Tree;
+use pmig_state::resources::namespaces::prepare::PreparedNamespaces;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use std::collections::HashMap;
@@ -114,6 +115,8 @@ pub struct Allowance {
     pub(crate) unprivileged: Option<UnprivilegedUser>,
     /// The cgroup in which they must run, whatever they had.
     pub(crate) cgroup: Option<PathBuf>,
+    /// The mount namespace of a restore's caller, unless it is the host's.
+    pub(crate) mounts: Option<Arc<PreparedNamespaces>>,
     policy: PeerPolicy,
 }
 
@@ -127,6 +130,7 @@ impl Allowance {
         let new = |unprivileged| Self {
             unprivileged,
             cgroup: None,
+            mounts: None,
             policy: policy.clone(),
         };
         let judged = |own: Self| {

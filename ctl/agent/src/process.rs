@@ -12,7 +12,7 @@ use std::os::fd::OwnedFd;
 
 /// A process, which no later one with its PID is mistaken for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Process {
+pub struct Process {
     pub(crate) pid: u32,
     start_time: u64,
     boot_id: String,
@@ -27,6 +27,15 @@ impl Process {
     /// Returns whether it has exited. Fails if that cannot be told.
     pub(crate) fn has_ended(&self) -> io::Result<bool> {
         Ok(boot_id()? != self.boot_id || !pmig_sys::gone::is_alive(self.pid, self.start_time)?)
+    }
+
+    /// Returns one that exists only on the fake machine.
+    pub(crate) fn fake(pid: u32) -> Self {
+        Self {
+            pid,
+            start_time: 0,
+            boot_id: String::new(),
+        }
     }
 
     pub(crate) fn of(pid: u32) -> io::Result<Self> {

@@ -12,11 +12,10 @@ use std::os::unix::net::UnixListener;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::path::PathBuf;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::RecvTimeoutError;
 use std::sync::Arc;
 use std::thread;
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nix::sys::socket::getsockopt;
@@ -51,7 +50,9 @@ use crate::watch::watched;
 const ACCEPT_LIMIT: Duration = Duration::from_millis(200);
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 /// Concurrent requests beyond this are dropped.
-const MAX_REQUESTS: usize = 256;
+const MAX_REQUESTS: usize = 1024;
+/// Beyond this many, a user's are refused.
+const MAX_PER_USER: usize = 64;
 
 /// The agent's request socket. Dropping it unlinks the path.
 #[derive(Debug)]
@@ -92,7 +93,7 @@ impl Drop for LocalSocket {
 
 /// Accepts requests until the agent stops.
 pub(crate) fn serve(agent: &Arc<Agent>, socket: &LocalSocket) -> io::Result<()> {
-    let open = Arc::new(AtomicUsize::new(0));
+    let mut open: Vec<(Option<u32>, JoinHandle<()>)> = Vec::new();
     while !agent.is_ended() {
         if !wait_readable(socket.listener.as_fd(), ACCEPT_LIMIT)? {
             continue;
@@ -104,31 +105,43 @@ pub(crate) fn serve(agent: &Arc<Agent>, socket: &LocalSocket) -> io::Result<()> 
             continue;
         };
         let uid = Some(caller.uid()).filter(|uid| ![0, geteuid().as_raw()].contains(uid));
-        // Unprivileged users get only half of the slots.
-        let most = MAX_REQUESTS / if uid.is_some() { 2 } else { 1 };
-        if open.load(Ordering::Relaxed) >= most {
+        open.retain(|(_, thread)| !thread.is_finished());
+        let own = open
+            .iter()
+            .filter(|(other, _)| uid.is_some() && *other == uid)
+            .count();
+        // A quarter is left for root, and no user gets more than that.
+        let most = if uid.is_some() {
+            MAX_REQUESTS / 4 * 3
+        } else {
+            MAX_REQUESTS
+        };
+        if open.len() >= most || own >= MAX_REQUESTS / 4 {
             continue;
         }
-        open.fetch_add(1, Ordering::Relaxed);
-        let (agent, count) = (agent.clone(), open.clone());
+        let agent = agent.clone();
         let spawned = thread::Builder::new()
             .name("request".into())
             .spawn(move || {
-                if let Err(error) = answer(&agent, uid, stream) {
+                if let Err(error) = answer(&agent, uid, own >= MAX_PER_USER, stream) {
                     tracing::debug!(%error, "a request ended");
                 }
-                count.fetch_sub(1, Ordering::Relaxed);
             });
-        if let Err(error) = spawned {
-            open.fetch_sub(1, Ordering::Relaxed);
-            tracing::warn!(%error, "cannot spawn a thread for a request");
+        match spawned {
+            Ok(thread) => open.push((uid, thread)),
+            Err(error) => tracing::warn!(%error, "cannot spawn a thread for a request"),
         }
     }
     Ok(())
 }
 
 /// Handles one request from the user `uid`, or from root if `None`.
-fn answer(agent: &Arc<Agent>, uid: Option<u32>, mut stream: UnixStream) -> Result<(), Failure> {
+fn answer(
+    agent: &Arc<Agent>,
+    uid: Option<u32>,
+    is_over_limit: bool,
+    mut stream: UnixStream,
+) -> Result<(), Failure> {
     let lost = pmig_proto::system_error("the request");
     stream.set_nonblocking(false).map_err(&lost)?;
     stream
@@ -138,6 +151,13 @@ fn answer(agent: &Arc<Agent>, uid: Option<u32>, mut stream: UnixStream) -> Resul
         .set_write_timeout(Some(REQUEST_LIMIT))
         .map_err(&lost)?;
     let reply = match (read_body::<Request>(&mut stream)?, uid) {
+        (request, _) if is_over_limit => {
+            // Its sender would get `EPIPE` instead of the reply.
+            if matches!(request, Request::Checkpoint(_) | Request::Restore(_)) {
+                rights::receive(stream.as_fd(), &mut [0]).map_err(&lost)?;
+            }
+            Err(Failure::new(FailureCode::Busy, format!("you already have {MAX_PER_USER} requests open")))
+        }
         (Request::Migrate(request), uid) => {
             migrate_for(agent, uid, request, &MigrateOptions::default(), &stream)
         }
@@ -235,7 +255,7 @@ fn migrate_for(
     let Some(uid) = uid else {
         return migrate(agent, &request, options, stream);
     };
-    let (user, _slot) = users::for_migration(agent, uid, &request)?;
+    let user = users::for_migration(agent, uid, &request)?;
     let (mut request, mut options) = (request, options.clone());
     users::confine(&user, &mut request, &mut options)?;
     migrate(agent, &request, &options, stream)
@@ -248,6 +268,9 @@ fn migrate(
     stream: &UnixStream,
 ) -> Result<Reply, Failure> {
     watched(stream, request.timeout_ms, |cancel, observer| {
+        let _slot = agent
+            .shares
+            .take(request.user.as_ref().map(|user| user.uid), cancel)?;
         agent
             .migrate_with(request, options, cancel, observer)
             .map(Reply::Migrated)

@@ -3,8 +3,6 @@
 //! only as far as the user's own processes require.
 
 use std::fs;
-use std::sync::atomic::AtomicUsize;
-use std::sync::atomic::Ordering;
 
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::system_error;
@@ -25,9 +23,6 @@ use crate::api::MigrateRequest;
 use crate::checkpoint::api::CheckpointRequest;
 use crate::checkpoint::api::PEER;
 use crate::config::Config;
-
-/// A user whose request may run.
-type Admitted<'a> = (User, UserSlot<'a>);
 
 pub(crate) fn denied(message: impl Into<String>) -> Failure {
     Failure::new(FailureCode::PermissionDenied, message)
@@ -53,8 +48,8 @@ pub(crate) fn confine(
     Ok(())
 }
 
-/// Fails unless the configuration lets the user `uid` move processes to `host`, and the agent has a slot.
-pub(crate) fn admit<'a>(agent: &'a Agent, uid: u32, host: &str) -> Result<Admitted<'a>, Failure> {
+/// Fails unless the configuration lets the user `uid` move processes to `host`.
+pub(crate) fn admit(agent: &Agent, uid: u32, host: &str) -> Result<User, Failure> {
     let user = User::with_uid(uid).map_err(system_error("the requesting user"))?;
     if !allowed_hosts(&agent.options.config.read()?, &user)(host) {
         let text = match host {
@@ -63,10 +58,7 @@ pub(crate) fn admit<'a>(agent: &'a Agent, uid: u32, host: &str) -> Result<Admitt
         };
         return Err(Failure::new(FailureCode::Forbidden, text));
     }
-    Ok((
-        user,
-        UserSlot::take(&agent.users, agent.options.max_migrations.div_ceil(2))?,
-    ))
+    Ok(user)
 }
 
 fn ensure_own(user: &User, target: &Target) -> Result<(), Failure> {
@@ -83,34 +75,21 @@ fn is_reaped(pid: u32) -> bool {
     procfs::stat::Stat::read(pid).is_err_and(|error| gone::is_gone(&error))
 }
 
-pub(crate) fn for_migration<'a>(
-    agent: &'a Agent,
+pub(crate) fn for_migration(
+    agent: &Agent,
     uid: u32,
     request: &MigrateRequest,
-) -> Result<Admitted<'a>, Failure> {
+) -> Result<User, Failure> {
     check_migration(admit(agent, uid, &request.host)?, request)
 }
 
 /// Like [`for_migration`], but the caller applies [`allowed_hosts`].
-pub(crate) fn for_placement<'a>(
-    agent: &'a Agent,
-    uid: u32,
-    request: &MigrateRequest,
-) -> Result<Admitted<'a>, Failure> {
+pub(crate) fn for_placement(uid: u32, request: &MigrateRequest) -> Result<User, Failure> {
     let user = User::with_uid(uid).map_err(system_error("the requesting user"))?;
-    check_migration(
-        (
-            user,
-            UserSlot::take(&agent.users, agent.options.max_migrations.div_ceil(2))?,
-        ),
-        request,
-    )
+    check_migration(user, request)
 }
 
-fn check_migration<'a>(
-    (user, slot): Admitted<'a>,
-    request: &MigrateRequest,
-) -> Result<Admitted<'a>, Failure> {
+fn check_migration(user: User, request: &MigrateRequest) -> Result<User, Failure> {
     let extras = &request.luggage;
     if extras.copies.is_some()
         || !extras.addresses.is_empty()
@@ -120,20 +99,17 @@ fn check_migration<'a>(
     {
         return Err(denied("only root may copy files, move addresses, use a page store or ssh, or migrate containers"));
     }
-    ensure_own(&user, &request.target).map(|()| (user, slot))
+    ensure_own(&user, &request.target).map(|()| user)
 }
 
-pub(crate) fn for_checkpoint<'a>(
-    agent: &'a Agent,
+pub(crate) fn for_checkpoint(
+    agent: &Agent,
     uid: u32,
     request: &CheckpointRequest,
-) -> Result<Admitted<'a>, Failure> {
-    let ((user, slot), settings) = (admit(agent, uid, PEER)?, &request.settings);
-    if settings.copies.is_some()
-        || !settings.copy_dirs.is_empty()
-        || matches!(request.target, Target::Container(_))
-    {
-        return Err(denied("only root may copy files or checkpoint containers"));
+) -> Result<User, Failure> {
+    let user = admit(agent, uid, PEER)?;
+    if matches!(request.target, Target::Container(_)) {
+        return Err(denied("only root may checkpoint containers"));
     }
     let yama = fs::read_to_string(procfs::path::sysctl("kernel/yama/ptrace_scope")).unless_gone();
     let yama = yama
@@ -144,27 +120,5 @@ pub(crate) fn for_checkpoint<'a>(
             "kernel.yama.ptrace_scope forbids users to read the memory of processes",
         ));
     }
-    ensure_own(&user, &request.target).map(|()| (user, slot))
-}
-
-/// A slot for a migration by an unprivileged user. Their number is limited so that some are left for root.
-pub(crate) struct UserSlot<'a>(&'a AtomicUsize);
-
-impl<'a> UserSlot<'a> {
-    fn take(count: &'a AtomicUsize, most: usize) -> Result<Self, Failure> {
-        let turn = Self(count);
-        match count.fetch_add(1, Ordering::Relaxed) < most {
-            true => Ok(turn),
-            false => Err(Failure::new(
-                FailureCode::Busy,
-                "the agent is at its limit of migrations for unprivileged users",
-            )),
-        }
-    }
-}
-
-impl Drop for UserSlot<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
+    ensure_own(&user, &request.target).map(|()| user)
 }

@@ -63,6 +63,14 @@ impl Baseline {
                 .is_some_and(|(full, rest)| rest.iter().sum::<u64>() < *full)
     }
 
+    /// Returns roughly how much memory it takes.
+    pub fn bytes(&self) -> usize {
+        self.digests
+            .values()
+            .map(|all| all.capacity() * size_of::<(u64, Digest)>())
+            .sum()
+    }
+
     pub(crate) fn has(&self, object: Object, offset: u64, page: &[u8]) -> bool {
         let known = self.digests.get(&object).and_then(|all| all.get(&offset));
         known.is_some_and(|known| *known == digest(page))

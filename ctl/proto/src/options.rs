@@ -63,6 +63,9 @@ pub struct MigrateOptions {
     /// The processes go into a checkpoint.
     #[serde(skip)]
     pub is_checkpoint: bool,
+    /// An unprivileged user has asked for that checkpoint.
+    #[serde(skip)]
+    pub is_unprivileged: bool,
     /// The migration is by `run` or by the balancer, for which some notes are refusals.
     #[serde(skip)]
     pub is_unattended: bool,

@@ -48,6 +48,8 @@ pub(crate) const SUCCESSOR: &std::ffi::CStr = c"pmig-deputy";
 pub const FILE_SERVER: &std::ffi::CStr = c"pmig-export";
 /// The `comm` of a homefs client.
 pub const FILE_CLIENT: &std::ffi::CStr = c"pmig-homefs";
+/// The `comm` of the leader of a logind session.
+pub const SESSION: &std::ffi::CStr = c"pmig-session";
 /// What a homefs client serves.
 pub const FUSE_DEVICE: &str = "/dev/fuse";
 /// A client's mounts have this FUSE subtype, followed by its PID.
@@ -150,7 +152,8 @@ impl Spawned {
         new_fuse(&format!("{FUSE_SUBTYPE}{}", self.pid), setup.user.uid == 0)
     }
 
-    fn set_up(&self, setup: &Setup, files: &[OwnedFd]) -> io::Result<()> {
+    /// Gives it its role, and waits until it has taken that.
+    pub fn set_up(&self, setup: &Setup, files: &[OwnedFd]) -> io::Result<()> {
         let (own, pidfd) = (
             self.mailbox.as_fd(),
             pmig_sys::process::pidfd_open(self.pid)?,

@@ -129,6 +129,8 @@ pub enum Setup {
     Resumed(Box<crate::homecoming::DeputyState>),
     /// [`Setup::Deputy`] for a process whose controlling terminal has moved with it. The pty that is left hangs up.
     DeputyOfOwnTerminal(DeputySetup),
+    /// The leader of a logind session. It comes with the session's FIFO and with pidfds, and ends after their processes.
+    Session,
 }
 
 /// What a deputy needs to know.

@@ -83,7 +83,7 @@ pub struct RestoreArgs {
     /// Start another copy, although the job still runs or the checkpoint has been restored
     #[arg(long)]
     pub clone: bool,
-    /// Roll all saved files back to the checkpoint, losing later changes. By default, only the job's appends are truncated
+    /// Roll all saved files back to the checkpoint, losing later changes. By default, only what the job itself has added is cut
     #[arg(long)]
     pub overwrite: bool,
     /// Leave the files that the job has open only for writing as they are, and append to them
@@ -100,7 +100,7 @@ pub struct RestoreArgs {
 /// Arguments of `slurm`.
 #[derive(Args, Clone, Debug)]
 pub struct SlurmArgs {
-    /// Directory of the checkpoints, which all nodes must share [default: pmig-JOBID]
+    /// Where each job gets its directory of checkpoints, pmig-JOBID. All nodes must share it [default: .]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
     /// Interval of the checkpoints that guard against the failure of a node

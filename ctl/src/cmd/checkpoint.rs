@@ -11,6 +11,7 @@ use crate::cmd::context::Context;
 use crate::cmd::migrate::in_milliseconds;
 use crate::cmd::migrate::milliseconds;
 use crate::cmd::migrate::write_phases;
+use crate::cmd::squashed;
 use crate::cmd::table;
 use nix::poll::poll;
 use nix::poll::PollFd;
@@ -122,6 +123,29 @@ pub(super) fn make_directory(path: &Path) -> Result<(), Failure> {
 
 /// Has the agent at `socket` take a checkpoint to `directory`, or to standard output.
 pub(super) fn save(
+    socket: &Path,
+    request: &CheckpointRequest,
+    directory: &Path,
+    progress: &Progress,
+) -> Result<CheckpointReport, Failure> {
+    let user =
+        (request.place != Place::Stream).then(|| squashed::writer(directory, &request.target));
+    let Some(user) = user.flatten() else {
+        return ask(socket, request, directory, progress);
+    };
+    let saved = user.impersonate(|| Ok(ask(socket, request, directory, progress)));
+    saved
+        .map_err(unwritable(directory))?
+        .map_err(|failure| Failure {
+            message: format!(
+                "{failure} (as {}, because the file server squashes root)",
+                user.name
+            ),
+            ..failure
+        })
+}
+
+fn ask(
     socket: &Path,
     request: &CheckpointRequest,
     directory: &Path,

@@ -3,11 +3,13 @@
 //! reaches a disk.
 
 use crate::cmd::checkpoint::parent_of;
+use crate::cmd::squashed;
 use pmig_checkpoint::encryption;
 use pmig_checkpoint::error::ReadError;
 use pmig_checkpoint::series;
 use pmig_checkpoint::series::Member;
 use pmig_proto::Failure;
+use pmig_sys::credentials;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::memory;
 use std::fs::File;
@@ -36,7 +38,11 @@ impl Input {
             message: format!("{}: {failure}", path.display()),
             ..failure
         };
-        let mut input = Self::find(path).map_err(|error| named(error.into()))?;
+        let user = squashed::reader(path).map(|user| user.file_credentials());
+        let found = credentials::assume(user.as_ref())
+            .map_err(ReadError::from)
+            .and_then(|_guard| Self::find(path));
+        let mut input = found.map_err(|error| named(error.into()))?;
         for file in &mut input.chain {
             if input.directory.is_some() && encryption::is_plain(file) {
                 // Memory is loaded from it while the job runs. NFS grants a lease only with a delegation.

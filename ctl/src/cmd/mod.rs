@@ -31,6 +31,7 @@ mod runtime;
 mod schedules;
 mod sever;
 mod slurm;
+mod squashed;
 mod status;
 mod table;
 mod ties;

@@ -13,23 +13,36 @@ use crate::cmd::input::Input;
 use crate::cmd::migrate::milliseconds;
 use crate::cmd::migrate::write_phases;
 use anyhow::Context as _;
+use nix::errno::Errno;
+use nix::poll::poll;
+use nix::poll::PollFd;
+use nix::poll::PollFlags;
+use nix::poll::PollTimeout;
 use pmig_agent::checkpoint::api::claim_file;
 use pmig_agent::checkpoint::api::RestoreReport;
 use pmig_agent::checkpoint::api::RestoreRequest;
 use pmig_agent::client::Client;
 use pmig_checkpoint::series;
 use pmig_checkpoint::series::Member;
+use pmig_core::obstacle::destination::FILE_APPENDED;
+use pmig_core::obstacle::destination::FILE_KEPT;
 use pmig_core::obstacle::destination::FILE_REWOUND;
 use pmig_core::obstacle::destination::FILE_UNSAVED;
 use pmig_proto::Failure;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
+use pmig_sys::process;
 use serde_json::json;
 use std::fs;
 use std::io;
 use std::io::Write;
 use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
+
+/// Names a file that gets the PID of a requeued job, in native byte order.
+pub(super) const RESTORED_VARIABLE: &str = "PMIG_RESTORED";
 
 /// Asks the local agent to restore a checkpoint. In the foreground this does not return.
 pub(super) fn run(
@@ -46,6 +59,16 @@ pub(super) fn run(
     } else {
         attempt()
     }?;
+    let pidfd = (arguments.requeued && !arguments.detach && !context.json && setup.is_none())
+        .then(|| process::pidfd_open(report.pid));
+    if let Some(path) = std::env::var_os(RESTORED_VARIABLE).filter(|_| arguments.requeued) {
+        fs::write(path, report.pid.to_ne_bytes())?;
+    }
+    if let Some(pidfd) = pidfd {
+        return await_detached(
+            pidfd.context("the restored job has ended before its exit status could be read")?,
+        );
+    }
     let Some(setup) = setup else {
         match context.json {
             true => output::print_json("restore", report)?,
@@ -54,7 +77,7 @@ pub(super) fn run(
         return Ok(ExitStatus::Success);
     };
     // The output is the job's now, so only what may change its result is said.
-    let mut codes = vec![FILE_UNSAVED.code];
+    let mut codes = vec![FILE_UNSAVED.code, FILE_APPENDED.code, FILE_KEPT.code];
     codes.extend((!arguments.requeued).then_some(FILE_REWOUND.code));
     report
         .obstacles
@@ -66,6 +89,27 @@ pub(super) fn run(
     };
     let Err(error) = foreground::become_deputy(setup, client.deputy_files()?);
     Err(error).with_context(|| format!("the job runs as {}, but not in the foreground", report.pid))
+}
+
+/// Exits as a job does that cannot have a deputy.
+fn await_detached(pidfd: OwnedFd) -> anyhow::Result<ExitStatus> {
+    loop {
+        // Its status is there once it has been reaped, which is a hang-up.
+        match poll(
+            &mut [PollFd::new(pidfd.as_fd(), PollFlags::empty())],
+            PollTimeout::NONE,
+        ) {
+            Ok(_) | Err(Errno::EINTR) => {}
+            Err(errno) => return Err(errno.into()),
+        }
+        if let Some(status) = process::pidfd_info(pidfd.as_fd())?.exit_status {
+            let status = std::process::ExitStatus::from_raw(status as i32);
+            status
+                .signal()
+                .inspect(|signal| pmig_sys::job::suffer(*signal, false));
+            std::process::exit(status.code().unwrap_or(1));
+        }
+    }
 }
 
 fn restore(

@@ -370,7 +370,7 @@ pub fn file(
             | FileKind::MemoryDevice
             | FileKind::Path
     );
-    if has(open::OTHER_PRIVILEGES) {
+    if has(open::OTHER_PRIVILEGES) && (has(open::WRITE) || checks_opener(path)) {
         report(&found::KERNEL_FILE_PRIVILEGES, object);
     }
     let can_be_ghost = matches!(
@@ -429,6 +429,22 @@ pub fn file(
         FileKind::Tun => report(&found::TUN_DEVICE, object),
         _ => {}
     }
+}
+
+/// Returns whether what a pseudo file gives its reader depends on the credentials with which it was opened (`f_cred`).
+pub fn checks_opener(path: &[u8]) -> bool {
+    const NAMES: [&[u8]; 7] = [
+        b"kallsyms",
+        b"modules",
+        b"iomem",
+        b"ioports",
+        b"pagemap",
+        b"stack",
+        b"config",
+    ];
+    path.rsplit(|byte| *byte == b'/')
+        .next()
+        .is_some_and(|name| NAMES.contains(&name))
 }
 
 /// Reports the obstacles in one `Pidfd` record. `object` is how the process refers to it.

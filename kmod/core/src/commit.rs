@@ -21,7 +21,7 @@ pub enum State {
     Committed,
     /// Source: the process stayed. Destination: it never ran here.
     Aborted,
-    /// Source: the frozen copy is gone.
+    /// Source: the frozen copy is gone, or a checkpoint with `--stop` has taken its place.
     Done,
     /// Destination: waits for the decision.
     Ready,
@@ -118,6 +118,8 @@ pub const fn recovers(role: Role, noted: Option<State>) -> Deed {
         (Role::Source, Some(State::Committed)) | (Role::Destination, Some(State::Ready)) => {
             Deed::Ask
         }
+        // A published checkpoint has the process.
+        (Role::Source, Some(State::Done)) => Deed::LetGo,
         // The previous agent died before it decided.
         (Role::Source, _) => Deed::TakeBack,
         // It died between the journal write and the thaw.

@@ -517,7 +517,11 @@ fn a_procfs_file_describes_the_tree_or_the_host() {
     assert_eq!(state(open::READ, 1), ["file-position-shared"]);
     assert_eq!(state(open::PATH, 1), ["file-description-parted"]);
     assert_eq!(state(open::NOT_A_DESCRIPTOR, 0), ["kernel-file"]);
-    assert_eq!(state(open::OTHER_PRIVILEGES, 0), ["kernel-file-privileges"]);
+    assert_eq!(
+        state(open::OTHER_PRIVILEGES | open::WRITE, 0),
+        ["kernel-file-privileges"]
+    );
+    assert!(state(open::OTHER_PRIVILEGES | open::READ, 0).is_empty());
 }
 
 #[test]

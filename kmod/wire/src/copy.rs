@@ -129,6 +129,8 @@ pub const REMNANT_CONFLICT: u64 = u64::MAX - 2;
 
 /// The user has not named the directory, so a conflict in it is no refusal. A bit of [`CopiedRoot::flags`].
 pub const ROOT_OPTIONAL: u32 = 1;
+/// Only in a checkpoint: the directory is on a network file system, and so must exist. A bit of [`CopiedRoot::flags`].
+pub const ROOT_SHARED: u32 = 2;
 
 /// A directory whose tree is copied. Its regular files are offered. The tail is its path from the initial root.
 #[derive(
@@ -136,7 +138,7 @@ pub const ROOT_OPTIONAL: u32 = 1;
 )]
 #[repr(C)]
 pub struct CopiedRoot {
-    /// [`ROOT_OPTIONAL`].
+    /// [`ROOT_OPTIONAL`], [`ROOT_SHARED`].
     pub flags: U32,
 }
 const _: () = assert!(size_of::<CopiedRoot>() == 4);

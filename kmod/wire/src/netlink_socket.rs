@@ -21,6 +21,8 @@ pub const FILTERS: u32 = 12;
 /// Protocols without lasting per-socket kernel state: `NETLINK_ROUTE`, `NETLINK_SOCK_DIAG`, `NETLINK_KOBJECT_UEVENT`,
 /// and [`FILTERS`] unless the socket receives packets or owns tables.
 pub const MOVABLE: [u32; 4] = [0, 4, FILTERS, 15];
+/// `NETLINK_AUDIT`, which moves too unless the socket is that of the audit daemon. PAM and sudo have one.
+pub const AUDIT: u32 = 9;
 
 /// [`NetlinkSocket::flags`]: replies or notifications are queued, or a dump is in progress.
 pub const UNREAD: u32 = 1;
@@ -33,7 +35,7 @@ pub const UNREAD: u32 = 1;
 pub struct NetlinkSocket {
     /// ID of its [`crate::file::File`].
     pub socket: U32,
-    /// `NETLINK_*`; one of [`MOVABLE`], or it cannot be moved.
+    /// `NETLINK_*`; one of [`MOVABLE`] or [`AUDIT`], or it cannot be moved.
     pub protocol: U32,
     /// [`UNREAD`] or 0.
     pub flags: U32,

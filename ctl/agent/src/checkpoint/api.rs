@@ -22,6 +22,11 @@ pub fn claim_file(checkpoint: MigrationId) -> String {
     format!(".pmig-claim-{checkpoint}")
 }
 
+/// Returns the checkpoint that the file `name` claims, if it is such a file.
+pub(super) fn claimed_id(name: &str) -> Option<MigrationId> {
+    name.strip_prefix(".pmig-claim-")?.parse().ok()
+}
+
 /// How a job is checkpointed. A restore goes on with these.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

@@ -3,23 +3,39 @@
 //!
 //! A checkpoint with `--stop` is claimed for good: beside its file for all hosts, and in the state directory for copies and
 //! streams. Any other can be restored again after a crash, so only a copy on this host stands in its way.
+//!
+//! Once its process has ended, a claim in the state directory shrinks to an entry in a ring of fixed size.
 
 use crate::agent::Agent;
 use crate::checkpoint::api::claim_file;
+use crate::checkpoint::api::claimed_id;
 use crate::checkpoint::api::RestoreRequest;
 use crate::checkpoint::api::JOB_FILE;
 use crate::checkpoint::folder::Folder;
 use crate::checkpoint::saved::Saved;
+use crate::commit::doubt::lock;
 use crate::process::Process;
+use pmig_checkpoint::series::Member;
 use pmig_proto::printable;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
+use pmig_proto::Role;
 use pmig_state::authz::user::User;
 use serde::Deserialize;
 use serde::Serialize;
 use std::io;
+
+/// The ring of each user, and how many claims it has.
+const ENDED: &str = "ended";
+const MAX_ENDED: usize = 1024;
+
+/// The IDs of checkpoints whose restored processes have ended, newest first.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Ended {
+    checkpoints: Vec<MigrationId>,
+}
 
 /// Who has restored a checkpoint.
 #[derive(Debug, Serialize, Deserialize)]
@@ -37,6 +53,62 @@ pub(super) struct Claims {
     places: Vec<Folder>,
     taken: usize,
     series: Option<Folder>,
+    /// Whether the series has been restored since this checkpoint.
+    pub(super) was_restored: bool,
+}
+
+fn folder_of(agent: &Agent, user: Option<&User>) -> io::Result<Folder> {
+    agent
+        .checkpoints
+        .folder(&format!("claims/{}", user.map_or(0, |user| user.uid)))
+}
+
+/// Moves the claims of a user's ended processes into his ring.
+pub(super) fn prune(agent: &Agent, user: Option<&User>) {
+    let _lock = lock(&agent.checkpoints.claiming);
+    let prune = || {
+        let (folder, mut names, mut new) = (folder_of(agent, user)?, Vec::new(), Vec::new());
+        for (_, name) in folder.list()?.into_iter().rev() {
+            let Some(id) = claimed_id(&name) else {
+                continue;
+            };
+            let Some(claim): Option<Claim> = folder.read(&name)? else {
+                continue;
+            };
+            if claim.process.has_ended()?
+                && !agent.registry.is_active(claim.restore, Role::Destination)
+            {
+                new.extend((!agent.checkpoints.is_void(claim.restore)).then_some(id));
+                names.push(name);
+            }
+        }
+        if !new.is_empty() {
+            new.extend(folder.read::<Ended>(ENDED)?.unwrap_or_default().checkpoints);
+            new.resize(MAX_ENDED, MigrationId::HIDDEN);
+            folder.write(ENDED, &Ended { checkpoints: new }, true)?;
+        }
+        names.iter().for_each(|name| folder.remove(name));
+        io::Result::Ok(())
+    };
+    if let Err(error) = prune() {
+        tracing::warn!(%error, "cannot prune the claims");
+    }
+}
+
+/// Removes the claims of a series' checkpoints that are gone: those that are older than all that are left.
+pub(super) fn prune_series(series: &Folder) -> io::Result<()> {
+    let all = series.list()?;
+    let Some((oldest, _)) = all
+        .iter()
+        .find(|(_, name)| Member::named(name.as_ref()).is_some())
+    else {
+        return Ok(());
+    };
+    let older = all
+        .iter()
+        .filter(|(modified, name)| modified < oldest && claimed_id(name).is_some());
+    older.for_each(|(_, name)| series.remove(name));
+    Ok(())
 }
 
 fn claimed(reason: &str) -> Failure {
@@ -79,18 +151,22 @@ impl Claims {
         own.series = folder
             .filter(|_| request.is_series && !request.clones)
             .cloned();
+        let last: Option<Process> = own
+            .series
+            .as_ref()
+            .map_or(Ok(None), |series| series.read(JOB_FILE))
+            .map_err(failed)?;
+        own.was_restored = last
+            .as_ref()
+            .is_some_and(|last| *last != saved.summary.process);
         if request.clones || request.is_requeued {
             return Ok(own);
         }
+        let local = folder_of(agent, user).map_err(failed)?;
         own.name = claim_file(saved.checkpoint.id());
         own.places
             .extend(folder.filter(|_| saved.summary.stopped).cloned());
-        own.places.push(
-            agent
-                .checkpoints
-                .folder(&format!("claims/{}", user.map_or(0, |user| user.uid)))
-                .map_err(failed)?,
-        );
+        own.places.push(local.clone());
         for place in &own.places {
             match place.read(&own.name).map_err(failed)? {
                 Some(earlier) if agent.checkpoints.is_void(earlier.restore) => {
@@ -108,11 +184,11 @@ impl Claims {
                 None => {}
             }
         }
-        let last = own
-            .series
-            .as_ref()
-            .map_or(Ok(None), |series| series.read(JOB_FILE))
-            .map_err(failed)?;
+        // After the claims, which get there before they are removed.
+        let ended: Ended = local.read(ENDED).map_err(failed)?.unwrap_or_default();
+        if saved.summary.stopped && ended.checkpoints.contains(&saved.checkpoint.id()) {
+            return Err(claimed("the checkpoint was restored on this host"));
+        }
         last.iter()
             .chain([&saved.summary.process])
             .try_for_each(ensure_ended)?;

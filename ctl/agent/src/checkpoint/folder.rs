@@ -24,6 +24,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::SystemTime;
 use tempfile::NamedTempFile;
 use tempfile::TempPath;
 
@@ -178,6 +179,23 @@ impl Folder {
             .parse(&bytes)
             .map(Some)
             .map_err(|error| error.in_file(&self.shown().join(name)))
+    }
+
+    /// Returns the mtime and the name of each file, oldest first.
+    pub(super) fn list(&self) -> io::Result<Vec<(SystemTime, String)>> {
+        self.act(|path| {
+            let mut all = Vec::new();
+            for entry in fs::read_dir(path)? {
+                let entry = entry?;
+                let modified = entry
+                    .metadata()
+                    .and_then(|own| own.modified())
+                    .unless_gone()?;
+                all.extend(modified.zip(entry.file_name().into_string().ok()));
+            }
+            all.sort();
+            Ok(all)
+        })
     }
 
     pub(super) fn remove(&self, name: &str) {

@@ -29,6 +29,7 @@ use tempfile::TempPath;
 use crate::checkpoint::api::CheckpointRequest;
 use crate::checkpoint::api::Place;
 use crate::checkpoint::api::JOB_FILE;
+use crate::checkpoint::claims;
 use crate::checkpoint::folder::act;
 use crate::checkpoint::folder::Folder;
 use crate::checkpoint::store::ChainStamp;
@@ -38,6 +39,8 @@ use crate::process::Process;
 
 /// How many checkpoints of a series are kept by default.
 const KEEP: u32 = 3;
+/// How long a stream may take nothing.
+const STALL_LIMIT: Duration = Duration::from_secs(60);
 /// How often a wait for storage checks for cancellation.
 const STEP: Duration = Duration::from_millis(50);
 
@@ -171,11 +174,20 @@ impl<'a> Output<'a> {
         let partial = match sink {
             Sink::Stream(client) => {
                 let mut client = client.try_clone()?;
+                client.set_write_timeout(Some(STALL_LIMIT))?;
+                client.set_read_timeout(Some(STALL_LIMIT))?;
+                let stalled = |error: io::Error| match error.kind() {
+                    io::ErrorKind::WouldBlock => io::Error::other(format!(
+                        "its reader has made no progress for {STALL_LIMIT:?}"
+                    )),
+                    _ => error,
+                };
                 thread.spawn(move || {
                     let sent = encryption::encrypt(&mut from, &client, &recipients);
                     done.send(
                         sent.and_then(|()| client.shutdown(Shutdown::Write))
-                            .and_then(|()| client.read_exact(&mut [0])),
+                            .and_then(|()| client.read_exact(&mut [0]))
+                            .map_err(stalled),
                     )
                 })?;
                 None
@@ -262,6 +274,33 @@ impl<'a> Output<'a> {
         }
     }
 
+    /// Returns the owner that the file system has given the file.
+    pub(super) fn owner(&self) -> Result<Option<u32>, Failure> {
+        let own = self.folder().zip(self.partial.as_ref());
+        let status = own.map(|(folder, partial)| folder.act(|_| partial.metadata()));
+        Ok(status.transpose().map_err(unwritable)?.map(|own| own.uid()))
+    }
+
+    /// Opens the synced file after those that it needs, unless it is a stream or encrypted.
+    pub(super) fn chain(&self) -> Result<Option<Vec<File>>, Failure> {
+        let own = self.folder().zip(self.partial.as_ref());
+        let Some((folder, partial)) = own.filter(|_| self.request.settings.recipients.is_empty())
+        else {
+            return Ok(None);
+        };
+        let is_increment = self.is_increment();
+        let open = |path: &Path| {
+            let parent = is_increment
+                .then(|| series::list(path))
+                .transpose()?
+                .and_then(|mut all| all.pop());
+            let mut chain = parent.map_or(Ok(Vec::new()), |last| series::open_chain(path, last))?;
+            chain.push(series::open(partial)?);
+            Ok(Some(chain))
+        };
+        folder.act(open).map_err(unwritable)
+    }
+
     /// Returns how a later agent finds out whether [`Self::publish`] has happened.
     pub(super) fn stop(&self) -> io::Result<Option<Stop>> {
         let Some((folder, partial)) = self.folder().zip(self.partial.as_ref()) else {
@@ -307,13 +346,14 @@ impl<'a> Output<'a> {
             if settings.every_ms.is_some() && !self.request.stops {
                 store.keep_baseline(
                     self.job.pid,
+                    folder.user.as_ref().map(|user| user.uid),
                     stamp_of(&series::open_chain(path, member)?)?,
                     baseline,
                 );
             }
             series::prune(path, settings.keep.unwrap_or(KEEP).max(1) as usize)
         });
-        if let Err(error) = rotated {
+        if let Err(error) = rotated.and_then(|()| claims::prune_series(folder)) {
             tracing::warn!(%error, "cannot remove old checkpoints");
         }
     }

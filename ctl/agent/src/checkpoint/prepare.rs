@@ -2,10 +2,11 @@
 //! Fits the processes of a checkpoint to this host and to the caller, and finds the obstacles.
 
 use crate::agent::Agent;
-use crate::checkpoint::api::RestoreRequest;
 use crate::checkpoint::api::PEER;
 use crate::checkpoint::folder::act;
+use crate::checkpoint::restore::Restore;
 use crate::checkpoint::saved::Saved;
+use crate::host::common::enter;
 use crate::host::common::failure;
 use crate::host::common::reports;
 use crate::machine::Captured;
@@ -21,13 +22,12 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
 use pmig_state::authz::user::User;
+use pmig_state::checkpoint::put_back::Rewind;
 use pmig_state::checkpoint::rewind;
 use pmig_state::checkpoint::rewind::Policy;
-use pmig_state::checkpoint::rewind::Rewind;
 use pmig_state::checkpoint::unsaved_files;
 use pmig_state::compat::compare;
 use pmig_state::compat::cpu_use;
-use pmig_state::compat::facts::HostFacts;
 use pmig_state::host::addresses;
 use pmig_state::host::found::Found;
 use pmig_state::host::process::cgroup_directory;
@@ -41,7 +41,10 @@ use pmig_state::resources::ties::checkpoint::CallerSetup;
 use pmig_state::runtime::systemd::manager;
 use pmig_state::runtime::systemd::service;
 use pmig_sys::process;
+use pmig_sys::procfs;
 use pmig_wire::inet::MovedAddress;
+use std::fs;
+use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 use std::time::UNIX_EPOCH;
 
@@ -60,20 +63,83 @@ pub(super) struct Prepared {
     pub(super) private_copies: Option<SavedFiles>,
 }
 
-/// Changes the tree of `saved`, but nothing on this host. `caller` is the PID of `pmigctl`.
-pub(super) fn prepare(
+/// What stands in the way of a restore only until the job has ended.
+static OF_THE_JOB: [&Obstacle; 17] = [
+    &destination::ADDRESS_TAKEN,
+    &destination::AIO_LIMIT,
+    &destination::CONTAINER_TAKEN,
+    &destination::DEADLINE_TIME,
+    &destination::FIFO_BUSY,
+    &destination::FILE_BUSY,
+    &destination::HUGEPAGES_MISSING,
+    &destination::MQUEUE_TAKEN,
+    &destination::NOT_ENOUGH_DISK,
+    &destination::NOT_ENOUGH_MEMORY,
+    &destination::PORT_TAKEN,
+    &destination::SYSV_LIMIT,
+    &destination::SYSV_TAKEN,
+    &destination::TASK_LIMIT,
+    &destination::TUN_TAKEN,
+    &destination::UNIX_NAME_TAKEN,
+    &destination::UNIX_PATH_BUSY,
+];
+
+/// Returns why a restore on this host would refuse a job that has not ended yet.
+pub(super) fn trial(
     agent: &Agent,
-    saved: &mut Saved,
-    request: &RestoreRequest,
+    mut tree: Tree,
     user: Option<&User>,
-    caller: u32,
+) -> Result<Vec<ObstacleReport>, Failure> {
+    rewind::plan_unchanged(&mut tree);
+    keep_own_addresses(&mut tree)?;
+    SavedFiles::take(&mut tree);
+    ties::checkpoint::reconnect(&mut tree, None);
+    let (.., mut all) = admit(agent, &tree, 0, user)?;
+    all.retain(|one| one.refuses() && OF_THE_JOB.iter().all(|own| own.code != one.code));
+    Ok(all)
+}
+
+/// Returns the records of `tree`, what they are allowed, and their obstacles on this host.
+fn admit(
+    agent: &Agent,
+    tree: &Tree,
+    memory_bytes: u64,
+    user: Option<&User>,
+) -> Result<(Vec<u8>, Allowance, Vec<ObstacleReport>), Failure> {
+    let survey = Survey {
+        records: tree.to_records(),
+        memory_bytes,
+        user: user.map(|own| own.name.clone()).unwrap_or_default(),
+        ..Survey::default()
+    };
+    let (allowance, mut all) =
+        Allowance::choose(&agent.options.config.read()?.named_peer(PEER), &survey)?;
+    // The check creates their mounts and network namespaces on trial.
+    if !all.iter().any(ObstacleReport::refuses) {
+        all.extend(agent.machine.receive(&survey)?);
+    }
+    Ok((survey.records, allowance, all))
+}
+
+/// Changes the tree of `saved`, but nothing on this host. `was_restored` says that a job has run from it before.
+pub(super) fn prepare(
+    restore: &Restore<'_>,
+    saved: &mut Saved,
+    was_restored: bool,
 ) -> Result<Prepared, Failure> {
-    let here = HostFacts::from_bytes(&agent.machine.facts()?)
-        .map_err(failure(FailureCode::SystemError))?;
+    let Restore {
+        agent,
+        request,
+        user,
+        ..
+    } = *restore;
+    let caller = restore.caller.pid;
+    let _view = enter(restore.mounts.as_ref().map(|own| own.view.as_ref()))?;
+    let here = agent.machine.saved_facts()?;
     let mut found = compare::compare(&saved.summary.host, &here);
     found.retain(|one| !EXPECTED.contains(&one.obstacle));
     found.extend(cpu_use::check_saved(&saved.summary.host.cpu, &here.cpu));
-    let rewinds = plan_files(saved, request, user, caller, &mut found)?;
+    let rewinds = plan_files(restore, saved, was_restored, &mut found)?;
     let memory_bytes = saved
         .tree
         .processes
@@ -88,23 +154,14 @@ pub(super) fn prepare(
     keep_own_addresses(tree)?;
     let private_copies = SavedFiles::take(tree);
     let setup = ties::checkpoint::reconnect(tree, request.caller.as_ref());
-    if setup.is_some() {
+    let is_callers = setup.is_some() || request.is_requeued;
+    if is_callers {
         take_affinity(tree, caller);
     }
-    let survey = Survey {
-        records: tree.to_records(),
-        memory_bytes,
-        user: user.map(|own| own.name.clone()).unwrap_or_default(),
-        ..Survey::default()
-    };
-    let (mut allowance, mut all) =
-        Allowance::choose(&agent.options.config.read()?.named_peer(PEER), &survey)?;
-    let cgroup = setup.as_ref().map(|_| cgroup_directory(caller)).transpose();
+    let (records, mut allowance, mut all) = admit(agent, tree, memory_bytes, user)?;
+    let cgroup = is_callers.then(|| cgroup_directory(caller)).transpose();
     allowance.cgroup = cgroup.map_err(failure(FailureCode::SystemError))?;
-    // The check creates their mounts and network namespaces on trial.
-    if !all.iter().any(ObstacleReport::refuses) {
-        all.extend(agent.machine.receive(&survey)?);
-    }
+    allowance.mounts.clone_from(&restore.mounts);
     all.extend(reports(&found));
     let all: Vec<_> = all.into_iter().map(with_own_remedy).collect();
     if all.iter().any(ObstacleReport::refuses) {
@@ -117,7 +174,7 @@ pub(super) fn prepare(
         .sum();
     Ok(Prepared {
         captured: Captured {
-            records: survey.records,
+            records,
             memory_bytes: memory_bytes.saturating_sub(later_bytes),
             later_bytes,
         },
@@ -131,12 +188,16 @@ pub(super) fn prepare(
 }
 
 fn plan_files(
+    restore: &Restore<'_>,
     saved: &mut Saved,
-    request: &RestoreRequest,
-    user: Option<&User>,
-    caller: u32,
+    was_restored: bool,
     found: &mut Vec<Found>,
 ) -> Result<Vec<Rewind>, Failure> {
+    let (request, caller) = (restore.request, restore.caller.pid);
+    // A closed one is no file of the job.
+    let outputs = [1, 2]
+        .into_iter()
+        .filter_map(|fd| fs::read_link(procfs::path::fd(caller, fd)).ok());
     let Saved {
         checkpoint,
         summary,
@@ -144,15 +205,20 @@ fn plan_files(
     } = saved;
     let policy = Policy {
         overwrites: request.overwrites,
+        is_unattended: request.is_requeued,
+        callers: outputs
+            .map(|path| path.into_os_string().into_vec())
+            .collect(),
         keeps_logs: request.keeps_logs,
-        has_run_on: !summary.stopped || request.clones,
+        has_run_on: !summary.stopped || request.clones || was_restored,
         is_clone: request.clones,
         shared: summary.shared_files.clone(),
         busy: rewind::written_by_others(tree, &process_tree::lineage(caller), &[])
             .map_err(failure(FailureCode::SystemError))?,
     };
     let since = UNIX_EPOCH + Duration::from_nanos(summary.frozen_at_ns.unsigned_abs());
-    let planned = act(user, || {
+    let planned = act(restore.user, || {
+        let _user = tree.assume_user()?;
         let (rewinds, obstacles) = rewind::plan(checkpoint, tree, &policy);
         found.extend(obstacles);
         if policy.has_run_on {
@@ -225,7 +291,7 @@ fn take_affinity(tree: &mut Tree, caller: u32) {
 
 /// Replaces the remedies that name options of `migrate`.
 fn with_own_remedy(one: ObstacleReport) -> ObstacleReport {
-    let hint = match one.hint.contains("--copy-") && one.code != destination::FILE_UNSAVED.code {
+    let hint = match one.hint.contains("--copy-") && ![destination::FILE_UNSAVED.code, destination::FILE_KEPT.code].contains(&one.code.as_str()) {
         true => "put the file back; --overwrite does that for those which `pmigctl inspect` lists as saved".to_owned(),
         false => one.hint,
     };

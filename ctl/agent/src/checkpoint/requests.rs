@@ -8,6 +8,7 @@ use crate::checkpoint::api::Place;
 use crate::checkpoint::api::RestoreRequest;
 use crate::checkpoint::api::Settings;
 use crate::checkpoint::api::PEER;
+use crate::checkpoint::claims;
 use crate::checkpoint::folder::Folder;
 use crate::checkpoint::output::Sink;
 use crate::checkpoint::restore::Restore;
@@ -26,7 +27,10 @@ use pmig_proto::system_error;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
 use pmig_proto::Target;
+use pmig_state::host::process_tree;
+use pmig_state::resources::namespaces::prepare::PreparedNamespaces;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net::rights;
 use std::fs::File;
@@ -72,7 +76,9 @@ pub(crate) fn checkpoint(
         request.target = Target::Process(pid);
     }
     let pid = first_pid(&request.target)?;
-    let job = Process::of(pid)
+    let job = agent
+        .machine
+        .identify(pid)
         .unless_gone()
         .map_err(system_error("the process"))?;
     let job = job.ok_or_else(|| {
@@ -84,7 +90,7 @@ pub(crate) fn checkpoint(
     let admitted = uid
         .map(|uid| users::for_checkpoint(agent, uid, &request))
         .transpose()?;
-    let user = admitted.as_ref().map(|(user, _slot)| user);
+    let user = admitted.as_ref();
     let sink = match request.place {
         // Any other socket might lead to a daemon that believes what root sends.
         Place::Stream if peer_of(&file)? == peer_of(stream)? => Sink::Stream(file.into()),
@@ -102,7 +108,12 @@ pub(crate) fn checkpoint(
             .map_err(system_error("the schedule"))?
             .unwrap_or_default();
     }
+    let schedules = series.is_some() && request.settings.every_ms.is_some() && !request.stops;
+    if schedules {
+        schedules::ensure_room(agent, &job, uid)?;
+    }
     let report = watched(stream, request.timeout_ms, |cancel, observer| {
+        let _slot = agent.shares.take(uid, cancel)?;
         Save {
             agent,
             request: &request,
@@ -113,7 +124,7 @@ pub(crate) fn checkpoint(
         }
         .run(&sink, observer)
     })?;
-    if let Some(folder) = series.filter(|_| request.settings.every_ms.is_some() && !request.stops) {
+    if let Some(folder) = series.filter(|_| schedules) {
         schedules::start(agent, &job, request.target, folder, &request.settings)
             .map_err(system_error("periodic checkpoints"))?;
     }
@@ -133,7 +144,11 @@ pub(crate) fn restore(
         .or(request.owner)
         .map(|uid| users::admit(agent, uid, PEER))
         .transpose()?;
-    let user = admitted.as_ref().map(|(user, _slot)| user);
+    let user = admitted.as_ref();
+    let mounts = uid.map_or(Ok(None), |_| PreparedNamespaces::inherited(caller.pid));
+    let mounts = mounts
+        .map_err(system_error("the mount namespace of the caller"))?
+        .map(Arc::new);
     let folder = request
         .has_directory
         .then(|| files.pop())
@@ -147,17 +162,19 @@ pub(crate) fn restore(
         mut report,
         deputy,
     } = watched(stream, None, |cancel, observer| {
+        let _slot = agent.shares.take(uid, cancel)?;
         Restore {
             agent,
             request,
             folder: folder.as_ref(),
             user,
             caller: &caller,
+            mounts,
             cancel,
         }
         .run(chain, observer)
     })?;
-    drop(admitted);
+    claims::prune(agent, user);
     if let Some(folder) = folder
         .filter(|_| request.is_series && !request.clones && summary.settings.every_ms.is_some())
     {
@@ -174,10 +191,13 @@ pub(crate) fn restore(
                 .map(|error| format!("periodic checkpoints do not go on: {error}")),
         );
     }
-    // It fails only if the agent stops, and the next one goes on loading.
-    let await_memory = || drop(agent.postcopy_table.wait(agent, id));
     let Some((deputy, setup)) = deputy else {
-        await_memory();
+        // A batch job waits for its exit status, which it must be in time for.
+        if request.is_requeued {
+            write_body(&mut stream, &Reply::Restored(report, None))?;
+            return await_memory(agent, id, &job);
+        }
+        await_memory(agent, id, &job)?;
         return Ok(write_body(&mut stream, &Reply::Restored(report, None))?);
     };
     let replied =
@@ -185,6 +205,30 @@ pub(crate) fn restore(
     if let Err(error) = replied.and_then(|()| deputy.start(stream)) {
         tracing::warn!(%error, pid = job.pid, "the caller of a restore is gone: the job goes on without it");
     }
-    await_memory();
-    Ok(())
+    await_memory(agent, id, &job)
+}
+
+/// Waits until the memory of a restored job is loaded. Kills the job if some of it cannot be read.
+fn await_memory(agent: &Agent, id: MigrationId, job: &Process) -> Result<(), Failure> {
+    let Some(transfer) = agent.postcopy_table.get(id) else {
+        return Ok(());
+    };
+    // It fails only if the agent stops, and the next one goes on loading.
+    drop(agent.postcopy_table.wait(agent, id));
+    let Some(reason) = transfer.loss() else {
+        return Ok(());
+    };
+    let kill = || {
+        let all = job
+            .find()?
+            .map_or(Ok(Vec::new()), |_| process_tree::below(&[job.pid]))?;
+        all.into_iter().try_for_each(|pid| {
+            pmig_sys::job::kill(pid as i32, libc::SIGKILL)
+                .unless_gone()
+                .map(drop)
+        })
+    };
+    kill().map_err(system_error("a job that has lost memory"))?;
+    let text = format!("the job is killed, because its memory cannot be read: {reason}");
+    Err(Failure::new(FailureCode::CheckpointUnreadable, text))
 }

@@ -38,12 +38,16 @@ use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_state::authz::user::User;
 use pmig_state::checkpoint::feed::feed;
+use pmig_state::checkpoint::put_back;
+use pmig_state::resources::namespaces::prepare::PreparedNamespaces;
 use pmig_state::resources::private_copies::transfer::Server;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
+use pmig_sys::credentials;
 use std::fs::File;
 use std::io;
 use std::io::BufWriter;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -55,6 +59,8 @@ pub(super) struct Restore<'a> {
     pub(super) user: Option<&'a User>,
     /// The `pmigctl` that asks.
     pub(super) caller: &'a Process,
+    /// Its mount namespace, unless the job gets the host's.
+    pub(super) mounts: Option<Arc<PreparedNamespaces>>,
     pub(super) cancel: &'a Cancel,
 }
 
@@ -88,7 +94,7 @@ impl Restore<'_> {
         let mut saved = phases.run(Phase::Negotiate, |_| Ok(Saved::open(chain)?))?;
         let mut claims = Claims::check(agent, &saved, self.request, self.folder, self.user)?;
         let prepared = phases.run(Phase::Admit, |_| {
-            prepare(agent, &mut saved, self.request, self.user, self.caller.pid)
+            prepare(self, &mut saved, claims.was_restored)
         })?;
         let vessel = self.build(id, &saved, &prepared, &mut phases)?;
         let mut notes: Vec<_> = vessel.notes().iter().map(|note| printable(note)).collect();
@@ -98,7 +104,10 @@ impl Restore<'_> {
                     .to_owned(),
             );
         }
-        let job = Process::of(vessel.pid()).map_err(system_error("the restored process"))?;
+        let job = agent
+            .machine
+            .identify(vessel.pid())
+            .map_err(system_error("the restored process"))?;
         let table = agent
             .machine
             .ties()
@@ -114,10 +123,12 @@ impl Restore<'_> {
             self.cancel.seal()?;
             claims.take(id, &prepared.hostname, &job)?;
             let rewind = || {
-                prepared
-                    .rewinds
-                    .iter()
-                    .try_for_each(|one| one.apply(&saved.checkpoint))
+                let user = saved
+                    .tree
+                    .file_credentials()
+                    .filter(|_| !prepared.rewinds.is_empty());
+                let _user = credentials::assume(user.as_ref())?;
+                put_back::apply(&prepared.rewinds, &saved.checkpoint)
             };
             act(self.user, rewind).map_err(failure(FailureCode::RestoreFailed))
         });

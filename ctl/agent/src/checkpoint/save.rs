@@ -1,12 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Takes one checkpoint.
 //!
-//! With `--stop`, the rename of the file is the commit point. The module is told first, so that the processes stay frozen if the
-//! agent dies, and the next one kills or thaws them by whether the file is there.
+//! With `--stop`, the rename of the file is the commit point. Before it, the checkpoint must pass the admission of a restore.
 
-use std::thread;
 use std::time::Instant;
 
+use nix::unistd::geteuid;
 use pmig_checkpoint::baseline::Baseline;
 use pmig_checkpoint::format::Description;
 use pmig_checkpoint::writer::Writer;
@@ -29,10 +28,11 @@ use pmig_proto::Progress;
 use pmig_proto::Role;
 use pmig_state::authz::user::User;
 use pmig_state::checkpoint::rewind;
-use pmig_state::compat::facts::HostFacts;
 use pmig_state::host::found::Found;
 use pmig_state::host::process_tree;
 use pmig_state::image::process::Image;
+use pmig_state::image::tree::Tree;
+use pmig_state::resources::namespaces::prepare::PreparedNamespaces;
 use pmig_state::resources::ties;
 use pmig_sys::procfs::system::available_memory;
 
@@ -43,20 +43,26 @@ use crate::checkpoint::api::PEER;
 use crate::checkpoint::output::unwritable;
 use crate::checkpoint::output::Output;
 use crate::checkpoint::output::Sink;
+use crate::checkpoint::prepare;
+use crate::checkpoint::saved::Saved;
 use crate::checkpoint::saved::Summary;
+use crate::host::common::enter;
 use crate::host::common::failure;
 use crate::host::common::own_tree;
 use crate::host::common::reports;
 use crate::machine::Rounds;
 use crate::machine::Source;
+use crate::migrate::driver;
+use crate::migrate::driver::Freeze;
+use crate::migrate::driver::Unrecorded;
 use crate::migrate::phases::Observer;
 use crate::migrate::phases::Phases;
 use crate::migrate::source::admit::refusal;
-use crate::migrate::source::hold;
 use crate::migrate::source::microseconds;
 use crate::peer::realtime_ns;
 use crate::process::Process;
 use crate::survey::Survey;
+use crate::users;
 
 /// The write-back cache takes a quarter of the available memory, up to this.
 const MAX_CACHE: u64 = 1 << 30;
@@ -100,6 +106,13 @@ impl Save<'_> {
         let survey = phases.run(Phase::Admit, |_| self.admit())?;
         let (mut output, baseline) =
             Output::begin(sink, self.request, self.job, &self.agent.checkpoints)?;
+        let owner = self.owner_for_restore(&output)?;
+        // The first of a schedule says whether they are of any use.
+        if owner.is_some()
+            || self.request.settings.every_ms.is_some() && !self.is_periodic && !self.request.stops
+        {
+            self.try_restore(own_tree(&survey.records)?, owner.as_ref())?;
+        }
         let written = self.write(id, &survey, &mut output, baseline, &mut phases);
         let (bytes, downtime_us) = written.map_err(|failure| {
             self.cancel
@@ -126,7 +139,7 @@ impl Save<'_> {
         MigrateOptions {
             home: HomeMode::Sever,
             copy_dirs: self.request.settings.copy_dirs.clone(),
-            without_directories: self.user.is_some(),
+            is_unprivileged: self.user.is_some(),
             without_homefs: true,
             is_checkpoint: true,
             ..MigrateOptions::default()
@@ -159,7 +172,7 @@ impl Save<'_> {
     ) -> Result<Vec<ObstacleReport>, Failure> {
         all.retain(|one| one.refuses() || NOTES.iter().any(|note| note.code == one.code));
         // Records that form no tree have a refusal.
-        if let Ok(tree) = own_tree(records) {
+        if let Ok(mut tree) = own_tree(records) {
             let tie = if self.request.settings.severs {
                 &source::TIE_SEVERED
             } else {
@@ -170,10 +183,13 @@ impl Save<'_> {
                 ties::checkpoint::has_piped_input(&tree)
                     .then(|| Found::process(&source::INPUT_UNSAVED).report()),
             );
-            all.extend(
-                self.user
-                    .map_or(Ok(Vec::new()), |user| user.judge(records))?,
-            );
+            if !self.request.stops {
+                all.extend(reports(&rewind::unsaved(&tree)));
+            }
+            if let Some(user) = self.user {
+                rewind::plan_unchanged(&mut tree);
+                all.extend(user.judge(&tree.to_records())?);
+            }
         }
         match all.iter().any(ObstacleReport::refuses) {
             true => Err(refusal(all).in_other_words("saved")),
@@ -182,15 +198,15 @@ impl Save<'_> {
     }
 
     fn summary(&self, survey: &Survey) -> Result<Summary, Failure> {
-        let tree = own_tree(&survey.records)?;
+        // Those of the fake machine form no tree.
+        let tree = own_tree(&survey.records).unwrap_or_default();
         let job: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
         // They have passed their files on, and wait.
         let ancestors = process_tree::lineage(self.job.pid);
         Ok(Summary {
             release: crate::VERSION.to_owned(),
             frozen_at_ns: 0,
-            host: HostFacts::from_bytes(&self.agent.machine.facts()?)
-                .map_err(failure(FailureCode::SystemError))?,
+            host: self.agent.machine.saved_facts()?,
             target: self.request.target.clone(),
             process: self.job.clone(),
             stopped: self.request.stops,
@@ -236,7 +252,13 @@ impl Save<'_> {
             })?;
         }
         writer.hurry();
-        summary.frozen_at_ns = self.hold(source.as_mut(), phases)?;
+        let freeze = Freeze {
+            deadline: agent.options.freeze_deadline,
+            cancel: self.cancel,
+            leaves_behind: None,
+            judge: &|records| self.judge(records, agent.machine.admit(records)?).map(drop),
+        };
+        summary.frozen_at_ns = freeze.run(source.as_mut(), phases, || Ok(()))?.frozen_at;
         let description = phases.run(Phase::Transfer, |_| source.save(&mut writer))?;
         let frozen = if stops {
             Some(source)
@@ -246,13 +268,20 @@ impl Save<'_> {
         let downtime_us = u64::try_from((realtime_ns() - summary.frozen_at_ns) / 1000).unwrap_or(0);
         let summary = serde_json::to_vec(&summary).map_err(failure(FailureCode::SystemError))?;
         let (bytes, baseline) = phases.run(Phase::Commit, |_| {
-            let finished = writer
-                .finish(&Description {
-                    summary,
-                    ..description
-                })
-                .map_err(unwritable)?;
-            output.sync(self.cancel).map(|()| finished)
+            let description = Description {
+                summary,
+                ..description
+            };
+            let finished = writer.finish(&description).map_err(unwritable)?;
+            output.sync(self.cancel)?;
+            if stops {
+                let tree = match output.chain()? {
+                    Some(chain) => Saved::open(chain)?.tree,
+                    None => own_tree(&description.records)?,
+                };
+                self.try_restore(tree, self.owner_for_restore(output)?.as_ref())?;
+            }
+            Ok(finished)
         })?;
         self.cancel.seal()?;
         match frozen {
@@ -291,25 +320,35 @@ impl Save<'_> {
         })
     }
 
-    /// Freezes and captures the processes, again if they are in a transient state. Returns the time of the freeze.
-    fn hold(&self, source: &mut dyn Source, phases: &mut Phases<'_>) -> Result<i64, Failure> {
-        let mut pauses = hold::pauses();
-        loop {
-            let frozen_at = realtime_ns();
-            phases.run(Phase::Freeze, |_| {
-                source.freeze(self.agent.options.freeze_deadline)
-            })?;
-            let captured = phases.run(Phase::Capture, |_| {
-                let records = source.capture(None)?.records;
-                self.judge(&records, self.agent.machine.admit(&records)?)
-            });
-            match (captured, pauses.next()) {
-                (Err(failure), Some(pause)) if failure.code == FailureCode::NotMovable => {
-                    source.thaw().map(|()| thread::sleep(pause))?
-                }
-                (captured, _) => return captured.map(|_| frozen_at),
-            }
+    /// Returns the user with whose rights root would restore the file: a file server that squashes root has given it to him.
+    fn owner_for_restore(&self, output: &Output<'_>) -> Result<Option<User>, Failure> {
+        let owner = output
+            .owner()?
+            .filter(|uid| self.user.is_none() && *uid != geteuid().as_raw());
+        owner
+            .map(|uid| users::admit(self.agent, uid, PEER))
+            .transpose()
+    }
+
+    fn try_restore(&self, tree: Tree, owner: Option<&User>) -> Result<(), Failure> {
+        let mounts = self.user.map_or(Ok(None), |_| {
+            PreparedNamespaces::inherited(process_tree::first_alive(self.job.pid))
+        });
+        let mounts = mounts.map_err(system_error("the mount namespace of the job"))?;
+        let _view = enter(mounts.as_ref().map(|own| own.view.as_ref()))?;
+        let refusals = prepare::trial(self.agent, tree, self.user.or(owner))?;
+        if refusals.is_empty() {
+            return Ok(());
         }
+        let mut failure = refusal(refusals).in_other_words("saved");
+        failure.message += "; a restore would be refused";
+        if let Some(owner) = owner {
+            failure.message += &format!(
+                ", since the file server gives root's file to {}",
+                owner.name
+            );
+        }
+        Err(failure)
     }
 
     fn stop(
@@ -325,23 +364,23 @@ impl Save<'_> {
                 .begin_stop(id, &stop)
                 .map_err(system_error("the state directory"))?;
         }
-        let mut parked = source.commit().inspect_err(|_| store.end_stop(id))?;
-        if let Err(mut failure) = output.publish() {
-            // The fsync of the directory can fail after the rename.
-            if let Err(error) = store.withdraw(id).or_else(|error| {
-                if output.is_absent() {
-                    Ok(())
-                } else {
-                    Err(error)
+        let mut parked = None;
+        let committed = driver::commit(source, &mut parked, || {
+            output.publish().map_err(|mut failure| {
+                // The fsync of the directory can fail after the rename.
+                let error = store.withdraw(id).err().filter(|_| !output.is_absent());
+                if let Some(error) = &error {
+                    failure.message += &format!("; {} may exist ({error}), so the job stays frozen until its directory works again", output.path());
                 }
-            }) {
-                failure.message += &format!("; {} may exist ({error}), so the job stays frozen until its directory works again", output.path());
-                // Recovery adopts it.
-                return Err(failure.owned_by(Owner::Unknown));
-            }
+                Unrecorded { failure, may_exist: error.is_some() }
+            })
+        });
+        let Some(mut parked) = parked else {
             store.end_stop(id);
-            return parked.thaw().and(Err(failure));
-        }
+            return committed;
+        };
+        // Recovery adopts it.
+        committed.map_err(|failure| failure.owned_by(Owner::Unknown))?;
         let killed = phases.run(Phase::Release, |_| parked.kill());
         killed
             .map(|()| store.end_stop(id))

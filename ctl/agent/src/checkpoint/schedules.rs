@@ -110,6 +110,25 @@ fn resume_rest(agent: &Arc<Agent>, resumed: &mut HashSet<u32>) -> io::Result<()>
     result
 }
 
+/// Fails unless the user `uid` may give a job a schedule.
+pub(super) fn ensure_room(agent: &Agent, job: &Process, uid: Option<u32>) -> Result<(), Failure> {
+    let failed = system_error("the schedules");
+    match read(agent, job.pid)
+        .map_err(&failed)?
+        .filter(|own| own.job == *job)
+    {
+        _ if uid.is_none() => Ok(()),
+        Some(own) if own.uid != uid => Err(users::denied(format!(
+            "root has scheduled the checkpoints of process {}",
+            job.pid
+        ))),
+        None if list(agent, uid).map_err(&failed)?.len() >= MAX_PER_USER => Err(users::denied(
+            format!("you already have {MAX_PER_USER} schedules on this host"),
+        )),
+        _ => Ok(()),
+    }
+}
+
 /// Starts or replaces the schedule of a job.
 pub(super) fn start(
     agent: &Arc<Agent>,
@@ -122,9 +141,7 @@ pub(super) fn start(
         lock(&agent.checkpoints.scheduling),
         folder.user.as_ref().map(|user| user.uid),
     );
-    if uid.is_some() && list(agent, uid)?.len() >= MAX_PER_USER {
-        return Err(io::Error::other("the user has too many"));
-    }
+    ensure_room(agent, job, uid).map_err(|failure| io::Error::other(failure.message))?;
     let own = Schedule {
         job: job.clone(),
         target,
@@ -291,7 +308,9 @@ impl Schedule {
             .uid
             .map(|uid| users::for_checkpoint(agent, uid, &request))
             .transpose()?;
-        let user: Option<&User> = admitted.as_ref().map(|(user, _slot)| user);
+        let user: Option<&User> = admitted.as_ref();
+        let cancel = Cancel::new();
+        let _slot = agent.shares.take(self.uid, &cancel)?;
         let folder = Folder::open(&self.directory, user).map_err(unwritable)?;
         // The path may lead elsewhere by now.
         ensure_own(&folder, &self.job)?;
@@ -300,7 +319,7 @@ impl Schedule {
             request: &request,
             job: &self.job,
             user,
-            cancel: &Cancel::new(),
+            cancel: &cancel,
             is_periodic: true,
         };
         save.run(&Sink::Folder(folder), &|_| {}).map(drop)

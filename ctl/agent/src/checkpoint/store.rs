@@ -24,6 +24,11 @@ use serde::Serialize;
 use crate::checkpoint::folder::Folder;
 use crate::commit::doubt::lock;
 
+/// How much the page digests of one user may take. That is enough for 16 GiB of memory.
+const MAX_DIGEST_BYTES: usize = 192 << 20;
+/// How many restores that never ran are remembered.
+const MAX_VOID: usize = 256;
+
 /// The inode number, size and mtime of each file of a chain.
 pub(super) type ChainStamp = Vec<(u64, u64, SystemTime)>;
 
@@ -42,8 +47,10 @@ pub(super) struct Stop {
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     directory: Option<PathBuf>,
-    /// By the PID of each job with periodic checkpoints.
-    baselines: Mutex<HashMap<u32, (ChainStamp, Baseline)>>,
+    /// By the PID of each job with periodic checkpoints, with the user whose they are.
+    baselines: Mutex<HashMap<u32, (Option<u32>, ChainStamp, Baseline)>>,
+    /// Held while claims are pruned.
+    pub(super) claiming: Mutex<()>,
     /// Held while a schedule is read and then changed.
     pub(super) scheduling: Mutex<()>,
 }
@@ -76,19 +83,39 @@ impl Store {
         Folder::open(&path, None)
     }
 
-    pub(super) fn keep_baseline(&self, pid: u32, stamp: ChainStamp, baseline: Baseline) {
-        lock(&self.baselines).insert(pid, (stamp, baseline));
+    /// One that the user `uid` has no room for is computed from its chain again.
+    pub(super) fn keep_baseline(
+        &self,
+        pid: u32,
+        uid: Option<u32>,
+        stamp: ChainStamp,
+        baseline: Baseline,
+    ) {
+        let mut all = lock(&self.baselines);
+        let own = all
+            .values()
+            .filter(|(other, ..)| *other == uid)
+            .map(|(.., own)| own.bytes());
+        if uid.is_none() || own.sum::<usize>() + baseline.bytes() <= MAX_DIGEST_BYTES {
+            all.insert(pid, (uid, stamp, baseline));
+        }
     }
 
     pub(super) fn take_baseline(&self, pid: u32) -> Option<(ChainStamp, Baseline)> {
-        lock(&self.baselines).remove(&pid)
+        lock(&self.baselines)
+            .remove(&pid)
+            .map(|(_, stamp, baseline)| (stamp, baseline))
     }
 
     /// Notes that the processes of a restore were killed before they ran, so that its claims do not count.
     pub(crate) fn make_void(&self, restore: MigrationId) {
-        let noted = self
-            .folder("void")
-            .and_then(|folder| folder.act(|path| File::create(path.join(restore.to_string()))));
+        let noted = self.folder("void").and_then(|folder| {
+            folder.act(|path| File::create(path.join(restore.to_string())))?;
+            let mut all = folder.list()?;
+            all.truncate(all.len().saturating_sub(MAX_VOID));
+            all.iter().for_each(|(_, name)| folder.remove(name));
+            Ok(())
+        });
         if let Err(error) = noted {
             tracing::debug!(%error, "cannot note that processes never ran");
         }

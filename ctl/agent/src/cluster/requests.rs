@@ -63,7 +63,7 @@ pub(crate) fn place(
 ) -> Result<Reply, Failure> {
     let config = agent.options.config.read()?;
     let admitted = uid
-        .map(|uid| users::for_placement(agent, uid, &request))
+        .map(|uid| users::for_placement(uid, &request))
         .transpose()?;
     let (mut demand, mut info) = place::describe(agent, &request.target, &placement.labels)?;
     let mut is_selected = false;
@@ -105,7 +105,7 @@ pub(crate) fn place(
         };
     }
     // The balancer would move a selected process with the agent's rights too.
-    if let Some((user, _)) = admitted.as_ref().filter(|_| !is_selected) {
+    if let Some(user) = admitted.as_ref().filter(|_| !is_selected) {
         users::confine(user, &mut request, &mut options)?;
     }
     let is_named = |node: &Node| request.host.is_empty() || request.host == node.name;
@@ -120,7 +120,7 @@ pub(crate) fn place(
     }
     let lets = admitted
         .as_ref()
-        .map(|(user, _)| users::allowed_hosts(&config, user));
+        .map(|user| users::allowed_hosts(&config, user));
     let may_use = |node: &Node| {
         is_named(node)
             && if node.is_local {
@@ -138,6 +138,7 @@ pub(crate) fn place(
         may_use: &may_use,
     };
     let report = watched(stream, request.timeout_ms, |cancel, observer| {
+        let _slot = agent.shares.take(uid, cancel)?;
         place.run(cancel, observer)
     })?;
     Ok(report.map_or(Reply::Stayed, Reply::Migrated))

@@ -90,10 +90,12 @@ impl Selection {
                 .iter()
                 .any(|unit| unit == part || part.strip_suffix(".service") == Some(unit))
         };
-        process
-            .cgroup
-            .split('/')
-            .any(|part| !part.is_empty() && part.ends_with(suffix) && is_named(part))
+        // Below a unit, the owner of a delegated cgroup chooses the names.
+        let parts = || process.cgroup.split('/').filter(|part| !part.is_empty());
+        let slices = parts().take_while(|part| part.ends_with(".slice")).count();
+        parts()
+            .take(slices + 1)
+            .any(|part| part.ends_with(suffix) && is_named(part))
     }
 
     pub(super) fn selects(&mut self, process: &ProcessFacts) -> bool {
@@ -121,5 +123,37 @@ impl Selection {
             })
         };
         !self.settings.users.is_empty() && *self.users.entry(uid).or_insert_with(look_up)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unit_in_a_delegated_cgroup_selects_nobody() {
+        let mut selection = Selection::default();
+        selection.set(&Balance {
+            units: vec!["render.service".into(), "batch.slice".into()],
+            ..Balance::default()
+        });
+        for (cgroup, is_selected) in [
+            ("/system.slice/render.service", true),
+            ("/batch.slice/run-1.scope/inner", true),
+            (
+                "/user.slice/user-1000.slice/user@1000.service/app.slice/render.service",
+                false,
+            ),
+            (
+                "/user.slice/user-1000.slice/user@1000.service/batch.slice/run-1.scope",
+                false,
+            ),
+        ] {
+            let process = ProcessFacts {
+                cgroup: cgroup.to_owned(),
+                ..ProcessFacts::default()
+            };
+            assert_eq!(selection.selects(&process), is_selected, "{cgroup}");
+        }
     }
 }

@@ -4,7 +4,8 @@
 //! | session in the module | journal | action |
 //! |---|---|---|
 //! | source, committed | committed | queries the destination |
-//! | source, committed | nothing | thaws: the previous agent died before it decided. Kills if a checkpoint with `--stop` is published, and waits if that cannot be told |
+//! | source, committed | nothing | thaws: the previous agent died before it decided |
+//! | source, committed | a checkpoint with `--stop` is published | kills. Waits if that cannot be told |
 //! | none | source committed | queries the destination, so that it learns the decision |
 //! | destination, committed | ready | queries the source |
 //! | destination, committed | running | thaws, or else kills and journals that: the previous agent died between the journal write and the thaw |
@@ -82,7 +83,16 @@ fn recover_session(
     let entry = agent.journal.entry(migration, role);
     tracing::warn!(%migration, %role, pid = session.pid, state = ?entry.as_ref().map(|entry| entry.state),
         "the previous agent left a frozen process behind");
-    let deed = commit::recovers(session.role, entry.as_ref().map(|entry| entry.state));
+    let noted = match (role, &entry) {
+        (Role::Source, None) => {
+            let has_stopped = agent.checkpoints.has_stopped(migration);
+            has_stopped
+                .map_err(pmig_proto::system_error("its checkpoint"))?
+                .then_some(State::Done)
+        }
+        _ => entry.as_ref().map(|entry| entry.state),
+    };
+    let deed = commit::recovers(session.role, noted);
     match (deed, entry) {
         (Deed::Ask, Some(entry)) => add(agent, migration, entry, Some(parked)),
         (Deed::Run, Some(entry)) => {
@@ -94,17 +104,12 @@ fn recover_session(
                 agent.doubts.add(doubt);
             }
         }
-        _ if role == Role::Source => {
-            match agent
-                .checkpoints
-                .has_stopped(migration)
-                .map_err(pmig_proto::system_error("its checkpoint"))?
-            {
-                true => parked.kill()?,
-                false => drop(parked.thaw()?),
-            }
-            agent.checkpoints.end_stop(migration);
-        }
+        (Deed::LetGo, _) => parked
+            .kill()
+            .map(|()| agent.checkpoints.end_stop(migration))?,
+        (Deed::TakeBack, _) => parked
+            .thaw()
+            .map(|_| agent.checkpoints.end_stop(migration))?,
         _ => {
             parked.kill()?;
             agent.checkpoints.make_void(migration);

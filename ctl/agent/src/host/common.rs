@@ -108,7 +108,16 @@ pub(crate) fn block_packets(
 
 /// Returns the PIDs of the target's processes and all their descendants.
 pub(crate) fn members(target: &Target) -> Result<Vec<u32>, Failure> {
-    let roots = targets::roots(target).map_err(failure(FailureCode::SystemError))?;
+    members_with(target, &[])
+}
+
+/// Like [`members`], and then its detached `helpers` with their descendants.
+pub(crate) fn members_with(target: &Target, helpers: &[u32]) -> Result<Vec<u32>, Failure> {
+    let mut roots = targets::roots(target).map_err(failure(FailureCode::SystemError))?;
+    // They must not take the place of a target that has ended.
+    if !helpers.is_empty() && !roots.iter().copied().all(process_tree::is_ending) {
+        roots.extend(helpers);
+    }
     let found = process_tree::below(&roots).map_err(failure(FailureCode::SystemError))?;
     match (found.is_empty(), target) {
         (false, _) => Ok(found),

@@ -52,6 +52,7 @@ use pmig_state::restorer::spawn_options::SpawnOptions;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
 use pmig_state::runtime::podman::created_container::CreatedContainer;
 use pmig_state::runtime::systemd::image::ServiceImage;
+use pmig_state::runtime::systemd::login;
 use pmig_state::runtime::systemd::restore::StandbyService;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::PageTotals;
@@ -573,6 +574,10 @@ impl Destination for HostDestination {
             })
             .and_then(|()| {
                 Ok(postcopy_receiver.map_or(Ok(()), |own| own.keep(kernel.as_mut(), session))?)
+            })
+            .and_then(|()| {
+                login::hold_session(&self.tree, &pids)
+                    .map_err(pmig_proto::system_error("a session for the user"))
             })
             .and_then(|()| Ok(kernel.commit(session)?));
         if let Err(failure) = committed {

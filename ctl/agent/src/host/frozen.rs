@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Freezes a process tree, while its processes fork and exit.
 
-use crate::host::common::members;
+use crate::host::common::members_with;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
@@ -37,6 +37,8 @@ pub(crate) struct Frozen {
     pub(crate) session: u32,
     pub(crate) migration: MigrationId,
     target: Target,
+    /// The detached helpers of the target.
+    pub(crate) helpers: Vec<u32>,
     /// All of them, while they are frozen.
     pub(crate) pids: Vec<u32>,
 }
@@ -54,6 +56,7 @@ impl Frozen {
             session,
             migration,
             target: target.clone(),
+            helpers: Vec::new(),
             pids: Vec::new(),
         })
     }
@@ -67,7 +70,7 @@ impl Frozen {
         loop {
             // Read before the listing, which misses a child that is forked meanwhile.
             let born = process_tree::last_allocated_pid();
-            let found = members(&self.target)?;
+            let found = members_with(&self.target, &self.helpers)?;
             let known: HashSet<u32> = self.pids.iter().copied().collect();
             let new = |pid: &&u32| !known.contains(*pid);
             let new: Vec<u32> = found.iter().filter(new).copied().collect();
@@ -104,7 +107,10 @@ impl Frozen {
             }
             match self.kernel.freeze(self.session, &new, left) {
                 // A newly forked process has exited.
-                Err(error) if error.is_gone() && members(&self.target)? != self.pids => {
+                Err(error)
+                    if error.is_gone()
+                        && members_with(&self.target, &self.helpers)? != self.pids =>
+                {
                     self.pids.retain(|pid| !new.contains(pid));
                 }
                 // Or it is exiting: all others are frozen, and it is waited for above.

@@ -321,7 +321,9 @@ pub(crate) fn view_of(tree: &Tree) -> Result<Option<NamespaceView>, Failure> {
     let Some(first) = tree.first().filter(|_| unsupported_mounts(tree).is_empty()) else {
         return Ok(None);
     };
-    let has_mounts = !tree.mounts.is_empty() || tree.homefs.client.is_some();
+    let has_mounts = !tree.mounts.is_empty()
+        || tree.homefs.client.is_some()
+        || tree.copied.inherited_mounts.is_some();
     let view = NamespaceView::of(first.host_tid(), has_mounts);
     view.map_err(failure(FailureCode::CaptureFailed))
 }

@@ -50,6 +50,7 @@ use pmig_state::compat::limits;
 use pmig_state::compat::limits::HostLimits;
 use pmig_state::filesync::deltas::Deltas;
 use pmig_state::filesync::staging::StagedFiles;
+use pmig_state::host::detached_helpers;
 use pmig_state::host::found::Found;
 use pmig_state::host::process::cgroup_directory;
 use pmig_state::host::process_tree;
@@ -64,6 +65,7 @@ use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::precopy::rounds;
 use pmig_state::resources::homefs;
 use pmig_state::resources::homefs::export::Export;
+use pmig_state::resources::mounts;
 use pmig_state::resources::namespaces::prepare::HostVethMode;
 use pmig_state::resources::private_copies;
 use pmig_state::restorer;
@@ -195,7 +197,12 @@ impl Machine for HostMachine {
         stops: bool,
     ) -> Result<Box<dyn Source>, Failure> {
         let mut source = self.begin_source(id, target, survey, stops)?;
-        source.saver = Some(FileSaver::new(user.map(|own| own.uid)));
+        source.saver = Some(FileSaver::new(user.cloned()));
+        let tid = process_tree::first_alive(survey.pid);
+        if user.is_some() && source.view.is_none() && mounts::capture::is_inherited(tid) {
+            source.view =
+                NamespaceView::of(tid, true).map_err(failure(FailureCode::CaptureFailed))?;
+        }
         source.reader = user.cloned();
         Ok(source)
     }
@@ -257,7 +264,10 @@ impl Machine for HostMachine {
             }
         };
         let own = own.map_err(failure(FailureCode::RestoreFailed))?;
-        options.surroundings = own.or(homefs_mounts).map(Arc::new);
+        options.surroundings = own
+            .or(homefs_mounts)
+            .map(Arc::new)
+            .or(allowance.mounts.clone());
         let view = options.surroundings.as_ref().map(|own| own.view.clone());
         // Vessels inherit this thread's namespaces, except for the mount namespace.
         let view = enter(view.as_deref())?;
@@ -384,7 +394,10 @@ impl HostMachine {
             made.map_err(failure(FailureCode::CaptureFailed))
         });
         let archive = archive.transpose()?.unwrap_or_default();
-        let frozen = Frozen::new(self.open()?, migration, target)?;
+        let mut frozen = Frozen::new(self.open()?, migration, target)?;
+        if matches!(target, Target::Process(_)) {
+            frozen.helpers = detached_helpers::among(&known);
+        }
         let is_trackable = !rounds::has_untracked_writes(&known);
         let ties = SourceTies::of(&known);
         let export = self.export(migration, &known);

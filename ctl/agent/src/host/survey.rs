@@ -5,6 +5,8 @@ use crate::host::admission_retries::SurveyRetries;
 use crate::host::common::enter;
 use crate::host::common::failure;
 use crate::host::common::members;
+use crate::host::common::members_with;
+use crate::host::common::own_tree;
 use crate::host::frozen::FreezeGuard;
 use crate::host::frozen::Frozen;
 use crate::host::machine::HostMachine;
@@ -18,11 +20,13 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
 use pmig_state::capture;
 use pmig_state::capture::error::CaptureError;
 use pmig_state::filesync::trees;
 use pmig_state::host::admission;
+use pmig_state::host::detached_helpers;
 use pmig_state::host::found::Found;
 use pmig_state::host::process::OwnProcess;
 use pmig_state::host::process::ProcessFacts;
@@ -56,17 +60,17 @@ impl HostMachine {
     ) -> Result<Survey, Failure> {
         let mut vforked = VforkChildren::new();
         let mut looks = SurveyRetries::new();
-        let mut last = members(target)?;
+        let (mut last, mut helpers) = (members(target)?, Vec::new());
         let mut frozen_limit = FROZEN_LIMITS.0;
         loop {
             let is_last = !looks.next();
             let frozen = match vforked.last() {
                 true => None,
-                false => looks.stop(|| self.stop(target)),
+                false => looks.stop(|| self.stop(target, &helpers)),
             };
             // Read before the listing, which misses a child that is forked meanwhile.
             let born = process_tree::last_allocated_pid();
-            let all = members(target)?;
+            let all = members_with(target, &helpers)?;
             let pids = match &frozen {
                 Some(frozen) => frozen.pids.clone(),
                 None => without_exiting(all.clone()),
@@ -118,10 +122,27 @@ impl HostMachine {
                 }
                 survey => survey?,
             };
+            let is_shared =
+                |one: &ObstacleReport| one.code == obstacle::source::DESCRIPTION_SHARED.code;
+            if matches!(target, Target::Process(_))
+                && helpers.is_empty()
+                && survey.obstacles.iter().any(is_shared)
+                && !survey.is_odd
+            {
+                helpers = detached_helpers::find(&own_tree(&survey.records)?)
+                    .map_err(failure(FailureCode::SystemError))?;
+                if !helpers.is_empty() {
+                    continue;
+                }
+            }
             let refusals = survey.obstacles.iter().filter(|one| one.refuses());
             let refusals: Vec<String> = refusals.map(|one| one.message.clone()).collect();
+            // Exiting processes hold resources that are about to be released.
             let moves = !refusals.is_empty()
-                && (!are_settled || are_others || is_forking_or_exiting(target, &pids)?);
+                && (!are_settled
+                    || are_others
+                    || pids.iter().copied().any(process_tree::is_ending)
+                    || members_with(target, &helpers)? != pids);
             if looks.prove(refusals, moves, are_frozen && are_settled) || is_last {
                 let resident = pids.iter().map(|pid| capture::resident_bytes(*pid));
                 survey.memory_bytes = resident.fold(0, u64::saturating_add);
@@ -131,9 +152,9 @@ impl HostMachine {
     }
 
     /// Freezes the target for a survey. Returns `None` if that takes too long or one of its processes is protected.
-    fn stop(&self, target: &Target) -> Option<Frozen> {
+    fn stop(&self, target: &Target, helpers: &[u32]) -> Option<Frozen> {
         let own = OwnProcess::read().ok()?;
-        for pid in members(target).ok()? {
+        for pid in members_with(target, helpers).ok()? {
             let process = ProcessFacts::read(pid).ok()?;
             let found = process.as_ref().and_then(|one| one.protected(&own));
             if found.is_some_and(|found| found.obstacle != &obstacle::selection::EXITING) {
@@ -144,7 +165,9 @@ impl HostMachine {
         self.learn().ok()?;
         let begin = || {
             let migration = MigrationId::random().ok()?;
-            Frozen::new(self.open().ok()?, migration, target).ok()
+            let mut frozen = Frozen::new(self.open().ok()?, migration, target).ok()?;
+            frozen.helpers = helpers.to_vec();
+            Some(frozen)
         };
         let mut frozen = begin()?;
         match frozen.freeze(FREEZE_LIMIT) {
@@ -175,6 +198,7 @@ impl HostMachine {
         if let Some(Ok(mut tree)) = tree {
             vforked.mark(&mut tree);
             tree.copied.is_checkpoint = options.is_checkpoint;
+            tree.copied.is_unprivileged = options.is_unprivileged;
             tree.installed.is_enabled = options.offers_private_copies();
             tree.services = services(&tree, pids)?;
             let failed = failure(FailureCode::CaptureFailed);
@@ -192,6 +216,9 @@ impl HostMachine {
                 && ties::capture::misleads_parent(&tree)
                 && container.is_none();
             let copies_files = mode != CopyMode::Memory;
+            let user = tree
+                .assume_user()
+                .map_err(pmig_proto::system_error("the credentials of the processes"))?;
             of_directories =
                 homefs::select::select(&mut tree, copies_files, options).map_err(&failed)?;
             // Its files cannot be inspected: that would wait for the home node, or take them for this host's.
@@ -212,7 +239,11 @@ impl HostMachine {
                 copies_files,
                 options,
             ));
+            drop(user);
             capture::describe(&mut tree, CaptureMode::Running, Some(mode)).map_err(&failed)?;
+            if !options.without_view {
+                inet::capture::restart_connects(&mut tree);
+            }
             // Children come and go with their temporary files, so a tree may have such a file at the freeze even if it
             // has none now.
             let may_offer = pids.len() > 1 || !tree.offered().is_empty();
@@ -280,10 +311,4 @@ fn services(tree: &Tree, pids: &[u32]) -> Result<Vec<ServiceImage>, Failure> {
         })
     };
     Ok(found.into_iter().filter_map(of).collect())
-}
-
-/// Returns whether processes are being forked or are exiting. Exiting ones hold resources that are about to be
-/// released.
-fn is_forking_or_exiting(target: &Target, pids: &[u32]) -> Result<bool, Failure> {
-    Ok(pids.iter().copied().any(process_tree::is_ending) || members(target)? != pids)
 }

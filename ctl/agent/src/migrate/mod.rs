@@ -2,6 +2,7 @@
 //! The phases of one migration, as its source and its destination run them.
 
 pub mod destination;
+pub(crate) mod driver;
 pub mod page_link;
 pub mod phases;
 pub mod postcopy;

@@ -6,11 +6,14 @@ use crate::authz::user::User;
 use crate::image::file::OpenFile;
 use crate::image::paths::path_of;
 use crate::image::tree::Tree;
+use crate::resources::kernel_files::capture::is_namespace;
+use crate::resources::kernel_files::capture::is_of_init;
 use nix::errno::Errno;
 use nix::fcntl::AtFlags;
 use nix::fcntl::AT_FDCWD;
 use nix::unistd;
 use nix::unistd::AccessFlags;
+use pmig_core::admission::checks_opener;
 use pmig_sys::gone::UnlessGone;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
@@ -44,13 +47,24 @@ pub(crate) fn violations(user: &User, tree: &Tree) -> io::Result<BTreeSet<String
             });
         let left = tree.remnants.iter().map(|one| &one.path);
         let left = left.filter(|path| !matches!(path_of(path).try_exists(), Ok(false)));
+        let (directories, links): (Vec<_>, Vec<_>) = tree
+            .copied
+            .nodes
+            .iter()
+            .partition(|one| one.kind() == libc::S_IFDIR);
+        let closed = directories
+            .into_iter()
+            .map(|one| &one.path)
+            .filter(|path| !may_access(path_of(path), AccessFlags::X_OK));
         let placed = offered
+            .chain(links.into_iter().map(|one| &one.path))
             .chain(sockets)
             .chain(left)
             .filter(|path| !may_replace(user, path_of(path)));
         Ok(opened
             .chain(watched)
             .chain(placed)
+            .chain(closed)
             // The home node decides on its own files.
             .filter(|path| tree.homefs.view().is_none() || !tree.homefs.serves(path))
             .map(|path| path_of(path).display().to_string())
@@ -92,9 +106,8 @@ fn may_open(user: &User, tree: &Tree, of: &OpenFile) -> bool {
 fn is_public(tree: &Tree, path: &str) -> bool {
     let is_own = |pid: &str| pid.parse().is_ok_and(|pid| tree.place_of(pid).is_some());
     match path.split('/').collect::<Vec<_>>()[..] {
-        [.., "kallsyms" | "modules" | "iomem" | "ioports" | "pagemap" | "stack" | "config"] => {
-            false
-        }
+        _ if checks_opener(path.as_bytes()) => false,
+        _ if is_of_init(path.as_bytes()) || is_namespace(path.as_bytes()) => true,
         ["", "proc", pid, _] | ["", "proc", pid, "task", _, _] if is_own(pid) => true,
         ["", "proc" | "sys", first, ..] if first.parse::<u32>().is_err() => {
             fs::canonicalize(path).is_ok_and(|real| real.as_os_str() == path)

@@ -2,8 +2,10 @@
 //! Unprivileged users and what they may migrate: processes that are entirely theirs on both hosts, and that need no
 //! root privileges.
 
-use nix::unistd;
 use pmig_sys::command;
+use pmig_sys::credentials;
+use pmig_sys::credentials::FileCredentials;
+use pmig_sys::credentials::Privileges;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::setns;
@@ -59,19 +61,21 @@ impl User {
         fs::metadata(procfs::path::task(pid)).is_ok_and(|status| status.uid() == self.uid)
     }
 
-    /// Runs `work` in a thread with this user's fsuid, fsgid and supplementary groups.
+    /// Returns the user's own rights to files.
+    pub fn file_credentials(&self) -> FileCredentials {
+        FileCredentials {
+            uid: self.uid,
+            // An invalid ID, which cannot be assumed.
+            gid: self.groups.first().copied().unwrap_or(u32::MAX),
+            groups: self.groups.clone(),
+            privileges: Privileges::None,
+        }
+    }
+
+    /// Runs `work` with those.
     pub fn act<T: Send>(&self, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-        setns::aside(|| {
-            process::set_thread_groups(&self.groups)?;
-            let group = self.groups.first().ok_or(io::ErrorKind::InvalidData)?;
-            unistd::setfsgid((*group).into());
-            unistd::setfsuid(self.uid.into());
-            // setfsuid(2) reports no errors, only the previous value, so call it again to verify.
-            if unistd::setfsuid(self.uid.into()).as_raw() != self.uid {
-                return Err(io::ErrorKind::PermissionDenied.into());
-            }
-            work()
-        })
+        let _guard = credentials::assume(Some(&self.file_credentials()))?;
+        work()
     }
 
     /// Like [`Self::act`], with the user's effective IDs and so without any capability: disk quotas apply.

@@ -12,6 +12,13 @@ mod shortage_tests;
 #[cfg(test)]
 mod tests;
 
+use std::collections::HashMap;
+
+use pmig_proto::CopyMode;
+use pmig_sys::credentials::CredentialsGuard;
+use pmig_sys::procfs;
+use pmig_wire::pages::PageRange;
+
 use crate::capture::error::CaptureError;
 use crate::host::process_tree::first_alive;
 use crate::image::capture_mode::CaptureMode;
@@ -27,22 +34,18 @@ use crate::resource::CaptureStage;
 use crate::resources::files;
 use crate::resources::fsnotify::capture::Search;
 use crate::resources::ghost_files;
+use crate::resources::ghost_files::capture::Content;
 use crate::resources::mm::guard_regions;
 use crate::resources::mounts;
 use crate::resources::namespaces;
 use crate::resources::namespaces::image::NamespaceImage;
 use crate::resources::netns;
 use crate::resources::pipe;
+use crate::resources::sockopt;
 use crate::resources::threads;
 use crate::restorer::error::VesselError;
 use crate::restorer::restore_plan::RestorePlan;
 use crate::runtime::podman::container::Container;
-use pmig_proto::CopyMode;
-use pmig_sys::procfs;
-use pmig_wire::pages::PageRange;
-use std::collections::HashMap;
-
-use crate::resources::ghost_files::capture::Content;
 
 /// Lists the pages that the process owns in its private mappings, in ascending order. The cost depends on the populated
 /// pages, not on the mapped size.
@@ -106,6 +109,7 @@ pub fn ordinary_bytes(image: &Image, ranges: &[PageRange]) -> u64 {
 
 /// Returns the ghost files and shared memory objects whose data must be sent.
 pub fn contents(tree: &Tree) -> Result<Vec<Content>, CaptureError> {
+    let _user = assume_user(tree)?;
     ghost_files::capture::contents(tree)
 }
 
@@ -126,6 +130,9 @@ pub fn describe_mounts(tree: &mut Tree, container: Option<&Container>) {
     };
     if let Err(error) = run(CaptureStage::Mounts, tree, &mut capture) {
         tracing::warn!(%error, "cannot capture the mounts");
+    }
+    if tree.copied.is_unprivileged {
+        mounts::capture::leave_inherited(tree);
     }
 }
 
@@ -157,6 +164,7 @@ pub fn describe(
         search: Search::default(),
         followed: Default::default(),
     };
+    let _user = assume_user(tree)?;
     for stage in [
         CaptureStage::FileList,
         CaptureStage::FileMetadata,
@@ -165,11 +173,17 @@ pub fn describe(
     ] {
         run(stage, tree, &mut capture)?;
     }
+    sockopt::capture::name_unknown(tree, capture_mode)?;
     for image in &mut tree.processes {
         guard_regions::describe(image, capture_mode)?;
         threads::capture::describe(image)?;
     }
     Ok(())
+}
+
+fn assume_user(tree: &Tree) -> Result<CredentialsGuard, CaptureError> {
+    tree.assume_user()
+        .map_err(error::io("assume the credentials of the processes"))
 }
 
 /// Makes one pass over the resources.
@@ -186,6 +200,7 @@ fn run(
 /// Flushes the files that frozen processes have written, and refreshes their sizes, timestamps and names in the tree. A
 /// file whose path does not resolve to it gets [`pmig_wire::file::open::UNLINKED`], so admission must run afterwards.
 pub fn settle_files(tree: &mut Tree) -> Result<(), CaptureError> {
+    let _user = assume_user(tree)?;
     files::capture::settle(tree)
 }
 

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Saves file data in a checkpoint: the files in the file manifest, ghost files and shared memory.
 
+use crate::authz::user::User;
 use crate::filesync::blocks;
 use crate::filesync::deltas::huge_pages;
 use crate::filesync::deltas::Stamp;
@@ -11,6 +12,7 @@ use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::memory::shmem::Inode;
 use crate::resources::files;
+use crate::resources::files::held::HeldFile;
 use crate::resources::ghost_files::capture::open_again;
 use crate::resources::ghost_files::capture::Content;
 use pmig_checkpoint::format::Extents;
@@ -20,6 +22,7 @@ use pmig_checkpoint::format::WINDOW;
 use pmig_checkpoint::writer::Writer;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::procfs::names;
 use pmig_wire::file::open;
 use std::collections::HashMap;
 use std::fs::File;
@@ -46,7 +49,7 @@ struct FirstCopy {
 #[derive(Debug)]
 pub struct FileSaver {
     /// The unprivileged user who gets to see the data.
-    uid: Option<u32>,
+    user: Option<User>,
     first: HashMap<Vec<u8>, FirstCopy>,
 }
 
@@ -91,10 +94,10 @@ fn tail(uses: &Uses<'_>, offer: &ManifestEntry<'_>, file: &File, end: u64) -> Op
 }
 
 impl FileSaver {
-    /// Creates one for root, or for the user `uid`.
-    pub fn new(uid: Option<u32>) -> Self {
+    /// Creates one for root, or for `user`.
+    pub fn new(user: Option<User>) -> Self {
         Self {
-            uid,
+            user,
             first: HashMap::new(),
         }
     }
@@ -107,9 +110,16 @@ impl FileSaver {
                 && (other.file.device.get(), other.file.inode.get())
                     == (status.device, status.inode)
         };
-        let is_allowed = self
-            .uid
-            .is_none_or(|uid| uid == status.uid || tree.files.iter().any(reads));
+        // A colleague's file, which the processes only write.
+        let may_open = |user: &User| {
+            !of.is_deleted()
+                && user
+                    .act(|| HeldFile::open(of, &names::escape(&of.path))?.read())
+                    .is_ok()
+        };
+        let is_allowed = self.user.as_ref().is_none_or(|user| {
+            user.uid == status.uid || tree.files.iter().any(reads) || may_open(user)
+        });
         match is_allowed {
             false => Err(io::Error::other(format!(
                 "{} is another user's",
@@ -121,6 +131,7 @@ impl FileSaver {
 
     /// Saves the offered files while the processes run. One that cannot be opened is left for the freeze.
     pub fn save_first(&mut self, survey: &Tree, writer: &mut Writer) -> io::Result<()> {
+        let _user = survey.assume_user()?;
         let (uses, places) = (survey.uses(), files::capture::places(survey));
         for offer in survey.offered() {
             let of = offer.first;
@@ -152,6 +163,7 @@ impl FileSaver {
         ghosts: &[Content],
         writer: &mut Writer,
     ) -> io::Result<Extents> {
+        let _user = tree.assume_user()?;
         let (uses, places) = (tree.uses(), files::capture::places(tree));
         let mut all = Extents::new();
         for offer in tree.offered() {

@@ -4,5 +4,6 @@
 
 pub mod feed;
 pub mod file_data;
+pub mod put_back;
 pub mod rewind;
 pub mod unsaved_files;

@@ -1,9 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Puts the files that a job has open for writing back to its checkpoint.
+//! Decides how the files that a job has open for writing are put back to its checkpoint.
 //!
 //! They are changed in place, because Slurm and `tail -f` keep them open and SQLite compares inode numbers. That happens just
 //! before the thaw, so a restore that fails changes nothing. Missing, closed and private files are left to `filesync`.
+//!
+//! Nothing records who has appended to a file, least of all after a crash. So one with `O_APPEND` is cut only on request.
 
+use crate::checkpoint::put_back::read_saved;
+use crate::checkpoint::put_back::Rewind;
 use crate::filesync::blocks;
 use crate::filesync::image::ManifestEntry;
 use crate::filesync::manifest::is_elsewhere;
@@ -12,29 +16,27 @@ use crate::filesync::staging::is_written;
 use crate::filesync::trees::restore::written_files_except;
 use crate::host::found::Found;
 use crate::image::file::OpenFile;
-use crate::image::paths::path_of;
 use crate::image::ranges;
 use crate::image::tree::Tree;
 use crate::resources::files::identity::ANY_MTIME;
 use crate::resources::files::symlinks::Parent;
-use nix::sys::stat::futimens;
-use nix::sys::time::TimeSpec;
 use pmig_checkpoint::format::windows;
 use pmig_checkpoint::format::Object;
 use pmig_checkpoint::format::WINDOW;
 use pmig_checkpoint::reader::Checkpoint;
 use pmig_core::obstacle::destination;
+use pmig_core::obstacle::source;
 use pmig_wire::contents::CONTENTS_REPLACES;
 use pmig_wire::contents::CONTENTS_UNTRACED;
 use pmig_wire::contents::CONTENTS_YIELDS;
 use pmig_wire::file::open;
+use std::collections::BTreeSet;
 use std::collections::HashSet;
 use std::ffi::CString;
 use std::fs;
 use std::fs::File;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
 
@@ -46,6 +48,8 @@ const JVM_COUNTERS: &[u8] = b"/tmp/hsperfdata_";
 pub struct Policy {
     /// Put them back, whatever the change.
     pub overwrites: bool,
+    /// A batch system restores, and nobody has looked at the files. `overwrites` then holds only for what is the job's own.
+    pub is_unattended: bool,
     /// Leave write-only files as they are, and append to them.
     pub keeps_logs: bool,
     /// Whether the job may have run on after the checkpoint. Otherwise other processes made all changes.
@@ -56,23 +60,19 @@ pub struct Policy {
     pub shared: Vec<Vec<u8>>,
     /// See `shared`.
     pub busy: Vec<Vec<u8>>,
-}
-
-/// One file to put back.
-#[derive(Debug)]
-pub struct Rewind {
-    file: File,
-    saved: OpenFile,
-    /// The pieces to write.
-    pieces: Vec<Range<u64>>,
+    /// The standard output and error of the restore's caller, which a batch script has begun anew.
+    pub callers: Vec<Vec<u8>>,
 }
 
 enum Decision {
     Unchanged,
+    /// Leave it as it is, and append to it.
     Append,
     Rewind(Rewind),
     /// Have `filesync` replace it: writes through its mapping do not show, so it would not trust the file.
     Replace,
+    /// It is left to `filesync`, which creates or refuses it.
+    Missing,
     Refuse(&'static str),
 }
 
@@ -100,6 +100,43 @@ pub fn written_by_others(tree: &Tree, exempt: &[u32], job: &[u32]) -> io::Result
     Ok(paths)
 }
 
+/// Returns an obstacle for each file that the processes write and that is not in their checkpoint.
+pub fn unsaved(tree: &Tree) -> Vec<Found> {
+    let saved: HashSet<_> = tree
+        .offered()
+        .iter()
+        .map(|offer| offer.first.object())
+        .collect();
+    let written = tree
+        .files
+        .iter()
+        .filter(|of| of.is_writable() && of.can_be_offered() && !of.is_deleted());
+    let left = written
+        .filter(|of| !saved.contains(&of.object()))
+        .map(OpenFile::display);
+    let left: BTreeSet<_> = left.collect();
+    left.into_iter()
+        .map(|name| Found::new(&source::FILE_UNSAVABLE, name))
+        .collect()
+}
+
+/// Has the restorer open these files as they are, instead of staging copies. They may be a colleague's.
+fn accept(tree: &mut Tree, ids: &HashSet<u32>) {
+    for of in tree.files.iter_mut().filter(|of| ids.contains(&of.id())) {
+        of.file.mtime_seconds.set(ANY_MTIME);
+    }
+    tree.contents.retain(|one| !ids.contains(&one.file.get()));
+    tree.attributes.retain(|one| !ids.contains(&one.file));
+}
+
+/// Changes `tree` as [`plan`] would while no file has changed.
+pub fn plan_unchanged(tree: &mut Tree) {
+    let all = written(tree).into_iter().flat_map(|offer| offer.group);
+    let ids = all.map(OpenFile::id).collect();
+    accept(tree, &ids);
+    tree.remnants.clear();
+}
+
 /// Decides what happens to each file, and changes `tree` so that the restorer accepts the result.
 pub fn plan(
     checkpoint: &Checkpoint,
@@ -111,9 +148,18 @@ pub fn plan(
     for offer in written(tree) {
         let (name, ids) = (offer.first.display(), offer.group.iter().map(|of| of.id()));
         match decide(checkpoint, &offer, policy) {
-            Ok(Decision::Unchanged) => continue,
-            Ok(Decision::Replace) => replaced.extend(ids.clone()),
-            Ok(Decision::Append) => appended.extend(ids.clone()),
+            Ok(Decision::Missing) => continue,
+            Ok(Decision::Replace) => {
+                replaced.extend(ids);
+                continue;
+            }
+            Ok(Decision::Unchanged) => {}
+            Ok(Decision::Append) => {
+                appended.extend(ids.clone());
+                if policy.has_run_on && !policy.keeps_logs {
+                    found.push(Found::new(&destination::FILE_APPENDED, name));
+                }
+            }
             Ok(Decision::Rewind(rewind)) => {
                 found.push(Found::new(&destination::FILE_REWOUND, name));
                 rewinds.push(rewind);
@@ -128,26 +174,37 @@ pub fn plan(
                 format!("{name} ({error})"),
             )),
         }
-        accepted.extend(ids.filter(|id| !replaced.contains(id)));
+        accepted.extend(ids);
     }
+    accept(tree, &accepted);
     for of in tree
         .files
         .iter_mut()
-        .filter(|of| accepted.contains(&of.id()))
+        .filter(|of| appended.contains(&of.id()))
     {
-        of.file.mtime_seconds.set(ANY_MTIME);
-        if appended.contains(&of.id()) {
-            of.file.flags.set(of.file.flags.get() | open::APPEND);
-        }
+        of.file.flags.set(of.file.flags.get() | open::APPEND);
     }
     if policy.overwrites {
-        replaced.extend(tree.offered().iter().map(|offer| offer.first.id()));
+        // Other jobs may use the same temporary directory.
+        let is_own = |offer: &&ManifestEntry<'_>| {
+            !policy.is_unattended || !tree.is_closed_in_copied_tree(offer.first)
+        };
+        replaced.extend(
+            tree.offered()
+                .iter()
+                .filter(is_own)
+                .map(|offer| offer.first.id()),
+        );
     }
     let files = tree
         .contents
         .iter_mut()
         .filter(|one| replaced.contains(&one.file.get()));
-    let links = tree.copied.nodes.iter_mut().filter(|_| policy.overwrites);
+    let links = tree
+        .copied
+        .nodes
+        .iter_mut()
+        .filter(|_| policy.overwrites && !policy.is_unattended);
     for flags in files
         .map(|one| &mut one.flags)
         .chain(links.map(|one| &mut one.node.flags))
@@ -166,24 +223,31 @@ fn decide(
 ) -> io::Result<Decision> {
     let (of, flags) = (offer.first, offer.contents.flags.get());
     let parent = Parent::of(&of.path)?;
-    // `filesync` refuses any other type.
     if !fs::symlink_metadata(parent.reach(&of.path))?.is_file() {
-        return Ok(Decision::Unchanged);
+        return Ok(Decision::Missing);
     }
-    if policy.keeps_logs && offer.group.iter().all(|of| !of.has(open::READ)) {
+    let is_write_only = offer.group.iter().all(|of| !of.has(open::READ));
+    if policy.keeps_logs && is_write_only {
         return Ok(Decision::Append);
     }
-    if policy.busy.contains(&of.path) {
+    let is_log = offer
+        .group
+        .iter()
+        .all(|of| !of.is_writable() || of.has(open::APPEND))
+        && flags & CONTENTS_UNTRACED == 0;
+    let is_busy = policy.busy.contains(&of.path);
+    if is_busy && !is_log {
         return Ok(Decision::Refuse("another process is writing to it"));
     }
-    let open = |writes| {
-        File::options()
+    let open = |flags| {
+        let mut options = File::options();
+        options
             .read(true)
-            .write(writes)
-            .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
-            .open(parent.reach(&of.path))
+            .write(flags != libc::O_RDONLY)
+            .custom_flags(flags | libc::O_NOFOLLOW | libc::O_NONBLOCK);
+        options.open(parent.reach(&of.path))
     };
-    let file = open(false)?;
+    let file = open(libc::O_RDONLY)?;
     let (here, size) = (file.metadata()?, of.file.size.get());
     let (pieces, differs) = compare(checkpoint, of, &file, here.len())?;
     let age = (here.mtime(), here.mtime_nsec()).cmp(&(
@@ -191,42 +255,52 @@ fn decide(
         of.file.mtime_nanoseconds.get().into(),
     ));
     let may_be_in_use = policy.is_clone && is_elsewhere(&CString::new(of.path.clone())?);
-    let is_own = policy.has_run_on && !may_be_in_use && !policy.shared.contains(&of.path);
+    let is_shared = is_busy || policy.shared.contains(&of.path);
+    let is_callers = policy.is_unattended && policy.callers.contains(&of.path);
+    let is_own = (policy.has_run_on || is_callers) && !may_be_in_use && !is_shared;
+    let is_asked_for = policy.overwrites && !policy.is_unattended || flags & CONTENTS_REPLACES != 0;
+    let is_forced = is_asked_for || flags & CONTENTS_YIELDS == 0 && age.is_lt();
     let is_volatile = || {
         of.path.starts_with(JVM_COUNTERS) || flags & CONTENTS_UNTRACED != 0 && is_on_tmpfs(&of.path)
     };
-    let is_forced = policy.overwrites
-        || flags & CONTENTS_REPLACES != 0
-        || flags & CONTENTS_YIELDS == 0 && age.is_lt();
+    let has_grown = here.len() > size;
+    let is_at_end = || is_write_only && offer.group.iter().all(|of| of.file.position.get() == size);
+    let refill = |start| {
+        io::Result::Ok(Decision::Rewind(Rewind::refill(
+            open(libc::O_APPEND)?,
+            of,
+            start..size,
+        )))
+    };
+    // After `--stop`, or beside another writer, what it has grown by is known to be others'.
+    let may_cut_log = is_forced && !is_shared && (policy.has_run_on || differs);
     Ok(match () {
-        () if differs && !(is_forced || is_own && is_volatile()) => {
-            Decision::Refuse("its data differs")
+        () if !differs
+            && here.len() == size
+            && (age.is_eq() || is_log)
+            && flags & CONTENTS_UNTRACED == 0 =>
+        {
+            Decision::Unchanged
         }
-        () if here.len() > size && !is_forced && !is_own => {
-            Decision::Refuse("others may have appended to it")
-        }
-        () if flags & CONTENTS_UNTRACED != 0 => Decision::Replace,
-        () if !differs && here.len() == size && age.is_eq() => Decision::Unchanged,
         () if here.uid() != offer.contents.uid.get() && !policy.overwrites => {
             Decision::Refuse("it has another owner")
         }
-        () => Decision::Rewind(Rewind {
-            file: open(true)?,
-            saved: of.clone(),
-            pieces,
-        }),
+        () if is_log && !may_cut_log => match (differs, has_grown) {
+            (false, false) => refill(here.len())?,
+            (true, _) if is_callers => refill(0)?,
+            (true, _) if !policy.is_unattended => Decision::Refuse("its data differs"),
+            _ => Decision::Append,
+        },
+        () if differs && !(is_forced || is_own && (policy.overwrites || is_volatile())) => {
+            Decision::Refuse("its data differs")
+        }
+        () if has_grown && !is_forced && !is_own => match policy.is_unattended && is_at_end() {
+            true => Decision::Append,
+            false => Decision::Refuse("others may have appended to it"),
+        },
+        () if flags & CONTENTS_UNTRACED != 0 => Decision::Replace,
+        () => Decision::Rewind(Rewind::overwrite(open(libc::O_RDWR)?, of, pieces)),
     })
-}
-
-/// Reads a piece of a saved file, with zeros for its holes.
-fn read_saved(checkpoint: &Checkpoint, of: &OpenFile, piece: &Range<u64>) -> io::Result<Vec<u8>> {
-    let (object, mut bytes) = (Object::file(&of.path), Vec::new());
-    for part in ranges::clip(checkpoint.extents(object), piece) {
-        bytes.resize((part.start - piece.start) as usize, 0);
-        bytes.extend(checkpoint.read(object, &part)?);
-    }
-    bytes.resize((piece.end - piece.start) as usize, 0);
-    Ok(bytes)
 }
 
 /// Returns the pieces of the saved file that `file` lacks, and whether it has other data in their place.
@@ -251,30 +325,4 @@ fn compare(
         }
     }
     Ok((pieces, differs))
-}
-
-impl Rewind {
-    /// Changes the file.
-    pub fn apply(&self, checkpoint: &Checkpoint) -> io::Result<()> {
-        let saved = &self.saved.file;
-        let write = |piece: &Range<u64>| {
-            self.file
-                .write_all_at(&read_saved(checkpoint, &self.saved, piece)?, piece.start)
-        };
-        let done = self
-            .pieces
-            .iter()
-            .try_for_each(write)
-            .and_then(|()| self.file.set_len(saved.size.get()));
-        done.map_err(|error| {
-            io::Error::other(format!("{}: {error}", path_of(&self.saved.path).display()))
-        })?;
-        let mtime = TimeSpec::new(
-            saved.mtime_seconds.get(),
-            saved.mtime_nanoseconds.get().into(),
-        );
-        // Only its owner may.
-        let _ = futimens(&self.file, &TimeSpec::UTIME_OMIT, &mtime);
-        Ok(())
-    }
 }

@@ -32,6 +32,8 @@ pub fn find(tree: &Tree, since: SystemTime) -> Vec<Found> {
         .filter(|one| one.kind() == libc::S_IFDIR);
     directories.extend(copied.map(|one| one.path.as_slice()));
     directories.retain(|path| tree.is_hosts(path));
+    // Without them it finds less.
+    let _user = tree.assume_user();
     let known: HashSet<_> = tree.files.iter().map(|of| path_of(&of.path)).collect();
     let is_news = |entry: &DirEntry| {
         let name = entry.file_name();

@@ -33,8 +33,8 @@ use zerocopy::FromZeros;
 
 /// `statfs(2)` magic numbers of file systems that other hosts may have mounted too. A file missing there is a mistake
 /// that a copy would only hide. NFS, SMB and CIFS, 9P, FUSE (and so virtiofs), Ceph, AFS, Lustre, GFS2, OCFS2, GPFS,
-/// Coda.
-const SHARED: [u64; 14] = [
+/// Coda, kAFS, BeeGFS, WekaFS, PanFS.
+const SHARED: [u64; 17] = [
     0x6969,
     0x517b,
     0xfe53_4d42,
@@ -49,6 +49,9 @@ const SHARED: [u64; 14] = [
     0x4750_4653,
     0x7375_7245,
     0x6b41_4653,
+    0x1983_0326,
+    0x1803_1977,
+    0xaad7_aaea,
 ];
 
 /// `TMPFS_MAGIC`. Only the first write to a mapped page updates the timestamps: tmpfs has no writeback that would
@@ -83,7 +86,8 @@ pub(crate) fn describe(
         let Some((status, kind)) = found.map_err(io(format!("inspect {}", of.display())))? else {
             continue;
         };
-        if status.attributes & SPECIAL != 0 {
+        // A checkpoint puts these back in place, so they keep their attributes.
+        if status.attributes & SPECIAL != 0 && !written.contains(&of.object()) {
             continue;
         }
         // A copy would stop being shared with outside processes that have the file open. A file that migrated before
@@ -92,7 +96,11 @@ pub(crate) fn describe(
             (kind == Some(TMPFS) && !of.has(open::CONTENT_SHARED)) || tree.is_private(&of.path);
         let follows = known.contains(&of.path) || tree.copied.contains(&of.path);
         let migrates = (mode != CopyMode::Memory || is_own || follows) && !may_be_shared(kind);
-        if !migrates && !written.contains(&of.object()) {
+        let is_saved = tree
+            .copied
+            .root_of(&of.path)
+            .is_some_and(|root| root.is_shared);
+        if !migrates && !is_saved && !written.contains(&of.object()) {
             continue;
         }
         let has_huge_pages = kind == Some(HUGETLBFS_MAGIC);

@@ -15,5 +15,6 @@ pub mod plan;
 pub mod resource;
 pub mod staging;
 pub mod stale_copies;
+mod temporary_directories;
 pub mod temporary_files;
 pub mod trees;

@@ -2,33 +2,7 @@
 //! Decides for each file in the source's manifest whether it is already here, is created, replaces another, or is
 //! refused.
 
-use crate::filesync::image::ManifestEntry;
-use crate::filesync::image::StaleCopy;
-use crate::filesync::trees::restore::TreePlan;
-use crate::image::capture_mode::CaptureMode;
-use crate::image::paths::ancestor_directories;
-use crate::image::process;
-use crate::image::tree::Tree;
-use crate::resources::files::identity;
-use crate::resources::files::identity::Difference;
-use crate::resources::files::symlinks;
 use std::cell::LazyCell;
-
-use crate::image::paths::split;
-use crate::resources::hugetlb::check;
-use crate::restorer::report::Report;
-use crate::restorer::undo_log::files::Stamp;
-use nix::sys::memfd;
-use pmig_core::obstacle::destination;
-use pmig_core::obstacle::Obstacle;
-use pmig_sys::file;
-use pmig_sys::file::Status;
-use pmig_sys::xattr;
-use pmig_wire::contents::CONTENTS_REPLACES;
-use pmig_wire::contents::CONTENTS_UNTRACED;
-use pmig_wire::contents::CONTENTS_YIELDS;
-use pmig_wire::file::FileKind;
-use pmig_wire::mm::vma;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::HashSet;
@@ -41,6 +15,33 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+
+use nix::sys::memfd;
+use pmig_core::obstacle::destination;
+use pmig_core::obstacle::Obstacle;
+use pmig_sys::file;
+use pmig_sys::file::Status;
+use pmig_sys::xattr;
+use pmig_wire::contents::CONTENTS_REPLACES;
+use pmig_wire::contents::CONTENTS_UNTRACED;
+use pmig_wire::contents::CONTENTS_YIELDS;
+use pmig_wire::file::FileKind;
+use pmig_wire::mm::vma;
+
+use crate::filesync::image::ManifestEntry;
+use crate::filesync::image::StaleCopy;
+use crate::filesync::trees::restore::TreePlan;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::paths::ancestor_directories;
+use crate::image::paths::split;
+use crate::image::process;
+use crate::image::tree::Tree;
+use crate::resources::files::identity;
+use crate::resources::files::identity::Difference;
+use crate::resources::files::symlinks;
+use crate::resources::hugetlb::check;
+use crate::restorer::report::Report;
+use crate::restorer::undo_log::files::Stamp;
 
 /// Attributes that prevent replacing a file: immutable, append-only, mount root.
 const FIXED: u64 =
@@ -111,7 +112,10 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
         None => Verdict::Same(status),
         Some(Difference::Kind(text)) => refused(&destination::FILE_KIND_DIFFERS, &text),
         Some(Difference::Build(text)) => refused(&destination::BUILD_DIFFERS, &text),
-        Some(Difference::Content(text)) if yields() || tree.installed.mark(of.id()).is_some() => {
+        Some(Difference::Content(text))
+            if yields()
+                || tree.installed.mark(of.id()).is_some() && !tree.copied.contains(&of.path) =>
+        {
             refused(&destination::FILE_DIFFERS, &text)
         }
         Some(Difference::Content(text)) => {

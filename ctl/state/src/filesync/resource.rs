@@ -16,7 +16,6 @@ use crate::filesync::plan;
 use crate::filesync::stale_copies;
 use crate::filesync::trees;
 use crate::image::error::ImageError;
-use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resource::Capture;
 use crate::resource::CaptureStage;
@@ -95,9 +94,7 @@ impl Resource for FilesyncResource {
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
-        // Only root may copy directories.
-        let roots = tree.copied.roots.iter();
-        found.extend(roots.map(|root| path_of(&root.path).display().to_string()));
+        // `authz::file_access` checks the paths.
         // File capabilities give privileges to whoever executes the file.
         let foreign = tree
             .attributes
@@ -154,5 +151,11 @@ impl Resource for FilesyncResource {
 }
 
 fn is_unprivileged_attribute(one: &FileAttribute) -> bool {
-    one.name.starts_with(b"user.") || one.name == b"system.posix_acl_access"
+    const ACLS: [&[u8]; 4] = [
+        b"system.posix_acl_access",
+        b"system.nfs4_acl",
+        b"system.nfs4_dacl",
+        b"system.nfs4_sacl",
+    ];
+    one.name.starts_with(b"user.") || ACLS.contains(&&one.name[..])
 }

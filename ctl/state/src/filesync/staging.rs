@@ -100,6 +100,10 @@ impl StagedFiles {
     /// that they can still modify are staged too.
     pub fn prepare(&mut self, tree: &Tree, capture_mode: CaptureMode) -> Result<(), VesselError> {
         let uses = LazyCell::new(|| tree.uses());
+        self.undo_log.user = tree.writer_credentials();
+        let _user = tree
+            .assume_user()
+            .map_err(VesselError::agent("become the user"))?;
         self.paths.clear();
         let mut begun = Vec::new();
         let known = tree.ways.iter().map(|way| (way.path.as_slice(), way));
@@ -221,6 +225,7 @@ impl StagedFiles {
 
     /// Removes the copies of files that have left the manifest, since their directories may be gone too.
     pub fn retire(&mut self, tree: &Tree) {
+        let _user = self.undo_log.assume_user();
         let offers = tree.offered();
         let offered: HashSet<&Vec<u8>> = offers.iter().map(|one| &one.first.path).collect();
         self.keep(|path| offered.contains(path));
@@ -288,10 +293,18 @@ impl StagedFiles {
 
     /// Receives the initial copy of the requested files. Returns the number of bytes.
     pub fn receive_first(&mut self, tree: &Tree, from: &mut dyn Read) -> Result<u64, VesselError> {
-        let total = pieces::pieces(from, tree, |of| {
-            let file = self.copy_of(of.id())?.file.as_ref()?;
-            Some((file.try_clone().ok()?, of.file.size.get()))
-        })?;
+        let _user = tree
+            .assume_filler()
+            .map_err(VesselError::agent("become the user"))?;
+        let total = pieces::pieces(
+            from,
+            tree,
+            |_, _| Ok(()),
+            |of| {
+                let file = self.copy_of(of.id())?.file.as_ref()?;
+                Some((file.try_clone().ok()?, of.file.size.get()))
+            },
+        )?;
         for copy in self.copies.values_mut() {
             copy.has_first_copy = true;
             if let Some(file) = &copy.file {

@@ -80,7 +80,7 @@ pub(crate) fn find(tree: &Tree) -> io::Result<BTreeSet<Vec<u8>>> {
 }
 
 /// Returns `/tmp` and the `TMPDIR` of the root process.
-fn directories(tree: &Tree) -> io::Result<BTreeSet<PathBuf>> {
+pub(super) fn directories(tree: &Tree) -> io::Result<BTreeSet<PathBuf>> {
     let tid = tree.first().map_or(0, Image::host_tid);
     let environment = procfs::read(procfs::path::of(tid, "environ"))
         .unless_unreadable()?

@@ -6,6 +6,7 @@
 
 pub mod addresses;
 pub mod admission;
+pub mod detached_helpers;
 pub mod doctor;
 pub mod found;
 mod module_file;

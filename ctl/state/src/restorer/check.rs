@@ -10,6 +10,7 @@ use crate::resource::CheckStage;
 use crate::resources::mounts;
 use crate::restorer::report::Finding;
 use crate::restorer::report::Report;
+use pmig_core::obstacle::destination;
 
 /// See [`crate::restorer::check_mounts`].
 pub(crate) fn mounts(tree: &Tree) -> Vec<Finding> {
@@ -32,6 +33,12 @@ pub(crate) fn check(
         plan: Plan::default(),
         report: Report::default(),
     };
+    let user = tree.assume_user();
+    if let Err(error) = &user {
+        check
+            .report
+            .add(&destination::USER_RIGHTS, format!("its user ({error})"));
+    }
     for stage in [CheckStage::Host, CheckStage::Paths] {
         for resource in RESOURCES {
             resource.check(stage, tree, &mut check);

@@ -2,8 +2,10 @@
 //! The fdstore: the open files of a tree, created once in the restore helper. All vessels inherit them and install
 //! their own.
 
+use crate::filesync::manifest::is_elsewhere;
 use crate::filesync::staging::StagedFiles;
 use crate::image::file::OpenFile;
+use crate::image::paths::split;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
@@ -25,6 +27,10 @@ use crate::restorer::syscall_list::Argument;
 use crate::restorer::syscall_list::Call;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use nix::fcntl::AtFlags;
+use nix::fcntl::AT_FDCWD;
+use nix::unistd::faccessat;
+use nix::unistd::AccessFlags;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use pmig_wire::record::Kind;
@@ -33,6 +39,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::collections::HashSet;
+use std::ffi::CString;
 use std::os::fd::OwnedFd;
 
 /// Maximum fd of temporary file descriptors that are open at once.
@@ -276,9 +283,25 @@ impl<'a> FileRestorer<'a> {
 
     /// Returns the identity that creates a file's directory entry.
     pub(crate) fn creator_of(&self, id: u32) -> Result<Opener, VesselError> {
-        match self.tree.guest {
-            Some(_) => self.opener_of(id),
-            None => Ok(Opener::Root),
+        let socket = self
+            .tree
+            .unix_socket(id)
+            .map(|end| self.tree.unix_path(end));
+        let path = socket.or(self.tree.file(id).map(|of| &of.path[..]));
+        // A file server may squash root.
+        let is_remote_and_writable = |(directory, _): (&[u8], &[u8])| {
+            let directory = CString::new(directory).unwrap_or_default();
+            let _user = self.tree.assume_user();
+            let how = (AccessFlags::W_OK, AtFlags::AT_EACCESS);
+            faccessat(AT_FDCWD, &*directory, how.0, how.1).is_ok() && is_elsewhere(&directory)
+        };
+        let is_users = || {
+            self.tree.file_credentials().is_some()
+                && path.and_then(split).is_some_and(is_remote_and_writable)
+        };
+        match self.tree.guest.is_some() || is_users() {
+            true => self.opener_of(id),
+            false => Ok(Opener::Root),
         }
     }
 

@@ -147,7 +147,7 @@ obstacles! {
         "nothing to do unless other processes also use the file";
     FILE_KEPT, Note, Destination, "F2", "file-kept",
         "{object} is not copied: the program will find what the destination has there",
-        "compare the two; --copy-files=replace overwrites newer files, and --copy-dir refuses conflicts";
+        "compare the two; --copy-files=replace or restore --overwrite replaces it, and --copy-dir refuses conflicts";
     SQLITE_INODE, Refusal, Destination, "F2", "sqlite-inode",
         "{object} is an SQLite database without WAL, which becomes read-only when a copy changes its inode number",
         "use PRAGMA journal_mode=WAL, keep it on a shared file system, or migrate while it is closed";
@@ -157,6 +157,9 @@ obstacles! {
     FILE_REWOUND, Note, Destination, "O5", "file-rewound",
         "{object} is put back to the checkpoint",
         "--keep-logs appends to a log as it is";
+    FILE_APPENDED, Note, Destination, "O5", "file-appended",
+        "{object} has grown, perhaps by others: the job appends to it, and may repeat its last lines",
+        "if only the job writes it, restore with --overwrite";
     FILE_UNSAVED, Note, Destination, "O5", "file-unsaved",
         "{object} has changed since the checkpoint, which does not contain it",
         "if the job writes it, checkpoint with --copy-files, and remove newer files before a restore";

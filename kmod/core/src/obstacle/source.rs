@@ -151,6 +151,9 @@ obstacles! {
     TIE_SEVERED, Note, Source, "O5", "tie-severed",
         "{object} is not saved: the restored job finds it closed",
         "checkpoint both ends together";
+    FILE_UNSAVABLE, Refusal, Source, "O5", "file-unsavable",
+        "{object} is written under two names or with a lease, so a checkpoint cannot put it back",
+        "checkpoint with --stop";
     INPUT_UNSAVED, Note, Source, "O5", "input-unsaved",
         "further input to {object} is not saved: once restored, it reads the stdin of `pmigctl restore`",
         "checkpoint the whole pipeline, or read the input from a file";
@@ -400,7 +403,7 @@ obstacles! {
         "{object} is an epoll set that watches a file whose descriptor the process has closed",
         "the program must remove files from the set (EPOLL_CTL_DEL) before it closes them";
     INOTIFY, Refusal, Source, "F13", "inotify",
-        "{object} has an inotify watch on a file that was deleted, or whose path cannot be determined",
+        "{object} has an inotify watch on a file whose path cannot be determined",
         "the program must remove the watch first";
     INOTIFY_WAITING, Refusal, Source, "F13", "inotify-events-waiting",
         "{object} has unread inotify or fanotify events",

@@ -244,6 +244,7 @@ impl Source for HostSource {
             .retain(|one| tree.processes.iter().any(|image| image.pid() == one.main));
         let kernel = self.frozen.kernel.as_mut();
         in_flight::borrow_in_flight(&mut tree, kernel, CaptureMode::Frozen).map_err(&failed)?;
+        tree.copied.is_unprivileged = self.options.is_unprivileged;
         capture::describe_mounts(&mut tree, self.container.as_ref());
         if let Some(ties) = &mut self.ties {
             ties.lift(&mut tree)?;
@@ -262,6 +263,9 @@ impl Source for HostSource {
         )
         .map_err(&failed)?;
         capture::describe(&mut tree, CaptureMode::Frozen, self.copies).map_err(&failed)?;
+        if !self.options.without_view {
+            inet::capture::restart_connects(&mut tree);
+        }
         if let Some(export) = &mut self.export {
             export.find_locks(&tree).map_err(ties::failed)?;
         }

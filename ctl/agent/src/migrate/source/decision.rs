@@ -6,6 +6,8 @@ use crate::commit::doubt::Outcome;
 use crate::journal::Entry;
 use crate::machine::Parked;
 use crate::machine::Source;
+use crate::migrate::driver;
+use crate::migrate::driver::Unrecorded;
 use crate::migrate::phases::Phases;
 use crate::migrate::source::roll_back;
 use crate::migrate::source::Peer;
@@ -66,10 +68,6 @@ fn wait_for_postcopy(
 impl SourceRun<'_> {
     /// Commits and runs the remaining phases. Returns the time at which the process resumed on the destination, if
     /// known.
-    ///
-    /// The module is told before the journal is written. A commit in the journal alone would leave a process that thaws
-    /// when its agent dies, while the destination may run it too. In the other order, the next agent thaws a committed
-    /// session that has no journal entry.
     pub(crate) fn decide(
         &mut self,
         source: Box<dyn Source>,
@@ -86,15 +84,13 @@ impl SourceRun<'_> {
             let Some(source) = source.take() else {
                 return Err(Failure::new(FailureCode::SystemError, "no process"));
             };
-            let copy = parked.insert(source.commit()?);
-            if let Err(error) = agent.journal.write(migration, entry.clone()) {
-                // A broken journal may or may not hold the commit, so the copy must stay frozen.
-                if !agent.journal.is_broken() {
-                    copy.thaw()?;
-                    parked = None;
-                }
-                return Err(error.into());
-            }
+            driver::commit(source, &mut parked, || {
+                let written = agent.journal.write(migration, entry.clone());
+                written.map_err(|error| Unrecorded {
+                    failure: error.into(),
+                    may_exist: agent.journal.is_broken(),
+                })
+            })?;
             decided = true;
             Ok(())
         });

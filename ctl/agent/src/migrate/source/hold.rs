@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Freezes and captures the processes, retrying until they are in a migratable state.
+//! The freeze of a migration: its checks, and the limit of the downtime.
 
 use crate::cluster::unattended;
 use crate::machine::Captured;
 use crate::machine::Source;
+use crate::migrate::driver::Freeze;
+use crate::migrate::driver::Held;
 use crate::migrate::source::admit::refusal;
 use crate::migrate::source::SourceRun;
 use crate::peer;
@@ -21,26 +23,6 @@ use std::sync::mpsc::RecvTimeoutError;
 use std::sync::mpsc::Sender;
 use std::thread;
 use std::time::Duration;
-
-/// Freeze attempts for processes that passed the survey but are caught in a transient unmigratable state, such as
-/// reading a procfs file or having an exiting child.
-const ATTEMPTS: u32 = 5;
-/// How long they run after the first attempt. The pause doubles each time.
-const PAUSE: Duration = Duration::from_millis(10);
-
-/// Returns the pause before each further attempt.
-pub(crate) fn pauses() -> impl Iterator<Item = Duration> {
-    (0..ATTEMPTS - 1).map(|number| PAUSE * (1 << number))
-}
-
-/// Frozen and captured processes.
-pub(crate) struct Held {
-    pub(crate) captured: Captured,
-    /// When they were frozen, in nanoseconds of `CLOCK_REALTIME`.
-    pub(crate) frozen_at: i64,
-    /// The deadline for the commit, if the user has limited the downtime.
-    pub(crate) limit: Option<Limit>,
-}
 
 /// Cancels the migration when the downtime limit is near, unless dropped before.
 #[derive(Debug)]
@@ -113,66 +95,33 @@ impl SourceRun<'_> {
         source: &mut dyn Source,
         facts: &[u8],
         notes: &[ObstacleReport],
-    ) -> Result<Held, Failure> {
-        let mut pauses = pauses();
-        loop {
-            let frozen_at = peer::realtime_ns();
-            let limit = self.downtime();
-            let limit = limit.map(|downtime| Limit::new(self.cancel, downtime));
-            let limit = limit.transpose()?;
-            self.freeze(source)?;
-            let pause = match self.capture(source, facts, notes) {
-                Ok(captured) => {
-                    return Ok(Held {
-                        captured,
-                        frozen_at,
-                        limit,
-                    })
-                }
-                Err(failure) if failure.code == FailureCode::NotMovable => {
-                    pauses.next().ok_or(failure)?
-                }
-                Err(failure) => return Err(failure),
-            };
-            drop(limit);
-            source.thaw()?;
-            thread::sleep(pause);
-        }
-    }
-
-    fn freeze(&mut self, source: &mut dyn Source) -> Result<(), Failure> {
-        let (deadline, cancel) = (self.freeze_deadline(), self.cancel);
-        self.phases.run(Phase::Freeze, |_| {
-            let frozen = source.freeze(deadline);
-            frozen.map_err(|failure| cancel.check().err().unwrap_or(failure))
-        })
-    }
-
-    fn capture(
-        &mut self,
-        source: &mut dyn Source,
-        facts: &[u8],
-        notes: &[ObstacleReport],
-    ) -> Result<Captured, Failure> {
-        let (machine, least) = (&self.agent.machine, self.strategy.leaves_behind);
-        let user = self.request.user.as_ref();
-        self.phases.run(Phase::Capture, |_| {
-            let captured = source.capture(least)?;
-            // Their state may have changed between the survey and the freeze.
-            let mut obstacles = machine.admit(&captured.records)?;
-            obstacles.extend(machine.fit(facts, &captured.records)?);
+    ) -> Result<Held<Option<Limit>>, Failure> {
+        let (machine, user) = (&self.agent.machine, self.request.user.as_ref());
+        let judge = |records: &[u8]| {
+            let mut obstacles = machine.admit(records)?;
+            obstacles.extend(machine.fit(facts, records)?);
             if let Some(user) = user {
-                obstacles.extend(user.judge(&captured.records)?);
+                obstacles.extend(user.judge(records)?);
             }
             if self.options.is_unattended {
                 // They say what is served from the home node.
                 obstacles.extend_from_slice(notes);
                 unattended::tighten(&mut obstacles);
             }
-            if obstacles.iter().any(ObstacleReport::refuses) {
-                return Err(refusal(obstacles));
+            match obstacles.iter().any(ObstacleReport::refuses) {
+                true => Err(refusal(obstacles)),
+                false => Ok(()),
             }
-            Ok(captured)
+        };
+        let (cancel, downtime) = (self.cancel, self.downtime());
+        let freeze = Freeze {
+            deadline: self.freeze_deadline(),
+            cancel,
+            leaves_behind: self.strategy.leaves_behind,
+            judge: &judge,
+        };
+        freeze.run(source, &mut self.phases, || {
+            downtime.map(|own| Limit::new(cancel, own)).transpose()
         })
     }
 }

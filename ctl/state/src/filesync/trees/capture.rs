@@ -46,9 +46,9 @@ pub(crate) fn list(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureErro
     let open: HashSet<Vec<u8>> = inodes.iter().map(|(_, path)| path.clone()).collect();
     // The path under which each inode is offered.
     let mut inodes: HashMap<(u64, u64), Vec<u8>> = inodes.into_iter().collect();
-    let (mut known, mut count) = (HashSet::new(), 0);
+    let (mut known, mut count, owner) = (HashSet::new(), 0, tree.owner_of_copies());
     for root in tree.copied.roots.clone() {
-        let entered = walk(&root.path, &known, |entry| {
+        let entered = walk(&root.path, &known, owner.as_ref(), |entry| {
             count += 1;
             if count > MAX_ENTRIES {
                 return Err(io::Error::other("it has grown over the limit"));

@@ -16,6 +16,7 @@ use pmig_wire::contents::CONTENTS_YIELDS;
 use pmig_wire::copy::CopiedNode;
 use pmig_wire::copy::CopiedRoot;
 use pmig_wire::copy::ROOT_OPTIONAL;
+use pmig_wire::copy::ROOT_SHARED;
 use pmig_wire::record::DecodeError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -27,12 +28,13 @@ pub(crate) fn take(trees: &mut CopiedTrees, record: &Record<'_>) -> Result<(), I
     let kind = record.kind;
     if kind == Kind::CopiedRoot {
         let (root, path) = parse::<CopiedRoot>(record)?;
-        if root.flags.get() & !ROOT_OPTIONAL != 0 {
+        if root.flags.get() & !(ROOT_OPTIONAL | ROOT_SHARED) != 0 {
             return invalid(kind, 0, "unknown flags");
         }
         let root = Root {
             path: path.to_vec(),
-            is_optional: root.flags.get() != 0,
+            is_optional: root.flags.get() & ROOT_OPTIONAL != 0,
+            is_shared: root.flags.get() & ROOT_SHARED != 0,
         };
         return push(&mut trees.roots, kind, MAX_ROOTS, root);
     }
@@ -51,7 +53,7 @@ pub(crate) fn take(trees: &mut CopiedTrees, record: &Record<'_>) -> Result<(), I
 pub(crate) fn encode(trees: &CopiedTrees, out: &mut Buffer) {
     for root in &trees.roots {
         let flags = if root.is_optional { ROOT_OPTIONAL } else { 0 };
-        let flags = flags.into();
+        let flags = (flags | if root.is_shared { ROOT_SHARED } else { 0 }).into();
         out.record(&CopiedRoot { flags }, &root.path);
     }
     for one in &trees.nodes {

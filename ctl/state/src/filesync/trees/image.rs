@@ -5,6 +5,8 @@ use crate::filesync::image::StaleCopy;
 use crate::image::file::OpenFile;
 use crate::image::paths::is_below;
 use crate::image::tree::Tree;
+use pmig_sys::credentials::FileCredentials;
+use pmig_sys::credentials::Privileges;
 use pmig_sys::file::Status;
 use pmig_sys::procfs;
 use pmig_wire::copy::CopiedNode;
@@ -28,6 +30,10 @@ pub struct CopiedTrees {
     pub handles: Handles,
     /// On the source: they go into a checkpoint, which has all files that are open for writing too, and no other checkpoint.
     pub is_checkpoint: bool,
+    /// On the source: whether an unprivileged user has asked, who gets only his own files.
+    pub is_unprivileged: bool,
+    /// On the source: the scratch directories of the mount namespace, if that is not saved with them.
+    pub inherited_mounts: Option<Vec<Vec<u8>>>,
 }
 
 /// The top directory of a copied tree.
@@ -37,6 +43,8 @@ pub struct Root {
     pub path: Vec<u8>,
     /// Whether the user has not named it.
     pub is_optional: bool,
+    /// Whether it is on a network file system, which only a checkpoint copies.
+    pub is_shared: bool,
 }
 
 /// A directory, symlink or further hard link in a copied tree.
@@ -102,6 +110,15 @@ impl CopiedTrees {
 }
 
 impl Tree {
+    /// Returns the unprivileged user whose files alone are copied.
+    pub(super) fn owner_of_copies(&self) -> Option<FileCredentials> {
+        let user = self
+            .copied
+            .is_unprivileged
+            .then(|| self.file_credentials().unwrap_or_default());
+        user.map(|own| own.with(Privileges::None))
+    }
+
     /// Returns whether `of` is a file of a copied tree that no process has open.
     pub(crate) fn is_closed_in_copied_tree(&self, of: &OpenFile) -> bool {
         of.has(open::FOLLOWS) && self.copied.contains(&of.path) && !self.is_private(&of.path)

@@ -243,6 +243,16 @@ impl<'a> TreePlan<'a> {
         let name = CString::new(nearest).unwrap_or_default();
         if symlinks::is_foreign(nearest, true) {
             self.conflict(path, &destination::FILE_PERMISSION, symlinks::FOREIGN);
+        } else if self
+            .tree
+            .copied
+            .root_of(path)
+            .is_some_and(|root| root.is_shared)
+        {
+            // Its mount may be missing.
+            if nearest != path {
+                self.keep(path, &destination::FILE_MISSING, "");
+            }
         } else if is_elsewhere(&name) {
             // The source may be the file server.
             self.keep(path, &source::DIRECTORY_SHARED, "");

@@ -5,6 +5,7 @@ use crate::compat::facts::HostFacts;
 use crate::filesync::manifest::is_elsewhere;
 use crate::filesync::manifest::is_on_tmpfs;
 use crate::filesync::stale_copies::restore::try_stale_copies_of;
+use crate::filesync::temporary_directories;
 use crate::filesync::trees::codec::MAX_ROOTS;
 use crate::filesync::trees::image::Root;
 use crate::filesync::trees::walk::walk;
@@ -19,6 +20,7 @@ use pmig_core::obstacle::source;
 use pmig_proto::HomeMode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
+use pmig_sys::credentials;
 use pmig_sys::procfs;
 use pmig_wire::copy::REMNANT_ROOT;
 use pmig_wire::file::open;
@@ -96,6 +98,8 @@ pub(crate) enum Origin {
     Earlier,
     /// A working directory, under `--copy-files` or on tmpfs.
     Working,
+    /// A temporary directory of a checkpoint's processes, which a reboot would take.
+    Temporary,
 }
 
 /// Chooses the roots of `tree.copied`. Returns the notes and refusals. `copies_files` stands for `--copy-files`.
@@ -112,7 +116,7 @@ pub fn select(tree: &mut Tree, copies_files: bool, options: &MigrateOptions) -> 
         found: Vec::new(),
     };
     for path in &options.copy_dirs {
-        match resolve(path) {
+        match credentials::act(tree.owner_of_copies().as_ref(), || resolve(path)) {
             Ok(path) => selection.consider(&path, Origin::Named),
             Err(error) => {
                 let text = format!("{} ({error})", path.display());
@@ -149,6 +153,19 @@ pub fn select(tree: &mut Tree, copies_files: bool, options: &MigrateOptions) -> 
         } else if path != b"/" && selection.is_left_behind(path) {
             let note = Found::new(&source::DIRECTORY_STAYS, path_of(path).display());
             selection.found.push(note);
+        }
+    }
+    if tree.copied.is_checkpoint {
+        match temporary_directories::find(tree) {
+            Ok(all) => all
+                .iter()
+                .for_each(|path| selection.consider(path, Origin::Temporary)),
+            Err(error) => {
+                let text = format!("a temporary directory ({error})");
+                selection
+                    .found
+                    .push(Found::new(&source::COPY_DIR_REFUSED, text));
+            }
         }
     }
     let Selection { roots, found, .. } = selection;
@@ -188,7 +205,12 @@ impl Selection<'_> {
 
     fn consider(&mut self, path: &[u8], origin: Origin) {
         let name = path_of(path).display();
-        if !self.is_left_behind(path) {
+        // A checkpoint keeps files from changing, and not only from being missed.
+        let is_saved = self.tree.copied.is_checkpoint
+            && origin != Origin::Temporary
+            && !self.covered.contains(path)
+            && is_shared(path);
+        if !self.is_left_behind(path) && !is_saved {
             if origin == Origin::Named && is_shared(path) {
                 self.found.push(Found::new(&source::DIRECTORY_SHARED, name));
             }
@@ -232,7 +254,7 @@ impl Selection<'_> {
     /// Measures a tree, and selects it if it is within the limit.
     fn add(&mut self, root: &[u8], origin: Origin) -> io::Result<()> {
         let (total, limit) = match origin {
-            Origin::Working => (&mut self.working, WORKING_LIMIT),
+            Origin::Working | Origin::Temporary => (&mut self.working, WORKING_LIMIT),
             _ => (&mut self.named, NAMED_LIMIT),
         };
         let open = self.tree.files.iter().filter(|of| of.can_be_offered());
@@ -240,39 +262,45 @@ impl Selection<'_> {
         let recreated = self.tree.made_paths();
         let (mut counted, mut files, mut bytes) = (*total, 0usize, 0u64);
         let mut skipped = Vec::new();
-        let directories = walk(root, &self.covered, |entry| {
-            let path = entry.path.as_slice();
-            counted.entries += 1;
-            match entry.skipped {
-                Some(_) if recreated.contains(path) || skipped.len() >= MAX_SKIPPED => {}
-                Some(reason) => skipped.push(format!("{} ({reason})", path_of(path).display())),
-                None if self.tree.copied.omits(path, &entry.status) => {}
-                None if entry.status.kind() == libc::S_IFREG => {
-                    // Holes are not sent.
-                    let data = entry.status.size.min(entry.status.allocated);
-                    files += 1;
-                    bytes = bytes.saturating_add(data);
-                    // Open files are copied in any case.
-                    if !open.contains(path) {
-                        counted.bytes = counted.bytes.saturating_add(data);
+        let directories = walk(
+            root,
+            &self.covered,
+            self.tree.owner_of_copies().as_ref(),
+            |entry| {
+                let path = entry.path.as_slice();
+                counted.entries += 1;
+                match entry.skipped {
+                    Some(_) if recreated.contains(path) || skipped.len() >= MAX_SKIPPED => {}
+                    Some(reason) => skipped.push(format!("{} ({reason})", path_of(path).display())),
+                    None if self.tree.copied.omits(path, &entry.status) => {}
+                    None if entry.status.kind() == libc::S_IFREG => {
+                        // Holes are not sent.
+                        let data = entry.status.size.min(entry.status.allocated);
+                        files += 1;
+                        bytes = bytes.saturating_add(data);
+                        // Open files are copied in any case.
+                        if !open.contains(path) {
+                            counted.bytes = counted.bytes.saturating_add(data);
+                        }
                     }
+                    None => {}
                 }
-                None => {}
-            }
-            match counted.entries > limit.entries || counted.bytes > limit.bytes {
-                true => Err(io::Error::other(format!(
-                    "over the limit of {} entries or {} GiB",
-                    limit.entries,
-                    limit.bytes >> 30
-                ))),
-                false => Ok(()),
-            }
-        })?;
+                match counted.entries > limit.entries || counted.bytes > limit.bytes {
+                    true => Err(io::Error::other(format!(
+                        "over the limit of {} entries or {} GiB",
+                        limit.entries,
+                        limit.bytes >> 30
+                    ))),
+                    false => Ok(()),
+                }
+            },
+        )?;
         *total = counted;
         self.covered.extend(directories);
         self.roots.push(Root {
             path: root.to_vec(),
             is_optional: origin != Origin::Named,
+            is_shared: is_shared(root),
         });
         let plural = if files == 1 { "" } else { "s" };
         let name = path_of(root).display();

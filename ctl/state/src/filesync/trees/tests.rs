@@ -23,6 +23,7 @@ fn captured() -> Tree {
     tree.copied.roots.push(Root {
         path: root.path().as_os_str().as_bytes().to_vec(),
         is_optional: true,
+        is_shared: false,
     });
     capture::list(&mut tree, CaptureMode::Running).expect("listed");
     tree

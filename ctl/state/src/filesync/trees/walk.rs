@@ -8,6 +8,8 @@ use nix::errno::Errno;
 use nix::fcntl::openat;
 use nix::fcntl::OFlag;
 use nix::sys::stat::Mode;
+use pmig_sys::credentials;
+use pmig_sys::credentials::FileCredentials;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::procfs;
@@ -35,12 +37,19 @@ pub(super) struct Entry {
 }
 
 /// Calls `visit` for `root` and all below it, parents first, except for the directories in `known`. Returns the
-/// directories that it has entered. What disappears meanwhile is left out.
+/// directories that it has entered. What disappears meanwhile is left out. With an `owner`, it skips what is not his.
 pub(super) fn walk(
     root: &[u8],
     known: &HashSet<Vec<u8>>,
+    owner: Option<&FileCredentials>,
     mut visit: impl FnMut(Entry) -> io::Result<()>,
 ) -> io::Result<Vec<Vec<u8>>> {
+    let _user = credentials::assume(owner)?;
+    let is_foreign = |status: &Status| {
+        owner.is_some_and(|own| {
+            status.uid != own.uid || status.gid != own.gid && !own.groups.contains(&status.gid)
+        })
+    };
     let mut entered = Vec::new();
     let first = match Parent::of(root) {
         Err(error) if error.kind() == ErrorKind::NotFound => None,
@@ -77,6 +86,9 @@ pub(super) fn walk(
         if !name.as_bytes().starts_with(b".pmig-") {
             let path = [path.as_slice(), b"/", name.as_bytes()].concat();
             next = open(directory.as_fd(), name.as_bytes(), path, false)?;
+            if let Some(entry) = next.as_mut().filter(|entry| is_foreign(&entry.status)) {
+                entry.skipped = Some("it has another owner or group");
+            }
         }
     }
 }

@@ -9,21 +9,27 @@
 //! dies, together with a log of the process's mapping changes, from which the next agent resumes
 //! ([`PostcopyReceiver::recover`]).
 
-use crate::memory::postcopy::missing_pages::MissingPages;
-use crate::memory::postcopy::page_map::MissingRanges;
-use crate::memory::postcopy::replay;
-use crate::memory::postcopy::request::set_realtime;
-use crate::memory::postcopy::state::DEPTH;
-use crate::memory::postcopy::state::RETRY_DELAY;
-use pmig_sys::userfaultfd;
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::fmt;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
+use std::sync::Arc;
+use std::sync::Condvar;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::OnceLock;
+use std::sync::PoisonError;
+use std::thread;
+use std::thread::JoinHandle;
+use std::time::Duration;
 use std::time::Instant;
 
-use crate::memory::postcopy::request::PageClient;
-use crate::memory::postcopy::state::Chunk;
-use crate::memory::postcopy::state::State;
-use crate::memory::precopy::receive::PrecopiedPages;
 use nix::poll::poll;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
@@ -33,22 +39,18 @@ use nix::sys::eventfd::EventFd;
 use pmig_net::transport::Connection;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
-use std::borrow::Cow;
-use std::collections::BTreeSet;
-use std::fmt;
-use std::fs::File;
-use std::io;
-use std::ops::Range;
-use std::os::fd::AsFd;
-use std::os::fd::OwnedFd;
-use std::sync::Arc;
-use std::sync::Condvar;
-use std::sync::Mutex;
-use std::sync::MutexGuard;
-use std::sync::PoisonError;
-use std::thread;
-use std::thread::JoinHandle;
-use std::time::Duration;
+use pmig_sys::userfaultfd;
+
+use crate::memory::postcopy::missing_pages::MissingPages;
+use crate::memory::postcopy::page_map::MissingRanges;
+use crate::memory::postcopy::replay;
+use crate::memory::postcopy::request::set_realtime;
+use crate::memory::postcopy::request::PageClient;
+use crate::memory::postcopy::state::Chunk;
+use crate::memory::postcopy::state::State;
+use crate::memory::postcopy::state::DEPTH;
+use crate::memory::postcopy::state::RETRY_DELAY;
+use crate::memory::precopy::receive::PrecopiedPages;
 
 /// Number of connections that a supplier needs: one for page faults, one for the background copy.
 pub const POSTCOPY_CONNECTIONS: usize = 2;
@@ -58,6 +60,12 @@ const SLICE: u64 = 32 << 10;
 const IDLE: Duration = Duration::from_millis(200);
 /// Timeout for a reply from the source.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pauses before stored pages are read again.
+const READ_PAUSES: [Duration; 3] = [
+    Duration::from_millis(100),
+    Duration::from_secs(1),
+    Duration::from_secs(9),
+];
 /// Attempts to install pages before they are fetched again. A program that constantly changes its mappings would
 /// otherwise wait for the same pages to be fetched over and over.
 const MAX_INSTALL_TRIES: usize = 1000;
@@ -74,6 +82,8 @@ struct Shared {
     store: Arc<PrecopiedPages>,
     /// For how many microseconds at least one page fault has been pending.
     waited: AtomicU64,
+    /// Why pages have been poisoned.
+    loss: OnceLock<String>,
 }
 
 impl Shared {
@@ -102,13 +112,18 @@ impl Shared {
         }
         let mut is_done = true;
         for one in chunks {
-            let bytes = match (one.piece.is_here, client.as_mut()) {
-                (true, _) => Cow::from(self.store.read(one.source_pid, &one.source())?),
-                (false, Some(client)) => client.read_reply(&one.source())?.into(),
-                (false, None) => return Err(io::ErrorKind::NotConnected.into()),
+            let stored = one.piece.is_here.then(|| self.read_stored(one));
+            let is_lost = stored.as_ref().is_some_and(Option::is_none);
+            let bytes = match (stored, client.as_mut()) {
+                (Some(bytes), _) => bytes.unwrap_or_else(|| {
+                    vec![0; (one.source().end - one.source().start) as usize].into()
+                }),
+                (None, Some(client)) => client.read_reply(&one.source())?.into(),
+                (None, None) => return Err(io::ErrorKind::NotConnected.into()),
             };
             let mut slices = one.slices(SLICE).zip(bytes.chunks(SLICE as usize));
-            let is_installed = slices.all(|(slice, bytes)| self.install(&slice, bytes, tries));
+            let is_installed =
+                slices.all(|(slice, bytes)| self.install(&slice, (bytes, is_lost), tries));
             if is_installed && one.piece.is_here && self.state().can_free(one) {
                 self.store.free(one.source_pid, &one.source());
             }
@@ -117,12 +132,34 @@ impl Shared {
         Ok(is_done)
     }
 
-    fn install(&self, chunk: &Chunk, bytes: &[u8], tries: usize) -> bool {
+    /// Returns `None` if the pages cannot be read, even after some time.
+    fn read_stored(&self, chunk: &Chunk) -> Option<Cow<'_, [u8]>> {
+        let mut pauses = READ_PAUSES
+            .into_iter()
+            .filter(|_| self.loss.get().is_none());
+        loop {
+            match (
+                self.store.read(chunk.source_pid, &chunk.source()),
+                pauses.next(),
+            ) {
+                (Ok(bytes), _) => return Some(bytes.into()),
+                (Err(_), Some(pause)) => thread::sleep(pause),
+                (Err(error), None) => {
+                    if self.loss.set(error.to_string()).is_ok() {
+                        tracing::error!(%error, "cannot read stored pages; an access to them raises SIGBUS");
+                    }
+                    return None;
+                }
+            }
+        }
+    }
+
+    fn install(&self, chunk: &Chunk, (bytes, are_lost): (&[u8], bool), tries: usize) -> bool {
         (0..tries).any(|number| {
             if number > 0 {
                 thread::sleep(RETRY_DELAY);
             }
-            self.state().deliver(chunk, bytes)
+            self.state().deliver(chunk, bytes, are_lost)
         })
     }
 
@@ -132,8 +169,6 @@ impl Shared {
         fetched.unwrap_or_else(|error| {
             if client.take().is_some() {
                 tracing::warn!(%error, "post-copy connection lost; page faults block until the source reconnects");
-            } else {
-                tracing::error!(%error, "cannot read pre-copied pages");
             }
             false
         })
@@ -245,6 +280,7 @@ impl PostcopyReceiver {
             wakeup: EventFd::from_flags(EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC)?,
             store,
             waited: AtomicU64::new(0),
+            loss: OnceLock::new(),
         });
         let start = |name: &str, work: fn(&Shared)| {
             let shared = shared.clone();
@@ -327,6 +363,10 @@ impl PostcopyTransfer for PostcopyReceiver {
         self.shared.state().missing()
     }
 
+    fn loss(&self) -> Option<&str> {
+        self.shared.loss.get().map(String::as_str)
+    }
+
     fn page_wait(&self) -> Duration {
         Duration::from_micros(self.shared.waited.load(Ordering::Relaxed))
     }
@@ -353,6 +393,11 @@ pub trait PostcopyTransfer: Send + Sync + fmt::Debug {
     fn wait(&self, limit: Duration) -> bool;
     /// Returns the number of bytes still missing.
     fn missing(&self) -> u64;
+    /// Returns why pages could not be read, if any are lost.
+    fn loss(&self) -> Option<&str> {
+        None
+    }
+
     /// Returns for how long at least one thread has waited for a page.
     fn page_wait(&self) -> Duration {
         Duration::ZERO

@@ -102,13 +102,19 @@ impl AddressSpace {
         userfaultfd::is_orphan(self.supply.as_fd())
     }
 
-    /// Installs whole pages where none are mapped yet.
-    fn put(&mut self, start: u64, bytes: &[u8]) -> Result<(), InstallError> {
+    /// Installs whole pages where none are mapped yet. If they are lost, as many are poisoned instead.
+    fn put(&mut self, start: u64, bytes: &[u8], are_lost: bool) -> Result<(), InstallError> {
         let page = PAGE_SIZE as usize;
         let (mut rest, mut address, mut most) = (bytes, start, bytes.len());
         while !rest.is_empty() {
             let part = rest.get(..most.min(rest.len())).unwrap_or(rest);
-            let copied = userfaultfd::copy(self.supply.as_fd(), address, part);
+            let copied = match are_lost {
+                true => userfaultfd::poison(
+                    self.supply.as_fd(),
+                    &(address..address + part.len() as u64),
+                ),
+                false => userfaultfd::copy(self.supply.as_fd(), address, part),
+            };
             let done = match copied.map_err(|error| error.raw_os_error()) {
                 Ok(0) => return Err(InstallError::Busy),
                 Ok(done) => done as usize,
@@ -359,7 +365,7 @@ impl State {
     }
 
     /// Installs the parts of `chunk` that are still missing, from `bytes`. Returns false if it must be retried.
-    pub(crate) fn deliver(&mut self, chunk: &Chunk, bytes: &[u8]) -> bool {
+    pub(crate) fn deliver(&mut self, chunk: &Chunk, bytes: &[u8], are_lost: bool) -> bool {
         let Some(memory) = self.memories.get_mut(chunk.memory) else {
             return true;
         };
@@ -371,7 +377,7 @@ impl State {
             }
             let end = piece.end.saturating_sub(chunk.start);
             let part = bytes.get(offset as usize..end as usize).unwrap_or_default();
-            match memory.put(start, part) {
+            match memory.put(start, part, are_lost) {
                 Ok(()) => {}
                 Err(InstallError::Busy) => return false,
                 Err(InstallError::Gone) => {

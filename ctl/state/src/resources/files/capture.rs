@@ -24,6 +24,7 @@ use std::io::ErrorKind;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::OpenOptionsExt;
 
 /// Kinds of files whose state is on storage.
 const SETTLED: [FileKind; 3] = [FileKind::Regular, FileKind::Directory, FileKind::Path];
@@ -100,6 +101,16 @@ pub(crate) fn name_temporary(tree: &mut Tree) {
     }
 }
 
+/// Gives a checkpoint its own position in the files that other processes share. They are gone when it is restored.
+pub(crate) fn part_positions(tree: &mut Tree) {
+    let is_parted = |of: &&mut OpenFile| {
+        of.kind() == FileKind::Regular
+            && of.file.flags.get() & (open::LOCKED | open::OWNER | open::ASYNC) == 0
+    };
+    let all = tree.files.iter_mut().filter(|_| tree.copied.is_checkpoint);
+    all.filter(is_parted).for_each(|of| of.file.outside.set(0));
+}
+
 /// Returns whether the file has a path that resolves to it.
 fn is_named(of: &OpenFile, status: &Status) -> bool {
     !of.path.is_empty() && status.links != 0 && path_resolves_to(of, status) == Some(true)
@@ -157,7 +168,17 @@ fn reach(
     let Some(path) = link(tree, uses, places, of) else {
         return Ok(None);
     };
-    match File::open(names::unescape_path(&path)) {
+    // A program or a working directory need not be readable.
+    let flags = if is_written(uses, of) {
+        0
+    } else {
+        libc::O_PATH
+    };
+    match File::options()
+        .read(true)
+        .custom_flags(flags)
+        .open(names::unescape_path(&path))
+    {
         Ok(file) => Ok(Some(file.into())),
         Err(source) => {
             let what = format!("open {} through {path}", of.display());

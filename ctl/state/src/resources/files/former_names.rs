@@ -21,7 +21,7 @@ pub(crate) fn reopen(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         let (Some(of), Some(number), Some((parent, name))) = found else {
             continue;
         };
-        let Ok(parent) = ghost_files::nodes::directory(restorer, parent) else {
+        let Ok(parent) = ghost_files::nodes::directory(restorer, of, parent) else {
             continue;
         };
         if let Some(link) = through_link(restorer, of, number, (parent, name))? {

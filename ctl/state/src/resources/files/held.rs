@@ -79,6 +79,11 @@ impl HeldFile {
         CString::new(self.link()).unwrap_or_default()
     }
 
+    /// Opens it for reading. [`Self::reopen`] takes its owner or root.
+    pub(crate) fn read(&self) -> io::Result<File> {
+        open(Path::new(&self.link()), libc::O_NONBLOCK)
+    }
+
     /// Opens it for reading, without updating its atime.
     pub(crate) fn reopen(&self) -> io::Result<File> {
         open(Path::new(&self.link()), libc::O_NOATIME | libc::O_NONBLOCK)

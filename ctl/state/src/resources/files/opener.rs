@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The flags and credentials with which files are reopened.
 
+use crate::authz::user::User;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
@@ -11,6 +12,9 @@ use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::Argument;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use pmig_sys::credentials::CredentialsGuard;
+use pmig_sys::credentials::FileCredentials;
+use pmig_sys::credentials::Privileges;
 use pmig_wire::file::open;
 use std::io;
 
@@ -108,15 +112,47 @@ impl Opener {
     }
 }
 
-/// Runs file operations in the agent: as the unprivileged user if the tree has one, otherwise as root.
-pub(crate) fn act<T: Send>(
-    tree: &Tree,
-    work: impl FnOnce() -> io::Result<T> + Send,
-) -> io::Result<T> {
-    match &tree.guest {
-        Some(user) => user.act(work),
-        None => work(),
+impl Tree {
+    /// Returns the credentials of the first process that is not root's, with root's privileges.
+    pub fn file_credentials(&self) -> Option<FileCredentials> {
+        let all = self
+            .processes
+            .iter()
+            .filter(|_| self.user_namespace.is_none());
+        let mut all = all.filter_map(|image| image.threads.first()?.credentials.as_ref());
+        let own = all.find(|own| own.credentials.fsuid.get() != 0)?;
+        Some(FileCredentials {
+            uid: own.credentials.fsuid.get(),
+            gid: own.credentials.fsgid.get(),
+            groups: own.groups.clone(),
+            privileges: Privileges::All,
+        })
     }
+
+    /// Has the calling thread inspect files with those.
+    pub fn assume_user(&self) -> io::Result<CredentialsGuard> {
+        pmig_sys::credentials::assume(self.file_credentials().as_ref())
+    }
+
+    /// Returns the credentials with which files are changed: for an unprivileged user only his own.
+    pub(crate) fn writer_credentials(&self) -> Option<FileCredentials> {
+        let guest = self.guest.as_ref().map(User::file_credentials);
+        guest.or_else(|| self.file_credentials())
+    }
+
+    /// Has the calling thread fill files, within the disk quota of an unprivileged user.
+    pub(crate) fn assume_filler(&self) -> io::Result<CredentialsGuard> {
+        let guest = self
+            .guest
+            .as_ref()
+            .map(|user| user.file_credentials().with(Privileges::WithinQuota));
+        pmig_sys::credentials::assume(guest.or_else(|| self.file_credentials()).as_ref())
+    }
+}
+
+/// Runs file operations in the agent, with [`Tree::writer_credentials`].
+pub(crate) fn act<T>(tree: &Tree, work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    pmig_sys::credentials::act(tree.writer_credentials().as_ref(), work)
 }
 
 /// Returns the flags that only `open` sets.

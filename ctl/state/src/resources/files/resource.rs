@@ -97,6 +97,7 @@ impl Resource for FilesResource {
                     files::capture::find_names(tree)?;
                 }
                 files::capture::name_temporary(tree);
+                files::capture::part_positions(tree);
                 hard_links::describe(tree)
             }
             CaptureStage::FileMetadata => {

@@ -11,6 +11,7 @@ use crate::image::file::OpenFile;
 use crate::image::paths::path_of;
 use crate::image::tree::Tree;
 use crate::resources::files::held;
+use crate::resources::fsnotify::image::DELETED;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::procfs;
@@ -26,6 +27,7 @@ use std::fs;
 use std::fs::File;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
@@ -158,11 +160,44 @@ impl Search {
         is_same.then(|| (path, status.kind()))
     }
 
-    fn by_handle(&mut self, watch: &Target) -> Option<Vec<u8>> {
+    /// Like [`Self::find`], for a file that is known to be deleted. See [`DELETED`].
+    pub(crate) fn deleted(&mut self, tree: &Tree, watch: &Target) -> Option<(Vec<u8>, u32)> {
+        let uses = tree.uses();
+        let is_it = |of: &&OpenFile| {
+            (of.file.device.get(), of.file.inode.get()) == (watch.device, watch.inode)
+        };
+        let id = match tree
+            .files
+            .iter()
+            .filter(is_it)
+            .find(|of| !uses.descriptors(of.id()).is_empty())
+        {
+            Some(of) => of.is_deleted().then(|| of.id())?,
+            None => match self
+                .open(watch)?
+                .and_then(|found| file::status_of(found.as_fd()))
+            {
+                Ok(status) => (status.links == 0).then_some(0)?,
+                Err(error) => (error.raw_os_error() == Some(libc::ESTALE)).then_some(0)?,
+            },
+        };
+        Some((
+            format!("{DELETED}{id}/{}", watch.inode).into_bytes(),
+            libc::S_IFREG,
+        ))
+    }
+
+    fn open(&mut self, watch: &Target) -> Option<std::io::Result<OwnedFd>> {
         let (kind, bytes) = watch.handle.as_ref()?;
-        let device = watch.device;
-        let mount = self.mounts.entry(device).or_insert_with(|| mount(device));
-        let found = file::open_by_handle(mount.as_ref()?.as_fd(), *kind, bytes).ok()?;
+        let mount = self
+            .mounts
+            .entry(watch.device)
+            .or_insert_with(|| mount(watch.device));
+        Some(file::open_by_handle(mount.as_ref()?.as_fd(), *kind, bytes))
+    }
+
+    fn by_handle(&mut self, watch: &Target) -> Option<Vec<u8>> {
+        let (device, found) = (watch.device, self.open(watch)?.ok()?);
         let link = fs::read_link(procfs::path::own_fd(found.as_raw_fd())).ok()?;
         let path = link.as_os_str().as_bytes().to_vec();
         // For an unlinked inode or a disconnected dentry, the link is not a usable path.

@@ -21,3 +21,16 @@ pub struct Mark {
     /// The marked path as seen from the initial root.
     pub path: Vec<u8>,
 }
+
+/// Begins the path of a watch on a deleted file, which goes on with `ID/INODE`. The ID is that of its open file, or 0 if
+/// only other processes have it open.
+pub(crate) const DELETED: &str = "//deleted/";
+
+/// Returns that ID, if the path is of this kind.
+pub(crate) fn deleted_file(path: &[u8]) -> Option<u32> {
+    let (id, _) = std::str::from_utf8(path)
+        .ok()?
+        .strip_prefix(DELETED)?
+        .split_once('/')?;
+    id.parse().ok()
+}

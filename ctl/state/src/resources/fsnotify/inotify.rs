@@ -27,7 +27,10 @@ pub(crate) fn describe(
             waiting: of.waiting.into(),
         });
         for one in of.shown {
-            let (path, mode) = search.find(tree, &one.target).unwrap_or_default();
+            let (path, mode) = search
+                .find(tree, &one.target)
+                .or_else(|| search.deleted(tree, &one.target))
+                .unwrap_or_default();
             let watch = InotifyWatch {
                 file: of.id.into(),
                 number: one.number.into(),

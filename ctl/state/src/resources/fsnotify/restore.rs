@@ -7,6 +7,7 @@ use crate::image::tree::Tree;
 use crate::resources::cgroup;
 use crate::resources::files::opener;
 use crate::resources::files::symlinks;
+use crate::resources::fsnotify::image::deleted_file;
 use crate::resources::fsnotify::image::Mark;
 use crate::resources::fsnotify::image::Watch;
 use crate::restorer::error::VesselError;
@@ -14,7 +15,9 @@ use crate::restorer::report::Report;
 use crate::restorer::vessel::Vessel;
 use pmig_core::obstacle::destination;
 use pmig_sys::file;
+use pmig_sys::memory;
 use pmig_sys::process;
+use pmig_sys::procfs;
 use pmig_wire::event::MARK_EVICTABLE;
 use pmig_wire::event::MARK_IGNORE;
 use pmig_wire::event::MARK_SURVIVES;
@@ -24,7 +27,9 @@ use std::cell::LazyCell;
 use std::collections::HashSet;
 use std::ffi::CString;
 use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
 
 /// Returns the path and file type of every watch and mark.
 fn watched(tree: &Tree) -> impl Iterator<Item = (&[u8], u32)> {
@@ -32,7 +37,9 @@ fn watched(tree: &Tree) -> impl Iterator<Item = (&[u8], u32)> {
     let watches = watches.map(|one| (one.path.as_slice(), one.watch.mode.get()));
     let marks = tree.marks.iter();
     let marks = marks.map(|one| (one.path.as_slice(), one.mark.mode.get()));
-    watches.chain(marks).filter(|(path, _)| !path.is_empty())
+    watches
+        .chain(marks)
+        .filter(|(path, _)| !path.is_empty() && deleted_file(path).is_none())
 }
 
 /// Checks that the watched files exist with the same type.
@@ -74,19 +81,23 @@ pub(crate) fn watch<'a>(
 ) -> Result<(), VesselError> {
     let uses = LazyCell::new(|| tree.uses());
     let watches = |of: &&OpenFile| matches!(of.kind(), FileKind::Inotify | FileKind::Fanotify);
-    for of in tree.files.iter().filter(watches) {
-        let first = uses.descriptors(of.id()).first();
+    let copy_of = |id| {
+        let first = uses.descriptors(id).first();
         let holder = first.ok_or(VesselError::Incomplete(Kind::Descriptor))?;
         let vessel = node(holder.place)?.through(holder.tid)?;
-        let copy = process::pidfd_getfd(vessel.pidfd(), holder.fd());
-        let copy = copy.map_err(VesselError::agent(
-            "get an inotify or fanotify fd of a vessel",
-        ))?;
+        process::pidfd_getfd(vessel.pidfd(), holder.fd())
+            .map_err(VesselError::agent("get a file descriptor of a vessel"))
+    };
+    for of in tree.files.iter().filter(watches) {
+        let copy = copy_of(of.id())?;
         match of.kind() {
-            FileKind::Inotify => instance(tree, of, copy.as_fd())?,
+            FileKind::Inotify => instance(tree, of, copy.as_fd(), &copy_of)?,
             _ => {
                 let of_group = |one: &&Mark| one.mark.file.get() == of.id();
                 let mut marks = tree.marks.iter().filter(of_group);
+                let _user = tree
+                    .assume_user()
+                    .map_err(VesselError::agent("become the user"))?;
                 marks.try_for_each(|one| mark(copy.as_fd(), one))?;
             }
         }
@@ -95,14 +106,27 @@ pub(crate) fn watch<'a>(
 }
 
 /// Adds the watches of an inotify instance.
-fn instance(tree: &Tree, of: &OpenFile, instance: BorrowedFd<'_>) -> Result<(), VesselError> {
+fn instance(
+    tree: &Tree,
+    of: &OpenFile,
+    instance: BorrowedFd<'_>,
+    copy_of: &dyn Fn(u32) -> Result<OwnedFd, VesselError>,
+) -> Result<(), VesselError> {
     let of_instance = |one: &&Watch| one.watch.file.get() == of.id();
     let mut watches: Vec<&Watch> = tree.watches.iter().filter(of_instance).collect();
     watches.sort_by_key(|one| one.watch.number.get());
-    let added = opener::act(tree, || {
-        Ok(watches.iter().try_for_each(|one| add(instance, one)))
-    });
-    added.map_err(VesselError::agent("become the user"))??;
+    for one in watches {
+        let deleted = deleted_file(&one.path).map(|id| match id {
+            // Closing it reports what the last close on the source would.
+            0 => {
+                memory::memfd(c"pmig", false).map_err(VesselError::agent("create a file to watch"))
+            }
+            _ => copy_of(id),
+        });
+        let deleted = deleted.transpose()?;
+        let added = opener::act(tree, || Ok(add(instance, one, deleted.as_ref())));
+        added.map_err(VesselError::agent("become the user"))??;
+    }
     match u32::try_from(of.file.special.get()) {
         Ok(next) if next != 0 => {
             let what = VesselError::agent("set the next watch descriptor");
@@ -134,12 +158,25 @@ fn place(kind: Kind, path: &[u8], mode: u32) -> Result<CString, VesselError> {
     }
 }
 
-fn add(instance: BorrowedFd<'_>, one: &Watch) -> Result<(), VesselError> {
+fn add(
+    instance: BorrowedFd<'_>,
+    one: &Watch,
+    deleted: Option<&OwnedFd>,
+) -> Result<(), VesselError> {
     let number = one.watch.number.get();
-    let path = place(Kind::InotifyWatch, &one.path, one.watch.mode.get())?;
+    let (path, follow) = match deleted {
+        Some(file) => (
+            CString::new(procfs::path::own_fd(file.as_raw_fd())).unwrap_or_default(),
+            0,
+        ),
+        None => (
+            place(Kind::InotifyWatch, &one.path, one.watch.mode.get())?,
+            libc::IN_DONT_FOLLOW,
+        ),
+    };
     let what = || VesselError::agent(format!("watch {}", display(&one.path)));
     file::inotify_set_next(instance, number).map_err(what())?;
-    let mask = one.watch.mask.get() | libc::IN_DONT_FOLLOW | libc::IN_MASK_CREATE;
+    let mask = one.watch.mask.get() | follow | libc::IN_MASK_CREATE;
     let given = file::inotify_watch(instance, &path, mask).map_err(what())?;
     match given == number {
         true => Ok(()),

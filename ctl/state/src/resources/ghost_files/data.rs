@@ -4,15 +4,49 @@
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::memory::shmem::receive::PrecopiedShmem;
+use crate::resources::ghost_files::nodes::proc_fd_link;
 use crate::resources::ghost_files::pieces::pieces;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
+use crate::restorer::syscall_list::args;
+use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
+use nix::sys::statfs::fstatfs;
+use nix::sys::statfs::TMPFS_MAGIC;
 use pmig_sys::process;
 use pmig_wire::file::FileKind;
 use std::collections::HashSet;
 use std::fs::File;
 use std::io::Read;
+use std::ops::Range;
+
+/// Has the restore helper allocate pages of its fd `number`. tmpfs charges them to the cgroup of the task that does.
+fn allocate_in(
+    helper: &Vessel,
+    of: &OpenFile,
+    number: u32,
+    range: Range<u64>,
+) -> Result<(), VesselError> {
+    let mut list = List::new();
+    let path = list.path(proc_fd_link(number).as_bytes());
+    let what = format!("allocate memory for {}", of.display());
+    let opened = list.call(
+        what.clone(),
+        libc::SYS_openat,
+        args![libc::AT_FDCWD, path, libc::O_WRONLY, 0],
+    );
+    if !range.is_empty() {
+        let arguments = args![
+            opened,
+            libc::FALLOC_FL_KEEP_SIZE,
+            range.start,
+            range.end - range.start
+        ];
+        list.call(what, libc::SYS_fallocate, arguments);
+    }
+    list.call("close a file", libc::SYS_close, args![opened]);
+    helper.run(&list).map(drop)
+}
 
 /// Receives the content stream to its end. Returns the number of bytes.
 pub(crate) fn receive(
@@ -35,10 +69,23 @@ pub(crate) fn receive(
         let whole = size.checked_next_multiple_of(pmig_wire::PAGE_SIZE);
         Some((File::from(copy), whole.unwrap_or(size)))
     };
+    let _user = tree
+        .assume_filler()
+        .map_err(VesselError::agent("become the user"))?;
+    let reserve = |(of, file): (&OpenFile, &File), range| {
+        let is_memory = || fstatfs(file).is_ok_and(|own| own.filesystem_type() == TMPFS_MAGIC);
+        // Closed files are not in the fdstore.
+        match store.fd_of(of.id()) {
+            Ok(number) if tree.guest.is_some() && is_memory() => {
+                allocate_in(restore_helper, of, number, range)
+            }
+            _ => Ok(()),
+        }
+    };
     precopied
         .finish(tree, target)
         .map_err(VesselError::agent("copy pre-copied shared memory"))?;
-    let total = pieces(from, tree, target)?;
+    let total = pieces(from, tree, reserve, target)?;
     apply_metadata(store)?;
     Ok(total)
 }

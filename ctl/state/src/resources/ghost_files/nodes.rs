@@ -89,12 +89,24 @@ pub(crate) fn unsupported(of: &OpenFile) -> VesselError {
 }
 
 /// Opens the parent directory of a deleted file.
-pub(crate) fn directory(restorer: &FileRestorer<'_>, path: &[u8]) -> Result<u32, VesselError> {
+pub(crate) fn directory(
+    restorer: &FileRestorer<'_>,
+    of: &OpenFile,
+    path: &[u8],
+) -> Result<u32, VesselError> {
     let mut list = List::new();
     let what = format!("open {}", String::from_utf8_lossy(path));
     let how = libc::O_PATH | libc::O_DIRECTORY | libc::O_CLOEXEC;
     let (number, arguments) = Opener::Root.open(&mut list, path, how);
-    let opened = list.call(what, number, &arguments);
+    let namer = restorer.creator_of(of.id())?;
+    namer.begin(&mut list);
+    let opened = list.attempt(what.clone(), number, &arguments);
+    namer.end(&mut list);
+    let opened = match restorer.restore_helper.run(&list)?.of(opened) {
+        result if result < 0 => return Err(VesselError::call(what, result)),
+        number => number as u32,
+    };
+    let mut list = List::new();
     let lifted = restorer.lift(&mut list, opened);
     Ok(restorer.restore_helper.run(&list)?.of(lifted) as u32)
 }

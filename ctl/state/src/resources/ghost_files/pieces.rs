@@ -13,6 +13,7 @@ use pmig_wire::pages::HOLE_MAGIC;
 use std::fs::File;
 use std::io;
 use std::io::Read;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
@@ -27,11 +28,12 @@ fn invalid_stream(text: &'static str) -> VesselError {
     }
 }
 
-/// Receives chunks until the stream ends. `file` returns the file to write to and its maximum size. Returns the number
-/// of bytes.
+/// Receives chunks until the stream ends. `file` returns the file to write to and its maximum size, and `reserve` is told
+/// each range before it is written. Returns the number of bytes.
 pub(crate) fn pieces(
     from: &mut dyn Read,
     tree: &Tree,
+    reserve: impl Fn((&OpenFile, &File), Range<u64>) -> Result<(), VesselError>,
     file: impl Fn(&OpenFile) -> Option<(File, u64)>,
 ) -> Result<u64, VesselError> {
     let lost = || VesselError::agent("receive the contents of files");
@@ -73,6 +75,7 @@ pub(crate) fn pieces(
             punch(file, offset, length, &mut buffer).map_err(filled())?;
             continue;
         }
+        reserve((of, file), offset..offset + length)?;
         let mut done = 0;
         while done < length {
             let size = usize::try_from(length - done)

@@ -26,7 +26,7 @@ pub(crate) fn make(
 ) -> Result<(), VesselError> {
     let (parent, name) =
         split(&first.path).ok_or_else(|| ghost_files::nodes::unsupported(first))?;
-    let parent = ghost_files::nodes::directory(restorer, parent)?;
+    let parent = ghost_files::nodes::directory(restorer, first, parent)?;
     if is_made_already(restorer, first) {
         let number = open(restorer, first, (parent, name), group)?;
         ghost_files::nodes::close(restorer, number)?;

@@ -211,7 +211,7 @@ fn deleted(
     group: &[&OpenFile],
 ) -> Result<(), VesselError> {
     let (parent, name) = split(&first.path).ok_or_else(|| unsupported(first))?;
-    let parent = directory(restorer, parent)?;
+    let parent = directory(restorer, first, parent)?;
     let never_named = group.iter().any(|of| of.has(open::TMPFILE));
     let linkable = first.has(open::LINKABLE);
     let is_made = (never_named || linkable) && {

@@ -396,6 +396,19 @@ pub fn stranded_sockets(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
     found
 }
 
+/// Lets the sockets whose `connect` has had no answer begin it again, from the destination's address.
+pub fn restart_connects(tree: &mut Tree) {
+    for end in &mut tree.inet_sockets {
+        let is_local =
+            end.peer().ip().to_canonical().is_loopback() || end.peer().ip() == end.own().ip();
+        if end.socket.state.get() == state::SYN_SENT && !is_local && !end.has(property::OWN_ADDRESS)
+        {
+            end.socket.flags &= !(property::BEGINS | property::CONNECTING);
+            end.socket.address = [0; 16];
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -45,6 +45,7 @@ use pmig_wire::inet::UDP;
 use pmig_wire::namespace::DEVICE_MACVLAN;
 use pmig_wire::record::Kind;
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::collections::HashSet;
 use std::io;
 use std::net::IpAddr;
@@ -58,6 +59,7 @@ const BYTES: usize = 8 * CHUNK_SIZE;
 /// Temporary buffer size that fits all queued data, until the original size is restored.
 const TEMPORARY_BUFFER_SIZE: i32 = 1 << 29;
 
+const REUSEPORT: (i32, i32) = (libc::SOL_SOCKET, libc::SO_REUSEPORT);
 const TCP_REPAIR_ON: i32 = linux_raw_sys::net::TCP_REPAIR_ON as i32;
 const TCP_REPAIR_OFF_NO_WP: i32 = linux_raw_sys::net::TCP_REPAIR_OFF_NO_WP;
 const TCP_RECV_QUEUE: i32 = linux_raw_sys::net::TCP_RECV_QUEUE as i32;
@@ -112,7 +114,11 @@ impl Port {
         let is_bound =
             end.has(property::OWN_PORT) || end.has(property::OWN_ADDRESS) || end.is_listening();
         match end.has_peer() {
-            true if own != end.own() && !end.has(property::OWN_PORT) => Self::Any(own),
+            true if (own != end.own() || end.socket.state.get() == state::SYN_SENT)
+                && !end.has(property::OWN_PORT) =>
+            {
+                Self::Any(own)
+            }
             has_peer if has_peer || is_bound || own.port() != 0 => Self::Fixed(own),
             _ => Self::None,
         }
@@ -255,6 +261,23 @@ impl Builder<'_> {
 
     fn connect(&mut self) {
         let arguments = self.with_address(self.end.peer());
+        if self.end.socket.state.get() == state::SYN_SENT {
+            let what = "connect a socket again";
+            self.list.call(
+                what,
+                libc::SYS_fcntl,
+                args![self.socket, libc::F_SETFL, libc::O_NONBLOCK],
+            );
+            self.list.expect(
+                what,
+                libc::SYS_connect,
+                &arguments,
+                -i64::from(libc::EINPROGRESS) as u64,
+            );
+            self.list
+                .call(what, libc::SYS_fcntl, args![self.socket, libc::F_SETFL, 0]);
+            return;
+        }
         self.list
             .call("connect a socket", libc::SYS_connect, &arguments);
     }
@@ -318,7 +341,11 @@ fn protocol(end: &InetSocketImage) -> u32 {
 }
 
 /// Creates a socket without its queued data. Returns its fd in the restore helper.
-fn make_one(restorer: &FileRestorer<'_>, end: &InetSocketImage) -> Result<u32, VesselError> {
+fn make_one(
+    restorer: &FileRestorer<'_>,
+    end: &InetSocketImage,
+    borrows_reuseport: bool,
+) -> Result<u32, VesselError> {
     let socket = &end.socket;
     let mut list = List::new();
     // A connection in an accept queue belongs to the owner of the listener.
@@ -342,6 +369,9 @@ fn make_one(restorer: &FileRestorer<'_>, end: &InetSocketImage) -> Result<u32, V
         filter: None,
     };
     builder.options();
+    if borrows_reuseport {
+        builder.set_number("set SO_REUSEPORT", REUSEPORT, 1);
+    }
     builder.groups();
     builder.allow_nonlocal_address(true);
     let is_closed = end.kind() == libc::SOCK_STREAM as u32
@@ -423,11 +453,23 @@ fn fill(
 pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
     let all = &restorer.tree.inet_sockets;
     // Listeners come first: they share their port with their connections, and cannot bind once those exist.
-    let (first, then): (Vec<_>, Vec<_>) = all
-        .iter()
-        .partition(|end| end.connection.is_none() && !restorer.tree.is_disconnected(end));
+    let (first, then): (Vec<_>, Vec<_>) = all.iter().partition(|end| {
+        end.connection.is_none()
+            && end.socket.state.get() != state::SYN_SENT
+            && !restorer.tree.is_disconnected(end)
+    });
+    let (borrowers, mut reset) = (reuseport_borrowers(&first), List::new());
     for end in first.into_iter().chain(then) {
-        let number = make_one(restorer, end)?;
+        let borrows = borrowers.contains(&end.id());
+        let number = make_one(restorer, end, borrows)?;
+        if borrows {
+            let off = reset.data(&0i32.to_ne_bytes());
+            reset.call(
+                "clear SO_REUSEPORT",
+                libc::SYS_setsockopt,
+                args![number, REUSEPORT.0, REUSEPORT.1, off, size_of::<i32>()],
+            );
+        }
         restorer.keep(end.id(), number);
         let Some(one) = &end.connection else {
             continue;
@@ -469,7 +511,42 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
             filled?;
         }
     }
+    if !borrowers.is_empty() {
+        restorer.restore_helper.run(&reset)?;
+    }
     Ok(())
+}
+
+/// Returns the TCP sockets that share a port without `SO_REUSEPORT`. They have cleared an option since, or were bound before
+/// the other one listened, and need that option to be bound again.
+fn reuseport_borrowers(all: &[&InetSocketImage]) -> HashSet<u32> {
+    let mut by_port: HashMap<_, Vec<&InetSocketImage>> = HashMap::new();
+    for end in all
+        .iter()
+        .filter(|end| end.protocol() == TCP && end.own().port() != 0)
+    {
+        by_port.entry(end.own().port()).or_default().push(end);
+    }
+    let overlaps = |one: &InetSocketImage, other: &InetSocketImage| {
+        let [first, second] = [one, other].map(|end| end.own().ip());
+        one.id() != other.id()
+            && first.is_ipv4() == second.is_ipv4()
+            && (first == second || first.is_unspecified() || second.is_unspecified())
+    };
+    let sharing = by_port.values().flat_map(|group| {
+        group
+            .iter()
+            .filter(|one| group.iter().any(|other| overlaps(one, other)))
+    });
+    let has_option = |end: &InetSocketImage| {
+        end.options
+            .iter()
+            .any(|one| one.is(REUSEPORT.0, REUSEPORT.1))
+    };
+    sharing
+        .filter(|end| !has_option(end))
+        .map(|end| end.id())
+        .collect()
 }
 
 /// Probes with a temporary socket that has the same options, since they decide whether the port can be shared.

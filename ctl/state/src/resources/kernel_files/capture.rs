@@ -3,6 +3,7 @@
 
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
+use crate::host::view::namespace_of;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
@@ -32,6 +33,7 @@ use std::os::unix::fs::FileExt;
 
 /// Captures the open pseudo-files.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
+    name_namespaces(tree);
     let threads = tree.processes.iter().flat_map(|image| &image.threads);
     let alive: HashSet<u32> = threads.map(|one| one.tid()).collect();
     let uses = LazyCell::new(|| tree.uses());
@@ -74,6 +76,57 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
     Ok(())
 }
 
+/// Where the restore helper has the namespaces that it shares with the processes.
+const NAMESPACES: &str = "/proc/self/ns/";
+const NAMESPACE_KINDS: [&str; 4] = ["ipc", "mnt", "net", "uts"];
+
+/// Returns whether a path is one that [`name_namespaces`] gives.
+pub(crate) fn is_namespace(path: &[u8]) -> bool {
+    let kind = path.strip_prefix(NAMESPACES.as_bytes());
+    NAMESPACE_KINDS
+        .iter()
+        .any(|own| kind == Some(own.as_bytes()))
+}
+
+/// Returns whether a path tells everybody about init, which stands for its host.
+pub(crate) fn is_of_init(path: &[u8]) -> bool {
+    let names = [
+        "cgroup",
+        "cmdline",
+        "comm",
+        "limits",
+        "mountinfo",
+        "mounts",
+        "stat",
+        "statm",
+        "status",
+    ];
+    let name = path.strip_prefix(b"/proc/1/");
+    names.iter().any(|own| name == Some(own.as_bytes()))
+}
+
+/// Gives a path to the nsfs files of the namespaces that all the processes are in.
+fn name_namespaces(tree: &mut Tree) {
+    let Tree {
+        files, processes, ..
+    } = tree;
+    for of in files
+        .iter_mut()
+        .filter(|of| of.kind() == FileKind::Kernel && !of.path.starts_with(b"/"))
+    {
+        let is_own = |kind: &&&str| {
+            let inode = |image: &Image| namespace_of(image.host_tid(), kind).ok().flatten();
+            processes
+                .iter()
+                .all(|image| inode(image) == Some(of.file.inode.get()))
+        };
+        if let Some(kind) = NAMESPACE_KINDS.iter().find(is_own) {
+            of.path = format!("{NAMESPACES}{kind}").into_bytes();
+            of.file.flags &= !(open::NO_PATH | open::UNLINKED);
+        }
+    }
+}
+
 fn inspect(
     of: &OpenFile,
     text: Option<&UnreadText>,
@@ -88,6 +141,8 @@ fn inspect(
         io(format!("inspect the file system of {}", of.display()))(errno.into())
     })?;
     let (subject, number) = match subject(system.filesystem_type(), &of.path) {
+        _ if is_namespace(&of.path) => (Subject::Host, 0),
+        (Subject::Task, 1) if !alive.contains(&1) && is_of_init(&of.path) => (Subject::Host, 0),
         (Subject::Task, number) => {
             let is_there = alive.contains(&number) && is_found(of, pid) && !has_stale_mm(of, &copy);
             match is_there {

@@ -128,7 +128,11 @@ impl Resource for KernelFilesResource {
 fn first_held(tree: &Tree, uses: &Uses<'_>, index: usize, buffer: &mut Buffer) {
     for one in &tree.kernel_files {
         let first = uses.descriptors(one.file.get()).first();
-        if let Some(first) = first.filter(|first| first.place == index) {
+        // nsfs has neither text nor a check of the opener.
+        let is_namespace = tree
+            .file(one.file.get())
+            .is_some_and(|of| kernel_files::capture::is_namespace(&of.path));
+        if let Some(first) = first.filter(|first| first.place == index && !is_namespace) {
             let mut here = *one;
             here.fd = first.descriptor.fd;
             here.tid.set(first.tid);

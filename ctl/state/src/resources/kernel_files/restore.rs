@@ -8,6 +8,7 @@ use crate::resources::cgroup;
 use crate::resources::files::opener::access;
 use crate::resources::files::opener::open_flags;
 use crate::resources::files::opener::status_flags;
+use crate::resources::kernel_files::capture::is_namespace;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::report::Report;
@@ -76,7 +77,7 @@ pub(crate) fn open(
         ))?);
         let system = fstatfs(&copy).map(|found| found.filesystem_type());
         let expected = [PROC_SUPER_MAGIC, SYSFS_MAGIC, CGROUP2_SUPER_MAGIC];
-        if !system.is_ok_and(|system| expected.contains(&system)) {
+        if !is_namespace(&of.path) && !system.is_ok_and(|system| expected.contains(&system)) {
             return Err(VesselError::FileDiffers {
                 path: of.display(),
                 difference: "it is not on procfs, sysfs or cgroupfs".to_owned(),

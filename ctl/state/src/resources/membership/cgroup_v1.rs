@@ -5,12 +5,13 @@
 //! For a peer that is restricted to certain users (`peers.NAME.users`), or an unprivileged user, cgroups are created
 //! and joined with the rights of that user.
 
+use crate::authz::user::User;
 use crate::image::paths::path_of;
 use crate::image::tree::Tree;
-use crate::resources::files::opener;
 use crate::resources::membership::image::CgroupPath;
 use crate::restorer::report::Report;
 use pmig_core::obstacle::destination::CGROUP_V1_DIFFERS;
+use pmig_sys::credentials;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use std::collections::BTreeMap;
@@ -107,7 +108,10 @@ impl CgroupsV1 {
         let mut notes = Vec::new();
         for (cgroup, tids) in members {
             let Ok(root) = mount_of(cgroup) else { continue };
-            if let Err(error) = opener::act(tree, || self.enter(root, cgroup, &tids)) {
+            let user = tree.guest.as_ref().map(User::file_credentials);
+            if let Err(error) = credentials::assume(user.as_ref())
+                .and_then(|_guard| self.enter(root, cgroup, &tids))
+            {
                 notes.push(
                     CGROUP_V1_DIFFERS
                         .message(&format!("{cgroup} ({error})"))

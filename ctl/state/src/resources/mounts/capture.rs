@@ -198,6 +198,36 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
     add_inner(&mut tree.mounts, inner);
 }
 
+/// Returns whether a thread is in a mount namespace that root has made for its session or batch job, as Slurm's
+/// `job_container/tmpfs` and pam_namespace(8) do.
+pub fn is_inherited(tid: u32) -> bool {
+    let root = |task: &str| {
+        fs::metadata(procfs::path::root(task))
+            .map(|own| (own.dev(), own.ino()))
+            .ok()
+    };
+    view::has_own_mount_namespace(tid)
+        && namespaces::capture::is_of_host(tid, "mnt")
+        && root(&tid.to_string()) == root("self")
+}
+
+/// Leaves such a namespace out of a user's checkpoint. He cannot recreate it, and restores in another.
+pub(crate) fn leave_inherited(tree: &mut Tree) {
+    let tid = tree.first().map_or(0, Image::host_tid);
+    if tree.mounts.is_empty() || !tree.services.is_empty() || !is_inherited(tid) {
+        return;
+    }
+    let is_scratch = |one: &MountPoint| {
+        let is_own = matches!(one.source, MountSource::Bind | MountSource::Memory);
+        is_own && [&b"/tmp"[..], b"/var/tmp", b"/dev/shm"].contains(&&one.path[..])
+    };
+    let scratch = std::mem::take(&mut tree.mounts)
+        .into_iter()
+        .filter(is_scratch);
+    tree.copied.inherited_mounts = Some(scratch.map(|one| one.path).collect());
+    count_as_hosts(tree);
+}
+
 /// Describes the first process's mount namespace as the host's, since admission refuses another one without records.
 fn count_as_hosts(tree: &mut Tree) {
     let first = tree.first().map(|image| image.namespaces.mnt);

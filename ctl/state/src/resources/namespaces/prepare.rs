@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Creates the IPC, network and mount namespaces that must exist before the processes.
 
+use crate::compat::facts::HostNamespaces;
 use crate::host::view::Namespace;
 use crate::host::view::NamespaceView;
 use crate::image::tree::Tree;
@@ -26,6 +27,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -250,4 +252,23 @@ pub(crate) fn plugs(tree: &Tree) -> Result<Vec<HostVeth>, VesselError> {
         one.end = end.map_err(failed())?.name;
     }
     Ok(plugs)
+}
+
+impl PreparedNamespaces {
+    /// Returns the mount namespace of the thread `tid`, if it is [inherited](mounts::capture::is_inherited).
+    pub fn inherited(tid: u32) -> io::Result<Option<Self>> {
+        let mounts = pmig_sys::setns::file(&tid.to_string(), CloneFlags::CLONE_NEWNS)?;
+        // The thread may have left it for one that is not.
+        let owner = File::from(pmig_sys::namespace::users(mounts.as_fd())?).metadata()?;
+        if owner.ino() != u64::from(HostNamespaces::own().user)
+            || !mounts::capture::is_inherited(tid)
+        {
+            return Ok(None);
+        }
+        Ok(Some(Self {
+            view: Arc::new(NamespaceView::new(Some((&mounts, &[][..])), Vec::new())?),
+            mounts: Some(mounts.into()),
+            client: None,
+        }))
+    }
 }

@@ -4,6 +4,7 @@
 use crate::capture::error::io;
 use crate::capture::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::netlink::image::NetlinkSocketImage;
 use crate::resources::netns::nftables;
@@ -14,10 +15,15 @@ use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
 use pmig_sys::procfs;
 use pmig_wire::netlink_socket::NetlinkSocket;
+use pmig_wire::netlink_socket::AUDIT;
 use pmig_wire::netlink_socket::FILTERS;
 use pmig_wire::netlink_socket::MOVABLE;
 use pmig_wire::netlink_socket::NETLINK;
 use pmig_wire::netlink_socket::UNREAD;
+use std::cell::LazyCell;
+use std::fs::File;
+use std::io::Read;
+use std::io::Write;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::thread;
@@ -32,9 +38,14 @@ const PAUSE: Duration = Duration::from_millis(10);
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     tree.netlink_sockets.clear();
     let mut found = Vec::new();
+    let uses = LazyCell::new(|| tree.uses());
     let mut defaults = DefaultOptions::default();
     for (of, copy) in sockopt::capture::unknown(tree, capture_mode)? {
-        let mut socket = match read(copy.as_fd(), of.id()) {
+        let holder = uses.descriptors(of.id()).first();
+        let pid = holder
+            .and_then(|one| tree.processes.get(one.place))
+            .map_or(0, Image::host_pid);
+        let mut socket = match read(copy.as_fd(), of.id(), pid) {
             Ok(None) => continue,
             // The fd has been reused.
             Err(_) if capture_mode == CaptureMode::Running => continue,
@@ -53,15 +64,16 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
         options.extend(defaults.changed(&copy, kind)?);
         found.push(NetlinkSocketImage { socket, options });
     }
+    drop(uses);
     tree.netlink_sockets = found;
     Ok(())
 }
 
 /// Reads the state of a socket. Returns `None` unless it is a netlink socket that can migrate.
-fn read(socket: BorrowedFd<'_>, id: u32) -> std::io::Result<Option<NetlinkSocket>> {
+fn read(socket: BorrowedFd<'_>, id: u32, pid: u32) -> std::io::Result<Option<NetlinkSocket>> {
     let number = |name| sockopt::capture::number(socket, name);
     let protocol = number(libc::SO_PROTOCOL)?;
-    if number(libc::SO_DOMAIN)? != NETLINK || !MOVABLE.contains(&protocol) {
+    if number(libc::SO_DOMAIN)? != NETLINK || !(MOVABLE.contains(&protocol) || protocol == AUDIT) {
         return Ok(None);
     }
     // `struct sockaddr_nl`: family, padding, port, groups.
@@ -71,6 +83,9 @@ fn read(socket: BorrowedFd<'_>, id: u32) -> std::io::Result<Option<NetlinkSocket
     };
     let (own, peer) = (net::name(socket, false)?, net::name(socket, true)?);
     if protocol == FILTERS && is_used_by_netfilter(word(&own, 4))? {
+        return Ok(None);
+    }
+    if protocol == AUDIT && word(&own, 4) != 0 && audit_daemon()? == Some(pid) {
         return Ok(None);
     }
     Ok(Some(NetlinkSocket {
@@ -96,6 +111,29 @@ fn is_used_by_netfilter(port: u32) -> std::io::Result<bool> {
     };
     let is_listed = listed("nfnetlink_queue")? || listed("nfnetlink_log")?;
     Ok(port != 0 && (is_listed || nftables::owners()?.contains(&port)))
+}
+
+/// Returns the PID that the kernel sends audit records to, by `AUDIT_GET`.
+fn audit_daemon() -> std::io::Result<Option<u32>> {
+    const HEADER: usize = size_of::<libc::nlmsghdr>();
+    const AUDIT_GET: u16 = 1000;
+    /// The offset of `pid` in `struct audit_status`.
+    const PID: usize = HEADER + 12;
+    let mut socket = File::from(net::socket(NETLINK as i32, libc::SOCK_RAW, AUDIT as i32)?);
+    let kind = [AUDIT_GET, libc::NLM_F_REQUEST as u16]
+        .map(u16::to_ne_bytes)
+        .concat();
+    socket.write_all(&[&(HEADER as u32).to_ne_bytes()[..], &kind, &[0; 8]].concat())?;
+    let mut reply = [0; 256];
+    let length = socket.read(&mut reply)?;
+    match reply[..length].get(PID..).and_then(<[u8]>::first_chunk) {
+        Some(pid) if reply[4..6] == AUDIT_GET.to_ne_bytes() => {
+            Ok(Some(u32::from_ne_bytes(*pid)).filter(|pid| *pid != 0))
+        }
+        _ => Err(std::io::Error::other(
+            "the kernel does not tell its audit daemon",
+        )),
+    }
 }
 
 /// Returns whether `port` is the second field of a line.
@@ -161,7 +199,7 @@ mod tests {
         address.extend([0; 6]);
         address.extend(1u32.to_ne_bytes());
         net::bind(socket.as_fd(), &address).expect("bound");
-        let found = read(socket.as_fd(), 7)
+        let found = read(socket.as_fd(), 7, 0)
             .expect("read")
             .expect("one that moves");
         assert!(found.port.get() != 0 && found.peer_port.get() == 0);
@@ -175,6 +213,6 @@ mod tests {
         };
         assert_eq!(end.groups(), [1]);
         let other = net::socket(libc::AF_UNIX, libc::SOCK_STREAM, 0).expect("a socket");
-        assert_eq!(read(other.as_fd(), 7).expect("read"), None);
+        assert_eq!(read(other.as_fd(), 7, 0).expect("read"), None);
     }
 }

@@ -11,6 +11,7 @@ use crate::image::tree::Tree;
 use crate::resources::netlink::image::NetlinkSocketImage;
 use crate::resources::sockopt;
 use pmig_wire::file::FileKind;
+use pmig_wire::netlink_socket::AUDIT;
 use pmig_wire::netlink_socket::MOVABLE;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -64,7 +65,9 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return wrong("the file is not a socket");
         }
         let kinds = [libc::SOCK_RAW, libc::SOCK_DGRAM].map(|kind| kind as u32);
-        if !MOVABLE.contains(&one.socket.protocol.get()) || !kinds.contains(&one.socket.kind.get())
+        let protocol = one.socket.protocol.get();
+        if !(MOVABLE.contains(&protocol) || protocol == AUDIT)
+            || !kinds.contains(&one.socket.kind.get())
         {
             return wrong("unsupported netlink protocol or socket type");
         }

@@ -5,6 +5,8 @@ use crate::restorer::error::VesselError;
 use crate::restorer::undo_log::files::Entry;
 use crate::restorer::undo_log::files::Stamp;
 use crate::restorer::undo_log::UndoLog;
+use pmig_sys::credentials;
+use pmig_sys::credentials::FileCredentials;
 use pmig_sys::file;
 use std::ffi::CString;
 use std::os::fd::AsFd;
@@ -20,6 +22,7 @@ pub(crate) struct Name {
     pub(crate) name: CString,
     pub(crate) inode: (u64, u64),
     pub(crate) path: Vec<u8>,
+    pub(crate) user: Option<FileCredentials>,
 }
 
 impl Names {
@@ -29,7 +32,8 @@ impl Names {
             return Ok(());
         }
         for one in &self.0 {
-            let made = Stamp::of_path(&one.path).map_err(VesselError::agent("stat a FIFO"))?;
+            let made = credentials::act(one.user.as_ref(), || Stamp::of_path(&one.path))
+                .map_err(VesselError::agent("stat a FIFO"))?;
             undo_log.entries.push(Entry {
                 temporary: one.path.clone(),
                 path: one.path.clone(),
@@ -46,6 +50,7 @@ impl Names {
 impl Drop for Names {
     fn drop(&mut self) {
         for one in self.0.drain(..) {
+            let _user = credentials::assume(one.user.as_ref());
             let found = file::status_at(one.directory.as_fd(), &one.name);
             if found.is_ok_and(|status| (status.device, status.inode) == one.inode) {
                 if let Err(error) = file::unlink_at(one.directory.as_fd(), &one.name) {

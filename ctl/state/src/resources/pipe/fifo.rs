@@ -80,7 +80,7 @@ fn fifo(
     };
     let (parent, name) = split(&first.path).ok_or_else(unsupported)?;
     let namer = restorer.creator_of(first.id())?;
-    let directory = ghost_files::nodes::directory(restorer, parent)?;
+    let directory = ghost_files::nodes::directory(restorer, first, parent)?;
     let (name, is_new) = node(restorer, first, (directory, name))?;
     let name = name.as_slice();
     // With `O_RDWR` the open does not block, and the FIFO keeps its data.
@@ -97,6 +97,10 @@ fn fifo(
     let number = restorer.restore_helper.run(&list)?.of(lifted) as u32;
     let copy = |number| process::pidfd_getfd(restorer.restore_helper.pidfd(), number);
     let mut pipe = File::from(copy(number).map_err(failed("get the file descriptor of"))?);
+    let _user = restorer
+        .tree
+        .assume_user()
+        .map_err(failed("become the user for"))?;
     let status = file::status_of(pipe.as_fd()).map_err(failed("stat"))?;
     if status.kind() != libc::S_IFIFO {
         return Err(VesselError::FileDiffers {
@@ -110,6 +114,7 @@ fn fifo(
             name: CString::new(name).map_err(|_| unsupported())?,
             inode: (status.device, status.inode),
             path: first.path.clone(),
+            user: restorer.tree.file_credentials(),
         };
         match first.has(open::UNLINKED) {
             // Dropping the name unlinks it.

@@ -53,7 +53,7 @@ fn candidates(tree: &Tree, is_wanted: impl Fn(&OpenFile) -> bool) -> Vec<u32> {
             && !tree.former_names.contains_key(&of.id())
             && !tree.is_private(&of.path)
             && !tree.homefs.serves(&of.path)
-            && !tree.copied.contains(&of.path)
+            && (!tree.copied.contains(&of.path) || tree.build(of.id()).is_some())
     };
     regular().filter(fits).map(OpenFile::id).collect()
 }

@@ -23,6 +23,8 @@ use std::path::Path;
 /// Selects the marked files that are deleted or differ here, and withdraws them from the file manifest. The calling
 /// thread must see the mounts of the processes.
 pub fn select(tree: &mut Tree) {
+    // After an error the checks that follow report it.
+    let _user = tree.assume_user();
     let marked = tree
         .installed
         .marked
@@ -48,17 +50,21 @@ pub fn select(tree: &mut Tree) {
 }
 
 fn differs(tree: &Tree, of: &OpenFile) -> bool {
+    // A copied tree brings what is missing or older.
+    let is_copied = tree.copied.contains(&of.path);
     match file::status_of_path(&CString::new(of.path.clone()).unwrap_or_default(), true) {
-        Ok(status) => matches!(
-            identity::differs(
-                of,
-                tree.build(of.id()),
-                &status,
-                CaptureMode::Frozen,
-                || plan::look(&of.path)
-            ),
-            Some(Difference::Build(_) | Difference::Content(_))
-        ),
+        Ok(status) => match identity::differs(
+            of,
+            tree.build(of.id()),
+            &status,
+            CaptureMode::Frozen,
+            || plan::look(&of.path),
+        ) {
+            Some(Difference::Build(_)) => true,
+            Some(Difference::Content(_)) => !is_copied,
+            _ => false,
+        },
+        Err(_) if is_copied => false,
         // Software that is not installed at all would miss its other files.
         Err(error) => error.kind() == ErrorKind::NotFound && has_other_version(path_of(&of.path)),
     }

@@ -182,8 +182,10 @@ impl Fetcher {
             fchown(&writer, Some(uid), Some(gid))?;
         }
         let user = tree.guest.as_ref().map_or(0, |user| user.uid);
+        let filler = tree.assume_filler()?;
         if !self.cache.get(user, &digest, &writer)? {
             download(&writer, size, ask)?;
+            drop(filler);
             if cache::digest(&writer)? != digest {
                 return Err(io::Error::other("it has changed during the transfer"));
             }

@@ -8,6 +8,8 @@ use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::resources::files::held;
 use crate::resources::sockopt::image::OptionValue;
+use nix::sys::socket::AddressFamily;
+use nix::sys::socket::SockType;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
 use pmig_wire::file::FileKind;
@@ -369,4 +371,35 @@ fn values(
         }
     }
     Ok(found)
+}
+
+/// Gives the sockets that cannot migrate their family and protocol as a name, for the refusal.
+pub(crate) fn name_unknown(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
+    let name = |(of, copy): (&OpenFile, OwnedFd)| {
+        let [family, kind, protocol] = [libc::SO_DOMAIN, libc::SO_TYPE, libc::SO_PROTOCOL]
+            .map(|name| number(copy.as_fd(), name).ok());
+        let (family, kind) = (family? as i32, kind? as i32);
+        let family = match family {
+            libc::AF_ALG => "AF_ALG".to_owned(),
+            _ => AddressFamily::from_i32(family).map_or(format!("family {family}"), |own| {
+                format!("AF_{own:?}").to_uppercase()
+            }),
+        };
+        let kind = SockType::try_from(kind).map_or(format!("type {kind}"), |own| {
+            format!("SOCK_{own:?}")
+                .to_uppercase()
+                .replace("DATAGRAM", "DGRAM")
+        });
+        Some((of.id(), format!("{family}, {kind}, protocol {}", protocol?)))
+    };
+    let names: Vec<_> = unknown(tree, capture_mode)?
+        .into_iter()
+        .filter_map(name)
+        .collect();
+    for (id, name) in names {
+        if let Some(of) = tree.file_mut(id) {
+            of.path = name.into_bytes();
+        }
+    }
+    Ok(())
 }

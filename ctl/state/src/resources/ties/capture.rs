@@ -172,7 +172,9 @@ impl TieFinder {
         };
         let (has_parent, has_several) = (!waiting.is_empty(), waiting.len() > 1);
         syslog::capture::describe(tree);
+        let masters = find::shared_masters(tree);
         let mut ties = self.ties(tree, root).map_err(failed())?;
+        ties.extend(masters);
         if let Some(proxy) = &self.proxy {
             if let Some(mut image) = proxy.hand_over(tree, &ties)? {
                 image.state.is_drained |= self.mode.is_drain();
@@ -206,6 +208,9 @@ impl TieFinder {
         let mut ties = find::terminals(tree, &uses, root.ok_or(std::io::ErrorKind::NotFound)?)?;
         ties.extend(find::pipes(tree, &uses)?);
         ties.extend(find::unix_sockets(tree, &uses)?);
+        if !self.mode.is_drain() {
+            ties.extend(find::logs(tree, &uses)?);
+        }
         ties.extend(find::socket_ties(tree, &self.connections));
         Ok(ties)
     }

@@ -231,8 +231,11 @@ impl Source {
     }
 }
 
-/// Opens the pipe or terminal of `fd` again, non-blocking.
+/// Opens the pipe or terminal of `fd` again, non-blocking. Duplicates any other.
 pub(super) fn reopen(fd: BorrowedFd<'_>, access: i32) -> io::Result<OwnedFd> {
+    if super::find::is_irreplaceable(fd)? {
+        return fd.try_clone_to_owned();
+    }
     let mut options = File::options();
     options
         .read(access != libc::O_WRONLY)

@@ -5,6 +5,7 @@ use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
+use crate::resources::files;
 use crate::resources::inet::capture::stranded_sockets;
 use crate::resources::inet::image::InetSocketImage;
 use crate::resources::unix::image::UnixSocketImage;
@@ -21,13 +22,18 @@ use pmig_wire::inet::property;
 use pmig_wire::inet::state;
 use pmig_wire::inet::TCP;
 use pmig_wire::process::facts;
+use pmig_wire::terminal::TerminalFile;
+use pmig_wire::terminal::TERMINAL_MASTER;
 use pmig_wire::unix;
+use pmig_wire::PAGE_SIZE;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::io;
+use std::io::Read;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 
 /// The first major number of pty slaves, and how many there are (include/uapi/linux/major.h).
@@ -108,6 +114,84 @@ pub(super) fn pipes(tree: &Tree, uses: &Uses<'_>) -> io::Result<Vec<Tie>> {
     Ok(ties)
 }
 
+/// Finds the logs whose file position is shared with other processes: text files that are a standard output or error. The
+/// process gets a pipe instead, which any such stream may be.
+pub(super) fn logs(tree: &Tree, uses: &Uses<'_>) -> io::Result<Vec<Tie>> {
+    const CAPACITY: u32 = 64 << 10;
+    let is_shared = |of: &&OpenFile| {
+        let is_output = || {
+            uses.descriptors(of.id())
+                .iter()
+                .any(|one| matches!(one.fd(), 1 | 2))
+        };
+        let is_positioned = of.has(open::WRITE) && !of.has(open::READ) && !of.has(open::APPEND);
+        of.kind() == FileKind::Regular
+            && of.file.outside.get() != 0
+            && is_positioned
+            && is_plain(of)
+            && is_output()
+    };
+    let mut ties = Vec::new();
+    for of in tree.files.iter().filter(is_shared) {
+        let (_user, mut head) = (tree.assume_user()?, Vec::new());
+        let held = files::capture::hold(tree, uses, &Default::default(), of)?;
+        held.reopen()?.take(PAGE_SIZE).read_to_end(&mut head)?;
+        // The writer of another format may seek.
+        if !head.contains(&0) {
+            let endpoint = Endpoint::Pipe {
+                is_input: false,
+                capacity: CAPACITY,
+                has_both_ends: false,
+            };
+            ties.push(Tie {
+                endpoint,
+                is_shared: true,
+                files: vec![of.id()],
+            });
+        }
+    }
+    Ok(ties)
+}
+
+/// Takes out the pty pairs whose master other processes have too, as after a parent has leaked it. Returns a tie for each
+/// master. Their slaves are then terminals like any other.
+pub(super) fn shared_masters(tree: &mut Tree) -> Vec<Tie> {
+    let is_shared = |end: &&TerminalFile| {
+        let of = tree.file(end.file.get());
+        end.flags.get() & TERMINAL_MASTER != 0
+            && of.is_some_and(|of| of.file.outside.get() != 0 && is_plain(of))
+    };
+    let masters: Vec<TerminalFile> = tree
+        .terminal_files
+        .iter()
+        .filter(is_shared)
+        .copied()
+        .collect();
+    let moves = |pair| masters.iter().all(|end| end.pair != pair);
+    tree.terminals.retain(|one| moves(one.pair));
+    tree.terminal_files.retain(|one| moves(one.pair));
+    tree.terminal_data.retain(|one| moves(one.data.pair));
+    tree.controlling_terminals.retain(|one| moves(one.pair));
+    let tie = |end: &TerminalFile| Tie {
+        endpoint: Endpoint::Terminal {
+            termios: terminal::Termios::default().raw(),
+            window: Default::default(),
+            is_controlling: false,
+            is_output: false,
+        },
+        is_shared: true,
+        files: vec![end.file.get()],
+    };
+    masters.iter().map(tie).collect()
+}
+
+/// Returns whether `fd` cannot be opened again: a regular file would lose its position, and a pty master would be another.
+pub(super) fn is_irreplaceable(fd: BorrowedFd<'_>) -> io::Result<bool> {
+    let status = file::status_of_cached(fd)?;
+    Ok(status.kind() == libc::S_IFREG
+        || status.kind() == libc::S_IFCHR && status.special == libc::makedev(5, 2))
+}
+
 /// Returns whether a process has a controlling terminal whose master is not in the tree.
 pub(super) fn has_outside_terminal(tree: &Tree, image: &Image) -> bool {
     let mut inside = tree.controlling_terminals.iter();
@@ -151,6 +235,10 @@ pub(super) fn terminals(tree: &Tree, uses: &Uses<'_>, root: &Image) -> io::Resul
     devices.extend(controlling.map(|device| (device, new(true))));
     for of in outside_terminals(tree) {
         let fd = copy(uses, of.id())?;
+        // A master has the device number of its slave.
+        if is_irreplaceable(fd.as_fd())? {
+            continue;
+        }
         let device = terminal::device(fd.as_fd()).unwrap_or(HUNG_UP);
         let numbers: Vec<u32> = uses
             .descriptors(of.id())

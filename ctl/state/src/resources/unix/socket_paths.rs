@@ -29,6 +29,9 @@ use nix::errno::Errno;
 use nix::sys::socket::connect;
 use nix::sys::socket::UnixAddr;
 use pmig_core::obstacle::destination;
+use pmig_sys::credentials;
+use pmig_sys::credentials::CredentialsGuard;
+use pmig_sys::credentials::FileCredentials;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_wire::unix::MAX_NAME;
@@ -62,6 +65,8 @@ pub(crate) struct SocketPaths {
     temporary_paths: HashMap<u32, Vec<u8>>,
     /// Sockets that are being bound in a chroot, by open file ID.
     staged: HashMap<u32, Staged>,
+    /// Who inspects and removes the files, unless root does.
+    user: Option<FileCredentials>,
 }
 
 #[derive(Debug)]
@@ -161,11 +166,17 @@ fn temporary_name(path: &Path) -> Result<PathBuf, VesselError> {
 }
 
 impl SocketPaths {
+    fn assume_user(&self) -> Result<CredentialsGuard, VesselError> {
+        credentials::assume(self.user.as_ref()).map_err(VesselError::agent("become the user"))
+    }
+
     /// Frees the path of a socket that is about to be bound.
     pub(crate) fn clear(&mut self, tree: &Tree, end: &UnixSocketImage) -> Result<(), VesselError> {
         if end.file.is_none() {
             return Ok(());
         }
+        self.user = tree.file_credentials();
+        let _user = self.assume_user()?;
         if tree.socket_states.places.contains_key(&end.id()) {
             return self.stage(tree, end);
         }
@@ -239,6 +250,7 @@ impl SocketPaths {
         let Some(file) = &end.file else {
             return Ok(());
         };
+        let _user = self.assume_user()?;
         let staged = self.staged.get(&end.id()).map(|one| one.file.clone());
         let path = staged.as_deref().unwrap_or(path_of(&end.name));
         // Work through an fd: the path may be replaced at any time.
@@ -254,7 +266,8 @@ impl SocketPaths {
                 .map_err(failed("set the owner of", path))?;
         }
         let mode = Permissions::from_mode(file.mode.get());
-        act(tree, || fs::set_permissions(&own, mode)).map_err(failed("set the mode of", path))?;
+        act(tree, || fs::set_permissions(&own, mode.clone()))
+            .map_err(failed("set the mode of", path))?;
         let was_there = self.aside.iter().position(|(_, of)| of == path);
         // A socket that stands in for a listener outside the tree only serves to accept connections.
         let is_found = tree.is_reachable(end);
@@ -306,7 +319,7 @@ impl SocketPaths {
 
     /// Hands the files over to the undo log, which renames them on commit or removes them on abort.
     pub(crate) fn hand_over(&mut self, undo_log: &mut UndoLog) -> Result<(), VesselError> {
-        let known = undo_log.entries.len();
+        let (known, _user) = (undo_log.entries.len(), self.assume_user()?);
         for made in &self.made {
             let at = made.at.as_os_str().as_bytes().to_vec();
             let Some(goal) = &made.goal else {
@@ -337,6 +350,7 @@ impl SocketPaths {
 
 impl Drop for SocketPaths {
     fn drop(&mut self) {
+        let _user = self.assume_user();
         for made in self.made.drain(..) {
             let found = fs::symlink_metadata(&made.at);
             if found.is_ok_and(|found| inode_of(&found) == made.inode) {

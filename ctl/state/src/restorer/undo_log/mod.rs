@@ -31,6 +31,9 @@ use crate::runtime::systemd;
 use nix::sched::CloneFlags;
 use pmig_proto::MigrationId;
 use pmig_proto::Schema;
+use pmig_sys::credentials;
+use pmig_sys::credentials::CredentialsGuard;
+use pmig_sys::credentials::FileCredentials;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::setns;
 use serde::Deserialize;
@@ -103,6 +106,9 @@ pub struct UndoLog {
     /// The container that leaves this host, and the PID of its conmon.
     #[serde(default)]
     pub left_container: Option<(String, u32)>,
+    /// Who renames and removes the files, unless root does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) user: Option<FileCredentials>,
 }
 
 impl UndoLog {
@@ -154,6 +160,12 @@ impl UndoLog {
     }
 
     fn write_to(&self, path: &Path) -> io::Result<()> {
+        let _root = credentials::assume(
+            self.user
+                .as_ref()
+                .map(|_| FileCredentials::default())
+                .as_ref(),
+        )?;
         let directory = path.parent().unwrap_or(Path::new("/"));
         DirBuilder::new()
             .recursive(true)
@@ -178,6 +190,20 @@ impl UndoLog {
         let has_container = self.container.is_some() || self.left_container.is_some();
         let has_service = self.service.is_some() || self.departs.is_some();
         has_files || has_left || has_container || has_service
+    }
+
+    /// For steps that cannot fail, and are then left to root.
+    pub(crate) fn assume_user(&self) -> Option<CredentialsGuard> {
+        let user = self.user.as_ref().filter(|_| self.has_files());
+        let guard = credentials::assume(user);
+        guard
+            .inspect_err(|error| tracing::error!(%error, "cannot become the user"))
+            .ok()
+    }
+
+    fn has_files(&self) -> bool {
+        let has_changes = !self.removed.is_empty() || !self.directory_changes.is_empty();
+        !self.entries.is_empty() || !self.directories.is_empty() || has_changes
     }
 
     /// Returns the ID of the arriving or leaving container.
@@ -223,6 +249,7 @@ impl UndoLog {
 
     /// Fails if a file that is to be replaced has changed since staging began.
     pub(crate) fn verify(&self) -> Result<(), VesselError> {
+        let _user = self.assume_user();
         for one in &self.entries {
             let what = || String::from_utf8_lossy(&one.path).into_owned();
             let now = Stamp::of_path(&one.path)
@@ -240,6 +267,7 @@ impl UndoLog {
     /// Renames the staged files into place and removes stale copies. The migration has committed, so this cannot fail:
     /// a file that cannot be renamed keeps its temporary name, and a conflicting file is renamed aside.
     pub fn place(&self) {
+        let _user = self.assume_user();
         for (path, stamp) in &self.removed {
             // Keep it if it was modified meanwhile.
             if Stamp::of_path(path).is_ok_and(|now| now.as_ref() == Some(stamp)) {
@@ -247,7 +275,7 @@ impl UndoLog {
             }
         }
         for one in &self.entries {
-            let result = place(one);
+            let result = credentials::act(self.user.as_ref(), || place(one));
             if let Err(error) = result {
                 let (copy, path) = (path_of(&one.temporary), path_of(&one.path));
                 tracing::error!(%error, copy = %copy.display(), path = %path.display(),
@@ -363,7 +391,7 @@ impl UndoLog {
             .iter()
             .filter_map(|one| path_of(&one.path).parent());
         for parent in parents.collect::<BTreeSet<_>>() {
-            let synced = File::open(parent).and_then(|directory| directory.sync_all());
+            let synced = credentials::act(self.user.as_ref(), || File::open(parent)?.sync_all());
             if let Err(error) = synced {
                 tracing::warn!(%error, directory = %parent.display(), "cannot sync a directory");
             }
@@ -396,11 +424,13 @@ impl UndoLog {
         if let Some((name, _)) = &self.service {
             systemd::restore::dismiss(name);
         }
+        let user = self.assume_user();
         self.entries.iter().for_each(Entry::remove);
         self.directories
             .iter()
             .rev()
             .for_each(|path| remove_directory(path));
+        drop(user);
         self.forget();
     }
 }

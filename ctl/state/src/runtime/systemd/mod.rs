@@ -17,6 +17,7 @@ mod dbus;
 pub mod drop_in;
 pub mod hooks;
 pub mod image;
+pub mod login;
 pub mod manager;
 pub mod obstacles;
 pub mod resource;

@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Keeps a user logged in while his restored processes run. When his last session ends, systemd-logind removes all his
+//! System V and POSIX IPC objects (`RemoveIPC=`; `user_finalize()`, src/login/logind-user.c).
+
+use crate::image::paths::is_below;
+use crate::image::tree::Tree;
+use crate::resources::cgroup::scope;
+use crate::runtime::systemd::service::is_managed;
+use pmig_relay::program;
+use pmig_relay::program::Spawned;
+use pmig_relay::spec::Setup;
+use pmig_sys::process;
+use pmig_sys::setns;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::thread;
+use zbus::blocking::Connection;
+use zbus::blocking::Proxy;
+use zbus::zvariant;
+use zbus::zvariant::OwnedObjectPath;
+use zbus::zvariant::Value;
+
+/// logind makes it when it starts.
+const SESSIONS: &str = "/run/systemd/sessions";
+/// `SYS_UID_MAX` by default. logind leaves the objects of system users alone.
+const LAST_SYSTEM_UID: u32 = 999;
+/// For how many of the processes, oldest first, the session waits.
+const MAX_PROCESSES: usize = 64;
+
+/// The reply to `CreateSession`, whose fourth field is the FIFO.
+type Created = (
+    String,
+    OwnedObjectPath,
+    String,
+    zvariant::OwnedFd,
+    u32,
+    String,
+    u32,
+    bool,
+);
+
+/// Opens a session in the background for the user of `tree`, if it has such objects. Its processes are `pids`.
+pub fn hold_session(tree: &Tree, pids: &[u32]) -> io::Result<()> {
+    let has_sysv = !(tree.sysv.segments.is_empty()
+        && tree.sysv.sets.is_empty()
+        && tree.sysv.queues.is_empty());
+    let has_posix = !tree.mqueues.is_empty()
+        || tree
+            .files
+            .iter()
+            .any(|of| is_below(&of.path, b"/dev/shm") && !of.is_deleted());
+    let uid = tree.file_credentials().map_or(0, |user| user.uid);
+    if !(has_sysv || has_posix) || uid <= LAST_SYSTEM_UID || !is_managed() {
+        return Ok(());
+    }
+    let pidfds = pids
+        .iter()
+        .take(MAX_PROCESSES)
+        .map(|pid| process::pidfd_open(*pid));
+    let pidfds = pidfds.collect::<io::Result<Vec<_>>>()?;
+    let open = move || {
+        if let Err(error) = setns::outside(|| open(uid, pidfds)) {
+            tracing::error!(%error, uid, "cannot open a logind session: the user's logout may remove the IPC objects of his job");
+        }
+    };
+    thread::Builder::new()
+        .name("session".into())
+        .spawn(open)
+        .map(drop)
+}
+
+fn open(uid: u32, mut files: Vec<OwnedFd>) -> io::Result<()> {
+    if !Path::new(SESSIONS).try_exists()? {
+        return Ok(());
+    }
+    let bus = Connection::system().map_err(io::Error::other)?;
+    let logind = Proxy::new(
+        &bus,
+        "org.freedesktop.login1",
+        "/org/freedesktop/login1",
+        "org.freedesktop.login1.Manager",
+    )
+    .map_err(io::Error::other)?;
+    if !logind.get_property("RemoveIPC").map_err(io::Error::other)? {
+        return Ok(());
+    }
+    let leader = Spawned::new(program::SESSION)?;
+    // logind refuses a leader that is in a session, as an agent may be.
+    scope::adopt_relay(leader.pid)?;
+    let create = |class: &str| {
+        let properties: &[(&str, Value<'_>)] = &[];
+        let arguments = (
+            uid,
+            leader.pid,
+            "pmig",
+            "unspecified",
+            class,
+            "",
+            "",
+            0u32,
+            "",
+            "",
+            false,
+            "",
+            "",
+            properties,
+        );
+        logind.call::<_, _, Created>("CreateSession", &arguments)
+    };
+    // The first starts no user manager, and needs systemd 256.
+    let created = create("background-light").or_else(|_| create("background"));
+    files.insert(0, created.map_err(io::Error::other)?.3.into());
+    leader.set_up(&Setup::Session, &files)
+}
