@@ -16,7 +16,7 @@ pub(crate) fn cases() -> Vec<Case> {
         plain("files_of_others: a restore cuts nobody else's data, and --stop ends no job that it could not restore", "sites.py files_of_others"),
         plain("temporary_directories: R has its own after a restore", "sites.py temporary_directories"),
         plain("shared_memory_is_charged: a restore fills it in its user's cgroup", "sites.py charges"),
-        case("ipc_outlives_a_logout: logind's RemoveIPC spares a job that has arrived", "sites.py logout").systemd().thorough(),
+        case("ipc_outlives_a_logout: logind's RemoveIPC spares a job that has arrived", "sites.py logout").systemd().spoils().thorough(),
         case("many_users: nine users checkpoint while one stalls, whose streams end", "sites.py many_users").spoils(),
         case("agent_stays_small: after 30 saves and restores it has what it had after ten", "sites.py bounded 30"),
         case("agent_stays_small: so it has after 1,000", "sites.py bounded 1000").thorough().timeout(7200),

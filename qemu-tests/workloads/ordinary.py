@@ -87,6 +87,9 @@ def logs():
         os.kill(job.home_pid, 10)
         assert script.wait() == 0
         assert log.read_text().split() == ["first", "node1", "node2", f"node{places[1] + 1}", "beside", "last"], log.read_text()
+    before, report = log.read_text(), tool("restore step.pmig")
+    os.kill(report["pid"], 9)
+    assert "file-appended" in {one["code"] for one in report["obstacles"]} and log.read_text() == before
 
     here.chmod(0o777)
     job = Evaluator(here)
@@ -123,7 +126,8 @@ def descriptors():
         Path("server").write_text(FULL_SERVER)
         run(1, f"setsid -f python3 {here}/server </dev/null &>/dev/null")
         until(1, "ss -Htn dport 7001 | grep -q ESTAB")
-        job("early = socket.socket(); early.setblocking(False); errno.errorcode[early.connect_ex(('node2', 7001))]", "EINPROGRESS")
+        job("early = socket.socket(); early.setblocking(False)")
+        job("errno.errorcode[early.connect_ex(('node2', 7001))]", "EINPROGRESS")
         move(job, 1)
     run(1, "touch /tmp/accept")
     job("len(select.select([early], [], [], 80)[0]), early.recv(9)", (1, b"hello"))

@@ -232,18 +232,24 @@ def charges():
 
 
 def logout():
-    """logind's RemoveIPC= spares the job, and takes the file beside it once the job has ended."""
+    """logind's RemoveIPC= takes the user's file, but not once his job has arrived."""
     here = enter("/shared")
     program = "import ctypes, signal; libc = ctypes.CDLL(None); libc.shmat(libc.shmget(4711, 4096, 0o1600), 0, 0); print(flush=True); signal.pause()"
     pid = start(python(program, ">log 2>&1"), here)
     grows(here / "log")
-    run(1, f"systemctl start systemd-logind && {USER} touch /dev/shm/beside")
+
+    def log_out():
+        run(1, f"{USER} touch /dev/shm/beside && systemd-run --wait -p User=user -p PAMName=runuser-l true")
+        until(1, "! grep -rx SERVICE=runuser-l /run/systemd/sessions")
+
+    run(1, "echo UserStopDelaySec=0 >>/etc/systemd/logind.conf && systemctl restart systemd-logind")
+    log_out()
+    until(1, "test ! -e /dev/shm/beside")
     tool(f"migrate --home=never {pid} node2")
     until(1, "pgrep -x pmig-session")
-    run(1, "systemd-run --wait -p User=user -p PAMName=runuser-l true")
-    until(1, "! systemctl is-active user@1000.service")
-    run(1, f"ipcs -m | grep 0x00001267 && ls /dev/shm/beside && kill {pid}")
-    until(1, "test ! -e /dev/shm/beside && ! pgrep -x pmig-session")
+    log_out()
+    run(1, f"kill {pid} && ipcrm -M 4711 && rm /dev/shm/beside")
+    until(1, "! pgrep -x pmig-session")
 
 
 def usage():

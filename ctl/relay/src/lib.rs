@@ -29,6 +29,7 @@ pub mod message;
 mod passing;
 pub mod program;
 pub mod proxy;
+mod session;
 pub mod spec;
 pub mod stream;
 mod terminal;
@@ -41,8 +42,6 @@ use crate::spec::Setup;
 use pmig_sys::job::Startup;
 use pmig_wire::netlink::DEPUTY_VARIABLE;
 use std::io;
-use std::os::fd::AsFd;
-use std::time::Duration;
 
 /// The version of all formats of this crate. A relay keeps running the program that started it, whatever is installed
 /// later, so they only ever grow: variants are added at the end, and fields never.
@@ -84,14 +83,7 @@ pub fn run(startup: Startup, homefs: Homefs) -> io::Result<()> {
             drop(std::panic::take_hook());
             homefs(mailbox, setup, files)
         }
-        (mailbox, Setup::Session, files) => {
-            nix::sys::prctl::set_name(program::SESSION)?;
-            mailbox.sign(mailbox::STARTED);
-            for pidfd in files.iter().skip(1) {
-                while !mailbox::wait(&[pidfd.as_fd()], Duration::from_secs(3600))? {}
-            }
-            Ok(())
-        }
+        (mailbox, Setup::Session { uid }, _fifo) => session::run(&mailbox, uid),
         (mailbox, Setup::Trial, _) => {
             mailbox.sign(mailbox::STARTED);
             Ok(())

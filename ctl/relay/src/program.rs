@@ -233,7 +233,7 @@ pub fn is_relay(executable: &Path) -> bool {
 }
 
 /// Returns whether a process runs the program under the name `name`.
-fn is_named(pid: u32, name: &CStr) -> io::Result<bool> {
+pub fn is_named(pid: u32, name: &CStr) -> io::Result<bool> {
     let stat = Stat::read(pid).unless_gone()?;
     Ok(stat.is_some_and(|stat| stat.comm() == Some(name.to_bytes())) && is_run_by(pid)?)
 }

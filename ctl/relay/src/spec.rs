@@ -129,8 +129,11 @@ pub enum Setup {
     Resumed(Box<crate::homecoming::DeputyState>),
     /// [`Setup::Deputy`] for a process whose controlling terminal has moved with it. The pty that is left hangs up.
     DeputyOfOwnTerminal(DeputySetup),
-    /// The leader of a logind session. It comes with the session's FIFO and with pidfds, and ends after their processes.
-    Session,
+    /// The leader of a logind session. It comes with the session's FIFO.
+    Session {
+        /// The user.
+        uid: u32,
+    },
 }
 
 /// What a deputy needs to know.

@@ -5,10 +5,14 @@ use nix::unistd::geteuid;
 use pmig_proto::Target;
 use pmig_state::authz::user::User;
 use pmig_state::host::targets;
+use pmig_sys::file;
 use pmig_sys::procfs;
 use std::fs;
+use std::fs::File;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path;
 use std::path::Path;
 
@@ -45,11 +49,14 @@ pub(super) fn reader(path: &Path) -> Option<User> {
     let is_readable =
         nix::unistd::access(path, nix::unistd::AccessFlags::R_OK).map_err(io::Error::from);
     (geteuid().is_root() && is_denied(&is_readable)).then_some(())?;
-    user(
-        path::absolute(path)
-            .ok()?
-            .ancestors()
-            .find_map(|path| path.metadata().ok())?
-            .uid(),
-    )
+    // The `GETATTR` of a closed directory may be denied too, but its lookup has told the owner.
+    let owner = |path: &Path| {
+        let handle = File::options()
+            .read(true)
+            .custom_flags(libc::O_PATH)
+            .open(path)
+            .ok()?;
+        Some(file::status_of_cached(handle.as_fd()).ok()?.uid)
+    };
+    user(path::absolute(path).ok()?.ancestors().find_map(owner)?)
 }

@@ -122,14 +122,27 @@ pub fn assume(user: Option<&FileCredentials>) -> io::Result<CredentialsGuard> {
     Ok(guard)
 }
 
-/// Runs `work` as `user`. If he has privileges and is denied, root tries: a file server may trust only root.
+/// Runs `work` as `user`, by [`or_as_root`].
 pub fn act<T>(
     user: Option<&FileCredentials>,
-    mut work: impl FnMut() -> io::Result<T>,
+    work: impl FnMut() -> io::Result<T>,
 ) -> io::Result<T> {
-    let has_privileges = user.is_some_and(|own| own.privileges == Privileges::All);
-    match assume(user).and_then(|_guard| work()) {
-        Err(error) if has_privileges && error.kind() == io::ErrorKind::PermissionDenied => {
+    let _guard = assume(user)?;
+    or_as_root(work)
+}
+
+/// Runs `work`. If a thread with a user's IDs and root's privileges is denied, root tries: a file server may trust only root.
+pub fn or_as_root<T>(mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    let has_privileges = || {
+        let mut sets = [0; 6];
+        let has_all = capabilities(libc::SYS_capget, &mut sets).is_ok()
+            && [uapi::CAP_DAC_OVERRIDE, uapi::CAP_SYS_RESOURCE]
+                .iter()
+                .all(|one| (sets[0] ^ sets[1]) >> one & 1 == 0);
+        has_all && unistd::geteuid().is_root() && !unistd::setfsuid(u32::MAX.into()).is_root()
+    };
+    match work() {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && has_privileges() => {
             let _guard = assume(Some(&FileCredentials::default()))?;
             work().map_err(|_| error)
         }

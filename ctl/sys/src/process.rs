@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! System calls on processes and threads: pidfds, resource limits, scheduling and CPU state.
 
+use crate::gone::UnlessGone;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
@@ -113,8 +114,23 @@ pub fn pidfd_info(pidfd: BorrowedFd<'_>) -> io::Result<PidfdInfo> {
     })
 }
 
-/// Returns whether two file descriptors, each a pair of TID and number, are open and lead to one open file.
-pub fn is_same_file(one: (u32, u32), other: (u32, u32)) -> bool {
+/// Returns whether one of `pids` has the open file that a pair of TID and file descriptor leads to.
+pub fn is_open_in(file: (u32, u32), pids: &[u32]) -> io::Result<bool> {
+    for pid in pids.iter().filter(|pid| **pid != file.0) {
+        let fds = crate::procfs::tasks::fds(*pid).unless_gone()?;
+        if fds
+            .into_iter()
+            .flatten()
+            .flatten()
+            .any(|fd| is_same_file(file, (*pid, fd)))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn is_same_file(one: (u32, u32), other: (u32, u32)) -> bool {
     /// `KCMP_FILE` of include/uapi/linux/kcmp.h.
     const KCMP_FILE: u32 = 0;
     // SAFETY: no pointer is passed.

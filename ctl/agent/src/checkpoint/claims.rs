@@ -15,7 +15,7 @@ use crate::checkpoint::folder::Folder;
 use crate::checkpoint::saved::Saved;
 use crate::commit::doubt::lock;
 use crate::process::Process;
-use pmig_checkpoint::series::Member;
+use pmig_checkpoint::series;
 use pmig_proto::printable;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
@@ -68,6 +68,7 @@ pub(super) fn prune(agent: &Agent, user: Option<&User>) {
     let _lock = lock(&agent.checkpoints.claiming);
     let prune = || {
         let (folder, mut names, mut new) = (folder_of(agent, user)?, Vec::new(), Vec::new());
+        let mut newer = Vec::new();
         for (_, name) in folder.list()?.into_iter().rev() {
             let Some(id) = claimed_id(&name) else {
                 continue;
@@ -75,9 +76,10 @@ pub(super) fn prune(agent: &Agent, user: Option<&User>) {
             let Some(claim): Option<Claim> = folder.read(&name)? else {
                 continue;
             };
-            if claim.process.has_ended()?
-                && !agent.registry.is_active(claim.restore, Role::Destination)
-            {
+            // A process keeps its PID and start time when it is saved and restored again.
+            let is_outdated = newer.contains(&claim.process) || claim.process.has_ended()?;
+            newer.push(claim.process);
+            if is_outdated && !agent.registry.is_active(claim.restore, Role::Destination) {
                 new.extend((!agent.checkpoints.is_void(claim.restore)).then_some(id));
                 names.push(name);
             }
@@ -95,19 +97,19 @@ pub(super) fn prune(agent: &Agent, user: Option<&User>) {
     }
 }
 
-/// Removes the claims of a series' checkpoints that are gone: those that are older than all that are left.
-pub(super) fn prune_series(series: &Folder) -> io::Result<()> {
-    let all = series.list()?;
+/// Removes the claims of a series' checkpoints that are gone: those that are older than all its files.
+pub(super) fn prune_series(folder: &Folder) -> io::Result<()> {
+    let all = folder.list()?;
     let Some((oldest, _)) = all
         .iter()
-        .find(|(_, name)| Member::named(name.as_ref()).is_some())
+        .find(|(_, name)| !name.starts_with(series::PREFIX))
     else {
         return Ok(());
     };
     let older = all
         .iter()
         .filter(|(modified, name)| modified < oldest && claimed_id(name).is_some());
-    older.for_each(|(_, name)| series.remove(name));
+    older.for_each(|(_, name)| folder.remove(name));
     Ok(())
 }
 

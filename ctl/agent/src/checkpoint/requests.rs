@@ -149,6 +149,12 @@ pub(crate) fn restore(
     let mounts = mounts
         .map_err(system_error("the mount namespace of the caller"))?
         .map(Arc::new);
+    // The process that has connected may be gone, and its PID another's.
+    if user.is_some_and(|user| uid.is_some() && !user.has(caller.pid))
+        || caller.has_ended().map_err(broken)?
+    {
+        return Err(users::denied("the process that has connected is gone"));
+    }
     let folder = request
         .has_directory
         .then(|| files.pop())

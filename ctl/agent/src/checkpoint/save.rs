@@ -3,6 +3,7 @@
 //!
 //! With `--stop`, the rename of the file is the commit point. Before it, the checkpoint must pass the admission of a restore.
 
+use std::io;
 use std::time::Instant;
 
 use nix::unistd::geteuid;
@@ -69,11 +70,12 @@ const MAX_CACHE: u64 = 1 << 30;
 /// With `--stop` each page comes once, and the cache only fills frames.
 const MIN_CACHE: u64 = 4 << 20;
 /// The notes of a migration that hold for a checkpoint too.
-static NOTES: [&Obstacle; 4] = [
+static NOTES: [&Obstacle; 5] = [
     &source::DIRECTORY_COPIED,
     &source::DIRECTORY_NOT_COPIED,
     &source::DIRECTORY_SHARED,
     &source::FILE_NOT_COPIED,
+    &source::HELPER_INCLUDED,
 ];
 
 /// One checkpoint to take.
@@ -203,6 +205,15 @@ impl Save<'_> {
         let job: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
         // They have passed their files on, and wait.
         let ancestors = process_tree::lineage(self.job.pid);
+        let shared = || {
+            io::Result::Ok(
+                [
+                    rewind::written_by_others(&tree, &ancestors, &job)?,
+                    rewind::shared_with(&tree, &ancestors)?,
+                ]
+                .concat(),
+            )
+        };
         Ok(Summary {
             release: crate::VERSION.to_owned(),
             frozen_at_ns: 0,
@@ -211,8 +222,7 @@ impl Save<'_> {
             process: self.job.clone(),
             stopped: self.request.stops,
             settings: self.request.settings.clone(),
-            shared_files: rewind::written_by_others(&tree, &ancestors, &job)
-                .map_err(failure(FailureCode::SystemError))?,
+            shared_files: shared().map_err(failure(FailureCode::SystemError))?,
         })
     }
 

@@ -15,6 +15,7 @@ use pmig_state::image::tree::Tree;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fs::File;
+use std::io;
 use std::sync::Arc;
 
 /// The largest summary. JSON grows many times when it is parsed.
@@ -67,6 +68,11 @@ impl Saved {
     /// Returns the bytes of private memory that are saved for a process.
     pub fn memory_of(&self, image: &Image) -> u64 {
         ranges::bytes(self.checkpoint.extents(Object::memory(image.host_pid())))
+    }
+
+    /// Returns the environment with which the first process was started, as far as it is saved.
+    pub fn environment(&self) -> io::Result<Vec<u8>> {
+        feed::environment(&self.checkpoint, &self.tree)
     }
 
     /// Returns the bytes of shared memory and deleted files.

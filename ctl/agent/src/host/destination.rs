@@ -576,7 +576,7 @@ impl Destination for HostDestination {
                 Ok(postcopy_receiver.map_or(Ok(()), |own| own.keep(kernel.as_mut(), session))?)
             })
             .and_then(|()| {
-                login::hold_session(&self.tree, &pids)
+                login::hold_session(&self.tree)
                     .map_err(pmig_proto::system_error("a session for the user"))
             })
             .and_then(|()| Ok(kernel.commit(session)?));

@@ -144,6 +144,11 @@ impl HostMachine {
                     || pids.iter().copied().any(process_tree::is_ending)
                     || members_with(target, &helpers)? != pids);
             if looks.prove(refusals, moves, are_frozen && are_settled) || is_last {
+                let included = |pid| {
+                    Found::new(&obstacle::source::HELPER_INCLUDED, format!("process {pid}"))
+                        .report()
+                };
+                survey.obstacles.extend(helpers.iter().map(included));
                 let resident = pids.iter().map(|pid| capture::resident_bytes(*pid));
                 survey.memory_bytes = resident.fold(0, u64::saturating_add);
                 return Ok(survey);

@@ -8,6 +8,7 @@
 use super::job::Job;
 use crate::cmd::checkpoint::make_directory;
 use anyhow::ensure;
+use pmig_agent::checkpoint::saved::Saved;
 use pmig_checkpoint::series;
 use pmig_checkpoint::series::Member;
 use pmig_proto::Schema;
@@ -76,6 +77,26 @@ fn has_series(directory: &Path) -> io::Result<bool> {
         .is_some_and(|all| !all.is_empty()))
 }
 
+/// Returns whether a series without records is the job's, by the environment of its first process.
+fn is_series_of(directory: &Path, job: &Job) -> io::Result<bool> {
+    let last = series::list(directory)?
+        .pop()
+        .ok_or(io::ErrorKind::NotFound)?;
+    let environment = Saved::open(series::open_chain(directory, last)?)
+        .map_err(io::Error::other)?
+        .environment()?;
+    match environment
+        .split(|byte| *byte == 0)
+        .find_map(|one| one.strip_prefix(b"SLURM_JOB_ID="))
+    {
+        Some(id) => Ok(id == job.id.as_bytes()),
+        None => Err(io::Error::other(format!(
+            "cannot tell whose the checkpoints in {0} are: move them to {0}/pmig-JOBID",
+            directory.display()
+        ))),
+    }
+}
+
 /// Returns the job's directory in `parent`.
 fn directory_of(parent: Option<&Path>, job: &Job) -> io::Result<PathBuf> {
     let step = job
@@ -96,10 +117,11 @@ fn directory_of(parent: Option<&Path>, job: &Job) -> io::Result<PathBuf> {
     }
     // Release 0.3.0 has saved into `--dir` itself.
     if let Some(parent) = parent.filter(|_| job.restart != 0 && job.step.is_none()) {
-        let is_own = records(parent)?
-            .iter()
-            .all(|one| (&one.cluster, &one.job) == (&job.cluster, &job.id));
-        if !usual.try_exists()? && has_series(parent)? && is_own {
+        let is_own = || match records(parent)?.last() {
+            Some(last) => Ok((&last.cluster, &last.job) == (&job.cluster, &job.id)),
+            None => is_series_of(parent, job),
+        };
+        if !usual.try_exists()? && has_series(parent)? && is_own()? {
             return Ok(parent.to_owned());
         }
     }
@@ -313,20 +335,18 @@ mod tests {
     }
 
     #[test]
-    fn a_requeued_job_finds_the_series_of_release_0_3_0() {
+    fn a_series_of_an_unknown_job_is_not_taken() {
         let top = tempfile::tempdir().unwrap();
-        fs::write(top.path().join(FIRST), "").unwrap();
+        let golden = Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("tests/released/golden-0.3.0/checkpoints/series");
+        fs::copy(golden.join(FIRST), top.path().join(FIRST)).unwrap();
         assert_eq!(
             begin(top.path(), "a", "8", 0).directory,
             top.path().join("pmig-8")
         );
-        for restart in [1, 2] {
-            assert_eq!(begin(top.path(), "a", "7", restart).directory, top.path());
-        }
-        assert_eq!(
-            begin(top.path(), "a", "9", 1).directory,
-            top.path().join("pmig-9")
-        );
+        let error =
+            Allocation::begin(Some(top.path()), &job("a", "7", "7", 1), || Ok(true)).unwrap_err();
+        assert!(error.to_string().contains("cannot tell whose"), "{error}");
     }
 
     #[test]

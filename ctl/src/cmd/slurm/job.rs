@@ -6,6 +6,8 @@ use anyhow::Context;
 use std::env;
 use std::path::Path;
 use std::process::Command;
+use std::thread;
+use std::time::Duration;
 
 /// One allocation of a job.
 #[derive(Clone, Debug)]
@@ -20,18 +22,35 @@ pub(super) struct Job {
     pub(super) step: Option<String>,
 }
 
+/// The pauses in seconds before a command is repeated that could not reach the controller.
+const PAUSES: [u64; 6] = [1, 2, 5, 15, 30, 60];
+
 /// Runs a program of Slurm, and returns its output.
 fn slurm(program: &str, words: &[&str]) -> anyhow::Result<String> {
-    let output = Command::new(program)
-        .args(words)
-        .output()
-        .with_context(|| format!("cannot start {program}"))?;
-    ensure!(
-        output.status.success(),
-        "{program} says: {}",
-        String::from_utf8_lossy(&output.stderr).trim()
-    );
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    let mut pauses = PAUSES.into_iter();
+    loop {
+        let output = Command::new(program)
+            .args(words)
+            .output()
+            .with_context(|| format!("cannot start {program}"))?;
+        if output.status.success() {
+            return Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned());
+        }
+        // Texts of src/common/slurm_errno.c.
+        let said = String::from_utf8_lossy(&output.stderr);
+        let is_transient = [
+            "Unable to contact",
+            "timed out",
+            "Zero Bytes",
+            "temporarily",
+        ]
+        .iter()
+        .any(|text| said.contains(text));
+        let pause = pauses.next().filter(|_| is_transient);
+        thread::sleep(Duration::from_secs(
+            pause.with_context(|| format!("{program} says: {}", said.trim()))?,
+        ));
+    }
 }
 
 impl Job {

@@ -20,6 +20,20 @@ use std::io;
 use std::io::Write;
 use zerocopy::IntoBytes;
 
+/// Returns the saved part of the first process's initial environment.
+pub fn environment(checkpoint: &Checkpoint, tree: &Tree) -> io::Result<Vec<u8>> {
+    let first = tree.first().ok_or(io::ErrorKind::InvalidData)?;
+    let (object, range) = (
+        Object::memory(first.host_pid()),
+        first.memory.env_start.get()..first.memory.env_end.get(),
+    );
+    let mut bytes = Vec::new();
+    for part in ranges::clip(checkpoint.extents(object), &range) {
+        bytes.extend(checkpoint.read(object, &part)?);
+    }
+    Ok(bytes)
+}
+
 /// Decodes the processes of a checkpoint. Their `sent_ahead` pages are those that may be loaded lazily.
 pub fn tree_of(checkpoint: &Checkpoint) -> Result<Tree, ReadError> {
     let tree = Tree::from_records(&checkpoint.description.records).map_err(ReadError::damaged)?;

@@ -26,6 +26,8 @@ use pmig_checkpoint::format::WINDOW;
 use pmig_checkpoint::reader::Checkpoint;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
+use pmig_sys::credentials;
+use pmig_sys::process;
 use pmig_wire::contents::CONTENTS_REPLACES;
 use pmig_wire::contents::CONTENTS_UNTRACED;
 use pmig_wire::contents::CONTENTS_YIELDS;
@@ -96,6 +98,21 @@ pub fn written_by_others(tree: &Tree, exempt: &[u32], job: &[u32]) -> io::Result
     if !paths.is_empty() {
         let others = written_files_except(exempt, job)?;
         paths.retain(|path| others.contains(path));
+    }
+    Ok(paths)
+}
+
+/// Returns those whose position one of `ancestors` shares, as a script does with its steps.
+pub fn shared_with(tree: &Tree, ancestors: &[u32]) -> io::Result<Vec<Vec<u8>>> {
+    let (uses, mut paths) = (tree.uses(), Vec::new());
+    for of in written(tree).into_iter().flat_map(|offer| offer.group) {
+        let holder = uses
+            .descriptors(of.id())
+            .first()
+            .filter(|_| !of.has(open::APPEND));
+        if holder.map_or(Ok(false), |one| process::is_open_in(one.name(), ancestors))? {
+            paths.push(of.path.clone());
+        }
     }
     Ok(paths)
 }
@@ -245,7 +262,7 @@ fn decide(
             .read(true)
             .write(flags != libc::O_RDONLY)
             .custom_flags(flags | libc::O_NOFOLLOW | libc::O_NONBLOCK);
-        options.open(parent.reach(&of.path))
+        credentials::or_as_root(|| options.open(parent.reach(&of.path)))
     };
     let file = open(libc::O_RDONLY)?;
     let (here, size) = (file.metadata()?, of.file.size.get());
@@ -257,7 +274,7 @@ fn decide(
     let may_be_in_use = policy.is_clone && is_elsewhere(&CString::new(of.path.clone())?);
     let is_shared = is_busy || policy.shared.contains(&of.path);
     let is_callers = policy.is_unattended && policy.callers.contains(&of.path);
-    let is_own = (policy.has_run_on || is_callers) && !may_be_in_use && !is_shared;
+    let is_own = (policy.has_run_on && !is_shared || is_callers) && !may_be_in_use;
     let is_asked_for = policy.overwrites && !policy.is_unattended || flags & CONTENTS_REPLACES != 0;
     let is_forced = is_asked_for || flags & CONTENTS_YIELDS == 0 && age.is_lt();
     let is_volatile = || {
@@ -282,7 +299,10 @@ fn decide(
         {
             Decision::Unchanged
         }
-        () if here.uid() != offer.contents.uid.get() && !policy.overwrites => {
+        () if here.uid() != offer.contents.uid.get()
+            && !is_asked_for
+            && !(is_log && has_grown && !differs) =>
+        {
             Decision::Refuse("it has another owner")
         }
         () if is_log && !may_cut_log => match (differs, has_grown) {
@@ -294,10 +314,12 @@ fn decide(
         () if differs && !(is_forced || is_own && (policy.overwrites || is_volatile())) => {
             Decision::Refuse("its data differs")
         }
-        () if has_grown && !is_forced && !is_own => match policy.is_unattended && is_at_end() {
-            true => Decision::Append,
-            false => Decision::Refuse("others may have appended to it"),
-        },
+        () if has_grown && !is_forced && !is_own => {
+            match (policy.is_unattended || is_shared) && is_at_end() {
+                true => Decision::Append,
+                false => Decision::Refuse("others may have appended to it"),
+            }
+        }
         () if flags & CONTENTS_UNTRACED != 0 => Decision::Replace,
         () => Decision::Rewind(Rewind::overwrite(open(libc::O_RDWR)?, of, pieces)),
     })

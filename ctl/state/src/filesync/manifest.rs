@@ -81,6 +81,7 @@ pub(crate) fn describe(
         .iter()
         .filter(|of| tree.copied.is_checkpoint && of.is_writable());
     let written: HashSet<_> = written.map(OpenFile::object).collect();
+    let owner = tree.owner_of_copies().map(|user| user.uid);
     for (of, link, is_mapped) in candidates(tree) {
         let found = inspect(of, &link, capture_mode);
         let Some((status, kind)) = found.map_err(io(format!("inspect {}", of.display())))? else {
@@ -95,7 +96,8 @@ pub(crate) fn describe(
         let is_own =
             (kind == Some(TMPFS) && !of.has(open::CONTENT_SHARED)) || tree.is_private(&of.path);
         let follows = known.contains(&of.path) || tree.copied.contains(&of.path);
-        let migrates = (mode != CopyMode::Memory || is_own || follows) && !may_be_shared(kind);
+        let is_wanted = mode != CopyMode::Memory && owner.is_none_or(|uid| uid == status.uid);
+        let migrates = (is_wanted || is_own || follows) && !may_be_shared(kind);
         let is_saved = tree
             .copied
             .root_of(&of.path)

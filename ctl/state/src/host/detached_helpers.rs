@@ -9,7 +9,6 @@ use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
-use pmig_sys::procfs::tasks;
 use pmig_wire::file::FileKind;
 use std::fs;
 use std::io;
@@ -27,9 +26,13 @@ pub fn find(tree: &Tree) -> io::Result<Vec<u32>> {
     let holders = shared
         .map(|of| uses.descriptors(of.id()))
         .filter(|all| all.iter().all(|one| one.fd() > 2));
-    let shared: Vec<_> = holders
-        .filter_map(|all| Some(all.first()?.name()))
-        .collect();
+    let (ancestors, mut shared) = (process_tree::lineage(first), Vec::new());
+    for file in holders.filter_map(|all| Some(all.first()?.name())) {
+        // What the process has inherited, its siblings have too.
+        if !process::is_open_in(file, ancestors.get(1..).unwrap_or_default())? {
+            shared.push(file);
+        }
+    }
     let owner = |pid| {
         fs::metadata(procfs::path::task(pid))
             .map(|own| own.uid())
@@ -37,35 +40,21 @@ pub fn find(tree: &Tree) -> io::Result<Vec<u32>> {
     };
     let (uid, started) = (owner(first)?, process_tree::start_time(first));
     let mut found = Vec::new();
-    for reaper in process_tree::lineage(first).into_iter().chain([1]) {
-        let is_reaper =
-            reaper == 1 || Stat::read(reaper).is_ok_and(|stat| stat.comm() == Some(b"systemd"));
-        for pid in if is_reaper {
-            process_tree::children(reaper)?
-        } else {
-            Vec::new()
-        } {
-            let is_known =
-                found.contains(&pid) || tree.processes.iter().any(|image| image.host_pid() == pid);
-            let is_ancestor = || process_tree::lineage(first).contains(&pid);
-            if is_known
-                || process_tree::start_time(pid) < started
-                || owner(pid)? != uid
-                || is_ancestor()
-            {
+    let is_reaper =
+        |pid: &&u32| Stat::read(**pid).is_ok_and(|stat| stat.comm() == Some(b"systemd"));
+    for reaper in ancestors.iter().filter(is_reaper).chain(&[1]) {
+        for pid in process_tree::children(*reaper)? {
+            let is_known = found.contains(&pid)
+                || ancestors.contains(&pid)
+                || tree.processes.iter().any(|image| image.host_pid() == pid);
+            if is_known || process_tree::start_time(pid) < started || owner(pid)? != uid {
                 continue;
             }
-            let mut fds = tasks::fds(pid)
-                .unless_gone()?
-                .into_iter()
-                .flatten()
-                .flatten();
-            if fds.any(|fd| {
-                shared
-                    .iter()
-                    .any(|own| process::is_same_file(*own, (pid, fd)))
-            }) {
-                found.push(pid);
+            for file in &shared {
+                if process::is_open_in(*file, &[pid])? {
+                    found.push(pid);
+                    break;
+                }
             }
         }
     }

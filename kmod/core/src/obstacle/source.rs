@@ -151,6 +151,9 @@ obstacles! {
     TIE_SEVERED, Note, Source, "O5", "tie-severed",
         "{object} is not saved: the restored job finds it closed",
         "checkpoint both ends together";
+    HELPER_INCLUDED, Note, Source, "F1", "helper-included",
+        "{object} is a detached helper that shares a file position with the process, and goes with it",
+        "end it first if it must stay";
     FILE_UNSAVABLE, Refusal, Source, "O5", "file-unsavable",
         "{object} is written under two names or with a lease, so a checkpoint cannot put it back",
         "checkpoint with --stop";

@@ -111,11 +111,18 @@ impl CopiedTrees {
 
 impl Tree {
     /// Returns the unprivileged user whose files alone are copied.
-    pub(super) fn owner_of_copies(&self) -> Option<FileCredentials> {
+    pub(crate) fn owner_of_copies(&self) -> Option<FileCredentials> {
+        // Processes with a user namespace have no such credentials, and are refused later.
+        const NOBODY: u32 = 65534;
+        let nobody = || FileCredentials {
+            uid: NOBODY,
+            gid: NOBODY,
+            ..FileCredentials::default()
+        };
         let user = self
             .copied
             .is_unprivileged
-            .then(|| self.file_credentials().unwrap_or_default());
+            .then(|| self.file_credentials().unwrap_or_else(nobody));
         user.map(|own| own.with(Privileges::None))
     }
 

@@ -7,6 +7,7 @@
 
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
+use pmig_sys::credentials;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::gone::UnlessGone;
@@ -47,7 +48,7 @@ fn verify(of: &OpenFile, file: BorrowedFd<'_>) -> io::Result<()> {
 }
 
 fn open(path: &Path, flags: i32) -> io::Result<File> {
-    File::options().read(true).custom_flags(flags).open(path)
+    credentials::or_as_root(|| File::options().read(true).custom_flags(flags).open(path))
 }
 
 impl HeldFile {

@@ -178,13 +178,31 @@ impl Search {
                 .and_then(|found| file::status_of(found.as_fd()))
             {
                 Ok(status) => (status.links == 0).then_some(0)?,
-                Err(error) => (error.raw_os_error() == Some(libc::ESTALE)).then_some(0)?,
+                Err(error) => (error.raw_os_error() == Some(libc::ESTALE)
+                    && self.decodes_handles(watch.device))
+                .then_some(0)?,
             },
         };
         Some((
             format!("{DELETED}{id}/{}", watch.inode).into_bytes(),
             libc::S_IFREG,
         ))
+    }
+
+    /// Returns whether `ESTALE` proves a deletion. overlayfs and network file systems also say it of files that exist.
+    fn decodes_handles(&self, device: u64) -> bool {
+        use nix::sys::statfs::*;
+        let exact = [
+            BTRFS_SUPER_MAGIC,
+            EXT4_SUPER_MAGIC,
+            F2FS_SUPER_MAGIC,
+            TMPFS_MAGIC,
+            XFS_SUPER_MAGIC,
+        ];
+        let mount = self.mounts.get(&device).and_then(Option::as_ref);
+        mount.is_some_and(|own| {
+            fstatfs(own).is_ok_and(|found| exact.contains(&found.filesystem_type()))
+        })
     }
 
     fn open(&mut self, watch: &Target) -> Option<std::io::Result<OwnedFd>> {

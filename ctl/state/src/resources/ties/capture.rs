@@ -172,7 +172,7 @@ impl TieFinder {
         };
         let (has_parent, has_several) = (!waiting.is_empty(), waiting.len() > 1);
         syslog::capture::describe(tree);
-        let masters = find::shared_masters(tree);
+        let masters = find::shared_masters(tree, !self.mode.is_drain());
         let mut ties = self.ties(tree, root).map_err(failed())?;
         ties.extend(masters);
         if let Some(proxy) = &self.proxy {

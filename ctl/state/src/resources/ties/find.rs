@@ -154,11 +154,19 @@ pub(super) fn logs(tree: &Tree, uses: &Uses<'_>) -> io::Result<Vec<Tie>> {
 }
 
 /// Takes out the pty pairs whose master other processes have too, as after a parent has leaked it. Returns a tie for each
-/// master. Their slaves are then terminals like any other.
-pub(super) fn shared_masters(tree: &mut Tree) -> Vec<Tie> {
+/// master. Their slaves are then terminals like any other, so a pair with one stays unless the ties are to last.
+pub(super) fn shared_masters(tree: &mut Tree, ties_last: bool) -> Vec<Tie> {
     let is_shared = |end: &&TerminalFile| {
         let of = tree.file(end.file.get());
-        end.flags.get() & TERMINAL_MASTER != 0
+        let is_alone = || {
+            tree.terminal_files
+                .iter()
+                .filter(|other| other.pair == end.pair)
+                .count()
+                == 1
+        };
+        (ties_last || is_alone())
+            && end.flags.get() & TERMINAL_MASTER != 0
             && of.is_some_and(|of| of.file.outside.get() != 0 && is_plain(of))
     };
     let masters: Vec<TerminalFile> = tree

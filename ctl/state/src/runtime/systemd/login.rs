@@ -2,6 +2,7 @@
 //! Keeps a user logged in while his restored processes run. When his last session ends, systemd-logind removes all his
 //! System V and POSIX IPC objects (`RemoveIPC=`; `user_finalize()`, src/login/logind-user.c).
 
+use crate::host::process::CGROUPS;
 use crate::image::paths::is_below;
 use crate::image::tree::Tree;
 use crate::resources::cgroup::scope;
@@ -9,11 +10,12 @@ use crate::runtime::systemd::service::is_managed;
 use pmig_relay::program;
 use pmig_relay::program::Spawned;
 use pmig_relay::spec::Setup;
-use pmig_sys::process;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::setns;
+use std::fs;
 use std::io;
-use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::sync::Mutex;
 use std::thread;
 use zbus::blocking::Connection;
 use zbus::blocking::Proxy;
@@ -25,8 +27,8 @@ use zbus::zvariant::Value;
 const SESSIONS: &str = "/run/systemd/sessions";
 /// `SYS_UID_MAX` by default. logind leaves the objects of system users alone.
 const LAST_SYSTEM_UID: u32 = 999;
-/// For how many of the processes, oldest first, the session waits.
-const MAX_PROCESSES: usize = 64;
+/// Held while a session is opened, so that a user gets only one.
+static OPENING: Mutex<()> = Mutex::new(());
 
 /// The reply to `CreateSession`, whose fourth field is the FIFO.
 type Created = (
@@ -40,8 +42,8 @@ type Created = (
     bool,
 );
 
-/// Opens a session in the background for the user of `tree`, if it has such objects. Its processes are `pids`.
-pub fn hold_session(tree: &Tree, pids: &[u32]) -> io::Result<()> {
+/// Opens a session in the background for the user of `tree`, if it has such objects.
+pub fn hold_session(tree: &Tree) -> io::Result<()> {
     let has_sysv = !(tree.sysv.segments.is_empty()
         && tree.sysv.sets.is_empty()
         && tree.sysv.queues.is_empty());
@@ -54,13 +56,8 @@ pub fn hold_session(tree: &Tree, pids: &[u32]) -> io::Result<()> {
     if !(has_sysv || has_posix) || uid <= LAST_SYSTEM_UID || !is_managed() {
         return Ok(());
     }
-    let pidfds = pids
-        .iter()
-        .take(MAX_PROCESSES)
-        .map(|pid| process::pidfd_open(*pid));
-    let pidfds = pidfds.collect::<io::Result<Vec<_>>>()?;
     let open = move || {
-        if let Err(error) = setns::outside(|| open(uid, pidfds)) {
+        if let Err(error) = setns::outside(|| open(uid)) {
             tracing::error!(%error, uid, "cannot open a logind session: the user's logout may remove the IPC objects of his job");
         }
     };
@@ -70,8 +67,34 @@ pub fn hold_session(tree: &Tree, pids: &[u32]) -> io::Result<()> {
         .map(drop)
 }
 
-fn open(uid: u32, mut files: Vec<OwnedFd>) -> io::Result<()> {
-    if !Path::new(SESSIONS).try_exists()? {
+fn has_session(uid: u32) -> io::Result<bool> {
+    let slice = Path::new(CGROUPS).join(format!("user.slice/user-{uid}.slice"));
+    for entry in fs::read_dir(slice).unless_gone()?.into_iter().flatten() {
+        let path = entry?.path();
+        let is_session = path
+            .file_name()
+            .is_some_and(|name| name.as_encoded_bytes().starts_with(b"session-"));
+        let pids = if is_session {
+            fs::read_to_string(path.join("cgroup.procs")).unless_gone()?
+        } else {
+            None
+        };
+        for pid in pids
+            .iter()
+            .flat_map(|all| all.lines())
+            .filter_map(|pid| pid.parse().ok())
+        {
+            if program::is_named(pid, program::SESSION)? {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+fn open(uid: u32) -> io::Result<()> {
+    let _lock = OPENING.lock();
+    if !Path::new(SESSIONS).try_exists()? || has_session(uid)? {
         return Ok(());
     }
     let bus = Connection::system().map_err(io::Error::other)?;
@@ -110,6 +133,6 @@ fn open(uid: u32, mut files: Vec<OwnedFd>) -> io::Result<()> {
     };
     // The first starts no user manager, and needs systemd 256.
     let created = create("background-light").or_else(|_| create("background"));
-    files.insert(0, created.map_err(io::Error::other)?.3.into());
-    leader.set_up(&Setup::Session, &files)
+    let fifo = created.map_err(io::Error::other)?.3;
+    leader.set_up(&Setup::Session { uid }, &[fifo.into()])
 }
