@@ -33,6 +33,7 @@ pub(crate) fn cases() -> Vec<Case> {
     };
     let mut all = vec![
         case("o5_once: a job is restored once, here or elsewhere, and its log is put back or refused", "once"),
+        case("self_test: the programs of doctor --self-test pass for root and a user, and fail without an agent", "self_test"),
         case("o5_streams: an encrypted checkpoint goes through pipes, and clones get their callers' streams", "streams"),
         case("o5_terminal: a restored job has the caller's terminal and job control, or can be attached", "terminal"),
         case("o5_renamed: a restored job keeps its deputy when the hostname changes", "renamed"),

@@ -413,5 +413,16 @@ def drain():
     moved.finish()
 
 
+def self_test():
+    enter("/shared")
+    found = tool("doctor --self-test")["self_test"]
+    assert [one["status"] for one in found["checks"]] == ["ok"] * 6 and os.uname().release in found["system"], found
+    # A user cannot ask the module, but the agent serves him. Without an agent each program fails, and is ended.
+    for prefix, status in ((f"{USER} {TOOL}", "ok"), (f"{TOOL} --socket /run/none", "fail")):
+        found = json.loads(sh(f"{prefix} --json doctor --self-test").stdout)["self_test"]
+        assert [one["status"] for one in found["checks"]] == [status] * 6, found
+    wait_for(lambda: sh("pgrep -f 'pmigctl (self-test|wait-in)'").returncode == 1, "the end of all programs")
+
+
 if __name__ == "__main__":
-    main({one.__name__: one for one in (once, streams, terminal, renamed, periodic, faults, unsynced, onward, gives_way, users, damaged, copies, drain)})
+    main({one.__name__: one for one in (once, streams, terminal, renamed, periodic, faults, unsynced, onward, gives_way, users, damaged, copies, drain, self_test)})

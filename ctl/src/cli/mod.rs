@@ -79,10 +79,16 @@ pub struct Cli {
     pub command: Command,
 }
 
+pub(crate) const SELF_TEST_VERB: &str = "self-test-program";
+
 impl Cli {
     /// Rejects combinations of options that clap cannot check.
     pub fn checked(self) -> Result<Self, clap::Error> {
         let text = match &self.command {
+            Command::DoctorWith { arguments, self_test: false } => {
+                let command = Command::Doctor(arguments.clone());
+                return Ok(Self { command, ..self });
+            }
             Command::UndrainWith { recall: false } => {
                 let command = Command::Undrain;
                 return Ok(Self { command, ..self });
@@ -269,8 +275,19 @@ pub enum Command {
     History(HistoryArgs),
     /// Decide an in-doubt migration by hand: resume or kill the frozen copy on this host
     Resolve(ResolveArgs),
-    /// Check this host's setup and, with --peer, its compatibility with another host
+    /// What [`Self::DoctorWith`] without `--self-test` is after [`Cli::checked`].
+    #[command(skip)]
     Doctor(DoctorArgs),
+    /// Check this host's setup and, with --peer, its compatibility with another host
+    #[command(name = "doctor")]
+    DoctorWith {
+        /// What to check
+        #[command(flatten)]
+        arguments: DoctorArgs,
+        /// Also save and restore built-in programs that check themselves, and describe this host for a bug report
+        #[arg(long)]
+        self_test: bool,
+    },
     /// Migrate all movable processes off a host
     Drain(DrainArgs),
     /// What [`Self::UndrainWith`] without `--recall` is after [`Cli::checked`].
@@ -298,6 +315,12 @@ pub enum Command {
     WaitInCall {
         /// The system call
         call: WaitCall,
+    },
+    /// Run a program of `doctor --self-test`
+    #[command(hide = true, name = SELF_TEST_VERB)]
+    SelfTestProgram {
+        /// Its name
+        name: String,
     },
     /// Act as podman's OCI runtime
     #[command(hide = true, name = container::RUNTIME_VERB)]

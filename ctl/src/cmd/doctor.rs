@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl doctor`
 
+use crate::cmd::self_test;
 use crate::cli;
 use crate::cli::output;
 use crate::cli::DoctorArgs;
@@ -33,6 +34,15 @@ struct Diagnosis {
     host: Vec<Check>,
     #[serde(skip_serializing_if = "Option::is_none")]
     peer: Option<PeerDiagnosis>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    self_test: Option<SelfTest>,
+}
+
+/// The results of `--self-test`.
+#[derive(Debug, Serialize)]
+struct SelfTest {
+    system: String,
+    checks: Vec<Check>,
 }
 
 /// The results of the checks against a peer.
@@ -43,7 +53,7 @@ struct PeerDiagnosis {
 }
 
 /// Runs the checks and prints the results.
-pub(super) fn run(context: &Context, arguments: &DoctorArgs) -> anyhow::Result<ExitStatus> {
+pub(super) fn run(context: &Context, arguments: &DoctorArgs, tests_itself: bool) -> anyhow::Result<ExitStatus> {
     let module = module();
     let state_directory = env::var_os("PMIG_STATE_DIR")
         .map_or_else(|| PathBuf::from(cli::DEFAULT_STATE_DIR), PathBuf::from);
@@ -69,7 +79,9 @@ pub(super) fn run(context: &Context, arguments: &DoctorArgs) -> anyhow::Result<E
         }
         None => None,
     };
+    let self_test = tests_itself.then(|| SelfTest { system: self_test::describe_host(), checks: self_test::run(&context.socket) });
     let all = host.iter().chain(peer.iter().flat_map(|peer| &peer.checks));
+    let all = all.chain(self_test.iter().flat_map(|own| &own.checks));
     let healthy = all
         .map(|check| check.status)
         .all(|status| status != CheckStatus::Fail);
@@ -77,6 +89,7 @@ pub(super) fn run(context: &Context, arguments: &DoctorArgs) -> anyhow::Result<E
         healthy,
         host,
         peer,
+        self_test,
     };
     if context.json {
         output::print_json("doctor", &diagnosis)?;
@@ -124,6 +137,10 @@ fn print(diagnosis: &Diagnosis) -> io::Result<()> {
     if let Some(peer) = &diagnosis.peer {
         writeln!(out, "\nThis host and {}", peer.address)?;
         table::write_rows(&mut out, &rows(&peer.checks))?;
+    }
+    if let Some(own) = &diagnosis.self_test {
+        writeln!(out, "\nSelf-test of pmig {} on\n{}\n", pmig_agent::VERSION, own.system)?;
+        table::write_rows(&mut out, &rows(&own.checks))?;
     }
     Ok(())
 }

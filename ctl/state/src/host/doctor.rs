@@ -59,7 +59,8 @@ pub struct Check {
 }
 
 impl Check {
-    fn new(name: &str, status: CheckStatus, detail: impl Into<String>, hint: &str) -> Self {
+    /// Creates one. The hint is only for one that is not `Ok`.
+    pub fn new(name: &str, status: CheckStatus, detail: impl Into<String>, hint: &str) -> Self {
         let hint = if status == CheckStatus::Ok { "" } else { hint };
         Self {
             name: name.to_owned(),
@@ -104,6 +105,7 @@ pub fn check_host(
             Check::new("module-build", CheckStatus::Warn, detail, &hint)
         }));
     }
+    checks.extend(audit(Path::new("/sys/module/pmig/parameters/unaudited")));
     checks.extend(namespaces());
     checks.push(checkpoint_restore());
     checks.push(cgroups());
@@ -112,6 +114,13 @@ pub fn check_host(
     checks.push(agent(places.socket));
     checks.push(journal(places.state_directory));
     checks
+}
+
+/// Warns if the module's build has found that an update of the kernel changes code that pmig relies on.
+fn audit(parameter: &Path) -> Option<Check> {
+    let names = read(&parameter.to_string_lossy()).filter(|names| !names.is_empty())?;
+    let detail = format!("this kernel has changed since pmig was audited for it: {names}");
+    Some(Check::new("kernel-audit", CheckStatus::Warn, detail, "run pmigctl doctor --self-test, and upgrade pmig"))
 }
 
 /// Checks cluster membership. Its absence is only a warning, because hosts can also connect over ssh.

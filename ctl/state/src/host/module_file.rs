@@ -101,16 +101,14 @@ impl Installation {
         (cause, remedy.to_owned())
     }
 
-    /// Returns why no package can provide a module for this kernel.
+    /// Returns why there can be no module for this kernel.
     fn unsupported(&self) -> Option<&'static str> {
         let series: Vec<&str> = self.release.split(['.', '+', '-']).take(2).collect();
-        let lacks_rust = |config: &String| !config.lines().any(|line| line == "CONFIG_RUST=y");
+        let lacks_btf = |config: &String| !config.lines().any(|line| line == "CONFIG_DEBUG_INFO_BTF=y");
         if !SERIES.lines().any(|known| known == series.join(".")) {
             Some("is of a series that pmig does not support")
-        } else if self.config.as_ref().is_some_and(lacks_rust) {
-            Some("is built without CONFIG_RUST, which the module needs")
-        } else if !self.release.contains("+deb") && self.signer.is_none() {
-            Some("is not Debian's, and pmig's packages have no module for it")
+        } else if self.config.as_ref().is_some_and(lacks_btf) {
+            Some("is built without CONFIG_DEBUG_INFO_BTF, which the module needs")
         } else {
             None
         }
@@ -121,6 +119,7 @@ impl Installation {
         let cause = format!("none is installed for Linux {release}");
         let dkms = format!("install linux-headers-{release} and pmig-dkms, from scripts/package");
         let remedy = match &self.failed_build {
+            _ if !release.contains("+deb") => "pmig's packages are for Debian's kernels: run make and make install in its source".to_owned(),
             _ if self.has_dkms && !self.has_headers => {
                 format!("install linux-headers-{release}: pmig-dkms then builds it")
             }
@@ -147,7 +146,7 @@ mod tests {
     fn supported() -> Installation {
         Installation {
             release: format!("{}.1+deb13-amd64", series()),
-            config: Some("CONFIG_RUSTC_VERSION=1\nCONFIG_RUST=y\n".into()),
+            config: Some("CONFIG_DEBUG_INFO_BTF=y\n".into()),
             ..Installation::default()
         }
     }
@@ -176,12 +175,11 @@ mod tests {
 
     #[test]
     fn no_package_is_advised_for_an_unsupported_kernel() {
-        let without_rust = Some("CONFIG_RUSTC_VERSION=1\n# CONFIG_RUST is not set\n".into());
+        let without_btf = Some("# CONFIG_DEBUG_INFO_BTF is not set\n".into());
         for (release, config, reason) in [
             ("6.12.1+deb13-amd64".to_owned(), None, "series"),
             (format!("{}0.1+deb13-amd64", series()), None, "series"),
-            (supported().release, without_rust, "CONFIG_RUST"),
-            (format!("{}.1-generic", series()), None, "not Debian's"),
+            (supported().release, without_btf, "CONFIG_DEBUG_INFO_BTF"),
         ] {
             let host = Installation {
                 release,
@@ -193,6 +191,12 @@ mod tests {
             assert!(remedy.starts_with(&format!("boot Debian's Linux {}", series())));
             assert!(!remedy.contains("pmig-"), "{remedy}");
         }
+    }
+
+    #[test]
+    fn another_distribution_builds_from_source() {
+        let host = Installation { release: format!("{}.1-generic", series()), signer: None, ..supported() };
+        assert!(host.explain().1.contains("make install"));
     }
 
     #[test]
