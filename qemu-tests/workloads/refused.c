@@ -795,8 +795,10 @@ static void leave_behind(int keep, const char *terminal)
 			setsid();
 			close(open(terminal, O_RDWR));
 		}
+		/* One of the same user would move along, as a detached helper. */
+		CHECK_CALL("setresuid", setresuid(65534, 65534, 65534));
 		close(until_then[1]);
-		while (!kill(own, 0))
+		while (!kill(own, 0) || errno == EPERM)
 			check_sleep(50);
 		_exit(0);
 	}

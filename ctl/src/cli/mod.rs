@@ -85,7 +85,10 @@ impl Cli {
     /// Rejects combinations of options that clap cannot check.
     pub fn checked(self) -> Result<Self, clap::Error> {
         let text = match &self.command {
-            Command::DoctorWith { arguments, self_test: false } => {
+            Command::DoctorWith {
+                arguments,
+                self_test: false,
+            } => {
                 let command = Command::Doctor(arguments.clone());
                 return Ok(Self { command, ..self });
             }

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl doctor`
 
-use crate::cmd::self_test;
 use crate::cli;
 use crate::cli::output;
 use crate::cli::DoctorArgs;
 use crate::cmd::context::Context;
+use crate::cmd::self_test;
 use crate::cmd::table;
 use pmig_agent::peer;
 use pmig_net::transport::address::PeerAddress;
@@ -53,7 +53,11 @@ struct PeerDiagnosis {
 }
 
 /// Runs the checks and prints the results.
-pub(super) fn run(context: &Context, arguments: &DoctorArgs, tests_itself: bool) -> anyhow::Result<ExitStatus> {
+pub(super) fn run(
+    context: &Context,
+    arguments: &DoctorArgs,
+    tests_itself: bool,
+) -> anyhow::Result<ExitStatus> {
     let module = module();
     let state_directory = env::var_os("PMIG_STATE_DIR")
         .map_or_else(|| PathBuf::from(cli::DEFAULT_STATE_DIR), PathBuf::from);
@@ -79,7 +83,10 @@ pub(super) fn run(context: &Context, arguments: &DoctorArgs, tests_itself: bool)
         }
         None => None,
     };
-    let self_test = tests_itself.then(|| SelfTest { system: self_test::describe_host(), checks: self_test::run(&context.socket) });
+    let self_test = tests_itself.then(|| SelfTest {
+        system: self_test::describe_host(),
+        checks: self_test::run(&context.socket),
+    });
     let all = host.iter().chain(peer.iter().flat_map(|peer| &peer.checks));
     let all = all.chain(self_test.iter().flat_map(|own| &own.checks));
     let healthy = all
@@ -139,7 +146,12 @@ fn print(diagnosis: &Diagnosis) -> io::Result<()> {
         table::write_rows(&mut out, &rows(&peer.checks))?;
     }
     if let Some(own) = &diagnosis.self_test {
-        writeln!(out, "\nSelf-test of pmig {} on\n{}\n", pmig_agent::VERSION, own.system)?;
+        writeln!(
+            out,
+            "\nSelf-test of pmig {} on\n{}\n",
+            pmig_agent::VERSION,
+            own.system
+        )?;
         table::write_rows(&mut out, &rows(&own.checks))?;
     }
     Ok(())

@@ -118,8 +118,13 @@ pub fn main() -> ExitCode {
         Command::UndrainWith { recall } => ("undrain", undrain::run(&context, recall)),
         Command::Resolve(arguments) => ("resolve", resolve::run(&context, &arguments)),
         Command::Doctor(arguments) => ("doctor", doctor::run(&context, &arguments, false)),
-        Command::DoctorWith { arguments, self_test } => ("doctor", doctor::run(&context, &arguments, self_test)),
-        Command::SelfTestProgram { name } => (crate::cli::SELF_TEST_VERB, self_test::run_program(&name)),
+        Command::DoctorWith {
+            arguments,
+            self_test,
+        } => ("doctor", doctor::run(&context, &arguments, self_test)),
+        Command::SelfTestProgram { name } => {
+            (crate::cli::SELF_TEST_VERB, self_test::run_program(&name))
+        }
         Command::Drain(arguments) => ("drain", drain::run(&context, &arguments)),
         Command::Trust(command) => ("trust", trust::run(&context, &command)),
         Command::Completions(arguments) => ("completions", completions::run(&arguments)),

@@ -37,14 +37,23 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 /// Runs one of the programs.
 pub(super) fn run_program(name: &str) -> anyhow::Result<ExitStatus> {
-    let (_, program) = PROGRAMS.iter().find(|(own, _)| *own == name).context("no such program")?;
+    let (_, program) = PROGRAMS
+        .iter()
+        .find(|(own, _)| *own == name)
+        .context("no such program")?;
     let go_on = SigSet::from(Signal::SIGUSR1);
     go_on.thread_block()?;
     let result = program(&|| {
         fs::write(READY, "")?;
         Ok(go_on.wait().map(drop)?)
     });
-    fs::write("unfinished", result.err().map(|error| format!("{error:#}")).unwrap_or_default())?;
+    fs::write(
+        "unfinished",
+        result
+            .err()
+            .map(|error| format!("{error:#}"))
+            .unwrap_or_default(),
+    )?;
     fs::rename("unfinished", RESULT)?;
     Ok(ExitStatus::Success)
 }
@@ -54,10 +63,18 @@ pub(super) fn run(socket: &Path) -> Vec<Check> {
     let check = |(name, _): &(&str, _)| {
         let begin = Instant::now();
         let (status, detail) = match test(socket, name) {
-            Ok(()) => (CheckStatus::Ok, format!("saved and restored in {:.1?}", begin.elapsed())),
+            Ok(()) => (
+                CheckStatus::Ok,
+                format!("saved and restored in {:.1?}", begin.elapsed()),
+            ),
             Err(error) => (CheckStatus::Fail, format!("{error:#}")),
         };
-        Check::new(name, status, detail, "move no real job before you have reported this, with the output of dmesg")
+        Check::new(
+            name,
+            status,
+            detail,
+            "move no real job before you have reported this, with the output of dmesg",
+        )
     };
     PROGRAMS.iter().map(check).collect()
 }
@@ -67,7 +84,10 @@ pub(super) fn describe_host() -> String {
     let field = |path: &str, key: &str| {
         let text = fs::read_to_string(path).unwrap_or_default();
         let value = text.lines().find_map(|line| line.strip_prefix(key));
-        value.unwrap_or("unknown").trim_matches([' ', '\t', ':', '"']).to_owned()
+        value
+            .unwrap_or("unknown")
+            .trim_matches([' ', '\t', ':', '"'])
+            .to_owned()
     };
     let procfs = pmig_sys::procfs::path::PROC;
     [
@@ -110,33 +130,61 @@ impl Drop for Running {
     fn drop(&mut self) {
         if !self.has_ended(Duration::ZERO) {
             let all = process_tree::below(&[self.0]).unwrap_or(vec![self.0]);
-            all.into_iter().for_each(|pid| drop(job::kill(pid as i32, libc::SIGKILL)));
+            all.into_iter()
+                .for_each(|pid| drop(job::kill(pid as i32, libc::SIGKILL)));
         }
     }
 }
 
 fn test(socket: &Path, name: &str) -> anyhow::Result<()> {
-    let (directory, own, socket) = (tempfile::tempdir()?, env::current_exe()?, std::path::absolute(socket)?);
+    let (directory, own, socket) = (
+        tempfile::tempdir()?,
+        env::current_exe()?,
+        std::path::absolute(socket)?,
+    );
     let command = || {
         let mut command = Command::new(&own);
         command.current_dir(&directory).stdin(Stdio::null());
         command
     };
     let ask = |words: &[&str]| {
-        let output = command().args(["--json", "--socket"]).arg(&socket).args(words).output()?;
-        let reply: serde_json::Value = serde_json::from_slice(&output.stdout).with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
+        let output = command()
+            .args(["--json", "--socket"])
+            .arg(&socket)
+            .args(words)
+            .output()?;
+        let reply: serde_json::Value = serde_json::from_slice(&output.stdout)
+            .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
         let obstacles = reply["error"]["obstacles"].as_array().into_iter().flatten();
-        let texts = [&reply["error"]].into_iter().chain(obstacles).filter_map(|one| one["message"].as_str());
-        ensure!(output.status.success(), "{}: {}", words[0], texts.collect::<Vec<_>>().join("; "));
+        let texts = [&reply["error"]]
+            .into_iter()
+            .chain(obstacles)
+            .filter_map(|one| one["message"].as_str());
+        ensure!(
+            output.status.success(),
+            "{}: {}",
+            words[0],
+            texts.collect::<Vec<_>>().join("; ")
+        );
         Ok(reply)
     };
-    let mut child = command().args([SELF_TEST_VERB, name]).process_group(0).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    let mut child = command()
+        .args([SELF_TEST_VERB, name])
+        .process_group(0)
+        .stdout(Stdio::null())
+        .stderr(Stdio::null())
+        .spawn()?;
     let first = Running::new(child.id())?;
     let reaper = thread::spawn(move || child.wait());
     first.await_file(directory.path(), READY)?;
     ask(&["checkpoint", "--stop", &first.0.to_string(), "job.pmig"])?;
-    ensure!(first.has_ended(LIMIT) && reaper.join().is_ok(), "the saved program has not ended");
-    let pid = ask(&["restore", "--detach", "job.pmig"])?["pid"].as_u64().context("the restore names no PID")?;
+    ensure!(
+        first.has_ended(LIMIT) && reaper.join().is_ok(),
+        "the saved program has not ended"
+    );
+    let pid = ask(&["restore", "--detach", "job.pmig"])?["pid"]
+        .as_u64()
+        .context("the restore names no PID")?;
     let restored = Running::new(pid as u32)?;
     process::pidfd_send_signal(restored.1.as_fd(), libc::SIGUSR1)?;
     restored.await_file(directory.path(), RESULT)

@@ -48,7 +48,14 @@ use std::time::Instant;
 type Pause<'a> = &'a dyn Fn() -> Result<()>;
 type Program = fn(Pause<'_>) -> Result<()>;
 
-pub(super) const PROGRAMS: [(&str, Program); 6] = [("memory", memory), ("threads", threads), ("files", files), ("sockets", sockets), ("timers", timers), ("children", children)];
+pub(super) const PROGRAMS: [(&str, Program); 6] = [
+    ("memory", memory),
+    ("threads", threads),
+    ("files", files),
+    ("sockets", sockets),
+    ("timers", timers),
+    ("children", children),
+];
 
 fn expect(mut from: impl Read, bytes: &[u8], what: &str) -> Result<()> {
     let mut found = vec![0; bytes.len()];
@@ -59,13 +66,20 @@ fn expect(mut from: impl Read, bytes: &[u8], what: &str) -> Result<()> {
 
 fn memory(pause: Pause<'_>) -> Result<()> {
     let words = || (0..1u64 << 19).map(|index| index.wrapping_mul(0x9e37_79b9_7f4a_7c15));
-    let (heap, zeros, stack): (Vec<u64>, _, _) = (words().collect(), vec![0u8; 4 << 20], [0x5au8; 8192]);
+    let (heap, zeros, stack): (Vec<u64>, _, _) =
+        (words().collect(), vec![0u8; 4 << 20], [0x5au8; 8192]);
     let memfd = File::from(pmig_sys::memory::memfd(c"self-test", false)?);
     memfd.write_all_at(b"shared", 1 << 20)?;
     black_box((&heap, &zeros, &stack));
     pause()?;
-    ensure!(black_box(heap).into_iter().eq(words()), "the heap has changed");
-    ensure!(black_box(zeros) == vec![0; 4 << 20] && black_box(stack) == [0x5a; 8192], "the stack or untouched memory has changed");
+    ensure!(
+        black_box(heap).into_iter().eq(words()),
+        "the heap has changed"
+    );
+    ensure!(
+        black_box(zeros) == vec![0; 4 << 20] && black_box(stack) == [0x5a; 8192],
+        "the stack or untouched memory has changed"
+    );
     (&memfd).seek(io::SeekFrom::Start(1 << 20))?;
     expect(&memfd, b"shared", "a memfd")
 }
@@ -86,37 +100,60 @@ fn threads(pause: Pause<'_>) -> Result<()> {
     };
     thread::scope(|scope| {
         let closed = gate.write();
-        let all: Vec<_> = (0..8).map(|_| scope.spawn(waits)).chain([scope.spawn(computes)]).collect();
+        let all: Vec<_> = (0..8)
+            .map(|_| scope.spawn(waits))
+            .chain([scope.spawn(computes)])
+            .collect();
         let paused = pause();
         is_over.store(true, Ordering::Relaxed);
         drop(closed);
-        ensure!(all.into_iter().all(|one| one.join().unwrap_or(false)), "a thread has another TID or other registers");
+        ensure!(
+            all.into_iter().all(|one| one.join().unwrap_or(false)),
+            "a thread has another TID or other registers"
+        );
         paused
     })
 }
 
 fn files(pause: Pause<'_>) -> Result<()> {
-    let mut named = Flock::lock(File::create("named")?, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
+    let mut named =
+        Flock::lock(File::create("named")?, FlockArg::LockExclusive).map_err(|(_, errno)| errno)?;
     let (mut deleted, (reader, mut writer)) = (tempfile::tempfile_in(".")?, io::pipe()?);
     named.write_all(b"before ")?;
     deleted.write_all(b"deleted")?;
     writer.write_all(b"queued")?;
-    let (epoll, counter) = (Epoll::new(EpollCreateFlags::empty())?, EventFd::from_value(7)?);
+    let (epoll, counter) = (
+        Epoll::new(EpollCreateFlags::empty())?,
+        EventFd::from_value(7)?,
+    );
     epoll.add(&counter, EpollEvent::new(EpollFlags::EPOLLIN, 42))?;
     pause()?;
     named.write_all(b"after")?;
-    ensure!(fs::read("named")? == b"before after", "a file has another position");
+    ensure!(
+        fs::read("named")? == b"before after",
+        "a file has another position"
+    );
     let second = Flock::lock(File::open("named")?, FlockArg::LockSharedNonblock);
-    ensure!(matches!(second, Err((_, Errno::EWOULDBLOCK))), "a lock is lost");
+    ensure!(
+        matches!(second, Err((_, Errno::EWOULDBLOCK))),
+        "a lock is lost"
+    );
     deleted.rewind()?;
     expect(deleted, b"deleted", "a deleted file")?;
     let mut events = [EpollEvent::empty()];
-    ensure!(epoll.wait(&mut events, 0u8)? == 1 && events[0].data() == 42 && counter.read()? == 7, "epoll or an eventfd has lost an event");
+    ensure!(
+        epoll.wait(&mut events, 0u8)? == 1 && events[0].data() == 42 && counter.read()? == 7,
+        "epoll or an eventfd has lost an event"
+    );
     expect(reader, b"queued", "a pipe")
 }
 
 fn sockets(pause: Pause<'_>) -> Result<()> {
-    let (listener, (mut one, other), datagrams) = (TcpListener::bind("127.0.0.1:0")?, UnixStream::pair()?, UdpSocket::bind("127.0.0.1:0")?);
+    let (listener, (mut one, other), datagrams) = (
+        TcpListener::bind("127.0.0.1:0")?,
+        UnixStream::pair()?,
+        UdpSocket::bind("127.0.0.1:0")?,
+    );
     let mut client = TcpStream::connect(listener.local_addr()?)?;
     let (mut server, _) = listener.accept()?;
     client.write_all(b"request")?;
@@ -130,38 +167,71 @@ fn sockets(pause: Pause<'_>) -> Result<()> {
     TcpStream::connect(listener.local_addr()?)?.write_all(b"new")?;
     expect(listener.accept()?.0, b"new", "a new TCP connection")?;
     let mut bytes = [0; 8];
-    ensure!(datagrams.recv(&mut bytes)? == 8 && &bytes == b"datagram", "a UDP socket has other data");
+    ensure!(
+        datagrams.recv(&mut bytes)? == 8 && &bytes == b"datagram",
+        "a UDP socket has other data"
+    );
     Ok(())
 }
 
 fn timers(pause: Pause<'_>) -> Result<()> {
-    let (pending, periodic, begin) = (SigSet::from(Signal::SIGUSR2), SigSet::from(Signal::SIGALRM), Instant::now());
+    let (pending, periodic, begin) = (
+        SigSet::from(Signal::SIGUSR2),
+        SigSet::from(Signal::SIGALRM),
+        Instant::now(),
+    );
     pending.thread_block()?;
     periodic.thread_block()?;
     signal::raise(Signal::SIGUSR2)?;
-    let event = SigEvent::new(SigevNotify::SigevSignal { signal: Signal::SIGALRM, si_value: 0 });
-    let (mut timer, interval) = (Timer::new(ClockId::CLOCK_MONOTONIC, event)?, Duration::from_millis(50).into());
+    let event = SigEvent::new(SigevNotify::SigevSignal {
+        signal: Signal::SIGALRM,
+        si_value: 0,
+    });
+    let (mut timer, interval) = (
+        Timer::new(ClockId::CLOCK_MONOTONIC, event)?,
+        Duration::from_millis(50).into(),
+    );
     timer.set(Expiration::Interval(interval), TimerSetTimeFlags::empty())?;
     pause()?;
-    ensure!(pmig_sys::job::is_pending(libc::SIGUSR2), "a pending signal is lost");
+    ensure!(
+        pmig_sys::job::is_pending(libc::SIGUSR2),
+        "a pending signal is lost"
+    );
     let is_same = |found| matches!(found, Expiration::Interval(own) | Expiration::IntervalDelayed(_, own) if own == interval);
     ensure!(timer.get()?.is_some_and(is_same), "a POSIX timer is lost");
     (0..3).try_for_each(|_| periodic.wait().map(drop))?;
-    ensure!((Duration::from_millis(50)..Duration::from_secs(600)).contains(&begin.elapsed()), "the monotonic clock has jumped");
+    ensure!(
+        (Duration::from_millis(50)..Duration::from_secs(600)).contains(&begin.elapsed()),
+        "the monotonic clock has jumped"
+    );
     Ok(())
 }
 
 fn children(pause: Pause<'_>) -> Result<()> {
     let start = |call: &WaitCall| {
         let name = call.to_possible_value().unwrap_or_default();
-        Command::new(std::env::current_exe()?).args([WAIT_VERB, name.get_name()]).spawn()
+        Command::new(std::env::current_exe()?)
+            .args([WAIT_VERB, name.get_name()])
+            .spawn()
     };
-    let all = [WaitCall::Pause, WaitCall::Nanosleep, WaitCall::Futex, WaitCall::Poll].iter().map(start);
+    let all = [
+        WaitCall::Pause,
+        WaitCall::Nanosleep,
+        WaitCall::Futex,
+        WaitCall::Poll,
+    ]
+    .iter()
+    .map(start);
     let (mut all, pid) = (all.collect::<io::Result<Vec<_>>>()?, unistd::getpid());
     let paused = pause();
-    let end = |child: &mut std::process::Child| Ok(child.kill().and_then(|()| child.wait())?.signal() == Some(libc::SIGKILL));
+    let end = |child: &mut std::process::Child| {
+        Ok(child.kill().and_then(|()| child.wait())?.signal() == Some(libc::SIGKILL))
+    };
     let ends: Vec<io::Result<bool>> = all.iter_mut().map(end).collect();
-    ensure!(ends.into_iter().all(|one| one.unwrap_or(false)), "a child is lost, or its system call has returned");
+    ensure!(
+        ends.into_iter().all(|one| one.unwrap_or(false)),
+        "a child is lost, or its system call has returned"
+    );
     ensure!(unistd::getpid() == pid, "the PID has changed");
     paused
 }

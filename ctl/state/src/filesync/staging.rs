@@ -269,7 +269,7 @@ impl StagedFiles {
 
     /// Returns records that tell the source which blocks of the files this host needs.
     pub fn wanted(&self, tree: &Tree) -> Result<Vec<u8>, VesselError> {
-        let mut wants = Vec::new();
+        let (_user, mut wants) = (self.undo_log.assume_user(), Vec::new());
         for offer in tree.offered() {
             let Some(copy) = self.copy_of(offer.first.id()) else {
                 continue;

@@ -105,7 +105,7 @@ pub fn check_host(
             Check::new("module-build", CheckStatus::Warn, detail, &hint)
         }));
     }
-    checks.extend(audit(Path::new("/sys/module/pmig/parameters/unaudited")));
+    checks.extend(audit("/sys/module/pmig/parameters/unaudited"));
     checks.extend(namespaces());
     checks.push(checkpoint_restore());
     checks.push(cgroups());
@@ -117,10 +117,15 @@ pub fn check_host(
 }
 
 /// Warns if the module's build has found that an update of the kernel changes code that pmig relies on.
-fn audit(parameter: &Path) -> Option<Check> {
-    let names = read(&parameter.to_string_lossy()).filter(|names| !names.is_empty())?;
+fn audit(parameter: &str) -> Option<Check> {
+    let names = read(parameter).ok().filter(|names| !names.is_empty())?;
     let detail = format!("this kernel has changed since pmig was audited for it: {names}");
-    Some(Check::new("kernel-audit", CheckStatus::Warn, detail, "run pmigctl doctor --self-test, and upgrade pmig"))
+    Some(Check::new(
+        "kernel-audit",
+        CheckStatus::Warn,
+        detail,
+        "run pmigctl doctor --self-test, and upgrade pmig",
+    ))
 }
 
 /// Checks cluster membership. Its absence is only a warning, because hosts can also connect over ssh.

@@ -104,7 +104,8 @@ impl Installation {
     /// Returns why there can be no module for this kernel.
     fn unsupported(&self) -> Option<&'static str> {
         let series: Vec<&str> = self.release.split(['.', '+', '-']).take(2).collect();
-        let lacks_btf = |config: &String| !config.lines().any(|line| line == "CONFIG_DEBUG_INFO_BTF=y");
+        let lacks_btf =
+            |config: &String| !config.lines().any(|line| line == "CONFIG_DEBUG_INFO_BTF=y");
         if !SERIES.lines().any(|known| known == series.join(".")) {
             Some("is of a series that pmig does not support")
         } else if self.config.as_ref().is_some_and(lacks_btf) {
@@ -119,7 +120,10 @@ impl Installation {
         let cause = format!("none is installed for Linux {release}");
         let dkms = format!("install linux-headers-{release} and pmig-dkms, from scripts/package");
         let remedy = match &self.failed_build {
-            _ if !release.contains("+deb") => "pmig's packages are for Debian's kernels: run make and make install in its source".to_owned(),
+            _ if !release.contains("+deb") => {
+                "pmig's packages are for Debian's kernels: run make and make install in its source"
+                    .to_owned()
+            }
             _ if self.has_dkms && !self.has_headers => {
                 format!("install linux-headers-{release}: pmig-dkms then builds it")
             }
@@ -195,7 +199,11 @@ mod tests {
 
     #[test]
     fn another_distribution_builds_from_source() {
-        let host = Installation { release: format!("{}.1-generic", series()), signer: None, ..supported() };
+        let host = Installation {
+            release: format!("{}.1-generic", series()),
+            signer: None,
+            ..supported()
+        };
         assert!(host.explain().1.contains("make install"));
     }
 

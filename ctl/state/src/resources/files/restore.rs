@@ -167,7 +167,6 @@ impl Request {
         opener.begin(list);
         let what = format!("open {}", of.display());
         let opened = add(list, what.into(), number, &arguments, None);
-        opener.end(list);
         let arguments = args![opened, libc::F_DUPFD_CLOEXEC, restorer.scratch];
         let what = "move a file descriptor";
         let lifted = add(list, what.into(), libc::SYS_fcntl, arguments, None);
@@ -176,6 +175,8 @@ impl Request {
         let what = format!("stat {}", of.display());
         let arguments = args![lifted, nothing, STATX_FLAGS, STATX_MASK, room];
         add(list, what.into(), libc::SYS_statx, arguments, None);
+        // A file server that squashes root may deny it even the attributes.
+        opener.end(list);
         if !of.has(open::PATH) {
             let what = format!("set flags of {}", of.display());
             let arguments = args![lifted, libc::F_SETFL, status_flags(of)];

@@ -64,6 +64,10 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
 
 /// Registers the staged files, which are filled like ghost files.
 pub(crate) fn copies(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+    let _user = restorer
+        .tree
+        .assume_user()
+        .map_err(VesselError::agent("become the user"))?;
     for offer in restorer.tree.offered() {
         let id = offer.first.id();
         let Some(copy) = restorer.copies.copy_of(id) else {
@@ -89,6 +93,10 @@ fn master(
     let copy = copy.map_err(VesselError::agent(
         "get a file descriptor of the restore helper",
     ))?;
+    let _user = restorer
+        .tree
+        .assume_user()
+        .map_err(VesselError::agent("become the user"))?;
     let made = PendingFile::new(File::from(copy), restorer.tree, of, contents);
     made.extend_to_size()?;
     Ok(made)
@@ -336,7 +344,8 @@ fn open_named(
     opener: Opener,
 ) -> Result<PendingFile, VesselError> {
     let made = master(restorer, fresh, first, contents)?;
-    let status = file::status_of(made.file.as_fd()).map_err(made.failed("stat the inode"))?;
+    let status =
+        file::status_of_cached(made.file.as_fd()).map_err(made.failed("stat the inode"))?;
     for of in group {
         let mut list = List::new();
         let path = list.path(name);
@@ -362,7 +371,7 @@ fn open_named(
         let copy = copy.map_err(VesselError::agent(
             "get a file descriptor of the restore helper",
         ))?;
-        let found = file::status_of(copy.as_fd()).map_err(made.failed("stat the inode"))?;
+        let found = file::status_of_cached(copy.as_fd()).map_err(made.failed("stat the inode"))?;
         let inode = |status: &Status| (status.device, status.inode);
         if inode(&found) != inode(&status) {
             return Err(VesselError::FileDiffers {
