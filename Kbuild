@@ -18,7 +18,9 @@ include $(src)/kmod/src/kx/compat/probes.mk
 
 # What scripts/version prints. The scripts pass it, and the source in the DKMS package has it in a file.
 PMIG_VERSION ?= $(or $(file <$(src)/version),unknown)
-CFLAGS_$(pmig_sys)/version.o := -DPMIG_VERSION='"$(PMIG_VERSION)"'
+CFLAGS_$(pmig_sys)/version.o = -DPMIG_VERSION='"$(PMIG_VERSION)"' \
+	-DPMIG_UNAUDITED='"$(shell cut -d ' ' -f 2 $(obj)/unaudited.txt 2>/dev/null | head -n 100)"'
+$(obj)/$(pmig_sys)/version.o: $(obj)/unaudited.txt
 
 # A crate that another one of the module uses is an ordinary object that also leaves its metadata behind. Kbuild learns
 # from rustc's dep-info that the users depend on it; the explicit rules are for the first build.
@@ -95,3 +97,8 @@ pmig-y += $(pmig_sys)/net_generated.o
 CFLAGS_$(pmig_sys)/net_generated.o := -Wno-missing-prototypes -Wno-missing-declarations
 targets += $(pmig_sys)/net_generated.rs
 clean-files += $(pmig_sys)/net_generated.rs $(pmig_sys)/net_generated.c
+
+# Only in the build tree of a kernel, as of the debug kernels, is its own Rust used.
+ifneq ($(wildcard $(objtree)/.pmig-arguments),)
+include $(src)/kmod/build/runtime.mk
+endif

@@ -19,8 +19,6 @@ use crate::thaw;
 use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
-use kernel::time::delay::fsleep;
-use kernel::time::Delta;
 use kernel::time::Msecs;
 
 /// The parks of one process. The leader's is first, unless the leader has exited while other threads run.
@@ -86,7 +84,7 @@ impl Subject {
         for park in self.parks.iter_mut().skip(self.arrived) {
             while is_inside(park) && time::monotonic() < end {
                 park.release();
-                fsleep(Delta::from_micros(50));
+                crate::kx::time::sleep_microseconds(50);
                 match Park::queue(park.task().clone()) {
                     Ok(next) => *park = next,
                     Err(error) if error == ESRCH => break,

@@ -2,7 +2,7 @@
 
 //! Checks that the running kernel is the one that the module was built for.
 //!
-//! Debian's kernels have no CONFIG_MODVERSIONS, so a module from another build would load and misread structures. Both
+//! Without CONFIG_MODVERSIONS a module from another build would load and misread structures. Both
 //! the release and the BTF, which describes the layout of every structure, must match. That also catches an update that
 //! keeps the release name but changes layouts.
 

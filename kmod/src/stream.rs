@@ -4,6 +4,8 @@
 //!
 //! Pages go into the socket by reference (`MSG_SPLICE_PAGES`), and from the socket straight into the vessel's memory.
 
+use crate::kx::base::atomic::Atomic;
+use crate::kx::base::atomic::Relaxed;
 use crate::kx::compat::errno::EBADMSG;
 use crate::kx::fault;
 use crate::kx::mm::Mapping;
@@ -14,8 +16,6 @@ use crate::kx::pages::Access;
 use crate::kx::pages::PageBatch;
 use crate::kx::socket::Socket;
 use kernel::prelude::*;
-use kernel::sync::atomic::Atomic;
-use kernel::sync::atomic::Relaxed;
 use pmig_core::validate;
 use pmig_core::validate::Span;
 use pmig_wire::mm::vma;

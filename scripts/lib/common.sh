@@ -30,7 +30,8 @@ die() {
 cache_release() {
 	local link
 	link=$(readlink "$PMIG_CACHE/kernel" 2>/dev/null) || return 1
-	printf '%s\n' "${link#kernel-}"
+	link=${link#kernel-}
+	printf '%s\n' "${link%@*}"
 }
 
 # need_setup ends the script with advice when `setup` has not completed.

@@ -136,7 +136,7 @@ debug_tree() {
 	step "making a tree for the debug kernel"
 	cp -al "$(readlink -f "$PMIG_CACHE/kernel")" "$1"
 	DEBUG_TREE=$1 debug_make mrproper
-	rm -f "$1/.pmig-localversion" "$1/Module.symvers" "$1/vmlinux"
+	rm -f "$1"/.pmig-{arguments,localversion} "$1/Module.symvers" "$1/vmlinux"
 }
 
 debug_configure() {

@@ -28,7 +28,11 @@ kernel_candidates() {
 			}' | sort -k2,2Vr
 }
 
-# kernel_choose ROOT prints the first candidate of an audited series that has Rust support which the compiler of ROOT fits.
+# kernel_key prints what a prepared tree is made by.
+kernel_key() { cat "$PMIG_REPO"/kmod/build/{prepare-kernel,bindings.h} | sha256sum | cut -c 1-12; }
+
+# kernel_choose ROOT prints the first candidate of an audited series that the rustc of ROOT has built. The modules of earlier
+# releases, which the tests load, need that.
 kernel_choose() {
 	local root=$1 release version series work config rustc want count=0
 	rustc=$(chroot_run "$root" -- rustc --version)
@@ -43,7 +47,6 @@ kernel_choose() {
 			note "$release: no Rust support"
 			continue
 		fi
-		# Rust has no stable ABI and mangled names carry the compiler's version: it must be the very same one.
 		want=$(sed -n 's/^CONFIG_RUSTC_VERSION_TEXT="\(.*\)"$/\1/p' "$config")
 		if [ "$want" != "$rustc" ]; then
 			note "$release: built with \"$want\", but the chroot has \"$rustc\""
@@ -103,7 +106,7 @@ kernel_tree() {
 		dpkg-deb -x linux-headers-*.deb headers
 		rm ./*.deb
 		echo "    unpacking, configuring and preparing it" >&2
-		/pmig/repo/packaging/dkms/prepare-kernel "$release" "$work/headers/usr/src/linux-headers-$release" \
+		/pmig/repo/kmod/build/prepare-kernel "$work/headers/usr/src/linux-headers-$release" \
 			source/usr/src/linux-source-"$series".tar.* /pmig/kernel >&2
 		rm -rf "$work"
 	' kernel_tree "$2" "$3" "$4"
@@ -111,15 +114,15 @@ kernel_tree() {
 
 # module_build DIR [MAKE-ARGUMENT…] builds the module, or only MODULE_GOAL, with its objects in target/pmig/DIR.
 module_build() {
-	local dir=$1 localversion quiet version
+	local dir=$1 arguments quiet version
 	shift
 	need_setup
 	version=$("$PMIG_REPO/scripts/version")
-	localversion=$(cat "$PMIG_CACHE/kernel/.pmig-localversion")
+	mapfile -t arguments <"$PMIG_CACHE/kernel/.pmig-arguments"
 	mkdir -p "$PMIG_REPO/target/pmig/$dir"
 	[ "${V:-}" = 1 ] && quiet=(V=1) || quiet=(-s)
-	tools_run -- make "${quiet[@]}" -C /pmig/kernel -j"$(nproc)" ARCH=x86_64 CC=x86_64-linux-gnu-gcc-14 HOSTCC=gcc-14 \
-		LOCALVERSION="$localversion" M=/pmig/repo MO="/pmig/target/$dir" PMIG_VERSION="$version" \
+	tools_run -- make "${quiet[@]}" -C /pmig/kernel -j"$(nproc)" "${arguments[@]}" CONFIG_DEBUG_INFO_BTF_MODULES= \
+		M=/pmig/repo MO="/pmig/target/$dir" PMIG_VERSION="$version" \
 		"$@" "${MODULE_GOAL:-modules}" >&2
 }
 

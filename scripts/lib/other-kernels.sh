@@ -5,7 +5,7 @@
 #
 # A kernel's NAME is its release, or VERSION-FLAVOUR for the newest such: 7.2-cloud, 7.3-plain, 7.3.4-rt.
 #
-#   PMIG_CACHE/kernels/RELEASE/   a cache of its own, with `tools`, `kernel` and `image`, and the files that guests boot
+#   PMIG_CACHE/kernels/RELEASE@KEY/   a cache of its own, with `tools`, `kernel` and `image`, and the files that guests boot
 #   target/pmig/kernels/NAME/     pmig.ko and packages/ for it, and `boot`, a link to that cache
 
 # other_kernel_find NAME prints "RELEASE VERSION SERIES", or says why there can be no module for it.
@@ -28,7 +28,8 @@ other_kernel_find() {
 
 # other_kernel_fetch RELEASE VERSION SERIES makes its cache.
 other_kernel_fetch() {
-	local release=$1 tools cache=$PMIG_CACHE/kernels/$1
+	local release=$1 tools cache
+	cache=$PMIG_CACHE/kernels/$1@$(kernel_key)
 	tools=$(readlink -f "$PMIG_CACHE/tools")
 	if [ ! -d "$cache" ]; then
 		step "preparing the kernel $release"
@@ -49,7 +50,8 @@ other_kernel_module() {
 	found=$(other_kernel_find "$1") || exit
 	read -r release version series <<<"$found"
 	with_lock "kernel-$release" other_kernel_fetch "$release" "$version" "$series"
-	local PMIG_CACHE=$PMIG_CACHE/kernels/$release
+	found=$PMIG_CACHE/kernels/$release@$(kernel_key)
+	local PMIG_CACHE=$found
 	step "building pmig.ko for $release"
 	with_lock build module_build "kbuild-$release"
 	mkdir -p "$to"

@@ -5,14 +5,14 @@
 use super::live::read_once;
 use super::subject::QuiescentTask;
 use super::task::Task;
+use crate::kx::base::atomic::atomic_store;
+use crate::kx::base::atomic::Release;
+use crate::kx::base::references::Credential;
+use crate::kx::compat::ARef;
 use crate::sys;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::cred::Credential;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
-use kernel::sync::atomic::atomic_store;
-use kernel::sync::atomic::Release;
 
 /// Returns the objective credentials of a task.
 pub(super) fn of_task(task: &Task) -> ARef<Credential> {
@@ -72,8 +72,8 @@ pub(super) fn replace(task: &QuiescentTask<'_>, new: ARef<Credential>) -> Result
                 Release,
             );
         }
-        bindings::put_cred(old);
-        bindings::put_cred(old);
+        sys::pmig_put_cred(old);
+        sys::pmig_put_cred(old);
     }
     Ok(())
 }

@@ -14,8 +14,14 @@
 //! restarts only on the destination. A wake-up does not end that wait either, so the kernel is told that it has timed
 //! out.
 
+use crate::kx::base::atomic::Acquire;
+use crate::kx::base::atomic::Atomic;
+use crate::kx::base::atomic::Full;
+use crate::kx::base::atomic::Relaxed;
+use crate::kx::base::global::Global;
 use crate::kx::call;
 use crate::kx::call::registers;
+use crate::kx::compat;
 use crate::kx::park;
 use crate::kx::restart;
 use crate::kx::ring;
@@ -25,27 +31,14 @@ use crate::sys;
 use core::cell::UnsafeCell;
 use core::mem::offset_of;
 use kernel::bindings;
-use kernel::impl_has_hr_timer;
 use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use kernel::rbtree::RBTreeNode;
 use kernel::rbtree::RBTreeNodeReservation;
-use kernel::sync::atomic::Acquire;
-use kernel::sync::atomic::Atomic;
-use kernel::sync::atomic::Full;
-use kernel::sync::atomic::Relaxed;
 use kernel::sync::Arc;
 use kernel::sync::ArcBorrow;
-use kernel::time::hrtimer::ArcHrTimerHandle;
-use kernel::time::hrtimer::HrTimer;
-use kernel::time::hrtimer::HrTimerCallback;
-use kernel::time::hrtimer::HrTimerCallbackContext;
-use kernel::time::hrtimer::HrTimerPointer;
-use kernel::time::hrtimer::HrTimerRestart;
-use kernel::time::hrtimer::RelativeMode;
-use kernel::time::Delta;
-use kernel::time::Monotonic;
-use kernel::uaccess::UserPtr;
+use kernel::sync::SpinLock;
+use kernel::types::Opaque;
 use kernel::uaccess::UserSlice;
 
 /// Minimum timeout of a restarted system call, in nanoseconds: the thread has to reach its wait first.
@@ -141,7 +134,7 @@ static CALLS: [Timed; 12] = [
 /// Reads a `struct __kernel_timespec` from the current task's memory, as nanoseconds.
 fn timespec(address: usize) -> Option<i64> {
     // Seconds and nanoseconds.
-    let mut reader = UserSlice::new(UserPtr::from_addr(address), 16).reader();
+    let mut reader = UserSlice::new(compat::user_pointer(address), 16).reader();
     let seconds = reader.read::<i64>().ok()?;
     let nanoseconds = reader.read::<i64>().ok()?;
     seconds.checked_mul(1_000_000_000)?.checked_add(nanoseconds)
@@ -157,7 +150,7 @@ fn io_uring_timeout(regs: &bindings::pt_regs) -> Option<i64> {
         return None;
     }
     // The tail of `struct io_uring_getevents_arg`: `min_wait_usec` and the address of the timeout.
-    let mut reader = UserSlice::new(UserPtr::from_addr(regs.r8.checked_add(12)?), 12).reader();
+    let mut reader = UserSlice::new(compat::user_pointer(regs.r8.checked_add(12)?), 12).reader();
     let shortest = reader.read::<u32>().ok()?;
     match (reader.read::<usize>().ok()?, shortest) {
         (0, 0) => None,
@@ -227,7 +220,7 @@ struct Deadline {
     attempts: Atomic<u32>,
     fired: Atomic<bool>,
     #[pin]
-    timer: HrTimer<Self>,
+    timer: Opaque<bindings::hrtimer>,
 }
 
 // SAFETY: `work` belongs to the kernel once the timer has fired, and is touched by nobody else; the rest is `Sync`.
@@ -235,29 +228,29 @@ unsafe impl Sync for Deadline {}
 // SAFETY: Nothing in it is bound to a task.
 unsafe impl Send for Deadline {}
 
-impl_has_hr_timer! {
-    impl HasHrTimer<Self> for Deadline {
-        mode: RelativeMode<Monotonic>, field: self.timer
+/// # Safety
+///
+/// Must only be called as the function of the timer of a deadline that an [`Armed`] holds.
+unsafe extern "C" fn timer_callback(timer: *mut bindings::hrtimer) -> bindings::hrtimer_restart {
+    // SAFETY: By the safety requirement: `Armed` waits for this call before it drops its reference.
+    let this = unsafe {
+        ArcBorrow::from_raw(
+            timer
+                .byte_sub(offset_of!(Deadline, timer))
+                .cast::<Deadline>()
+                .cast_const(),
+        )
+    };
+    let is_late = this.slept() == 0
+        && this.attempts.fetch_add(1, Relaxed) < ATTEMPTS
+        && !this.task.is_exiting();
+    if is_late {
+        // SAFETY: This is the timer's callback.
+        unsafe { sys::pmig_hrtimer_forward_now(timer, SHORTEST) };
+    } else {
+        Deadline::fire(this);
     }
-}
-
-impl HrTimerCallback for Deadline {
-    type Pointer<'a> = Arc<Self>;
-
-    fn run(
-        this: ArcBorrow<'_, Self>,
-        mut context: HrTimerCallbackContext<'_, Self>,
-    ) -> HrTimerRestart {
-        let is_late = this.slept() == 0
-            && this.attempts.fetch_add(1, Relaxed) < ATTEMPTS
-            && !this.task.is_exiting();
-        if is_late {
-            context.forward_now(Delta::from_nanos(SHORTEST));
-            return HrTimerRestart::Restart;
-        }
-        this.fire();
-        HrTimerRestart::NoRestart
-    }
+    compat::hrtimer_restart(is_late)
 }
 
 impl Deadline {
@@ -268,19 +261,19 @@ impl Deadline {
     }
 
     /// Wakes the thread if it still waits in the system call. Runs in interrupt context.
-    fn fire(self: ArcBorrow<'_, Self>) {
+    fn fire(this: ArcBorrow<'_, Self>) {
         // The restarted system call is the thread's first sleep. After more sleeps it is in another system call, or was
         // woken and resumed waiting; that wait gets its full timeout.
-        let waits = self.slept() == 1 && self.task.sleeps_since().is_some();
-        if self.fired.xchg(true, Full) || !waits {
+        let waits = this.slept() == 1 && this.task.sleeps_since().is_some();
+        if this.fired.xchg(true, Full) || !waits {
             return;
         }
         // SAFETY: May be called in interrupt context; fails if the module is about to go.
         if !unsafe { sys::pmig_module_try_get() } {
             return;
         }
-        let work = self.work.get();
-        let queued = Arc::into_raw(Arc::from(self));
+        let work = this.work.get();
+        let queued = Arc::into_raw(Arc::from(this));
         // SAFETY: `queued` keeps the work until `wake_callback` has run. May be called in interrupt context.
         let result = unsafe {
             bindings::task_work_add(
@@ -343,8 +336,29 @@ unsafe extern "C" fn wake_callback(work: *mut bindings::callback_head) {
     unsafe { sys::pmig_module_put() };
 }
 
-/// A deadline and the handle that keeps its timer armed.
-type Armed = (Arc<Deadline>, ArcHrTimerHandle<Deadline>);
+/// A deadline whose timer runs until this is dropped.
+struct Armed(Arc<Deadline>);
+
+impl Armed {
+    fn new(deadline: Arc<Deadline>, nanoseconds: i64) -> Self {
+        // SAFETY: The timer is set up, and is cancelled before the deadline is freed.
+        unsafe {
+            sys::pmig_hrtimer_start(
+                deadline.timer.get(),
+                nanoseconds,
+                bindings::hrtimer_mode_HRTIMER_MODE_REL,
+            )
+        };
+        Self(deadline)
+    }
+}
+
+impl Drop for Armed {
+    fn drop(&mut self) {
+        // SAFETY: The timer is set up.
+        unsafe { bindings::hrtimer_cancel(self.0.timer.get()) };
+    }
+}
 
 /// The latest deadline of each thread, by task address. A tree, since very many threads may be frozen or thawed at
 /// once.
@@ -367,19 +381,17 @@ impl Deadlines {
         let next = self.scanned.wrapping_add(1);
         let next = self.all.cursor_lower_bound(&next).map_or(0, |_| next);
         let cursor = self.all.cursor_lower_bound_mut(&next)?;
-        let (place, (deadline, _)) = cursor.current();
+        let (place, Armed(deadline)) = cursor.current();
         self.scanned = *place;
         let is_over = deadline.fired.load(Acquire) || deadline.task.is_exiting();
         is_over.then(|| cursor.remove_current().1)
     }
 }
 
-kernel::sync::global_lock! {
-    // SAFETY: `init` runs in the module's init, before a task is parked.
-    // Not a mutex: a task that waited for one can get a spurious wake-up later (`wake_q_add()`, kernel/sched/core.c),
-    // which makes `rt_sigtimedwait` return `EINTR`.
-    unsafe(uninit) static DEADLINES: SpinLock<Option<Deadlines>> = None;
-}
+// SAFETY: `init` runs in the module's init, before a task is parked.
+// Not a mutex: a task that waited for one can get a spurious wake-up later (`wake_q_add()`, kernel/sched/core.c),
+// which makes `rt_sigtimedwait` return `EINTR`.
+static DEADLINES: Global<SpinLock<Option<Deadlines>>> = unsafe { Global::new() };
 
 /// Initializes the deadline table.
 ///
@@ -388,7 +400,7 @@ kernel::sync::global_lock! {
 /// Must be called once, before any other function of this module.
 pub(super) unsafe fn init() {
     // SAFETY: Guaranteed by the caller.
-    unsafe { DEADLINES.init() };
+    unsafe { DEADLINES.init(kernel::new_spinlock!(None)) };
 }
 
 /// Drops all deadlines at module exit. The system calls then wait for their full timeout.
@@ -399,7 +411,9 @@ pub(super) fn clear() {
 
 /// Removes and returns the deadline of a thread.
 fn take(task: &Task) -> Option<Armed> {
-    DEADLINES.lock().as_mut()?.all.remove(&task.key())
+    Option::as_mut(&mut DEADLINES.lock())?
+        .all
+        .remove(&task.key())
 }
 
 /// Returns the io_uring completion that the current task waits for, or is about to wait for.
@@ -448,7 +462,7 @@ pub(super) fn of_interrupted_call(
         let slept = task.sleeps().wrapping_sub(one.sleeps.load(Relaxed));
         is_known && one.frame == frame && slept <= 1 && one.awaited == awaited(task)
     };
-    if let Some((deadline, _)) = before.as_ref().filter(|(one, _)| is_this(one)) {
+    if let Some(Armed(deadline)) = before.as_ref().filter(|one| is_this(&one.0)) {
         return Some(deadline.ends);
     }
     if matches!(timed.limit, Limit::RestartBlock) {
@@ -485,7 +499,8 @@ pub(super) fn arm(task: &Task, ends: i64) {
             sleeps: Atomic::new(0),
             attempts: Atomic::new(0),
             fired: Atomic::new(false),
-            timer <- HrTimer::new(),
+            // SAFETY: The place is pinned, and the callback fits a deadline.
+            timer <- Opaque::ffi_init(|timer| unsafe { sys::pmig_hrtimer_setup(timer, Some(timer_callback)) }),
         }),
         GFP_KERNEL,
     );
@@ -501,8 +516,7 @@ pub(super) fn arm(task: &Task, ends: i64) {
     let left = ends.saturating_sub(time::monotonic()).max(SHORTEST);
     let mut list = DEADLINES.lock();
     let deadlines = list.get_or_insert_with(Deadlines::new);
-    let handle = deadline.clone().start(Delta::from_nanos(left));
-    let node = room.into_node(task.key(), (deadline, handle));
+    let node = room.into_node(task.key(), Armed::new(deadline, left));
     // Each insertion removes up to two expired entries. They are dropped after unlocking.
     let _old = [
         deadlines.all.insert(node),

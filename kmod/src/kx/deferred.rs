@@ -7,6 +7,8 @@
 //! a peer. So the sender handles them in a task work on its return to user mode, and sends the reply and the ACK
 //! itself. The caller sees no difference.
 
+use crate::kx::base::global::Global;
+use crate::kx::compat::ARef;
 use crate::kx::file::FileRef;
 use crate::kx::module::ModuleRef;
 use crate::kx::net::sock::Sock;
@@ -20,7 +22,7 @@ use core::ptr;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
+use kernel::sync::Mutex;
 
 /// The request's message, and the socket that it came from.
 struct Message {
@@ -69,10 +71,8 @@ struct Pending {
 // SAFETY: All pointers lead into what `message` counts references to, and those may be dropped anywhere.
 unsafe impl Send for Pending {}
 
-kernel::sync::global_lock! {
-    // SAFETY: `init` runs in the module's init, before the family is registered.
-    unsafe(uninit) static PENDING: Mutex<KVVec<Pending>> = KVVec::new();
-}
+// SAFETY: `init` runs in the module's init, before the family is registered.
+static PENDING: Global<Mutex<KVVec<Pending>>> = unsafe { Global::new() };
 
 /// Initializes the queue.
 ///
@@ -81,7 +81,7 @@ kernel::sync::global_lock! {
 /// Must be called once, before the family is registered.
 pub(super) unsafe fn init() {
     // SAFETY: Guaranteed by the caller.
-    unsafe { PENDING.init() };
+    unsafe { PENDING.init(kernel::new_mutex!(KVVec::new())) };
 }
 
 /// Frees the queue at module exit. It is empty, since each request holds a module reference.

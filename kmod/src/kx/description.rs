@@ -2,6 +2,7 @@
 
 //! Fills in the wire records that describe a thread, its process and its zombie children.
 
+use crate::kx::base::rcu;
 use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
@@ -15,7 +16,6 @@ use crate::sys::btf;
 use core::ptr;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::rcu;
 use pmig_wire::cred::Credentials;
 use pmig_wire::cred::MAX_GROUPS;
 use pmig_wire::process::Limits;

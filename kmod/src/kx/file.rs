@@ -5,7 +5,10 @@
 mod fs;
 mod pressure;
 
+use crate::kx::base::rcu;
+use crate::kx::base::references::File;
 use crate::kx::bpf::MapRef;
+use crate::kx::compat::ARef;
 use crate::kx::cred;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
@@ -19,10 +22,7 @@ use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::error::to_result;
-use kernel::fs::File;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
-use kernel::sync::rcu;
 
 pub(crate) use fs::close_on_exec;
 pub(crate) use fs::DirectoryRef;
@@ -143,7 +143,7 @@ impl FileRef {
     /// `file` must be null or valid during the call.
     pub(super) unsafe fn count(file: *mut bindings::file) -> Option<Self> {
         // SAFETY: Valid, as the caller guarantees.
-        (!file.is_null()).then(|| Self(unsafe { File::from_raw_file(file) }.into()))
+        (!file.is_null()).then(|| Self(unsafe { File::from_ptr(file) }.into()))
     }
 
     /// Looks up a file descriptor of the calling task.
@@ -341,7 +341,7 @@ impl FileRef {
     /// Returns whether its `f_cred` has the same privileges as `task` currently has.
     pub(crate) fn is_openers(&self, task: &Task) -> bool {
         // SAFETY: The file keeps its credentials, which do not change.
-        let then = unsafe { &*self.0.cred().as_ptr() };
+        let then = unsafe { &*(*self.as_ptr()).f_cred };
         task.with_cred(|now| {
             cred::have_same_privileges(then, now)
                 && then.fsuid.val == now.fsuid.val
@@ -353,7 +353,7 @@ impl FileRef {
     pub(crate) fn set_opener(&self, task: &FrozenTask<'_>) {
         let new = ARef::into_raw(cred::of_task(task.task())).as_ptr();
         // SAFETY: `f_cred` owns a reference, and nobody reads the credentials of a file that is not in use.
-        unsafe { bindings::put_cred((&raw mut (*self.as_ptr()).f_cred).replace(new.cast())) };
+        unsafe { sys::pmig_put_cred((&raw mut (*self.as_ptr()).f_cred).replace(new.cast())) };
     }
 
     /// Changes the inode number of a pidfd.

@@ -6,11 +6,11 @@ use super::cred;
 use super::live::read_once;
 use super::task::list;
 use super::task::Task;
+use crate::kx::base::rcu;
+use crate::kx::base::references::Credential;
+use crate::kx::compat::ARef;
 use kernel::bindings;
-use kernel::cred::Credential;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
-use kernel::sync::rcu;
 
 type Limits = [bindings::rlimit; bindings::RLIM_NLIMITS as usize];
 
@@ -37,7 +37,7 @@ impl Identity {
     pub(crate) fn privileged(leader: &Task) -> Result<Self> {
         let Self { cred: own, limits } = Self::of(leader)?;
         let cred = cred::copy(&cred::of_current())?;
-        let (new, old) = (cred.as_ptr().cast_mut(), own.as_ptr().cast_mut());
+        let (new, old) = (cred.as_ptr(), own.as_ptr());
         // SAFETY: Nobody else has either copy. Each keeps one reference to a `user_struct` and one to its `ucounts`.
         unsafe {
             if (*new).user_ns != (*old).user_ns {

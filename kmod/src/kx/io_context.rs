@@ -6,6 +6,7 @@ use super::live::read_once;
 use super::live::Live;
 use super::park::FrozenTask;
 use super::task::Task;
+use crate::sys;
 use kernel::bindings;
 use kernel::error::to_result;
 use kernel::prelude::*;
@@ -88,7 +89,7 @@ pub(crate) fn share(held: &FrozenTask<'_>, first: &Task) -> Result {
             return Err(ESRCH);
         }
         // SAFETY: The task lock keeps the context. As `__copy_io()`.
-        unsafe { bindings::atomic_inc(&raw mut (*shared).active_ref) };
+        unsafe { sys::pmig_atomic_inc(&raw mut (*shared).active_ref) };
         shared
     };
     let old = {
@@ -98,7 +99,7 @@ pub(crate) fn share(held: &FrozenTask<'_>, first: &Task) -> Result {
     };
     // SAFETY: The task's active reference is ours to drop, as in `exit_io_context()`.
     unsafe {
-        if !old.is_null() && bindings::atomic_dec_and_test(&raw mut (*old).active_ref) {
+        if !old.is_null() && sys::pmig_atomic_dec_and_test(&raw mut (*old).active_ref) {
             bindings::put_io_context(old);
         }
     }

@@ -10,10 +10,14 @@
 use super::file::FileRef;
 use super::subject::QuiescentTask;
 use super::task::Task;
+use crate::kx::base::atomic::Atomic;
+use crate::kx::base::atomic::Relaxed;
+use crate::kx::base::references::Credential;
 use crate::kx::compat::errno::EOPNOTSUPP;
 use crate::kx::compat::landlock::handled_masks;
 use crate::kx::compat::landlock::rules;
 use crate::kx::compat::landlock::Domain;
+use crate::kx::compat::ARef;
 use crate::kx::cred;
 use crate::sys;
 use crate::sys::btf;
@@ -22,12 +26,8 @@ use core::mem::ManuallyDrop;
 use core::ptr;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::cred::Credential;
 use kernel::error::from_err_ptr;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
-use kernel::sync::atomic::Atomic;
-use kernel::sync::atomic::Relaxed;
 use pmig_wire::landlock as wire;
 use pmig_wire::landlock::Access;
 use pmig_wire::landlock::MAX_LAYERS;
@@ -137,7 +137,7 @@ pub(crate) struct Cred(NonNull<bindings::cred>);
 impl Drop for Cred {
     fn drop(&mut self) {
         // SAFETY: This value owns a reference.
-        unsafe { bindings::put_cred(self.0.as_ptr()) };
+        unsafe { sys::pmig_put_cred(self.0.as_ptr()) };
     }
 }
 
@@ -153,7 +153,7 @@ impl Cred {
     /// Returns the credentials that a file was opened with, or `None` if Landlock's state cannot be read.
     pub(crate) fn of_file(file: &FileRef) -> Option<Self> {
         // SAFETY: The file keeps its credentials.
-        let cred = is_known().then(|| unsafe { bindings::get_cred((*file.as_ptr()).f_cred) })?;
+        let cred = is_known().then(|| unsafe { sys::pmig_get_cred((*file.as_ptr()).f_cred) })?;
         // INVARIANT: Landlock is first.
         NonNull::new(cred.cast_mut()).map(Self)
     }
@@ -361,7 +361,7 @@ impl Inode<'_> {
             bindings::spin_lock(&raw mut (*object).lock);
             let inode =
                 NonNull::new((*object).underobj.cast::<bindings::inode>()).filter(|inode| {
-                    bindings::atomic_inc_not_zero(&raw mut (*(*inode.as_ptr()).i_sb).s_active)
+                    sys::pmig_atomic_inc_not_zero(&raw mut (*(*inode.as_ptr()).i_sb).s_active)
                 });
             bindings::spin_unlock(&raw mut (*object).lock);
             // INVARIANT: The reference was just counted.
@@ -491,7 +491,7 @@ pub(crate) fn confine_file(file: &FileRef, donor: &Cred, record: &wire::Landlock
     // process that connects to it reads `f_cred` under a spinlock, and credentials are freed by RCU.
     unsafe {
         ptr::write_volatile(&raw mut (*file).f_cred, new.into_raw());
-        bindings::put_cred(old.0.as_ptr());
+        sys::pmig_put_cred(old.0.as_ptr());
         let own = (*file).f_security.cast::<btf::landlock_file_security>();
         (*own).deny_masks = record.truncate_layer | (record.ioctl_layer << 4);
         (*own).quiet_optional_accesses = quiet as u8;

@@ -4,6 +4,10 @@
 
 mod scratch;
 
+use crate::kx::base::mm::MmapReadGuard;
+use crate::kx::base::rcu;
+use crate::kx::base::references::MmUser;
+use crate::kx::compat::ARef;
 use crate::kx::file::FileRef;
 use crate::kx::hugetlb::HugeFileRef;
 use crate::kx::live::read_once;
@@ -11,18 +15,12 @@ use crate::kx::live::Live;
 use crate::kx::park::FrozenTask;
 use crate::kx::policy::Policy;
 use crate::kx::task::Task;
+use crate::kx::time;
 use crate::sys;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::to_result;
-use kernel::mm::MmWithUser;
-use kernel::mm::MmWithUserAsync;
-use kernel::mm::MmapReadGuard;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
-use kernel::sync::rcu;
-use kernel::time::delay::fsleep;
-use kernel::time::Delta;
 use pmig_wire::mm::vma;
 
 pub(super) use scratch::ScratchMapping;
@@ -30,7 +28,7 @@ pub(super) use scratch::ScratchMapping;
 /// A reference to the mm of a process, from `get_task_mm`.
 ///
 /// Dropping the last one waits for the process's AIO and frees all of its memory, so that is left to a work queue.
-pub(crate) struct Mm(ARef<MmWithUserAsync>);
+pub(crate) struct Mm(ARef<MmUser>);
 
 impl Mm {
     /// Returns the RSS and virtual size high-water marks, in pages.
@@ -182,28 +180,34 @@ impl Mm {
 
     /// Returns the mm of the current task.
     pub(super) fn current() -> Option<Self> {
-        current!()
-            .mm()
-            .map(|mm| Self(MmWithUser::into_mmput_async(mm.into())))
+        // SAFETY: The call returns a counted reference or null.
+        unsafe {
+            NonNull::new(bindings::get_task_mm(bindings::get_current()))
+                .map(|mm| Self(ARef::from_raw(mm.cast())))
+        }
     }
 
     /// For other wrappers of this directory.
     pub(super) fn as_ptr(&self) -> *mut bindings::mm_struct {
-        self.0.as_raw()
+        self.0.as_ptr()
     }
 
     /// Takes the mmap lock for reading. Fails with `EBUSY` after a timeout: a process holds the lock while it maps a
     /// file, and may itself be that file's FUSE server and never reply (`fuse_file_mmap()`, fs/fuse/file.c).
     pub(super) fn read_lock(&self) -> Result<MmapReadGuard<'_>> {
-        const PAUSE: Delta = Delta::from_micros(100);
         const ATTEMPTS: u32 = 50_000;
         for _ in 0..ATTEMPTS {
-            if let Some(guard) = self.0.mmap_read_trylock() {
+            if let Some(guard) = self.try_read_lock() {
                 return Ok(guard);
             }
-            fsleep(PAUSE);
+            time::sleep_microseconds(100);
         }
         Err(EBUSY)
+    }
+
+    /// Takes the mmap lock for reading, unless that would wait.
+    pub(super) fn try_read_lock(&self) -> Option<MmapReadGuard<'_>> {
+        MmapReadGuard::try_lock(&self.0)
     }
 
     /// Its fields, for [`read_once!`].

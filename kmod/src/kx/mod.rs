@@ -9,6 +9,7 @@
 pub(crate) mod aio;
 pub(crate) mod arch;
 pub(crate) mod audit;
+pub(crate) mod base;
 pub(crate) mod bpf;
 mod call;
 pub(crate) mod compat;
@@ -44,6 +45,7 @@ pub(crate) mod netlink;
 pub(crate) mod pages;
 pub(crate) mod park;
 pub(crate) mod policy;
+mod print;
 pub(crate) mod regset;
 pub(crate) mod relations;
 pub(crate) mod requeue;

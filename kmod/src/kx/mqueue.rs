@@ -8,6 +8,8 @@ use super::live::read_once;
 use super::live::Live;
 use super::sync::SpinGuard;
 use super::task::Task;
+use crate::kx::base::rcu;
+use crate::sys;
 use crate::sys::btf;
 use core::iter::successors;
 use core::ptr::NonNull;
@@ -16,7 +18,6 @@ use kernel::bindings;
 use kernel::container_of;
 use kernel::page::PAGE_SIZE;
 use kernel::prelude::*;
-use kernel::sync::rcu;
 use pmig_wire::mqueue::Mqueue;
 use pmig_wire::mqueue::MqueueNotification;
 use pmig_wire::mqueue::NotificationKind;
@@ -145,7 +146,7 @@ impl<'a> QueueRef<'a> {
         // SAFETY: The lock protects the tree, the lists in its nodes and their messages.
         unsafe {
             // The highest priority comes first, and within a priority the oldest message (`msg_get()`).
-            let last = NonNull::new(bindings::rb_last(&raw const (*info).msg_tree));
+            let last = NonNull::new(sys::pmig_rb_last(&raw const (*info).msg_tree));
             for node in successors(last, |node| NonNull::new(bindings::rb_prev(node.as_ptr()))) {
                 let leaf = container_of!(node.as_ptr(), btf::posix_msg_tree_node, rb_node);
                 for entry in list::entries(&raw mut (*leaf).msg_list) {

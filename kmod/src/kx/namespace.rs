@@ -5,11 +5,11 @@
 use super::live::read_once;
 use super::live::Live;
 use super::task::Task;
+use crate::kx::base::rcu;
+use crate::kx::time::NSEC_PER_SEC;
 use crate::sys;
 use crate::sys::btf;
 use kernel::bindings;
-use kernel::sync::rcu;
-use kernel::time::NSEC_PER_SEC;
 use pmig_wire::process::Namespaces;
 use zerocopy::FromZeros;
 

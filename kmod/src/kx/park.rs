@@ -17,6 +17,12 @@
 //! replaced with `kfree`, and both references are dropped at once.
 
 use crate::kx::aio;
+use crate::kx::base::atomic::Acquire;
+use crate::kx::base::atomic::Atomic;
+use crate::kx::base::atomic::AtomicType;
+use crate::kx::base::atomic::Full;
+use crate::kx::base::atomic::Relaxed;
+use crate::kx::base::atomic::Release;
 use crate::kx::call;
 use crate::kx::deadline;
 use crate::kx::deputy::Deputy;
@@ -36,12 +42,6 @@ use crate::sys;
 use kernel::bindings;
 use kernel::new_mutex;
 use kernel::prelude::*;
-use kernel::sync::atomic::Acquire;
-use kernel::sync::atomic::Atomic;
-use kernel::sync::atomic::AtomicType;
-use kernel::sync::atomic::Full;
-use kernel::sync::atomic::Relaxed;
-use kernel::sync::atomic::Release;
 use kernel::sync::lock::mutex::MutexGuard;
 use kernel::sync::Arc;
 use kernel::sync::Mutex;
@@ -69,9 +69,7 @@ pub(crate) enum ParkState {
 }
 
 // SAFETY: It has the size and alignment of `i32`, and an `Atomic` holds only values that were stored in it.
-unsafe impl AtomicType for ParkState {
-    type Repr = i32;
-}
+unsafe impl AtomicType for ParkState {}
 
 /// What a parked task is told to do.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -83,9 +81,7 @@ enum Command {
 }
 
 // SAFETY: It has the size and alignment of `i32`, and an `Atomic` holds only values that were stored in it.
-unsafe impl AtomicType for Command {
-    type Repr = i32;
-}
+unsafe impl AtomicType for Command {}
 
 /// An operation that a parked task runs in its own context.
 pub(crate) enum TaskRequest {
@@ -129,7 +125,7 @@ const CONTINUED: Msecs = 1000;
 fn new_completion() -> impl PinInit<Opaque<bindings::completion>> {
     Opaque::ffi_init(|slot: *mut bindings::completion| {
         // SAFETY: `slot` is valid for writes and stays where it is, as `ffi_init` guarantees.
-        unsafe { bindings::init_completion(slot) };
+        unsafe { sys::pmig_init_completion(slot) };
     })
 }
 

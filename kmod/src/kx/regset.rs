@@ -2,6 +2,8 @@
 
 //! Registers of a frozen task through the kernel's user_regset interface (include/linux/regset.h).
 
+use crate::kx::base::atomic::Atomic;
+use crate::kx::base::atomic::Relaxed;
 use crate::kx::park::FrozenTask;
 use crate::kx::task::Task;
 use crate::kx::trace::Stopped;
@@ -10,8 +12,6 @@ use core::arch::x86_64::__cpuid_count;
 use core::ops::Range;
 use kernel::error::to_result;
 use kernel::prelude::*;
-use kernel::sync::atomic::Atomic;
-use kernel::sync::atomic::Relaxed;
 use pmig_core::xstate;
 use pmig_wire::thread::NOTE_XSTATE;
 

@@ -5,6 +5,9 @@
 //! The block points to a kernel function that is not exported. The agent probes which function belongs to which kind of
 //! system call: it lets a process block in such a call, freezes it, and asks the module to record the function.
 
+use crate::kx::base::atomic::Acquire;
+use crate::kx::base::atomic::Atomic;
+use crate::kx::base::atomic::Full;
 use crate::kx::call;
 use crate::kx::live::read_once;
 use crate::kx::park::FrozenTask;
@@ -13,9 +16,6 @@ use crate::kx::task::Task;
 use crate::kx::time;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::atomic::Acquire;
-use kernel::sync::atomic::Atomic;
-use kernel::sync::atomic::Full;
 use pmig_wire::thread::Restart;
 use pmig_wire::thread::RestartKind;
 use pmig_wire::timer::cpu_clock_id;

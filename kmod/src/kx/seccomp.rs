@@ -131,7 +131,7 @@ pub(super) fn disable_current(task: &Task) {
         let seccomp = &raw mut (*current).seccomp;
         let _lock = SpinGuard::lock_irq(&raw mut (*(*current).sighand).siglock);
         (*seccomp).mode = bindings::SECCOMP_MODE_DISABLED as i32;
-        bindings::atomic_set(&raw mut (*seccomp).filter_count, 0);
+        sys::pmig_atomic_set(&raw mut (*seccomp).filter_count, 0);
         let filter = (&raw mut (*seccomp).filter).replace(core::ptr::null_mut());
         Filter::from_raw(filter.cast())
     };
@@ -158,7 +158,7 @@ pub(crate) fn assign(held: &FrozenTask<'_>, filter: Option<&Filter>) -> Result {
     let old = unsafe {
         let seccomp = &raw mut (*task.as_ptr()).seccomp;
         let old = (&raw mut (*seccomp).filter).replace(filter.cast());
-        bindings::atomic_set(&raw mut (*seccomp).filter_count, count as i32);
+        sys::pmig_atomic_set(&raw mut (*seccomp).filter_count, count as i32);
         (*seccomp).mode = mode as i32;
         Filter::from_raw(old.cast())
     };

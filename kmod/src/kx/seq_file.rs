@@ -39,7 +39,7 @@ impl EntryGuard {
         unsafe {
             let entry = (*kernel::container_of!(inode, btf::proc_inode, vfs_inode)).pde;
             // INVARIANT: Counted here.
-            (!entry.is_null() && bindings::atomic_inc_unless_negative(&raw mut (*entry).in_use))
+            (!entry.is_null() && sys::pmig_atomic_inc_unless_negative(&raw mut (*entry).in_use))
                 .then(|| Self(entry))
         }
     }
@@ -58,7 +58,7 @@ impl Drop for EntryGuard {
         // SAFETY: By the invariant. The remover sets the completion before it biases the count by `i32::MIN`, and waits for it
         // (proc_entry_rundown(), fs/proc/inode.c).
         unsafe {
-            if bindings::atomic_dec_return(&raw mut (*self.0).in_use) == i32::MIN {
+            if sys::pmig_atomic_dec_return(&raw mut (*self.0).in_use) == i32::MIN {
                 bindings::complete((*self.0).pde_unload_completion);
             }
         }
@@ -138,7 +138,7 @@ impl<'a> SeqFile<'a> {
     /// Locks it, unless a read is in progress: that may block indefinitely on a page fault.
     pub(crate) fn try_lock(&self) -> Option<SeqGuard<'_>> {
         // SAFETY: By the invariant.
-        let is_locked = unsafe { bindings::mutex_trylock(&raw mut (*self.seq).lock) } != 0;
+        let is_locked = unsafe { sys::pmig_mutex_trylock(&raw mut (*self.seq).lock) } != 0;
         // INVARIANT: Just locked.
         is_locked.then(|| SeqGuard(self))
     }

@@ -9,9 +9,9 @@ use super::park::FrozenTask;
 use super::signal::SiglockGuard;
 use super::task::list::Threads;
 use super::task::Task;
+use crate::kx::base::rcu;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::rcu;
 use pmig_wire::process::stop;
 
 /// The signal that has stopped a thread, or is about to, in `task_struct::jobctl`.

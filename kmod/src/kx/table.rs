@@ -2,29 +2,25 @@
 
 //! The global session table. It is here because initializing static locks needs `unsafe`.
 
+use crate::kx::base::atomic::Atomic;
+use crate::kx::base::atomic::Full;
+use crate::kx::base::global::Global;
 use crate::kx::deadline;
 use crate::kx::deferred;
 use crate::scope::Scope;
 use crate::session::Session;
 use kernel::prelude::*;
-use kernel::sync::atomic::Atomic;
-use kernel::sync::atomic::Full;
 use kernel::sync::Arc;
+use kernel::sync::Mutex;
 
-kernel::sync::global_lock! {
-    // SAFETY: `init` runs in the module's init, before the family is registered.
-    unsafe(uninit) static SESSIONS: Mutex<KVVec<Arc<Session>>> = KVVec::new();
-}
+// SAFETY: `init` runs in the module's init, before the family is registered.
+static SESSIONS: Global<Mutex<KVVec<Arc<Session>>>> = unsafe { Global::new() };
 
-kernel::sync::global_lock! {
-    // SAFETY: As above.
-    unsafe(uninit) static SCOPES: Mutex<KVVec<Scope>> = KVVec::new();
-}
+// SAFETY: As above.
+static SCOPES: Global<Mutex<KVVec<Scope>>> = unsafe { Global::new() };
 
-kernel::sync::global_lock! {
-    // SAFETY: As above.
-    unsafe(uninit) static TRACKED: Mutex<KVVec<usize>> = KVVec::new();
-}
+// SAFETY: As above.
+static TRACKED: Global<Mutex<KVVec<usize>>> = unsafe { Global::new() };
 
 static READY: Atomic<bool> = Atomic::new(false);
 
@@ -33,9 +29,9 @@ pub(crate) fn init() {
     if !READY.xchg(true, Full) {
         // SAFETY: Runs once, before the family is registered.
         unsafe {
-            SESSIONS.init();
-            SCOPES.init();
-            TRACKED.init();
+            SESSIONS.init(kernel::new_mutex!(KVVec::new()));
+            SCOPES.init(kernel::new_mutex!(KVVec::new()));
+            TRACKED.init(kernel::new_mutex!(KVVec::new()));
             deferred::init();
             deadline::init();
         }

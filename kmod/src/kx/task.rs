@@ -6,7 +6,11 @@ mod flags;
 pub(super) mod list;
 mod pid;
 
+use crate::kx::base::atomic::atomic_load;
+use crate::kx::base::atomic::Acquire;
+use crate::kx::base::rcu;
 use crate::kx::compat;
+use crate::kx::compat::ARef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::rseq;
@@ -16,10 +20,6 @@ use crate::sys;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
-use kernel::sync::atomic::atomic_load;
-use kernel::sync::atomic::Acquire;
-use kernel::sync::rcu;
 use kernel::time::Msecs;
 use list::Threads;
 

@@ -4,9 +4,10 @@
 
 use crate::sys;
 use kernel::bindings;
-use kernel::time::delay::fsleep;
-use kernel::time::Delta;
 use kernel::time::Msecs;
+
+pub(crate) const NSEC_PER_USEC: i64 = 1000;
+pub(crate) const NSEC_PER_SEC: i64 = 1_000_000_000;
 
 /// `CLOCK_MONOTONIC`.
 pub(crate) fn monotonic() -> i64 {
@@ -17,13 +18,13 @@ pub(crate) fn monotonic() -> i64 {
 /// `CLOCK_BOOTTIME`.
 pub(crate) fn boottime() -> i64 {
     // SAFETY: May be called anywhere.
-    unsafe { bindings::ktime_get_boottime() }
+    unsafe { sys::pmig_ktime_get_boottime() }
 }
 
 /// `CLOCK_REALTIME`.
 pub(crate) fn realtime() -> i64 {
     // SAFETY: May be called anywhere.
-    unsafe { bindings::ktime_get_real() }
+    unsafe { sys::pmig_ktime_get_real() }
 }
 
 /// This CPU's scheduler clock, which timestamps context switches.
@@ -54,5 +55,11 @@ impl RetryBudget {
 
 /// Sleeps for about `milliseconds`.
 pub(crate) fn sleep(milliseconds: Msecs) {
-    fsleep(Delta::from_millis(i64::from(milliseconds)));
+    sleep_microseconds((milliseconds as usize).saturating_mul(1000));
+}
+
+/// Sleeps for about `microseconds`.
+pub(crate) fn sleep_microseconds(microseconds: usize) {
+    // SAFETY: The callers may sleep.
+    unsafe { sys::pmig_fsleep(microseconds) };
 }

@@ -16,6 +16,15 @@
 mod status;
 mod stopped;
 
+use crate::kx::base::atomic::xchg;
+use crate::kx::base::atomic::Acquire;
+use crate::kx::base::atomic::Atomic;
+use crate::kx::base::atomic::AtomicType;
+use crate::kx::base::atomic::Full;
+use crate::kx::base::atomic::Relaxed;
+use crate::kx::base::atomic::Release;
+use crate::kx::base::rcu;
+use crate::kx::compat::ARef;
 use crate::kx::cred;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
@@ -31,15 +40,6 @@ use crate::sys;
 use kernel::bindings;
 use kernel::new_mutex;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
-use kernel::sync::atomic::xchg;
-use kernel::sync::atomic::Acquire;
-use kernel::sync::atomic::Atomic;
-use kernel::sync::atomic::AtomicType;
-use kernel::sync::atomic::Full;
-use kernel::sync::atomic::Relaxed;
-use kernel::sync::atomic::Release;
-use kernel::sync::rcu;
 use kernel::sync::Mutex;
 use pmig_wire::process::stop as job_stop;
 use pmig_wire::signal::SIGINFO_SIZE;
@@ -193,9 +193,7 @@ pub(crate) enum TraceeTarget {
 }
 
 // SAFETY: It has the size and alignment of `i32`, and an `Atomic` holds only values that were stored in it.
-unsafe impl AtomicType for TraceeTarget {
-    type Repr = i32;
-}
+unsafe impl AtomicType for TraceeTarget {}
 
 impl TraceeTarget {
     /// Returns whether the stop is reached through a dummy system call.
@@ -219,9 +217,7 @@ pub(crate) enum Stage {
 }
 
 // SAFETY: It has the size and alignment of `i32`, and an `Atomic` holds only values that were stored in it.
-unsafe impl AtomicType for Stage {
-    type Repr = i32;
-}
+unsafe impl AtomicType for Stage {}
 
 /// The state of a tracee on its way from the park to its goal.
 #[pin_data]
@@ -395,7 +391,7 @@ pub(crate) fn restore(
         .cast();
     // SAFETY: `ptracer_cred` owns a reference or is null, which `put_cred()` accepts. An exiting tracer drops the one that it
     // finds there.
-    unsafe { bindings::put_cred(xchg(&raw mut (*task.as_ptr()).ptracer_cred, new, Full)) };
+    unsafe { sys::pmig_put_cred(xchg(&raw mut (*task.as_ptr()).ptracer_cred, new, Full)) };
     Ok(())
 }
 

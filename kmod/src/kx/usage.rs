@@ -6,6 +6,7 @@
 //! protected by `stats_lock` (`__exit_signal()`, kernel/exit.c), under which both are summed (`thread_group_cputime()`,
 //! kernel/sched/cputime.c).
 
+use crate::kx::base::rcu;
 use crate::kx::live::read_once;
 use crate::kx::mm::Mm;
 use crate::kx::park::FrozenTask;
@@ -17,7 +18,6 @@ use crate::kx::timer;
 use crate::sys;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::rcu;
 use pmig_wire::usage::Io;
 use pmig_wire::usage::ProcessUsage;
 use pmig_wire::usage::ThreadUsage;

@@ -7,14 +7,14 @@ use super::live::read_once;
 use super::park::FrozenTask;
 use super::subject::QuiescentTask;
 use super::task::Task;
+use crate::kx::base::atomic::atomic_store;
+use crate::kx::base::atomic::Release;
 use crate::kx::compat;
 use crate::sys;
 use crate::sys::btf;
 use core::ptr;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::atomic::atomic_store;
-use kernel::sync::atomic::Release;
 
 /// Adds to the `RLIMIT_NPROC` count in each namespace from the user's own outwards, as `inc_rlimit_ucounts()` (kernel/ucount.c).
 ///
@@ -26,7 +26,7 @@ unsafe fn count_tasks(mut ucounts: *mut bindings::ucounts, count: i64) {
     while !ucounts.is_null() {
         // SAFETY: A `ucounts` keeps its namespace, and that keeps the `ucounts` of its creator.
         unsafe {
-            bindings::atomic64_add(count, &raw mut (*ucounts).rlimit[NPROC]);
+            sys::pmig_atomic64_add(count, &raw mut (*ucounts).rlimit[NPROC]);
             ucounts = compat::owner_ucounts((*ucounts).ns);
         }
     }
@@ -41,7 +41,7 @@ pub(crate) fn enter(held: &FrozenTask<'_>, donor: &Task) -> Result {
     let task = held.task();
     let lent_cred = cred::copy(&cred::of_task(donor))?;
     let new_cred = cred::copy(&cred::of_task(task))?;
-    let (lent, new) = (lent_cred.as_ptr().cast_mut(), new_cred.as_ptr().cast_mut());
+    let (lent, new) = (lent_cred.as_ptr(), new_cred.as_ptr());
     let initial = &raw mut bindings::init_user_ns;
     // SAFETY: Nobody else has the two copies, and each keeps its namespace and its `ucounts`.
     let namespace = unsafe {
@@ -62,7 +62,7 @@ pub(crate) fn enter(held: &FrozenTask<'_>, donor: &Task) -> Result {
         count_tasks((*new).ucounts, 1);
         (*new).user_ns = sys::pmig_get_user_ns(namespace);
         // As `switch_cred_namespaces()`. The donor keeps the namespace active, so none has to be reactivated.
-        bindings::atomic_inc(sys::pmig_ns_ref_active(&raw mut (*namespace).ns));
+        sys::pmig_atomic_inc(sys::pmig_ns_ref_active(&raw mut (*namespace).ns));
         namespace
     };
     cred::replace(&QuiescentTask::frozen(held), new_cred)?;

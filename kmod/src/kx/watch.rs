@@ -11,13 +11,13 @@ mod tracker;
 use super::file::has_name;
 use super::file::FileRef;
 use super::task::Task;
+use crate::kx::base::once::SetOnce;
 use crate::sys;
 use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::error::to_result;
 use kernel::prelude::*;
 use kernel::sync::Arc;
-use kernel::sync::SetOnce;
 use kernel::types::ForeignOwnable;
 use pmig_wire::pages::tracker::NO_DEVICE;
 

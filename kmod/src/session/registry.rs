@@ -4,6 +4,8 @@
 
 use super::Inner;
 use super::Session;
+use crate::kx::base::atomic::Atomic;
+use crate::kx::base::atomic::Relaxed;
 use crate::kx::module::ModuleRef;
 use crate::kx::netlink::Failure;
 use crate::kx::table;
@@ -11,8 +13,6 @@ use crate::kx::task::Task;
 use crate::scope;
 use kernel::new_mutex;
 use kernel::prelude::*;
-use kernel::sync::atomic::Atomic;
-use kernel::sync::atomic::Relaxed;
 use kernel::sync::Arc;
 use pmig_core::session as core_session;
 use pmig_core::session::Event;

@@ -105,8 +105,10 @@ class Member(NamedTuple):
 
 
 def btf_section(path: Path) -> bytes:
-    """Returns the .BTF section of an ELF64 file."""
+    """Returns the .BTF section of an ELF64 file, or a file that is only that."""
     with path.open("rb") as elf:
+        if elf.read(4) != b"\x7fELF":
+            return path.read_bytes()
 
         def read(offset: int, size: int) -> bytes:
             elf.seek(offset)

@@ -3,6 +3,7 @@
 
 #include <linux/completion.h>
 #include <linux/cred.h>
+#include <linux/delay.h>
 #include <linux/filelock.h>
 #include <linux/filter.h>
 #include <linux/hugetlb.h>
@@ -12,6 +13,7 @@
 #include <linux/posix-timers.h>
 #include <linux/rseq.h>
 #include <linux/sched/clock.h>
+#include <linux/sched/mm.h>
 #include <linux/sched/signal.h>
 #include <linux/sched/task.h>
 #include <linux/sched/task_stack.h>
@@ -485,4 +487,239 @@ struct ns_common *pmig_net_to_ns_common(const struct nsproxy *proxy)
 void *pmig_page_address(const struct page *page)
 {
 	return page_address(page);
+}
+
+void pmig_INIT_LIST_HEAD(struct list_head *list)
+{
+	INIT_LIST_HEAD(list);
+}
+
+void pmig_atomic64_add(s64 value, atomic64_t *place)
+{
+	atomic64_add(value, place);
+}
+
+s64 pmig_atomic64_read(const atomic64_t *place)
+{
+	return atomic64_read(place);
+}
+
+void pmig_atomic64_set(atomic64_t *place, s64 value)
+{
+	atomic64_set(place, value);
+}
+
+void pmig_atomic64_sub(s64 value, atomic64_t *place)
+{
+	atomic64_sub(value, place);
+}
+
+bool pmig_atomic_add_unless(atomic_t *place, int value, int unless)
+{
+	return atomic_add_unless(place, value, unless);
+}
+
+bool pmig_atomic_dec_and_test(atomic_t *place)
+{
+	return atomic_dec_and_test(place);
+}
+
+int pmig_atomic_dec_return(atomic_t *place)
+{
+	return atomic_dec_return(place);
+}
+
+void pmig_atomic_inc(atomic_t *place)
+{
+	atomic_inc(place);
+}
+
+bool pmig_atomic_inc_not_zero(atomic_t *place)
+{
+	return atomic_inc_not_zero(place);
+}
+
+bool pmig_atomic_inc_unless_negative(atomic_t *place)
+{
+	return atomic_inc_unless_negative(place);
+}
+
+void pmig_atomic_or(int value, atomic_t *place)
+{
+	atomic_or(value, place);
+}
+
+int pmig_atomic_read(const atomic_t *place)
+{
+	return atomic_read(place);
+}
+
+void pmig_atomic_set(atomic_t *place, int value)
+{
+	atomic_set(place, value);
+}
+
+bool pmig_atomic_try_cmpxchg(atomic_t *place, int *old, int new)
+{
+	return atomic_try_cmpxchg(place, old, new);
+}
+
+void pmig_clear_bit(unsigned long bit, unsigned long *words)
+{
+	clear_bit(bit, words);
+}
+
+struct user_namespace *pmig_current_user_ns(void)
+{
+	return current_user_ns();
+}
+
+void pmig_fsleep(unsigned long microseconds)
+{
+	fsleep(microseconds);
+}
+
+const struct cred *pmig_get_cred(const struct cred *cred)
+{
+	return get_cred(cred);
+}
+
+struct file *pmig_get_file(struct file *file)
+{
+	return get_file(file);
+}
+
+void pmig_hrtimer_start(struct hrtimer *timer, ktime_t time, enum hrtimer_mode mode)
+{
+	hrtimer_start(timer, time, mode);
+}
+
+u64 pmig_hrtimer_forward_now(struct hrtimer *timer, ktime_t interval)
+{
+	return hrtimer_forward_now(timer, interval);
+}
+
+void pmig_init_completion(struct completion *completion)
+{
+	init_completion(completion);
+}
+
+void pmig_init_wait(struct wait_queue_entry *entry)
+{
+	init_wait(entry);
+}
+
+ktime_t pmig_ktime_get_boottime(void)
+{
+	return ktime_get_boottime();
+}
+
+ktime_t pmig_ktime_get_real(void)
+{
+	return ktime_get_real();
+}
+
+void pmig_list_add_tail(struct list_head *entry, struct list_head *head)
+{
+	list_add_tail(entry, head);
+}
+
+bool pmig_mmap_read_trylock(struct mm_struct *mm)
+{
+	return mmap_read_trylock(mm);
+}
+
+void pmig_mmap_read_unlock(struct mm_struct *mm)
+{
+	mmap_read_unlock(mm);
+}
+
+void pmig_mmdrop(struct mm_struct *mm)
+{
+	mmdrop(mm);
+}
+
+void pmig_mmget(struct mm_struct *mm)
+{
+	mmget(mm);
+}
+
+void pmig_mmgrab(struct mm_struct *mm)
+{
+	mmgrab(mm);
+}
+
+int pmig_mutex_trylock(struct mutex *lock)
+{
+	return mutex_trylock(lock);
+}
+
+void pmig_put_cred(const struct cred *cred)
+{
+	put_cred(cred);
+}
+
+struct rb_node *pmig_rb_last(const struct rb_root *root)
+{
+	return rb_last(root);
+}
+
+void pmig_rcu_read_lock(void)
+{
+	rcu_read_lock();
+}
+
+void pmig_rcu_read_unlock(void)
+{
+	rcu_read_unlock();
+}
+
+void pmig_refcount_set(refcount_t *count, int value)
+{
+	refcount_set(count, value);
+}
+
+void pmig_set_bit(unsigned long bit, unsigned long *words)
+{
+	set_bit(bit, words);
+}
+
+void pmig_smp_mb(void)
+{
+	smp_mb();
+}
+
+void pmig_smp_rmb(void)
+{
+	smp_rmb();
+}
+
+int pmig_xa_err(void *entry)
+{
+	return xa_err(entry);
+}
+
+void pmig_xa_lock(struct xarray *array)
+{
+	xa_lock(array);
+}
+
+void pmig_xa_unlock(struct xarray *array)
+{
+	xa_unlock(array);
+}
+
+int pmig_print(const char *format, int length, const char *text)
+{
+	return _printk(format, length, text);
+}
+
+void pmig_hrtimer_setup(struct hrtimer *timer, enum hrtimer_restart (*function)(struct hrtimer *))
+{
+#ifdef HAS_HRTIMER_SETUP
+	hrtimer_setup(timer, function, CLOCK_MONOTONIC, HRTIMER_MODE_REL);
+#else
+	hrtimer_init(timer, CLOCK_MONOTONIC, HRTIMER_MODE_REL);
+	timer->function = function;
+#endif
 }

@@ -7,6 +7,11 @@
 
 MODULE_VERSION(PMIG_VERSION);
 
+/* For `pmigctl doctor`. */
+static char *unaudited = PMIG_UNAUDITED;
+module_param(unaudited, charp, 0444);
+MODULE_PARM_DESC(unaudited, "definitions of this kernel that differ from all audited versions");
+
 const char *pmig_version(void)
 {
 	return PMIG_VERSION;

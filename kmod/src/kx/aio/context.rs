@@ -5,6 +5,7 @@
 //! A context is freed an RCU grace period after its removal from `mm->ioctx_table`. Page migration replaces the pages of its ring,
 //! but not while `completion_lock` or `ring_lock` is held (`aio_migrate_folio()`).
 
+use crate::kx::base::rcu;
 use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
@@ -16,7 +17,6 @@ use core::ptr;
 use kernel::bindings;
 use kernel::page::PAGE_SHIFT;
 use kernel::page::PAGE_SIZE;
-use kernel::sync::rcu;
 use pmig_wire::aio::AioContext;
 use pmig_wire::aio::AIO_EVENT;
 
@@ -87,7 +87,7 @@ impl<'a> Context<'a> {
         // SAFETY: The context is valid, and `free_ioctx()` frees the counters with it. They exist for each possible CPU.
         let count = unsafe {
             let reqs = &raw mut (*self.as_ptr()).reqs;
-            let mut count = bindings::atomic64_read(&raw const (*(*reqs).data).count) as usize;
+            let mut count = sys::pmig_atomic64_read(&raw const (*(*reqs).data).count) as usize;
             let mut counters = ptr::null_mut();
             if sys::pmig_ref_is_percpu(reqs, &mut counters) {
                 count = count.wrapping_sub(PERCPU_COUNT_BIAS);

@@ -10,12 +10,12 @@ use super::call::peek_registers;
 use super::live::read_once;
 use super::mm::Mm;
 use super::task::Task;
+use crate::kx::base::rcu;
 use context::Context;
 use context::EVENT_SIZE;
 use core::ptr;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::rcu;
 use pmig_wire::aio::AioContext;
 
 pub(super) use place::place_own;

@@ -3,6 +3,7 @@
 //! Gives a fresh AIO context the address, size and positions of the source's.
 
 use super::context::Context;
+use crate::kx::base::rcu;
 use crate::kx::live::read_once;
 use crate::kx::mm::Mm;
 use crate::kx::sync::SpinGuard;
@@ -13,7 +14,6 @@ use kernel::error::to_result;
 use kernel::ffi::c_void;
 use kernel::page::PAGE_SIZE;
 use kernel::prelude::*;
-use kernel::sync::rcu;
 use pmig_core::aio::places;
 use pmig_core::aio::waiting;
 use pmig_wire::aio::AioContext;
@@ -86,7 +86,7 @@ fn set_positions(context: Context<'_>, from: &AioContext) {
         (*raw).tail = from.tail.get();
         // Their slots become available when they are reaped (`refill_reqs_available()`).
         (*raw).completed_events = waiting;
-        bindings::atomic_set(
+        sys::pmig_atomic_set(
             &raw mut (*raw).reqs_available,
             usable.saturating_sub(waiting) as i32,
         );

@@ -4,13 +4,14 @@
 
 use super::context::Context;
 use super::context::EVENT_SIZE;
+use crate::kx::base::rcu;
 use crate::kx::call::registers;
+use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::mm::Mm;
 use crate::kx::sync::MutexGuard;
 use crate::sys;
 use kernel::bindings;
-use kernel::sync::rcu;
 use kernel::uaccess::UserPtr;
 use kernel::uaccess::UserSlice;
 
@@ -58,7 +59,7 @@ pub(in crate::kx) fn put_back() -> bool {
         return false;
     };
     let is_done = ContextRef::find(&mm, user_id)
-        .is_some_and(|context| rewind(context.0, UserPtr::from_addr(events), count));
+        .is_some_and(|context| rewind(context.0, compat::user_pointer(events), count));
     if is_done {
         regs.ax = (bindings::ERESTARTNOHAND as usize).wrapping_neg();
     }
@@ -106,13 +107,13 @@ fn rewind(context: Context<'_>, reaped: UserPtr, count: u32) -> bool {
     // SAFETY: `completion_lock` protects `completed_events` and `ring_lock` the head. `reqs_available` is atomic.
     unsafe {
         let available = &raw mut (*raw).reqs_available;
-        let mut free = bindings::atomic_read(available);
+        let mut free = sys::pmig_atomic_read(available);
         loop {
             if free < missing as i32 {
                 return false;
             }
             let left = free.wrapping_sub(missing as i32);
-            if bindings::atomic_try_cmpxchg(available, &mut free, left) {
+            if sys::pmig_atomic_try_cmpxchg(available, &mut free, left) {
                 break;
             }
         }

@@ -12,7 +12,14 @@ use crate::kx::live::Live;
 use crate::sys;
 use kernel::bindings;
 use kernel::bindings::task_struct;
+use kernel::prelude::PinInit;
 use kernel::types::Opaque;
+use kernel::uaccess::UserPtr;
+
+#[cfg(HAS_SYNC_AREF)]
+pub(super) use kernel::sync::aref::{ARef, AlwaysRefCounted};
+#[cfg(not(HAS_SYNC_AREF))]
+pub(super) use kernel::types::{ARef, AlwaysRefCounted};
 
 /// `THIS_MODULE`, which each series names differently in Rust.
 pub(super) const fn this_module() -> *mut bindings::module {
@@ -71,15 +78,42 @@ pub(super) fn has_drain_request(_ring: Live<'_, sys::btf::io_ring_ctx>) -> bool 
     false
 }
 
-/// The `kernel` crate's barriers have another signature in each series.
+/// # Safety
+///
+/// `place` is valid for writes, and its value is never moved.
+pub(super) unsafe fn pin_init_at<T>(place: *mut T, init: impl PinInit<T>) {
+    #[cfg(not(HAS_RAW_INIT))]
+    // SAFETY: By the safety requirement.
+    let Ok(()) = unsafe { init.__pinned_init(place) };
+    #[cfg(HAS_RAW_INIT)]
+    // SAFETY: By the safety requirement.
+    unsafe {
+        pin_init::raw_init(place, init)
+    };
+}
+
+/// Returns `HRTIMER_RESTART` or `HRTIMER_NORESTART`, which are integers or a newtype of one.
+pub(super) fn hrtimer_restart(restarts: bool) -> bindings::hrtimer_restart {
+    // SAFETY: They are 1 and 0 (include/linux/hrtimer_types.h).
+    unsafe { core::mem::transmute_copy(&u32::from(restarts)) }
+}
+
+/// Returns an address in the current task's memory, for `UserSlice`.
+pub(super) fn user_pointer(address: usize) -> UserPtr {
+    #[cfg(HAS_USER_PTR)]
+    return UserPtr::from_addr(address);
+    #[cfg(not(HAS_USER_PTR))]
+    address
+}
+
 pub(super) fn smp_mb() {
     // SAFETY: A barrier has no precondition.
-    unsafe { bindings::smp_mb() }
+    unsafe { sys::pmig_smp_mb() }
 }
 
 pub(super) fn smp_rmb() {
     // SAFETY: A barrier has no precondition.
-    unsafe { bindings::smp_rmb() }
+    unsafe { sys::pmig_smp_rmb() }
 }
 
 pub(super) fn is_child_subreaper(signal: Live<'_, bindings::signal_struct>) -> bool {

@@ -4,6 +4,8 @@
 
 use super::has_name;
 use super::FileRef;
+use crate::kx::base::atomic::atomic_load;
+use crate::kx::base::atomic::Acquire;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::sys;
@@ -11,8 +13,6 @@ use crate::sys::btf;
 use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::prelude::*;
-use kernel::sync::atomic::atomic_load;
-use kernel::sync::atomic::Acquire;
 
 /// Encodes threshold and window in microseconds, and in the highest bit whether the trigger is for `full`.
 fn encode(trigger: Live<'_, bindings::psi_trigger>) -> u64 {

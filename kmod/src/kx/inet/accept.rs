@@ -3,11 +3,15 @@
 //! The accept queue of a TCP listener (net/ipv4/inet_connection_sock.c).
 
 use super::tcp::Tcp;
+use crate::kx::base::atomic::atomic_store;
+use crate::kx::base::atomic::Release;
+use crate::kx::compat::ARef;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::net::sock::Sock;
 use crate::kx::net::sock::SockGuard;
 use crate::kx::net::softirq::SpinBhGuard;
+use crate::sys;
 use crate::sys::net;
 use core::iter;
 use core::ptr;
@@ -15,9 +19,6 @@ use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::to_result;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
-use kernel::sync::atomic::atomic_store;
-use kernel::sync::atomic::Release;
 
 /// Maximum length of an accept queue that gets a relayed connection. No `SYN` is retried for those, so the listener's own
 /// backlog does not apply.
@@ -130,7 +131,7 @@ impl Tcp<'_> {
             let tcp_request = request.cast::<net::tcp_request_sock>();
             (*tcp_request).tfo_listener = false;
             (*tcp_request).is_mptcp = false;
-            bindings::refcount_set((&raw mut (*common).skc_refcnt).cast(), 1);
+            sys::pmig_refcount_set((&raw mut (*common).skc_refcnt).cast(), 1);
             Ok(found)
         }
     }

@@ -6,6 +6,10 @@
 //! retransmit when they hear from the other end again. All other incoming packets are queued, and later reach the host
 //! that has the address then.
 
+use crate::kx::base::atomic::Atomic;
+use crate::kx::base::atomic::Relaxed;
+use crate::kx::base::rcu;
+use crate::kx::compat::ARef;
 use crate::kx::live::read_once;
 use crate::kx::net::device::Net;
 use crate::kx::net::header::IcmpHeader;
@@ -23,11 +27,6 @@ use core::net::Ipv6Addr;
 use core::ptr;
 use kernel::ffi::c_void;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
-use kernel::sync::atomic::Atomic;
-use kernel::sync::atomic::AtomicFlag;
-use kernel::sync::atomic::Relaxed;
-use kernel::sync::rcu;
 use kernel::types::Opaque;
 
 /// Limit of the queue's `truesize`, in bytes. Senders of more have to notice the loss by themselves.
@@ -82,11 +81,11 @@ pub(super) struct Filter {
     /// IPv4 addresses are mapped.
     addresses: KVVec<Ipv6Addr>,
     /// All packets are taken. Until then only SYNs are, so that handshakes under way can finish.
-    pub(super) is_total: AtomicFlag,
+    pub(super) is_total: Atomic<bool>,
     /// Another host may have the addresses: ARP and neighbour discovery for them are dropped too.
-    pub(super) is_given: AtomicFlag,
+    pub(super) is_given: Atomic<bool>,
     /// All packets pass.
-    pub(super) is_over: AtomicFlag,
+    pub(super) is_over: Atomic<bool>,
     #[pin]
     queue: Opaque<net::sk_buff_head>,
     queued_bytes: Atomic<i32>,
@@ -147,7 +146,7 @@ impl Filter {
             *net::pmig_skb_dev(skb) = ptr::null_mut();
             *net::pmig_skb_tstamp(skb) = time::monotonic();
         }
-        self.queued_bytes.add(size(&packet), Relaxed);
+        self.queued_bytes.fetch_add(size(&packet), Relaxed);
         // SAFETY: The queue is initialized, takes its own lock, and takes over the packet.
         unsafe { net::skb_queue_tail(self.queue.get(), packet.into_raw()) };
         while self.queued_bytes.load(Relaxed) > MAX_QUEUED_BYTES {
@@ -366,9 +365,9 @@ impl Registration {
         let filter = pin_init!(Filter {
             namespace: Net::current(),
             addresses,
-            is_total: AtomicFlag::new(false),
-            is_given: AtomicFlag::new(false),
-            is_over: AtomicFlag::new(false),
+            is_total: Atomic::new(false),
+            is_given: Atomic::new(false),
+            is_over: Atomic::new(false),
             queue <- queue,
             queued_bytes: Atomic::new(0),
         });

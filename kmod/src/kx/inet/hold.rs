@@ -8,6 +8,8 @@ use super::filter::Filter;
 use super::filter::Registration;
 use super::sock::Inet;
 use super::tcp::Tcp;
+use crate::kx::base::atomic::Relaxed;
+use crate::kx::compat::ARef;
 use crate::kx::net::sock::Sock;
 use crate::kx::net::softirq::SpinBhGuard;
 use crate::kx::time;
@@ -15,8 +17,6 @@ use crate::sys::net;
 use core::ptr;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
-use kernel::sync::atomic::Relaxed;
 use kernel::time::Msecs;
 
 /// Blocks packets to and from a set of addresses while it exists; at first only those that open a connection.

@@ -2,6 +2,7 @@
 
 //! `struct inet_sock`, the part that all IP sockets share, and the check whether one can be migrated.
 
+use crate::kx::compat::ARef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::net::sock::Sock;
@@ -10,7 +11,6 @@ use core::net::IpAddr;
 use core::net::Ipv4Addr;
 use core::net::Ipv6Addr;
 use core::ops::Deref;
-use kernel::sync::aref::ARef;
 use pmig_wire::inet::IPV6;
 
 /// Whether it is a TCP, UDP, ping or raw socket.

@@ -2,6 +2,8 @@
 
 //! A locked TCP socket (net/ipv4/tcp.c): its sequence numbers, its queued data and its timers.
 
+use crate::kx::base::atomic::atomic_store;
+use crate::kx::base::atomic::Release;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::net::flags;
@@ -12,8 +14,6 @@ use crate::sys::net;
 use core::iter;
 use core::ops::Deref;
 use kernel::bindings;
-use kernel::sync::atomic::atomic_store;
-use kernel::sync::atomic::Release;
 use pmig_wire::inet::option;
 use pmig_wire::inet::TcpConnection;
 use zerocopy::little_endian::U32;

@@ -4,8 +4,12 @@
 
 use super::sock::ipv4_of_record;
 use super::sock::to_record;
+use crate::kx::base::atomic::atomic_store;
+use crate::kx::base::atomic::Release;
+use crate::kx::base::rcu;
 use crate::kx::compat::errno::ENETUNREACH;
 use crate::kx::compat::errno::ENOBUFS;
+use crate::kx::compat::ARef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::net::header::IpHeader;
@@ -25,10 +29,6 @@ use core::net::Ipv4Addr;
 use core::net::Ipv6Addr;
 use core::ptr;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
-use kernel::sync::atomic::atomic_store;
-use kernel::sync::atomic::Release;
-use kernel::sync::rcu;
 use pmig_wire::inet::Datagram;
 use pmig_wire::inet::IPV4;
 use pmig_wire::inet::IPV6;

@@ -6,6 +6,9 @@
 //! (security/lsm_init.c). The offsets are found by searching objects of the unconfined caller for its label.
 
 use super::name;
+use crate::kx::base::once::SetOnce;
+use crate::kx::base::rcu;
+use crate::kx::base::references::Credential;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::net::sock::Sock;
@@ -16,12 +19,9 @@ use core::mem::offset_of;
 use core::ptr;
 use kernel::bindings;
 use kernel::bindings::aa_label;
-use kernel::cred::Credential;
 use kernel::error::from_err_ptr;
 use kernel::error::to_result;
 use kernel::prelude::*;
-use kernel::sync::rcu;
-use kernel::sync::SetOnce;
 
 const UNCONFINED: &[u8] = b"unconfined";
 

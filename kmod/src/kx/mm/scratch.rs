@@ -2,6 +2,7 @@
 
 //! A temporary mapping in the calling process, for kernel functions that read only user memory.
 
+use crate::kx::compat;
 use crate::sys;
 use core::ptr;
 use kernel::bindings;
@@ -36,7 +37,7 @@ impl ScratchMapping {
             length,
             _current: NotThreadSafe,
         };
-        let mut writer = UserSlice::new(UserPtr::from_addr(address), length).writer();
+        let mut writer = UserSlice::new(compat::user_pointer(address), length).writer();
         parts.iter().try_for_each(|part| writer.write_slice(part))?;
         Ok(mapping)
     }

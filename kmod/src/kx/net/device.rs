@@ -3,14 +3,14 @@
 //! Network namespaces and their devices.
 
 use super::route::in6_addr;
+use crate::kx::base::rcu;
+use crate::kx::compat::ARef;
+use crate::kx::compat::AlwaysRefCounted;
 use crate::kx::list;
 use crate::sys::net;
 use core::net::IpAddr;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::sync::aref::ARef;
-use kernel::sync::aref::AlwaysRefCounted;
-use kernel::sync::rcu;
 use kernel::types::Opaque;
 
 /// A network namespace, `struct net`.

@@ -4,6 +4,7 @@
 
 use super::device::Device;
 use super::device::Net;
+use crate::kx::base::rcu;
 use crate::kx::time;
 use crate::sys::net;
 use core::mem::ManuallyDrop;
@@ -13,7 +14,6 @@ use core::ptr;
 use core::ptr::NonNull;
 use core::slice;
 use kernel::error::from_err_ptr;
-use kernel::sync::rcu;
 use kernel::time::Msecs;
 
 /// How often a neighbour entry is polled until it is valid, and at which interval.

@@ -5,15 +5,16 @@
 use super::device::Net;
 use super::skb::SkbQueue;
 use super::softirq::SpinBhGuard;
+use crate::kx::compat::ARef;
+use crate::kx::compat::AlwaysRefCounted;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::sys;
 use crate::sys::net;
 use core::ops::Deref;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::sync::aref::ARef;
-use kernel::sync::aref::AlwaysRefCounted;
 use kernel::types::NotThreadSafe;
 use kernel::types::Opaque;
 
@@ -178,7 +179,7 @@ impl Sock {
             let (slock, owned) = (net::pmig_sk_slock(sk), net::pmig_sk_owned(sk));
             let waiters = (&raw mut (*sk).sk_lock.wq).cast();
             let is_killed = || net::fatal_signal_pending(bindings::get_current().cast()) != 0;
-            bindings::init_wait(entry.get());
+            sys::pmig_init_wait(entry.get());
             let mut guard = SpinBhGuard::lock(slock);
             while owned.read_volatile() != 0 && left != 0 && !is_killed() {
                 bindings::prepare_to_wait(waiters, entry.get(), bindings::TASK_KILLABLE as i32);

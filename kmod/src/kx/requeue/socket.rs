@@ -4,6 +4,7 @@
 
 use crate::kx::compat::errno::ENOTCONN;
 use crate::kx::compat::errno::ENOTSOCK;
+use crate::kx::compat::ARef;
 use crate::kx::file::FileRef;
 use crate::kx::net::skb::Packet;
 use crate::kx::net::sock::Sock;
@@ -11,7 +12,6 @@ use crate::kx::unix::UnixRef;
 use crate::sys::btf::unix_skb_parms;
 use crate::sys::net;
 use kernel::prelude::*;
-use kernel::sync::aref::ARef;
 
 /// Buffers for a socket.
 ///

@@ -81,7 +81,7 @@ impl<'a> Context<'a> {
         retry(|| {
             // SAFETY: The ring is valid.
             let is_locked =
-                unsafe { bindings::mutex_trylock(&raw mut (*self.as_ptr()).uring_lock) };
+                unsafe { sys::pmig_mutex_trylock(&raw mut (*self.as_ptr()).uring_lock) };
             (is_locked != 0).then(|| RingGuard(self.0))
         })
     }

@@ -4,15 +4,16 @@
 
 use super::context::xa_entries;
 use super::RingRef;
+use crate::kx::base::atomic::atomic_store;
+use crate::kx::base::atomic::Release;
 use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::park::FrozenTask;
 use crate::kx::sync::MutexGuard;
+use crate::sys;
 use crate::sys::btf;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::atomic::atomic_store;
-use kernel::sync::atomic::Release;
 use kernel::types::ScopeGuard;
 
 impl RingRef<'_> {
@@ -36,7 +37,7 @@ impl RingRef<'_> {
         // SAFETY: The reference keeps the task. `get_task_cred()` takes a reference, which lasts until the guard drops it.
         let is_set = unsafe {
             let cred = ScopeGuard::new_with_data(bindings::get_task_cred(task.as_ptr()), |cred| {
-                bindings::put_cred(cred)
+                sys::pmig_put_cred(cred)
             });
             match id {
                 0 => self.set_poller_cred(*cred),
@@ -56,16 +57,16 @@ impl RingRef<'_> {
         // SAFETY: `uring_lock` protects the entries, each of which holds a reference. `__xa_insert()` drops the spinlock to allocate.
         unsafe {
             let personalities = &raw mut (*guard.as_ptr()).personalities;
-            bindings::xa_lock(personalities);
+            sys::pmig_xa_lock(personalities);
             let error = bindings::__xa_insert(
                 personalities,
                 id as usize,
                 cred.cast_mut().cast(),
                 bindings::GFP_KERNEL,
             );
-            bindings::xa_unlock(personalities);
+            sys::pmig_xa_unlock(personalities);
             if error == 0 {
-                bindings::get_cred(cred);
+                sys::pmig_get_cred(cred);
             }
             error == 0
         }
@@ -87,18 +88,18 @@ impl RingRef<'_> {
         // The ring holds a reference to `sq_creds`, which only that thread uses.
         unsafe {
             let (pending, state) = (&raw mut (*data).park_pending, &raw mut (*data).state);
-            bindings::atomic_inc(pending);
-            bindings::set_bit(SHOULD_PARK, state);
+            sys::pmig_atomic_inc(pending);
+            sys::pmig_set_bit(SHOULD_PARK, state);
             let lock = MutexGuard::lock(&raw mut (*data).lock);
             let thread = (*data).thread;
             if !thread.is_null() {
                 commit_creds(thread, cred);
-                bindings::put_cred((*ring).sq_creds);
-                (*ring).sq_creds = bindings::get_cred(cred);
+                sys::pmig_put_cred((*ring).sq_creds);
+                (*ring).sq_creds = sys::pmig_get_cred(cred);
             }
-            bindings::clear_bit(SHOULD_PARK, state);
-            if bindings::atomic_dec_return(pending) != 0 {
-                bindings::set_bit(SHOULD_PARK, state);
+            sys::pmig_clear_bit(SHOULD_PARK, state);
+            if sys::pmig_atomic_dec_return(pending) != 0 {
+                sys::pmig_set_bit(SHOULD_PARK, state);
             }
             drop(lock);
             bindings::__wake_up(
@@ -126,7 +127,7 @@ unsafe fn commit_creds(thread: *mut bindings::task_struct, new: *const bindings:
             while !ucounts.is_null() {
                 let count =
                     &raw mut (*ucounts).rlimit[bindings::rlimit_type_UCOUNT_RLIMIT_NPROC as usize];
-                bindings::atomic64_add(change, count);
+                sys::pmig_atomic64_add(change, count);
                 ucounts = compat::owner_ucounts((*ucounts).ns);
             }
         };
@@ -137,12 +138,12 @@ unsafe fn commit_creds(thread: *mut bindings::task_struct, new: *const bindings:
         count_process(new, 1);
         atomic_store(
             &raw mut (*thread).real_cred,
-            bindings::get_cred(new),
+            sys::pmig_get_cred(new),
             Release,
         );
-        atomic_store(&raw mut (*thread).cred, bindings::get_cred(new), Release);
+        atomic_store(&raw mut (*thread).cred, sys::pmig_get_cred(new), Release);
         count_process(old, -1);
-        bindings::put_cred(old);
-        bindings::put_cred(old);
+        sys::pmig_put_cred(old);
+        sys::pmig_put_cred(old);
     }
 }

@@ -11,9 +11,10 @@ use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::sync::MutexGuard;
 use crate::kx::task::Task;
+use crate::sys;
 use crate::sys::btf;
-use kernel::alloc::flags::GFP_KERNEL_ACCOUNT;
 use kernel::alloc::flags::__GFP_ZERO;
+use kernel::alloc::flags::GFP_KERNEL_ACCOUNT;
 use kernel::bindings;
 use kernel::container_of;
 use kernel::prelude::*;
@@ -89,7 +90,7 @@ impl<'a> Group<'a> {
             (*buffer).len = from.len.get();
             (*buffer).bid = from.bid.get();
             (*buffer).bgid = read_once!(self.raw, bgid);
-            bindings::list_add_tail(&raw mut (*buffer).list, list);
+            sys::pmig_list_add_tail(&raw mut (*buffer).list, list);
             (*self.raw.as_ptr()).nbufs = count.saturating_add(1);
         }
         Some(())
@@ -114,10 +115,10 @@ impl RingGuard<'_> {
         let (ring, group) = (self.as_ptr(), allocation.as_mut_ptr());
         // SAFETY: The allocation is zeroed and not yet shared. `io_bl_xa` is changed under both `uring_lock` and `mmap_lock`.
         let error = unsafe {
-            bindings::INIT_LIST_HEAD(btf::io_buffer_list::buf_list(group));
+            sys::pmig_INIT_LIST_HEAD(btf::io_buffer_list::buf_list(group));
             (*group).bgid = id as u16;
             let _lock = MutexGuard::lock(&raw mut (*ring).mmap_lock);
-            bindings::xa_err(bindings::xa_store(
+            sys::pmig_xa_err(bindings::xa_store(
                 &raw mut (*ring).io_bl_xa,
                 id as usize,
                 group.cast(),

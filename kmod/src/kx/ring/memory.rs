@@ -5,6 +5,8 @@
 use super::context::retry;
 use super::context::RingGuard;
 use super::RingRef;
+use crate::kx::base::mm::MmapReadGuard;
+use crate::kx::base::mm::VmaRef;
 use crate::kx::live::read_once;
 use crate::kx::mm::Mm;
 use crate::kx::task::Task;
@@ -16,9 +18,6 @@ use core::ops::Range;
 use core::ptr;
 use core::slice;
 use kernel::bindings;
-use kernel::mm::virt::VmaRef;
-use kernel::mm::MmWithUser;
-use kernel::mm::MmapReadGuard;
 use kernel::page::PAGE_SHIFT;
 use kernel::page::PAGE_SIZE;
 use kernel::prelude::*;
@@ -27,9 +26,7 @@ use pmig_wire::ring::REGION_SUBMISSIONS;
 
 /// Takes the mmap lock for reading, unless that takes long.
 pub(super) fn lock_mmap(mm: &Mm) -> Option<MmapReadGuard<'_>> {
-    // SAFETY: `Mm` holds an `mm_users` reference.
-    let mm = unsafe { MmWithUser::from_raw(mm.as_ptr()) };
-    retry(|| mm.mmap_read_trylock())
+    retry(|| mm.try_read_lock())
 }
 
 /// Whether all of `range`, which starts on a page boundary, is writable and maps the pages that `expected` returns for their addresses.
@@ -43,7 +40,8 @@ pub(super) fn maps_pages(
     while address < range.end {
         // Only writable memory can be registered again.
         let vma = mappings.vma_lookup(address);
-        let Some(vma) = vma.filter(|vma| vma.flags() & bindings::VM_WRITE != 0) else {
+        let Some(vma) = vma.filter(|vma| vma.flags() & sys::pmig_vm_PMIG_VM_WRITE as usize != 0)
+        else {
             return false;
         };
         let wanted = range
@@ -54,7 +52,7 @@ pub(super) fn maps_pages(
         let mut pages = [ptr::null_mut(); BATCH];
         // SAFETY: The mmap lock is held, and `pages` has room for `BATCH` pages.
         let count = unsafe {
-            let (mm, flags) = (vma.mm().as_raw(), gup_flags(vma));
+            let (mm, flags) = (mappings.mm(), gup_flags(vma));
             bindings::get_user_pages_remote(
                 mm,
                 address,
@@ -79,12 +77,12 @@ pub(super) fn maps_pages(
 }
 
 /// Pinned pages are in memory, if not in the page table. A fault on a file other than shmem or hugetlbfs could wait for its server.
-fn gup_flags(vma: &VmaRef) -> u32 {
+fn gup_flags(vma: VmaRef<'_>) -> u32 {
     // SAFETY: A `VmaRef` proves a lock that keeps the VMA, which keeps its file.
     let is_served = unsafe {
         let file = (*vma.as_ptr()).vm_file;
         !file.is_null()
-            && vma.flags() & bindings::VM_HUGETLB == 0
+            && vma.flags() & sys::pmig_vm_PMIG_VM_HUGETLB as usize == 0
             && !sys::shmem_mapping((*file).f_mapping)
     };
     if is_served {
@@ -137,13 +135,7 @@ impl<'a> Region<'a> {
         let size = pages.len().saturating_mul(PAGE_SIZE);
         let mm = Mm::of(task)?;
         let mappings = lock_mmap(&mm)?;
-        let vma_after = |address: usize| {
-            // SAFETY: The mmap lock is held for as long as the VMA is used.
-            unsafe {
-                let vma = bindings::find_vma(mm.as_ptr(), address);
-                (!vma.is_null()).then(|| VmaRef::from_raw(vma))
-            }
-        };
+        let vma_after = |address| mappings.find_vma(address);
         let candidates = successors(vma_after(0), |vma| vma_after(vma.end())).filter_map(|vma| {
             // SAFETY: The mmap lock keeps the VMA.
             let index = pgoff.checked_sub(unsafe { (*vma.as_ptr()).vm_pgoff })?;

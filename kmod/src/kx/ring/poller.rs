@@ -4,6 +4,7 @@
 
 use super::task::workers;
 use super::RingRef;
+use crate::kx::base::rcu;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::task::list;
@@ -12,7 +13,6 @@ use crate::sys;
 use crate::sys::btf;
 use core::iter::successors;
 use kernel::bindings;
-use kernel::sync::rcu;
 use pmig_wire::ring::RingPoller;
 use zerocopy::FromZeros;
 

@@ -4,6 +4,7 @@
 
 use super::context::RingGuard;
 use super::RingRef;
+use crate::kx::base::rcu;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
@@ -16,7 +17,6 @@ use core::array;
 use core::ptr;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::rcu;
 use pmig_core::ring::SETUP;
 use pmig_wire::ring::state;
 use pmig_wire::ring::Ring;
@@ -156,14 +156,14 @@ impl RingRef<'_> {
 
             // The process that created the ring is not the one that gets it.
             let old = (*raw).mm_account;
-            bindings::atomic64_sub(charge, &raw mut (*old).__bindgen_anon_1.pinned_vm);
-            bindings::mmgrab(mm.as_ptr());
+            sys::pmig_atomic64_sub(charge, &raw mut (*old).__bindgen_anon_1.pinned_vm);
+            sys::pmig_mmgrab(mm.as_ptr());
             (*raw).mm_account = mm.as_ptr();
-            bindings::atomic64_add(charge, &raw mut (*mm.as_ptr()).__bindgen_anon_1.pinned_vm);
+            sys::pmig_atomic64_add(charge, &raw mut (*mm.as_ptr()).__bindgen_anon_1.pinned_vm);
 
             // This SQPOLL thread may be asleep although the source's was not.
             if !(*raw).sq_data.is_null() {
-                bindings::atomic_or(
+                sys::pmig_atomic_or(
                     sys::IORING_SQ_NEED_WAKEUP as i32,
                     &raw mut (*rings.as_ptr()).sq_flags,
                 );
@@ -179,7 +179,7 @@ impl RingRef<'_> {
                 );
             }
             drop(guard);
-            bindings::mmdrop(old);
+            sys::pmig_mmdrop(old);
         }
         Ok(())
     }
@@ -259,7 +259,7 @@ impl RingGuard<'_> {
                 .set(read_once!(ring, napi_track_mode).into());
             record
                 .polling
-                .set((read_once!(ring, napi_busy_poll_dt) / kernel::time::NSEC_PER_USEC) as u32);
+                .set((read_once!(ring, napi_busy_poll_dt) / crate::kx::time::NSEC_PER_USEC) as u32);
             facts.mark(
                 state::PREFERS_POLLING,
                 read_once!(ring, napi_prefer_busy_poll),
@@ -302,7 +302,7 @@ impl RingGuard<'_> {
             #[cfg(CONFIG_NET_RX_BUSY_POLL)]
             {
                 let nanoseconds =
-                    i64::from(from.polling.get()).saturating_mul(kernel::time::NSEC_PER_USEC);
+                    i64::from(from.polling.get()).saturating_mul(crate::kx::time::NSEC_PER_USEC);
                 (&raw mut (*raw).napi_busy_poll_dt).write_volatile(nanoseconds);
                 (&raw mut (*raw).napi_prefer_busy_poll).write_volatile(is(state::PREFERS_POLLING));
                 (&raw mut (*raw).napi_track_mode).write_volatile(from.tracking.get() as u8);

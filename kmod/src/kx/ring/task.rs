@@ -5,6 +5,7 @@
 use super::context::pause;
 use super::context::xa_entries;
 use super::context::Context;
+use crate::kx::base::rcu;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
@@ -14,7 +15,6 @@ use crate::sys;
 use crate::sys::btf;
 use core::iter::successors;
 use kernel::bindings;
-use kernel::sync::rcu;
 use pmig_wire::ring::MAX_HANDLES;
 
 /// The ring that `task` has registered under `index` with `IORING_REGISTER_RING_FDS`.

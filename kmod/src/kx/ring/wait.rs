@@ -4,6 +4,7 @@
 
 use super::handle_of;
 use super::RingRef;
+use crate::kx::base::rcu;
 use crate::kx::call::peek_registers;
 use crate::kx::call::registers;
 use crate::kx::file::file_of;
@@ -15,7 +16,6 @@ use crate::sys;
 use crate::sys::btf;
 use core::mem::offset_of;
 use kernel::bindings;
-use kernel::sync::rcu;
 
 const REGISTERED_RING: usize = sys::IORING_ENTER_REGISTERED_RING as usize;
 

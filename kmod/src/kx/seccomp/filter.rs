@@ -282,8 +282,8 @@ impl Filter {
             (*filter).cache.allow_native = cache.native;
             (*filter).cache.allow_compat = cache.compat;
             sys::pmig_init_filter_locks(&raw mut (*filter).notify_lock, &raw mut (*filter).wqh);
-            bindings::refcount_set(&raw mut (*filter).refs, 1);
-            bindings::refcount_set(&raw mut (*filter).users, 1);
+            sys::pmig_refcount_set(&raw mut (*filter).refs, 1);
+            sys::pmig_refcount_set(&raw mut (*filter).users, 1);
             // INVARIANT: Counted above.
             Self(NonNull::new_unchecked(filter))
         };

@@ -5,6 +5,8 @@
 //! So every count of the users of either stays right, and the kernel frees both (compare `copy_mm()` and `copy_sighand()`,
 //! kernel/fork.c).
 
+use crate::kx::base::atomic::atomic_store;
+use crate::kx::base::atomic::Release;
 use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::park::Park;
@@ -17,8 +19,6 @@ use crate::kx::time::RetryBudget;
 use crate::sys;
 use core::ptr;
 use kernel::prelude::*;
-use kernel::sync::atomic::atomic_store;
-use kernel::sync::atomic::Release;
 use kernel::time::Msecs;
 use kernel::types::ScopeGuard;
 

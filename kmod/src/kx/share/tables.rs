@@ -25,10 +25,10 @@ pub(super) unsafe fn take_files(first: &Task) -> Result {
         if shared.is_null() {
             return Err(ESRCH);
         }
-        if !bindings::atomic_add_unless(&raw mut (*(*current).files).count, -1, 1) {
+        if !sys::pmig_atomic_add_unless(&raw mut (*(*current).files).count, -1, 1) {
             return Err(EBUSY);
         }
-        bindings::atomic_inc(&raw mut (*shared).count);
+        sys::pmig_atomic_inc(&raw mut (*shared).count);
         (*current).files = shared;
     }
     Ok(())
@@ -51,7 +51,7 @@ pub(super) unsafe fn take_fs(first: &Task) -> Result {
     unsafe {
         let current = bindings::get_current();
         // As `clone()` and `setns()` demand: else one task could move the root of the other to a mount that it cannot reach.
-        if (*proxy).mnt_ns != (*(*current).nsproxy).mnt_ns || user_ns != bindings::current_user_ns()
+        if (*proxy).mnt_ns != (*(*current).nsproxy).mnt_ns || user_ns != sys::pmig_current_user_ns()
         {
             return Err(EINVAL);
         }

@@ -2,11 +2,11 @@
 
 //! The siglock of a task.
 
+use crate::kx::base::rcu;
 use crate::kx::live::read_once;
 use crate::kx::park::FrozenTask;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
-use kernel::sync::rcu;
 
 /// Holds the siglock of a task. Meanwhile the task keeps its `sighand_struct` and is not released (`__exit_signal()`).
 pub(in crate::kx) struct SiglockGuard<'a> {

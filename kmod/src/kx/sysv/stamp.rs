@@ -4,6 +4,7 @@
 
 use super::namespace::IpcNamespace;
 use super::namespace::Table;
+use crate::kx::base::rcu;
 use crate::kx::live::read_once;
 use crate::kx::park::FrozenTask;
 use crate::kx::sync::SpinGuard;
@@ -13,7 +14,6 @@ use core::ptr;
 use kernel::bindings;
 use kernel::container_of;
 use kernel::prelude::*;
-use kernel::sync::rcu;
 use pmig_wire::sysv::Ipc;
 use pmig_wire::sysv::MessageQueue;
 use pmig_wire::sysv::Semaphore;

@@ -12,8 +12,8 @@ use crate::sys;
 use crate::sys::btf;
 use core::ffi::c_int;
 use core::ptr;
-use kernel::alloc::flags::GFP_KERNEL_ACCOUNT;
 use kernel::alloc::flags::__GFP_ZERO;
+use kernel::alloc::flags::GFP_KERNEL_ACCOUNT;
 use kernel::bindings;
 use kernel::container_of;
 use kernel::prelude::*;
@@ -107,8 +107,8 @@ pub(in crate::kx) unsafe fn share_undo_list(first: &Task) -> Result {
             )?)
             .cast();
             sys::pmig_init_undo_list_lock(&raw mut (*list).lock);
-            bindings::refcount_set(&raw mut (*list).refcnt, 1);
-            bindings::INIT_LIST_HEAD(&raw mut (*list).list_proc);
+            sys::pmig_refcount_set(&raw mut (*list).refcnt, 1);
+            sys::pmig_INIT_LIST_HEAD(&raw mut (*list).list_proc);
             (*first).sysvsem.undo_list = list.cast();
         }
         bindings::refcount_inc(&raw mut (*list).refcnt);

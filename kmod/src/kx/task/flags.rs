@@ -4,6 +4,7 @@
 
 use super::Task;
 use crate::kx::live::read_once;
+use crate::sys;
 use kernel::bindings;
 
 /// One bit of a flag word.
@@ -55,8 +56,8 @@ impl Task {
             };
             let bit = (bit % usize::BITS) as usize;
             match on {
-                true => bindings::set_bit(bit, word),
-                false => bindings::clear_bit(bit, word),
+                true => sys::pmig_set_bit(bit, word),
+                false => sys::pmig_clear_bit(bit, word),
             }
         }
     }

@@ -2,6 +2,7 @@
 
 //! The kernel's lists of processes and threads, walked under RCU.
 
+use crate::kx::base::rcu;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use core::iter;
@@ -9,7 +10,6 @@ use core::ptr;
 use kernel::bindings;
 use kernel::bindings::task_struct;
 use kernel::container_of;
-use kernel::sync::rcu;
 
 /// Iterates over threads of a process. Skips io_uring workers, which come and go as the kernel likes.
 ///

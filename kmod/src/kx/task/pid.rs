@@ -4,12 +4,12 @@
 
 use super::PidType;
 use super::Task;
+use crate::kx::base::rcu;
 use crate::kx::live::read_once;
 use core::ptr;
 use core::slice;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::rcu;
 use pmig_wire::process::InnerNumber;
 use pmig_wire::process::MAX_INNER_NUMBERS;
 

@@ -9,9 +9,9 @@ use super::live::read_once;
 use super::live::Live;
 use super::park::FrozenTask;
 use super::signal::SiglockGuard;
+use crate::kx::base::rcu;
 use crate::sys;
 use kernel::bindings;
-use kernel::sync::rcu;
 
 pub(crate) use interval::interval_timers;
 pub(crate) use interval::set_cpu_interval_timer;
@@ -45,9 +45,9 @@ pub(super) fn restart_cpu_timers(held: &FrozenTask<'_>) {
     // SAFETY: The task keeps its `signal`. The sums are atomic, and the siglock protects the bases.
     unsafe {
         let sums = &raw mut (*signal.as_ptr()).cputimer.cputime_atomic;
-        bindings::atomic64_set(&raw mut (*sums).utime, user as i64);
-        bindings::atomic64_set(&raw mut (*sums).stime, system as i64);
-        bindings::atomic64_set(&raw mut (*sums).sum_exec_runtime, runtime as i64);
+        sys::pmig_atomic64_set(&raw mut (*sums).utime, user as i64);
+        sys::pmig_atomic64_set(&raw mut (*sums).stime, system as i64);
+        sys::pmig_atomic64_set(&raw mut (*sums).sum_exec_runtime, runtime as i64);
         for clock in 0..bindings::CPUCLOCK_MAX as usize {
             (*signal.as_ptr()).posix_cputimers.bases[clock].nextevt = 0;
         }

@@ -2,6 +2,7 @@
 
 //! The POSIX timers of `timer_create`.
 
+use crate::kx::base::rcu;
 use crate::kx::compat;
 use crate::kx::list;
 use crate::kx::live::read_once;
@@ -16,7 +17,6 @@ use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::container_of;
 use kernel::prelude::*;
-use kernel::sync::rcu;
 use pmig_wire::timer::is_cpu_clock;
 use pmig_wire::timer::PosixTimer;
 use pmig_wire::timer::EXPIRED;

@@ -6,6 +6,7 @@
 
 use super::status::word;
 use super::TraceeProgress;
+use crate::kx::base::atomic::Relaxed;
 use crate::kx::live::read_once;
 use crate::kx::seccomp;
 use crate::kx::signal::Masks;
@@ -14,7 +15,6 @@ use crate::kx::task::Flag;
 use crate::kx::task::Task;
 use core::ptr;
 use kernel::bindings;
-use kernel::sync::atomic::Relaxed;
 use pmig_wire::signal::SIGINFO_SIZE;
 
 /// A task in a ptrace stop. While this lives not even `SIGKILL` ends the stop, only the exit of the tracer does

@@ -3,13 +3,14 @@
 //! `SO_PEERCRED` of a unix socket.
 
 use super::UnixRef;
+use crate::kx::base::rcu;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
+use crate::sys;
 use crate::sys::net;
 use core::ptr;
 use kernel::bindings;
 use kernel::prelude::*;
-use kernel::sync::rcu;
 
 /// A PID, a user ID and a group ID, as in `struct ucred`.
 pub(crate) type Ucred = (u32, u32, u32);
@@ -94,7 +95,7 @@ impl UnixRef<'_> {
             let old_cred = (&raw mut (*sk).sk_peer_cred).replace(cred.cast());
             drop(guard);
             bindings::put_pid(old_pid.cast());
-            bindings::put_cred(old_cred.cast());
+            sys::pmig_put_cred(old_cred.cast());
         }
         Ok(())
     }

@@ -3,6 +3,8 @@
 //! Reads the state of a unix socket into records.
 
 use super::UnixRef;
+use crate::kx::base::atomic::atomic_load;
+use crate::kx::base::atomic::Acquire;
 use crate::kx::compat;
 use crate::kx::file::name_of;
 use crate::kx::live::read_once;
@@ -15,8 +17,6 @@ use crate::sys::net;
 use core::mem::offset_of;
 use core::ptr;
 use kernel::bindings;
-use kernel::sync::atomic::atomic_load;
-use kernel::sync::atomic::Acquire;
 use pmig_wire::unix::property;
 use pmig_wire::unix::UnixFile;
 use pmig_wire::unix::UnixSocket;

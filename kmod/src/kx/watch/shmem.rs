@@ -215,7 +215,7 @@ unsafe extern "C" fn ioctl(
 ) -> ffi::c_long {
     // SAFETY: `open` has put the tracker there, and only `release` takes it away.
     let this = unsafe { Pin::<KBox<Tracker>>::borrow((*file).private_data) };
-    match request(&this, number, UserPtr::from_addr(argument)) {
+    match request(&this, number, compat::user_pointer(argument)) {
         Ok(()) => 0,
         Err(error) => error.to_errno() as ffi::c_long,
     }

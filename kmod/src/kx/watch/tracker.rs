@@ -118,10 +118,10 @@ impl Tracker {
                 log.is_stale = false;
                 Ok(())
             }
-            tracker::READ_LOG => self.read_log(UserPtr::from_addr(argument)),
-            tracker::PROBE => probe(&mm, UserPtr::from_addr(argument)),
+            tracker::READ_LOG => self.read_log(compat::user_pointer(argument)),
+            tracker::PROBE => probe(&mm, compat::user_pointer(argument)),
             tracker::SPLIT => pages::split_huge_mapping(&mm, argument as u64),
-            tracker::MAPPINGS => mappings(&mm, UserPtr::from_addr(argument)),
+            tracker::MAPPINGS => mappings(&mm, compat::user_pointer(argument)),
             _ => Err(ENOTTY),
         }
     }

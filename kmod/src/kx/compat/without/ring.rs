@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Without `CONFIG_IO_URING`, no task has a ring.
 
+use crate::kx::base::rcu;
 use crate::kx::live::Live;
 use crate::kx::park::FrozenTask;
 use crate::kx::task::Task;
 use kernel::bindings;
-use kernel::sync::rcu;
 
 pub(crate) fn has_requests(_: &FrozenTask<'_>) -> bool {
     false
