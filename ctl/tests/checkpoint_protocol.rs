@@ -137,7 +137,7 @@ fn with_each_fault(side: &str, phases: &[Phase], case: impl Fn(&str) + Sync) {
         .iter()
         .flat_map(|phase| ["begin", "end"].map(|edge| format!("{side}:{phase}:{edge}")));
     let faults: Vec<_> = places
-        .flat_map(|place| ["fail", "kill"].map(|action| format!("{place}:{action}")))
+        .flat_map(|place| ["error", "kill"].map(|action| format!("{place}:{action}")))
         .collect();
     thread::scope(|scope| {
         faults

@@ -37,6 +37,7 @@ const CASES: &[&str] = &[
     "home_faults:",
     // Checkpoints.
     "o5_state: f13_events",
+    "files_of_others:",
     // Refusals, and exactly one copy.
     "explain names all obstacles",
     "o11_each_phase: one fault in each phase of the source",

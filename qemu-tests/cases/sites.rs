@@ -31,6 +31,7 @@ pub(crate) fn cases() -> Vec<Case> {
         slurm("o20_warned: a job of Slurm is saved periodically, and requeues itself at --signal", "slurm_sites.py warned").thorough(),
         slurm("slurm_step_in_container: a step of srun keeps its output, and its files in job_container/tmpfs", "slurm_sites.py step_in_container"),
         slurm("slurm_refusals: a refused restore requeues the job, and each job has its own checkpoints and status", "slurm_sites.py refusals").thorough(),
-        slurm("slurm_array: eight tasks lose no line in six preemptions and on a silent node", "slurm_sites.py array").thorough(),
+        slurm("slurm_array: eight tasks lose no line in six preemptions and on a silent node", "slurm_sites.py array 8 6").thorough().timeout(3600),
+        slurm("slurm_silent_node: the superseded copy of a task ends", "slurm_sites.py array 2 0").thorough(),
     ]
 }

@@ -57,8 +57,8 @@ def slowly(condition, what):
     return wait_for(lambda: condition() or time.sleep(2), what, 240)
 
 
-def goes_on(job, least=0):
-    steps = max(least, text(f"slurm-{job}.out").count("step"))
+def goes_on(job):
+    steps = text(f"slurm-{job}.out").count("step")
     slowly(lambda: text(f"slurm-{job}.out").count("step") > steps, f"the next step of {job}")
 
 
@@ -172,23 +172,24 @@ def refusals():
         await_job(detached, "Restarts=1", "ExitCode=7:0")
 
 
-def array():
+def array(count, preemptions):
     with slurm("SelectTypeParameters=CR_CPU,CR_LLN", "SlurmdTimeout=40", prefix="CPUS=8"):
         (ON_SERVER / "task.py").write_text(TASK)
-        job = sbatch("--array 1-8", f"exec {TOOL} slurm --every 10m python3 task.py")
-        tasks = [f"{job}_{task}" for task in range(1, 9)]
+        job = sbatch(f"--array 1-{count}", f"exec {TOOL} slurm --every 10m python3 task.py")
+        tasks = [f"{job}_{task}" for task in range(1, count + 1)]
 
         def column(name):
             return ok(f"squeue -h -t all -j {job} -O {name}").split()
 
         def all_go_on():
-            slowly(lambda: column("State") == ["RUNNING"] * 8, "all tasks to run")
-            steps = [text(f"own-{task}").count("\n") for task in range(1, 9)]
-            for task, least in zip(tasks, steps):
-                goes_on(task, least)
+            slowly(lambda: column("State") == ["RUNNING"] * count, "all tasks to run")
+            for task in tasks:
+                # Its output is empty until it is restored.
+                slowly(lambda task=task: text(f"slurm-{task}.out").startswith("step"), f"the restore of {task}")
+                goes_on(task)
 
-        slowly(lambda: len({one.parent for one in ON_SERVER.glob("pmig-*/0*")}) == 8, "their first checkpoints")
-        while sum(map(int, column("RestartCnt"))) < 6:
+        slowly(lambda: len({one.parent for one in ON_SERVER.glob("pmig-*/0*")}) == count, "their first checkpoints")
+        while sum(map(int, column("RestartCnt"))) < preemptions:
             before = sum(map(int, column("RestartCnt")))
             fuller = max(("node1", "node2"), key=column("NodeList").count)
             other = urgent(f"-c 7 -w {fuller}")
@@ -199,13 +200,13 @@ def array():
 
         assert "node2" in column("NodeList")
         run(1, "pkill -STOP -x slurmd")
-        slowly(lambda: column("NodeList") == ["node1"] * 8, "the requeue from the silent node")
+        slowly(lambda: column("NodeList") == ["node1"] * count, "the requeue from the silent node")
         slowly(lambda: ask("run", 1, "pgrep -f '^python3 task'")[0] == 1, "the superseded copies to end")
         all_go_on()
         END.touch()
-        slowly(lambda: column("State") == ["COMPLETED"] * 8, "all tasks to end")
+        slowly(lambda: column("State") == ["COMPLETED"] * count, "all tasks to end")
         results = text("results").splitlines()
-        for task in range(1, 9):
+        for task in range(1, count + 1):
             steps = range(1, text(f"own-{task}").count("\n") + 1)
             assert text(f"own-{task}").split() == [str(step) for step in steps], task
             assert text(f"slurm-{job}_{task}.out").splitlines() == [f"step {step}" for step in steps], task

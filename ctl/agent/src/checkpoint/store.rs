@@ -29,6 +29,9 @@ const MAX_DIGEST_BYTES: usize = 192 << 20;
 /// How many restores that never ran are remembered.
 const MAX_VOID: usize = 256;
 
+/// A baseline, with the user whose it is.
+type KeptBaseline = (Option<u32>, ChainStamp, Baseline);
+
 /// The inode number, size and mtime of each file of a chain.
 pub(super) type ChainStamp = Vec<(u64, u64, SystemTime)>;
 
@@ -47,8 +50,8 @@ pub(super) struct Stop {
 #[derive(Debug, Default)]
 pub(crate) struct Store {
     directory: Option<PathBuf>,
-    /// By the PID of each job with periodic checkpoints, with the user whose they are.
-    baselines: Mutex<HashMap<u32, (Option<u32>, ChainStamp, Baseline)>>,
+    /// By the PID of each job with periodic checkpoints.
+    baselines: Mutex<HashMap<u32, KeptBaseline>>,
     /// Held while claims are pruned.
     pub(super) claiming: Mutex<()>,
     /// Held while a schedule is read and then changed.

@@ -100,3 +100,19 @@ impl Trail {
         Ok((is_same || is_renewed()?).then_some((file, is_same)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_relay::files::Suspended;
+
+    #[test]
+    fn version_1_opens_whole() {
+        let golden = include_bytes!("../../tests/suspended-1");
+        let stored: Suspended = postcard::from_bytes(golden).expect("it parses");
+        let saved: Saved = postcard::from_bytes(&stored.state).expect("it parses");
+        assert_eq!(postcard::to_stdvec(&saved).ok(), Some(stored.state));
+        let Saved::First { sessions, .. } = saved;
+        assert_eq!(sessions.len(), 1);
+    }
+}

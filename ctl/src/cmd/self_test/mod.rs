@@ -159,13 +159,10 @@ fn test(socket: &Path, name: &str) -> anyhow::Result<()> {
         let texts = [&reply["error"]]
             .into_iter()
             .chain(obstacles)
-            .filter_map(|one| one["message"].as_str());
-        ensure!(
-            output.status.success(),
-            "{}: {}",
-            words[0],
-            texts.collect::<Vec<_>>().join("; ")
-        );
+            .filter_map(|one| one["message"].as_str())
+            .collect::<Vec<_>>()
+            .join("; ");
+        ensure!(output.status.success(), "{}: {}", words[0], texts);
         Ok(reply)
     };
     let mut child = command()

@@ -35,10 +35,10 @@ impl<T> SetOnce<T> {
     }
 
     pub(crate) fn as_ref(&self) -> Option<&T> {
+        if !self.is_set.load(Acquire) {
+            return None;
+        }
         // SAFETY: It is not written after `is_set`.
-        self.is_set
-            .load(Acquire)
-            .then(|| unsafe { &*self.value.get() })?
-            .as_ref()
+        unsafe { &*self.value.get() }.as_ref()
     }
 }

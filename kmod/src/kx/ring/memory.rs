@@ -40,8 +40,7 @@ pub(super) fn maps_pages(
     while address < range.end {
         // Only writable memory can be registered again.
         let vma = mappings.vma_lookup(address);
-        let Some(vma) = vma.filter(|vma| vma.flags() & sys::pmig_vm_PMIG_VM_WRITE as usize != 0)
-        else {
+        let Some(vma) = vma.filter(|vma| vma.flags() & sys::pmig_vm_PMIG_VM_WRITE != 0) else {
             return false;
         };
         let wanted = range
@@ -82,7 +81,7 @@ fn gup_flags(vma: VmaRef<'_>) -> u32 {
     let is_served = unsafe {
         let file = (*vma.as_ptr()).vm_file;
         !file.is_null()
-            && vma.flags() & sys::pmig_vm_PMIG_VM_HUGETLB as usize == 0
+            && vma.flags() & sys::pmig_vm_PMIG_VM_HUGETLB == 0
             && !sys::shmem_mapping((*file).f_mapping)
     };
     if is_served {
