@@ -293,7 +293,7 @@ def faults():
 
 
 def unsynced():
-    here = enter("/tmp")
+    here = enter("/srv")
     job = Job(prefix=USER)
     ask("kill", 0)
     ask("start", 0, "--fault source:commit:end:delay=5000")
@@ -421,7 +421,7 @@ def self_test():
     for prefix, status in ((f"{USER} {TOOL}", "ok"), (f"{TOOL} --socket /run/none", "fail")):
         found = json.loads(sh(f"{prefix} --json doctor --self-test").stdout)["self_test"]
         assert [one["status"] for one in found["checks"]] == [status] * 6, found
-    wait_for(lambda: sh("pgrep -f 'pmigctl (self-test|wait-in)'").returncode == 1, "the end of all programs")
+    wait_for(lambda: sh("pgrep -f '^(/pmig/pmigctl self-test|sleep 600)'").returncode == 1, "the end of all programs")
 
 
 if __name__ == "__main__":

@@ -85,7 +85,9 @@ static void outsider(void)
 
 		if (fork())
 			_exit(0);
-		while (!kill(me, 0))
+		/* One of the same user would move along, as a detached helper. */
+		CHECK_CALL("setresuid", setresuid(65534, 65534, 65534));
+		while (!kill(me, 0) || errno == EPERM)
 			check_sleep(100);
 		_exit(0);
 	}

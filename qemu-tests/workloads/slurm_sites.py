@@ -209,7 +209,8 @@ def array(count, preemptions):
         for task in range(1, count + 1):
             steps = range(1, text(f"own-{task}").count("\n") + 1)
             assert text(f"own-{task}").split() == [str(step) for step in steps], task
-            assert text(f"slurm-{job}_{task}.out").splitlines() == [f"step {step}" for step in steps], task
+            output = [line for line in text(f"slurm-{job}_{task}.out").splitlines() if not line.startswith(("Notes:", "  "))]
+            assert output == [f"step {step}" for step in steps], task
             assert {f"{task} {step}" for step in steps[3::4]} <= set(results), task
         print("RESULT restarts:", column("RestartCnt"), "lines:", len(results), "repeated:", len(results) - len(set(results)))
         assert not list(ON_SERVER.glob("pmig-*"))

@@ -49,6 +49,7 @@ use pmig_proto::CopyMode;
 use pmig_proto::HomeMode;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
+use pmig_state::host::process::SELF_TEST_VERB;
 use pmig_state::memory::strategy::MAX_STREAMS;
 use pmig_state::runtime::podman::container;
 
@@ -78,8 +79,6 @@ pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
 }
-
-pub(crate) const SELF_TEST_VERB: &str = "self-test-program";
 
 impl Cli {
     /// Rejects combinations of options that clap cannot check.

@@ -19,6 +19,7 @@ use pmig_agent::history::History;
 use pmig_checkpoint::series;
 use pmig_cluster::placement;
 use pmig_cluster::placement::Demand;
+use pmig_core::obstacle::source::DIRECTORY_LOST;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -160,12 +161,15 @@ impl<'a> LocalHost<'a> {
     }
 
     fn obstacles(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
-        explain::find(
+        let mut all = explain::find(
             &self.context.machine(),
             process,
             &self.extras,
             &self.options,
-        )
+        )?;
+        // A checkpoint is restored where the directory is.
+        all.retain(|one| self.arguments.checkpoint.is_none() || one.obstacle != &DIRECTORY_LOST);
+        Ok(all)
     }
 
     /// Runs `work` with its timeout and a progress bar, unless it would miss the deadline.

@@ -122,9 +122,10 @@ pub fn main() -> ExitCode {
             arguments,
             self_test,
         } => ("doctor", doctor::run(&context, &arguments, self_test)),
-        Command::SelfTestProgram { name } => {
-            (crate::cli::SELF_TEST_VERB, self_test::run_program(&name))
-        }
+        Command::SelfTestProgram { name } => (
+            pmig_state::host::process::SELF_TEST_VERB,
+            self_test::run_program(&name),
+        ),
         Command::Drain(arguments) => ("drain", drain::run(&context, &arguments)),
         Command::Trust(command) => ("trust", trust::run(&context, &command)),
         Command::Completions(arguments) => ("completions", completions::run(&arguments)),

@@ -9,6 +9,7 @@ use std::sync::PoisonError;
 use std::thread;
 use std::time::Duration;
 
+use pmig_core::obstacle::source::DIRECTORY_LOST;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationReport;
@@ -105,9 +106,11 @@ impl Work<'_> {
 
     /// Checkpoints a process that is known to run here still, unless this host has refused it.
     fn save(&self, item: &mut Item) {
+        // A checkpoint is restored where its directory is.
+        let bars = |one: &ObstacleReport| is_of_source(one) && one.code != DIRECTORY_LOST.code;
         let is_due = match &item.outcome {
             Outcome::Failed { failure } => failure.owner == Owner::SourceRunning,
-            other => other.stayed() && !item.obstacles.iter().any(is_of_source),
+            other => other.stayed() && !item.obstacles.iter().any(bars),
         };
         match is_due
             .then(|| self.host.save(item.pid, self.is_dry))

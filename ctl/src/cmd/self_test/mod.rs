@@ -3,7 +3,6 @@
 
 mod programs;
 
-use crate::cli::SELF_TEST_VERB;
 use anyhow::bail;
 use anyhow::ensure;
 use anyhow::Context;
@@ -12,6 +11,7 @@ use nix::sys::signal::Signal;
 use pmig_proto::ExitStatus;
 use pmig_state::host::doctor::Check;
 use pmig_state::host::doctor::CheckStatus;
+use pmig_state::host::process::SELF_TEST_VERB;
 use pmig_state::host::process_tree;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::job;

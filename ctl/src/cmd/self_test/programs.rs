@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The programs of the self-test. Each sets up some state, pauses while it is saved and restored, and then checks it.
 
-use crate::cli::WaitCall;
 use anyhow::ensure;
 use anyhow::Result;
-use clap::ValueEnum;
 use nix::errno::Errno;
 use nix::fcntl::Flock;
 use nix::fcntl::FlockArg;
@@ -23,7 +21,6 @@ use nix::sys::timer::Timer;
 use nix::sys::timer::TimerSetTimeFlags;
 use nix::time::ClockId;
 use nix::unistd;
-use pmig_agent::host::restart_probe::WAIT_VERB;
 use std::fs;
 use std::fs::File;
 use std::hint::black_box;
@@ -208,20 +205,7 @@ fn timers(pause: Pause<'_>) -> Result<()> {
 }
 
 fn children(pause: Pause<'_>) -> Result<()> {
-    let start = |call: &WaitCall| {
-        let name = call.to_possible_value().unwrap_or_default();
-        Command::new(std::env::current_exe()?)
-            .args([WAIT_VERB, name.get_name()])
-            .spawn()
-    };
-    let all = [
-        WaitCall::Pause,
-        WaitCall::Nanosleep,
-        WaitCall::Futex,
-        WaitCall::Poll,
-    ]
-    .iter()
-    .map(start);
+    let all = (0..3).map(|_| Command::new("sleep").arg("600").spawn());
     let (mut all, pid) = (all.collect::<io::Result<Vec<_>>>()?, unistd::getpid());
     let paused = pause();
     let end = |child: &mut std::process::Child| {

@@ -21,6 +21,9 @@ use std::path::PathBuf;
 /// Maximum number of ancestors that are followed.
 const MAX_ANCESTORS: usize = 4096;
 
+/// The hidden subcommand of pmigctl that runs a program of `doctor --self-test`, which may be saved.
+pub const SELF_TEST_VERB: &str = "self-test-program";
+
 /// One process of this host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProcessFacts {
@@ -128,6 +131,10 @@ impl ProcessFacts {
         is_init && self.uid == 0 && self.comm == "pmig-init"
     }
 
+    fn is_self_test(&self) -> bool {
+        self.command.split(' ').rev().nth(1) == Some(SELF_TEST_VERB)
+    }
+
     /// Returns why this process must never be migrated, if that is so. `own` describes pmigctl itself.
     pub fn protected(&self, own: &OwnProcess) -> Option<Found> {
         let obstacle = if self.thread_group != self.pid {
@@ -138,7 +145,9 @@ impl ProcessFacts {
             &selection::INIT
         } else if own.line.contains(&self.pid)
             || program::is_relay(&self.executable)
-            || (self.executable == own.executable && self.executable.is_absolute())
+            || (self.executable == own.executable
+                && self.executable.is_absolute()
+                && !self.is_self_test())
         {
             &selection::PMIG_ITSELF
         } else if matches!(self.state, 'Z' | 'X') && self.threads <= 1 {

@@ -283,12 +283,19 @@ impl<'a> FileRestorer<'a> {
 
     /// Returns the identity that creates a file's directory entry.
     pub(crate) fn creator_of(&self, id: u32) -> Result<Opener, VesselError> {
+        match self.tree.guest {
+            Some(_) => self.opener_of(id),
+            None => self.remote_user_of(id),
+        }
+    }
+
+    /// Returns the user of a file in his directory on a file server, which may squash root. Otherwise root.
+    pub(crate) fn remote_user_of(&self, id: u32) -> Result<Opener, VesselError> {
         let socket = self
             .tree
             .unix_socket(id)
             .map(|end| self.tree.unix_path(end));
         let path = socket.or(self.tree.file(id).map(|of| &of.path[..]));
-        // A file server may squash root.
         let is_remote_and_writable = |(directory, _): (&[u8], &[u8])| {
             let directory = CString::new(directory).unwrap_or_default();
             let _user = self.tree.assume_user();
@@ -299,7 +306,7 @@ impl<'a> FileRestorer<'a> {
             self.tree.file_credentials().is_some()
                 && path.and_then(split).is_some_and(is_remote_and_writable)
         };
-        match self.tree.guest.is_some() || is_users() {
+        match is_users() {
             true => self.opener_of(id),
             false => Ok(Opener::Root),
         }

@@ -54,7 +54,13 @@ pub(crate) fn again(
     let how = access(of) | flags | libc::O_NONBLOCK | libc::O_CLOEXEC;
     let arguments = args![libc::AT_FDCWD, path, how, 0];
     let what = format!("reopen {}", of.display());
+    let opener = match of.kind() {
+        FileKind::Memfd => Opener::Root,
+        _ => restorer.remote_user_of(of.id())?,
+    };
+    opener.begin(&mut list);
     let opened = list.call(what, libc::SYS_openat, arguments);
+    opener.end(&mut list);
     let call = restorer.lift(&mut list, opened);
     settle(&mut list, of, call);
     let answers = restorer.restore_helper.run(&list)?;
