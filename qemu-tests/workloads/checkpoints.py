@@ -294,15 +294,16 @@ def faults():
 
 def unsynced():
     here = enter("/srv")
+    enter("/tmp")
     job = Job(prefix=USER)
     ask("kill", 0)
     ask("start", 0, "--fault source:commit:end:delay=5000")
-    saver = subprocess.Popen([*USER.split(), TOOL, "checkpoint", "--stop", str(job.pid), "file"], stderr=PIPE, text=True)
+    saver = subprocess.Popen([*USER.split(), TOOL, "checkpoint", "--stop", str(job.pid), here / "file"], stderr=PIPE, text=True)
     wait_for(lambda: list(here.glob(".pmig-partial-*")), "the partial file")
     # The rename still works, but the directory cannot be opened for fsync.
     here.chmod(0o300)
     assert "[checkpoint-unwritable]" in saver.communicate()[1]
-    assert os.listdir() == ["job.log"], os.listdir()
+    assert os.listdir(here) == [], os.listdir(here)
     job.finish()
 
 

@@ -10,6 +10,8 @@ use crate::view;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
 use nix::fcntl::SealFlag;
+use pmig_sys::credentials;
+use pmig_sys::credentials::FileCredentials;
 use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::memory;
@@ -65,6 +67,8 @@ pub fn open() -> io::Result<BorrowedFd<'static>> {
     if let Some(program) = PROGRAM.get() {
         return Ok(program.as_fd());
     }
+    // The caller may act as a user, who must not own it.
+    let _root = credentials::assume(Some(&FileCredentials::default()))?;
     let beside = std::env::current_exe()?.with_file_name("pmig-relay");
     let mut file = File::open(beside).or_else(|_| File::open(INSTALLED))?;
     let mut copy = File::from(memory::sealable_memfd(c"pmig-relay")?);

@@ -27,6 +27,7 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Owner;
 use pmig_proto::Progress;
 use pmig_proto::Role;
+use pmig_relay::program::FUSE_SUBTYPE;
 use pmig_state::authz::user::User;
 use pmig_state::checkpoint::rewind;
 use pmig_state::host::found::Found;
@@ -35,6 +36,7 @@ use pmig_state::image::process::Image;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::namespaces::prepare::PreparedNamespaces;
 use pmig_state::resources::ties;
+use pmig_sys::procfs;
 use pmig_sys::procfs::system::available_memory;
 
 use crate::agent::Agent;
@@ -77,6 +79,14 @@ static NOTES: [&Obstacle; 5] = [
     &source::FILE_NOT_COPIED,
     &source::HELPER_INCLUDED,
 ];
+
+fn is_visitor(pid: u32) -> io::Result<bool> {
+    let mounts = procfs::read_to_string(procfs::path::of(
+        process_tree::first_alive(pid),
+        "mountinfo",
+    ))?;
+    Ok(mounts.contains(&format!(" fuse.{FUSE_SUBTYPE}")))
+}
 
 /// One checkpoint to take.
 pub(super) struct Save<'a> {
@@ -346,7 +356,18 @@ impl Save<'_> {
         });
         let mounts = mounts.map_err(system_error("the mount namespace of the job"))?;
         let _view = enter(mounts.as_ref().map(|own| own.view.as_ref()))?;
-        let refusals = prepare::trial(self.agent, tree, self.user.or(owner))?;
+        let mut refusals = prepare::trial(self.agent, tree, self.user.or(owner))?;
+        // The paths of a visitor are those of its home node, where it is to be restored.
+        if !refusals.is_empty()
+            && is_visitor(self.job.pid).map_err(system_error("the mounts of the job"))?
+        {
+            let is_of_path = |code: &str| {
+                ["file-", "directory-", "build-id-", "user-place"]
+                    .iter()
+                    .any(|start| code.starts_with(start))
+            };
+            refusals.retain(|one| !is_of_path(&one.code));
+        }
         if refusals.is_empty() {
             return Ok(());
         }

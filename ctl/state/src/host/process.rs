@@ -194,7 +194,8 @@ fn executable_in(directory: &Path) -> io::Result<PathBuf> {
 pub fn is_pmig(pid: u32) -> bool {
     let own = std::env::current_exe();
     let theirs = executable_in(Path::new(&procfs::path::task(pid)));
-    matches!((own, theirs), (Ok(own), Ok(theirs)) if own == theirs)
+    let is_self_test = || matches!(ProcessFacts::read(pid), Ok(Some(own)) if own.is_self_test());
+    matches!((own, theirs), (Ok(own), Ok(theirs)) if own == theirs) && !is_self_test()
 }
 
 fn command(line: &str) -> String {
