@@ -6,6 +6,7 @@ use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;
 use crate::image::ranges;
 use crate::resources::aio;
+use crate::resources::files::opener::Opener;
 use crate::resources::io_uring;
 use crate::resources::mm::advice::advise;
 use crate::resources::mm::advice::length;
@@ -192,8 +193,6 @@ pub(crate) fn set_boundaries(
     const PR_SET_MM_MAP: u64 = libc::PR_SET_MM_MAP as u64;
     const SIZE: usize = 104;
     let memory = &image.memory;
-    let mut list = List::new();
-    let auxv = list.data(&image.auxv);
     let numbers = [
         memory.start_code,
         memory.end_code,
@@ -211,19 +210,33 @@ pub(crate) fn set_boundaries(
     words.push(0);
     let size = image.auxv.len() as u64;
     words.push(size | u64::from(executable.unwrap_or(u32::MAX)) << 32);
-    let map = list.words(&words);
-    let arguments = args![PR_SET_MM, PR_SET_MM_MAP, map, SIZE];
-    list.call(
-        "set the boundaries of the address space",
-        libc::SYS_prctl,
-        arguments,
-    );
-    map_vdso(&mut list, image, parent);
-    if size != 0 {
-        let address = list.address_of(auxv, vessel.list_address());
-        list.set_word(map, 88, address);
+    const WHAT: &str = "set the boundaries of the address space";
+    let set_as = |opener: Opener, list: &mut List| {
+        let (auxv, map) = (list.data(&image.auxv), list.words(&words));
+        opener.begin(list);
+        let call = list.attempt(
+            WHAT,
+            libc::SYS_prctl,
+            args![PR_SET_MM, PR_SET_MM_MAP, map, SIZE],
+        );
+        opener.end(list);
+        if opener == Opener::Root {
+            map_vdso(list, image, parent);
+        }
+        if size != 0 {
+            let address = list.address_of(auxv, vessel.list_address());
+            list.set_word(map, 88, address);
+        }
+        Ok::<_, VesselError>(vessel.run(list)?.of(call))
+    };
+    let mut result = set_as(Opener::Root, &mut List::new())?;
+    // A file server that squashes root lets only the user execute his program.
+    if result == -i64::from(libc::EACCES) && Opener::of(image) != Opener::Root {
+        result = set_as(Opener::of(image), &mut List::new())?;
     }
-    vessel.run(&list)?;
+    if result < 0 {
+        return Err(VesselError::call(WHAT, result));
+    }
     Ok(())
 }
 
