@@ -101,6 +101,20 @@ pub(crate) fn name_temporary(tree: &mut Tree) {
     }
 }
 
+/// Marks the files as deleted that the NFS client has renamed instead (`nfs_sillyrename()`, fs/nfs/unlink.c). It removes
+/// them at their last close on this host, whoever has them open elsewhere.
+pub(crate) fn mark_silly_renamed(tree: &mut Tree) {
+    let is_silly = |of: &&mut OpenFile| {
+        let name = of.path.rsplit(|byte| *byte == b'/').next();
+        let digits = name.and_then(|name| name.strip_prefix(b".nfs"));
+        of.kind() == FileKind::Regular
+            && digits.is_some_and(|all| all.len() == 24 && all.iter().all(u8::is_ascii_hexdigit))
+    };
+    for of in tree.files.iter_mut().filter(is_silly) {
+        of.file.flags.set(of.file.flags.get() | open::UNLINKED);
+    }
+}
+
 /// Gives a checkpoint its own position in the files that other processes share. They are gone when it is restored.
 pub(crate) fn part_positions(tree: &mut Tree) {
     let is_parted = |of: &&mut OpenFile| {

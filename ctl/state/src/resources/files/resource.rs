@@ -98,7 +98,7 @@ impl Resource for FilesResource {
                 }
                 files::capture::name_temporary(tree);
                 files::capture::part_positions(tree);
-                hard_links::describe(tree)
+                hard_links::describe(tree).map(|()| files::capture::mark_silly_renamed(tree))
             }
             CaptureStage::FileMetadata => {
                 build_ids::describe(tree)?;
