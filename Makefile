@@ -29,7 +29,7 @@ $(tree)/vmlinux: kmod/build/prepare-kernel kmod/build/bindings.h $(wildcard $(HE
 
 module: $(tree)/vmlinux
 	mkdir -p $(objects)
-	$(MAKE) -C $(tree) $$(cat $(tree)/.pmig-arguments) M=$(CURDIR) MO=$(objects) PMIG_VERSION=$$(scripts/version) \
+	$(MAKE) -C $(tree) $$(cat $(tree)/.pmig-arguments) M=$(CURDIR) MO=$(objects) PMIG_VERSION=$$(scripts/version | grep . || echo unknown) \
 		CONFIG_DEBUG_INFO_BTF_MODULES= modules
 
 programs:
