@@ -2,6 +2,7 @@
 //! A fake machine on top of [`pmig_sys::kernel::fake`]. It runs the whole protocol without a kernel module, and can
 //! simulate a killed agent at any point.
 
+use pmig_proto::MigrateOptions;
 use crate::machine::Captured;
 use crate::machine::Destination;
 use crate::machine::Machine;
@@ -248,6 +249,19 @@ impl Machine for FakeMachine {
             is_odd: false,
             user: String::new(),
         })
+    }
+
+    fn survey_with(
+        &self,
+        target: &Target,
+        extras: &MigrateExtras,
+        options: &MigrateOptions,
+    ) -> Result<Survey, Failure> {
+        let mut survey = self.survey(target, extras)?;
+        if options.is_checkpoint {
+            survey.records.clone_from(&self.checkpoints()?.records);
+        }
+        Ok(survey)
     }
 
     fn admit(&self, _records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {

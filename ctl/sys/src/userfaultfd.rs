@@ -185,29 +185,26 @@ pub fn copy(supply: BorrowedFd<'_>, to: u64, pages: &[u8]) -> io::Result<u64> {
     partly(result, copy.done)
 }
 
-/// Like [`copy`], with zero pages.
-pub fn zero(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<u64> {
-    let mut zero = Zero {
+/// Runs `UFFDIO_ZEROPAGE` or `UFFDIO_POISON`, whose arguments have the same layout.
+fn fill(supply: BorrowedFd<'_>, number: usize, part: &Range<u64>) -> io::Result<u64> {
+    let mut fill = Zero {
         start: part.start,
         length: part.end.saturating_sub(part.start),
         mode: 0,
         done: 0,
     };
-    let result = control(supply, IOWR, 4, &mut zero);
-    partly(result, zero.done)
+    let result = control(supply, IOWR, number, &mut fill);
+    partly(result, fill.done)
+}
+
+/// Like [`copy`], with zero pages.
+pub fn zero(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<u64> {
+    fill(supply, 4, part)
 }
 
 /// Like [`zero`], but an access to the pages raises `SIGBUS`.
 pub fn poison(supply: BorrowedFd<'_>, part: &Range<u64>) -> io::Result<u64> {
-    // `struct uffdio_poison` has the same layout.
-    let mut poison = Zero {
-        start: part.start,
-        length: part.end.saturating_sub(part.start),
-        mode: 0,
-        done: 0,
-    };
-    let result = control(supply, IOWR, 8, &mut poison);
-    partly(result, poison.done)
+    fill(supply, 8, part)
 }
 
 /// Returns whether the address space of the userfaultfd is gone.

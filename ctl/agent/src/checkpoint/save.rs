@@ -210,8 +210,7 @@ impl Save<'_> {
     }
 
     fn summary(&self, survey: &Survey) -> Result<Summary, Failure> {
-        // Those of the fake machine form no tree.
-        let tree = own_tree(&survey.records).unwrap_or_default();
+        let tree = own_tree(&survey.records)?;
         let job: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
         // They have passed their files on, and wait.
         let ancestors = process_tree::lineage(self.job.pid);

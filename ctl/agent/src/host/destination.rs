@@ -102,6 +102,11 @@ pub(super) fn build_error(error: VesselError) -> Failure {
     failure
 }
 
+/// Keeps the user's logout from removing the IPC objects of `tree`.
+pub(super) fn hold_session(tree: &Tree) -> Result<(), Failure> {
+    login::hold_session(tree).map_err(pmig_proto::system_error("a logind session for the user"))
+}
+
 /// The vessels and their module session.
 #[derive(Debug)]
 pub(crate) struct VesselSession {
@@ -575,10 +580,7 @@ impl Destination for HostDestination {
             .and_then(|()| {
                 Ok(postcopy_receiver.map_or(Ok(()), |own| own.keep(kernel.as_mut(), session))?)
             })
-            .and_then(|()| {
-                login::hold_session(&self.tree)
-                    .map_err(pmig_proto::system_error("a session for the user"))
-            })
+            .and_then(|()| hold_session(&self.tree))
             .and_then(|()| Ok(kernel.commit(session)?));
         if let Err(failure) = committed {
             copies.discard();

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The operations of `Machine` on the local host.
 
+use crate::host::destination::hold_session;
 use crate::host::cgroups;
 use crate::host::common::allowed_tree;
 use crate::host::common::enter;
@@ -232,6 +233,8 @@ impl Machine for HostMachine {
             .transpose()
             .map_err(pmig_proto::system_error("homefs"))?;
         let (homefs_client, homefs_mounts) = mounted.unzip();
+        // The commit needs it, and should not wait for logind.
+        hold_session(&tree)?;
         let mut options = spawn_options(&tree, clock_offset_ns)?;
         let (standby, note) = stand_by(&tree)?;
         let (group, missed) = cgroups::prepare_group(&tree, allowance)?;

@@ -16,7 +16,6 @@ use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Mutex;
-use std::thread;
 use zbus::blocking::Connection;
 use zbus::blocking::Proxy;
 use zbus::zvariant;
@@ -42,7 +41,7 @@ type Created = (
     bool,
 );
 
-/// Opens a session in the background for the user of `tree`, if it has such objects.
+/// Opens a session for the user of `tree`, if it has such objects and he has none.
 pub fn hold_session(tree: &Tree) -> io::Result<()> {
     let has_sysv = !(tree.sysv.segments.is_empty()
         && tree.sysv.sets.is_empty()
@@ -56,15 +55,7 @@ pub fn hold_session(tree: &Tree) -> io::Result<()> {
     if !(has_sysv || has_posix) || uid <= LAST_SYSTEM_UID || !is_managed() {
         return Ok(());
     }
-    let open = move || {
-        if let Err(error) = setns::outside(|| open(uid)) {
-            tracing::error!(%error, uid, "cannot open a logind session: the user's logout may remove the IPC objects of his job");
-        }
-    };
-    thread::Builder::new()
-        .name("session".into())
-        .spawn(open)
-        .map(drop)
+    setns::outside(|| open(uid))
 }
 
 fn has_session(uid: u32) -> io::Result<bool> {
