@@ -206,11 +206,12 @@ def array(count, preemptions):
         END.touch()
         slowly(lambda: column("State") == ["COMPLETED"] * count, "all tasks to end")
         results = text("results").splitlines()
+        notes = ("Notes:", "  ", "slurmstepd-")
         for task in range(1, count + 1):
             steps = range(1, text(f"own-{task}").count("\n") + 1)
             assert text(f"own-{task}").split() == [str(step) for step in steps], task
-            output = [line for line in text(f"slurm-{job}_{task}.out").splitlines() if not line.startswith(("Notes:", "  "))]
-            assert output == [f"step {step}" for step in steps], task
+            output = [line for line in text(f"slurm-{job}_{task}.out").splitlines() if not line.startswith(notes)]
+            assert output == [f"step {step}" for step in steps], (task, output)
             assert {f"{task} {step}" for step in steps[3::4]} <= set(results), task
         print("RESULT restarts:", column("RestartCnt"), "lines:", len(results), "repeated:", len(results) - len(set(results)))
         assert not list(ON_SERVER.glob("pmig-*"))

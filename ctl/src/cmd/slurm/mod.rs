@@ -38,6 +38,7 @@ use signal_hook::consts::SIGUSR2;
 use signal_hook::iterator::Signals;
 use spool::Spool;
 use std::fs;
+use std::os::fd::AsFd;
 use std::os::unix::process::parent_id;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -54,6 +55,8 @@ use std::time::SystemTime;
 const FIRST_SAVE: Duration = Duration::from_secs(20);
 /// When a first checkpoint that has failed is repeated at the latest.
 const RETRY: Duration = Duration::from_secs(300);
+/// How long a program that is exiting may take for that.
+const EXIT_DELAY: Duration = Duration::from_secs(1);
 /// After this many allocations in a row without progress, the job is held.
 const MAX_FAILURES: u32 = 3;
 
@@ -204,7 +207,7 @@ impl Batch<'_> {
         Ok(())
     }
 
-    /// Returns whether it has succeeded. A failure is told.
+    /// Returns whether it has succeeded. A failure is told, unless the program has ended meanwhile.
     fn save(&self, pid: u32, stops: bool) -> bool {
         let settings = Settings {
             severs: self.arguments.sever,
@@ -229,9 +232,16 @@ impl Batch<'_> {
                 &Progress::new("", true),
             )
         });
-        saved
-            .inspect_err(|failure| drop(output::print_failure("slurm", failure, false)))
-            .is_ok()
+        let has_ended = || {
+            let pidfd = pmig_sys::process::pidfd_open(pid).unless_gone();
+            pidfd.is_ok_and(|own| {
+                own.is_none_or(|own| pmig_sys::process::pidfd_wait(own.as_fd(), EXIT_DELAY))
+            })
+        };
+        if let Some(failure) = saved.as_ref().err().filter(|_| !has_ended()) {
+            drop(output::print_failure("slurm", failure, false));
+        }
+        saved.is_ok()
     }
 
     /// Saves and ends the program at Slurm's `SIGTERM`. Returns false if there is no checkpoint to go on from.
