@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: GPL-2.0
 #
-# pmig.ko: three Rust crates, C helpers and generated bindings. scripts/build runs this with M=<repository> MO=<objects>.
+# pmig.ko: three Rust crates, C helpers and generated bindings. kmod/build/make-module runs this.
 #
 #   pmig_wire   kmod/wire/src/lib.rs   the ABI, shared with the tools
 #   pmig_core   kmod/core/src/lib.rs   decisions without kernel or I/O (uses pmig_wire)
@@ -19,7 +19,7 @@ include $(src)/kmod/src/kx/compat/probes.mk
 # What scripts/version prints. The scripts pass it, and the source in the DKMS package has it in a file.
 PMIG_VERSION ?= $(or $(file <$(src)/version),unknown)
 CFLAGS_$(pmig_sys)/version.o = -DPMIG_VERSION='"$(PMIG_VERSION)"' \
-	-DPMIG_UNAUDITED='"$(shell cut -d ' ' -f 2 $(obj)/unaudited.txt 2>/dev/null | head -n 100)"'
+	-DPMIG_UNSUPPORTED='"$(strip $(pmig_unsupported))"' -DPMIG_UNAUDITED='"$(shell cut -d ' ' -f 2 $(obj)/unaudited.txt 2>/dev/null | head -n 100)"'
 $(obj)/$(pmig_sys)/version.o: $(obj)/unaudited.txt
 
 # A crate that another one of the module uses is an ordinary object that also leaves its metadata behind. Kbuild learns
@@ -31,6 +31,11 @@ RUSTFLAGS_$(pmig_core).o := --crate-name pmig_core --emit=metadata=$(obj)/kmod/c
 	$(call pmig_extern,wire)
 RUSTFLAGS_$(pmig_main).o := --crate-name pmig $(call pmig_extern,wire) $(call pmig_extern,core) -L $(obj)/kmod/wire/src \
 	$(pmig_compat)
+
+# Until 7.0, Kbuild names a crate after its file, and rustc takes only one name.
+ifneq ($(shell grep -l -e --crate-name $(srctree)/scripts/Makefile.build),)
+$(obj)/%.o: cmd_rustc_o_rs = $(subst --crate-name $(basename $(notdir $@)) ,,$(rust_common_cmd)) --emit=obj=$@ $< $(cmd_objtool)
+endif
 
 $(obj)/$(pmig_core).o: $(obj)/$(pmig_wire).o
 $(obj)/$(pmig_main).o: $(obj)/$(pmig_wire).o $(obj)/$(pmig_core).o $(obj)/$(pmig_sys)/bindings_generated.rs
@@ -97,6 +102,10 @@ pmig-y += $(pmig_sys)/net_generated.o
 CFLAGS_$(pmig_sys)/net_generated.o := -Wno-missing-prototypes -Wno-missing-declarations
 targets += $(pmig_sys)/net_generated.rs
 clean-files += $(pmig_sys)/net_generated.rs $(pmig_sys)/net_generated.c
+
+ifeq ($(wildcard $(srctree)/rust/zerocopy),)
+include $(src)/kmod/build/zerocopy.mk
+endif
 
 # Only in the build tree of a kernel, as of the debug kernels, is its own Rust used.
 ifneq ($(wildcard $(objtree)/.pmig-arguments),)

@@ -28,9 +28,8 @@ $(tree)/vmlinux: kmod/build/prepare-kernel kmod/build/bindings.h $(wildcard $(HE
 	kmod/build/prepare-kernel $(HEADERS) $(SOURCE) $(tree)
 
 module: $(tree)/vmlinux
-	mkdir -p $(objects)
-	$(MAKE) -C $(tree) $$(cat $(tree)/.pmig-arguments) M=$(CURDIR) MO=$(objects) PMIG_VERSION=$$(scripts/version | grep . || echo unknown) \
-		CONFIG_DEBUG_INFO_BTF_MODULES= modules
+	CARGO=$(CARGO) python3 kmod/build/copy_crates.py $(out)/crates
+	+kmod/build/make-module $(tree) $(out)/crates $(objects) PMIG_VERSION=$$(scripts/version | grep . || echo unknown) modules
 
 programs:
 	@command -v $(CARGO) >/dev/null || { echo 'error: cargo is missing' >&2; exit 1; }

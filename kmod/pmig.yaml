@@ -246,6 +246,11 @@ attribute-sets:
         type: u32
         value: 31
         doc: A file descriptor of the caller, for a listening TCP socket.
+      -
+        name: timer-id
+        type: u32
+        value: 32
+        doc: The ID of a POSIX timer.
 
 operations:
   list:
@@ -698,6 +703,17 @@ operations:
         reply:
           attributes:
             - socket
+    -
+      name: next-timer-id
+      value: 34
+      doc: Makes the next timer_create of a process try this ID first, for kernels without PR_TIMER_CREATE_RESTORE_IDS.
+      attribute-set: pmig
+      flags: [ admin-perm ]
+      do:
+        request:
+          attributes:
+            - pid
+            - timer-id
 
 mcast-groups:
   list:

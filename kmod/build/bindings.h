@@ -7,11 +7,17 @@
 #include <linux/fdtable.h>
 #include <linux/file.h>
 #include <linux/fs.h>
+#include <linux/major.h>
+#include <linux/mempolicy.h>
 #include <linux/mm.h>
+#include <linux/pagemap.h>
 #include <linux/pid_namespace.h>
 #include <linux/poll.h>
+#include <linux/ptrace.h>
 #include <linux/random.h>
+#include <linux/seccomp.h>
 #include <linux/security.h>
 #include <linux/task_work.h>
 #include <linux/xarray.h>
+#include <net/net_namespace.h>
 #include <net/netlink.h>

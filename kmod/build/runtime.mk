@@ -4,7 +4,7 @@
 # prepare-kernel has built those crates with a section for each function.
 
 pmig_crates := $(addprefix $(obj)/,$(pmig_main).o $(pmig_core).o $(pmig_wire).o)
-pmig_libraries := $(filter-out %/exports.o %/build_error.o,$(wildcard $(objtree)/rust/*.o))
+pmig_libraries += $(filter-out %/exports.o %/build_error.o,$(wildcard $(objtree)/rust/*.o))
 pmig_undefined = $(NM) -u $(1) | awk '{ print $$2 }' | sort -u
 
 # The linker drops the tables of warnings and static branches, so no function that it keeps may have an entry.

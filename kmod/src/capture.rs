@@ -16,6 +16,7 @@ use crate::kx::inet::Hold;
 use crate::kx::inet::MigratingSocket;
 use crate::kx::mm::Mm;
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::relations::Relations;
 use crate::kx::segment;
 use crate::kx::task::Task;
@@ -29,10 +30,10 @@ use crate::resources::creds;
 use crate::resources::files::Files;
 use crate::resources::hugetlb;
 use crate::resources::inet;
-#[cfg(CONFIG_IO_URING)]
+#[cfg(MOVES_IO_URING)]
 use crate::resources::io_uring;
 use crate::resources::kernel_files;
-#[cfg(CONFIG_SECURITY_LANDLOCK)]
+#[cfg(MOVES_LANDLOCK)]
 use crate::resources::landlock;
 use crate::resources::mempolicy;
 use crate::resources::mm;
@@ -51,7 +52,6 @@ use crate::resources::timers;
 use crate::resources::tty;
 use crate::resources::unix;
 use crate::resources::usage;
-use kernel::prelude::*;
 use kernel::time::Msecs;
 
 /// How long to wait for I/O requests, in milliseconds: for running processes, which keep submitting new ones, and for
@@ -96,7 +96,7 @@ pub(crate) fn capture(
     }
     pid_namespace::capture(&mut sections, &leaders, &relations)?;
     let mut records = Records::new();
-    #[cfg(CONFIG_IO_URING)]
+    #[cfg(MOVES_IO_URING)]
     io_uring::add_registered(&mut files)?;
     unix::add_in_flight(&mut files)?;
     files.finish(&mut records)?;
@@ -106,14 +106,14 @@ pub(crate) fn capture(
     tty::capture(&mut records, &files, is_frozen)?;
     unix::capture(&mut records, &files, is_frozen)?;
     let moving = inet::capture(&mut records, &files, is_frozen, holds, staying)?;
-    #[cfg(CONFIG_IO_URING)]
+    #[cfg(MOVES_IO_URING)]
     io_uring::capture(&mut records, &files, is_frozen, &retry_budget)?;
     sysv::capture(&mut records, &files, &owners)?;
     mqueue::capture(&mut records, &files, is_frozen)?;
     bpf::capture(&mut records, &files)?;
     labels.files(&mut records, &files)?;
     labels.finish(&mut records)?;
-    #[cfg(CONFIG_SECURITY_LANDLOCK)]
+    #[cfg(MOVES_LANDLOCK)]
     landlock::capture(&mut records, &leaders, &relations, &files)?;
     audit::capture(&mut records, &leaders, &relations)?;
     if let Some(park) = subjects.iter().find_map(|(_, parks)| (*parks)?.first()) {

@@ -3,8 +3,6 @@
 //! Handles the requests of the generic netlink family ([`pmig_wire::netlink`]).
 
 use crate::capture;
-use crate::kx::compat::errno::ENOTSOCK;
-use crate::kx::compat::errno::EOPNOTSUPP;
 use crate::kx::demand;
 use crate::kx::deputy::Deputy;
 use crate::kx::fault;
@@ -19,9 +17,11 @@ use crate::kx::netlink::Failure;
 use crate::kx::netlink::Handler;
 use crate::kx::netlink::Reply;
 use crate::kx::netlink::Request;
+use crate::kx::prelude::*;
 use crate::kx::restart;
 use crate::kx::socket::Socket;
 use crate::kx::task::Task;
+use crate::kx::timer;
 use crate::kx::unix::UnixRef;
 use crate::kx::watch::shmem;
 use crate::kx::watch::Watch;
@@ -31,7 +31,6 @@ use crate::session::Inner;
 use crate::session::Session;
 use crate::stream;
 use crate::stream::Counts;
-use kernel::prelude::*;
 use kernel::sync::Arc;
 use pmig_core::validate;
 use pmig_core::validate::Span;
@@ -418,6 +417,10 @@ impl Handler for Channel {
             Command::Announce => {
                 inet::announce(request.u32(Attribute::Interface)?);
                 Ok(())
+            }
+            Command::NextTimerId => {
+                let task = Task::find(request.u32(Attribute::Pid)?).ok_or(ESRCH)?;
+                Ok(timer::set_next_id(&task, request.u32(Attribute::TimerId)?)?)
             }
             Command::Watch => watch(request),
             Command::Keep => keep(request),

@@ -7,18 +7,15 @@
 //! process that the agent has prepared, into one; both drivers call into [`resources`], which has a folder for each
 //! kind of state. [`kx`] holds the wrappers that need `unsafe`.
 
+// The `try_pin_init!` of 6.12 recurses for each field.
+#![recursion_limit = "512"]
 // Some helpers serve only optional parts of the kernel.
 #![cfg_attr(
-    not(all(
-        CONFIG_AIO,
-        CONFIG_IO_URING,
-        CONFIG_SECURITY_APPARMOR,
-        CONFIG_SECURITY_LANDLOCK
-    )),
+    not(all(CONFIG_AIO, MOVES_IO_URING, CONFIG_SECURITY_APPARMOR, MOVES_LANDLOCK)),
     allow(unused)
 )]
 
-use kernel::prelude::*;
+use crate::kx::prelude::*;
 
 mod capture;
 mod channel;
@@ -36,34 +33,28 @@ mod thaw;
 module! {
     type: Pmig,
     name: "pmig",
-    authors: ["pmig developers"],
     description: "Live process migration",
     license: "GPL",
 }
 
-#[pin_data(PinnedDrop)]
 struct Pmig {
-    #[pin]
-    registration: kx::netlink::Registration,
-    hooks: kx::inet::HooksGuard,
+    _registration: kx::netlink::Registration,
+    _hooks: kx::inet::HooksGuard,
 }
 
-impl kernel::InPlaceModule for Pmig {
-    fn init(module: &'static ThisModule) -> impl PinInit<Self, Error> {
-        try_pin_init!(Self {
-            _: {
-                release::check()?;
-                kx::table::init();
-            },
-            hooks: kx::inet::HooksGuard::new(),
-            registration <- kx::netlink::Registration::new::<channel::Channel>(module),
+impl kernel::Module for Pmig {
+    fn init(_: &'static ThisModule) -> Result<Self> {
+        release::check()?;
+        kx::table::init();
+        Ok(Self {
+            _hooks: kx::inet::HooksGuard::new(),
+            _registration: kx::netlink::Registration::new::<channel::Channel>()?,
         })
     }
 }
 
-#[pinned_drop]
-impl PinnedDrop for Pmig {
-    fn drop(self: Pin<&mut Self>) {
+impl Drop for Pmig {
+    fn drop(&mut self) {
         kx::table::clear();
         // No session and no parked task is left: each held the module. One may still be leaving the callback.
         kx::park::drain();

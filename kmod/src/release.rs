@@ -7,8 +7,8 @@
 //! keeps the release name but changes layouts.
 
 use crate::kx::host;
+use crate::kx::prelude::*;
 use crate::sys;
-use kernel::prelude::*;
 
 /// The release that the module was built for (`UTS_RELEASE`), without a terminating NUL.
 pub(crate) const BUILT_FOR: &[u8] = trim(sys::PMIG_UTS_RELEASE);

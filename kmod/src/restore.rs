@@ -6,19 +6,19 @@
 //! The records come from a peer. Each is validated before it is used, and the kernel's own functions check again.
 
 use crate::freeze::Parks;
-use crate::kx::compat::errno::EBADMSG;
 use crate::kx::fault;
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 #[cfg(CONFIG_AIO)]
 use crate::resources::aio;
 #[cfg(CONFIG_SECURITY_APPARMOR)]
 use crate::resources::apparmor;
 use crate::resources::apparmor::Labels;
 use crate::resources::audit;
-#[cfg(CONFIG_IO_URING)]
+#[cfg(MOVES_IO_URING)]
 use crate::resources::io_uring;
 use crate::resources::kernel_files;
-#[cfg(CONFIG_SECURITY_LANDLOCK)]
+#[cfg(MOVES_LANDLOCK)]
 use crate::resources::landlock;
 use crate::resources::mm;
 use crate::resources::pidfd;
@@ -35,7 +35,6 @@ use crate::resources::usage;
 use crate::resources::user_namespace;
 use crate::resources::vessel::Finder;
 use crate::resources::vessel::Index;
-use kernel::prelude::*;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 
@@ -76,9 +75,9 @@ pub(crate) fn restore(
             Kind::ThreadLabel => apparmor::restore_thread(&mut finder, labels, &record),
             #[cfg(CONFIG_SECURITY_APPARMOR)]
             Kind::FileLabel => apparmor::restore_file(labels, &record),
-            #[cfg(CONFIG_SECURITY_LANDLOCK)]
+            #[cfg(MOVES_LANDLOCK)]
             Kind::LandlockThread => landlock::restore_domain(&mut finder, &record),
-            #[cfg(CONFIG_SECURITY_LANDLOCK)]
+            #[cfg(MOVES_LANDLOCK)]
             Kind::LandlockFile => landlock::restore_file(&record),
             Kind::Login => audit::restore_login(&mut finder, &record),
             Kind::PendingSignal => signals::restore_pending(&mut finder, &record),
@@ -90,13 +89,13 @@ pub(crate) fn restore(
             Kind::KernelFile => kernel_files::restore_opener(&mut finder, &record),
             Kind::KernelText => kernel_files::restore_text(&mut finder, &record),
             Kind::PidfdInode => pidfd::restore_inode(&mut finder, &record),
-            #[cfg(CONFIG_IO_URING)]
+            #[cfg(MOVES_IO_URING)]
             Kind::Ring => io_uring::restore_ring(&mut finder, &record),
-            #[cfg(CONFIG_IO_URING)]
+            #[cfg(MOVES_IO_URING)]
             Kind::RingData => io_uring::restore_data(&mut finder, &record),
-            #[cfg(CONFIG_IO_URING)]
+            #[cfg(MOVES_IO_URING)]
             Kind::RingGroup => io_uring::restore_group(&mut finder, &record),
-            #[cfg(CONFIG_IO_URING)]
+            #[cfg(MOVES_IO_URING)]
             Kind::RingCredentials => io_uring::restore_credentials(&mut finder, &record),
             #[cfg(CONFIG_AIO)]
             Kind::AioContext => aio::restore_context(&mut finder, &record),

@@ -6,9 +6,9 @@
 //! right to read belongs to the owner's socket and the migration. It is granted by a `Freeze` of a process that no
 //! other session had claimed.
 
+use crate::kx::prelude::*;
 use crate::kx::table;
 use crate::kx::task::Task;
-use kernel::prelude::*;
 
 /// The processes of the latest migration for which one socket has frozen any.
 pub(crate) struct Scope {

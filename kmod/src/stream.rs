@@ -6,7 +6,6 @@
 
 use crate::kx::base::atomic::Atomic;
 use crate::kx::base::atomic::Relaxed;
-use crate::kx::compat::errno::EBADMSG;
 use crate::kx::fault;
 use crate::kx::mm::Mapping;
 use crate::kx::mm::Mm;
@@ -14,8 +13,8 @@ use crate::kx::netlink::Failure;
 use crate::kx::pages;
 use crate::kx::pages::Access;
 use crate::kx::pages::PageBatch;
+use crate::kx::prelude::*;
 use crate::kx::socket::Socket;
-use kernel::prelude::*;
 use pmig_core::validate;
 use pmig_core::validate::Span;
 use pmig_wire::mm::vma;

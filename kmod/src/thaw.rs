@@ -10,6 +10,7 @@
 use crate::kx::park::FrozenTask;
 use crate::kx::park::Park;
 use crate::kx::park::ParkState;
+use crate::kx::prelude::*;
 use crate::kx::signal;
 use crate::kx::signal::Masks;
 use crate::kx::signal::Waiting;
@@ -20,7 +21,6 @@ use crate::kx::trace::Stopped;
 use crate::kx::trace::TraceeProgress;
 use crate::kx::trace::TraceeTarget;
 use kernel::bindings;
-use kernel::prelude::*;
 use kernel::sync::Arc;
 use kernel::time::Msecs;
 use pmig_wire::signal::SIGINFO_SIZE;

@@ -114,16 +114,14 @@ kernel_tree() {
 
 # module_build DIR [MAKE-ARGUMENT…] builds the module, or only MODULE_GOAL, with its objects in target/pmig/DIR.
 module_build() {
-	local dir=$1 arguments quiet version
+	local dir=$1 quiet version
 	shift
 	need_setup
 	version=$("$PMIG_REPO/scripts/version")
-	mapfile -t arguments <"$PMIG_CACHE/kernel/.pmig-arguments"
-	mkdir -p "$PMIG_REPO/target/pmig/$dir"
+	python3 "$PMIG_REPO/kmod/build/copy_crates.py" "$PMIG_REPO/target/pmig/crates"
 	[ "${V:-}" = 1 ] && quiet=(V=1) || quiet=(-s)
-	tools_run -- make "${quiet[@]}" -C /pmig/kernel -j"$(nproc)" "${arguments[@]}" CONFIG_DEBUG_INFO_BTF_MODULES= \
-		M=/pmig/repo MO="/pmig/target/$dir" PMIG_VERSION="$version" \
-		"$@" "${MODULE_GOAL:-modules}" >&2
+	tools_run -- /pmig/repo/kmod/build/make-module /pmig/kernel /pmig/target/{crates,"$dir"} "${quiet[@]}" -j"$(nproc)" \
+		PMIG_VERSION="$version" "$@" "${MODULE_GOAL:-modules}" >&2
 }
 
 # module_install DIR TO puts the module that was built in target/pmig/DIR into the directory TO.

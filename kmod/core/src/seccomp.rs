@@ -155,9 +155,12 @@ pub fn translate(program: &mut [Instruction]) -> Result<(), Reason> {
 
 /// Returns whether a program allows a system call for all arguments, as `seccomp_is_const_allow()` determines it.
 pub fn always_allows(program: &[Instruction], call: u32, architecture: u32) -> bool {
-    if architecture == NATIVE && UPROBES.contains(&call) {
-        return true;
-    }
+    architecture == NATIVE && UPROBES.contains(&call)
+        || allows_by_program(program, call, architecture)
+}
+
+/// As [`always_allows`], without the system calls that bypass filters.
+pub fn allows_by_program(program: &[Instruction], call: u32, architecture: u32) -> bool {
     let mut value = 0u32;
     let mut pc = 0usize;
     // Jumps only go forward, so this terminates.

@@ -4,9 +4,9 @@
 
 use super::subject::QuiescentTask;
 use super::task::Task;
+use crate::kx::prelude::*;
 use core::ptr;
 use kernel::bindings;
-use kernel::prelude::*;
 
 /// `AUDIT_UID_UNSET`
 const UNSET: u32 = u32::MAX;

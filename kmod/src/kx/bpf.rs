@@ -5,6 +5,7 @@
 use super::file::FileRef;
 use super::live::read_once;
 use super::live::Live;
+use crate::kx::compat;
 use crate::sys;
 use kernel::bindings;
 use pmig_wire::bpf::BpfMap;
@@ -48,7 +49,7 @@ impl<'a> MapRef<'a> {
         let (operations, cpus) = unsafe { (&*read_once!(map, ops), sys::pmig_num_possible_cpus()) };
         // Maps that are offloaded to a network device have no batch operations.
         let is_special = !read_once!(map, btf).is_null()
-            || !read_once!(map, excl_prog_sha).is_null()
+            || compat::is_exclusive(map)
             || operations.map_lookup_batch.is_none()
             || operations.map_update_batch.is_none();
         let frozen = if read_once!(map, frozen) {

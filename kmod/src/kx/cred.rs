@@ -9,10 +9,10 @@ use crate::kx::base::atomic::atomic_store;
 use crate::kx::base::atomic::Release;
 use crate::kx::base::references::Credential;
 use crate::kx::compat::ARef;
+use crate::kx::prelude::*;
 use crate::sys;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::prelude::*;
 
 /// Returns the objective credentials of a task.
 pub(super) fn of_task(task: &Task) -> ARef<Credential> {

@@ -16,12 +16,12 @@ use crate::kx::netlink;
 use crate::kx::netlink::Failure;
 use crate::kx::netlink::Handler;
 use crate::kx::netlink::Parsed;
+use crate::kx::prelude::*;
 use crate::sys;
 use core::mem::MaybeUninit;
 use core::ptr;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::prelude::*;
 use kernel::sync::Mutex;
 
 /// The request's message, and the socket that it came from.

@@ -8,10 +8,11 @@
 use super::file::FileRef;
 use super::list;
 use super::sync::SpinGuard;
+use crate::kx::compat::container_of;
+use crate::kx::prelude::*;
 use crate::sys;
 use core::mem::MaybeUninit;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::netlink::ANY_BYTES;
 
 /// `EPOLLIN` (include/uapi/linux/eventpoll.h).
@@ -68,8 +69,7 @@ unsafe extern "C" fn inspect(
         }
         let _lock = SpinGuard::lock_irq(&raw mut (*queue).lock);
         let entries = list::entries(&raw mut (*queue).head).take(MAX_WAITERS);
-        let entries =
-            entries.map(|at| kernel::container_of!(at, bindings::wait_queue_entry, entry));
+        let entries = entries.map(|at| container_of!(at, bindings::wait_queue_entry, entry));
         probe.bytes = Some(entries.map(|entry| wanted(&*entry)).max().unwrap_or(0));
     }
 }

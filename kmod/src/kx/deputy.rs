@@ -13,13 +13,12 @@ use super::identity::Identity;
 use super::seccomp;
 use super::task::Flag;
 use super::task::Task;
+use crate::kx::prelude::*;
 use crate::sys;
 use core::ptr;
 use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::error::to_result;
-use kernel::prelude::*;
-use kernel::str::CString;
 use pmig_wire::netlink::DEPUTY_VARIABLE;
 use pmig_wire::netlink::MAX_ARGUMENTS;
 
@@ -101,15 +100,20 @@ impl Deputy {
 
     /// Returns the contents of the mapping at `base`. The environment vector comes first, at [`VECTORS`].
     fn image(&self, base: usize, socket: u32) -> Result<KVVec<u8>> {
-        let variable = CString::try_from_fmt(fmt!("{DEPUTY_VARIABLE}={socket}"))?;
+        let digits = (0..=socket.checked_ilog10().unwrap_or(0)).rev();
         let mut image = KVVec::with_capacity(SIZE, GFP_KERNEL)?;
         for part in [
             self.code,
             self.arguments.as_slice(),
-            variable.to_bytes_with_nul(),
+            DEPUTY_VARIABLE.as_bytes(),
+            b"=",
         ] {
             image.extend_from_slice(part, GFP_KERNEL)?;
         }
+        for digit in digits.filter_map(|power| socket.checked_div(10u32.checked_pow(power)?)) {
+            image.push(b'0' | (digit % 10) as u8, GFP_KERNEL)?;
+        }
+        // This terminates it.
         image.resize(VECTORS, 0, GFP_KERNEL)?;
         let mut push = |word: usize| image.extend_from_slice(&word.to_ne_bytes(), GFP_KERNEL);
         let mut address = base.saturating_add(STRINGS);

@@ -7,15 +7,14 @@ use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
 use crate::kx::rseq;
 use crate::kx::settings;
 use crate::kx::task::Flag;
 use crate::kx::task::Task;
 use crate::sys;
-use crate::sys::btf;
 use core::ptr;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::cred::Credentials;
 use pmig_wire::cred::MAX_GROUPS;
 use pmig_wire::process::Limits;
@@ -95,11 +94,11 @@ impl Task {
         let first = self.first_alive();
         process.umask.set(first.umask());
         let signal = self.signal();
-        process.dumpable = self.dumpable();
+        process.dumpable = compat::task::dumpable(first.raw());
         process
             .oom_score_adj
             .set(i32::from(read_once!(signal, oom_score_adj)));
-        process.subreaper = u8::from(compat::is_child_subreaper(signal));
+        process.subreaper = u8::from(compat::task::is_child_subreaper(signal));
         process.stop.set(first.stop());
         process.personality.set(read_once!(raw, personality));
         process
@@ -171,39 +170,21 @@ impl Task {
             .set(u32::try_from(read_once!(raw, pdeath_signal)).unwrap_or(0));
         thread
             .robust_list
-            .set(read_once!(raw, futex.robust_list) as u64);
+            // SAFETY: The reference keeps the task.
+            .set(unsafe { sys::pmig_robust_list(self.as_ptr()).read_volatile() } as u64);
         thread
             .clear_child_tid
             .set(read_once!(raw, clear_child_tid) as u64);
-        rseq::describe(self, thread);
+        rseq::describe(raw, thread);
         thread.timer_slack.set(read_once!(raw, timer_slack_ns));
         thread.comm = self.comm();
-    }
-
-    /// Runs `body` with its `task_exec_state`, which all tasks with its mm share.
-    fn with_exec_state<T>(
-        &self,
-        body: impl FnOnce(Live<'_, btf::task_exec_state>) -> T,
-    ) -> Option<T> {
-        let _guard = rcu::read_lock();
-        // SAFETY: The state is freed after a grace period (`put_task_exec_state()`).
-        unsafe { Live::from_ptr(read_once!(self.raw(), exec_state).cast()) }.map(body)
-    }
-
-    /// As `PR_GET_DUMPABLE`.
-    fn dumpable(&self) -> u8 {
-        self.with_exec_state(|state| read_once!(state, dumpable) as u8)
-            .unwrap_or(0)
     }
 }
 
 impl FrozenTask<'_> {
     /// As `PR_SET_DUMPABLE`, which does not accept 2.
     pub(crate) fn set_dumpable(&self, value: u32) {
-        // SAFETY: The state is valid by the invariant of `Live`; the kernel writes this word without a lock as well.
-        self.task().with_exec_state(|state| unsafe {
-            (&raw mut (*state.as_ptr()).dumpable).write_volatile(value)
-        });
+        compat::task::set_dumpable(self.task().raw(), value);
     }
 
     /// Sets the exit status of its thread group leader, if that has exited.

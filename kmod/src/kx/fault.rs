@@ -6,8 +6,8 @@
 //! disable (Documentation/fault-injection/fault-injection.rst). After N is written to
 //! `/sys/module/pmig/parameters/fail_nth`, only the Nth point fails. The file then reads 0.
 
+use crate::kx::prelude::*;
 use crate::sys;
-use kernel::prelude::*;
 
 /// Fails with `ENOMEM` if this is the selected point, and logs `what`, the step that it precedes.
 pub(crate) fn point(what: core::fmt::Arguments<'_>) -> Result {

@@ -8,11 +8,13 @@ mod pressure;
 use crate::kx::base::rcu;
 use crate::kx::base::references::File;
 use crate::kx::bpf::MapRef;
+use crate::kx::compat;
 use crate::kx::compat::ARef;
 use crate::kx::cred;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
@@ -22,7 +24,6 @@ use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::error::to_result;
-use kernel::prelude::*;
 
 pub(crate) use fs::close_on_exec;
 pub(crate) use fs::DirectoryRef;
@@ -157,7 +158,7 @@ impl FileRef {
         // SAFETY: The path is terminated. The call returns a counted reference or an error.
         unsafe {
             Self::from_counted(from_err_ptr(bindings::filp_open(
-                path.as_char_ptr(),
+                path.as_ptr().cast(),
                 flags as c_int,
                 0,
             ))?)
@@ -180,7 +181,7 @@ impl FileRef {
     /// Returns the first open file of `task` at or after `*fd`, and sets `*fd` to its file descriptor.
     pub(crate) fn next_of(task: &Task, fd: &mut u32) -> Option<Self> {
         // SAFETY: The task is alive; the call returns a counted reference or null (fs/file.c).
-        unsafe { Self::from_counted(bindings::fget_task_next(task.as_ptr(), fd)) }
+        unsafe { Self::from_counted(compat::next_file(task.as_ptr(), fd)) }
     }
 
     pub(super) fn as_ptr(&self) -> *mut bindings::file {
@@ -258,9 +259,15 @@ impl FileRef {
         unsafe { Live::from_ptr(pipe.cast()) }
     }
 
+    /// Returns `f_path`.
+    pub(super) fn own_path(&self) -> &bindings::path {
+        // SAFETY: The file is alive; its path is constant while it is open.
+        unsafe { &*sys::pmig_file_path(self.as_ptr()) }
+    }
+
     /// Returns the dentry of `f_path`, which the file keeps.
     pub(super) fn dentry(&self) -> *mut bindings::dentry {
-        read_once!(self.raw(), __bindgen_anon_1.f_path.dentry)
+        self.own_path().dentry
     }
 
     /// Returns the `S_IFMT` bits.
@@ -359,13 +366,17 @@ impl FileRef {
     /// Changes the inode number of a pidfd.
     pub(crate) fn set_inode_number(&self, number: u64) {
         // SAFETY: The file keeps its inode alive. The number is only displayed: it is no lookup key.
-        unsafe { (&raw mut (*self.raw_inode().as_ptr()).i_ino).write_volatile(number) };
+        unsafe {
+            (&raw mut (*self.raw_inode().as_ptr()).i_ino)
+                .cast::<u64>()
+                .write_volatile(number)
+        };
     }
 
     /// Returns whether the unlinked file may be linked (`I_LINKABLE`).
     pub(crate) fn is_linkable(&self) -> bool {
-        read_once!(self.raw_inode(), i_state.__state) & bindings::inode_state_flags_enum_I_LINKABLE
-            != 0
+        // SAFETY: The file keeps its inode.
+        unsafe { sys::pmig_inode_is_linkable(self.raw_inode().as_ptr()) }
     }
 
     /// Whether anybody has the file open for writing.
@@ -407,10 +418,7 @@ impl FileRef {
 pub(super) unsafe fn has_name(dentry: *mut bindings::dentry, name: &CStr) -> bool {
     let _guard = rcu::read_lock();
     // SAFETY: A name is always terminated, and a rename frees the old one after a grace period (`copy_name()`, fs/dcache.c).
-    unsafe {
-        let own = (&raw const (*dentry).__bindgen_anon_1.d_name.name).read_volatile();
-        bindings::strcmp(own, name.as_char_ptr()) == 0
-    }
+    unsafe { bindings::strcmp(sys::pmig_dentry_name(dentry), name.as_ptr().cast()) == 0 }
 }
 
 /// The open file behind the descriptor `fd` of `task`.

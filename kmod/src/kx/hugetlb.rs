@@ -7,11 +7,12 @@ use super::file::FileRef;
 use super::list;
 use super::live::read_once;
 use super::sync::SpinGuard;
+use crate::kx::compat;
+use crate::kx::compat::container_of;
 use crate::sys;
 use crate::sys::btf;
 use core::ops::Range;
 use kernel::bindings;
-use kernel::container_of;
 use kernel::page::PAGE_SHIFT;
 
 /// An open file that consists of huge pages.
@@ -47,9 +48,9 @@ impl<'a> HugeFileRef<'a> {
         let file = self.file.raw();
         // SAFETY: The file keeps its mapping, its mount and its dentry.
         unsafe {
-            let mount = read_once!(file, __bindgen_anon_1.f_path.mnt);
+            let mount = self.file.own_path().mnt;
             (&raw const (*read_once!(file, f_mapping)).nrpages).read_volatile() == 0
-                && (*mount).mnt_flags as u32 & bindings::mount_flags_MNT_INTERNAL != 0
+                && (*mount).mnt_flags as u32 & sys::PMIG_MNT_INTERNAL != 0
                 && has_name(self.file.dentry(), c"anon_hugepage")
         }
     }
@@ -58,12 +59,7 @@ impl<'a> HugeFileRef<'a> {
     pub(crate) fn pages(self) -> u64 {
         // SAFETY: The inode is one of hugetlbfs by the invariant, and keeps its reserve map, whose lock protects the regions.
         unsafe {
-            let inode = container_of!(
-                self.file.raw_inode().as_ptr(),
-                btf::hugetlbfs_inode_info,
-                vfs_inode
-            );
-            let map = (*inode).resv_map;
+            let map = compat::reserve_map(self.file.raw_inode().as_ptr());
             let _lock = SpinGuard::lock(&raw mut (*map).lock);
             // A page is entered there at the latest when it is allocated (`alloc_hugetlb_folio()`, mm/hugetlb.c).
             list::entries(&raw mut (*map).regions).fold(0u64, |pages, link| {
@@ -81,7 +77,7 @@ impl<'a> HugeFileRef<'a> {
         // SAFETY: The file keeps its mapping. Both look-ups take the RCU lock, and the entries are not dereferenced.
         core::iter::from_fn(move || unsafe {
             let pages = &raw mut (*read_once!(self.file.raw(), f_mapping)).i_pages;
-            if bindings::xa_find(pages, &mut index, usize::MAX, bindings::XA_PRESENT).is_null() {
+            if bindings::xa_find(pages, &mut index, usize::MAX, sys::PMIG_XA_PRESENT).is_null() {
                 return None;
             }
             let start = index;

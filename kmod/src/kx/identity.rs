@@ -9,8 +9,8 @@ use super::task::Task;
 use crate::kx::base::rcu;
 use crate::kx::base::references::Credential;
 use crate::kx::compat::ARef;
+use crate::kx::prelude::*;
 use kernel::bindings;
-use kernel::prelude::*;
 
 type Limits = [bindings::rlimit; bindings::RLIM_NLIMITS as usize];
 

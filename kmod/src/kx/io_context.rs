@@ -6,10 +6,10 @@ use super::live::read_once;
 use super::live::Live;
 use super::park::FrozenTask;
 use super::task::Task;
+use crate::kx::prelude::*;
 use crate::sys;
 use kernel::bindings;
 use kernel::error::to_result;
-use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 
 /// `IOPRIO_CLASS_NONE` at level 0 (include/linux/ioprio.h).

@@ -19,15 +19,15 @@ use crate::kx::base::atomic::atomic_store;
 use crate::kx::base::atomic::Release;
 use crate::kx::base::rcu;
 use crate::kx::base::references::Credential;
-use crate::kx::compat::errno::ENOTSOCK;
-use crate::kx::compat::errno::EOPNOTSUPP;
+use crate::kx::compat::lsm::seen_peer_place;
+use crate::kx::compat::lsm::LabelId;
 use crate::kx::compat::ARef;
+use crate::kx::prelude::*;
 use crate::sys;
+use crate::sys::btf::aa_label;
 use blobs::Blobs;
 use core::ptr;
 use kernel::bindings;
-use kernel::bindings::aa_label;
-use kernel::prelude::*;
 
 pub(super) use blobs::cred_offset;
 pub(crate) use blobs::learn;
@@ -91,13 +91,8 @@ pub(crate) fn of_task<'a>(task: &Task, which: OfTask, buffer: &'a mut [u8]) -> R
     // SAFETY: The task keeps its blob, and labels are freed after a grace period (`aa_label_kref()`).
     unsafe {
         let label = match task_place(blobs, task, which) {
-            Some(place) => place.read_volatile(),
-            None => {
-                // This gives the newest label of the name: the profile may have been replaced.
-                let mut own = bindings::lsm_prop::default();
-                bindings::security_task_getlsmprop_obj(task.as_ptr(), &mut own);
-                blobs.unless_unconfined(own.apparmor.label)
-            }
+            Some(place) => LabelId::of(place.read_volatile()),
+            None => blobs.unless_unconfined(LabelId::of_task(task.as_ptr())),
         };
         name::of(label, buffer)
     }
@@ -128,7 +123,12 @@ pub(crate) fn of_file<'a>(file: &FileRef, which: OfFile, buffer: &'a mut [u8]) -
     };
     let _guard = rcu::read_lock();
     // SAFETY: The file keeps the place, and labels are freed after a grace period (`aa_label_kref()`).
-    unsafe { name::of(blobs.unless_unconfined(place.read_volatile()), buffer) }
+    unsafe {
+        name::of(
+            blobs.unless_unconfined(LabelId::of(place.read_volatile())),
+            buffer,
+        )
+    }
 }
 
 /// Returns whether AppArmor looks at the labels of a file: only if a path leads to it (`path_mediated_fs()`), or if it is a
@@ -165,7 +165,8 @@ pub(crate) fn is_peer_seen(file: &FileRef) -> bool {
         // SAFETY: The file keeps the blob of its socket; the labels are only compared.
         .is_some_and(|context| unsafe {
             let peer = (&raw const (*context).peer).read_volatile();
-            !peer.is_null() && peer == (&raw const (*context).peer_lastupdate).read_volatile()
+            !peer.is_null()
+                && seen_peer_place(context).is_some_and(|seen| peer == seen.read_volatile())
         })
 }
 
@@ -188,7 +189,7 @@ impl Label {
         let found = unsafe {
             // The next program of the caller is as unconfined as the caller.
             ptr::swap(place, &raw mut (*blobs.of_current()).onexec);
-            name::of(*place, buffer)?
+            name::of(LabelId::of(*place), buffer)?
         };
         // AppArmor parses some names as more than a name.
         match found == name {
@@ -233,6 +234,6 @@ impl Label {
     pub(crate) fn see_peer(&self, file: &FileRef) -> Result {
         let context = self.blobs.of_socket(file).ok_or(ENOTSOCK)?;
         // SAFETY: The file keeps the blob, which AppArmor writes only while a task uses the socket.
-        unsafe { self.install(&raw mut (*context).peer_lastupdate) }
+        seen_peer_place(context).map_or(Ok(()), |place| unsafe { self.install(place) })
     }
 }

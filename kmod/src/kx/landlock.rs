@@ -13,12 +13,12 @@ use super::task::Task;
 use crate::kx::base::atomic::Atomic;
 use crate::kx::base::atomic::Relaxed;
 use crate::kx::base::references::Credential;
-use crate::kx::compat::errno::EOPNOTSUPP;
 use crate::kx::compat::landlock::handled_masks;
 use crate::kx::compat::landlock::rules;
 use crate::kx::compat::landlock::Domain;
 use crate::kx::compat::ARef;
 use crate::kx::cred;
+use crate::kx::prelude::*;
 use crate::sys;
 use crate::sys::btf;
 use core::mem::offset_of;
@@ -27,7 +27,6 @@ use core::ptr;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::from_err_ptr;
-use kernel::prelude::*;
 use pmig_wire::landlock as wire;
 use pmig_wire::landlock::Access;
 use pmig_wire::landlock::MAX_LAYERS;
@@ -66,7 +65,7 @@ static IS_FIRST: Atomic<bool> = Atomic::new(false);
 /// security/lsm_init.c).
 pub(crate) fn learn() {
     // SAFETY: The name is terminated; this is process context.
-    let file = unsafe { bindings::filp_open(c"/".as_char_ptr(), bindings::O_PATH as i32, 0) };
+    let file = unsafe { bindings::filp_open(c"/".as_ptr().cast(), bindings::O_PATH as i32, 0) };
     let Ok(file) = from_err_ptr(file) else { return };
     // SAFETY: `filp_open` has returned a counted reference.
     let Some(file) = (unsafe { FileRef::from_counted(file) }) else {

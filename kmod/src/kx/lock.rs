@@ -2,17 +2,17 @@
 
 //! Locks that belong to an open file: `flock` and OFD locks.
 
+use crate::kx::compat::container_of;
 use crate::kx::file::FileRef;
 use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::prelude::*;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
 use kernel::bindings;
-use kernel::container_of;
-use kernel::prelude::*;
 use pmig_wire::file::FileLock;
 use pmig_wire::file::LockKind;
 use zerocopy::FromZeros;

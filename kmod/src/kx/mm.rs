@@ -14,13 +14,13 @@ use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::park::FrozenTask;
 use crate::kx::policy::Policy;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::kx::time;
 use crate::sys;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::to_result;
-use kernel::prelude::*;
 use pmig_wire::mm::vma;
 
 pub(super) use scratch::ScratchMapping;
@@ -219,7 +219,8 @@ impl Mm {
     /// Its boundaries.
     pub(crate) fn boundaries(&self) -> Boundaries {
         let mm = self.fields();
-        let future = read_once!(mm, __bindgen_anon_2.def_flags) as u64;
+        // SAFETY: The mm is alive.
+        let future = unsafe { sys::pmig_mm_def_flags(self.as_ptr()) } as u64;
         Boundaries {
             start_code: read_once!(mm, start_code) as u64,
             end_code: read_once!(mm, end_code) as u64,
@@ -259,7 +260,8 @@ impl Mm {
     /// Returns the per-mm settings that admission checks.
     pub(crate) fn mm_settings(&self) -> MmSettings {
         let mm = self.fields();
-        let [flags, ..] = read_once!(mm, flags.__mm_flags);
+        // SAFETY: The mm is alive.
+        let flags = unsafe { sys::pmig_mm_flags(self.as_ptr()).read_volatile() };
         MmSettings {
             flags,
             protection_keys: read_once!(mm, context.pkey_allocation_map),

@@ -12,7 +12,7 @@ pub(crate) mod audit;
 pub(crate) mod base;
 pub(crate) mod bpf;
 mod call;
-pub(crate) mod compat;
+mod compat;
 mod cred;
 mod deadline;
 mod deferred;
@@ -30,7 +30,7 @@ pub(crate) mod inet;
 pub(crate) mod io_context;
 #[cfg_attr(not(CONFIG_SECURITY_APPARMOR), path = "compat/without/label.rs")]
 pub(crate) mod label;
-#[cfg_attr(not(CONFIG_SECURITY_LANDLOCK), path = "compat/without/landlock.rs")]
+#[cfg_attr(not(MOVES_LANDLOCK), path = "compat/without/landlock.rs")]
 pub(crate) mod landlock;
 mod list;
 mod live;
@@ -45,12 +45,13 @@ pub(crate) mod netlink;
 pub(crate) mod pages;
 pub(crate) mod park;
 pub(crate) mod policy;
+pub(crate) mod prelude;
 mod print;
 pub(crate) mod regset;
 pub(crate) mod relations;
 pub(crate) mod requeue;
 pub(crate) mod restart;
-#[cfg_attr(not(CONFIG_IO_URING), path = "compat/without/ring.rs")]
+#[cfg_attr(not(MOVES_IO_URING), path = "compat/without/ring.rs")]
 pub(crate) mod ring;
 pub(crate) mod rseq;
 pub(crate) mod seccomp;

@@ -2,8 +2,8 @@
 
 //! References to this module: while one lives, the module cannot be unloaded.
 
+use crate::kx::prelude::*;
 use crate::sys;
-use kernel::prelude::*;
 
 /// A reference to this module.
 pub(crate) struct ModuleRef(());

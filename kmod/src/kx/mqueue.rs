@@ -9,15 +9,15 @@ use super::live::Live;
 use super::sync::SpinGuard;
 use super::task::Task;
 use crate::kx::base::rcu;
+use crate::kx::compat::container_of;
+use crate::kx::prelude::*;
 use crate::sys;
 use crate::sys::btf;
 use core::iter::successors;
 use core::ptr::NonNull;
 use core::slice;
 use kernel::bindings;
-use kernel::container_of;
 use kernel::page::PAGE_SIZE;
-use kernel::prelude::*;
 use pmig_wire::mqueue::Mqueue;
 use pmig_wire::mqueue::MqueueNotification;
 use pmig_wire::mqueue::NotificationKind;
@@ -66,11 +66,10 @@ impl<'a> QueueRef<'a> {
             let inode = (*file.as_ptr()).f_inode;
             let superblock = (*inode).i_sb;
             let is_regular = u32::from((*inode).i_mode) & bindings::S_IFMT == bindings::S_IFREG;
-            if !is_regular || CStr::from_char_ptr((*(*superblock).s_type).name) != c"mqueue" {
+            if !is_regular || CStr::from_ptr((*(*superblock).s_type).name.cast()) != c"mqueue" {
                 return None;
             }
-            let is_internal =
-                (*file.path().mnt).mnt_flags as u32 & bindings::mount_flags_MNT_INTERNAL != 0;
+            let is_internal = (*file.path().mnt).mnt_flags as u32 & sys::PMIG_MNT_INTERNAL != 0;
             let _lock = SpinGuard::lock(&raw mut (*task.as_ptr()).alloc_lock);
             let nsproxy = Live::from_ptr(read_once!(task.raw(), nsproxy))?;
             let is_near = (*superblock).s_fs_info == read_once!(nsproxy, ipc_ns).cast();

@@ -3,11 +3,11 @@
 //! Short-lived references to the pages of another process (`get_user_pages_remote()`).
 
 use crate::kx::mm::Mm;
+use crate::kx::prelude::*;
 use crate::sys;
 use core::mem::MaybeUninit;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::prelude::*;
 
 /// Maximum number of pages in a batch, which is one frame.
 const CAPACITY: usize = pmig_wire::pages::MAX_PAGES as usize;

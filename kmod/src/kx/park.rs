@@ -27,6 +27,7 @@ use crate::kx::call;
 use crate::kx::deadline;
 use crate::kx::deputy::Deputy;
 use crate::kx::mm;
+use crate::kx::prelude::*;
 use crate::kx::restart;
 use crate::kx::ring;
 use crate::kx::share::Take;
@@ -41,8 +42,8 @@ use crate::kx::watch::Watch;
 use crate::sys;
 use kernel::bindings;
 use kernel::new_mutex;
-use kernel::prelude::*;
-use kernel::sync::lock::mutex::MutexGuard;
+use kernel::sync::lock::mutex::MutexBackend;
+use kernel::sync::lock::Guard;
 use kernel::sync::Arc;
 use kernel::sync::Mutex;
 use kernel::time::msecs_to_jiffies;
@@ -171,6 +172,8 @@ pub(crate) struct Park {
     /// The pending request, until it has succeeded.
     #[pin]
     task_request: Mutex<Option<TaskRequest>>,
+    /// Set by the task to start that request, or by its sender to withdraw it.
+    is_claimed: Atomic<bool>,
     #[pin]
     wake: Opaque<bindings::completion>,
     #[pin]
@@ -229,6 +232,7 @@ impl Park {
                 has_last_request: Atomic::new(false),
                 tracee_progress <- TraceeProgress::new(),
                 task_request <- new_mutex!(None),
+                is_claimed: Atomic::new(false),
                 wake <- new_completion(),
                 arrived <- new_completion(),
                 access <- new_mutex!(()),
@@ -496,17 +500,14 @@ impl Park {
         }
         let needs_sender = task_request.needs_sender();
         *self.task_request.lock() = Some(task_request);
+        self.is_claimed.store(false, Release);
         // SAFETY: The completion was initialised, and nobody waits for it: the caller holds the session.
         unsafe { sys::pmig_reinit_completion(self.arrived.get()) };
         self.tell(Command::TaskRequest);
         if let Err(error) = self.wait_parked(10_000) {
             // The task holds this lock while it runs the request.
-            let pending = match needs_sender {
-                true => Some(self.task_request.lock()),
-                false => self.task_request.try_lock(),
-            };
-            if let Some(mut pending) = pending {
-                *pending = None;
+            if !self.is_claimed.xchg(true, Full) || needs_sender {
+                *self.task_request.lock() = None;
             }
             return Err(error);
         }
@@ -532,7 +533,7 @@ impl Park {
             if command == Command::Release {
                 break;
             }
-            if command == Command::TaskRequest {
+            if command == Command::TaskRequest && !self.is_claimed.xchg(true, Full) {
                 let mut task_request = self.task_request.lock();
                 if task_request
                     .as_ref()
@@ -631,7 +632,7 @@ impl Park {
 /// `exit_task_work()` (kernel/exit.c).
 pub(crate) struct FrozenTask<'a> {
     park: &'a Park,
-    _access: MutexGuard<'a, ()>,
+    _access: Guard<'a, (), MutexBackend>,
 }
 
 impl FrozenTask<'_> {

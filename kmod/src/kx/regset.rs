@@ -5,13 +5,13 @@
 use crate::kx::base::atomic::Atomic;
 use crate::kx::base::atomic::Relaxed;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::kx::trace::Stopped;
 use crate::sys;
 use core::arch::x86_64::__cpuid_count;
 use core::ops::Range;
 use kernel::error::to_result;
-use kernel::prelude::*;
 use pmig_core::xstate;
 use pmig_wire::thread::NOTE_XSTATE;
 

@@ -12,9 +12,9 @@ use super::task::PidType;
 use super::task::Task;
 use crate::kx::base::rcu;
 use crate::kx::compat;
+use crate::kx::prelude::*;
 use core::ptr;
 use kernel::bindings;
-use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use pmig_wire::process::facts;
 use pmig_wire::process::Process;
@@ -49,7 +49,7 @@ fn shareables(task: Live<'_, Raw>) -> [usize; KINDS] {
     [
         read_once!(task, mm) as usize,
         read_once!(task, files) as usize,
-        compat::real_fs(task) as usize,
+        compat::task::real_fs(task) as usize,
         read_once!(task, sighand) as usize,
         read_once!(task, sysvsem.undo_list) as usize,
     ]

@@ -9,13 +9,17 @@ use crate::kx::base::atomic::Acquire;
 use crate::kx::base::atomic::Atomic;
 use crate::kx::base::atomic::Full;
 use crate::kx::call;
+use crate::kx::compat::timer::expiry;
+use crate::kx::compat::timer::ktime;
+use crate::kx::compat::timer::poll_end;
+use crate::kx::compat::timer::poll_until;
 use crate::kx::live::read_once;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
 use crate::kx::seccomp;
 use crate::kx::task::Task;
 use crate::kx::time;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::thread::Restart;
 use pmig_wire::thread::RestartKind;
 use pmig_wire::timer::cpu_clock_id;
@@ -112,18 +116,18 @@ pub(super) fn ends(task: &Task) -> Option<i64> {
                 let sleep = &block.__bindgen_anon_1.nanosleep;
                 let ahead = time::boottime().saturating_sub(time::monotonic());
                 match sleep.clockid as u32 {
-                    bindings::CLOCK_MONOTONIC => Some(sleep.expires),
-                    bindings::CLOCK_BOOTTIME => Some(sleep.expires.saturating_sub(ahead)),
+                    bindings::CLOCK_MONOTONIC => Some(ktime(sleep.expires)),
+                    bindings::CLOCK_BOOTTIME => Some(ktime(sleep.expires).saturating_sub(ahead)),
                     _ => None,
                 }
             }
             RestartKind::Futex => {
                 let futex = &block.__bindgen_anon_1.futex;
-                (futex.flags & FUTEX_REALTIME == 0).then_some(futex.time)
+                (futex.flags & FUTEX_REALTIME == 0).then_some(ktime(futex.time))
             }
             RestartKind::Poll => {
                 let poll = &block.__bindgen_anon_1.poll;
-                (poll.has_timeout != 0).then_some(nanoseconds(&poll.end_time))
+                (poll.has_timeout != 0).then_some(nanoseconds(&poll_end(poll)))
             }
         }
     }
@@ -199,7 +203,7 @@ pub(crate) fn get(held: &FrozenTask<'_>) -> Option<Restart> {
                 restart.argument.set(sleep.type_);
                 restart
                     .expires
-                    .set(sleep.expires.saturating_add(view(task, clock)));
+                    .set(ktime(sleep.expires).saturating_add(view(task, clock)));
                 restart.address.set(sleep.__bindgen_anon_1.rmtp as u64);
             }
             RestartKind::Futex => {
@@ -208,12 +212,14 @@ pub(crate) fn get(held: &FrozenTask<'_>) -> Option<Restart> {
                 restart.selector.set(futex.flags);
                 restart.argument.set(futex.val);
                 restart.bitset.set(futex.bitset);
-                restart.expires.set(futex.time.saturating_add(offset));
+                restart
+                    .expires
+                    .set(ktime(futex.time).saturating_add(offset));
                 restart.address.set(futex.uaddr as u64);
             }
             RestartKind::Poll => {
                 let poll = &block.__bindgen_anon_1.poll;
-                let end = nanoseconds(&poll.end_time);
+                let end = nanoseconds(&poll_end(poll));
                 restart.selector.set(u32::from(poll.has_timeout != 0));
                 restart.argument.set(poll.nfds as u32);
                 restart
@@ -250,7 +256,7 @@ pub(crate) fn set(held: &FrozenTask<'_>, restart: &Restart) -> Result {
                 nanosleep: bindings::restart_block__bindgen_ty_1__bindgen_ty_2 {
                     clockid: clock as i32,
                     type_: restart.argument.get(),
-                    expires: expires.saturating_sub(view(task, clock)),
+                    expires: expiry(expires.saturating_sub(view(task, clock))),
                     __bindgen_anon_1:
                         bindings::restart_block__bindgen_ty_1__bindgen_ty_2__bindgen_ty_1 {
                             rmtp: restart.address.get() as usize as *mut _,
@@ -266,7 +272,7 @@ pub(crate) fn set(held: &FrozenTask<'_>, restart: &Restart) -> Result {
                     val: restart.argument.get(),
                     flags,
                     bitset: restart.bitset.get(),
-                    time: expires.saturating_sub(view(task, futex_clock(flags))),
+                    time: expiry(expires.saturating_sub(view(task, futex_clock(flags)))),
                     uaddr2: core::ptr::null_mut(),
                 },
             }
@@ -280,10 +286,10 @@ pub(crate) fn set(held: &FrozenTask<'_>, restart: &Restart) -> Result {
                     ufds: restart.address.get() as usize as *mut _,
                     nfds: i32::try_from(restart.argument.get()).map_err(|_| EINVAL)?,
                     has_timeout: i32::from(restart.selector.get() != 0),
-                    end_time: bindings::timespec64 {
+                    ..poll_until(bindings::timespec64 {
                         tv_sec: end / NANOSECONDS,
                         tv_nsec: (end % NANOSECONDS) as isize,
-                    },
+                    })
                 },
             }
         }

@@ -18,10 +18,10 @@ use super::sync::SpinGuard;
 use super::task::Flag;
 use super::task::Task;
 use crate::kx::compat;
+use crate::kx::prelude::*;
 use crate::sys;
 use filter::Chain;
 use kernel::bindings;
-use kernel::prelude::*;
 
 pub(crate) use filter::Filter;
 
@@ -99,7 +99,7 @@ pub(super) fn ask_tracer(task: &Task) -> bool {
     const TRACE_SECCOMP: u32 = bindings::PTRACE_O_TRACESECCOMP << bindings::PT_OPT_FLAG_SHIFT;
     test_filters(task, |filters| {
         // Other tasks may run, or have given up their stack.
-        let has_registers = task.as_ptr() == current!().as_ptr() || task.is_trace_stopped();
+        let has_registers = task.is_current() || task.is_trace_stopped();
         let options =
             read_once!(task.raw(), ptrace) & (TRACE_SECCOMP | bindings::PT_SUSPEND_SECCOMP);
         if !has_registers || options != TRACE_SECCOMP {

@@ -6,7 +6,9 @@
 //! be produced into the buffer without the reader losing a byte, and a file whose iterator is at its end returns exactly what is
 //! put into the buffer. After a seek the kernel discards the buffer and produces a fresh text.
 
+use crate::kx::compat::container_of;
 use crate::kx::file::FileRef;
+use crate::kx::prelude::*;
 use crate::sys;
 use crate::sys::btf;
 use core::ptr;
@@ -15,7 +17,6 @@ use kernel::alloc::flags::GFP_KERNEL_ACCOUNT;
 use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::page::PAGE_SIZE;
-use kernel::prelude::*;
 
 /// `FMODE_READ`, which a file opened with `O_PATH` lacks (include/linux/fs.h).
 const FMODE_READ: u32 = 1;
@@ -37,7 +38,7 @@ impl EntryGuard {
     unsafe fn of(inode: *mut bindings::inode) -> Option<Self> {
         // SAFETY: An inode of procfs is part of a `proc_inode`, which holds a reference to its entry, if it has one.
         unsafe {
-            let entry = (*kernel::container_of!(inode, btf::proc_inode, vfs_inode)).pde;
+            let entry = (*container_of!(inode, btf::proc_inode, vfs_inode)).pde;
             // INVARIANT: Counted here.
             (!entry.is_null() && sys::pmig_atomic_inc_unless_negative(&raw mut (*entry).in_use))
                 .then(|| Self(entry))

@@ -9,8 +9,8 @@ use super::park::FrozenTask;
 use super::park::Park;
 use super::park::TaskRequest;
 use super::task::Task;
+use crate::kx::prelude::*;
 use crate::kx::sysv;
-use kernel::prelude::*;
 
 pub(crate) use exchange::exchange;
 pub(crate) use exchange::Pair;

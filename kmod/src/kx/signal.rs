@@ -4,16 +4,17 @@
 
 mod lock;
 
+use crate::kx::compat::container_of;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
 use crate::kx::task::Flag;
 use crate::sys;
 use core::mem::MaybeUninit;
 use core::ptr::addr_of_mut;
 use kernel::bindings;
 use kernel::error::to_result;
-use kernel::prelude::*;
 use pmig_wire::signal::SIGINFO_SIZE;
 
 pub(super) use lock::SiglockGuard;
@@ -145,7 +146,7 @@ fn copy_waiting(held: &FrozenTask<'_>, found: &mut KVVec<Waiting>) -> Result {
             }
             let mut entry = (*head).next;
             while entry != head {
-                let queue = kernel::container_of!(entry, bindings::sigqueue, list);
+                let queue = container_of!(entry, bindings::sigqueue, list);
                 if is_of_timer(queue) {
                     // It belongs to its timer, which sends it again.
                     entry = (*entry).next;
@@ -237,7 +238,7 @@ impl SignalSummary {
                 let head = addr_of_mut!((*pending).list);
                 let mut entry = (*head).next;
                 while entry != head {
-                    let queue = kernel::container_of!(entry, bindings::sigqueue, list);
+                    let queue = container_of!(entry, bindings::sigqueue, list);
                     if is_from_timer(queue) {
                         let number = (*queue).info.__bindgen_anon_1.si_signo;
                         numbers &= !(1 << (number.saturating_sub(1) & 63));
@@ -261,7 +262,7 @@ unsafe fn last_ordinary(list: *mut bindings::list_head) -> *mut bindings::list_h
     // SAFETY: Guaranteed by the caller; the entries are stable under the lock.
     unsafe {
         let mut entry = (*list).prev;
-        while entry != list && is_of_timer(kernel::container_of!(entry, bindings::sigqueue, list)) {
+        while entry != list && is_of_timer(container_of!(entry, bindings::sigqueue, list)) {
             entry = (*entry).prev;
         }
         entry
@@ -270,13 +271,13 @@ unsafe fn last_ordinary(list: *mut bindings::list_head) -> *mut bindings::list_h
 
 /// Makes a signal pending for a parked thread that blocks all signals.
 ///
-/// In 7.3 `send_sig_info` queues to the thread (kernel/signal.c), and may rewrite the sender's PID and UID. So the
+/// `send_sig_info` queues to the thread (kernel/signal.c), and may rewrite the sender's PID and UID, until 7.1 in its argument. So the
 /// queued entry then gets its original siginfo back, and is moved to the shared queue if it is process-directed.
 pub(crate) fn queue(held: &FrozenTask<'_>, signal: &Waiting) -> Result {
     let task = held.task();
     let mut info = MaybeUninit::<bindings::kernel_siginfo>::zeroed();
     // SAFETY: Plain bytes of the same size.
-    let mut info = unsafe {
+    let info = unsafe {
         core::ptr::copy_nonoverlapping(
             signal.info.as_ptr(),
             info.as_mut_ptr().cast::<u8>(),
@@ -309,12 +310,12 @@ pub(crate) fn queue(held: &FrozenTask<'_>, signal: &Waiting) -> Result {
             }
             (last_ordinary(list), own)
         };
-        let sent = to_result(bindings::send_sig_info(number, &mut info, raw));
+        let sent = to_result(bindings::send_sig_info(number, &mut { info }, raw));
         let _guard = SiglockGuard::lock(held);
         let entry = last_ordinary(list);
         let is_queued = entry != before && entry != list;
         if is_queued {
-            let queued = kernel::container_of!(entry, bindings::sigqueue, list);
+            let queued = container_of!(entry, bindings::sigqueue, list);
             (*queued).info = info;
         }
         if signal.shared {

@@ -2,12 +2,11 @@
 
 //! A connected stream socket that the agent handed over, for page frames.
 
-use crate::kx::compat::errno::EPROTOTYPE;
 use crate::kx::pages::PageBatch;
+use crate::kx::prelude::*;
 use core::mem::MaybeUninit;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::prelude::*;
 
 /// A counted reference to a socket.
 pub(crate) struct Socket(NonNull<bindings::socket>);

@@ -10,8 +10,8 @@ use super::signal::SiglockGuard;
 use super::task::list::Threads;
 use super::task::Task;
 use crate::kx::base::rcu;
+use crate::kx::prelude::*;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::process::stop;
 
 /// The signal that has stopped a thread, or is about to, in `task_struct::jobctl`.

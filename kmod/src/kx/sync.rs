@@ -88,6 +88,16 @@ impl MutexGuard {
         Self(lock)
     }
 
+    /// As `mutex_trylock()`.
+    ///
+    /// # Safety
+    ///
+    /// As for [`MutexGuard::lock`].
+    pub(super) unsafe fn try_lock(lock: *mut bindings::mutex) -> Option<Self> {
+        // SAFETY: The caller vouches for `lock`.
+        (unsafe { sys::pmig_mutex_trylock(lock) } != 0).then(|| Self(lock))
+    }
+
     /// Takes a second lock of the same lockdep class.
     ///
     /// # Safety

@@ -7,9 +7,9 @@ use crate::kx::base::atomic::Full;
 use crate::kx::base::global::Global;
 use crate::kx::deadline;
 use crate::kx::deferred;
+use crate::kx::prelude::*;
 use crate::scope::Scope;
 use crate::session::Session;
-use kernel::prelude::*;
 use kernel::sync::Arc;
 use kernel::sync::Mutex;
 

@@ -6,20 +6,18 @@ mod flags;
 pub(super) mod list;
 mod pid;
 
-use crate::kx::base::atomic::atomic_load;
-use crate::kx::base::atomic::Acquire;
 use crate::kx::base::rcu;
 use crate::kx::compat;
 use crate::kx::compat::ARef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::prelude::*;
 use crate::kx::rseq;
 use crate::kx::sync::SpinGuard;
 use crate::kx::time;
 use crate::sys;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::prelude::*;
 use kernel::time::Msecs;
 use list::Threads;
 
@@ -53,7 +51,7 @@ pub(crate) enum PidType {
 
 impl PartialEq for Task {
     fn eq(&self, other: &Self) -> bool {
-        self.task == other.task
+        self.key() == other.key()
     }
 }
 
@@ -99,12 +97,26 @@ impl Task {
 
     /// For other wrappers of this directory.
     pub(super) fn as_ptr(&self) -> *mut bindings::task_struct {
-        self.task.as_ptr()
+        self.raw().as_ptr()
+    }
+
+    pub(super) fn is_current(&self) -> bool {
+        // SAFETY: There always is a current task.
+        self.as_ptr() == unsafe { bindings::get_current() }
+    }
+
+    /// Returns what `getpid` returns to the current task.
+    pub(super) fn current_tgid() -> u32 {
+        let of = PidType::Process as bindings::pid_type;
+        // SAFETY: The current task is alive, and null stands for its namespace.
+        unsafe {
+            bindings::__task_pid_nr_ns(bindings::get_current(), of, core::ptr::null_mut()) as u32
+        }
     }
 
     /// The address of the task, to compare and sort by.
     pub(crate) fn key(&self) -> usize {
-        self.task.as_ptr() as usize
+        self.as_ptr() as usize
     }
 
     /// Its fields, for [`read_once!`].
@@ -157,7 +169,7 @@ impl Task {
 
     /// Whether this is the leader of its thread group.
     pub(crate) fn is_leader(&self) -> bool {
-        read_once!(self.raw(), group_leader) == self.task.as_ptr()
+        read_once!(self.raw(), group_leader) == self.as_ptr()
     }
 
     /// Returns the first thread of its process that has not exited, which stands for the process: the leader, unless
@@ -259,7 +271,7 @@ impl Task {
     pub(crate) fn tables(&self) -> Tables {
         Tables {
             descriptors: read_once!(self.raw(), files) as usize,
-            directories: compat::real_fs(self.raw()) as usize,
+            directories: compat::task::real_fs(self.raw()) as usize,
             undo: read_once!(self.raw(), sysvsem.undo_list) as usize,
         }
     }
@@ -369,8 +381,8 @@ impl Task {
         compat::smp_rmb();
         is_waking
             || is_queued
-            // SAFETY: As above. The scheduler clears this byte with release ordering (`finish_task()`).
-            || unsafe { atomic_load((&raw mut (*self.as_ptr()).on_cpu).cast::<i8>(), Acquire) } != 0
+            // SAFETY: As above. The scheduler clears it with release ordering (`finish_task()`).
+            || unsafe { sys::pmig_task_on_cpu(self.as_ptr()) }
     }
 
     /// Waits until the task, which has set a sleeping state, has been fully descheduled.
@@ -460,7 +472,7 @@ impl Task {
         // `recalc_sigpending()` needs.
         unsafe {
             let current = bindings::get_current();
-            (*current).futex.robust_list = robust_list as *mut bindings::robust_list_head;
+            *sys::pmig_robust_list(current) = robust_list as *mut bindings::robust_list_head;
             (*current).clear_child_tid = clear_child_tid as *mut c_int;
             // Its pending signals and its mask were replaced.
             let _lock = SpinGuard::lock_irq(&raw mut (*(*current).sighand).siglock);

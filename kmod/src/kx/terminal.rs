@@ -12,10 +12,10 @@ use super::sync::ReadSemGuard;
 use super::sync::SpinGuard;
 use super::task::Task;
 use crate::kx::base::rcu;
+use crate::kx::prelude::*;
 use crate::sys;
 use crate::sys::btf;
 use kernel::bindings;
-use kernel::prelude::*;
 use n_tty::NTty;
 use pmig_wire::terminal::pair;
 use pmig_wire::terminal::Terminal;
@@ -80,8 +80,8 @@ fn is_master(tty: Tty<'_>) -> bool {
     // SAFETY: A tty holds a reference to its driver (`alloc_tty_struct()`).
     let driver = unsafe { Live::from_ptr(read_once!(tty, driver)) };
     driver.is_some_and(|driver| {
-        read_once!(driver, type_) == btf::TTY_DRIVER_TYPE_PTY
-            && read_once!(driver, subtype) == btf::PTY_TYPE_MASTER
+        i64::from(read_once!(driver, type_)) == sys::PMIG_TTY_DRIVER_TYPE_PTY
+            && i64::from(read_once!(driver, subtype)) == sys::PMIG_PTY_TYPE_MASTER
             && read_once!(driver, major) as u32 == bindings::UNIX98_PTY_MASTER_MAJOR
     }) && link(tty).is_some()
 }
@@ -152,10 +152,10 @@ impl<'a> End<'a> {
         describe_modes(slave, &mut record);
         let has_flag = |tty: Tty<'_>, bit: u32| read_once!(tty, flags).wrapping_shr(bit) & 1 != 0;
         let flags = [
-            (pair::LOCKED, has_flag(master, btf::TTY_PTY_LOCK)),
+            (pair::LOCKED, has_flag(master, sys::PMIG_TTY_PTY_LOCK)),
             (pair::PACKET, is_packet),
-            (pair::EXCLUSIVE, has_flag(slave, btf::TTY_EXCLUSIVE)),
-            (pair::CLOSED, has_flag(master, btf::TTY_OTHER_CLOSED)),
+            (pair::EXCLUSIVE, has_flag(slave, sys::PMIG_TTY_EXCLUSIVE)),
+            (pair::CLOSED, has_flag(master, sys::PMIG_TTY_OTHER_CLOSED)),
             (
                 pair::STOPPED,
                 read_once!(slave, flow.stopped) || read_once!(master, flow.stopped),

@@ -3,18 +3,14 @@
 //! Moving a frozen thread into a user namespace (kernel/user_namespace.c).
 
 use super::cred;
-use super::live::read_once;
 use super::park::FrozenTask;
 use super::subject::QuiescentTask;
 use super::task::Task;
-use crate::kx::base::atomic::atomic_store;
-use crate::kx::base::atomic::Release;
 use crate::kx::compat;
+use crate::kx::prelude::*;
 use crate::sys;
-use crate::sys::btf;
 use core::ptr;
 use kernel::bindings;
-use kernel::prelude::*;
 
 /// Adds to the `RLIMIT_NPROC` count in each namespace from the user's own outwards, as `inc_rlimit_ucounts()` (kernel/ucount.c).
 ///
@@ -27,7 +23,7 @@ unsafe fn count_tasks(mut ucounts: *mut bindings::ucounts, count: i64) {
         // SAFETY: A `ucounts` keeps its namespace, and that keeps the `ucounts` of its creator.
         unsafe {
             sys::pmig_atomic64_add(count, &raw mut (*ucounts).rlimit[NPROC]);
-            ucounts = compat::owner_ucounts((*ucounts).ns);
+            ucounts = compat::task::owner_ucounts((*ucounts).ns);
         }
     }
 }
@@ -61,22 +57,10 @@ pub(crate) fn enter(held: &FrozenTask<'_>, donor: &Task) -> Result {
         ptr::swap(&raw mut (*new).ucounts, &raw mut (*lent).ucounts);
         count_tasks((*new).ucounts, 1);
         (*new).user_ns = sys::pmig_get_user_ns(namespace);
-        // As `switch_cred_namespaces()`. The donor keeps the namespace active, so none has to be reactivated.
-        sys::pmig_atomic_inc(sys::pmig_ns_ref_active(&raw mut (*namespace).ns));
         namespace
     };
     cred::replace(&QuiescentTask::frozen(held), new_cred)?;
-    // All tasks with this mm share the `task_exec_state`.
-    let state = read_once!(task.raw(), exec_state).cast::<btf::task_exec_state>();
-    // SAFETY: Only `execve()` replaces the state of a task, which keeps it until it is freed. `lent_cred` keeps the namespace.
-    unsafe {
-        if (*state).user_ns.cast() == initial {
-            atomic_store(
-                &raw mut (*state).user_ns,
-                sys::pmig_get_user_ns(namespace).cast(),
-                Release,
-            );
-        }
-    }
+    // SAFETY: The donor stays in the namespace, and the task is frozen.
+    unsafe { compat::task::enter_user_namespace(task.raw(), namespace) };
     Ok(())
 }

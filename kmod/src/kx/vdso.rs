@@ -4,26 +4,23 @@
 //! Most is zero. The sequence count then makes a reader retry, and `VDSO_CLOCKMODE_NONE` sends it to the system call
 //! (`do_hres()`, lib/vdso/gettimeofday.c). What is read without such a fallback has its current value.
 
+use crate::kx::compat::vvar;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
-use crate::sys::btf::vdso_clock;
-use crate::sys::btf::vdso_time_data;
 use core::mem::offset_of;
 use core::ptr;
 use kernel::bindings;
 use kernel::page::PAGE_SIZE;
-use kernel::prelude::*;
 
 const WORD: usize = size_of::<u64>();
-const PAGES: usize = btf::VDSO_RNG_PAGE_OFFSET as usize + 1;
-const _: () = assert!(size_of::<vdso_time_data>() <= PAGE_SIZE);
+const _: () = assert!(vvar::TIME_DATA + size_of::<vvar::TimeData>() <= PAGE_SIZE);
 
 /// Returns the first vvar pages for `task`.
 pub(crate) fn constant_vvar(task: &Task) -> Result<KVVec<u64>> {
-    let mut words = KVVec::from_elem(0u64, PAGES * PAGE_SIZE / WORD, GFP_KERNEL)?;
+    let mut words = KVVec::from_elem(0u64, vvar::PAGES * PAGE_SIZE / WORD, GFP_KERNEL)?;
     let first = words.as_mut_ptr();
-    let page = |index: u32| first.wrapping_byte_add(index as usize * PAGE_SIZE);
     // SAFETY: The `nsproxy` keeps the namespace and its page, which is constant since a task entered it (`timens_commit()`).
     let has_namespace = task.with_nsproxy(|proxy| unsafe {
         let own = (*proxy.time_ns.cast::<btf::time_namespace>()).vvar_page;
@@ -34,16 +31,19 @@ pub(crate) fn constant_vvar(task: &Task) -> Result<KVVec<u64>> {
     });
     // The page of a time namespace takes the place of the host's (`vvar_fault()`, lib/vdso/datastore.c).
     let host = match has_namespace.ok_or(ESRCH)? {
-        true => page(btf::VDSO_TIMENS_PAGE_OFFSET),
-        false => first,
+        true => vvar::MOVED_PAGE,
+        false => 0,
     };
     // SAFETY: Both structures lie within their pages of `words`. The kernel's clocks may be read anywhere.
     unsafe {
         let (mut real, mut monotonic) = Default::default();
         bindings::ktime_get_coarse_real_ts64(&mut real);
         bindings::ktime_get_coarse_ts64(&mut monotonic);
-        let data = host.cast::<vdso_time_data>();
-        let times = &mut *vdso_clock::basetime((&raw const (*data).clock_data).cast());
+        let data = first
+            .byte_add(host)
+            .byte_add(vvar::TIME_DATA)
+            .cast::<vvar::TimeData>();
+        let times = &mut *vvar::Clock::basetime(data.byte_add(vvar::CLOCK).cast());
         for (clock, now) in [
             (bindings::CLOCK_REALTIME, real),
             (bindings::CLOCK_REALTIME_COARSE, real),
@@ -56,7 +56,8 @@ pub(crate) fn constant_vvar(task: &Task) -> Result<KVVec<u64>> {
         (*data).tz_dsttime = bindings::sys_tz.tz_dsttime;
         (*data).hrtimer_res = bindings::hrtimer_resolution;
         // Not 0, which is the generation of a `getrandom` state that has no key yet (`__cvdso_getrandom_data()`).
-        page(btf::VDSO_RNG_PAGE_OFFSET)
+        first
+            .byte_add(vvar::rng_data(host))
             .byte_add(offset_of!(btf::vdso_rng_data, generation))
             .write(u64::MAX);
     }

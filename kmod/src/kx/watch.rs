@@ -12,11 +12,11 @@ use super::file::has_name;
 use super::file::FileRef;
 use super::task::Task;
 use crate::kx::base::once::SetOnce;
+use crate::kx::prelude::*;
 use crate::sys;
 use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::error::to_result;
-use kernel::prelude::*;
 use kernel::sync::Arc;
 use kernel::types::ForeignOwnable;
 use pmig_wire::pages::tracker::NO_DEVICE;
@@ -55,7 +55,7 @@ impl Watch {
     pub(super) fn make(&self) -> Result {
         let Some(device) = &self.device else {
             // The agent registers the notifier: a pending signal would interrupt this task (`mm_take_all_locks()`, mm/vma.c).
-            let pid = u32::try_from(current!().tgid_nr_ns(None))?;
+            let pid = Task::current_tgid();
             self.leader.populate(Task::find(pid).ok_or(ESRCH)?);
             return Ok(());
         };
@@ -117,9 +117,9 @@ unsafe fn anonymous_file<T: ForeignOwnable>(
     operations: &'static bindings::file_operations,
     data: T,
 ) -> Result<FileRef> {
-    let data = data.into_foreign();
+    let data = <*const _>::cast_mut(data.into_foreign());
     // SAFETY: The name and the operations are static, and the file pins the module that owns them.
-    let file = unsafe { sys::anon_inode_getfile(name.as_char_ptr(), operations, data, 0) };
+    let file = unsafe { sys::anon_inode_getfile(name.as_ptr().cast(), operations, data, 0) };
     let file = from_err_ptr(file).inspect_err(|_| {
         // SAFETY: No file has taken over what `into_foreign` gave.
         drop(unsafe { T::from_foreign(data) });

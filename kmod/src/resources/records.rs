@@ -2,7 +2,7 @@
 
 //! The record stream that a capture writes.
 
-use kernel::prelude::*;
+use crate::kx::prelude::*;
 use pmig_wire::record;
 use pmig_wire::record::Payload;
 use pmig_wire::record::Sink;

@@ -3,12 +3,11 @@
 //! The frozen vessel that records are restored into: finds its threads by TID, and reports invalid records.
 
 use crate::freeze::Parks;
-use crate::kx::compat::errno::EBADMSG;
 use crate::kx::netlink::Failure;
 use crate::kx::park::Park;
+use crate::kx::prelude::*;
 use crate::kx::subject::QuiescentTask;
 use crate::kx::task::Task;
-use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use kernel::sync::Arc;
 use pmig_core::validate::Reason;
@@ -41,7 +40,7 @@ pub(crate) struct Finder<'a> {
 impl<'a> Finder<'a> {
     /// Builds `index` if it is still empty.
     pub(crate) fn new(parks: &'a Parks, index: &'a mut Index) -> Result<Self> {
-        if index.places.is_empty() {
+        if index.places.iter().next().is_none() {
             let mut places = RBTree::new();
             for (place, park) in parks.iter().enumerate() {
                 places.try_create_and_insert(park.task().own_tid(), place, GFP_KERNEL)?;

@@ -6,13 +6,13 @@ use crate::freeze::Parks;
 use crate::kx::fault;
 use crate::kx::netlink::Failure;
 use crate::kx::park::TaskRequest;
+use crate::kx::prelude::*;
 use crate::kx::signal::SignalSummary;
 use crate::kx::task::Task;
 use crate::kx::usage;
 use crate::resources::apparmor::Labels;
 use crate::resources::seccomp::Filters;
 use crate::resources::vessel::Index;
-use kernel::prelude::*;
 use pmig_core::validate::Span;
 
 /// One process of a session.

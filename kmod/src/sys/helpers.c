@@ -10,6 +10,7 @@
 #include <linux/ipc_namespace.h>
 #include <linux/module.h>
 #include <linux/pagemap.h>
+#include <linux/pipe_fs_i.h>
 #include <linux/posix-timers.h>
 #include <linux/rseq.h>
 #include <linux/sched/clock.h>
@@ -32,6 +33,56 @@ static_assert(TT_NONE == 0 && TT_NATIVE == 1);
 /* A work that a stopped task keeps is freed by kfree(), which has another type than a work's function (kx/park.rs). */
 static_assert(!IS_ENABLED(CONFIG_CFI) && !IS_ENABLED(CONFIG_CFI_CLANG));
 
+unsigned long *pmig_mm_flags(struct mm_struct *mm)
+{
+	return (unsigned long *)&mm->PMIG_MM_FLAGS;
+}
+
+unsigned long pmig_mm_def_flags(struct mm_struct *mm)
+{
+	return READ_ONCE(mm->def_flags);
+}
+
+spinlock_t *pmig_fs_lock(struct fs_struct *fs)
+{
+	return &fs->PMIG_FS_LOCK;
+}
+
+struct robust_list_head __user **pmig_robust_list(struct task_struct *task)
+{
+	return &task->PMIG_ROBUST_LIST;
+}
+
+bool pmig_inode_is_linkable(struct inode *inode)
+{
+	return READ_ONCE(inode->PMIG_INODE_STATE) & I_LINKABLE;
+}
+
+bool pmig_task_on_cpu(struct task_struct *task)
+{
+	return smp_load_acquire(&task->on_cpu);
+}
+
+const struct path *pmig_file_path(struct file *file)
+{
+	return &file->f_path;
+}
+
+const char *pmig_dentry_name(struct dentry *dentry)
+{
+	return READ_ONCE(dentry->d_name.name);
+}
+
+unsigned int *pmig_pipe_head(void *pipe)
+{
+	return &((struct pipe_inode_info *)pipe)->head;
+}
+
+unsigned int *pmig_pipe_tail(void *pipe)
+{
+	return &((struct pipe_inode_info *)pipe)->tail;
+}
+
 struct pt_regs *pmig_task_pt_regs(struct task_struct *task)
 {
 	return task_pt_regs(task);
@@ -42,16 +93,23 @@ bool pmig_task_is_runnable(struct task_struct *task)
 	return task_is_runnable(task);
 }
 
-/* As x86_task_fpu(), which is not exported with CONFIG_X86_DEBUG_FPU. */
 struct fpu *pmig_x86_task_fpu(struct task_struct *task)
 {
-	return (struct fpu *)(task + 1);
+	return PMIG_TASK_FPU(task);
 }
 
+#ifdef HAS_RSEQ_DATA
 void pmig_rseq_force_update(void)
 {
 	rseq_force_update();
 }
+#else
+void pmig_rseq_preempt(void)
+{
+	scoped_guard(irq)
+		rseq_preempt(current);
+}
+#endif
 
 const struct cred *pmig_override_creds(const struct cred *cred)
 {
@@ -68,11 +126,13 @@ struct user_namespace *pmig_get_user_ns(struct user_namespace *ns)
 	return get_user_ns(ns);
 }
 
+#ifdef HAS_ACTIVE_NAMESPACES
 /* bindgen leaves out the members of the anonymous struct ns_tree. */
 atomic_t *pmig_ns_ref_active(struct ns_common *ns)
 {
 	return &ns->__ns_ref_active;
 }
+#endif
 
 u32 pmig_bpf_prog_run_pin_on_cpu(const struct bpf_prog *prog, const void *context)
 {
@@ -311,11 +371,6 @@ struct pid *pmig_get_pid(struct pid *pid)
 	return get_pid(pid);
 }
 
-bool pmig_posixtimer_valid(const struct k_itimer *timer)
-{
-	return posixtimer_valid(timer);
-}
-
 bool pmig_cpu_timer_enqueue(struct timerqueue_head *head, struct cpu_timer *timer)
 {
 	return cpu_timer_enqueue(head, timer);
@@ -324,11 +379,6 @@ bool pmig_cpu_timer_enqueue(struct timerqueue_head *head, struct cpu_timer *time
 bool pmig_cpu_timer_dequeue(struct cpu_timer *timer)
 {
 	return cpu_timer_dequeue(timer);
-}
-
-bool pmig_process_chooses_timer_ids(struct task_struct *leader)
-{
-	return leader->signal->timer_create_restore_ids;
 }
 
 struct task_struct *pmig___next_thread(struct task_struct *task)
@@ -354,6 +404,11 @@ unsigned int pmig_jiffies_to_msecs(unsigned long ticks)
 unsigned long pmig_read_once_nocheck(const unsigned long *word)
 {
 	return READ_ONCE_NOCHECK(*word);
+}
+
+unsigned int pmig_nr_cpu_ids(void)
+{
+	return nr_cpu_ids;
 }
 
 bool pmig_cpu_possible(unsigned int cpu)
@@ -401,15 +456,17 @@ bool pmig_page_is_compound(const struct page *page)
 	return PageCompound(page);
 }
 
-unsigned long pmig_page_size(const struct page *page)
+unsigned long pmig_page_size(struct page *page)
 {
 	return page_size(page);
 }
 
+#ifdef MOVES_IO_URING
 pgoff_t pmig_page_pgoff(const struct page *page)
 {
 	return page_pgoff(page_folio(page), page);
 }
+#endif
 
 const char *pmig_release(void)
 {
@@ -716,10 +773,5 @@ int pmig_print(const char *format, int length, const char *text)
 
 void pmig_hrtimer_setup(struct hrtimer *timer, enum hrtimer_restart (*function)(struct hrtimer *))
 {
-#ifdef HAS_HRTIMER_SETUP
 	hrtimer_setup(timer, function, CLOCK_MONOTONIC, HRTIMER_MODE_REL);
-#else
-	hrtimer_init(timer, CLOCK_MONOTONIC, HRTIMER_MODE_REL);
-	timer->function = function;
-#endif
 }

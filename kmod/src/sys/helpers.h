@@ -8,13 +8,17 @@
 #define PMIG_HELPERS_H
 
 #include <linux/fs.h>
+#include <linux/fs_struct.h>
 #include <linux/mm.h>
 #include <linux/ptrace.h>
 #include <linux/sched.h>
+#include <linux/sched/coredump.h>
 #include <linux/sched/signal.h>
 #include <net/genetlink.h>
 #include <uapi/linux/eventpoll.h>
 #include <generated/utsrelease.h>
+
+#include "../kx/compat/names.h"
 
 #define PMIG_UTS_RELEASE UTS_RELEASE
 
@@ -58,10 +62,23 @@ enum pmig_vm {
 	PMIG_VM_MAYBE_GUARD = VM_MAYBE_GUARD,
 };
 
+/* Members whose names, or whose numbers in the bindings, depend on the kernel. */
+unsigned long *pmig_mm_flags(struct mm_struct *mm);
+unsigned long pmig_mm_def_flags(struct mm_struct *mm);
+spinlock_t *pmig_fs_lock(struct fs_struct *fs);
+struct robust_list_head __user **pmig_robust_list(struct task_struct *task);
+bool pmig_inode_is_linkable(struct inode *inode);
+bool pmig_task_on_cpu(struct task_struct *task);
+const struct path *pmig_file_path(struct file *file);
+const char *pmig_dentry_name(struct dentry *dentry);
+unsigned int *pmig_pipe_head(void *pipe);
+unsigned int *pmig_pipe_tail(void *pipe);
+
 struct pt_regs *pmig_task_pt_regs(struct task_struct *task);
 bool pmig_task_is_runnable(struct task_struct *task);
 struct fpu *pmig_x86_task_fpu(struct task_struct *task);
 void pmig_rseq_force_update(void);
+void pmig_rseq_preempt(void);
 const struct cred *pmig_override_creds(const struct cred *cred);
 void pmig_revert_creds(const struct cred *cred);
 struct user_namespace *pmig_get_user_ns(struct user_namespace *ns);
@@ -105,15 +122,14 @@ const struct genl_info *pmig_genl_info_dump(struct netlink_callback *cb);
 struct sock *pmig_netlink_sock(struct sk_buff *skb);
 struct ipc_namespace *pmig_get_ipc_ns(struct ipc_namespace *ns);
 struct pid *pmig_get_pid(struct pid *pid);
-bool pmig_posixtimer_valid(const struct k_itimer *timer);
 bool pmig_cpu_timer_enqueue(struct timerqueue_head *head, struct cpu_timer *timer);
 bool pmig_cpu_timer_dequeue(struct cpu_timer *timer);
-bool pmig_process_chooses_timer_ids(struct task_struct *leader);
 struct task_struct *pmig___next_thread(struct task_struct *task);
 bool pmig_task_sigpending(struct task_struct *task);
 bool pmig_fatal_signal_pending(struct task_struct *task);
 unsigned int pmig_jiffies_to_msecs(unsigned long ticks);
 unsigned long pmig_read_once_nocheck(const unsigned long *word);
+unsigned int pmig_nr_cpu_ids(void);
 bool pmig_cpu_possible(unsigned int cpu);
 unsigned int pmig_num_possible_cpus(void);
 unsigned int pmig_cpumask_first(const struct cpumask *mask);
@@ -123,7 +139,7 @@ bool pmig_percpu_ref_tryget_live(struct percpu_ref *ref);
 void pmig_percpu_ref_put(struct percpu_ref *ref);
 void *pmig_folio_address(const struct folio *folio);
 bool pmig_page_is_compound(const struct page *page);
-unsigned long pmig_page_size(const struct page *page);
+unsigned long pmig_page_size(struct page *page);
 pgoff_t pmig_page_pgoff(const struct page *page);
 const char *pmig_release(void);
 const char *pmig_version(void);

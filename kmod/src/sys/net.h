@@ -21,8 +21,11 @@
 #include <net/ip6_route.h>
 #include <net/mptcp.h>
 #include <net/ndisc.h>
+#include <net/proto_memory.h>
 #include <net/tcp.h>
 #include <net/udp.h>
+
+#include "../kx/compat/names.h"
 
 static_assert(IS_BUILTIN(CONFIG_UNIX) && IS_ENABLED(CONFIG_AF_UNIX_OOB) && IS_ENABLED(CONFIG_IPV6));
 
@@ -38,6 +41,8 @@ enum {
 	PMIG_TCP_TIMEOUT_INIT = TCP_TIMEOUT_INIT,
 	PMIG_TCP_SACK_SEEN = TCP_SACK_SEEN,
 	PMIG_TCP_ECN_MODE_RFC3168 = TCP_ECN_MODE_RFC3168,
+	PMIG_TCP_ECN_MODE_ACCECN = TCP_ECN_MODE_ACCECN,
+	PMIG_TCP_ECN_MODE_ANY = TCP_ECN_MODE_ANY,
 	PMIG_TCPHDR_SYN = TCPHDR_SYN,
 	PMIG_TCPHDR_ACK = TCPHDR_ACK,
 	PMIG_NEIGH_UPDATE_F_OVERRIDE = NEIGH_UPDATE_F_OVERRIDE,
@@ -60,13 +65,13 @@ PMIG_MEMBER(sock, unsigned int, sk_hash, sk_hash)
 PMIG_MEMBER(sock, struct hlist_node, sk_node, sk_node)
 PMIG_MEMBER(sock, struct hlist_node, sk_bind_node, sk_bind_node)
 PMIG_MEMBER(sock, struct socket_wq *, sk_wq, sk_wq_raw)
-PMIG_MEMBER(sock, struct timer_list, sk_retransmit_timer, tcp_retransmit_timer)
 PMIG_MEMBER(sock, spinlock_t, sk_slock, sk_lock.slock)
 PMIG_MEMBER(sock, int, sk_owned, sk_lock.owned)
 PMIG_MEMBER(request_sock, struct sock *, rsk_listener, rsk_listener)
 PMIG_MEMBER(inet_request_sock, struct ip_options_rcu *, ireq_opt, ireq_opt)
 PMIG_MEMBER(inet_request_sock, struct sk_buff *, ireq_pktopts, pktopts)
-PMIG_MEMBER(inet_connection_sock, struct timer_list, icsk_keepalive_timer, icsk_keepalive_timer)
+PMIG_MEMBER(inet_connection_sock, struct timer_list, icsk_retransmit_timer, PMIG_RETRANSMIT_TIMER)
+PMIG_MEMBER(inet_connection_sock, struct timer_list, icsk_keepalive_timer, PMIG_KEEPALIVE_TIMER)
 PMIG_MEMBER(sk_buff, struct net_device *, skb_dev, dev)
 PMIG_MEMBER(sk_buff, ktime_t, skb_tstamp, tstamp)
 PMIG_MEMBER(sk_buff, int, skb_iif, skb_iif)
@@ -80,10 +85,12 @@ PMIG_MEMBER(net, struct inet_hashinfo *, net_tcp_hashinfo, ipv4.tcp_death_row.ha
 PMIG_MEMBER(net, struct ipv6_devconf *, net_ipv6_devconf_all, ipv6.devconf_all)
 
 /* Bit fields in anonymous unions. */
+#ifdef HAS_SCM_FLAGS
 static inline bool pmig_sk_scm_credentials(struct sock *sk) { return sk->sk_scm_credentials; }
 static inline bool pmig_sk_scm_security(struct sock *sk) { return sk->sk_scm_security; }
 static inline bool pmig_sk_scm_pidfd(struct sock *sk) { return sk->sk_scm_pidfd; }
 static inline bool pmig_sk_scm_rights(struct sock *sk) { return sk->sk_scm_rights; }
+#endif
 static inline void pmig_skb_set_pkt_type(struct sk_buff *skb, u8 type) { skb->pkt_type = type; }
 static inline void pmig_skb_set_ip_summed(struct sk_buff *skb, u8 how) { skb->ip_summed = how; }
 

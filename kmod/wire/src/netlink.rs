@@ -123,11 +123,14 @@ pub enum Command {
     GiveMm = 32,
     /// Creates a [`crate::pages::shmem`] tracker. The reply has its file descriptor as `Socket`.
     TrackShmem = 33,
+    /// Makes the next `timer_create` of the process `Pid` try `TimerId` first, for kernels without
+    /// `PR_TIMER_CREATE_RESTORE_IDS`.
+    NextTimerId = 34,
 }
 
 impl Command {
     /// Every command, in numerical order.
-    pub const ALL: [Command; 33] = [
+    pub const ALL: [Command; 34] = [
         Command::Hello,
         Command::Survey,
         Command::SessionNew,
@@ -161,6 +164,7 @@ impl Command {
         Command::Enqueue,
         Command::GiveMm,
         Command::TrackShmem,
+        Command::NextTimerId,
     ];
 
     /// Returns the command with this wire value.
@@ -237,11 +241,13 @@ pub enum Attribute {
     Control = 30,
     /// u32. A file descriptor of the caller: a listening TCP socket.
     Listener = 31,
+    /// u32. The ID of a POSIX timer.
+    TimerId = 32,
 }
 
 impl Attribute {
     /// The highest number.
-    pub const MAX: u16 = Attribute::Listener as u16;
+    pub const MAX: u16 = Attribute::TimerId as u16;
 }
 
 /// Which side of a migration a session is. 0 is invalid.

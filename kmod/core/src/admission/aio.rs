@@ -9,7 +9,7 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 use pmig_wire::PAGE_SIZE;
 
-/// The flags of a ring's mapping (`aio_setup_ring()`, fs/aio.c).
+/// The flags of a ring's mapping (`aio_setup_ring()`, fs/aio.c). Older kernels do not set `DONTFORK`.
 const RING: u64 = vma::READ | vma::WRITE | vma::MAY_WRITE | vma::SHARED | vma::DONTFORK | vma::AIO;
 
 /// Returns whether a mapping is the whole ring of a context, at its original or its `mremap`ped address.
@@ -18,7 +18,7 @@ fn is_ring(one: &AioContext, mapping: &Vma) -> bool {
     let start = mapping.start.get();
     one.address.get() == start
         && start.saturating_add(length) == mapping.end.get()
-        && mapping.flags.get() == RING
+        && mapping.flags.get() | vma::DONTFORK == RING
 }
 
 /// Returns whether the process `pid` still has the context's whole ring mapped.

@@ -91,8 +91,7 @@ impl<'a> Context<'a> {
             let mut counters = ptr::null_mut();
             if sys::pmig_ref_is_percpu(reqs, &mut counters) {
                 count = count.wrapping_sub(PERCPU_COUNT_BIAS);
-                for cpu in (0..kernel::cpu::nr_cpu_ids()).filter(|cpu| sys::pmig_cpu_possible(*cpu))
-                {
+                for cpu in (0..sys::pmig_nr_cpu_ids()).filter(|cpu| sys::pmig_cpu_possible(*cpu)) {
                     let counter = sys::pmig_per_cpu_ptr(counters.cast(), cpu).cast::<usize>();
                     count = count.wrapping_add(counter.read_volatile());
                 }

@@ -11,11 +11,11 @@ use super::live::read_once;
 use super::mm::Mm;
 use super::task::Task;
 use crate::kx::base::rcu;
+use crate::kx::prelude::*;
 use context::Context;
 use context::EVENT_SIZE;
 use core::ptr;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::aio::AioContext;
 
 pub(super) use place::place_own;

@@ -2,10 +2,10 @@
 //! Static locks, which the module's init initializes.
 
 use crate::kx::compat;
+use crate::kx::prelude::*;
 use core::cell::UnsafeCell;
 use core::mem::MaybeUninit;
 use core::ops::Deref;
-use kernel::prelude::*;
 
 pub(crate) struct Global<L>(UnsafeCell<MaybeUninit<L>>);
 

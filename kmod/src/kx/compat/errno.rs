@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Error codes that the `kernel` crate of 7.2 lacks.
+//! Error codes that older `kernel` crates lack.
 
 use kernel::bindings;
 use kernel::error::Error;
@@ -13,12 +13,15 @@ macro_rules! codes {
 
 codes!(
     EBADMSG,
+    EMSGSIZE,
     ENAMETOOLONG,
     ENETUNREACH,
     ENOBUFS,
     ENOTCONN,
     ENOTSOCK,
     EOPNOTSUPP,
+    EOVERFLOW,
     EPROTOTYPE,
-    ESTALE
+    ESTALE,
+    ETIMEDOUT
 );

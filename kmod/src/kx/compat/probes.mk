@@ -20,14 +20,55 @@ pmig_has := \
 	$(call pmig_probe,SYNC_AREF,ARef,rust/kernel/sync/aref.rs) \
 	$(call pmig_probe,RAW_INIT,fn raw_init,rust/pin-init/src/lib.rs) \
 	$(call pmig_probe,USER_PTR,struct UserPtr,rust/kernel/uaccess.rs) \
+	$(call pmig_probe,VEC_REMOVE,fn remove,rust/kernel/alloc/kvec.rs) \
+	$(call pmig_probe,CURSOR_MUT,struct CursorMut,rust/kernel/rbtree.rs) \
 	$(call pmig_probe,HRTIMER_SETUP,hrtimer_setup,include/linux/hrtimer.h) \
 	$(call pmig_probe,REAL_FS,real_fs,include/linux/sched.h) \
+	$(call pmig_probe,EXEC_STATE,exec_state,include/linux/sched.h) \
+	$(call pmig_probe,FUTEX_DATA,futex_sched_data,include/linux/sched.h) \
+	$(call pmig_probe,RSEQ_DATA,rseq_data,include/linux/sched.h) \
+	$(call pmig_probe,MM_CID_USERS,user_list,include/linux/rseq_types.h) \
 	$(call pmig_probe,SCHED_CACHE_GRP,sched_cache_grp,include/linux/sched.h) \
 	$(call pmig_probe,SUBREAPER_BIT,is_child_subreaper:1,include/linux/sched/signal.h) \
+	$(call pmig_probe,TASK_FPU,x86_task_fpu,arch/x86/include/asm/processor.h) \
+	$(call pmig_probe,POLL_END_TIME,end_time,include/linux/restart_block.h) \
+	$(call pmig_probe,ACTIVE_NAMESPACES,__ns_ref_active,include/linux/ns/ns_common_types.h) \
+	$(call pmig_probe,MM_FLAGS,__mm_flags,include/linux/mm_types.h) \
+	$(call pmig_probe,THP_EXCEPT_ADVISED,MMF_DISABLE_THP_EXCEPT_ADVISED,include/linux/mm_types.h) \
+	$(call pmig_probe,VDSO_PAGES,VDSO_RNG_PAGE_OFFSET,include/vdso/datapage.h) \
+	$(call pmig_probe,VVAR_OFFSETS,640. struct vdso_rng_data,arch/x86/include/asm/vvar.h) \
+	$(call pmig_probe,INODE_RESV_MAP,struct resv_map .resv_map;,include/linux/hugetlb.h) \
+	$(call pmig_probe,EXCLUSIVE_MAPS,excl_prog_sha,include/linux/bpf.h) \
+	$(call pmig_probe,FGET_TASK_NEXT,fget_task_next,include/linux/file.h) \
+	$(call pmig_probe,INODE_STATE,inode_state_flags,include/linux/fs.h) \
+	$(call pmig_probe,FS_SEQLOCK,seqlock_t,include/linux/fs_struct.h) \
+	$(call pmig_probe,TIMER_STATUS,it_status,include/linux/posix-timers.h) \
+	$(call pmig_probe,TIMER_RESTORE_IDS,timer_create_restore_ids,include/linux/sched/signal.h) \
 	$(call pmig_probe,ARMED_SIGEV_NONE,sig_none || timr->it_status,kernel/time/posix-timers.c) \
 	$(call pmig_probe,DRAIN_REQ,drain_req,include/linux/io_uring_types.h) \
+	$(call pmig_probe,ECN_MODES,TCP_ECN_MODE_RFC3168,include/net/tcp.h) \
+	$(call pmig_probe,MAX_WINDOW_SEQ,rcv_mwnd_seq,include/linux/tcp.h) \
+	$(call pmig_probe,SK_RETRANSMIT_TIMER,tcp_retransmit_timer,include/net/sock.h) \
+	$(call pmig_probe,KEEPALIVE_TIMER,icsk_keepalive_timer,include/net/inet_connection_sock.h) \
+	$(call pmig_probe,BYPASS_PROT_MEM,skc_bypass_prot_mem,include/net/sock.h) \
+	$(call pmig_probe,SCM_FLAGS,sk_scm_rights,include/net/sock.h) \
+	$(call pmig_probe,UNIX_INQ,recvmsg_inq,include/net/af_unix.h) \
+	$(call pmig_probe,PARTIAL_READ_LOCK,inq_len - chunk,net/unix/af_unix.c) \
 	$(call pmig_probe,RIGHTS_NOTRUNC,scm_rights_notrunc,include/net/af_unix.h) \
+	$(call pmig_probe,UNFILTERED_URETPROBE,__NR_uretprobe,kernel/seccomp.c) \
+	$(call pmig_probe,UPROBE_CALL,sys_uprobe,arch/x86/entry/syscalls/syscall_64.tbl) \
+	$(call pmig_probe,LSM_PROP,lsm_prop,include/linux/security.h) \
+	$(call pmig_probe,PEER_LASTUPDATE,peer_lastupdate,security/apparmor/include/net.h) \
 	$(call pmig_probe,LANDLOCK_DOMAIN,struct landlock_domain,security/landlock/cred.h)
+
+# io_uring and Landlock are moved where they have the structures that the module knows, and refused elsewhere.
+pmig_rings := $(and $(CONFIG_IO_URING),$(call pmig_probe,RINGS,int_flags,include/linux/io_uring_types.h))
+pmig_domains := $(and $(CONFIG_SECURITY_LANDLOCK),$(call pmig_probe,DOMAINS,quiet_masks,security/landlock/domain.h))
+pmig_has += $(if $(pmig_rings),MOVES_IO_URING) $(if $(pmig_domains),MOVES_LANDLOCK)
+pmig_unsupported := $(if $(pmig_rings),,io_uring) $(if $(pmig_domains),,Landlock) \
+	$(if $(filter HAS_THP_EXCEPT_ADVISED,$(pmig_has)),,THP_EXCEPT_ADVISED) \
+	$(if $(call pmig_probe,MAYBE_GUARD,VM_MAYBE_GUARD,include/linux/mm.h),,VM_MAYBE_GUARD)
+
 pmig_compat := $(addprefix --cfg=,$(pmig_has))
 ccflags-y += $(addprefix -D,$(pmig_has))
 

@@ -8,11 +8,11 @@ use super::Attributes;
 use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::prelude::*;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
 use crate::sys;
 use kernel::bindings;
-use kernel::prelude::*;
 
 impl Task {
     /// Runs `body` with the `fs_struct` under the task lock, which keeps it (`exit_fs()`, fs/fs_struct.c).
@@ -20,7 +20,7 @@ impl Task {
         let _lock = self.lock();
 
         // SAFETY: The task lock is held.
-        unsafe { Live::from_ptr(compat::real_fs(self.raw()).cast()) }.map(body)
+        unsafe { Live::from_ptr(compat::task::real_fs(self.raw()).cast()) }.map(body)
     }
 
     /// Runs `body` with the `files_struct` under the task lock, which keeps it (`exit_files()`, fs/file.c).
@@ -76,9 +76,9 @@ impl Drop for DirectoryRef {
 impl DirectoryRef {
     /// As `get_fs_pwd()` and `get_fs_root()`.
     fn of(task: &Task, path: fn(Live<'_, sys::fs_struct>) -> bindings::path) -> Option<Self> {
-        // SAFETY: The lock of `seq` keeps both paths (`set_fs_pwd()`, `set_fs_root()`, fs/fs_struct.c).
+        // SAFETY: Its lock keeps both paths (`set_fs_pwd()`, `set_fs_root()`, fs/fs_struct.c).
         task.with_fs(|fs| unsafe {
-            let _lock = SpinGuard::lock(&raw mut (*fs.as_ptr()).seq.lock);
+            let _lock = SpinGuard::lock(sys::pmig_fs_lock(fs.as_ptr()));
             let path = path(fs);
             bindings::path_get(&path);
             Self(path)

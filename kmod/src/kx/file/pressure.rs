@@ -8,11 +8,11 @@ use crate::kx::base::atomic::atomic_load;
 use crate::kx::base::atomic::Acquire;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::prelude::*;
 use crate::sys;
 use crate::sys::btf;
 use kernel::bindings;
 use kernel::error::from_err_ptr;
-use kernel::prelude::*;
 
 /// Encodes threshold and window in microseconds, and in the highest bit whether the trigger is for `full`.
 fn encode(trigger: Live<'_, bindings::psi_trigger>) -> u64 {
@@ -62,7 +62,7 @@ impl FileRef {
     /// For a file of cgroup2.
     fn is_cgroup_pressure(&self) -> bool {
         // SAFETY: The file keeps its dentry, whose name is terminated and constant: cgroup2 has no rename.
-        let name = unsafe { CStr::from_char_ptr((*self.dentry()).__bindgen_anon_1.d_name.name) };
+        let name = unsafe { CStr::from_ptr(sys::pmig_dentry_name(self.dentry()).cast()) };
         name.to_bytes().ends_with(b".pressure")
     }
 }

@@ -5,12 +5,14 @@
 use super::tcp::Tcp;
 use crate::kx::base::atomic::atomic_store;
 use crate::kx::base::atomic::Release;
+use crate::kx::compat;
 use crate::kx::compat::ARef;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::net::sock::Sock;
 use crate::kx::net::sock::SockGuard;
 use crate::kx::net::softirq::SpinBhGuard;
+use crate::kx::prelude::*;
 use crate::sys;
 use crate::sys::net;
 use core::iter;
@@ -18,7 +20,6 @@ use core::ptr;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::to_result;
-use kernel::prelude::*;
 
 /// Maximum length of an accept queue that gets a relayed connection. No `SYN` is retried for those, so the listener's own
 /// backlog does not apply.
@@ -86,13 +87,7 @@ impl Tcp<'_> {
         // SAFETY: The socket is locked, and has a reference to its memory cgroup.
         unsafe {
             let charged = net::sk_mem_pages(bytes) << bindings::PAGE_SHIFT;
-            // Only the cgroup gets back what it was charged, not the protocol.
-            let common = &raw mut (*sk).__sk_common;
-            let bypass = net::sock_common::skc_bypass_prot_mem_raw(common);
-            net::sock_common::set_skc_bypass_prot_mem_raw(common, 1);
-            net::__sk_mem_reclaim(sk, charged);
-            net::sock_common::set_skc_bypass_prot_mem_raw(common, bypass);
-            net::sk_forward_alloc_add(sk, charged);
+            compat::net::uncharge_cgroup(sk, charged);
             net::mem_cgroup_put((&raw mut (*sk).sk_memcg).replace(ptr::null_mut()));
         }
     }

@@ -20,13 +20,13 @@ use crate::kx::net::route::Route;
 use crate::kx::net::skb::Packet;
 use crate::kx::net::skb::SkBuff;
 use crate::kx::net::skb::SkbQueue;
+use crate::kx::prelude::*;
 use crate::kx::time;
 use crate::sys::net;
 use core::net::IpAddr;
 use core::net::Ipv6Addr;
 use core::ptr;
 use kernel::ffi::c_void;
-use kernel::prelude::*;
 use kernel::types::Opaque;
 
 /// Limit of the queue's `truesize`, in bytes. Senders of more have to notice the loss by themselves.

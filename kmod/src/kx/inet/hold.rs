@@ -12,11 +12,11 @@ use crate::kx::base::atomic::Relaxed;
 use crate::kx::compat::ARef;
 use crate::kx::net::sock::Sock;
 use crate::kx::net::softirq::SpinBhGuard;
+use crate::kx::prelude::*;
 use crate::kx::time;
 use crate::sys::net;
 use core::ptr;
 use kernel::bindings;
-use kernel::prelude::*;
 use kernel::time::Msecs;
 
 /// Blocks packets to and from a set of addresses while it exists; at first only those that open a connection.

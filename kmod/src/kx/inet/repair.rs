@@ -3,11 +3,12 @@
 //! Restores what `TCP_REPAIR` cannot: the closing states, ECN, the round-trip estimate and the peer's timestamp.
 
 use super::tcp::Tcp;
+use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::net::flags;
+use crate::kx::prelude::*;
 use crate::sys::net;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::inet::option;
 use pmig_wire::inet::property;
 use pmig_wire::inet::state;
@@ -140,7 +141,7 @@ impl Tcp<'_> {
         let has = |option: u32| connection.options.get() & option != 0;
         let ecn = match has(option::ECN) {
             true => net::PMIG_TCP_ECN_MODE_RFC3168,
-            false => net::TCP_ECN_DISABLED,
+            false => 0,
         };
         let tp = self.tp().as_ptr();
         // SAFETY: It is a locked `tcp_sock`. Readers of `window_clamp` without the lock expect it to change.
@@ -159,7 +160,7 @@ impl Tcp<'_> {
                 let clamp = (*tp).window_clamp.min(u16::MAX.into());
                 (&raw mut (*tp).window_clamp).write_volatile(clamp);
             }
-            net::tcp_ecn_mode_set(tp, ecn as u8);
+            (*tp).ecn_flags = (*tp).ecn_flags & !net::PMIG_TCP_ECN_MODE_ANY as u8 | ecn as u8;
             (*tp).srtt_us = connection.round_trip.get();
             (*tp).mdev_us = connection.deviation.get();
             (*tp).rttvar_us = connection.variation.get();
@@ -179,7 +180,7 @@ impl Tcp<'_> {
         unsafe {
             (*tp).rcv_wnd = receive;
             (*tp).rcv_wup = start;
-            (*tp).rcv_mwnd_seq = start.wrapping_add(receive);
+            compat::net::set_window_end(tp, start.wrapping_add(receive));
             (*tp).snd_wl1 = connection.window_update.get();
             (*tp).max_window = connection.send_window_most.get().max(send);
             (*tp).snd_wnd = send;

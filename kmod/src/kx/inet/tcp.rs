@@ -10,6 +10,7 @@ use crate::kx::net::flags;
 use crate::kx::net::skb::SkBuff;
 use crate::kx::net::sock::Sock;
 use crate::kx::net::sock::SockGuard;
+use crate::kx::time;
 use crate::sys::net;
 use core::iter;
 use core::ops::Deref;
@@ -86,6 +87,10 @@ impl<'a> Tcp<'a> {
         unsafe { net::tcp_sock::set_repair_raw(self.tp().as_ptr(), is_on.into()) };
     }
 
+    fn ecn_mode(self) -> u32 {
+        u32::from(read_once!(self.tp(), ecn_flags)) & net::PMIG_TCP_ECN_MODE_ANY
+    }
+
     /// Whether it has state that is not captured.
     pub(super) fn is_special(self) -> bool {
         let tp = self.tp();
@@ -98,8 +103,8 @@ impl<'a> Tcp<'a> {
             return true;
         }
         let is_mptcp_listener = self.is_mptcp() && self.state() == net::TCP_LISTEN;
-        // SAFETY: It is a `tcp_sock` by the invariants.
-        let has_accurate_ecn = unsafe { net::tcp_ecn_mode_accecn(tp.as_ptr()) };
+        let has_accurate_ecn =
+            self.ecn_mode() != 0 && self.ecn_mode() == net::PMIG_TCP_ECN_MODE_ACCECN;
         (self.has_ulp() && !is_mptcp_listener)
             || has_accurate_ecn
             || self.is_in_repair()
@@ -137,7 +142,10 @@ impl<'a> Tcp<'a> {
                 (has_sack, option::SACK),
                 (Options::tstamp_ok_raw(received) != 0, option::TIMESTAMPS),
                 (has_usec_timestamps, option::MICROSECONDS),
-                (net::tcp_ecn_mode_rfc3168(tp), option::ECN),
+                (
+                    self.ecn_mode() == net::PMIG_TCP_ECN_MODE_RFC3168,
+                    option::ECN,
+                ),
             ]);
             let clock = net::tcp_clock_ts(has_usec_timestamps);
             TcpConnection {
@@ -202,7 +210,7 @@ impl<'a> Tcp<'a> {
         // (net/ipv4/tcp_timer.c). Readers of `icsk_pending` without the lock use acquire ordering.
         unsafe {
             atomic_store((&raw mut (*icsk).icsk_pending).cast::<i8>(), 0, Release);
-            net::sk_stop_timer_sync(sk, net::pmig_sk_retransmit_timer(sk));
+            net::sk_stop_timer_sync(sk, net::pmig_icsk_retransmit_timer(icsk));
             if !self.has_flag(net::SOCK_DEAD) {
                 net::sk_stop_timer_sync(sk, net::pmig_icsk_keepalive_timer(icsk));
             }
@@ -245,7 +253,9 @@ impl<'a> Tcp<'a> {
             }
             // A peer that has sent its FIN waits for no ACK. It may be gone, and its host would answer with a RST.
             if self.state() != net::TCP_CLOSE_WAIT {
-                net::tcp_mstamp_refresh_inline(tp);
+                // As `tcp_mstamp_refresh()`.
+                (*tp).tcp_clock_cache = time::monotonic() as u64;
+                (*tp).tcp_mstamp = (*tp).tcp_clock_cache / 1000;
                 net::__tcp_send_ack(sk, (*tp).rcv_nxt, 0);
             }
         }

@@ -9,19 +9,20 @@ use super::name;
 use crate::kx::base::once::SetOnce;
 use crate::kx::base::rcu;
 use crate::kx::base::references::Credential;
+use crate::kx::compat::lsm::LabelId;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::net::sock::Sock;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::kx::time;
 use crate::sys::btf;
+use crate::sys::btf::aa_label;
 use core::mem::offset_of;
 use core::ptr;
 use kernel::bindings;
-use kernel::bindings::aa_label;
 use kernel::error::from_err_ptr;
 use kernel::error::to_result;
-use kernel::prelude::*;
 
 const UNCONFINED: &[u8] = b"unconfined";
 
@@ -31,8 +32,8 @@ pub(super) struct Blobs {
     file: usize,
     task: usize,
     sock: usize,
-    /// The address of the unconfined label, which is never replaced.
-    unconfined: usize,
+    /// It is never replaced.
+    unconfined: LabelId,
 }
 
 static BLOBS: SetOnce<Blobs> = SetOnce::new();
@@ -54,20 +55,21 @@ pub(in crate::kx) fn cred_offset() -> Option<usize> {
     Blobs::get().map(|blobs| blobs.cred)
 }
 
-/// Returns the offset of the context whose `member` is the first word of `blob` that equals `label`.
+/// Returns the offset of the context whose `member` is the first word of `blob` that points to `label`.
 ///
 /// # Safety
 ///
 /// `blob` is null or a live slab allocation.
-unsafe fn search(blob: *const c_void, label: *mut aa_label, member: usize) -> Option<usize> {
+unsafe fn search(blob: *const c_void, label: LabelId, member: usize) -> Option<usize> {
     const WORD: usize = size_of::<usize>();
     if blob.is_null() {
         return None;
     }
     // SAFETY: All `ksize()` bytes of an allocation may be read, and blobs are aligned to words.
     let index = unsafe {
-        (0..bindings::ksize(blob) / WORD)
-            .find(|index| blob.cast::<*mut aa_label>().add(*index).read_volatile() == label)
+        (0..bindings::ksize(blob) / WORD).find(|index| {
+            LabelId::of(blob.cast::<*mut aa_label>().add(*index).read_volatile()) == Some(label)
+        })
     }?;
     index.checked_mul(WORD)?.checked_sub(member)
 }
@@ -98,14 +100,12 @@ impl Blobs {
     }
 
     fn find() -> Option<Self> {
-        let mut own = bindings::lsm_prop::default();
-        // SAFETY: The call only fills in `own`.
-        unsafe { bindings::security_current_getlsmprop_subj(&mut own) };
-        let label = own.apparmor.label;
+        // SAFETY: The current task is alive.
+        let label = unsafe { LabelId::of_task(bindings::get_current()) }?;
         {
             let _guard = rcu::read_lock();
-            // SAFETY: It is null, or the label of the current task.
-            if unsafe { name::of(label, &mut [0; UNCONFINED.len()]) }.ok()? != UNCONFINED {
+            // SAFETY: It is the label of the current task.
+            if unsafe { name::of(Some(label), &mut [0; UNCONFINED.len()]) }.ok()? != UNCONFINED {
                 return None;
             }
         }
@@ -131,17 +131,14 @@ impl Blobs {
                     label,
                     offset_of!(btf::aa_sk_ctx, label),
                 )?,
-                unconfined: label as usize,
+                unconfined: label,
             })
         }
     }
 
-    /// Maps the unconfined label to null.
-    pub(super) fn unless_unconfined(&self, label: *mut aa_label) -> *mut aa_label {
-        match label as usize == self.unconfined {
-            true => ptr::null_mut(),
-            false => label,
-        }
+    /// Maps the unconfined label to none.
+    pub(super) fn unless_unconfined(&self, label: Option<LabelId>) -> Option<LabelId> {
+        label.filter(|label| *label != self.unconfined)
     }
 
     pub(super) fn of_cred(&self, cred: &Credential) -> *mut *mut aa_label {

@@ -2,14 +2,13 @@
 
 //! Converts between AppArmor labels and their names.
 
-use crate::kx::compat::errno::ENAMETOOLONG;
+use crate::kx::compat::lsm::LabelId;
 use crate::kx::file::FileRef;
 use crate::kx::mm::ScratchMapping;
-use core::slice;
+use crate::kx::prelude::*;
 use kernel::bindings;
 use kernel::error::to_result;
 use kernel::page::PAGE_SIZE;
-use kernel::prelude::*;
 
 /// Strips the ` (mode)` that the sysctl `kernel.apparmor_display_secid_mode` appends.
 fn without_mode(context: &[u8]) -> &[u8] {
@@ -21,37 +20,25 @@ fn without_mode(context: &[u8]) -> &[u8] {
         .unwrap_or(context)
 }
 
-/// Copies the name of a label into `buffer`; empty for null.
+/// Copies the name of a label into `buffer`; empty for none.
 ///
 /// # Safety
 ///
-/// `label` is null, or valid during the call.
-pub(super) unsafe fn of(label: *mut bindings::aa_label, buffer: &mut [u8]) -> Result<&[u8]> {
-    if label.is_null() {
+/// The label is valid during the call.
+pub(super) unsafe fn of(label: Option<LabelId>, buffer: &mut [u8]) -> Result<&[u8]> {
+    let Some(label) = label else {
         return Ok(&[]);
-    }
-    let mut property = bindings::lsm_prop::default();
-    property.apparmor.label = label;
-    let mut context = bindings::lsm_context::default();
-    // SAFETY: The label is valid. On success the context has `length` bytes, until it is released.
-    unsafe {
-        let length = bindings::security_lsmprop_to_secctx(
-            &mut property,
-            &mut context,
-            bindings::LSM_ID_APPARMOR as c_int,
-        );
-        to_result(length)?;
-        let name = match length {
-            0 => &[],
-            length => without_mode(slice::from_raw_parts(context.context, length as usize)),
-        };
-        let copy = buffer.get_mut(..name.len()).map(|copy| {
-            copy.copy_from_slice(name);
-            &*copy
-        });
-        bindings::security_release_secctx(&mut context);
-        copy.ok_or(ENAMETOOLONG)
-    }
+    };
+    let copy = |context: &[u8]| {
+        let name = without_mode(context);
+        buffer.get_mut(..name.len())?.copy_from_slice(name);
+        Some(name.len())
+    };
+    // SAFETY: By the safety requirement.
+    let length = unsafe { label.with_context(copy) }?;
+    length
+        .and_then(|length| buffer.get(..length))
+        .ok_or(ENAMETOOLONG)
 }
 
 /// Makes AppArmor look a label up, which it then keeps as `onexec` of the current task.

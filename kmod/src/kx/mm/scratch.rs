@@ -3,25 +3,28 @@
 //! A temporary mapping in the calling process, for kernel functions that read only user memory.
 
 use crate::kx::compat;
+use crate::kx::prelude::*;
 use crate::sys;
+use core::marker::PhantomData;
 use core::ptr;
 use kernel::bindings;
 use kernel::error::from_err_ptr;
-use kernel::prelude::*;
-use kernel::types::NotThreadSafe;
 use kernel::uaccess::UserSlice;
 
 /// An anonymous mapping of the current task, unmapped on drop.
 pub(in crate::kx) struct ScratchMapping {
     address: usize,
     length: usize,
-    _current: NotThreadSafe,
+    _current: PhantomData<*mut ()>,
 }
 
 impl ScratchMapping {
     /// Maps the concatenation of `parts`. Fails with `EINVAL` in a kernel thread.
     pub(in crate::kx) fn new(parts: &[&[u8]]) -> Result<Self> {
-        current!().mm().ok_or(EINVAL)?;
+        // SAFETY: The current task is alive.
+        if unsafe { (*bindings::get_current()).flags } & bindings::PF_KTHREAD != 0 {
+            return Err(EINVAL);
+        }
         let length = parts
             .iter()
             .try_fold(0usize, |sum, part| sum.checked_add(part.len()))
@@ -35,7 +38,7 @@ impl ScratchMapping {
         let mapping = Self {
             address,
             length,
-            _current: NotThreadSafe,
+            _current: PhantomData,
         };
         let mut writer = UserSlice::new(compat::user_pointer(address), length).writer();
         parts.iter().try_for_each(|part| writer.write_slice(part))?;

@@ -9,7 +9,7 @@ pub(super) mod skb;
 pub(super) mod sock;
 pub(super) mod softirq;
 
-use kernel::prelude::*;
+use crate::kx::prelude::*;
 
 /// Converts a value of a record to the kernel's narrower type.
 pub(super) fn narrow<T: TryFrom<u32>>(value: u32) -> Result<T> {

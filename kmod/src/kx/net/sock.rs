@@ -12,10 +12,10 @@ use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::sys;
 use crate::sys::net;
+use core::marker::PhantomData;
 use core::ops::Deref;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::types::NotThreadSafe;
 use kernel::types::Opaque;
 
 /// How long [`Sock::lock_timeout`] waits, in jiffies. A busy sender takes the lock again and again.
@@ -154,7 +154,7 @@ impl Sock {
         // SAFETY: The socket is borrowed, and all callers may sleep.
         unsafe { net::lock_sock(self.as_ptr()) };
         // INVARIANT: It was just locked.
-        SockGuard(self.into(), NotThreadSafe)
+        SockGuard(self.into(), PhantomData)
     }
 
     /// Locks a connection while its listener is locked.
@@ -162,7 +162,7 @@ impl Sock {
         // SAFETY: The socket is borrowed, and all callers may sleep.
         unsafe { net::lock_sock_nested(self.as_ptr(), net::SINGLE_DEPTH_NESTING as i32) };
         // INVARIANT: It was just locked.
-        SockGuard(self.into(), NotThreadSafe)
+        SockGuard(self.into(), PhantomData)
     }
 
     /// As `lock_sock()`, but gives up after a second or on a fatal signal.
@@ -171,7 +171,7 @@ impl Sock {
     /// map a file whose server does not answer.
     pub(crate) fn lock_timeout(&self) -> Option<SockGuard> {
         let sk = self.as_ptr();
-        let entry = Opaque::<bindings::wait_queue_entry>::zeroed();
+        let entry = Opaque::new(bindings::wait_queue_entry::default());
         let mut left = LOCK_TIMEOUT;
         // SAFETY: The socket is borrowed, and all callers may sleep. `slock` protects `owned`, and `release_sock()` wakes `wq`, as
         // `__lock_sock()` expects (net/core/sock.c). `entry` stays in place until `finish_wait()` has unlinked it.
@@ -197,7 +197,7 @@ impl Sock {
             is_free
         };
         // INVARIANT: It was just locked.
-        is_locked.then(|| SockGuard(self.into(), NotThreadSafe))
+        is_locked.then(|| SockGuard(self.into(), PhantomData))
     }
 }
 
@@ -206,7 +206,7 @@ impl Sock {
 /// # Invariants
 ///
 /// The current task owns `sk_lock`.
-pub(crate) struct SockGuard(ARef<Sock>, NotThreadSafe);
+pub(crate) struct SockGuard(ARef<Sock>, PhantomData<*mut ()>);
 
 impl Deref for SockGuard {
     type Target = Sock;

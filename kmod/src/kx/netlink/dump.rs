@@ -6,13 +6,13 @@ use super::family;
 use super::reply::put;
 use super::Request;
 use super::RequestOrigin;
+use crate::kx::prelude::*;
 use crate::sys;
 use core::ptr;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::to_result;
 use kernel::ffi::c_int;
-use kernel::prelude::*;
 use pmig_wire::netlink::Attribute;
 
 /// The contents of a dump: messages made of raw attributes.

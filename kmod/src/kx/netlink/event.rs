@@ -5,10 +5,10 @@
 use super::family;
 use super::reply::Reply;
 use super::RequestOrigin;
+use crate::kx::prelude::*;
 use crate::sys;
 use kernel::bindings;
 use kernel::error::to_result;
-use kernel::prelude::*;
 use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Command;
 

@@ -4,8 +4,9 @@
 
 use super::Handler;
 use super::Parsed;
-use crate::kx::compat::errno::EOPNOTSUPP;
+use crate::kx::compat;
 use crate::kx::deferred;
+use crate::kx::prelude::*;
 use crate::sys;
 use core::cell::UnsafeCell;
 use core::mem::MaybeUninit;
@@ -15,7 +16,6 @@ use kernel::error::to_result;
 use kernel::ffi::c_int;
 use kernel::ffi::c_ulong;
 use kernel::ffi::c_void;
-use kernel::prelude::*;
 use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Command;
 use pmig_wire::netlink::EVENTS;
@@ -47,6 +47,13 @@ struct Tables {
     ops: UnsafeCell<[MaybeUninit<sys::genl_ops>; OPS]>,
     policy: UnsafeCell<[MaybeUninit<sys::nla_policy>; Attribute::MAX as usize + 1]>,
     group: UnsafeCell<MaybeUninit<sys::genl_multicast_group>>,
+    notifier: UnsafeCell<MaybeUninit<bindings::notifier_block>>,
+}
+
+impl Tables {
+    fn notifier(&self) -> *mut bindings::notifier_block {
+        self.notifier.get().cast()
+    }
 }
 
 // SAFETY: As for `FamilyState`.
@@ -56,6 +63,7 @@ static TABLES: Tables = Tables {
     ops: UnsafeCell::new([const { MaybeUninit::zeroed() }; OPS]),
     policy: UnsafeCell::new([const { MaybeUninit::zeroed() }; Attribute::MAX as usize + 1]),
     group: UnsafeCell::new(MaybeUninit::zeroed()),
+    notifier: UnsafeCell::new(MaybeUninit::zeroed()),
 };
 
 /// Whether a command is a dump.
@@ -173,61 +181,40 @@ unsafe extern "C" fn notified<H: Handler>(
 }
 
 /// Keeps the family registered while it lives.
-#[pin_data(PinnedDrop)]
-pub(crate) struct Registration {
-    #[pin]
-    notifier: UnsafeCell<bindings::notifier_block>,
-}
-
-// SAFETY: The notifier block is only touched by the kernel between registration and drop.
-unsafe impl Sync for Registration {}
-// SAFETY: As above.
-unsafe impl Send for Registration {}
+pub(crate) struct Registration(());
 
 impl Registration {
     /// Registers the family. May be called once.
-    pub(crate) fn new<H: Handler>(module: &'static ThisModule) -> impl PinInit<Self, Error> {
-        try_pin_init!(&this in Self {
-            notifier: UnsafeCell::new(bindings::notifier_block {
-                notifier_call: Some(notified::<H>),
-                next: ptr::null_mut(),
-                priority: 0,
-            }),
-            _: {
-                // SAFETY: Nobody knows the tables yet, and this runs once. The notifier stays where it is until it is
-                // unregistered.
-                unsafe {
-                    write_tables::<H>(module);
-                    let notifier = (*this.as_ptr()).notifier.get();
-                    to_result(bindings::netlink_register_notifier(notifier))?;
-                    let result = to_result(sys::genl_register_family(FAMILY_STATE.raw()));
-                    if let Err(error) = result {
-                        bindings::netlink_unregister_notifier(notifier);
-                        return Err(error);
-                    }
-                }
-            },
-        })
+    pub(crate) fn new<H: Handler>() -> Result<Self> {
+        // SAFETY: Nobody knows the tables yet, and this runs once.
+        unsafe {
+            write_tables::<H>();
+            to_result(bindings::netlink_register_notifier(TABLES.notifier()))?;
+            if let Err(error) = to_result(sys::genl_register_family(FAMILY_STATE.raw())) {
+                bindings::netlink_unregister_notifier(TABLES.notifier());
+                return Err(error);
+            }
+        }
+        Ok(Self(()))
     }
 }
 
-#[pinned_drop]
-impl PinnedDrop for Registration {
-    fn drop(self: Pin<&mut Self>) {
+impl Drop for Registration {
+    fn drop(&mut self) {
         // SAFETY: Registered by `new`. No request runs after the family is gone (net/netlink/genetlink.c).
         unsafe {
             sys::genl_unregister_family(FAMILY_STATE.raw());
-            bindings::netlink_unregister_notifier(self.notifier.get());
+            bindings::netlink_unregister_notifier(TABLES.notifier());
         }
     }
 }
 
-/// Fills in family, operations and policy.
+/// Fills in family, operations, policy and notifier.
 ///
 /// # Safety
 ///
 /// Nothing else may use the tables yet.
-unsafe fn write_tables<H: Handler>(module: &'static ThisModule) {
+unsafe fn write_tables<H: Handler>() {
     // SAFETY: Guaranteed by the caller. Zeroes are valid for all of these structures.
     unsafe {
         let policy = TABLES.policy.get().cast::<sys::nla_policy>();
@@ -270,6 +257,7 @@ unsafe fn write_tables<H: Handler>(module: &'static ThisModule) {
         (*family).resv_start_op = Command::Adopt as u8 + 1;
         // Requests of different agents, and the streams of one agent, run in parallel.
         (*family).set_parallel_ops(1);
-        (*family).module = module.as_ptr();
+        (*family).module = compat::this_module();
+        (*TABLES.notifier()).notifier_call = Some(notified::<H>);
     }
 }

@@ -5,11 +5,11 @@
 //! The `kernel` crate has families and multicast but no requests, so this builds on the C API
 //! (include/net/genetlink.h).
 
+use crate::kx::prelude::*;
 use core::fmt::Write;
 use core::ptr;
 use kernel::bindings;
 use kernel::ffi::c_int;
-use kernel::prelude::*;
 
 mod dump;
 mod event;

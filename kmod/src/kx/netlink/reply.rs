@@ -6,13 +6,13 @@ use super::family;
 use super::Request;
 use super::RequestOrigin;
 use crate::kx::fault;
+use crate::kx::prelude::*;
 use crate::sys;
 use core::ptr::NonNull;
 use kernel::bindings;
 use kernel::error::to_result;
 use kernel::ffi::c_int;
 use kernel::ffi::c_void;
-use kernel::prelude::*;
 use pmig_wire::netlink::Attribute;
 
 /// A reply to a request.

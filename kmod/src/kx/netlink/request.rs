@@ -3,10 +3,10 @@
 //! Parsed requests and their attributes.
 
 use super::Failure;
+use crate::kx::prelude::*;
 use crate::sys;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Command;
 

@@ -3,6 +3,7 @@
 //! Reads a `struct mempolicy` under the lock of its owner.
 
 use super::Policy;
+use crate::kx::compat::container_of;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::sync::ReadGuard;
@@ -11,7 +12,6 @@ use crate::sys;
 use crate::sys::btf;
 use core::ops::Range;
 use kernel::bindings;
-use kernel::container_of;
 use kernel::page::PAGE_SHIFT;
 use pmig_wire::policy::MemoryPolicy;
 use pmig_wire::policy::BALANCING;
@@ -33,7 +33,7 @@ impl Policy {
         // SAFETY: By the safety requirement. `w` holds `user_nodemask` under these flags (`mpol_store_user_nodemask()`).
         let (mode, flags, home_node, nodes) = unsafe {
             let flags = u32::from((*policy).flags);
-            let nodes = match flags & bindings::MPOL_USER_NODEMASK_FLAGS {
+            let nodes = match flags & sys::PMIG_MPOL_USER_NODEMASK_FLAGS {
                 0 => &raw const (*policy).nodes,
                 _ => btf::mempolicy_w::user_nodemask(&raw const (*policy).w),
             };

@@ -8,7 +8,7 @@ mod socket;
 use self::pipe::PipeData;
 use self::socket::SocketData;
 use super::file::FileRef;
-use kernel::prelude::*;
+use crate::kx::prelude::*;
 
 enum Data {
     Pipe(PipeData),

@@ -4,15 +4,14 @@
 
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
+use crate::kx::prelude::*;
 use crate::kx::sync::MutexGuard;
 use crate::sys;
 use crate::sys::btf::pipe_buffer;
-use crate::sys::btf::pipe_inode_info;
 use core::mem::ManuallyDrop;
 use kernel::bindings;
 use kernel::page::Page;
 use kernel::page::PAGE_SIZE;
-use kernel::prelude::*;
 
 /// Pages for a pipe, and a ring that holds them together with those that it has.
 pub(super) struct PipeData {
@@ -73,7 +72,10 @@ impl PipeData {
                 pr_err!("no memory to put data back into a pipe\n");
                 return;
             }
-            let (head, tail) = (pipe_inode_info::head(pipe), pipe_inode_info::tail(pipe));
+            let (head, tail) = (
+                sys::pmig_pipe_head(pipe.cast()),
+                sys::pmig_pipe_tail(pipe.cast()),
+            );
             let (count, used) = (self.pages.len() as u32, (*head).wrapping_sub(*tail));
             let (ring, size, _) = self.ring.into_raw_parts();
             let slot = |ring: *mut pipe_buffer, size: usize, index: u32| {

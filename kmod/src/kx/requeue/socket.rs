@@ -2,16 +2,15 @@
 
 //! Adds buffers at the front of the receive queue of a unix or TCP socket. No running process may read it.
 
-use crate::kx::compat::errno::ENOTCONN;
-use crate::kx::compat::errno::ENOTSOCK;
+use crate::kx::compat;
 use crate::kx::compat::ARef;
 use crate::kx::file::FileRef;
 use crate::kx::net::skb::Packet;
 use crate::kx::net::sock::Sock;
+use crate::kx::prelude::*;
 use crate::kx::unix::UnixRef;
 use crate::sys::btf::unix_skb_parms;
 use crate::sys::net;
-use kernel::prelude::*;
 
 /// Buffers for a socket.
 ///
@@ -95,11 +94,10 @@ impl SocketData {
     fn unread_unix(&self, packet: Packet) {
         let queue = self.sock.receive_queue();
         let _guard = queue.lock();
-        // SAFETY: It is a `unix_sock` by the invariants. The queue's lock protects `inq_len`, and it takes over the packet.
+        // SAFETY: It is a `unix_sock` by the invariants. The queue is locked, and takes over the packet.
         unsafe {
             if self.sock.kind() == net::SOCK_STREAM {
-                let queued = &raw mut (*self.sock.as_ptr().cast::<net::unix_sock>()).inq_len;
-                queued.write_volatile((*queued).wrapping_add_unsigned(packet.len()));
+                compat::net::count_unix_input(self.sock.as_ptr().cast(), packet.len());
             }
             net::__skb_queue_head(queue.as_ptr(), packet.into_raw());
         }

@@ -9,11 +9,11 @@ use crate::kx::base::atomic::Release;
 use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
 use crate::kx::sync::MutexGuard;
 use crate::sys;
 use crate::sys::btf;
 use kernel::bindings;
-use kernel::prelude::*;
 use kernel::types::ScopeGuard;
 
 impl RingRef<'_> {
@@ -128,7 +128,7 @@ unsafe fn commit_creds(thread: *mut bindings::task_struct, new: *const bindings:
                 let count =
                     &raw mut (*ucounts).rlimit[bindings::rlimit_type_UCOUNT_RLIMIT_NPROC as usize];
                 sys::pmig_atomic64_add(change, count);
-                ucounts = compat::owner_ucounts((*ucounts).ns);
+                ucounts = compat::task::owner_ucounts((*ucounts).ns);
             }
         };
         let old = (*thread).real_cred;

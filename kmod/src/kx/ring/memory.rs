@@ -9,6 +9,7 @@ use crate::kx::base::mm::MmapReadGuard;
 use crate::kx::base::mm::VmaRef;
 use crate::kx::live::read_once;
 use crate::kx::mm::Mm;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
@@ -20,7 +21,6 @@ use core::slice;
 use kernel::bindings;
 use kernel::page::PAGE_SHIFT;
 use kernel::page::PAGE_SIZE;
-use kernel::prelude::*;
 use pmig_wire::ring::REGION_QUEUES;
 use pmig_wire::ring::REGION_SUBMISSIONS;
 

@@ -2,6 +2,7 @@
 
 //! The action cache of a seccomp filter: the system calls that it always allows (`seccomp_cache_prepare()`).
 
+use crate::kx::compat;
 use kernel::bindings;
 use pmig_core::seccomp;
 use pmig_wire::seccomp::Instruction;
@@ -32,7 +33,8 @@ fn bitmap<const WORDS: usize>(
     for call in 0..calls {
         // A call is always allowed only if each filter of the path always allows it.
         let is_allowed = parent.is_none_or(|parent| has_bit(parent, call))
-            && seccomp::always_allows(program, call as u32, arch);
+            && (arch == seccomp::NATIVE && compat::UNFILTERED_CALLS.contains(&(call as u32))
+                || seccomp::allows_by_program(program, call as u32, arch));
         if let Some(word) = words.get_mut(call / WORD_BITS).filter(|_| is_allowed) {
             *word |= 1 << (call % WORD_BITS);
         }

@@ -3,12 +3,12 @@
 //! Reads, creates and frees a `struct seccomp_filter`, which is private to kernel/seccomp.c.
 
 use super::cache::Cache;
-use crate::kx::compat::errno::EOPNOTSUPP;
 use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::mm::ScratchMapping;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
 use crate::kx::signal::SiglockGuard;
 use crate::sys;
 use crate::sys::btf;
@@ -21,7 +21,6 @@ use core::slice;
 use kernel::alloc::flags::__GFP_NOWARN;
 use kernel::bindings;
 use kernel::error::to_result;
-use kernel::prelude::*;
 use pmig_core::seccomp;
 use pmig_wire::seccomp::Instruction;
 use pmig_wire::seccomp::LOG;

@@ -10,15 +10,12 @@ use crate::kx::base::atomic::Release;
 use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::park::Park;
-use crate::kx::sync::MutexGuard;
+use crate::kx::prelude::*;
 use crate::kx::sync::RawSpinIrqGuard;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
 use crate::kx::time;
 use crate::kx::time::RetryBudget;
-use crate::sys;
-use core::ptr;
-use kernel::prelude::*;
 use kernel::time::Msecs;
 use kernel::types::ScopeGuard;
 
@@ -139,8 +136,8 @@ unsafe fn exchange_mm(one: &Task, other: &Task) -> bool {
         true => (one.as_ptr(), other.as_ptr()),
         false => (other.as_ptr(), one.as_ptr()),
     };
-    // SAFETY: Both keep their mms. `mm_cid.mutex` excludes whoever walks the users of an mm (kernel/sched/core.c), the task
-    // locks exclude `get_task_mm()`, and the `pi_lock`s exclude wake-ups. The CPU that a task wakes on loads the mm that it has
+    // SAFETY: Both keep their mms. The task locks
+    // exclude `get_task_mm()`, and the `pi_lock`s exclude wake-ups. The CPU that a task wakes on loads the mm that it has
     // then (`context_switch()`).
     unsafe {
         let (low_mm, high_mm) = ((*low).mm, (*high).mm);
@@ -148,8 +145,7 @@ unsafe fn exchange_mm(one: &Task, other: &Task) -> bool {
             &raw mut (*low_mm).__bindgen_anon_1,
             &raw mut (*high_mm).__bindgen_anon_1,
         );
-        let _low_users = MutexGuard::lock(&raw mut (*low_fields).mm_cid.mutex);
-        let _high_users = MutexGuard::lock_nested(&raw mut (*high_fields).mm_cid.mutex);
+        let _users = compat::task::lock_mm_users([low_mm, high_mm]);
         let _low_task = SpinGuard::lock(&raw mut (*low).alloc_lock);
         let _high_task = SpinGuard::lock_nested(&raw mut (*high).alloc_lock);
         let _low_wake = RawSpinIrqGuard::lock(&raw mut (*low).pi_lock);
@@ -165,20 +161,7 @@ unsafe fn exchange_mm(one: &Task, other: &Task) -> bool {
         if (*high_fields).owner == high {
             (*high_fields).owner = low;
         }
-        sys::pmig_hlist_del(&raw mut (*low).mm_cid.node);
-        sys::pmig_hlist_del(&raw mut (*high).mm_cid.node);
-        ptr::swap(&raw mut (*low).mm_cid, &raw mut (*high).mm_cid);
-        sys::pmig_hlist_add_head(
-            &raw mut (*low).mm_cid.node,
-            &raw mut (*high_fields).mm_cid.user_list,
-        );
-        sys::pmig_hlist_add_head(
-            &raw mut (*high).mm_cid.node,
-            &raw mut (*low_fields).mm_cid.user_list,
-        );
-        compat::swap_sched_cache(low, high);
-        // All tasks with one mm share whether they are dumpable (`copy_exec_state()`).
-        ptr::swap(&raw mut (*low).exec_state, &raw mut (*high).exec_state);
+        compat::task::swap_mm_state(low, high);
     }
     true
 }

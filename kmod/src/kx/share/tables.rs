@@ -7,11 +7,11 @@
 
 use crate::kx::compat;
 use crate::kx::live::read_once;
+use crate::kx::prelude::*;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
 use crate::sys;
 use kernel::bindings;
-use kernel::prelude::*;
 
 /// # Safety
 ///
@@ -46,7 +46,7 @@ pub(super) unsafe fn take_fs(first: &Task) -> Result {
         return Err(ESRCH);
     }
     let user_ns = first.with_cred(|cred| cred.user_ns);
-    // SAFETY: A held task keeps its `fs_struct` and `nsproxy`. The lock of `seq` protects `users`, and the task lock the
+    // SAFETY: A held task keeps its `fs_struct` and `nsproxy`. The lock of the former protects `users`, and the task lock the
     // pointers (`exit_fs()`, fs/fs_struct.c).
     unsafe {
         let current = bindings::get_current();
@@ -61,17 +61,17 @@ pub(super) unsafe fn take_fs(first: &Task) -> Result {
             shared.cast::<sys::fs_struct>(),
         );
         {
-            let _lock = SpinGuard::lock(&raw mut (*old).seq.lock);
+            let _lock = SpinGuard::lock(sys::pmig_fs_lock(old));
             if (*old).users == 1 {
                 return Err(EBUSY);
             }
             (*old).users = (*old).users.wrapping_sub(1);
         }
         {
-            let _lock = SpinGuard::lock(&raw mut (*new).seq.lock);
+            let _lock = SpinGuard::lock(sys::pmig_fs_lock(new));
             (*new).users = (*new).users.wrapping_add(1);
         }
-        *compat::real_fs_place(current) = shared;
+        *compat::task::real_fs_place(current) = shared;
         (*current).fs = shared;
     }
     Ok(())

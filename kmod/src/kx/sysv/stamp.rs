@@ -5,15 +5,15 @@
 use super::namespace::IpcNamespace;
 use super::namespace::Table;
 use crate::kx::base::rcu;
+use crate::kx::compat::container_of;
 use crate::kx::live::read_once;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
 use crate::kx::sync::SpinGuard;
 use crate::sys;
 use crate::sys::btf;
 use core::ptr;
 use kernel::bindings;
-use kernel::container_of;
-use kernel::prelude::*;
 use pmig_wire::sysv::Ipc;
 use pmig_wire::sysv::MessageQueue;
 use pmig_wire::sysv::Semaphore;

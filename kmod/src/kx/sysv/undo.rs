@@ -4,19 +4,19 @@
 
 use super::namespace::IpcNamespace;
 use super::namespace::Table;
+use crate::kx::compat::container_of;
 use crate::kx::list;
 use crate::kx::live::read_once;
+use crate::kx::prelude::*;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::btf;
 use core::ffi::c_int;
 use core::ptr;
-use kernel::alloc::flags::GFP_KERNEL_ACCOUNT;
 use kernel::alloc::flags::__GFP_ZERO;
+use kernel::alloc::flags::GFP_KERNEL_ACCOUNT;
 use kernel::bindings;
-use kernel::container_of;
-use kernel::prelude::*;
 use pmig_wire::sysv::MAX_SEMAPHORES;
 
 /// The adjustments of one undo list to one semaphore set.

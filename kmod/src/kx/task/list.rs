@@ -3,13 +3,13 @@
 //! The kernel's lists of processes and threads, walked under RCU.
 
 use crate::kx::base::rcu;
+use crate::kx::compat::container_of;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use core::iter;
 use core::ptr;
 use kernel::bindings;
 use kernel::bindings::task_struct;
-use kernel::container_of;
 
 /// Iterates over threads of a process. Skips io_uring workers, which come and go as the kernel likes.
 ///

@@ -6,10 +6,10 @@ use super::PidType;
 use super::Task;
 use crate::kx::base::rcu;
 use crate::kx::live::read_once;
+use crate::kx::prelude::*;
 use core::ptr;
 use core::slice;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::process::InnerNumber;
 use pmig_wire::process::MAX_INNER_NUMBERS;
 

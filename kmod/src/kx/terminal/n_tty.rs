@@ -5,12 +5,12 @@
 use super::Tty;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::prelude::*;
 use crate::kx::sync::MutexGuard;
 use crate::kx::sync::ReadSemGuard;
 use crate::sys;
 use crate::sys::btf;
 use kernel::bindings;
-use kernel::prelude::*;
 
 const N_TTY_BUF_SIZE: usize = 4096;
 const WORD_BITS: usize = usize::BITS as usize;

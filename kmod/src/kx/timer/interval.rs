@@ -4,10 +4,10 @@
 
 use crate::kx::live::read_once;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
 use crate::kx::signal::SiglockGuard;
 use crate::kx::task::Task;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::timer::IntervalTimer;
 
 /// The index of a CPU-time interval timer in `signal_struct::it`.

@@ -20,6 +20,7 @@ pub(crate) use posix::chooses_ids;
 pub(crate) use posix::posix_timers;
 pub(crate) use posix::set_cpu_timer;
 pub(crate) use posix::set_last_overrun;
+pub(crate) use posix::set_next_id;
 
 /// Makes the process-wide CPU timers of a frozen vessel count the CPU time that its threads were given, as
 /// `thread_group_start_cputime()` does. The kernel checks them on the next tick.

@@ -4,10 +4,12 @@
 
 use crate::kx::base::rcu;
 use crate::kx::compat;
+use crate::kx::compat::container_of;
 use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
 use crate::sys;
@@ -15,8 +17,6 @@ use crate::sys::btf;
 use core::iter::successors;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::container_of;
-use kernel::prelude::*;
 use pmig_wire::timer::is_cpu_clock;
 use pmig_wire::timer::PosixTimer;
 use pmig_wire::timer::EXPIRED;
@@ -30,7 +30,10 @@ impl<'a> Timer<'a> {
     /// The timers of the process of `task`.
     fn all(task: &Task, _guard: &'a rcu::Guard) -> impl Iterator<Item = Self> {
         let timer = |node: *mut bindings::hlist_node| {
-            let node = NonNull::new(node)?.as_ptr();
+            // 6.12 makes the link of a deleted timer a non-canonical address. Only a survey meets one, and may end there.
+            let node = NonNull::new(node)
+                .filter(|node| node.as_ptr() as usize >> 56 == 0xff)?
+                .as_ptr();
             // SAFETY: The list holds `struct k_itimer`, which is freed by `kfree_rcu()` (`posixtimer_free_timer()`).
             unsafe { Live::from_ptr(container_of!(node, bindings::k_itimer, list)) }.map(Self)
         };
@@ -52,7 +55,9 @@ impl<'a> Timer<'a> {
         // SAFETY: RCU keeps the timer during `'a`.
         unsafe {
             let lock = SpinGuard::lock_irq(&raw mut (*self.0.as_ptr()).it_lock);
-            sys::pmig_posixtimer_valid(self.0.as_ptr()).then_some(TimerGuard {
+            // Its `it_signal` is null then, or has bit 0 set (`posixtimer_valid()`).
+            let signal = read_once!(self.0, it_signal);
+            (!signal.is_null() && signal.is_aligned()).then_some(TimerGuard {
                 timer: self.0,
                 _lock: lock,
             })
@@ -71,8 +76,9 @@ impl<'a> TimerGuard<'a> {
         read_once!(self.timer, it_clock) as u32
     }
 
-    fn status(&self) -> u32 {
-        read_once!(self.timer, it_status) as u32
+    fn signal(&self) -> Live<'_, bindings::sigqueue> {
+        // SAFETY: A timer has its signal until it is deleted.
+        unsafe { Live::new(NonNull::new_unchecked(compat::timer::sigqueue(self.timer))) }
     }
 
     fn is_cpu_timer(&self) -> bool {
@@ -102,9 +108,8 @@ impl<'a> TimerGuard<'a> {
     /// Whether its signal is queued, and was not invalidated by a later `timer_settime`.
     fn is_signal_pending(&self) -> bool {
         // SAFETY: The timer is valid, and only the list's head is read.
-        let is_queued = !unsafe { list::is_empty(&raw const (*self.timer.as_ptr()).sigq.list) };
-        is_queued
-            && read_once!(self.timer, it_sigqueue_seq) == read_once!(self.timer, it_signal_seq)
+        let is_queued = !unsafe { list::is_empty(&raw const (*self.signal().as_ptr()).list) };
+        is_queued && compat::timer::is_signal_current(self.timer)
     }
 
     /// Moves `expires` back over the expirations that were counted since its signal was queued: the destination counts them again.
@@ -137,14 +142,14 @@ impl<'a> TimerGuard<'a> {
         record.notify.set(read_once!(timer, it_sigev_notify) as u32);
         record
             .signal
-            .set(read_once!(timer, sigq.info.__bindgen_anon_1.si_signo) as u32);
+            .set(read_once!(self.signal(), info.__bindgen_anon_1.si_signo) as u32);
         record.value.set(read_once!(
-            timer,
-            sigq.info.__bindgen_anon_1._sifields._rt._sigval.sival_ptr
+            self.signal(),
+            info.__bindgen_anon_1._sifields._rt._sigval.sival_ptr
         ) as u64);
         record.interval.set(read_once!(timer, it_interval) as u64);
         record.last_overrun.set(read_once!(timer, it_overrun_last));
-        if read_once!(timer, it_pid_type) == bindings::pid_type_PIDTYPE_PID {
+        if record.notify.get() & bindings::SIGEV_THREAD_ID != 0 {
             // SAFETY: The timer holds a reference to `it_pid`, and RCU keeps the namespace.
             let tid = unsafe {
                 bindings::pid_nr_ns(read_once!(timer, __bindgen_anon_1.it_pid), namespace)
@@ -166,7 +171,7 @@ impl<'a> TimerGuard<'a> {
                 record.clock_tid.set(tid as u32);
             }
             let mut expires = read_once!(timer, it.cpu.node.expires);
-            if self.status() == btf::POSIX_TIMER_REQUEUE_PENDING || self.is_signal_pending() {
+            if compat::timer::is_requeue_pending(timer) || self.is_signal_pending() {
                 record.flags.set(EXPIRED);
                 expires = self.before_overruns(expires).max(1);
             }
@@ -178,15 +183,12 @@ impl<'a> TimerGuard<'a> {
             return (record, false);
         }
         // If it has expired and its signal is pending, the time of that expiry counts.
-        if self.status() != btf::POSIX_TIMER_DISARMED
-            || compat::is_armed_silently(timer)
-            || self.is_signal_pending()
-        {
+        if compat::timer::is_armed(timer) || self.is_signal_pending() {
             let base = read_once!(timer, it.real.timer.base).cast::<btf::hrtimer_clock_base>();
             // SAFETY: An initialized hrtimer always points to a clock base, and those are static (kernel/time/hrtimer.c).
             record.base.set(unsafe { (*base).clockid } as u32);
             let mut expires = read_once!(timer, it.real.timer.node.expires);
-            if self.status() == btf::POSIX_TIMER_REQUEUE_PENDING {
+            if compat::timer::is_requeue_pending(timer) {
                 expires = self.before_overruns(expires);
             }
             record.expires.set(expires.max(1));
@@ -276,6 +278,17 @@ pub(crate) fn set_cpu_timer(leader: &FrozenTask<'_>, id: u32, clock: u32, expire
 
 /// Whether the process has set `PR_TIMER_CREATE_RESTORE_IDS`.
 pub(crate) fn chooses_ids(leader: &Task) -> bool {
-    // SAFETY: The task keeps its `signal`.
-    unsafe { sys::pmig_process_chooses_timer_ids(leader.as_ptr()) }
+    compat::timer::chooses_ids(leader.signal())
+}
+
+/// Sets the ID that the next `timer_create` of a process tries first (`posix_timer_add()`).
+pub(crate) fn set_next_id(task: &Task, id: u32) -> Result {
+    let id = i32::try_from(id).map_err(|_| EINVAL)?;
+    // SAFETY: The task keeps its `signal`. The counter is an `int` or an `atomic_t`, and any such value is valid.
+    unsafe {
+        (&raw mut (*task.signal().as_ptr()).next_posix_timer_id)
+            .cast::<i32>()
+            .write_volatile(id)
+    };
+    Ok(())
 }

@@ -4,13 +4,13 @@
 
 use super::UnixRef;
 use crate::kx::base::rcu;
+use crate::kx::prelude::*;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
 use crate::sys;
 use crate::sys::net;
 use core::ptr;
 use kernel::bindings;
-use kernel::prelude::*;
 
 /// A PID, a user ID and a group ID, as in `struct ucred`.
 pub(crate) type Ucred = (u32, u32, u32);

@@ -168,26 +168,19 @@ impl UnixRef<'_> {
         let is_special = !read_once!(sk, sk_filter).is_null()
             || self.0.has_flag(net::SOCK_TSTAMP_NEW)
             || !read_once!(sk, sk_user_data).is_null()
-            || read_once!(own, recvmsg_inq)
-            || compat::has_rights_notrunc(own)
+            || compat::net::has_new_unix_options(own)
             || send_timeout == 0
             || receive_timeout == 0
             || read_once!(sk, sk_err_soft) != 0;
-        // SAFETY: The socket is borrowed, and has these bits because it is a unix socket.
-        let passes = flags(unsafe {
-            [
-                (
-                    net::pmig_sk_scm_credentials(sk.as_ptr()),
-                    property::PASS_CREDENTIALS,
-                ),
-                (
-                    net::pmig_sk_scm_security(sk.as_ptr()),
-                    property::PASS_SECURITY,
-                ),
-                (net::pmig_sk_scm_pidfd(sk.as_ptr()), property::PASS_PIDFD),
-                (net::pmig_sk_scm_rights(sk.as_ptr()), property::PASS_RIGHTS),
-            ]
-        });
+        // SAFETY: The socket is borrowed and locked.
+        let [credentials, security, pidfd, rights] =
+            unsafe { compat::net::unix_passes(own.as_ptr()) };
+        let passes = flags([
+            (credentials, property::PASS_CREDENTIALS),
+            (security, property::PASS_SECURITY),
+            (pidfd, property::PASS_PIDFD),
+            (rights, property::PASS_RIGHTS),
+        ]);
         let others = flags([
             (self.0.state() == net::TCP_LISTEN, property::LISTENING),
             (self.0.has_flag(net::SOCK_RCVTSTAMP), property::TIME_STAMPS),

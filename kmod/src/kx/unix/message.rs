@@ -6,14 +6,17 @@ use super::credentials::number_of;
 use super::UnixRef;
 use super::MAX_MESSAGES;
 use super::MAX_PENDING;
+use crate::kx::compat;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::net::skb::SkBuff;
+use crate::kx::prelude::*;
+use crate::kx::sync::MutexGuard;
 use crate::kx::task::Task;
+use crate::kx::time;
 use crate::sys::btf::unix_skb_parms;
 use crate::sys::net;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::unix::message;
 use pmig_wire::unix::UnixMessage;
 use pmig_wire::unix::MAX_RIGHTS;
@@ -77,6 +80,20 @@ impl UnixRef<'_> {
         self.read(Some(task), index, offset, bytes, each)
     }
 
+    /// Takes `iolock`. Fails with `EBUSY` after about a second: a reader holds it while it faults.
+    fn exclude_readers(self) -> Result<MutexGuard> {
+        for _ in 0..1000 {
+            // SAFETY: The mutex is part of the borrowed socket, and the guard is dropped within that borrow.
+            if let Some(guard) =
+                unsafe { MutexGuard::try_lock((&raw mut (*self.fields().as_ptr()).iolock).cast()) }
+            {
+                return Ok(guard);
+            }
+            time::sleep_microseconds(1000);
+        }
+        Err(EBUSY)
+    }
+
     /// As [`Self::message`]; without a task it reads no credentials.
     fn read(
         self,
@@ -87,6 +104,8 @@ impl UnixRef<'_> {
         each: impl FnMut(FileRef) -> Result,
     ) -> Result<Option<Message>> {
         let mut files = KVec::with_capacity(MAX_RIGHTS, GFP_KERNEL)?;
+        let is_exposed = !compat::net::LOCKS_PARTIAL_READS && self.0.kind() == net::SOCK_STREAM;
+        let readers = is_exposed.then(|| self.exclude_readers()).transpose()?;
         let queue = self.0.receive_queue().lock();
         // The queue of a listener holds connections.
         if self.0.state() == net::TCP_LISTEN {
@@ -97,7 +116,7 @@ impl UnixRef<'_> {
             let skb = queue.iter().nth(index as usize);
             skb.map(|skb| describe(skb, task, offset, bytes, &mut files))
         };
-        drop(queue);
+        drop((queue, readers));
         files.into_iter().try_for_each(each)?;
         Ok(found)
     }
@@ -119,8 +138,8 @@ unsafe fn describe(
     let mut record = UnixMessage::new_zeroed();
     // SAFETY: The control block is `UNIXCB()` by the caller's promise, and has references to the PID and the files. A stream
     // reader changes `consumed` and `fp` under `iolock` alone, which it can hold for as long as a page fault takes. But it
-    // takes the queue's lock before it frees or installs the files (`unix_stream_read_generic()`), so one snapshot stays
-    // valid here.
+    // takes the queue's lock before it frees or installs the files (`unix_stream_read_generic()`), or the caller holds
+    // `iolock`, so one snapshot stays valid here.
     let consumed = unsafe {
         let consumed = (&raw const (*control).consumed).read_volatile();
         let rights = (&raw const (*control).fp).read_volatile();

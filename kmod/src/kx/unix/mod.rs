@@ -11,14 +11,12 @@ use super::file::FileRef;
 use super::live::read_once;
 use super::live::Live;
 use super::net::sock::Sock;
-use crate::kx::compat::errno::ENOTCONN;
-use crate::kx::compat::errno::ENOTSOCK;
 use crate::kx::compat::ARef;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
 use crate::sys::net;
 use core::ptr::NonNull;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::unix::OF_IN_FLIGHT;
 use pmig_wire::unix::OF_PENDING;
 

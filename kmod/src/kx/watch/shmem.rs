@@ -10,9 +10,9 @@
 //! mm/vmscan.c).
 
 use crate::kx::compat;
-use crate::kx::compat::errno::ESTALE;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
+use crate::kx::prelude::*;
 use crate::kx::table;
 use crate::sys;
 use core::mem;
@@ -21,7 +21,6 @@ use kernel::bindings;
 use kernel::error::from_err_ptr;
 use kernel::ffi;
 use kernel::new_mutex;
-use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use kernel::sync::Mutex;
 use kernel::types::ForeignOwnable;
@@ -104,7 +103,7 @@ impl Drop for Folio {
     fn drop(&mut self) {
         // SAFETY: The reference is ours to drop, and the folio is not locked.
         unsafe {
-            bindings::folio_mark_dirty_lock(self.0.as_ptr());
+            bindings::set_page_dirty_lock(self.0.as_ptr().cast());
             sys::pmig_put_page(self.0.as_ptr().cast());
         }
     }

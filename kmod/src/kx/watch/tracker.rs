@@ -8,17 +8,16 @@
 //! The lock of the log is taken under any lock of the memory management, and nothing is locked or allocated under it.
 
 use crate::kx::compat;
-use crate::kx::compat::errno::ESTALE;
 use crate::kx::file::FileRef;
 use crate::kx::mm::Mm;
 use crate::kx::pages;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use core::mem;
 use kernel::bindings;
 use kernel::error::to_result;
 use kernel::ffi;
 use kernel::new_spinlock;
-use kernel::prelude::*;
 use kernel::sync::SpinLock;
 use kernel::types::ForeignOwnable;
 use kernel::types::Opaque;

@@ -5,10 +5,10 @@
 use crate::kx::aio;
 use crate::kx::aio::Facts;
 use crate::kx::mm::Mm;
+use crate::kx::prelude::*;
 use crate::kx::time::RetryBudget;
 use crate::resources::records::Records;
 use crate::resources::MAX_POLLS;
-use kernel::prelude::*;
 use pmig_core::aio::places;
 use pmig_core::aio::waiting;
 use pmig_wire::aio::AioContext;

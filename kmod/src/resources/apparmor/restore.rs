@@ -7,10 +7,10 @@ use crate::kx::label;
 use crate::kx::label::OfFile;
 use crate::kx::label::OfTask;
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_core::validate::Reason;
 use pmig_wire::label::FileLabel;
 use pmig_wire::label::ThreadLabel;
@@ -21,8 +21,13 @@ use pmig_wire::record::Record;
 use zerocopy::little_endian::U32;
 
 /// The labels that were looked up on this host for a vessel, in ID order.
-#[derive(Default)]
 pub(crate) struct Labels(KVVec<label::Label>);
+
+impl Default for Labels {
+    fn default() -> Self {
+        Self(KVVec::new())
+    }
+}
 
 impl Labels {
     /// Returns the label with this ID, or `None` for 0.

@@ -3,10 +3,10 @@
 //! Captures login UIDs and audit session IDs.
 
 use crate::kx::audit;
+use crate::kx::prelude::*;
 use crate::kx::relations::Relations;
 use crate::kx::task::Task;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 use pmig_wire::membership::Login;
 use zerocopy::FromZeros;
 

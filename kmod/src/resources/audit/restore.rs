@@ -5,10 +5,10 @@
 
 use crate::kx::audit;
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_wire::membership::Login;
 use pmig_wire::record::Record;
 

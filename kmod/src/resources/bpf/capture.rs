@@ -3,9 +3,9 @@
 //! Captures the attributes of open or mapped BPF maps. The agent reads their contents.
 
 use crate::kx::bpf::MapRef;
+use crate::kx::prelude::*;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 
 /// Captures each map once.
 pub(crate) fn capture(records: &mut Records, files: &Files) -> Result {

@@ -2,9 +2,9 @@
 
 //! Captures the credentials of the leader, and of threads whose credentials differ.
 
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 use zerocopy::IntoBytes;
 
 /// Captures the credentials of all threads.

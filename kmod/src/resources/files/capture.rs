@@ -12,12 +12,11 @@ use crate::kx::hugetlb::HugeFileRef;
 use crate::kx::lock;
 use crate::kx::mm::Mm;
 use crate::kx::mqueue::QueueRef;
-#[cfg(CONFIG_IO_URING)]
+use crate::kx::prelude::*;
 use crate::kx::ring;
 use crate::kx::task::Task;
 use crate::resources::records::Records;
 use kernel::bindings;
-use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use pmig_core::admission::MEMFD;
 use pmig_wire::file::open;
@@ -407,7 +406,6 @@ impl Files {
         let flags = match file.name(&mut buffer) {
             Ok((name, true)) if ANONYMOUS_MEMORY.contains(&name) => vma::SHARED_ANONYMOUS,
             Ok((name, true)) if name.starts_with(b"/SYSV") => vma::SYSV,
-            #[cfg(CONFIG_IO_URING)]
             Ok((ring::NAME, _)) => vma::RING,
             #[cfg(CONFIG_AIO)]
             Ok((aio::NAME, _)) if file.attributes()?.magic == aio::MAGIC => {

@@ -3,9 +3,9 @@
 //! Captures the page size and the populated ranges of hugetlbfs files.
 
 use crate::kx::hugetlb::HugeFileRef;
+use crate::kx::prelude::*;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 use pmig_wire::hugetlb::HugeFile;
 use pmig_wire::pages::PageRange;
 use zerocopy::little_endian::U32;

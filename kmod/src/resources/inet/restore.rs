@@ -2,16 +2,15 @@
 
 //! Restores TCP connections, shutdown states and queued datagrams.
 
-use crate::kx::compat::errno::ENOTSOCK;
 use crate::kx::file::FileRef;
 use crate::kx::inet::InetGuard;
 use crate::kx::inet::InetRef;
 use crate::kx::inet::MigratingSocket;
 use crate::kx::inet::Origin;
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
-use kernel::prelude::*;
 use pmig_core::inet as judge;
 use pmig_wire::inet::Datagram;
 use pmig_wire::inet::InetShutdown;

@@ -2,6 +2,7 @@
 
 //! Captures io_uring instances: their setup, queue positions, registered resources and memory.
 
+use crate::kx::prelude::*;
 use crate::kx::ring;
 use crate::kx::ring::Facts;
 use crate::kx::ring::RingRef;
@@ -11,7 +12,6 @@ use crate::resources::files::Files;
 use crate::resources::records::Records;
 use crate::resources::MAX_POLLS;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::ring::state;
 use pmig_wire::ring::Ring;
 use pmig_wire::ring::RingCredentials;

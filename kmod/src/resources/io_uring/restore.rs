@@ -4,11 +4,11 @@
 
 use crate::kx::file::file_of;
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::ring::RingRef;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_core::ring as judge;
 use pmig_wire::record::Record;
 use pmig_wire::ring::Ring;

@@ -2,10 +2,10 @@
 
 //! Captures the unread text of procfs, sysfs and cgroup2 files.
 
+use crate::kx::prelude::*;
 use crate::kx::seq_file::SeqFile;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 use pmig_wire::kernel_file::KernelText;
 use pmig_wire::kernel_file::KERNEL_TEXT_FIRST;
 use pmig_wire::kernel_file::KERNEL_TEXT_INCOMPLETE;

@@ -4,10 +4,10 @@
 
 use crate::kx::file::file_of;
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::seq_file::SeqFile;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_wire::kernel_file::KernelFile;
 use pmig_wire::kernel_file::KernelText;
 use pmig_wire::kernel_file::KERNEL_TEXT_FIRST;

@@ -3,10 +3,10 @@
 //! Captures the NUMA memory policies of threads and files. Those of VMAs are captured with the VMAs.
 
 use crate::kx::policy::Policy;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 use pmig_wire::policy::FilePolicy;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;

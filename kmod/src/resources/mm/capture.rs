@@ -4,12 +4,13 @@
 
 use crate::kx::bpf::MapRef;
 use crate::kx::mm::Mm;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::kx::vdso;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
+use crate::sys;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::mm::setting;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Memory;
@@ -26,20 +27,17 @@ use zerocopy::little_endian::U64;
 fn settings(mm: &Mm) -> u32 {
     let found = mm.mm_settings();
     let mut all = 0;
-    for (bit, ours) in [
-        (bindings::MMF_HAS_MDWE, setting::DENY_WRITE_EXECUTE),
+    for (mask, ours) in [
+        (1 << bindings::MMF_HAS_MDWE, setting::DENY_WRITE_EXECUTE),
         (
-            bindings::MMF_HAS_MDWE_NO_INHERIT,
+            1 << bindings::MMF_HAS_MDWE_NO_INHERIT,
             setting::DENY_WRITE_EXECUTE_ALONE,
         ),
-        (bindings::MMF_DISABLE_THP_COMPLETELY, setting::NO_HUGE_PAGES),
-        (
-            bindings::MMF_DISABLE_THP_EXCEPT_ADVISED,
-            setting::HUGE_PAGES_IF_ADVISED,
-        ),
-        (bindings::MMF_VM_MERGE_ANY, setting::MERGE),
+        (sys::PMIG_MM_NO_THP, setting::NO_HUGE_PAGES),
+        (sys::PMIG_MM_THP_IF_ADVISED, setting::HUGE_PAGES_IF_ADVISED),
+        (1 << bindings::MMF_VM_MERGE_ANY, setting::MERGE),
     ] {
-        if found.flags & (1 << bit) != 0 {
+        if found.flags & mask != 0 {
             all |= ours;
         }
     }

@@ -4,10 +4,10 @@
 
 use crate::kx::mm::Mm;
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_core::validate;
 use pmig_wire::mm::Memory;
 use pmig_wire::record::Record;

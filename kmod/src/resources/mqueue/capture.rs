@@ -5,10 +5,10 @@
 use crate::kx::file::FileRef;
 use crate::kx::mqueue::Notification;
 use crate::kx::mqueue::QueueRef;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 use pmig_wire::mqueue::Mqueue;
 use pmig_wire::mqueue::MqueueMessage;
 use pmig_wire::mqueue::MqueueNotification;

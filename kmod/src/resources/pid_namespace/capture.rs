@@ -2,11 +2,11 @@
 
 //! Captures the PIDs that processes have in PID namespaces nested below that of the first process.
 
+use crate::kx::prelude::*;
 use crate::kx::relations::Relations;
 use crate::kx::task::PidType;
 use crate::kx::task::Task;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use pmig_wire::process::InnerNumbers;
 use zerocopy::little_endian::U32;

@@ -4,9 +4,9 @@
 
 use crate::kx::file::file_of;
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_wire::pidfd::PidfdInode;
 use pmig_wire::record::Record;
 

@@ -4,6 +4,7 @@
 
 use crate::kx::mm::Mm;
 use crate::kx::mm::MmSettings;
+use crate::kx::prelude::*;
 use crate::kx::relations::Relations;
 use crate::kx::task::Task;
 use crate::kx::time;
@@ -11,7 +12,6 @@ use crate::kx::timer;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
 use kernel::bindings;
-use kernel::prelude::*;
 use pmig_wire::process::facts;
 use pmig_wire::process::Clocks;
 use pmig_wire::process::Process;

@@ -3,11 +3,11 @@
 //! Restores the dumpable mode, the job-control state and the exit statuses of zombie children.
 
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::stop;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_core::validate;
 use pmig_wire::process::Process;
 use pmig_wire::process::Zombie;

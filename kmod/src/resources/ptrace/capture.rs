@@ -4,12 +4,12 @@
 
 use crate::freeze::Parks;
 use crate::kx::mm::Mm;
+use crate::kx::prelude::*;
 use crate::kx::relations::Relations;
 use crate::kx::task::Task;
 use crate::kx::trace;
 use crate::kx::trace::TraceeTarget;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 use pmig_wire::signal::SIGINFO_SIZE;
 use pmig_wire::trace::Stop;
 use pmig_wire::trace::Trace;

@@ -4,13 +4,13 @@
 
 use crate::kx::mm::Mm;
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::trace;
 use crate::kx::trace::StopState;
 use crate::kx::trace::TraceeTarget;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_core::trace::check;
 use pmig_wire::record::Record;
 use pmig_wire::trace::Stop;

@@ -3,14 +3,13 @@
 //! Captures seccomp modes and filters.
 
 use crate::freeze::Parks;
-use crate::kx::compat::errno::EOPNOTSUPP;
 use crate::kx::netlink::Failure;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
 use crate::kx::seccomp;
 use crate::kx::seccomp::Filter;
 use crate::kx::seccomp::Mode;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use pmig_wire::seccomp::Seccomp;
 use pmig_wire::seccomp::SeccompFilter;

@@ -3,12 +3,12 @@
 //! Restores seccomp modes and filters. From then on the vessel's threads make no system calls of their own.
 
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::seccomp;
 use crate::kx::seccomp::Filter;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_core::seccomp as judge;
 use pmig_core::seccomp::Totals;
 use pmig_wire::record::Record;
@@ -18,10 +18,18 @@ use pmig_wire::seccomp::SeccompFilter;
 use zerocopy::FromBytes;
 
 /// The filters that were created for a vessel, in ID order.
-#[derive(Default)]
 pub(crate) struct Filters {
     created: KVVec<Filter>,
     totals: Totals,
+}
+
+impl Default for Filters {
+    fn default() -> Self {
+        Self {
+            created: KVVec::new(),
+            totals: Totals::default(),
+        }
+    }
 }
 
 impl Filters {

@@ -2,10 +2,10 @@
 
 //! Captures threads that have unshared their `files_struct`, `fs_struct` or semaphore undo list from their process.
 
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use pmig_wire::thread::Apart;
 use zerocopy::little_endian::U32;

@@ -5,16 +5,15 @@
 
 use crate::freeze;
 use crate::freeze::Subject;
-use crate::kx::compat::errno::EBADMSG;
 use crate::kx::netlink::Failure;
 use crate::kx::park::Park;
+use crate::kx::prelude::*;
 use crate::kx::share;
 use crate::kx::share::Pair;
 use crate::kx::share::Share;
 use crate::kx::task::Task;
 use crate::resources::vessel::malformed;
 use crate::thaw;
-use kernel::prelude::*;
 use kernel::sync::Arc;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;

@@ -3,9 +3,9 @@
 //! Captures signal actions and pending signals.
 
 use crate::freeze::Parks;
+use crate::kx::prelude::*;
 use crate::kx::signal;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 use pmig_wire::signal::Action;
 use pmig_wire::signal::Pending;
 use pmig_wire::signal::SIGNAL_COUNT;

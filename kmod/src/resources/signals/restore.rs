@@ -3,12 +3,12 @@
 //! Restores pending signals.
 
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::signal;
 use crate::kx::signal::Waiting;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_core::validate;
 use pmig_wire::record::Record;
 use pmig_wire::signal::Pending;

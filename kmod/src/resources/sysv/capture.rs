@@ -2,11 +2,11 @@
 
 //! Captures `SEM_UNDO` adjustments. The agent can read all other System V IPC state itself.
 
+use crate::kx::prelude::*;
 use crate::kx::sysv;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
 use crate::resources::sharing::Owners;
-use kernel::prelude::*;
 use pmig_wire::sysv::SemaphoreUndo;
 use zerocopy::little_endian::U32;
 

@@ -3,12 +3,12 @@
 //! Restores the fields of System V IPC objects that no system call sets: owners, PIDs and timestamps.
 
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::sysv;
 use crate::kx::sysv::Object;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_core::validate;
 use pmig_wire::record::Record;
 use pmig_wire::sysv::MessageQueue;

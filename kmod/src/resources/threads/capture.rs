@@ -4,6 +4,7 @@
 
 use crate::freeze::Parks;
 use crate::kx::dispatch;
+use crate::kx::prelude::*;
 use crate::kx::regset;
 use crate::kx::relations::Relations;
 use crate::kx::restart;
@@ -13,7 +14,6 @@ use crate::kx::signal;
 use crate::kx::task::Task;
 use crate::resources::mempolicy;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 use pmig_wire::process::facts;
 use pmig_wire::thread::Ended;
 use pmig_wire::thread::IoContext;

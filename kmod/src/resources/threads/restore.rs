@@ -5,6 +5,7 @@
 use crate::kx::dispatch;
 use crate::kx::io_context;
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::regset;
 use crate::kx::restart;
 use crate::kx::rseq;
@@ -16,7 +17,6 @@ use crate::kx::task::Task;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_core::segment as judge;
 use pmig_core::validate;
 use pmig_wire::record::Record;

@@ -2,11 +2,11 @@
 
 //! Captures interval timers and POSIX timers.
 
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::kx::timer;
 use crate::resources::records::Records;
 use kernel::bindings;
-use kernel::prelude::*;
 
 /// Captures the timers of a frozen process.
 pub(crate) fn capture(records: &mut Records, leader: &Task) -> Result {

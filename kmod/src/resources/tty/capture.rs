@@ -2,6 +2,7 @@
 
 //! Captures the pseudoterminal pairs whose master the processes hold.
 
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::kx::terminal;
 use crate::kx::terminal::End;
@@ -10,7 +11,6 @@ use crate::kx::terminal::Side;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
 use crate::sys;
-use kernel::prelude::*;
 use pmig_wire::terminal::pair;
 use pmig_wire::terminal::ControllingTerminal;
 use pmig_wire::terminal::Terminal;

@@ -3,6 +3,7 @@
 //! Captures unix sockets: their peers, queued messages and in-flight files.
 
 use crate::kx::file::FileRef;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::kx::unix::BoundFile;
 use crate::kx::unix::Facts;
@@ -15,7 +16,6 @@ use crate::kx::unix::MAX_PENDING;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
 use kernel::bindings;
-use kernel::prelude::*;
 use kernel::rbtree::RBTree;
 use pmig_wire::unix::message;
 use pmig_wire::unix::property;

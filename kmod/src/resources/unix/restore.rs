@@ -3,11 +3,11 @@
 //! Restores the peer credentials of unix sockets.
 
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::unix;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_core::validate;
 use pmig_wire::record::Record;
 use pmig_wire::unix::UnixPeer;

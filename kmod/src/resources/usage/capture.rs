@@ -3,9 +3,9 @@
 //! Captures the resource usage counters of a process and its threads.
 
 use crate::freeze::Parks;
+use crate::kx::prelude::*;
 use crate::kx::usage;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 
 /// Captures the usage of a frozen process.
 pub(crate) fn capture(records: &mut Records, parks: &Parks) -> Result {

@@ -3,11 +3,11 @@
 //! Restores the resource usage counters of a process and its threads.
 
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::usage;
 use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_core::validate;
 use pmig_core::validate::Reason;
 use pmig_wire::record::Record;

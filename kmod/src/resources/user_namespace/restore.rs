@@ -3,11 +3,11 @@
 //! Restores the user namespace. From then on the vessel has no capabilities outside it.
 
 use crate::kx::netlink::Failure;
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::kx::user;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
-use kernel::prelude::*;
 use pmig_wire::namespace::UserNamespace;
 use pmig_wire::record::Record;
 

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Without `CONFIG_SECURITY_APPARMOR`, there are no labels to capture.
 
+use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
-use kernel::prelude::*;
 
 #[derive(Default)]
 pub(crate) struct Labels {}

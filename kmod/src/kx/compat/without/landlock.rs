@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Without `CONFIG_SECURITY_LANDLOCK`, no security blob has a domain.
+//! Where Landlock is missing or unsupported, a domain counts as confinement by an unknown security module.
 
 pub(crate) fn learn() {}
 

@@ -1,11 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Without `CONFIG_IO_URING`, no task has a ring.
+//! Without `CONFIG_IO_URING` no task has a ring, and where rings are unsupported a task that has used one is refused.
 
 use crate::kx::base::rcu;
 use crate::kx::live::Live;
 use crate::kx::park::FrozenTask;
 use crate::kx::task::Task;
 use kernel::bindings;
+
+/// The name of a ring's file.
+pub(crate) const NAME: &[u8] = b"anon_inode:[io_uring]";
 
 pub(crate) fn has_requests(_: &FrozenTask<'_>) -> bool {
     false
@@ -23,7 +26,10 @@ pub(super) fn has_work(_: &Task) -> bool {
     false
 }
 
-pub(super) fn is_bound(_: &Task) -> bool {
+pub(super) fn is_bound(_task: &Task) -> bool {
+    #[cfg(CONFIG_IO_URING)]
+    return !crate::kx::live::read_once!(_task.raw(), io_uring).is_null();
+    #[cfg(not(CONFIG_IO_URING))]
     false
 }
 
