@@ -2,7 +2,6 @@
 //! A fake machine on top of [`pmig_sys::kernel::fake`]. It runs the whole protocol without a kernel module, and can
 //! simulate a killed agent at any point.
 
-use pmig_proto::MigrateOptions;
 use crate::machine::Captured;
 use crate::machine::Destination;
 use crate::machine::Machine;
@@ -19,6 +18,7 @@ use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;

@@ -148,7 +148,7 @@ impl Spawned {
             &[root, second, device],
         )?;
         [&top, &fill_in].into_iter().try_for_each(set_read_ahead)?;
-        view::assemble(&top, &fill_in, &view)
+        view::assemble(top, &fill_in, &view)
     }
 
     fn new_file_system(&self, setup: &ClientSetup) -> io::Result<(OwnedFd, OwnedFd)> {

@@ -13,7 +13,6 @@ use nix::sys::statvfs::FsFlags;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::mount;
 use pmig_sys::mount::FileSystem;
-use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_sys::setns;
@@ -21,7 +20,6 @@ use std::ffi::CString;
 use std::fs;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -99,14 +97,13 @@ fn overlay(directory: &str) -> io::Result<OwnedFd> {
 }
 
 /// Returns a new mount namespace. `system` and `fill_in` are the detached mounts of the client.
-pub fn assemble(system: &OwnedFd, fill_in: &OwnedFd, setup: &ViewSetup) -> io::Result<OwnedFd> {
+pub fn assemble(system: OwnedFd, fill_in: &OwnedFd, setup: &ViewSetup) -> io::Result<OwnedFd> {
     setns::aside(|| {
-        let root = format!("{}/0", procfs::path::own_fd(system.as_raw_fd()));
-        let root = mount::copy(&CString::new(root)?, false)?;
         nix::sched::unshare(CloneFlags::CLONE_NEWNS)?;
         let none = None::<&str>;
         // Mount events propagate from the host, but not back to it.
         nix::mount::mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)?;
+        let root = mount::copy_from_detached(system, [0])?.remove(0);
         let is_filled_in = |path: &Path| FILLED_IN.iter().any(|one| path == Path::new(one));
         // overlayfs shows no mounts of its layers.
         let inner = mountinfo::of(THREAD_SELF)?.into_iter();

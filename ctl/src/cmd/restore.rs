@@ -13,11 +13,6 @@ use crate::cmd::input::Input;
 use crate::cmd::migrate::milliseconds;
 use crate::cmd::migrate::write_phases;
 use anyhow::Context as _;
-use nix::errno::Errno;
-use nix::poll::poll;
-use nix::poll::PollFd;
-use nix::poll::PollFlags;
-use nix::poll::PollTimeout;
 use pmig_agent::checkpoint::api::claim_file;
 use pmig_agent::checkpoint::api::RestoreReport;
 use pmig_agent::checkpoint::api::RestoreRequest;
@@ -30,19 +25,22 @@ use pmig_core::obstacle::destination::FILE_REWOUND;
 use pmig_core::obstacle::destination::FILE_UNSAVED;
 use pmig_proto::Failure;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
+use pmig_sys::exit_watch::ExitWatch;
 use pmig_sys::process;
 use serde_json::json;
 use std::fs;
 use std::io;
 use std::io::Write;
 use std::os::fd::AsFd;
-use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
+use std::time::Duration;
 
 /// Names a file that gets the PID of a requeued job, in native byte order.
 pub(super) const RESTORED_VARIABLE: &str = "PMIG_RESTORED";
+
+const TOO_LATE: &str = "the restored job has ended before its exit status could be read";
 
 /// Asks the local agent to restore a checkpoint. In the foreground this does not return.
 pub(super) fn run(
@@ -60,14 +58,12 @@ pub(super) fn run(
         attempt()
     }?;
     let pidfd = (arguments.requeued && !arguments.detach && !context.json && setup.is_none())
-        .then(|| process::pidfd_open(report.pid));
+        .then(|| ExitWatch::new(report.pid, process::pidfd_open(report.pid)?));
     if let Some(path) = std::env::var_os(RESTORED_VARIABLE).filter(|_| arguments.requeued) {
         fs::write(path, report.pid.to_ne_bytes())?;
     }
     if let Some(pidfd) = pidfd {
-        return await_detached(
-            pidfd.context("the restored job has ended before its exit status could be read")?,
-        );
+        return await_detached(&pidfd.context(TOO_LATE)?);
     }
     let Some(setup) = setup else {
         match context.json {
@@ -92,24 +88,13 @@ pub(super) fn run(
 }
 
 /// Exits as a job does that cannot have a deputy.
-fn await_detached(pidfd: OwnedFd) -> anyhow::Result<ExitStatus> {
-    loop {
-        // Its status is there once it has been reaped, which is a hang-up.
-        match poll(
-            &mut [PollFd::new(pidfd.as_fd(), PollFlags::empty())],
-            PollTimeout::NONE,
-        ) {
-            Ok(_) | Err(Errno::EINTR) => {}
-            Err(errno) => return Err(errno.into()),
-        }
-        if let Some(status) = process::pidfd_info(pidfd.as_fd())?.exit_status {
-            let status = std::process::ExitStatus::from_raw(status as i32);
-            status
-                .signal()
-                .inspect(|signal| pmig_sys::job::suffer(*signal, false));
-            std::process::exit(status.code().unwrap_or(1));
-        }
-    }
+fn await_detached(job: &ExitWatch) -> anyhow::Result<ExitStatus> {
+    while !process::pidfd_wait(job.as_fd(), Duration::from_secs(3600)) {}
+    let status = job.status()?.context(TOO_LATE)?;
+    status
+        .signal()
+        .inspect(|signal| pmig_sys::job::suffer(*signal, false));
+    std::process::exit(status.code().unwrap_or(1))
 }
 
 fn restore(

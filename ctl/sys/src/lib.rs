@@ -7,6 +7,7 @@
 pub mod bpf;
 pub mod command;
 pub mod credentials;
+pub mod exit_watch;
 pub mod file;
 pub mod gone;
 pub mod job;

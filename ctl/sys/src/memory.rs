@@ -267,6 +267,13 @@ pub fn wake(word: &AtomicU32) {
     };
 }
 
+/// Returns whether the kernel has `MADV_GUARD_INSTALL`.
+pub fn has_guard_regions() -> bool {
+    let advice = linux_raw_sys::general::MADV_GUARD_INSTALL as i32;
+    // SAFETY: The range is empty, so only the advice is checked.
+    unsafe { libc::madvise(std::ptr::null_mut(), 0, advice) == 0 }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

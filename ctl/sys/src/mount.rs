@@ -2,10 +2,23 @@
 //! The file descriptor based mount API: fsopen(2), open_tree(2) and related system calls.
 
 use crate::check_errno;
+use crate::procfs;
 use linux_raw_sys::general;
+use nix::errno::Errno;
+use nix::mount::umount2;
+use nix::mount::MntFlags;
+use nix::sched::setns;
+use nix::sched::CloneFlags;
+use nix::sys::signal::SigSet;
+use nix::sys::wait::waitpid;
+use nix::sys::wait::WaitPidFlag;
+use nix::sys::wait::WaitStatus;
+use nix::unistd::Pid;
 use std::ffi::CStr;
 use std::ffi::CString;
+use std::fmt::Display;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::FromRawFd;
@@ -22,6 +35,20 @@ pub fn copy(path: &CStr, tree: bool) -> io::Result<OwnedFd> {
 /// Like a recursive [`copy`], but a symlink is mounted itself.
 pub fn copy_entry(path: &CStr) -> io::Result<OwnedFd> {
     open_tree(path, true, libc::AT_SYMLINK_NOFOLLOW)
+}
+
+/// Returns a [`copy`] of each of these directories of a detached mount, which it uses up. Linux 6.12 clones only what is
+/// attached, so the caller must be in a mount namespace of its own that propagates nothing.
+pub fn copy_from_detached(
+    top: OwnedFd,
+    names: impl IntoIterator<Item = impl Display>,
+) -> io::Result<Vec<OwnedFd>> {
+    attach(top.as_fd(), c"/")?;
+    let path = procfs::path::own_fd(top.as_raw_fd());
+    let one = |name| copy(&CString::new(format!("{path}/{name}"))?, false);
+    let copies = names.into_iter().map(one).collect();
+    umount2(path.as_str(), MntFlags::MNT_DETACH)?;
+    copies
 }
 
 fn open_tree(path: &CStr, tree: bool, flags: i32) -> io::Result<OwnedFd> {
@@ -115,10 +142,53 @@ impl FileSystem {
     }
 }
 
+/// Replaces a procfs context by one that a child has opened in a PID namespace. Linux 6.12 has no option for that.
+fn reopen_within(system: &FileSystem, namespace: BorrowedFd<'_>) -> io::Result<()> {
+    // With a chosen PID, the namespace goes on counting where it was.
+    let open_as = |pid: libc::pid_t| {
+        // SAFETY: it consists of integers.
+        let mut how: libc::clone_args = unsafe { std::mem::zeroed() };
+        (how.flags, how.set_tid, how.set_tid_size) =
+            (libc::CLONE_FILES as u64, &raw const pid as u64, 1);
+        // SAFETY: `how` and `pid` outlive the call. The child has a copy of the memory, makes only system calls, and never
+        // returns. It replaces a descriptor that `system` owns.
+        let child = check_errno(unsafe {
+            let child = libc::syscall(libc::SYS_clone3, &raw const how, size_of_val(&how));
+            if child == 0 {
+                let fd = libc::syscall(libc::SYS_fsopen, c"proc".as_ptr(), 1) as i32;
+                let is_done = fd >= 0 && libc::dup3(fd, system.0.as_raw_fd(), libc::O_CLOEXEC) >= 0;
+                let code = if is_done { 0 } else { Errno::last_raw() };
+                libc::close(fd);
+                libc::_exit(code);
+            }
+            child
+        })?;
+        match waitpid(Pid::from_raw(child as i32), Some(WaitPidFlag::__WALL))? {
+            WaitStatus::Exited(_, 0) => Ok(()),
+            WaitStatus::Exited(_, code) => Err(io::Error::from_raw_os_error(code)),
+            _ => Err(io::Error::other("the helper that opens procfs was killed")),
+        }
+    };
+    crate::setns::aside(|| {
+        SigSet::all().thread_block()?;
+        setns(namespace, CloneFlags::CLONE_NEWPID)?;
+        let is_taken = |error: &io::Error| error.kind() == io::ErrorKind::AlreadyExists;
+        let mut attempts = (2..).map(open_as);
+        attempts
+            .find(|one| !one.as_ref().is_err_and(is_taken))
+            .unwrap_or(Ok(()))
+    })
+}
+
 /// Returns a detached procfs mount for this PID namespace, with these mount(8) options.
 pub fn processes(namespace: BorrowedFd<'_>, options: &str) -> io::Result<OwnedFd> {
     let system = FileSystem::new(c"proc")?;
-    system.set_file(c"pidns", namespace)?;
+    match system.set_file(c"pidns", namespace) {
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
+            reopen_within(&system, namespace)?
+        }
+        set => set?,
+    }
     for option in options.split(',').filter(|option| !option.is_empty()) {
         system.set(option)?;
     }

@@ -8,6 +8,7 @@ use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::ptr;
+use std::sync::LazyLock;
 
 /// `PAGE_IS_WPALLOWED`: writes to the page can be tracked (`UFFD_FEATURE_WP_ASYNC`).
 pub const WATCHED: u64 = general::PAGE_IS_WPALLOWED as u64;
@@ -107,6 +108,9 @@ pub fn scan_categories(
     categories: u64,
     regions: &mut [Region],
 ) -> io::Result<(usize, u64)> {
+    // A kernel without guard regions refuses their category.
+    static HAS_GUARDS: LazyLock<bool> = LazyLock::new(crate::memory::has_guard_regions);
+    let none = wanted.none & if *HAS_GUARDS { !0 } else { !GUARD };
     let mut arguments = Arguments {
         size: size_of::<Arguments>() as u64,
         // `PM_SCAN_WP_MATCHING`
@@ -117,8 +121,8 @@ pub fn scan_categories(
         vec: regions.as_mut_ptr() as u64,
         vec_len: regions.len() as u64,
         max_pages: 0,
-        category_inverted: wanted.none,
-        category_mask: wanted.none | wanted.all,
+        category_inverted: none,
+        category_mask: none | wanted.all,
         category_anyof_mask: wanted.any,
         return_mask: categories,
     };

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! System calls on processes and threads: pidfds, resource limits, scheduling and CPU state.
 
-use crate::gone::UnlessGone;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
@@ -21,6 +20,7 @@ use pmig_wire::thread::DEADLINE_OVERRUN;
 use pmig_wire::thread::DEADLINE_RECLAIM;
 
 use crate::check_errno;
+use crate::gone::UnlessGone;
 use crate::procfs;
 
 /// Opens a pidfd for the process `pid`.
@@ -112,6 +112,11 @@ pub fn pidfd_info(pidfd: BorrowedFd<'_>) -> io::Result<PidfdInfo> {
         exit_status: has(PIDFD_INFO_EXIT).then_some((info[7] >> 32) as u32),
         core_dump: has(PIDFD_INFO_COREDUMP) && info[8] & PIDFD_COREDUMPED != 0,
     })
+}
+
+/// Returns whether the kernel has `PIDFD_GET_INFO`. Linux 6.12 refuses any argument (`pidfd_ioctl()`).
+pub fn has_pidfd_info(pidfd: BorrowedFd<'_>) -> bool {
+    !pidfd_info(pidfd).is_err_and(|error| error.raw_os_error() == Some(libc::EINVAL))
 }
 
 /// Returns whether one of `pids` has the open file that a pair of TID and file descriptor leads to.
@@ -470,6 +475,25 @@ pub fn has_cpuid_faulting() -> bool {
     const ARCH_SET_CPUID: u32 = 0x1012;
     // SAFETY: no pointer is passed, and enabling CPUID, which is enabled already, changes nothing.
     check_errno(unsafe { libc::syscall(libc::SYS_arch_prctl, ARCH_SET_CPUID, 1) }).is_ok()
+}
+
+/// Returns whether the kernel has `PR_TIMER_CREATE_RESTORE_IDS`.
+pub fn has_timer_restore_ids() -> bool {
+    use linux_raw_sys::prctl;
+    let (option, get) = (
+        prctl::PR_TIMER_CREATE_RESTORE_IDS,
+        prctl::PR_TIMER_CREATE_RESTORE_IDS_GET,
+    );
+    // SAFETY: The call takes no pointer, and changes nothing.
+    unsafe {
+        libc::prctl(
+            option as i32,
+            libc::c_ulong::from(get),
+            0usize,
+            0usize,
+            0usize,
+        ) >= 0
+    }
 }
 
 /// Returns whether the kernel has `fchroot(2)`.

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The operations of `Machine` on the local host.
 
-use crate::host::destination::hold_session;
 use crate::host::cgroups;
 use crate::host::common::allowed_tree;
 use crate::host::common::enter;
@@ -11,6 +10,7 @@ use crate::host::common::members;
 use crate::host::common::own_tree;
 use crate::host::common::peer_tree;
 use crate::host::common::reports;
+use crate::host::destination::hold_session;
 use crate::host::destination::spawn_options;
 use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;

@@ -20,6 +20,7 @@ use pmig_relay::mailbox::Order;
 use pmig_relay::mailbox::Signs;
 use pmig_relay::program;
 use pmig_state::runtime::systemd::manager;
+use pmig_sys::exit_watch::ExitWatch;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::job;
 use pmig_sys::process;
@@ -66,7 +67,7 @@ struct Deputy<'a> {
     record: &'a Record,
     key: Key,
     pid: u32,
-    pidfd: OwnedFd,
+    pidfd: ExitWatch,
     mailbox: OwnedFd,
     signs: Signs,
     carrier: Option<Carrier>,
@@ -127,14 +128,14 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
                 Some(false) => {}
                 None => return,
             }
-            let read = || liveness::exit_status(deputy.pid, deputy.pidfd.as_fd());
+            let read = || deputy.pidfd.status();
             let Some(status) = until_known(agent, table, record, callers, "the deputy", read)
             else {
                 return;
             };
             is_alone = deputy.was_killed_alone();
             carrier = deputy.carrier;
-            Some(status)
+            status
         }
     };
     if !table.has(key) {
@@ -296,7 +297,7 @@ impl Deputy<'_> {
             return Ok(());
         };
         let deadline = Instant::now() + FLUSH_LIMIT;
-        let is_flushed = |pidfd: &OwnedFd| {
+        let is_flushed = |pidfd: &ExitWatch| {
             mailbox::wait(&[answer.as_fd()], PAUSE).unwrap_or(true)
                 || process::pidfd_wait(pidfd.as_fd(), Duration::ZERO)
         };
@@ -466,7 +467,7 @@ impl Deputy<'_> {
             let Some(process) = successor()? else {
                 return Ok(None);
             };
-            let found = process.find()?.map(|pidfd| (process.pid, pidfd));
+            let found = liveness::watch(&process)?.map(|pidfd| (process.pid, pidfd));
             self.table
                 .update(self.key, false, |record| record.process = process)?;
             mailbox::send(self.mailbox.as_fd(), &Order::Adopted, &[]).map(|()| found)

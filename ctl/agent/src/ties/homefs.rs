@@ -233,13 +233,13 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
         return;
     };
     let open = || liveness::of(&record.process);
-    let (pidfd, mailbox) =
+    let (watch, mailbox) =
         match home::until_known(agent, table, record, callers, "the file server", open) {
             Some(Liveness::Alive { pidfd, mailbox }) => (pidfd, mailbox),
             Some(Liveness::Ended(status)) => return outlive(agent, table, record, callers, status),
             None => return,
         };
-    let (pidfd, mailbox) = (pidfd.as_fd(), mailbox.as_fd());
+    let (pidfd, mailbox) = (watch.as_fd(), mailbox.as_fd());
     thread::scope(|scope| {
         while !agent.is_ended() && !process::pidfd_wait(pidfd, Duration::ZERO) {
             let (connection, session) = match callers.recv_timeout(INTERVAL) {
@@ -268,8 +268,8 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
         }
     });
     if process::pidfd_wait(pidfd, Duration::ZERO) {
-        let status = liveness::insist(|| liveness::exit_status(record.process.pid, pidfd));
-        return outlive(agent, table, record, callers, status.ok());
+        let status = liveness::insist(|| watch.status());
+        return outlive(agent, table, record, callers, status.ok().flatten());
     }
     let stop = || match suspend::is_due(record)? {
         _ if !agent.is_ended() => Ok(()),

@@ -4,14 +4,12 @@
 
 use crate::process::Process;
 use pmig_relay::mailbox;
+use pmig_sys::exit_watch::ExitWatch;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
-use pmig_sys::procfs::stat::Stat;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
-use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::thread;
 use std::time::Duration;
@@ -28,42 +26,35 @@ const STEP_LIMIT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) enum Liveness {
     Alive {
-        pidfd: OwnedFd,
+        pidfd: ExitWatch,
         mailbox: OwnedFd,
     },
     /// With its status, unless it was reaped while no agent watched it.
     Ended(Option<ExitStatus>),
 }
 
+/// Returns `None` if the relay is gone.
+pub(super) fn watch(relay: &Process) -> io::Result<Option<ExitWatch>> {
+    let pidfd = relay.find()?;
+    pidfd
+        .map(|pidfd| ExitWatch::new(relay.pid, pidfd))
+        .transpose()
+}
+
 /// Opens a relay.
 pub(super) fn of(relay: &Process) -> io::Result<Liveness> {
-    let Some(pidfd) = relay.find()? else {
+    let Some(pidfd) = watch(relay)? else {
         return Ok(Liveness::Ended(None));
     };
     let mailbox = mailbox::of(relay.pid);
     // Afterwards, because the PID may have been another process's.
     if mailbox::wait(&[pidfd.as_fd()], Duration::ZERO)? {
-        return Ok(Liveness::Ended(Some(exit_status(
-            relay.pid,
-            pidfd.as_fd(),
-        )?)));
+        return Ok(Liveness::Ended(pidfd.status()?));
     }
     Ok(Liveness::Alive {
         pidfd,
         mailbox: mailbox?,
     })
-}
-
-/// Returns the status of a process that has ended. `/proc` has it until the process is reaped, and the pidfd from then on.
-pub(super) fn exit_status(pid: u32, pidfd: BorrowedFd<'_>) -> io::Result<ExitStatus> {
-    let of_zombie = Stat::read(pid).unless_gone()?.filter(Stat::has_ended);
-    let of_reaped = process::pidfd_info(pidfd)?.exit_status;
-    let status = of_reaped
-        .map(|status| status as i32)
-        .or_else(|| of_zombie?.exit_code());
-    Ok(ExitStatus::from_raw(
-        status.ok_or(io::ErrorKind::WouldBlock)?,
-    ))
 }
 
 /// Repeats `attempt` until it succeeds, or `is_needed` says that nobody waits for it. Errors that last are reported once.
@@ -103,13 +94,14 @@ pub(super) fn kill(relay: &Process) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::process::ExitStatusExt;
     use std::process::Command;
 
     #[test]
     fn a_relay_that_cannot_be_reached_is_not_taken_for_dead() -> io::Result<()> {
         let mut child = Command::new("sleep").arg("600").spawn()?;
         let relay = Process::of(child.id())?;
-        let pidfd = relay.find()?.expect("alive");
+        let pidfd = watch(&relay)?.expect("alive");
         let mut is_reported = false;
         let found = until_known(
             || of(&relay),
@@ -123,7 +115,7 @@ mod tests {
         let killed = ExitStatus::from_raw(libc::SIGKILL);
         assert!(matches!(found, Some(Liveness::Ended(Some(status))) if status == killed));
         child.wait()?;
-        assert_eq!(exit_status(relay.pid, pidfd.as_fd())?, killed);
+        assert_eq!(pidfd.status()?, Some(killed));
         assert!(matches!(of(&relay)?, Liveness::Ended(None)));
         Ok(())
     }

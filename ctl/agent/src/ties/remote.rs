@@ -104,7 +104,7 @@ pub(super) fn serve(agent: &Arc<Agent>, table: &TieTable, record: &Record) {
             if proxy.is_done || !proxy.is_needed() {
                 return proxy.part();
             }
-            proxy.until_known(|| liveness::exit_status(record.process.pid, pidfd.as_fd()))
+            proxy.until_known(|| pidfd.status()).flatten()
         }
         Some(Liveness::Ended(status)) => status,
         None => return,

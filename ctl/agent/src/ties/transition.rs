@@ -32,6 +32,7 @@ use pmig_state::resources::ties::deputy::DeputyPlan;
 use pmig_state::resources::ties::image::TiesImage;
 use pmig_state::resources::ties::notes;
 use pmig_state::resources::ties::restore::StartedProxy;
+use pmig_sys::exit_watch::ExitWatch;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::SessionInfo;
 use pmig_sys::process;
@@ -354,8 +355,8 @@ impl Transition {
             Duration::ZERO
         };
         if process::pidfd_wait(pidfd.as_fd(), limit) {
-            let status = liveness::insist(|| liveness::exit_status(plan.pid, pidfd.as_fd()));
-            let (text, notice) = home::verdict(status.as_ref().ok().copied(), true);
+            let status = liveness::insist(|| pidfd.status());
+            let (text, notice) = home::verdict(status.as_ref().ok().copied().flatten(), true);
             if notice == Notice::Severed || status.is_err() {
                 table.report(
                     &record,
@@ -388,8 +389,8 @@ fn start_deputy(
     process: &Process,
     kernel: &mut dyn Kernel,
     session: u32,
-) -> io::Result<Option<(OwnedFd, OwnedFd)>> {
-    let Some(pidfd) = process.find()? else {
+) -> io::Result<Option<(ExitWatch, OwnedFd)>> {
+    let Some(pidfd) = liveness::watch(process)? else {
         return Ok(None);
     };
     let execute =

@@ -4,6 +4,7 @@
 
 use crate::transport::Connection;
 use crate::trust::ciphers;
+use nix::errno::Errno;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt;
 use nix::sys::socket::sockopt::TlsCryptoInfo;
@@ -23,6 +24,7 @@ use std::net::TcpStream;
 use std::os::fd::BorrowedFd;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
+use std::sync::OnceLock;
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -40,6 +42,8 @@ const KEY_UPDATE: [u8; 5] = [24, 0, 0, 1, 0];
 const VERSION: u16 = 0x0304;
 /// Only a firewall delays a connection on loopback.
 const LOOPBACK_TIMEOUT: Duration = Duration::from_secs(5);
+
+static TAKES_NEW_KEYS: OnceLock<bool> = OnceLock::new();
 
 /// The ciphers that both rustls and the kernel support.
 #[derive(Clone, Copy, Debug)]
@@ -139,8 +143,22 @@ pub fn load_modules() -> io::Result<()> {
         false => Cipher::Chacha20Poly1305,
     };
     setsockopt(&socket, sockopt::TcpUlp::default(), b"tls")?;
-    setsockopt(&socket, sockopt::TcpTlsTx, &cipher.parameters(&[], &[], 0))?;
+    let set_key = || setsockopt(&socket, sockopt::TcpTlsTx, &cipher.parameters(&[], &[], 0));
+    set_key()?;
+    TAKES_NEW_KEYS.get_or_init(|| set_key() != Err(Errno::EBUSY));
     Ok(())
+}
+
+/// Returns the ALPN protocols to offer. Linux 6.12 cannot change the key of a connection.
+pub(crate) fn protocols() -> &'static [&'static [u8]] {
+    // If kTLS fails here, it does so for the connection too.
+    if TAKES_NEW_KEYS.get().is_none() {
+        let _ = load_modules();
+    }
+    match TAKES_NEW_KEYS.get() {
+        Some(false) => &[],
+        _ => &[ALPN],
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

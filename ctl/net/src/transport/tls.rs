@@ -131,7 +131,7 @@ impl Transport for TlsTransport {
     }
 
     fn accept(&self, connection: &mut Box<dyn Connection>) -> Result<Caller, Failure> {
-        let (caller, keys) = self.answer(connection.as_mut(), &[ktls_keys::ALPN])?;
+        let (caller, keys) = self.answer(connection.as_mut(), ktls_keys::protocols())?;
         if let Some(keys) = keys {
             *connection = Box::new(Rekeying::new(
                 connection.try_clone().map_err(link_lost)?,
@@ -164,7 +164,10 @@ impl Transport for TlsTransport {
 fn client(identity: &Identity) -> Result<(rustls::Connection, Arc<SecretLog>), Failure> {
     let log = Arc::new(SecretLog::default());
     let mut config = ClientConfig::clone(&identity.client);
-    config.alpn_protocols = vec![ktls_keys::ALPN.to_vec()];
+    config.alpn_protocols = ktls_keys::protocols()
+        .iter()
+        .map(|one| one.to_vec())
+        .collect();
     config.key_log = log.clone();
     let name = ServerName::try_from(ANY_NODE).map_err(link_lost)?;
     let tls = ClientConnection::new(Arc::new(config), name).map_err(link_lost)?;

@@ -3,45 +3,114 @@
 //!
 //! Hosts exchange this list instead of comparing versions. A resource refuses state that needs a missing feature.
 
+use crate::restorer::report::Report;
+use linux_raw_sys::net as options;
+use pmig_core::obstacle::destination::KERNEL_FEATURE;
+use pmig_sys::memory;
 use pmig_sys::net;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use std::collections::BTreeSet;
+use std::fs;
 use std::os::fd::AsFd;
-use std::os::unix::net::UnixDatagram;
 use std::path::Path;
+use std::sync::LazyLock;
+
+/// A feature of the kernel.
+#[derive(Clone, Copy)]
+pub(crate) struct Feature {
+    name: &'static str,
+    pub(crate) is_here: fn() -> bool,
+}
+
+impl Feature {
+    const fn new(name: &'static str, is_here: fn() -> bool) -> Self {
+        Self { name, is_here }
+    }
+
+    /// Refuses processes that need it if this host lacks it. Returns whether they need it and can have it.
+    pub(crate) fn require(self, is_needed: bool, report: &mut Report) -> bool {
+        let is_met = is_needed && (self.is_here)();
+        if is_needed && !is_met {
+            report.add(&KERNEL_FEATURE, self.name.to_owned());
+        }
+        is_met
+    }
+}
+
+pub(crate) const AIO: Feature = Feature::new("AIO", || has_sysctl("fs/aio-max-nr"));
+pub(crate) const GUARD_REGIONS: Feature =
+    Feature::new("MADV_GUARD_INSTALL", memory::has_guard_regions);
+pub(crate) const PASS_RIGHTS: Feature = Feature::new("SO_PASSRIGHTS", || {
+    static IS_HERE: LazyLock<bool> =
+        LazyLock::new(|| has_option(libc::AF_UNIX, (libc::SOL_SOCKET, options::SO_PASSRIGHTS)));
+    *IS_HERE
+});
+pub(crate) const RESTORE_TIMER_IDS: Feature = Feature::new(
+    "PR_TIMER_CREATE_RESTORE_IDS",
+    process::has_timer_restore_ids,
+);
+pub(crate) const THP_IF_ADVISED: Feature = Feature::new("PR_THP_DISABLE_EXCEPT_ADVISED", || {
+    is_supported("THP_EXCEPT_ADVISED")
+});
+/// What the module cannot restore on every kernel that has it.
+pub(crate) const RINGS: Feature =
+    Feature::new("io_uring as of Linux 7.1", || is_supported("io_uring"));
+pub(crate) const DOMAINS: Feature =
+    Feature::new("Landlock as of Linux 7.2", || is_supported("Landlock"));
+
+/// Returns whether a mapping without `VM_MAYBE_GUARD` may have guard regions, as in Linux 6.18.
+pub(crate) fn has_unmarked_guards() -> bool {
+    (GUARD_REGIONS.is_here)() && !is_supported("VM_MAYBE_GUARD")
+}
+
+/// The options of IP sockets that migrate and are newer than Linux 6.12.
+pub(crate) const SOCKET_OPTIONS: [(&str, (i32, u32)); 4] = [
+    (
+        "SO_RCVPRIORITY",
+        (libc::SOL_SOCKET, options::SO_RCVPRIORITY),
+    ),
+    ("TCP_RTO_MAX_MS", (libc::SOL_TCP, options::TCP_RTO_MAX_MS)),
+    ("TCP_RTO_MIN_US", (libc::SOL_TCP, options::TCP_RTO_MIN_US)),
+    (
+        "TCP_DELACK_MAX_US",
+        (libc::SOL_TCP, options::TCP_DELACK_MAX_US),
+    ),
+];
 
 fn has_sysctl(name: &str) -> bool {
     Path::new(&procfs::path::sysctl(name)).exists()
 }
 
-pub(crate) fn has_aio() -> bool {
-    has_sysctl("fs/aio-max-nr")
+/// Modules of 0.3.0 and before lack the parameter, and support all.
+fn is_supported(name: &str) -> bool {
+    let all = fs::read_to_string("/sys/module/pmig/parameters/unsupported").unwrap_or_default();
+    all.split_whitespace().all(|one| one != name)
 }
 
-/// Returns the names of the features of this kernel. They are part of the protocol.
+/// Only the kernel's own denial counts: after any other error, setting the option fails aloud.
+pub(crate) fn has_option(family: i32, (level, name): (i32, u32)) -> bool {
+    let read = net::socket(family, libc::SOCK_STREAM, 0)
+        .and_then(|socket| net::number_option(socket.as_fd(), (level, name as i32)));
+    !read.is_err_and(|error| error.raw_os_error() == Some(libc::ENOPROTOOPT))
+}
+
+/// Returns the names of the features that hosts compare, which are part of the protocol.
+/// A further one would count as lacking on a host of an earlier release.
 pub(crate) fn probe() -> BTreeSet<String> {
-    const SO_RIGHTS_NOTRUNC: i32 = 85;
-    let option = |name| {
-        net::set_option(
-            UnixDatagram::unbound()?.as_fd(),
-            (libc::SOL_SOCKET, name),
-            &0i32.to_ne_bytes(),
-        )
-    };
+    const SO_RIGHTS_NOTRUNC: u32 = 85;
     let all = [
-        ("AIO", has_aio()),
-        ("AppArmor", Path::new("/sys/module/apparmor").exists()),
-        ("io_uring", has_sysctl("kernel/io_uring_disabled")),
-        (
-            "transparent huge pages",
-            Path::new("/sys/kernel/mm/transparent_hugepage").exists(),
-        ),
-        ("fchroot", process::has_fchroot()),
-        ("SO_RIGHTS_NOTRUNC", option(SO_RIGHTS_NOTRUNC).is_ok()),
+        AIO,
+        Feature::new("AppArmor", || Path::new("/sys/module/apparmor").exists()),
+        Feature::new("io_uring", || has_sysctl("kernel/io_uring_disabled")),
+        Feature::new("transparent huge pages", || {
+            Path::new("/sys/kernel/mm/transparent_hugepage").exists()
+        }),
+        Feature::new("fchroot", process::has_fchroot),
+        Feature::new("SO_RIGHTS_NOTRUNC", || {
+            has_option(libc::AF_UNIX, (libc::SOL_SOCKET, SO_RIGHTS_NOTRUNC))
+        }),
     ];
-    all.into_iter()
-        .filter(|(_, has)| *has)
-        .map(|(name, _)| name.to_owned())
-        .collect()
+    let here = all.into_iter().filter(|one| (one.is_here)());
+    here.map(|one| one.name.to_owned()).collect()
 }

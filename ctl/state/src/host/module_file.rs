@@ -75,7 +75,7 @@ impl Installation {
             return (
                 format!("Linux {} {reason}", self.release),
                 format!(
-                    "boot Debian's Linux {} from trixie-backports, and install the module for that",
+                    "boot Linux {}, and install the module for that",
                     series.join(" or ")
                 ),
             );

@@ -8,6 +8,7 @@ use crate::registry::RESOURCES;
 use crate::resource::Check;
 use crate::resource::CheckStage;
 use crate::resources::mounts;
+use crate::resources::timers;
 use crate::restorer::report::Finding;
 use crate::restorer::report::Report;
 use pmig_core::obstacle::destination;
@@ -39,6 +40,7 @@ pub(crate) fn check(
             .report
             .add(&destination::USER_RIGHTS, format!("its user ({error})"));
     }
+    timers::restore::check(tree, &mut check.report);
     for stage in [CheckStage::Host, CheckStage::Paths] {
         for resource in RESOURCES {
             resource.check(stage, tree, &mut check);

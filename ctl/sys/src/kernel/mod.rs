@@ -83,6 +83,10 @@ pub trait Kernel: Send + fmt::Debug {
     fn give_mm(&mut self, _session: u32, _donor: u32, _vessel: u32) -> Result<(), KernelError> {
         Err(KernelError::Io(io::ErrorKind::Unsupported.into()))
     }
+    /// Makes the next `timer_create` of the process `pid` try `id` first.
+    fn next_timer_id(&mut self, _pid: u32, _id: u32) -> Result<(), KernelError> {
+        Err(KernelError::Io(io::ErrorKind::Unsupported.into()))
+    }
     /// Holds a reference to an open file until the session ends. Returns its index in the session.
     fn keep(&mut self, session: u32, file: BorrowedFd<'_>) -> Result<u32, KernelError>;
     /// Returns a new descriptor for the file that the session keeps at this index.

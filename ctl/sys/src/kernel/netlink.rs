@@ -555,6 +555,11 @@ impl Kernel for NetlinkKernel {
         self.execute(request)
     }
 
+    fn next_timer_id(&mut self, pid: u32, id: u32) -> Result<(), KernelError> {
+        let request = Request::new(Command::NextTimerId).u32(Attribute::Pid, pid);
+        self.execute(request.u32(Attribute::TimerId, id))
+    }
+
     fn announce(&mut self, interface: u32) -> Result<(), KernelError> {
         self.execute(Request::new(Command::Announce).u32(Attribute::Interface, interface))
     }

@@ -24,11 +24,8 @@ use pmig_wire::mm::vma;
 /// Reports AIO contexts that exceed `fs.aio-max-nr`, or whose rings are too small for this host's number of CPUs.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let contexts = || tree.processes.iter().flat_map(|image| &image.aio);
-    if contexts().next().is_none() {
+    if !kernel_features::AIO.require(contexts().next().is_some(), report) {
         return;
-    }
-    if !kernel_features::has_aio() {
-        return report.add(&destination::KERNEL_FEATURE, "AIO".to_owned());
     }
     let cpus = process::possible_cpus();
     let wanted = contexts().map(|one| u64::from(aio::wanted(&one.context, cpus)));

@@ -4,7 +4,6 @@
 use std::ffi::CString;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
@@ -26,7 +25,6 @@ use pmig_relay::view;
 use pmig_sys::file;
 use pmig_sys::gone::is_gone;
 use pmig_sys::mount;
-use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_sys::setns;
 use pmig_wire::file::open;
@@ -249,19 +247,11 @@ fn mount_directories(
     image.directories.iter().try_for_each(make_mount_point)?;
     let top = client.mount(setup, export::open_all(image)?)?;
     setns::aside(|| {
-        let of = |one: &ServedDirectory| {
-            let path = format!("{}/{}", procfs::path::own_fd(top.as_raw_fd()), one.index);
-            mount::copy(&CString::new(path)?, false)
-        };
-        let copies = image
-            .directories
-            .iter()
-            .map(of)
-            .collect::<io::Result<Vec<_>>>()?;
         unshare(CloneFlags::CLONE_NEWNS)?;
         let none = None::<&str>;
         // Mount events propagate from the host, but not back to it.
         nix::mount::mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)?;
+        let copies = mount::copy_from_detached(top, image.directories.iter().map(|one| one.index))?;
         for (one, copy) in image.directories.iter().zip(copies) {
             mount::attach(
                 copy.as_fd(),

@@ -7,6 +7,7 @@ use crate::authz::user::User;
 use crate::capture::error::CaptureError;
 use crate::codec::records::Buffer;
 use crate::codec::records::ByteCounts;
+use crate::compat::kernel_features;
 use crate::image::error::ImageError;
 use crate::image::tree::Tree;
 use crate::resource::Capture;
@@ -24,6 +25,7 @@ use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FdStore;
 use crate::restorer::fdstore::FileRestorer;
 use crate::restorer::undo_log::UndoLog;
+use pmig_core::obstacle::destination::KERNEL_FEATURE;
 use pmig_wire::inet::property;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -103,6 +105,13 @@ impl Resource for InetResource {
     fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
         if stage == CheckStage::Host {
             inet::restore::check(tree, &mut check.report);
+            let options = tree.inet_sockets.iter().flat_map(|one| &one.options);
+            for (name, (level, number)) in kernel_features::SOCKET_OPTIONS {
+                let is_used = options.clone().any(|one| one.is(level, number as i32));
+                if is_used && !kernel_features::has_option(libc::AF_INET, (level, number)) {
+                    check.report.add(&KERNEL_FEATURE, name.to_owned());
+                }
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 //! Restores io_uring instances. The restore helper creates the rings that are not bound to a process, and registers
 //! files. The vessels map the rings and register buffers. The module restores the queue contents and positions.
 
+use crate::compat::kernel_features;
 use crate::image::file::OpenFile;
 use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;
@@ -93,6 +94,8 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
             let object = format!("process {}", pid.map_or(0, Image::pid));
             report.add(&destination::IO_URING_DISABLED, object);
         }
+    } else {
+        kernel_features::RINGS.require(true, report);
     }
     let here = process::cpus(0).unwrap_or_default();
     let cpus = tree

@@ -2,6 +2,7 @@
 //! Restores Landlock domains. Vessels run unconfined. A short-lived thread of the agent enters each domain and creates
 //! a file there, whose credentials pin the domain; the module assigns it to the frozen threads and to their open files.
 
+use crate::compat::kernel_features;
 use crate::filesync::plan::Plan;
 use crate::image::paths::path_of;
 use crate::image::tree::Tree;
@@ -52,6 +53,8 @@ pub(crate) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
     } else if !landlock::is_first().unwrap_or(false) {
         let object = "it is not the first security module".to_owned();
         report.add(&destination::LANDLOCK_MISSING, object);
+    } else {
+        kernel_features::DOMAINS.require(true, report);
     }
     let is_made = |one: &RuleImage| {
         plan.directories.contains(&one.path) || cgroup::restore::is_in_own_cgroups(tree, &one.path)

@@ -2,6 +2,7 @@
 //! Captures guard regions (`MADV_GUARD_INSTALL`).
 
 use crate::capture::error::CaptureError;
+use crate::compat::kernel_features;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::process::Image;
 use crate::memory::scan;
@@ -9,11 +10,23 @@ use pmig_sys::pagemap;
 use pmig_sys::pagemap::ScanFilter;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::GuardRegion;
+use pmig_wire::mm::Vma;
 
 /// Scans the mappings that may have guard regions, and records those found.
 pub(crate) fn describe(image: &mut Image, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     match find(image) {
-        Ok(guards) => image.guards = guards,
+        Ok(guards) => {
+            for guard in &guards {
+                let index = image
+                    .vmas
+                    .partition_point(|one| one.end.get() <= guard.start.get());
+                let overlaps = |one: &&mut Vma| one.start.get() < guard.end.get();
+                for one in image.vmas.iter_mut().skip(index).take_while(overlaps) {
+                    one.flags |= vma::MAYBE_GUARD;
+                }
+            }
+            image.guards = guards;
+        }
         // The process has exited.
         Err(_) if capture_mode == CaptureMode::Running => {}
         Err(error) => return Err(error),
@@ -29,8 +42,13 @@ const GUARDED: ScanFilter = ScanFilter {
 };
 
 fn find(image: &Image) -> Result<Vec<GuardRegion>, CaptureError> {
-    let may_hold = |flags: u64| flags & vma::MAYBE_GUARD != 0;
-    if !image.vmas.iter().any(|one| may_hold(one.flags.get())) {
+    let is_unmarked = kernel_features::has_unmarked_guards();
+    let may_hold = |flags: u64| {
+        flags & vma::MAYBE_GUARD != 0 || is_unmarked && flags & (vma::SPECIAL | vma::HUGETLB) == 0
+    };
+    if !(kernel_features::GUARD_REGIONS.is_here)()
+        || !image.vmas.iter().any(|one| may_hold(one.flags.get()))
+    {
         return Ok(Vec::new());
     }
     let pagemap = scan::open(image)?;

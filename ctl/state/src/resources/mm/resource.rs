@@ -4,12 +4,15 @@
 use crate::authz::demands::Quotas;
 use crate::authz::demands::Violations;
 use crate::authz::user::User;
+use crate::compat::kernel_features;
+use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resource::Check;
 use crate::resource::CheckStage;
 use crate::resource::Resource;
 use pmig_core::obstacle::destination;
 use pmig_sys::procfs::system::available_memory;
+use pmig_wire::mm::setting;
 use pmig_wire::mm::vma;
 
 pub(crate) struct MmResource;
@@ -32,6 +35,12 @@ impl Resource for MmResource {
     fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
         if stage == CheckStage::Host {
             check_memory(tree, check);
+            let any = |has: fn(&Image) -> bool| tree.processes.iter().any(has);
+            let has_guards = any(|image| !image.guards.is_empty());
+            kernel_features::GUARD_REGIONS.require(has_guards, &mut check.report);
+            let advises =
+                any(|image| image.memory.settings.get() & setting::HUGE_PAGES_IF_ADVISED != 0);
+            kernel_features::THP_IF_ADVISED.require(advises, &mut check.report);
         }
     }
 }

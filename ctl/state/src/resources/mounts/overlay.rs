@@ -16,6 +16,8 @@ use nix::sched::unshare;
 use nix::sched::CloneFlags;
 use nix::sys::stat::mkdirat;
 use nix::sys::stat::Mode;
+use nix::unistd::chroot;
+use nix::unistd::fchdir;
 use pmig_sys::mount;
 use pmig_sys::mount::FileSystem;
 use pmig_sys::procfs;
@@ -124,9 +126,7 @@ fn beneath(tid: u32, point: &Path) -> io::Result<File> {
 pub fn make(lower: &[File]) -> io::Result<OwnedFd> {
     let memory = FileSystem::new(c"tmpfs")?.mount(0)?;
     let overlay = FileSystem::new(c"overlay")?;
-    for layer in lower {
-        overlay.set_file(c"lowerdir+", layer.as_fd())?;
-    }
+    let mut layers = Vec::new();
     for (key, name) in [(c"upperdir", UPPER), (c"workdir", WORK)] {
         mkdirat(&memory, name, Mode::S_IRWXU)?;
         let directory = File::from(openat(&memory, name, OFlag::O_CLOEXEC, Mode::empty())?);
@@ -135,9 +135,44 @@ pub fn make(lower: &[File]) -> io::Result<OwnedFd> {
             std::os::unix::fs::fchown(&directory, Some(status.uid()), Some(status.gid()))?;
             directory.set_permissions(status.permissions())?;
         }
-        overlay.set_file(key, directory.as_fd())?;
+        layers.push((key, directory));
+    }
+    match layers
+        .iter()
+        .try_for_each(|(key, directory)| overlay.set_file(key, directory.as_fd()))
+    {
+        Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
+            return make_by_paths(lower, &memory)
+        }
+        set => set?,
+    }
+    for layer in lower {
+        overlay.set_file(c"lowerdir+", layer.as_fd())?;
     }
     let root = CString::new(procfs::path::own_fd(memory.as_raw_fd()) + "/.")?;
     mount::attach(overlay.mount(0)?.as_fd(), &root)?;
     Ok(memory)
+}
+
+/// Does the rest of [`make`] in a temporary mount namespace. Linux 6.12 takes layers only by their paths, and uses no detached mount.
+fn make_by_paths(lower: &[File], memory: &OwnedFd) -> io::Result<OwnedFd> {
+    let path = |layer: &File| fs::read_link(procfs::path::own_fd(layer.as_raw_fd()));
+    let paths = lower.iter().map(path).collect::<io::Result<Vec<_>>>()?;
+    pmig_sys::setns::aside(|| {
+        unshare(CloneFlags::CLONE_NEWNS)?;
+        mount::set_tree_attributes(c"/", 0, libc::MS_PRIVATE)?;
+        let overlay = FileSystem::new(c"overlay")?;
+        for path in paths {
+            let path = path.to_str().ok_or(io::ErrorKind::InvalidFilename)?;
+            overlay.set(&format!("lowerdir+={path}"))?;
+        }
+        mount::attach(memory.as_fd(), c"/")?;
+        // The options then have the names that [`Layers::of`] expects.
+        fchdir(memory)?;
+        chroot(".")?;
+        overlay.set(&format!("upperdir=/{UPPER}"))?;
+        overlay.set(&format!("workdir=/{WORK}"))?;
+        mount::attach(overlay.mount(0)?.as_fd(), c".")?;
+        mount::copy(c".", true)
+    })
 }

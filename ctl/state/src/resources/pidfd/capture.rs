@@ -71,6 +71,11 @@ fn inspect(
         Ok(info) => info,
         // The target is in a PID namespace that is not a descendant of this one.
         Err(error) if error.raw_os_error() == Some(libc::EREMOTE) => PidfdInfo::default(),
+        // No program can learn the status there, so any will do.
+        Err(_) if !process::has_pidfd_info(copy.as_fd()) => PidfdInfo {
+            exit_status: Some(0),
+            core_dump: false,
+        },
         Err(error) => return Err(io(format!("inspect pidfd {fd}"))(error)),
     };
     pidfd(&text, info, own).ok_or_else(|| {

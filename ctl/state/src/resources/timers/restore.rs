@@ -4,14 +4,19 @@
 //! CPU-time timers are armed far in the future, because the vessel's CPU time is not the program's. The module sets
 //! their real expiry together with the program's CPU time.
 
+use crate::compat::kernel_features::RESTORE_TIMER_IDS;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::timers::clock;
 use crate::restorer::error::VesselError;
+use crate::restorer::report::Report;
 use crate::restorer::syscall_list::args;
 use crate::restorer::syscall_list::List;
 use crate::restorer::vessel::Vessel;
 use linux_raw_sys::prctl;
+use pmig_sys::kernel::netlink::Netlink;
+use pmig_sys::kernel::Device;
+use pmig_sys::setns;
 use pmig_wire::event::CLOCK_MONOTONIC;
 use pmig_wire::timer::cpu_clock;
 use pmig_wire::timer::is_cpu_clock;
@@ -19,6 +24,7 @@ use pmig_wire::timer::IntervalTimer;
 use pmig_wire::timer::PosixTimer;
 use pmig_wire::timer::EXPIRED;
 use pmig_wire::timer::ITIMER_REAL;
+use std::io;
 
 /// Maximum number of 1 ms waits for an expiration.
 const ATTEMPTS: usize = 1000;
@@ -26,10 +32,18 @@ const MILLISECOND: u64 = 1_000_000;
 /// A CPU time that no vessel reaches: about 30 years, in nanoseconds.
 const FAR_FUTURE: i64 = 1_000_000_000_000_000_000;
 
+pub(crate) fn check(tree: &Tree, report: &mut Report) {
+    let chooses = |image: &Image| image.process.chooses_timer_ids != 0;
+    RESTORE_TIMER_IDS.require(tree.processes.iter().any(chooses), report);
+}
+
 /// Creates and arms all timers.
 pub(crate) fn set(vessel: &Vessel, tree: &Tree, image: &Image) -> Result<(), VesselError> {
-    for timers in image.posix_timers.chunks(4096) {
-        make(vessel, tree, timers)?;
+    if !image.posix_timers.is_empty() {
+        match (RESTORE_TIMER_IDS.is_here)() {
+            true => make(vessel, tree, &image.posix_timers, true)?,
+            false => make_in_order(vessel, tree, image.posix_timers.clone())?,
+        }
     }
     for timer in &image.interval_timers {
         interval_timer(vessel, timer)?;
@@ -77,12 +91,49 @@ fn setting(timer: &PosixTimer, now: i64) -> (libc::c_int, i64) {
     }
 }
 
+/// Without `PR_TIMER_CREATE_RESTORE_IDS` the kernel counts, and the module says where each run of IDs begins.
+fn make_in_order(
+    vessel: &Vessel,
+    tree: &Tree,
+    mut timers: Vec<PosixTimer>,
+) -> Result<(), VesselError> {
+    let failed = VesselError::agent("choose the ID of a timer");
+    let mut kernel = setns::outside(|| Netlink.open().map_err(io::Error::other)).map_err(failed)?;
+    timers.sort_by_key(|one| one.id.get());
+    for run in timers.chunk_by(|one, next| one.id.get().checked_add(1) == Some(next.id.get())) {
+        let chosen = kernel.next_timer_id(vessel.pid(), run[0].id.get());
+        chosen
+            .map_err(io::Error::other)
+            .map_err(VesselError::agent("choose the ID of a timer"))?;
+        make(vessel, tree, run, false)?;
+    }
+    Ok(())
+}
+
+fn make(
+    vessel: &Vessel,
+    tree: &Tree,
+    timers: &[PosixTimer],
+    chooses_ids: bool,
+) -> Result<(), VesselError> {
+    timers
+        .chunks(4096)
+        .try_for_each(|some| make_some(vessel, tree, some, chooses_ids))
+}
+
 /// Creates POSIX timers with their original IDs and arms them. An expired one fires again at once, which requeues its
 /// signal and counts its overruns.
-fn make(vessel: &Vessel, tree: &Tree, timers: &[PosixTimer]) -> Result<(), VesselError> {
+fn make_some(
+    vessel: &Vessel,
+    tree: &Tree,
+    timers: &[PosixTimer],
+    chooses_ids: bool,
+) -> Result<(), VesselError> {
     let now = clock::now(vessel, CLOCK_MONOTONIC)?;
     let mut list = List::new();
-    set_restore_ids(&mut list, 1);
+    if chooses_ids {
+        set_restore_ids(&mut list, 1);
+    }
     for timer in timers {
         let id = timer.id.get();
         let signal = u64::from(timer.signal.get());
@@ -113,7 +164,9 @@ fn make(vessel: &Vessel, tree: &Tree, timers: &[PosixTimer]) -> Result<(), Vesse
         let what = format!("set timer {id}");
         list.call(what, libc::SYS_timer_settime, args![id, how, setting, 0]);
     }
-    set_restore_ids(&mut list, 0);
+    if chooses_ids {
+        set_restore_ids(&mut list, 0);
+    }
     vessel.run(&list)?;
     Ok(())
 }

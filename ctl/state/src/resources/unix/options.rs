@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores the options, listen backlog and shutdown state of unix sockets.
 
+use crate::compat::kernel_features;
 use crate::image::tree::Tree;
 use crate::resources::files::opener::status_flags;
 use crate::resources::unix::image::UnixSocketImage;
@@ -62,7 +63,9 @@ pub(super) fn settings(
     let on = |flag: u32| u32::from(end.has(flag)).to_le_bytes();
     set(list, libc::SO_PASSCRED, &on(property::PASS_CREDENTIALS));
     set(list, SO_PASSPIDFD, &on(property::PASS_PIDFD));
-    set(list, SO_PASSRIGHTS, &on(property::PASS_RIGHTS));
+    if !end.has(property::PASS_RIGHTS) || (kernel_features::PASS_RIGHTS.is_here)() {
+        set(list, SO_PASSRIGHTS, &on(property::PASS_RIGHTS));
+    }
     if end.has(property::TIME_STAMPS) {
         let option = match end.has(property::FINE_TIME_STAMPS) {
             true => libc::SO_TIMESTAMPNS,

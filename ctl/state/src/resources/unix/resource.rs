@@ -7,6 +7,7 @@ use crate::authz::user::User;
 use crate::capture::error::CaptureError;
 use crate::codec::records::Buffer;
 use crate::codec::records::ByteCounts;
+use crate::compat::kernel_features;
 use crate::image::error::ImageError;
 use crate::image::tree::Tree;
 use crate::resource::Capture;
@@ -111,7 +112,14 @@ impl Resource for UnixResource {
 
     fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
         match stage {
-            CheckStage::Host => abstract_names::check(tree, &mut check.report),
+            CheckStage::Host => {
+                abstract_names::check(tree, &mut check.report);
+                let refuses_rights = tree
+                    .unix_sockets
+                    .iter()
+                    .any(|end| !end.has(property::PASS_RIGHTS));
+                kernel_features::PASS_RIGHTS.require(refuses_rights, &mut check.report);
+            }
             CheckStage::Paths => socket_paths::check(tree, &mut check.report),
         }
     }
