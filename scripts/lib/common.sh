@@ -77,3 +77,12 @@ with_lock() {
 	"$@"
 	exec {fd}>&-
 }
+
+# in_new_shell FUNCTION… calls a function of these libraries so that its first failing command ends it. In this shell it
+# would go on: bash ignores -e in all that is called from a condition.
+in_new_shell() {
+	bash -euo pipefail -c '
+		for library in common chroot debian base kernel guest guest-tests debug source-kernels other-kernels releases libraries; do . "$1/$library.sh"; done
+		shift
+		"$@"' "$0" "$PMIG_REPO/scripts/lib" "$@"
+}

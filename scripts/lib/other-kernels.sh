@@ -1,32 +1,33 @@
 # shellcheck shell=bash
 # SPDX-License-Identifier: GPL-2.0
 #
-# Kernels other than the one that scripts/setup has chosen. Source common.sh, chroot.sh, kernel.sh and guest.sh first.
+# Kernels other than the one that scripts/setup has chosen. Source common.sh, chroot.sh, kernel.sh, guest.sh and source-kernels.sh first.
 #
 # A kernel's NAME is its release, or VERSION-FLAVOUR for the newest such: 7.2-cloud, 7.3-plain, 7.3.4-rt.
 #
 #   PMIG_CACHE/kernels/RELEASE@KEY/   a cache of its own, with `tools`, `kernel` and `image`, and the files that guests boot
 #   target/pmig/kernels/NAME/     pmig.ko and packages/ for it, and `boot`, a link to that cache
 
-# other_kernel_find NAME prints "RELEASE VERSION SERIES", or says why there can be no module for it.
+# other_kernel_find NAME prints "RELEASE VERSION SERIES", and "source" if that has no headers, or says why there can be no module for it.
 other_kernel_find() {
-	local name=$1 series release version flavour
+	local name=$1 series release version origin flavour tools
+	tools=$(readlink -f "$PMIG_CACHE/tools")
 	[[ $name =~ ^([0-9]+\.[0-9]+)[.+-] ]] || die "$name is no kernel release, and no name such as 7.3-cloud"
 	series=${BASH_REMATCH[1]}
 	grep -qxF "$series" "$PMIG_REPO/kmod/audit/series" ||
 		die "pmig cannot work on Linux $name: it supports the series $(paste -sd ' ' "$PMIG_REPO/kmod/audit/series") (docs/kernels.md)"
-	while read -r release version series; do
+	while read -r release version series origin; do
 		flavour=${release#*-}
 		flavour=${flavour%amd64}
 		if [[ $release = "$name" || ($release = "${name%-*}"[.+]* && ${flavour:-plain-} = "${name##*-}-") ]]; then
-			printf '%s %s %s\n' "$release" "$version" "$series"
+			printf '%s %s %s %s\n' "$release" "$version" "$series" "$origin"
 			return
 		fi
-	done < <(kernel_candidates "$(readlink -f "$PMIG_CACHE/tools")" amd64)
-	die "Debian's archive has no image, headers and source of Linux $name; if it is new, run scripts/setup --update"
+	done < <(kernel_candidates "$tools" amd64 && source_kernel_candidates "$tools")
+	die "Debian's archive has no image and source of Linux $name; if it is new, run scripts/setup --update"
 }
 
-# other_kernel_fetch RELEASE VERSION SERIES makes its cache.
+# other_kernel_fetch RELEASE VERSION SERIES [source] makes its cache.
 other_kernel_fetch() {
 	local release=$1 tools cache
 	cache=$PMIG_CACHE/kernels/$1@$(kernel_key)
@@ -37,19 +38,23 @@ other_kernel_fetch() {
 		mkdir -p "$cache.new"/{image,"kernel-$release"}
 		ln -s ../../tools "$cache.new/tools"
 		ln -s "kernel-$release" "$cache.new/kernel"
-		kernel_tree "$tools" "$@" "$cache.new/kernel-$release"
-		kernel_image "$tools" "$release" "$2" "$cache.new/image"
+		if [ -n "${4:-}" ]; then
+			source_kernel_fetch "$release" "$2" "$3" "$cache.new"
+		else
+			kernel_tree "$tools" "$release" "$2" "$3" "$cache.new/kernel-$release"
+			kernel_image "$tools" "$release" "$2" "$cache.new/image"
+		fi
 		mv "$cache.new" "$cache"
 	fi
 }
 
 # other_kernel_module NAME builds pmig.ko for it.
 other_kernel_module() {
-	local found release version series to=$PMIG_REPO/target/pmig/kernels/$1
+	local found release version series origin to=$PMIG_REPO/target/pmig/kernels/$1
 	need_setup
 	found=$(other_kernel_find "$1") || exit
-	read -r release version series <<<"$found"
-	with_lock "kernel-$release" other_kernel_fetch "$release" "$version" "$series"
+	read -r release version series origin <<<"$found"
+	with_lock "kernel-$release" other_kernel_fetch "$release" "$version" "$series" "$origin"
 	found=$PMIG_CACHE/kernels/$release@$(kernel_key)
 	local PMIG_CACHE=$found
 	step "building pmig.ko for $release"
@@ -62,6 +67,7 @@ other_kernel_module() {
 # other_kernel_boot_files makes the initramfs and a disk with the modules of the kernel in PMIG_CACHE.
 other_kernel_boot_files() {
 	[ ! -f "$PMIG_CACHE/modules.ext4" ] || return 0
+	[ -d "$PMIG_CACHE/image/lib/modules/$(cache_release)" ] || die "Debian's archive has no modules of Linux $(cache_release), so it cannot boot"
 	ln -sfnT image "$PMIG_CACHE/root"
 	install -D -t "$PMIG_CACHE/root/bin" "$PMIG_CACHE/tools/bin/busybox"
 	guest_initramfs "$PMIG_CACHE"
