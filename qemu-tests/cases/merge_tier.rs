@@ -44,6 +44,8 @@ const CASES: &[&str] = &[
     "o11_each_phase: one fault in each phase of the destination",
     // The previous release, with a terminal, sockets and served files.
     "upgrade_keeps_ties_home_first:",
+    // Debian 13's own kernel.
+    "oldest_series_state:",
     // A real server, as a service, from the packages.
     "t20_redis:",
 ];

@@ -40,6 +40,7 @@ mod mqueue;
 mod namespaces;
 mod networks;
 mod objects;
+mod old_series;
 mod operations;
 mod outages;
 mod podman;
@@ -162,5 +163,5 @@ pub(crate) fn all() -> Result<Vec<Case>> {
     cases.extend(triggers::cases());
     cases.extend(usability::cases());
     cases.extend(socket_states::cases());
-    merge_tier::select(cases)
+    merge_tier::select(old_series::mark(cases)?)
 }

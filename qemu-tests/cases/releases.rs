@@ -4,8 +4,10 @@
 use crate::cases::home::play;
 use crate::cases::strategies::STRATEGIES;
 use crate::cases::triggers::rekey;
+use crate::cases::upgrades::OLDEST;
 use crate::cases::workload::agents;
 use crate::cases::workload::travel_with;
+use crate::cases::workload::Workload;
 use crate::cases::workload::PROGRAMS as WORKLOADS;
 use anyhow::anyhow;
 use anyhow::ensure;
@@ -67,6 +69,12 @@ pub(crate) fn cases() -> Vec<Case> {
             &[0, 1],
             |cluster| play(cluster, "home_upgrade.py checkpoints"),
         ),
+        with_previous(
+            "oldest_series_restores_checkpoints: what the previous release has saved on 7.3 goes on with 6.12",
+            &[1],
+            restore_on_the_first,
+        )
+        .kernels(&[OLDEST, DEFAULT_KERNEL]),
         with_first(
             "first_release_takes_processes: processes without ties go to a host with release 0.2.0, and come back",
             first,
@@ -188,6 +196,20 @@ fn previous(cluster: &Cluster) -> Result<()> {
         ensure!(report.contains("\"private-copy\""), "{report}");
     }
     round_trips(cluster, agents)
+}
+
+fn restore_on_the_first(cluster: &Cluster) -> Result<()> {
+    let _agents = different_agents(cluster)?;
+    let (to, from) = (cluster.guest(0), cluster.guest(1));
+    for program in ["t9_registers", "t2_tree", "t6_timers", "f13_events"] {
+        let workload = Workload::start(from, program)?;
+        let file = format!("/shared/{program}.pmig");
+        from.run_ok(&format!("{TOOL} checkpoint --stop {} {file}", workload.pid))?;
+        to.run_ok(&format!("{TOOL} restore --detach {file}"))?;
+        workload.wait_for_beat(to)?;
+        workload.finish(to)?;
+    }
+    Ok(())
 }
 
 fn first(cluster: &Cluster) -> Result<()> {

@@ -22,10 +22,12 @@ use qemu_tests::Cluster;
 
 /// The kernel that `scripts/test` builds for the cases named `o21_series`.
 const OLDER: &str = "7.2-cloud";
+/// That of Debian 13 itself.
+pub(crate) const OLDEST: &str = "6.12-cloud";
 
 pub(crate) fn cases() -> Vec<Case> {
     let pairs = [
-        Case::new("o21_series_state: processes move from 7.2 to 7.3 and back", state).timeout(300),
+        Case::new("o21_series_state: processes move from 7.2 to 7.3 and back", |cluster| state(cluster, "7.2")).timeout(300),
         Case::new(
             "o21_series_vdso: calls and signal frames survive a checkpoint and moves to another vDSO",
             |cluster| vdso(cluster, 4),
@@ -36,6 +38,19 @@ pub(crate) fn cases() -> Vec<Case> {
         home::case("o21_series_libraries: a process keeps its program and libraries, and an upgraded host its own", "upgrade.py libraries").spoils(),
     ];
     let mut all = Vec::from(pairs.map(|case| case.kernels(&[OLDER, DEFAULT_KERNEL])));
+    let oldest = [
+        Case::new("oldest_series_state: processes move from 6.12 to 7.3 and back", |cluster| state(cluster, "6.12")).timeout(300),
+        Case::new("oldest_series_vdso: so do calls and signal frames in the vDSO, also through a checkpoint", |cluster| vdso(cluster, 4)).timeout(300),
+        home::case("oldest_series_features: what 6.12 lacks is refused by name, in both directions", "upgrade.py oldest"),
+    ];
+    all.extend(oldest.map(|case| case.kernels(&[OLDEST, DEFAULT_KERNEL])));
+    all.push(
+        Case::new("three_series: a JVM, PostgreSQL with clients and a shell job go from 6.12 over 7.0 to 7.3 and back", three_series)
+            .guests(4)
+            .kernels(&[OLDEST, "7.0-cloud", DEFAULT_KERNEL])
+            .thorough()
+            .timeout(3600),
+    );
     let name = "o21_series_rolling: three hosts are drained, upgraded and take their work back, and no client sees an error";
     all.push(
         Case::new(name, rolling)
@@ -55,12 +70,15 @@ pub(crate) fn cases() -> Vec<Case> {
     all
 }
 
-fn state(cluster: &Cluster) -> Result<()> {
+fn state(cluster: &Cluster, series: &str) -> Result<()> {
     let agents = agents(cluster)?;
     let told = agents.pmigctl(0, "doctor --peer node2")?;
-    let says = |text| told.text().contains(text);
+    let says = |text: &str| told.text().contains(text);
     ensure!(
-        told.success() && says("builds: 7.2.") && says("here, 7.3.") && says("redirected"),
+        told.success()
+            && says(&format!("builds: {series}."))
+            && says("here, 7.3.")
+            && says("redirected"),
         "{told}"
     );
     for program in [
@@ -118,22 +136,7 @@ fn rolling(cluster: &Cluster) -> Result<()> {
         /usr/lib/jvm/java-21-*/{bin/java,lib/{modules,*.so,server/{classes.jsa,libjvm.so}}}";
     let agents = agents(cluster)?;
     let guest = |index| cluster.guest(index);
-    guest(0).run_ok(&format!("ip address add {SERVICE}/24 dev eth0"))?;
-    let postgres = guest(0)
-        .run_ok_within(120, &start_postgres())?
-        .trim()
-        .parse()?;
-    let java = Workload::launch(
-        guest(1),
-        "java_threads",
-        &told("java -cp /usr/lib/pmig-tests JavaThreads LOG"),
-    )?;
-    let shell = Workload::launch(
-        guest(2),
-        "bash_loop",
-        &format!("bash {PROGRAMS}/bash_loop.sh LOG"),
-    )?;
-    let clients = Workload::start(guest(3), &format!("sql_clients.py host={SERVICE}"))?;
+    let (postgres, [java, shell, clients]) = start_work(cluster, [1, 2])?;
     for (index, pid) in [postgres, java.pid, shell.pid].into_iter().enumerate() {
         let (host, next) = (guest(index), (index + 1) % 3);
         host.run_ok_within(600, &format!("{TOOL} drain --to {}", guest(next).name()))?;
@@ -156,16 +159,62 @@ fn rolling(cluster: &Cluster) -> Result<()> {
             .iter()
             .try_for_each(|one| one.wait_for_beat(host))?;
     }
-    java.finish(guest(1))?;
-    shell.finish(guest(2))?;
-    clients.finish(guest(3))?;
+    finish_work(cluster, [java, shell, clients], [1, 2])
+}
+
+/// Starts PostgreSQL on the first guest, a JVM and a shell job on these, and the clients on the fourth.
+fn start_work(cluster: &Cluster, [java, shell]: [usize; 2]) -> Result<(u32, [Workload; 3])> {
+    let guest = |index| cluster.guest(index);
+    guest(0).run_ok(&format!("ip address add {SERVICE}/24 dev eth0"))?;
+    let postgres = guest(0)
+        .run_ok_within(120, &start_postgres())?
+        .trim()
+        .parse()?;
+    let java = Workload::launch(
+        guest(java),
+        "java_threads",
+        &told("java -cp /usr/lib/pmig-tests JavaThreads LOG"),
+    )?;
+    let shell = Workload::launch(
+        guest(shell),
+        "bash_loop",
+        &format!("bash {PROGRAMS}/bash_loop.sh LOG"),
+    )?;
+    let clients = Workload::start(guest(3), &format!("sql_clients.py host={SERVICE}"))?;
+    Ok((postgres, [java, shell, clients]))
+}
+
+fn finish_work(cluster: &Cluster, all: [Workload; 3], [java, shell]: [usize; 2]) -> Result<()> {
+    for (one, index) in all.into_iter().zip([java, shell, 3]) {
+        one.finish(cluster.guest(index))?;
+    }
+    let starts = cluster
+        .guest(0)
+        .run_ok("grep -c 'ready to accept connections' /shared/postgres/log")?;
     ensure!(
-        guest(0)
-            .run_ok("grep -c 'ready to accept connections' /shared/postgres/log")?
-            .trim()
-            == "1"
+        starts.trim() == "1",
+        "PostgreSQL has started {starts} times"
     );
     Ok(())
+}
+
+fn three_series(cluster: &Cluster) -> Result<()> {
+    let _agents = agents(cluster)?;
+    let (postgres, all) = start_work(cluster, [0, 0])?;
+    let [java, shell, _] = &all;
+    let targets = [
+        format!("--address {SERVICE} {postgres}"),
+        java.pid.to_string(),
+        shell.pid.to_string(),
+    ];
+    for (from, to) in [(0, 1), (1, 2), (2, 1), (1, 0)] {
+        let (from, to) = (cluster.guest(from), cluster.guest(to));
+        for target in &targets {
+            from.run_ok_within(600, &format!("{TOOL} migrate {target} {}", to.name()))?;
+        }
+        all.iter().try_for_each(|one| one.wait_for_beat(to))?;
+    }
+    finish_work(cluster, all, [0, 0])
 }
 
 fn calls(cluster: &Cluster) -> Result<()> {

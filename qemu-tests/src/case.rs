@@ -66,6 +66,8 @@ pub struct Case {
     pub(crate) unclean: bool,
     pub(crate) tier: Tier,
     pub(crate) shares_agents: bool,
+    /// Why the kernels of its guests cannot run it.
+    pub(crate) unsupported: Option<String>,
     needs: Vec<Need>,
     pub(crate) body: Body,
 }
@@ -88,6 +90,7 @@ impl Case {
             unclean: false,
             tier: Tier::Full,
             shares_agents: false,
+            unsupported: None,
             needs: Vec::new(),
             body: Box::new(body),
         }
@@ -138,6 +141,24 @@ impl Case {
     /// Needs one kernel in all guests: the last of those that the run has chosen.
     pub fn one_kernel(mut self) -> Self {
         self.shape.kernels = Vec::from_iter(self.shape.kernels.pop());
+        self
+    }
+
+    /// Is skipped if a guest runs a series before the one that `feature` needs.
+    pub fn needs_series(mut self, oldest: (u32, u32), feature: &str) -> Self {
+        let series_of = |name: &String| {
+            let mut numbers = name.split(['.', '-', '+']).map(str::parse::<u32>);
+            Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+        };
+        if self
+            .shape
+            .kernels
+            .iter()
+            .filter_map(series_of)
+            .any(|series| series < oldest)
+        {
+            self.unsupported = Some(format!("{feature} needs Linux {}.{}", oldest.0, oldest.1));
+        }
         self
     }
 

@@ -82,8 +82,21 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
         options.jobs,
         logs.display()
     );
-    let reports: Mutex<Vec<Report>> = Mutex::default();
-    let queue = Mutex::new(VecDeque::from(cases));
+    let (mut queue, mut reports) = (VecDeque::new(), Vec::new());
+    for case in cases {
+        let Some(reason) = case.unsupported.clone() else {
+            queue.push_back(case);
+            continue;
+        };
+        let report = Report {
+            name: case.name,
+            outcome: Outcome::Skipped(reason),
+            time: Duration::ZERO,
+        };
+        report.print(reports.len() + 1, total);
+        reports.push(report);
+    }
+    let (queue, reports) = (Mutex::new(queue), Mutex::new(reports));
     // The shapes that any worker has begun with.
     let busy: Mutex<Vec<Shape>> = Mutex::default();
     let failed = |reports: &Vec<Report>| {

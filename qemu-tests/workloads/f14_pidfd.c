@@ -14,6 +14,7 @@
 #define GET_INFO 0xc058ff0bul
 #define INFO_PID 1
 #define INFO_EXIT 8
+#define NO_STATUS -1
 #define KCMP_FILE_ 0
 #ifndef P_PIDFD
 #define P_PIDFD 3
@@ -47,8 +48,23 @@ static int send_signal(int fd, int number)
 static struct info info_of(int fd)
 {
 	struct info info = { .mask = INFO_EXIT };
+	char path[40], line[200];
+	FILE *file;
 
-	CHECK_CALL("PIDFD_GET_INFO", ioctl(fd, GET_INFO, &info));
+	if (!ioctl(fd, GET_INFO, &info))
+		return info;
+	/* Linux 6.12 lacks it, and keeps no exit status. */
+	CHECK(errno == ENOTTY || errno == EINVAL, "PIDFD_GET_INFO: %s", strerror(errno));
+	snprintf(path, sizeof(path), "/proc/self/fdinfo/%d", fd);
+	/* The last number is that in the innermost PID namespace. */
+	file = fopen(path, "re");
+	CHECK(file, "%s: %s", path, strerror(errno));
+	while (fgets(line, sizeof(line), file))
+		if (!strncmp(line, "NSpid:", 6))
+			info.pid = atoi(strrchr(line, '\t'));
+	fclose(file);
+	info.mask = (int)info.pid > 0 ? INFO_PID : INFO_EXIT;
+	info.exit_code = NO_STATUS;
 	return info;
 }
 
@@ -71,7 +87,8 @@ static void check_gone(const char *what, int fd, int status)
 	CHECK_EQUAL(what, poll(&entry, 1, 0), 1);
 	CHECK_EQUAL(what, entry.revents, POLLIN | POLLHUP);
 	CHECK(info.mask & INFO_EXIT && !(info.mask & INFO_PID), "%s: mask %#llx", what, (unsigned long long)info.mask);
-	CHECK_EQUAL(what, info.exit_code, status);
+	if (info.exit_code != NO_STATUS)
+		CHECK_EQUAL(what, info.exit_code, status);
 	CHECK(send_signal(fd, 0) == -1 && errno == ESRCH, "%s: it can be signalled: %s", what, strerror(errno));
 }
 

@@ -303,7 +303,10 @@ int main(int argc, char **argv)
 	soft_limit = check_clock(ALL_TICKS) / SECOND + LIMIT;
 	limit.rlim_cur = soft_limit;
 	CHECK_CALL("setrlimit", setrlimit(RLIMIT_CPU, &limit));
-	CHECK_CALL("PR_TIMER_CREATE_RESTORE_IDS", prctl(RESTORE_IDS, 1, 0, 0, 0));
+	/* Linux 6.12 lacks it. */
+	const bool restores_ids = !prctl(RESTORE_IDS, 1, 0, 0, 0);
+
+	CHECK(restores_ids || errno == EINVAL, "PR_TIMER_CREATE_RESTORE_IDS: %s", strerror(errno));
 	check_ready();
 
 	do {
@@ -331,7 +334,7 @@ int main(int argc, char **argv)
 		CHECK_CALL("getrlimit", getrlimit(RLIMIT_CPU, &limit));
 		CHECK(limit.rlim_cur <= (rlim_t)soft_limit + 1 && limit.rlim_cur >= (rlim_t)soft_limit,
 		      "RLIMIT_CPU is %llu", (unsigned long long)limit.rlim_cur);
-		CHECK_EQUAL("PR_TIMER_CREATE_RESTORE_IDS", prctl(RESTORE_IDS, 2, 0, 0, 0), 1);
+		CHECK_EQUAL("PR_TIMER_CREATE_RESTORE_IDS", prctl(RESTORE_IDS, 2, 0, 0, 0) == 1, restores_ids);
 		turns++;
 	} while (!check_turn());
 
@@ -360,6 +363,6 @@ int main(int argc, char **argv)
 	CHECK(exceeded, "no SIGXCPU");
 	event.sigev_signo = UNUSED;
 	CHECK_CALL("timer_create", syscall(SYS_timer_create, CLOCK_MONOTONIC, &event, &chosen));
-	CHECK_EQUAL("number of a timer that was chosen", chosen, 4242);
+	CHECK_EQUAL("number of a timer that was chosen", chosen == 4242, restores_ids);
 	check_done(turns);
 }

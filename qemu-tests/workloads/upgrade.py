@@ -80,12 +80,13 @@ def libraries():
     run(0, f"kill {pid}")
 
 
-def features():
-    def waiting(code):
-        pid = start(1, f'python3 -c "import ctypes, fcntl, signal, struct; {code}; signal.pause()"')
-        until(1, f'grep -q "^34 " /proc/{pid}/syscall')
-        return pid
+def waiting(code, host=1):
+    pid = start(host, f'python3 -c "import ctypes, fcntl, mmap, os, signal, socket, struct; {code}; signal.pause()"')
+    until(host, f'grep -q "^34 " /proc/{pid}/syscall')
+    return pid
 
+
+def features():
     for host in (0, 1):
         run(host, "modprobe tun")
     tun = "f = open('/dev/net/tun'); fcntl.ioctl(f, 0x400454CA, struct.pack('16sH22x', b'tun%%d', %d))"
@@ -98,4 +99,35 @@ def features():
     assert error["code"] == "not-movable" and error["phase"] in ("negotiate", "admit"), error
 
 
-main({"libraries": libraries, "features": features})
+def oldest():
+    call = "ctypes.CDLL(None).syscall"
+    ring = f"assert {call}(425, 4, ctypes.create_string_buffer(120)) > 0"
+    landlock = f"assert {call}(446, {call}(444, struct.pack('Q', 1), 8, 0), 0) == 0"
+    for code, feature in (
+        (ring, "io_uring as of Linux 7.1"),
+        (landlock, "Landlock as of Linux 7.2"),
+        ("m = mmap.mmap(-1, 8192, mmap.MAP_PRIVATE); m.madvise(102, 0, 4096)", "MADV_GUARD_INSTALL"),
+        ("s = socket.socket(socket.AF_UNIX); s.setsockopt(1, 83, 0)", "SO_PASSRIGHTS"),
+        ("s = socket.socket(); s.setsockopt(6, 44, 5000)", "TCP_RTO_MAX_MS"),
+        (f"assert {call}(157, 77, 1, 0, 0, 0) == 0", "PR_TIMER_CREATE_RESTORE_IDS"),
+        (f"assert {call}(157, 41, 1, 2, 0, 0) == 0", "PR_THP_DISABLE_EXCEPT_ADVISED"),
+    ):
+        error = ctl(1, f"migrate {waiting(code)} node1")["error"]
+        names = objects(error, "kernel-feature") or objects(error, "landlock-missing") and "Landlock as of Linux 7.2"
+        assert names == feature and error["phase"] == "admit", (feature, error)
+    for code, obstacle in ((ring, "io-uring"), (landlock, "lsm-label")):
+        error = ctl(0, f"migrate {waiting(code, 0)} node2")["error"]
+        assert objects(error, obstacle) and error["phase"] in ("negotiate", "admit"), error
+
+    # 6.12 cannot choose the ID of a timer, and would take long to count that far.
+    create = f"assert {call}(222, 1, None, ctypes.byref(ctypes.c_int(%d))) == 0"
+    choose = f"{call}(157, 77, %d, 0, 0, 0)"
+    ids = (3, 4, 2_000_000_000)
+    pid = waiting("; ".join([choose % 1, *(create % one for one in ids), choose % 0]))
+    for host in (0, 1):
+        pid = ctl(1 - host, f"migrate {pid} node{host + 1}")["destination_pid"]
+        found = re.findall(r"ID: (\d+)", run(host, f"cat /proc/{pid}/timers"))
+        assert tuple(sorted(map(int, found))) == ids, found
+
+
+main({"libraries": libraries, "features": features, "oldest": oldest})

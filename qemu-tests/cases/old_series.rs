@@ -1,0 +1,36 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! The guest cases that older kernel series cannot run: they lack the feature, or pmig refuses it there by name.
+//! `oldest_series_features` tests those refusals.
+
+use anyhow::ensure;
+use anyhow::Result;
+use qemu_tests::Case;
+
+type Feature = (&'static str, (u32, u32));
+
+const GUARD_REGIONS: Feature = ("MADV_GUARD_INSTALL", (6, 18));
+const IO_URING: Feature = ("io_uring", (7, 1));
+const LANDLOCK: Feature = ("Landlock", (7, 2));
+
+/// The beginnings of their names.
+const CASES: &[(&str, Feature)] = &[
+    ("m9_guards:", GUARD_REGIONS),
+    ("f19_rings:", IO_URING),
+    ("everyday: node", IO_URING),
+    ("t17_landlock_", LANDLOCK),
+    ("everyday: xz", LANDLOCK),
+];
+
+/// Marks those cases. Fails if an entry names none.
+pub(super) fn mark(cases: Vec<Case>) -> Result<Vec<Case>> {
+    for (name, _) in CASES {
+        let is_used = cases.iter().any(|case| case.name().starts_with(name));
+        ensure!(is_used, "no case's name begins with \"{name}\"");
+    }
+    let mark = |case: Case| match CASES.iter().find(|(name, _)| case.name().starts_with(name)) {
+        Some(&(_, (feature, series))) => case.needs_series(series, feature),
+        None => case,
+    };
+    Ok(cases.into_iter().map(mark).collect())
+}
