@@ -21,6 +21,7 @@
 #define ONCE (SIGRTMIN + 2)
 #define OF_THREAD (SIGRTMIN + 3)
 #define UNUSED (SIGRTMIN + 4)
+#define OLD (SIGRTMIN + 5)
 
 static timer_number handled, boottime, of_thread, blocked, once, far, far_realtime, span_realtime, none, never_set;
 static int64_t first_handled, first_boottime, first_thread, first_blocked, first_none, first_real, far_at,
@@ -100,11 +101,34 @@ static void *receiver(void *unused)
 	return NULL;
 }
 
+/* Returns a timer that was set again while its signal waited. Linux 6.12 delivers that signal, and later kernels do not. */
+static timer_number set_again(int signal, int value)
+{
+	timer_number number = make(CLOCK_MONOTONIC, SIGEV_SIGNAL, signal, value, 0);
+
+	set(number, 0, 1, 0);
+	while (!waits(signal))
+		check_sleep(1);
+	set(number, 0, LONG, 0);
+	return number;
+}
+
+static int take_value(int signal)
+{
+	sigset_t mask;
+	siginfo_t info;
+
+	sigemptyset(&mask);
+	sigaddset(&mask, signal);
+	return sigtimedwait(&mask, &info, &(struct timespec){}) == signal ? info.si_value.sival_int : 0;
+}
+
 int main(int argc, char **argv)
 {
 	struct sigaction action = { .sa_sigaction = on_timer, .sa_flags = SA_SIGINFO | SA_RESTART };
 	struct itimerval value;
-	timer_number gaps[GAPS], fresh;
+	timer_number gaps[GAPS], fresh, rearmed, cancelled;
+	bool delivers_old;
 	unsigned long turns = 0;
 	uint64_t sum_blocked, before;
 	int64_t cpu_left = LONG;
@@ -120,6 +144,8 @@ int main(int argc, char **argv)
 	sigaddset(&mask, BLOCKED);
 	sigaddset(&mask, ONCE);
 	sigaddset(&mask, OF_THREAD);
+	sigaddset(&mask, OLD);
+	sigaddset(&mask, OLD + 1);
 	CHECK_CALL("sigprocmask", sigprocmask(SIG_BLOCK, &mask, NULL));
 
 	handled = make(CLOCK_MONOTONIC, SIGEV_SIGNAL, HANDLED, 11, 0);
@@ -135,6 +161,12 @@ int main(int argc, char **argv)
 	never_set = make(CLOCK_MONOTONIC, SIGEV_SIGNAL, UNUSED, 0, 0);
 	for (int i = 0; i < GAPS; i += 2)
 		CHECK_CALL("timer_delete", syscall(SYS_timer_delete, gaps[i]));
+
+	set_again(OLD, 77);
+	delivers_old = take_value(OLD) == 77;
+	rearmed = set_again(OLD, 88);
+	cancelled = set_again(OLD + 1, 99);
+	set(cancelled, 0, 0, 0);
 
 	first_blocked = check_clock(CLOCK_MONOTONIC) + PERIOD_BLOCKED;
 	set(blocked, TIMER_ABSTIME, first_blocked, PERIOD_BLOCKED);
@@ -199,6 +231,10 @@ int main(int argc, char **argv)
 		turns++;
 	} while (!check_turn());
 
+	CHECK(left(rearmed, 0) > LONG / 2, "a timer that was set again is not armed");
+	CHECK_EQUAL("timer that was cancelled", left(cancelled, 0), 0);
+	CHECK_EQUAL("signal from before timer_settime", take_value(OLD), delivers_old ? 88 : 0);
+	CHECK_EQUAL("signal from before the cancellation", take_value(OLD + 1), delivers_old ? 99 : 0);
 	CHECK_EQUAL("timer that expires once", take(ONCE, once, 55), 1);
 	CHECK(!waits(ONCE), "a timer that expires once has two signals");
 	check_sleep(PERIOD_BLOCKED / MS + 5);

@@ -35,7 +35,6 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::time::Duration;
 
 /// Names a file that gets the PID of a requeued job, in native byte order.
 pub(super) const RESTORED_VARIABLE: &str = "PMIG_RESTORED";
@@ -89,7 +88,7 @@ pub(super) fn run(
 
 /// Exits as a job does that cannot have a deputy.
 fn await_detached(job: &ExitWatch) -> anyhow::Result<ExitStatus> {
-    while !process::pidfd_wait(job.as_fd(), Duration::from_secs(3600)) {}
+    job.wait_until_reaped()?;
     let status = job.status()?.context(TOO_LATE)?;
     status
         .signal()

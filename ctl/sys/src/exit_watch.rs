@@ -7,6 +7,10 @@ use crate::net;
 use crate::process;
 use crate::procfs::stat::Stat;
 use nix::errno::Errno;
+use nix::poll::poll;
+use nix::poll::PollFd;
+use nix::poll::PollFlags;
+use nix::poll::PollTimeout;
 use nix::sys::socket;
 use nix::sys::socket::sockopt;
 use nix::sys::socket::MsgFlags;
@@ -39,6 +43,18 @@ impl ExitWatch {
             pidfd,
             events: events.transpose()?,
         })
+    }
+
+    /// Waits until the process is reaped. Before that, `/proc` shows its status as 0 to whoever may not ptrace it.
+    pub fn wait_until_reaped(&self) -> io::Result<()> {
+        // A hang-up needs no flag.
+        let mut entry = [PollFd::new(self.pidfd.as_fd(), PollFlags::empty())];
+        loop {
+            match poll(&mut entry, PollTimeout::NONE) {
+                Err(Errno::EINTR) => {}
+                result => return Ok(result.map(drop)?),
+            }
+        }
     }
 
     /// Returns the status of a process that has ended. `None` means that it was reaped before it was watched.
@@ -188,7 +204,9 @@ mod tests {
         drop(child.stdin.take());
         while !process::pidfd_wait(watch.as_fd(), std::time::Duration::from_secs(60)) {}
         let before = watch.status().unwrap();
-        [before, child.wait().ok(), watch.status().unwrap()]
+        let reaped = child.wait().ok();
+        watch.wait_until_reaped().unwrap();
+        [before, reaped, watch.status().unwrap()]
     }
 
     #[test]

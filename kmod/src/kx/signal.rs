@@ -147,7 +147,7 @@ fn copy_waiting(held: &FrozenTask<'_>, found: &mut KVVec<Waiting>) -> Result {
             let mut entry = (*head).next;
             while entry != head {
                 let queue = container_of!(entry, bindings::sigqueue, list);
-                if is_of_timer(queue) {
+                if is_of_timer(queue) && !super::timer::outlives_its_setting(task, queue) {
                     // It belongs to its timer, which sends it again.
                     entry = (*entry).next;
                     continue;
@@ -158,6 +158,12 @@ fn copy_waiting(held: &FrozenTask<'_>, found: &mut KVVec<Waiting>) -> Result {
                     info.as_mut_ptr(),
                     SIGINFO_SIZE,
                 );
+                if is_of_timer(queue) {
+                    // The kernel clears `si_sys_private` only in a signal that a timer owns.
+                    let fields = info.as_mut_ptr().cast::<bindings::kernel_siginfo>();
+                    (&raw mut (*fields).__bindgen_anon_1._sifields._timer._sys_private)
+                        .write_unaligned(0);
+                }
                 if found.len() >= room {
                     return Err(E2BIG);
                 }

@@ -126,6 +126,14 @@ struct user_namespace *pmig_get_user_ns(struct user_namespace *ns)
 	return get_user_ns(ns);
 }
 
+#ifdef HAS_MM_CPUS_ALLOWED
+void pmig_mm_set_cpus_allowed(struct mm_struct *mm, const struct cpumask *mask)
+{
+	scoped_guard(irqsave)
+		mm_set_cpus_allowed(mm, mask);
+}
+#endif
+
 #ifdef HAS_ACTIVE_NAMESPACES
 /* bindgen leaves out the members of the anonymous struct ns_tree. */
 atomic_t *pmig_ns_ref_active(struct ns_common *ns)

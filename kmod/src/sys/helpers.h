@@ -79,6 +79,7 @@ bool pmig_task_is_runnable(struct task_struct *task);
 struct fpu *pmig_x86_task_fpu(struct task_struct *task);
 void pmig_rseq_force_update(void);
 void pmig_rseq_preempt(void);
+void pmig_mm_set_cpus_allowed(struct mm_struct *mm, const struct cpumask *mask);
 const struct cred *pmig_override_creds(const struct cred *cred);
 void pmig_revert_creds(const struct cred *cred);
 struct user_namespace *pmig_get_user_ns(struct user_namespace *ns);

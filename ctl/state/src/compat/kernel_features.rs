@@ -46,6 +46,10 @@ pub(crate) const PASS_RIGHTS: Feature = Feature::new("SO_PASSRIGHTS", || {
         LazyLock::new(|| has_option(libc::AF_UNIX, (libc::SOL_SOCKET, options::SO_PASSRIGHTS)));
     *IS_HERE
 });
+pub(crate) const PIDFD_STATUS: Feature = Feature::new("PIDFD_INFO_EXIT", || {
+    let own = process::pidfd_open(std::process::id());
+    own.is_ok_and(|own| process::has_pidfd_info(own.as_fd()))
+});
 pub(crate) const RESTORE_TIMER_IDS: Feature = Feature::new(
     "PR_TIMER_CREATE_RESTORE_IDS",
     process::has_timer_restore_ids,

@@ -28,6 +28,8 @@ pmig_has := \
 	$(call pmig_probe,FUTEX_DATA,futex_sched_data,include/linux/sched.h) \
 	$(call pmig_probe,RSEQ_DATA,rseq_data,include/linux/sched.h) \
 	$(call pmig_probe,MM_CID_USERS,user_list,include/linux/rseq_types.h) \
+	$(call pmig_probe,MM_CPUS_ALLOWED,mm_set_cpus_allowed,include/linux/mm_types.h) \
+	$(call pmig_probe,TASK_RESTRICTIONS,io_uring_restrict,include/linux/sched.h) \
 	$(call pmig_probe,SCHED_CACHE_GRP,sched_cache_grp,include/linux/sched.h) \
 	$(call pmig_probe,SUBREAPER_BIT,is_child_subreaper:1,include/linux/sched/signal.h) \
 	$(call pmig_probe,TASK_FPU,x86_task_fpu,arch/x86/include/asm/processor.h) \

@@ -156,6 +156,9 @@ pub(in crate::kx) unsafe fn swap_mm_state(one: *mut task_struct, other: *mut tas
         #[cfg(all(CONFIG_SCHED_MM_CID, not(HAS_MM_CID_USERS)))]
         for task in [one, other] {
             (*task).last_mm_cid = -1;
+            // The scheduler spins if more CPUs run tasks of an mm than this allows (`__mm_cid_try_get()`).
+            #[cfg(HAS_MM_CPUS_ALLOWED)]
+            sys::pmig_mm_set_cpus_allowed((*task).mm, &raw const (*task).cpus_mask);
         }
         #[cfg(all(CONFIG_SCHED_CACHE, HAS_SCHED_CACHE_GRP))]
         ptr::swap(

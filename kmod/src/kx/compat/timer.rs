@@ -22,8 +22,22 @@ pub(in crate::kx) fn is_signal_current(timer: Timer<'_>) -> bool {
     #[cfg(HAS_TIMER_STATUS)]
     return read_once!(timer, it_sigqueue_seq) == read_once!(timer, it_signal_seq);
     #[cfg(not(HAS_TIMER_STATUS))]
-    return read_once!(timer, it_active) == 0;
+    return read_once!(timer, it_active) == 0 && !was_cancelled(timer);
 }
+
+/// Returns whether an inactive hrtimer has not reached its expiry.
+#[cfg(not(HAS_TIMER_STATUS))]
+fn was_cancelled(timer: Timer<'_>) -> bool {
+    let clock = read_once!(timer, it_clock) as u32;
+    // SAFETY: The timer is valid by the invariant of `Live`, and with these clocks its hrtimer is initialized.
+    crate::kx::timer::HRTIMER_CLOCKS.contains(&clock)
+        && unsafe {
+            bindings::__hrtimer_get_remaining(&raw const (*timer.as_ptr()).it.real.timer, false)
+        } > 0
+}
+
+/// Whether the kernel delivers a signal that is not current. Newer ones drop it (`posixtimer_deliver_signal()`).
+pub(in crate::kx) const DELIVERS_OLD_SIGNALS: bool = cfg!(not(HAS_TIMER_STATUS));
 
 /// Returns whether a periodic timer waits for the delivery of its signal.
 pub(in crate::kx) fn is_requeue_pending(timer: Timer<'_>) -> bool {

@@ -17,10 +17,13 @@ pub(crate) use interval::interval_timers;
 pub(crate) use interval::set_cpu_interval_timer;
 pub(crate) use posix::are_movable;
 pub(crate) use posix::chooses_ids;
+pub(super) use posix::outlives_its_setting;
 pub(crate) use posix::posix_timers;
 pub(crate) use posix::set_cpu_timer;
 pub(crate) use posix::set_last_overrun;
 pub(crate) use posix::set_next_id;
+#[cfg(not(HAS_TIMER_STATUS))]
+pub(super) use posix::HRTIMER_CLOCKS;
 
 /// Makes the process-wide CPU timers of a frozen vessel count the CPU time that its threads were given, as
 /// `thread_group_start_cputime()` does. The kernel checks them on the next tick.

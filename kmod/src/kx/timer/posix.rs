@@ -22,6 +22,13 @@ use pmig_wire::timer::PosixTimer;
 use pmig_wire::timer::EXPIRED;
 use zerocopy::FromZeros;
 
+pub(in crate::kx) const HRTIMER_CLOCKS: [u32; 4] = [
+    bindings::CLOCK_REALTIME,
+    bindings::CLOCK_MONOTONIC,
+    bindings::CLOCK_BOOTTIME,
+    bindings::CLOCK_TAI,
+];
+
 /// A `struct k_itimer` in an RCU read-side section that lasts for `'a`.
 #[derive(Clone, Copy)]
 struct Timer<'a>(Live<'a, bindings::k_itimer>);
@@ -126,12 +133,6 @@ impl<'a> TimerGuard<'a> {
 
     /// Returns its record, with `expires` by the host's clock, and whether its clock has a meaning on another host.
     fn describe(&self, task: &Task) -> (PosixTimer, bool) {
-        const HRTIMER_CLOCKS: [u32; 4] = [
-            bindings::CLOCK_REALTIME,
-            bindings::CLOCK_MONOTONIC,
-            bindings::CLOCK_BOOTTIME,
-            bindings::CLOCK_TAI,
-        ];
         let (timer, clock) = (self.timer, self.clock());
         let guard = rcu::read_lock();
         let namespace = task.pid_namespace(&guard);
@@ -206,6 +207,16 @@ fn for_each(leader: &Task, mut body: impl FnMut(PosixTimer, bool)) {
             body(record, is_movable);
         }
     }
+}
+
+/// Whether a timer's queued signal is still delivered although the timer was set again, so that its record does not stand for it.
+/// The caller holds the siglock, which keeps the timers and excludes taking their `it_lock`.
+pub(in crate::kx) fn outlives_its_setting(task: &Task, queue: *const bindings::sigqueue) -> bool {
+    let guard = rcu::read_lock();
+    compat::timer::DELIVERS_OLD_SIGNALS
+        && Timer::all(task, &guard)
+            .find(|timer| core::ptr::eq(compat::timer::sigqueue(timer.0), queue))
+            .is_some_and(|timer| !compat::timer::is_signal_current(timer.0))
 }
 
 /// Whether all POSIX timers of the process of `leader` can be restored on another host.

@@ -71,7 +71,7 @@ fn inspect(
         Ok(info) => info,
         // The target is in a PID namespace that is not a descendant of this one.
         Err(error) if error.raw_os_error() == Some(libc::EREMOTE) => PidfdInfo::default(),
-        // No program can learn the status there, so any will do.
+        // Linux 6.12 keeps no status, and takes no pidfd whose status is another.
         Err(_) if !process::has_pidfd_info(copy.as_fd()) => PidfdInfo {
             exit_status: Some(0),
             core_dump: false,

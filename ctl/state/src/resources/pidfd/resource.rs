@@ -9,12 +9,15 @@ use crate::codec::records::push;
 use crate::codec::records::Buffer;
 use crate::codec::records::ByteCounts;
 use crate::codec::references::require_records;
+use crate::compat::kernel_features;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::resource::Capture;
 use crate::resource::CaptureStage;
+use crate::resource::Check;
+use crate::resource::CheckStage;
 use crate::resource::ModuleRecords;
 use crate::resource::OpenStage;
 use crate::resource::RecordStage;
@@ -25,7 +28,9 @@ use crate::resources::pidfd;
 use crate::restorer::error::VesselError;
 use crate::restorer::fdstore::FileRestorer;
 use pmig_wire::file::FileKind;
+use pmig_wire::pidfd::Pidfd;
 use pmig_wire::pidfd::PidfdInode;
+use pmig_wire::pidfd::Target;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -80,6 +85,13 @@ impl Resource for PidfdResource {
             CaptureStage::OpenFiles => pidfd::capture::describe(tree, capture.mode),
             _ => Ok(()),
         }
+    }
+
+    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
+        let has_failed =
+            |one: &Pidfd| one.target.get() == Target::Gone as u32 && one.number.get() != 0;
+        let is_needed = stage == CheckStage::Host && tree.pidfds.iter().any(has_failed);
+        kernel_features::PIDFD_STATUS.require(is_needed, &mut check.report);
     }
 
     fn file_kinds(&self) -> &'static [FileKind] {

@@ -27,6 +27,10 @@ pub(super) fn has_work(_: &Task) -> bool {
 }
 
 pub(super) fn is_bound(_task: &Task) -> bool {
+    #[cfg(all(CONFIG_IO_URING, HAS_TASK_RESTRICTIONS))]
+    if !crate::kx::live::read_once!(_task.raw(), io_uring_restrict).is_null() {
+        return true;
+    }
     #[cfg(CONFIG_IO_URING)]
     return !crate::kx::live::read_once!(_task.raw(), io_uring).is_null();
     #[cfg(not(CONFIG_IO_URING))]
