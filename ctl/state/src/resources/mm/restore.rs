@@ -208,7 +208,14 @@ pub(crate) fn set_boundaries(
     ];
     let mut words: Vec<u64> = numbers.iter().map(|number| number.get()).collect();
     words.push(0);
-    let size = image.auxv.len() as u64;
+    // The record has all of the source's `saved_auxv`, and that of an older kernel is shorter.
+    let entries = image
+        .auxv
+        .chunks(16)
+        .position(|entry| entry.starts_with(&[0; 8]));
+    let size = entries.map_or(image.auxv.len(), |count| {
+        (16 * (count + 1)).min(image.auxv.len())
+    }) as u64;
     words.push(size | u64::from(executable.unwrap_or(u32::MAX)) << 32);
     const WHAT: &str = "set the boundaries of the address space";
     let set_as = |opener: Opener, list: &mut List| {
