@@ -68,6 +68,12 @@ impl Known {
         let others = self.file.references().saturating_sub(self.held);
         others.saturating_sub(1)
     }
+
+    /// Returns whether other processes hold this terminal too. A `poll` on it holds two references (n_tty_poll() of
+    /// drivers/tty/n_tty.c), and possibly one of its own.
+    fn is_shared_terminal(&self) -> bool {
+        self.excess() > self.calls.saturating_mul(3)
+    }
 }
 
 /// A working or root directory.
@@ -508,18 +514,11 @@ impl Files {
         self.tasks.iter()
     }
 
-    /// Returns the open files that have a file descriptor, with their IDs and whether other processes hold them too. A
-    /// `poll` on a terminal holds two references (n_tty_poll() of drivers/tty/n_tty.c), and possibly one of its own.
+    /// Returns the open files that have a file descriptor, with their IDs and [`Known::is_shared_terminal`].
     pub(crate) fn with_descriptors(&self) -> impl Iterator<Item = (u32, &FileRef, bool)> {
         let all = self.known.iter().zip(1..);
         all.filter(|(known, _)| known.is_descriptor)
-            .map(|(known, id)| {
-                (
-                    id,
-                    &known.file,
-                    known.excess() > known.calls.saturating_mul(3),
-                )
-            })
+            .map(|(known, id)| (id, &known.file, known.is_shared_terminal()))
     }
 
     /// Returns whether a tmpfs file is open in other processes, through any name, while it is open for writing.
@@ -613,6 +612,8 @@ impl Files {
             record.special = U64::new(map.id().into());
             let references = map.references();
             outside = outside.saturating_add(references.saturating_sub(inside as usize));
+        } else if kind == FileKind::Terminal && !known.is_shared_terminal() {
+            outside = 0;
         } else if kind == FileKind::Inotify {
             record.special = U64::new(known.file.inotify_next());
         } else if kind == FileKind::Kernel {
