@@ -186,6 +186,9 @@ def own_terminal():
 
 def large_messages():
     data = bytes(range(250)) * 1200
+    # The default since Linux 6.18.
+    for host in (0, 1):
+        run(host, "sysctl -q -w net.core.wmem_max=4194304")
     pairs = [socket.socketpair(type=kind) for kind in (socket.SOCK_SEQPACKET, socket.SOCK_DGRAM)]
     numbers = [theirs.fileno() for _, theirs in pairs]
     for end in (end for pair in pairs for end in pair):

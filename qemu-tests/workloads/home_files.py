@@ -79,7 +79,7 @@ def jobs():
         moved.move(host, "files")
         goes_on(host)
         if host == 1:
-            until(0, f"pgrep -u nobody -fx 'python3 work.py' | grep -x {moved.home_pid}")
+            until(0, f'pgrep -u nobody -fx "python3 work.py" | grep -x {moved.home_pid}')
             assert [(one["pid"], one["ties"], one["connected"]) for one in relays(0)] == [(moved.home_pid, ["files"], True)]
             is_refused(1, f"--home=never {moved.pid} node3", "served-directory")
             run(2, "mv /dev/fuse /dev/fuse.away")

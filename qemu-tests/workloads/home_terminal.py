@@ -121,7 +121,7 @@ def screens():
     moved.move(1, *TIES)
     terminal.type("after\x1b:wq /tmp/home-vim\r")
     terminal.expect("prompt> ")
-    assert run(1, "cat /tmp/home-vim; rm /tmp/home-vim") == "before after"
+    assert run(0, "cat /tmp/home-vim; rm /tmp/home-vim") == "before after"
     assert termios.tcgetattr(terminal.master) == before
 
     terminal.type("(echo ready $BASHPID.; exec top)\n")

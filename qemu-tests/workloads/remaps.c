@@ -44,12 +44,30 @@ static void remap_across_two_mappings(void)
 	CHECK_CALL("munmap", munmap(large + LARGE, 2 * PAGE));
 }
 
+static bool moves_several;
+
+/* Linux 6.12 moves one VMA at a time. */
+static void probe_several(void)
+{
+	map(AREA(3), 2 * PAGE);
+	CHECK_CALL("madvise", madvise(AREA(3), PAGE, MADV_DONTDUMP));
+	moves_several = mremap(AREA(3), 2 * PAGE, 2 * PAGE, MREMAP_MAYMOVE | MREMAP_FIXED, AREA(3) + 4 * PAGE) != MAP_FAILED;
+	CHECK_CALL("munmap", munmap(AREA(3), 6 * PAGE));
+}
+
+static void move_two(char *from, char *to)
+{
+	move("mremap of two VMAs", from, moves_several ? 2 * TABLE : TABLE, to);
+	if (!moves_several)
+		move("mremap of the second VMA", from + TABLE, TABLE, to + TABLE);
+}
+
 /* Whole page tables move, and their entries stay soft-dirty clean. The mappings differ in their advice, so one call moves two VMAs. */
 static void rotate_tables(void)
 {
 	move("mremap of a page table", tables, TABLE, AREA(3));
-	move("mremap of two VMAs", tables + TABLE, 2 * TABLE, AREA(3) + 2 * TABLE);
-	move("mremap of two VMAs", AREA(3) + 2 * TABLE, 2 * TABLE, tables);
+	move_two(tables + TABLE, AREA(3) + 2 * TABLE);
+	move_two(AREA(3) + 2 * TABLE, tables);
 	move("mremap of a page table", AREA(3), TABLE, tables + 2 * TABLE);
 }
 
@@ -114,6 +132,7 @@ int main(int argc, char **argv)
 	map(guarded, SLOW_PAGES * PAGE);
 	for (int i = 0; i < SLOW_PAGES; i++)
 		check_fill(guarded + i * PAGE, PAGE, 0);
+	probe_several();
 	check_ready();
 	do {
 		if (must_meddle) {

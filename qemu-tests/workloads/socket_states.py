@@ -174,8 +174,12 @@ def pending() -> Iterator[None]:
     os.close(counter)
     gone.close()
     packets.setsockopt(SOL_SOCKET, socket.SO_PASSCRED, 1)
-    sender = unix(SOCK_SEQPACKET, to=path)
-    packets.setsockopt(SOL_SOCKET, socket.SO_PASSCRED, 0)
+    with unix(SOCK_SEQPACKET, to=path):
+        sender = unix(SOCK_SEQPACKET, to=path)
+        packets.setsockopt(SOL_SOCKET, socket.SO_PASSCRED, 0)
+        # Linux 6.12 copies the option at accept, and later kernels at connect.
+        with packets.accept()[0] as control:
+            inherits = control.getsockopt(SOL_SOCKET, socket.SO_PASSCRED)
     sender.send(b"one")
     sender.send(b"two")
     reset, other = socket.socketpair()
@@ -201,7 +205,7 @@ def pending() -> Iterator[None]:
     data, fds, _, _ = socket.recv_fds(servers[3], 9, 1)
     check.equal("gone", [data, os.eventfd_read(fds[0]), servers[3].recv(9)], [b"gone", 7, b""])
     check.equal("gone", outcome(servers[3].send, b"x"), "EPIPE")
-    sent_by = [(SOL_SOCKET, socket.SCM_CREDENTIALS, struct.pack("3i", check.pid, 0, 0))]
+    sent_by = [(SOL_SOCKET, socket.SCM_CREDENTIALS, struct.pack("3i", check.pid, 0, 0))] if inherits else []
     server = packets.accept()[0]
     check.equal("packets", [server.recvmsg(9, 99)[:2] for _ in range(2)], [(b"one", sent_by), (b"two", sent_by)])
     check.equal("reset", [outcome(reset.recv, 9) for _ in range(3)], [b"last", "ECONNRESET", b""])

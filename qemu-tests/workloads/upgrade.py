@@ -117,7 +117,7 @@ def oldest():
         assert names == feature and error["phase"] == "admit", (feature, error)
     for code, obstacle in ((ring, "io-uring"), (landlock, "lsm-label")):
         error = ctl(0, f"migrate {waiting(code, 0)} node2")["error"]
-        assert objects(error, obstacle) and error["phase"] in ("negotiate", "admit"), error
+        assert obstacle in [one["code"] for one in error["obstacles"]] and error["phase"] in ("negotiate", "admit"), error
 
     # 6.12 cannot choose the ID of a timer, and would take long to count that far.
     create = f"assert {call}(222, 1, None, ctypes.byref(ctypes.c_int(%d))) == 0"
