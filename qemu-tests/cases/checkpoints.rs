@@ -32,26 +32,26 @@ pub(crate) fn cases() -> Vec<Case> {
         .timeout(300)
     };
     let mut all = vec![
-        case("o5_once: a job is restored once, here or elsewhere, and its log is put back or refused", "once"),
+        case("checkpoint_restores_once: a job is restored once, here or elsewhere, and its log is put back or refused", "once"),
         case("self_test: the programs of doctor --self-test pass for root and a user, and fail without an agent", "self_test"),
-        case("o5_streams: an encrypted checkpoint goes through pipes, and clones get their callers' streams", "streams"),
-        case("o5_terminal: a restored job has the caller's terminal and job control, or can be attached", "terminal"),
-        case("o5_renamed: a restored job keeps its deputy when the hostname changes", "renamed"),
-        case("o5_onward: a restored job outlives its file, and migrates amid periodic checkpoints", "onward"),
-        case("o5_users: a user saves and restores his own with his own rights", "users"),
-        case("o5_copies: saved directories are made on another host, and put back on request", "copies"),
-        case("o5_faults: a fault around either commit leaves the job or its checkpoint", "faults"),
-        case("o5_unsynced: a --stop that fails after the rename leaves the job and no checkpoint", "unsynced"),
-        case("o5_drain: what no destination takes is saved, by its CPU time and within the deadline", "drain"),
-        case("o6_periodic: increments go on after a crash of the agent, a full disk and a restore", "periodic"),
-        case("o6_gives_way: a periodic checkpoint gives way to the migration of a session", "gives_way"),
-        case("o10_damaged: truncated and bit-flipped checkpoints are refused before a process is made", "damaged 10"),
-        case("o10_thousand: so are 1,000 of them", "damaged 1000").thorough().timeout(1200),
-        Case::new("o6_writers: a live increment misses no write", writers).shares_agents().timeout(300),
+        case("checkpoint_through_pipes: an encrypted checkpoint goes through pipes, and clones get their callers' streams", "streams"),
+        case("checkpoint_restores_into_a_terminal: a restored job has the caller's terminal and job control, or can be attached", "terminal"),
+        case("checkpoint_survives_a_new_hostname: a restored job keeps its deputy when the hostname changes", "renamed"),
+        case("checkpoint_then_migrate: a restored job outlives its file, and migrates amid periodic checkpoints", "onward"),
+        case("checkpoint_by_a_user: a user saves and restores his own with his own rights", "users"),
+        case("checkpoint_keeps_directories: saved directories are made on another host, and put back on request", "copies"),
+        case("checkpoint_survives_faults: a fault around either commit leaves the job or its checkpoint", "faults"),
+        case("checkpoint_fails_after_the_rename: a --stop that fails after the rename leaves the job and no checkpoint", "unsynced"),
+        case("checkpoint_by_a_drain: what no destination takes is saved, by its CPU time and within the deadline", "drain"),
+        case("periodic_survives_faults: increments go on after a crash of the agent, a full disk and a restore", "periodic"),
+        case("periodic_gives_way: a periodic checkpoint gives way to the migration of a session", "gives_way"),
+        case("damaged_checkpoints_are_refused: truncated and bit-flipped checkpoints are refused before a process is made", "damaged 10"),
+        case("damaged_checkpoints_sweep: so are 1,000 of them", "damaged 1000").thorough().timeout(1200),
+        Case::new("increment_misses_no_write: a live increment misses no write", writers).shares_agents().timeout(300),
     ];
     let kind = |command: &'static str| {
         Case::new(
-            format!("o5_state: {command} goes on from a checkpoint"),
+            format!("checkpoint_keeps_state: {command} goes on from a checkpoint"),
             move |cluster| stop_and_restore(cluster, command),
         )
         .shares_agents()
@@ -93,7 +93,7 @@ fn writers(cluster: &Cluster) -> Result<()> {
         )?;
         workload.finish(node1).context("the original")?;
         node2.run_ok(&format!(
-            "rm {log}.finish && /pmig/pmigctl restore --detach {log}.series && ! grep ^OK {log}"
+            "rm {log}.finish && /pmig/pmigctl restore --detach --overwrite {log}.series && ! grep ^OK {log}"
         ))?;
         workload.finish(node2).context("the restored copy")?;
     }

@@ -42,7 +42,7 @@ done 2>/dev/null | sort -rn | head -n 12";
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![Case::new(
-        "x10_cost: a migration takes no more instructions, system calls and bytes than it did",
+        "cost_does_not_grow: a migration takes no more instructions, system calls and bytes than it did",
         cost,
     )
     .counting()

@@ -13,9 +13,9 @@ use qemu_tests::Cluster;
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
-        Case::new("o15_by_use: what needs nothing that a CPU lacks goes there and back; the rest is refused by name", by_use)
+        Case::new("cpu_features_count_by_use: what needs nothing that a CPU lacks goes there and back; the rest is refused by name", by_use)
             .cpu(["max", "max,-pku,-aes"]).timeout(180),
-        Case::new("o15_loader: no process goes where its loader would save more registers than it has room for", loader)
+        Case::new("xsave_growth_is_refused: no process goes where its loader would save more registers than it has room for", loader)
             .cpu(["max,-mpx", "max"]).thorough(),
     ]
 }

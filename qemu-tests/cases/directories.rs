@@ -33,19 +33,19 @@ const VARIED: &str = "mkdir -p sub/deep empty; echo data >sub/deep/file; ln sub/
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "f2_tree_c7: a job finds the inputs that it opens later, and its tree comes back as it has become",
+            "f2_tree_inputs: a job finds the inputs that it opens later, and its tree comes back as it has become",
             inputs,
         )
         .timeout(180)
         .shares_agents(),
         Case::new(
-            "f2_tree_c8: results that are appended and closed are one whole file, and renamed files leave no trace",
+            "f2_tree_results: results that are appended and closed are one whole file, and renamed files leave no trace",
             results,
         )
         .timeout(180)
         .shares_agents(),
         Case::new(
-            "f2_tree_c9: a sqlite writer whose file is copied writes on, or is refused",
+            "f2_tree_sqlite: a sqlite writer whose file is copied writes on, or is refused",
             sqlite,
         )
         .timeout(180)

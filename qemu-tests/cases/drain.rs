@@ -22,25 +22,25 @@ const PACKAGES: &str = "/pmig/packages/*.deb";
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "o2_drain: what can be moved moves, what stays is named",
+            "drain_empties_a_host: what can be moved moves, what stays is named",
             selected,
         )
         .timeout(240),
         Case::new(
-            "o2_drain: two hosts share the work of a third, and one takes what the other does not",
+            "drain_empties_a_host: two hosts share the work of a third, and one takes what the other does not",
             shared_out,
         )
         .guests(3)
         .timeout(240).thorough(),
         Case::new(
-            "o2_drain: a node that is told to reboot moves its work away first",
+            "drain_empties_a_host: a node that is told to reboot moves its work away first",
             reboot,
         )
         .systemd()
         .spoils()
         .timeout(300).thorough(),
         Case::new(
-            "o19_packages: from nothing to the first migration with a few commands; upgraded and removed, and programs run on",
+            "packages_install_and_upgrade: from nothing to the first migration with a few commands; upgraded and removed, and programs run on",
             installed,
         )
         .systemd()

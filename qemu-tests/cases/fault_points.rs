@@ -31,8 +31,9 @@ const STRIDE: u32 = 10;
 pub(crate) fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
     for (side, name) in SIDES.into_iter().enumerate() {
-        let name =
-            |what| format!("o11_module: the module of the {name} fails at each point, {what}");
+        let name = |what| {
+            format!("one_copy_after_a_module_fault: the module of the {name} fails at each point, {what}")
+        };
         let by = |strategy| {
             let run = move |cluster: &Cluster| alone(cluster, side, strategy);
             Case::new(name(format!("by {strategy}")), run)

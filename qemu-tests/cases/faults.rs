@@ -2,7 +2,6 @@
 
 //! Something goes wrong at each point of a migration: exactly one copy runs in the end, and the next attempt works.
 
-use qemu_tests::rig::scaled;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -16,6 +15,7 @@ use qemu_tests::command::Running;
 use qemu_tests::extent::rounds;
 use qemu_tests::extent::some_of;
 use qemu_tests::rig::patience;
+use qemu_tests::rig::scaled;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 use qemu_tests::Guest;
@@ -84,13 +84,13 @@ pub(crate) fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
     for (index, side) in SIDES.iter().enumerate() {
         let name = format!(
-            "o11_each_phase: one fault in each phase of the {side} leaves exactly one copy"
+            "one_copy_after_a_fault: one fault in each phase of the {side} leaves exactly one copy"
         );
         cases.push(Case::new(name, move |cluster| each_phase(cluster, index)).timeout(240));
     }
     for &(action, points) in FAULTS {
         for (index, side) in SIDES.iter().enumerate() {
-            let name = format!("o11_exactly_one: {action} on the {side} in each phase");
+            let name = format!("one_copy_sweep: {action} on the {side} in each phase");
             cases.push(
                 Case::new(name, move |cluster| {
                     each_point(cluster, index, action, points)
@@ -101,26 +101,26 @@ pub(crate) fn cases() -> Vec<Case> {
         }
     }
     cases.extend([
-        Case::new("o12_soon: a process runs again within 200 ms whatever ends its migration", soon).thorough().timeout(1800),
-        Case::new("o11_full_disk: the journal of either host finds no more room", full_disk).thorough().timeout(300),
-        Case::new("o11_crash: the host that does not own the process loses its power, and comes back", crash).thorough().spoils().timeout(300),
+        Case::new("abort_resumes_soon: a process runs again within 200 ms whatever ends its migration", soon).thorough().timeout(1800),
+        Case::new("one_copy_with_a_full_disk: the journal of either host finds no more room", full_disk).thorough().timeout(300),
+        Case::new("one_copy_after_a_crash: the host that does not own the process loses its power, and comes back", crash).thorough().spoils().timeout(300),
         Case::new(
-            "o11_exactly_one: the link is cut in each phase and comes back",
+            "one_copy_sweep: the link is cut in each phase and comes back",
             |cluster| cut(cluster, Duration::from_secs(4)),
         )
         .timeout(600).thorough(),
         Case::new(
-            "o11_exactly_one: the link is cut for long around the commit",
+            "one_copy_sweep: the link is cut for long around the commit",
             cut_around_commit,
         )
         .timeout(300).thorough(),
         Case::new(
-            "o12_source_resumes: the destination runs out of memory",
+            "abort_resumes_the_source: the destination runs out of memory",
             out_of_memory,
         )
         .timeout(180).thorough(),
         Case::new(
-            "o12_source_resumes: the time for a migration is over",
+            "abort_resumes_the_source: the time for a migration is over",
             timeout,
         )
         .timeout(120).thorough(),

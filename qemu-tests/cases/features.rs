@@ -301,7 +301,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .timeout(240)
         .thorough(),
         Case::new(
-            "o8_tree_there_and_back: a tree back where it came from, and there again",
+            "round_trip_tree: a tree back where it came from, and there again",
             |cluster| travel(cluster, "t2_tree", &[1, 0, 1]),
         )
         .timeout(180).thorough(),
@@ -335,7 +335,7 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(180).shares_agents(),
         Case::new(
-            "o8_made_files_there_and_back: memory files, deleted files and named pipes",
+            "round_trip_ghost_files: memory files, deleted files and named pipes",
             |cluster| {
                 travel(cluster, "m6_memfd", &[1, 0])?;
                 travel(cluster, "f4_pipes fifo=1", &[1, 0])?;
@@ -392,18 +392,18 @@ pub(crate) fn cases() -> Vec<Case> {
             |cluster| travel(cluster, "t4_jobs", &[1, 0]),
         ).shares_agents(),
         Case::new(
-            "o8_there_and_back: back where it came from, and there again",
+            "round_trip_process: back where it came from, and there again",
             |cluster| travel(cluster, "m1_anonymous_memory large=16", &[1, 0, 1, 0]),
         )
         .timeout(120).thorough(),
         Case::new(
-            "o8_threads_there_and_back: the same with 64 threads",
+            "round_trip_threads: the same with 64 threads",
             |cluster| travel(cluster, "t1_threads", &[1, 0, 1, 0]),
         )
         .timeout(120)
         .thorough(),
         Case::new(
-            "o8_signals_there_and_back: the same with queued signals and timers",
+            "round_trip_signals: the same with queued signals and timers",
             |cluster| {
                 travel(cluster, "t4_signals", &[1, 0])?;
                 travel(cluster, "t6_timers", &[1, 0])?;
@@ -413,7 +413,7 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .thorough(),
         Case::new(
-            "o8_seccomp_there_and_back: the same with filters and strict mode",
+            "round_trip_seccomp: the same with filters and strict mode",
             |cluster| {
                 travel(cluster, "t18_seccomp", &[1, 0])?;
                 travel(cluster, "t18_strict", &[1, 0])
@@ -422,7 +422,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .timeout(120)
         .thorough(),
         Case::new(
-            "o8_files_there_and_back: the same with files, pipes and events",
+            "round_trip_files: the same with files, pipes and events",
             |cluster| {
                 travel(cluster, "f1_files", &[1, 0])?;
                 travel(cluster, "f4_pipes", &[1, 0])?;

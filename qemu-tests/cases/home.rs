@@ -49,7 +49,7 @@ pub(crate) fn case(name: &str, script: &'static str) -> Case {
 pub(crate) fn cases() -> Vec<Case> {
     let mut all = vec![
         case(
-            "home_c1: a job of an interactive shell keeps its terminal and job control, over two more hosts and back",
+            "home_job_control: a job of an interactive shell keeps its terminal and job control, over two more hosts and back",
             "home_terminal.py job",
         )
         .guests(3),
@@ -66,12 +66,12 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .shares_agents(),
         case(
-            "home_c2: the parts of a pipeline move, and no byte is lost or doubled",
+            "home_pipelines: the parts of a pipeline move, and no byte is lost or doubled",
             "home_streams.py pipelines",
         )
         .shares_agents(),
         case(
-            "home_c3_c4: a parent gets the real exit status, and a supervisor starts no second copy",
+            "home_exit_status: a parent gets the real exit status, and a supervisor starts no second copy",
             "home_parent.py waits",
         )
         .shares_agents(),
@@ -80,7 +80,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "home_parent.py signals",
         ),
         case(
-            "home_c5_c6: connections of each kind go on with the same addresses, and end as they would",
+            "home_connections: connections of each kind go on with the same addresses, and end as they would",
             "home_streams.py sockets",
         )
         .shares_agents(),
@@ -106,7 +106,7 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .shares_agents(),
         case(
-            "home_c7_c8_c9: a job finds its inputs at home, and its results and database stay whole over two hosts and back",
+            "home_files_stay_whole: a job finds its inputs at home, and its results and database stay whole over two hosts and back",
             "home_files.py jobs",
         )
         .guests(3),

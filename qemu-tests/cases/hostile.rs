@@ -20,9 +20,9 @@ const ONLY_NOBODY: &str = "[peers.'*']\nusers = ['nobody']";
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
-        Case::new("o18_hostile: who may only send processes of a user gets at nothing of root's", rights).timeout(180).thorough(),
-        Case::new("o18_liar: memory that was not announced is not taken in", liar).timeout(120).thorough(),
-        Case::new("o18_sandbox: an agent in its sandbox takes in a user's process, into his slice, and none of root's", sandbox)
+        Case::new("hostile_peer_gains_no_privileges: who may only send processes of a user gets at nothing of root's", rights).timeout(180).thorough(),
+        Case::new("unannounced_memory_is_refused: memory that was not announced is not taken in", liar).timeout(120).thorough(),
+        Case::new("sandboxed_agent_takes_only_users: an agent in its sandbox takes in a user's process, into his slice, and none of root's", sandbox)
             .systemd().spoils().thorough().timeout(300),
     ]
 }

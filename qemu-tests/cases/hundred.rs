@@ -48,7 +48,7 @@ const REPORT: &str = "/shared/report";
 
 pub(crate) fn cases() -> Vec<Case> {
     let case = |(how, reboots)| {
-        let name = format!("o2_hundred: {how}, a hundred processes go to two hosts: none is lost or doubled, and clients go on");
+        let name = format!("drain_a_hundred: {how}, a hundred processes go to two hosts: none is lost or doubled, and clients go on");
         Case::new(name, move |cluster| drain(cluster, reboots))
             .guests(4)
             .systemd()

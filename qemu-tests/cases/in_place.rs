@@ -2,16 +2,17 @@
 
 //! Pre-copy into the address spaces and shmem files that the processes will have, and the wait that post-copy adds.
 
-use crate::cases::thp::has_thp;
+use std::time::Duration;
+
 use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 use serde_json::Value;
-use std::time::Duration;
 
 use crate::cases::thp::collapsed_pages;
+use crate::cases::thp::has_thp;
 use crate::cases::workload::agents;
 use crate::cases::workload::migrate;
 use crate::cases::workload::Workload;
@@ -19,18 +20,18 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "x2_in_place: shared memory and forked pages are pre-copied, stay shared, and miss no write",
+            "precopy_keeps_sharing: shared memory and forked pages are pre-copied, stay shared, and miss no write",
             |cluster| in_place(cluster, 24),
         )
         .timeout(300),
         Case::new(
-            "x2_whole_huge_pages: the same with huge pages that are not split",
+            "precopy_keeps_huge_pages: the same with huge pages that are not split",
             |cluster| in_place(cluster, 80),
         )
         .timeout(300)
         .thorough(),
-        Case::new("x2_taken_late: huge pages arrive whole, also if a TID is taken after the pre-copy", taken_late).timeout(200),
-        Case::new("x3_page_wait: the wait for post-copy pages is estimated, limited and reported", page_wait)
+        Case::new("precopy_survives_a_taken_tid: huge pages arrive whole, also if a TID is taken after the pre-copy", taken_late).timeout(200),
+        Case::new("postcopy_wait_is_limited: the wait for post-copy pages is estimated, limited and reported", page_wait)
             .shares_agents()
             .timeout(120),
     ]

@@ -31,7 +31,7 @@ const JOBS: [&str; 5] = [
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "home_c10: the six jobs of a login outlive a reboot of their host, and its terminal can be attached",
+            "home_login_outlives_a_reboot: the six jobs of a login outlive a reboot of their host, and its terminal can be attached",
             six_jobs,
         )
         .systemd()

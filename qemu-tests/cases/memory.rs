@@ -51,7 +51,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .nodes([2, 2, 1])
         .timeout(120).thorough(),
         Case::new(
-            "o8_memory_there_and_back: the same with guards, keys, policies and settings",
+            "round_trip_memory: the same with guards, keys, policies and settings",
             |cluster| {
                 for workload in ["m9_guards", "m9_keys", "m9_numa", "m9_settings"] {
                     travel(cluster, workload, &[1, 0])?;

@@ -15,7 +15,7 @@ const CASES: &[&str] = &[
     "relations: the module refuses objects",
     // Memory, and each strategy.
     "m6_memfd:",
-    "x6_each:",
+    "strategies_keep_memory:",
     // Tasks.
     "t1_threads:",
     "t2_tree: parents",
@@ -33,15 +33,15 @@ const CASES: &[&str] = &[
     // TCP.
     "f7_queue:",
     // Ties.
-    "home_c3_c4:",
+    "home_exit_status:",
     "home_faults:",
     // Checkpoints.
-    "o5_state: f13_events",
+    "checkpoint_keeps_state: f13_events",
     "files_of_others:",
     // Refusals, and exactly one copy.
     "explain names all obstacles",
-    "o11_each_phase: one fault in each phase of the source",
-    "o11_each_phase: one fault in each phase of the destination",
+    "one_copy_after_a_fault: one fault in each phase of the source",
+    "one_copy_after_a_fault: one fault in each phase of the destination",
     // The previous release, with a terminal, sockets and served files.
     "upgrade_keeps_ties_home_first:",
     // Debian 13's own kernel.

@@ -20,6 +20,7 @@ const CASES: &[(&str, Feature)] = &[
     ("everyday: node", IO_URING),
     ("t17_landlock_", LANDLOCK),
     ("everyday: xz", LANDLOCK),
+    ("home_pipelines:", LANDLOCK),
 ];
 
 /// Marks those cases. Fails if an entry names none.

@@ -23,9 +23,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
-        Case::new("o12_cancel: a migration is seen in top and events, and called off on either host until it is too late", cancelled).timeout(180).thorough(),
-        Case::new("o2_undrain: a drained host keeps what is excepted, and takes nothing in until it is undrained", undrained).thorough(),
-        Case::new("o2_arrival: a drain calls off what is on its way in, whose name no other host is told", arrival).thorough(),
+        Case::new("cancel_until_the_commit: a migration is seen in top and events, and called off on either host until it is too late", cancelled).timeout(180).thorough(),
+        Case::new("drain_lasts_until_undrain: a drained host keeps what is excepted, and takes nothing in until it is undrained", undrained).thorough(),
+        Case::new("drain_cancels_arrivals: a drain calls off what is on its way in, whose name no other host is told", arrival).thorough(),
     ]
 }
 

@@ -25,9 +25,9 @@ pub(crate) fn cases() -> Vec<Case> {
     let case =
         |name: &str, body: fn(&Cluster) -> Result<()>| Case::new(name, body).spoils().timeout(1500);
     vec![
-        case("o5_boot: the packages save a job and a service at shutdown, and restore them at boot", boot).systemd().thorough(),
-        case("o5_programs: numpy, a JVM, PostgreSQL, tmux and a container go on after a reboot, and on another host", programs).systemd().thorough(),
-        case("o6_crashes: a job ends right although its host is killed 20 times", crashes).thorough(),
+        case("checkpoint_across_a_reboot: the packages save a job and a service at shutdown, and restore them at boot", boot).systemd().thorough(),
+        case("checkpoint_real_programs: numpy, a JVM, PostgreSQL, tmux and a container go on after a reboot, and on another host", programs).systemd().thorough(),
+        case("periodic_survives_host_crashes: a job ends right although its host is killed 20 times", crashes).thorough(),
     ]
 }
 

@@ -2,7 +2,6 @@
 
 //! Containers that `podman run` has started: they are podman's wherever they are.
 
-use super::same;
 use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
@@ -12,6 +11,7 @@ use qemu_tests::Case;
 use qemu_tests::Cluster;
 use qemu_tests::Guest;
 
+use super::same;
 use crate::cases::containers::launch;
 use crate::cases::containers::migrate;
 use crate::cases::faults::attempt;
@@ -28,53 +28,53 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "o19_container: a container of podman moves, counts on, and is podman's there",
+            "podman_container_moves: a container of podman moves, counts on, and is podman's there",
             counts_on,
         )
         .systemd()
         .shares_agents()
         .timeout(300),
         Case::new(
-            "o19_podman: a container is listed, logged, entered and stopped wherever it is",
+            "podman_commands_work: a container is listed, logged, entered and stopped wherever it is",
             |cluster| container(cluster, "crun"),
         )
         .systemd()
         .timeout(900).thorough(),
-        Case::new("o19_runc: the same with the runtime runc", |cluster| {
+        Case::new("podman_with_runc: the same with the runtime runc", |cluster| {
             container(cluster, "runc")
         })
         .thorough()
         .systemd()
         .timeout(900),
         Case::new(
-            "o19_system: a container with its own systemd, its services and its log, there and back",
+            "podman_with_systemd: a container with its own systemd, its services and its log, there and back",
             system,
         )
         .systemd()
         .timeout(900).thorough(),
         Case::new(
-            "o19_refused: what podman lacks there, or cannot make again, is refused by name",
+            "podman_refusals: what podman lacks there, or cannot make again, is refused by name",
             refused,
         )
         .thorough()
         .systemd()
         .timeout(900),
         Case::new(
-            "o19_failures: whatever fails on the way, one copy of a container runs, and only its host knows it",
+            "podman_one_copy: whatever fails on the way, one copy of a container runs, and only its host knows it",
             failures,
         )
         .thorough()
         .systemd()
         .timeout(900),
         Case::new(
-            "o19_redis: clients of redis at a port that podman publishes, with its files in a volume, there and back",
+            "podman_redis: clients of redis at a port that podman publishes, with its files in a volume, there and back",
             redis,
         )
         .systemd()
         .guests(3)
         .timeout(time()).thorough(),
         Case::new(
-            "o19_nginx: clients of nginx in a container of podman, there and back",
+            "podman_nginx: clients of nginx in a container of podman, there and back",
             nginx,
         )
         .thorough()

@@ -2,11 +2,12 @@
 
 //! Vessels that are built from the survey, for a tree that changes before the freeze.
 
+use std::time::Duration;
+
 use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
-use std::time::Duration;
 
 use crate::cases::faults::with_fault;
 use crate::cases::workload::agents;
@@ -15,8 +16,8 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         // All but the child that exits, its orphan and the new session leader.
-        Case::new("x10_prebuilt: vessels follow forks, exits, setsid, threads and mappings after the pre-copy", |cluster| changes(cluster, 0, 5)).timeout(200),
-        Case::new("x10_outgrown: pre-copied memory survives the replacement of all prebuilt vessels", |cluster| changes(cluster, 200, 0)).timeout(200),
+        Case::new("prebuilt_vessels_follow_changes: vessels follow forks, exits, setsid, threads and mappings after the pre-copy", |cluster| changes(cluster, 0, 5)).timeout(200),
+        Case::new("prebuilt_vessels_are_replaced: pre-copied memory survives the replacement of all prebuilt vessels", |cluster| changes(cluster, 200, 0)).timeout(200),
     ]
 }
 

@@ -30,17 +30,17 @@ const EITHER: &str = "?";
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "o13_one_thing: what explain says of a process is what migrate does, for each thing alone",
+            "explain_predicts_migrate: what explain says of a process is what migrate does, for each thing alone",
             one_thing,
         )
         .timeout(420).thorough(),
         Case::new(
-            "o13_mixed: the same for random trees that hold random things, or the one of PMIG_SEED",
+            "explain_predicts_random_trees: the same for random trees that hold random things, or the one of PMIG_SEED",
             mixed,
         )
         .timeout(420).thorough(),
         Case::new(
-            "o13_name_taken: a unix socket whose name the destination has already is refused",
+            "socket_name_taken_is_refused: a unix socket whose name the destination has already is refused",
             name_taken,
         ).thorough(),
     ]
@@ -108,7 +108,7 @@ fn predict_all(cluster: &Cluster, commands: impl Iterator<Item = (String, String
     println!("          {moved} moved, {refused} refused, {unavailable} not on this kernel");
     ensure!(
         failures.is_empty(),
-        "{} of them (a seed is replayed with PMIG_SEED=N target/pmig/qemu-tests o13_mixed):\n{}",
+        "{} of them (a seed is replayed with PMIG_SEED=N target/pmig/qemu-tests explain_predicts_random_trees):\n{}",
         failures.len(),
         failures.join("\n\n")
     );

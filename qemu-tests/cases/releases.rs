@@ -35,7 +35,7 @@ const PROGRAMS: [&str; 4] = ["t9_registers", "t2_tree", "f6_unix", "f13_events"]
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         with_previous(
-            "o16_previous: processes go to a host with the previous release, and come back",
+            "previous_release_takes_processes: processes go to a host with the previous release, and come back",
             &[1],
             previous,
         ),
@@ -80,14 +80,14 @@ pub(crate) fn cases() -> Vec<Case> {
             first,
         ),
         Case::new(
-            "o19_dkms: the module that DKMS has built loads, and moves processes",
+            "dkms_module_loads: the module that DKMS has built loads, and moves processes",
             dkms,
         )
         .kernels(&[DEFAULT_KERNEL])
         .needs(Need::Dkms)
         .thorough(),
         Case::new(
-            "o19_dkms_secure_boot: doctor names a rejected key, and after its enrolment processes move",
+            "dkms_secure_boot: doctor names a rejected key, and after its enrolment processes move",
             secure_boot,
         )
         .kernels(&[DEFAULT_KERNEL])

@@ -32,13 +32,13 @@ const PATIENCE: Duration = Duration::from_secs(200);
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "o11_processes: trees of 1, 10, 100 and 500 processes",
+            "scale_processes: trees of 1, 10, 100 and 500 processes",
             |cluster| grows_evenly(cluster, "processes", &[1, 10, 100, 500]),
         )
         .memory_mib(2048)
         .timeout(300)
         .thorough(),
-        Case::new("o11_threads: 10,000 threads in one process", |cluster| {
+        Case::new("scale_threads: 10,000 threads in one process", |cluster| {
             for guest in cluster.guests() {
                 guest.run_ok(
                     "for limit in kernel/threads-max kernel/pid_max vm/max_map_count; do \
@@ -51,7 +51,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .timeout(600)
         .thorough(),
         Case::new(
-            "o11_descriptors: 50,000 descriptors in one process",
+            "scale_descriptors: 50,000 descriptors in one process",
             |cluster| {
                 for guest in cluster.guests() {
                     guest.run_ok("echo 1048576 >/proc/sys/fs/nr_open")?;
@@ -62,18 +62,22 @@ pub(crate) fn cases() -> Vec<Case> {
         .memory_mib(2048)
         .timeout(600)
         .thorough(),
-        Case::new("o11_mappings: 100,000 mappings in one process", |cluster| {
-            for guest in cluster.guests() {
-                guest.run_ok("echo 200000 >/proc/sys/vm/max_map_count")?;
-            }
-            grows_evenly(cluster, "mappings", &[10_000, 100_000])
-        })
+        Case::new(
+            "scale_mappings: 100,000 mappings in one process",
+            |cluster| {
+                for guest in cluster.guests() {
+                    guest.run_ok("echo 200000 >/proc/sys/vm/max_map_count")?;
+                }
+                grows_evenly(cluster, "mappings", &[10_000, 100_000])
+            },
+        )
         .memory_mib(2048)
         .timeout(600)
         .thorough(),
-        Case::new("o11_sparse: 64 GiB with a page in each", |cluster| {
-            grows_evenly(cluster, "sparse", &[8, 64])
-        })
+        Case::new(
+            "scale_sparse_memory: 64 GiB with a page in each",
+            |cluster| grows_evenly(cluster, "sparse", &[8, 64]),
+        )
         .memory_mib(2048)
         .timeout(300)
         .thorough(),

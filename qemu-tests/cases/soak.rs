@@ -2,7 +2,6 @@
 
 //! Programs go from host to host while agents die and links break, at moments that nobody has chosen.
 
-use crate::cases::refusals::exit;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
@@ -17,6 +16,7 @@ use qemu_tests::extent::rounds;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 
+use crate::cases::refusals::exit;
 use crate::cases::strategies::STRATEGIES;
 use crate::cases::workload::agents;
 use crate::cases::workload::Workload;
@@ -33,7 +33,7 @@ const BETWEEN_CRASHES: u64 = 150;
 const GROWTH: i64 = 4096;
 
 pub(crate) fn cases() -> Vec<Case> {
-    let name = "o11_soak: random migrations between three hosts, with random kills, cuts and crashes, lose and double nothing";
+    let name = "one_copy_soak: random migrations between three hosts, with random kills, cuts and crashes, lose and double nothing";
     vec![Case::new(name, soak)
         .guests(3)
         .thorough()

@@ -29,12 +29,12 @@ const SUDOERS: &str = "/etc/sudoers.d/pmig";
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "o1_ssh_once: hosts without a cluster move a process by ssh",
+            "ssh_needs_no_cluster: hosts without a cluster move a process by ssh",
             once,
         )
         .timeout(120),
         Case::new(
-            "o1_ssh: hosts without a cluster move processes, settle doubts and drain by ssh",
+            "ssh_recovers_and_drains: hosts without a cluster move processes, settle doubts and drain by ssh",
             by_ssh,
         )
         .timeout(300)

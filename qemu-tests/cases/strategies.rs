@@ -33,88 +33,88 @@ const PROGRAMS: [&str; 8] = [
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "x6_each: memory that is written to, mapped, moved and forked goes by each strategy once",
+            "strategies_keep_memory: memory that is written to, mapped, moved and forked goes by each strategy once",
             each_strategy,
         )
         .shares_agents()
         .timeout(180),
         Case::new(
-            "x2_writes: memory that is written to, mapped, moved and forked while it is sent, to and fro",
+            "precopy_misses_no_write: memory that is written to, mapped, moved and forked while it is sent, to and fro",
             |cluster| by(cluster, "pre-copy", &["x2_writes"], &[1, 0]),
         )
         .timeout(300).thorough(),
         Case::new(
-            "x3_writes: memory that is written to, mapped, moved and forked while it comes later, to and fro",
+            "postcopy_misses_no_write: memory that is written to, mapped, moved and forked while it comes later, to and fro",
             |cluster| by(cluster, "post-copy", &["x2_writes"], &[1, 0, 1, 0, 1]),
         )
         .timeout(300).thorough(),
         Case::new(
-            "x4_hybrid: the same, and most of it has come before",
+            "hybrid_misses_no_write: the same, and most of it has come before",
             |cluster| by(cluster, "hybrid", &["x2_writes", "mixed"], &[1, 0]),
         )
         .timeout(300).thorough(),
         Case::new(
-            "x3_later: memory of every kind, some of which can come when a program runs already",
+            "postcopy_takes_every_mapping: memory of every kind, some of which can come when a program runs already",
             |cluster| by(cluster, "post-copy", &PROGRAMS, &[1]),
         )
         .timeout(300).thorough(),
         Case::new(
-            "x3_onward: a program that lacks memory is moved on when it has come",
+            "postcopy_completes_before_the_next_move: a program that lacks memory is moved on when it has come",
             moved_on,
         )
         .timeout(180).thorough(),
         Case::new(
-            "o13_later: a program waits for its memory when connections break and agents die, and goes on",
+            "postcopy_survives_agent_crashes: a program waits for its memory when connections break and agents die, and goes on",
             interrupted,
         )
         .timeout(300).thorough(),
         Case::new(
-            "o13_cut: a program gets its memory although the link is cut again and again, for moments and for long",
+            "postcopy_survives_a_cut_link: a program gets its memory although the link is cut again and again, for moments and for long",
             cut_off,
         )
         .timeout(300).thorough(),
         Case::new(
-            "x2_ahead: memory of every kind, and what devices write to, sent ahead",
+            "precopy_takes_every_mapping: memory of every kind, and what devices write to, sent ahead",
             |cluster| by(cluster, "pre-copy", &PROGRAMS, &[1]),
         )
         .timeout(300).thorough(),
         Case::new(
-            "x5_flush: memory that goes by way of a directory that both hosts have, and the source is gone at once",
+            "page_store_frees_the_source: memory that goes by way of a directory that both hosts have, and the source is gone at once",
             flush,
         )
         .timeout(300).thorough(),
         Case::new(
-            "x7_slow: a program that writes faster than its memory is sent gets less time, and is as it was",
+            "precopy_throttles_a_writer: a program that writes faster than its memory is sent gets less time, and is as it was",
             slow,
         )
         .timeout(300),
         Case::new(
-            "x6_all: a program whose memory changes in every way goes to and fro by each strategy in turn",
+            "strategies_in_turn: a program whose memory changes in every way goes to and fro by each strategy in turn",
             hammered,
         )
         .timeout(if is_thorough() { 1800 } else { 420 }).thorough(),
         Case::new(
-            "x6_loss: each strategy on a network that is slow to answer and loses packets",
+            "strategies_survive_packet_loss: each strategy on a network that is slow to answer and loses packets",
             lossy,
         )
         .timeout(300).thorough(),
         Case::new(
-            "x8_streams: memory goes on several connections at a time, and stays where it is if one of them breaks",
+            "parallel_streams_abort_together: memory goes on several connections at a time, and stays where it is if one of them breaks",
             streams,
         )
         .timeout(300).thorough(),
         Case::new(
-            "x2_soft_dirty: memory is sent ahead on a host without userfaultfd",
+            "precopy_with_soft_dirty: memory is sent ahead on a host without userfaultfd",
             soft_dirty,
         )
         .timeout(180).thorough(),
         Case::new(
-            "x2_idle: a program stands still for what it writes to, not for what it has",
+            "precopy_pause_follows_dirty_pages: a program stands still for what it writes to, not for what it has",
             idle_memory,
         )
         .timeout(180).thorough(),
         Case::new(
-            "x2_downtime: a program that would stand still for longer than wanted goes on where it is",
+            "max_downtime_aborts: a program that would stand still for longer than wanted goes on where it is",
             wanted_downtime,
         ).thorough(),
     ]

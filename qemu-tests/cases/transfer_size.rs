@@ -22,26 +22,26 @@ use crate::cases::workload::Workload;
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
-            "x9_bytes: little more goes over the network than what a program has in memory, once for all who share it",
+            "shared_pages_are_sent_once: little more goes over the network than what a program has in memory, once for all who share it",
             bytes,
         ).thorough(),
         Case::new(
-            "x9_packed: what goes over a slow network is compressed, and pages that are there several times go once",
+            "slow_links_get_compression: what goes over a slow network is compressed, and pages that are there several times go once",
             packed,
         )
         .timeout(180),
         Case::new(
-            "x9_broken: the link, an agent or the user ends a migration whose memory is being compressed",
+            "compression_survives_an_abort: the link, an agent or the user ends a migration whose memory is being compressed",
             broken_while_packing,
         )
         .timeout(300).thorough(),
         Case::new(
-            "x9_returns: of a program that comes back only what has changed is sent, and it finds all of it",
+            "page_cache_sends_only_changes: of a program that comes back only what has changed is sent, and it finds all of it",
             returns,
         )
         .timeout(180).thorough(),
         Case::new(
-            "x9_room: memory of programs that have left is there for others who need it",
+            "page_cache_is_reclaimed: memory of programs that have left is there for others who need it",
             gives_room,
         )
         .timeout(180).thorough(),

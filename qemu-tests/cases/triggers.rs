@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Units that systemd starts, or runs hooks for, because of other units; and what else belongs to a host and not to its work.
 
+use std::time::Duration;
+
 use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
@@ -9,7 +11,6 @@ use qemu_tests::Case;
 use qemu_tests::Cluster;
 use qemu_tests::Guest;
 use serde_json::Value;
-use std::time::Duration;
 
 use crate::cases::drain::install;
 use crate::cases::refusals::exit;
@@ -40,7 +41,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .systemd()
         .timeout(300),
         Case::new(
-            "o19_reinstalled: a package that comes back has its units as they were",
+            "packages_keep_enabled_units: a package that comes back has its units as they were",
             reinstalled,
         )
         .thorough()
@@ -48,7 +49,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .spoils()
         .timeout(600),
         Case::new(
-            "o19_shutdown: a container is drained when its host reboots, also if its name begins the ID of another",
+            "podman_drains_at_shutdown: a container is drained when its host reboots, also if its name begins the ID of another",
             shutdown,
         )
         .thorough()
@@ -56,7 +57,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .spoils()
         .timeout(900),
         Case::new("f8_leases: only permanent addresses move by themselves", leases).shares_agents(),
-        Case::new("o17_rekey: TLS keys are renewed while memory is sent", rekey).timeout(240).thorough(),
+        Case::new("tls_keys_are_renewed: TLS keys are renewed while memory is sent", rekey).timeout(240).thorough(),
     ]
 }
 

@@ -27,18 +27,18 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .fresh(),
         Case::new(
-            "o17_trust: three hosts make a cluster with one command each, and everything between them is encrypted",
+            "trust_joins_and_encrypts: three hosts make a cluster with one command each, and everything between them is encrypted",
             encrypted,
         )
         .guests(3)
         .timeout(300).thorough(),
         Case::new(
-            "o17_strangers: who is not, or no more, of the cluster is refused by name, and its processes stay",
+            "trust_refuses_strangers: who is not, or no more, of the cluster is refused by name, and its processes stay",
             strangers,
         )
         .guests(3)
         .timeout(180).thorough(),
-        Case::new("o17_tampered: a stream that is replayed, or has one wrong bit, thaws nothing", tampered).timeout(120 + 5 * flips()),
+        Case::new("tampered_streams_thaw_nothing: a stream that is replayed, or has one wrong bit, thaws nothing", tampered).timeout(120 + 5 * flips()),
     ]
 }
 

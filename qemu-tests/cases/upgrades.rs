@@ -20,22 +20,22 @@ use qemu_tests::boot::DEFAULT_KERNEL;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 
-/// The kernel that `scripts/test` builds for the cases named `o21_series`.
+/// The kernel that `scripts/test` builds for the cases named `older_series`.
 const OLDER: &str = "7.2-cloud";
 /// That of Debian 13 itself.
 pub(crate) const OLDEST: &str = "6.12-cloud";
 
 pub(crate) fn cases() -> Vec<Case> {
     let pairs = [
-        Case::new("o21_series_state: processes move from 7.2 to 7.3 and back", |cluster| state(cluster, "7.2")).timeout(300),
+        Case::new("older_series_state: processes move from 7.2 to 7.3 and back", |cluster| state(cluster, "7.2")).timeout(300),
         Case::new(
-            "o21_series_vdso: calls and signal frames survive a checkpoint and moves to another vDSO",
+            "older_series_vdso: calls and signal frames survive a checkpoint and moves to another vDSO",
             |cluster| vdso(cluster, 4),
         )
         .timeout(300),
-        Case::new("o21_series_endurance: so they do for 200 moves", |cluster| vdso(cluster, 200)).thorough().timeout(2400),
-        home::case("o21_series_features: what 7.2 lacks is refused only for a process that has it", "upgrade.py features"),
-        home::case("o21_series_libraries: a process keeps its program and libraries, and an upgraded host its own", "upgrade.py libraries").spoils(),
+        Case::new("older_series_endurance: so they do for 200 moves", |cluster| vdso(cluster, 200)).thorough().timeout(2400),
+        home::case("older_series_features: what 7.2 lacks is refused only for a process that has it", "upgrade.py features"),
+        home::case("older_series_libraries: a process keeps its program and libraries, and an upgraded host its own", "upgrade.py libraries").spoils(),
     ];
     let mut all = Vec::from(pairs.map(|case| case.kernels(&[OLDER, DEFAULT_KERNEL])));
     let oldest = [
@@ -51,7 +51,7 @@ pub(crate) fn cases() -> Vec<Case> {
             .thorough()
             .timeout(3600),
     );
-    let name = "o21_series_rolling: three hosts are drained, upgraded and take their work back, and no client sees an error";
+    let name = "rolling_upgrade: three hosts are drained, upgraded and take their work back, and no client sees an error";
     all.push(
         Case::new(name, rolling)
             .guests(4)

@@ -16,7 +16,7 @@ use crate::cases::workload::Workload;
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![Case::new(
-        "o18_users: users have their own processes moved, no others, and to no more than they may there",
+        "users_move_only_their_own: users have their own processes moved, no others, and to no more than they may there",
         users,
     )
     .timeout(180)]
