@@ -18,7 +18,8 @@ Which process state pmig migrates, which it refuses, and what a migrated process
 `kmod/core/src/feature.rs`, `kmod/core/src/obstacle/` and `kmod/core/tests/state_coverage.rs` by
 `UPDATE=1 cargo test -p pmig-core`.
 
-pmig finds everything that it cannot migrate before it freezes the process, and lists all of it at once.
+pmig looks for what it cannot migrate while the process runs, and lists all of it at once. It checks again during the freeze;
+after a refusal there, the process resumes.
 `pmigctl explain PID` prints that list and changes nothing; the same check precedes every migration. Each entry is an
 *obstacle*: a *refusal* stops the migration, a *note* does not. The codes are stable, so scripts may rely on them.
 
@@ -52,7 +53,7 @@ const REASONS: &str = "\
 | a thread of a 64-bit program that runs 32-bit code, as under Wine | not implemented: it has the 32-bit register set (`task_user_regset_view()`, `arch/x86/kernel/ptrace.c`), and its system calls restart differently. The program can be migrated while none of its threads runs such code |
 | the `sched_ext` class | a BPF scheduler of the host runs such threads (`kernel/sched/ext.c`), and another host may not have it |
 | a traced thread-group leader that has exited while other threads run | its tracer would be notified of the exit a second time when the restored leader exits (`exit_notify()`, `kernel/exit.c`) |
-| TCP connections whose address stays on the source | not implemented: the source would have to forward their packets |
+| TCP connections whose address stays on the source, without a deputy | they are [relayed](home-node.md) by one, and refused with `--home=never` and over ssh |
 | packet sockets with a memory-mapped ring, as in `tcpdump` | not implemented: the ring holds one host's traffic (`packet_set_ring()`, `net/packet/af_packet.c`) |
 | TUN and TAP devices with virtio headers (`IFF_VNET_HDR`) | no interface reports which offloads the program has enabled (`set_offload()`, `drivers/net/tun.c`) |
 | other netlink protocols | their kernel side keeps state for each port ID, such as an `nfnetlink_queue` binding, and does not expose it (`net/netfilter/nfnetlink_queue.c`, `net/netlink/genetlink.c`) |
@@ -164,7 +165,7 @@ fn obstacles(out: &mut String, title: &str, table: &[&Obstacle]) {
             obstacle.side.name(),
             escape(&words),
             escape(obstacle.hint),
-            obstacle.feature
+            feature::find(obstacle.feature).map_or("", |_| obstacle.feature)
         )
         .expect("a string");
     }

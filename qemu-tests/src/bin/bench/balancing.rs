@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The mean slowdown of the same jobs under each placement policy. `workloads/cluster_arrivals.py` has the jobs.
 
-use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
@@ -79,15 +78,6 @@ impl Profile {
             job_seconds: jobs().map(|(seconds, _)| seconds).sum(),
             agent_seconds: hosts.iter().map(|host| host.agent_seconds).sum(),
         }
-    }
-
-    fn cells(&self) -> String {
-        format!(
-            "{:.0} % | {:.0}, {:.0}",
-            self.short_share.abs() * 100.0,
-            self.job_seconds,
-            self.agent_seconds
-        )
     }
 }
 
@@ -173,39 +163,24 @@ fn mean(all: &[f64]) -> f64 {
     all.iter().sum::<f64>() / all.len() as f64
 }
 
-pub(crate) fn text(all: &[Outcome]) -> String {
-    let Some(own) = all.first() else {
+/// Returns the rows that compare balancing, which is the first, with the policies that had the same jobs.
+pub(crate) fn rows(all: &[Outcome]) -> String {
+    let Some((own, others)) = all.split_first() else {
         return String::new();
     };
-    let mut text = String::from(
-        "\n## Load balancing\n\nFour guests with one virtual CPU each; one run of each policy, with the same seed. Jobs arrive for 150 s, \
-         and the hosts get 60, 25, 10\nand 5 % of them. Their CPU times follow a Pareto distribution (α = 1) from 0.6 to 60 s. \
-         Slowdown is a job's wall time over its\nCPU time. Placement at birth is a migration too, and no job has served directories.\n\
-         The goals are ratios of 0.65 to placement at birth, and 0.60 to round robin.\n\n\
-         | policy | jobs | migrations | mean slowdown | balancing ÷ this | share of node1's jobs under 3 s in the slowdown above 1 | \
-         CPU seconds: jobs, agents |\n|---|---|---|---|---|---|---|\n",
-    );
-    for Outcome {
-        policy,
-        jobs,
-        migrations,
-        slowdown,
-        profile,
-        ..
-    } in all
-    {
-        let ratio = if *jobs == own.jobs {
-            format!("{:.2}", own.slowdown / slowdown)
-        } else {
-            String::new()
-        };
-        let _ = writeln!(
-            text,
-            "| {policy} | {jobs} | {migrations} | {slowdown:.2} | {ratio} | {} |",
-            profile.cells()
-        );
-    }
-    text + "\n![load over time](performance/load.svg)\n"
+    let row = |other: &Outcome| {
+        let (value, baseline) = (own.slowdown, other.slowdown);
+        format!(
+            "| balancing | slowdown ÷ {} | {value:.2} | {baseline:.2} | {:.2} |\n",
+            other.policy,
+            value / baseline
+        )
+    };
+    others
+        .iter()
+        .filter(|other| other.jobs == own.jobs)
+        .map(row)
+        .collect()
 }
 
 /// Draws the load of each host over time, for the policies with the same jobs.

@@ -101,6 +101,9 @@ struct Arguments {
     /// Only compare load balancing with other placement policies
     #[arg(long)]
     balancing: bool,
+    /// Measure nothing, and write the page from the JSON file
+    #[arg(long, conflicts_with = "only")]
+    report: bool,
     /// Only compare subjects between two guests, servers or policies whose names contain this
     #[arg(long, value_name = "TEXT", conflicts_with_all = ["counted", "working"])]
     only: Option<String>,
@@ -195,6 +198,7 @@ fn main() -> Result<ExitCode> {
         || checkpoints
         || files
         || balancing
+        || arguments.report
         || arguments.only.is_some());
     if counted || all {
         results.counts = counted::count(&rig, &arguments.criu)?;
@@ -203,6 +207,7 @@ fn main() -> Result<ExitCode> {
     if counted || working || all {
         results.work = busy::measure(&rig)?;
         save(&arguments, &mut results)?;
+        println!("{}", page::counted(&results));
     }
     if arguments.only.is_some() && !clients && !balancing || all {
         pairs(&rig, &arguments, &mut results)?;
@@ -249,7 +254,7 @@ fn main() -> Result<ExitCode> {
         results.relay_pairs = arguments.pairs;
         save(&arguments, &mut results)?;
     }
-    println!("{}", page::text(&results));
+    println!("{}", page::table(&results));
     if let Some(path) = &arguments.page {
         page::update(path, &results)?;
         plot::all(path, &results)?;

@@ -10,7 +10,6 @@ use anyhow::Result;
 
 use crate::comparison::Comparison;
 use crate::goals::Verdict;
-use crate::plot;
 use crate::statistics::Ratio;
 use crate::Results;
 use crate::Row;
@@ -49,12 +48,11 @@ fn named(victim: &str) -> String {
     }
 }
 
-/// What was counted in one guest.
+/// What was counted in one guest, for the terminal.
 pub(crate) fn counted(results: &Results) -> String {
     let counts = &results.counts;
     let mut text = String::from(
-        "\n## Downtime\n\nIn one guest; medians of 5. No goal counts as met if the two-guest measurement below\n\
-         disagrees on which tool is faster.\n\n\
+        "In one guest; medians of 5, or of 3 for programs that work meanwhile.\n\n\
          | metric | pmig | CRIU | ratio or value | goals: minimum, target, stretch | goal met |\n|---|---|---|---|---|---|\n",
     );
     let time = |time: Option<f64>| time.map_or("".to_owned(), |time| format!("{time:.2} ms"));
@@ -79,10 +77,6 @@ pub(crate) fn counted(results: &Results) -> String {
         );
     }
     text.push_str(
-        "\nPrograms that read or write memory during the migration run under `SCHED_FIFO`, as if they had their own CPU. Writers are busy\n\
-         for two fifths of the time, on a link of 200 Mbit/s. These rows are medians of 3.\n",
-    );
-    text.push_str(
         "\nDowntime, ms:\n\n| workload | by | median | min | max |\n|---|---|---|---|---|\n",
     );
     for gap in &counts.gaps {
@@ -97,157 +91,47 @@ pub(crate) fn counted(results: &Results) -> String {
     text
 }
 
-/// All of it.
-pub(crate) fn text(results: &Results) -> String {
-    let mut text = pause(results)
-        + &checkpoints(results)
-        + &crate::balancing::text(&results.balancing)
-        + &counted(results);
-    for (name, what) in plot::NAMES {
-        let _ = write!(text, "\n![{what}](performance/{name}.svg)\n");
-    }
+/// The table of the page.
+pub(crate) fn table(results: &Results) -> String {
+    let groups: [(&str, &[Comparison]); 5] = [
+        ("migration", &results.pause),
+        ("service", &results.services),
+        ("checkpoint", &results.checkpoints),
+        ("ties", &results.relays),
+        ("files ÷ NFS", &results.files),
+    ];
+    let mut text =
+        String::from("| part | metric | value | compared with | ratio |\n|---|---|---|---|---|\n");
     // Writing to a string cannot fail.
-    let _ = write!(
-        text,
-        "\nTwo guests with {} in QEMU (`{}`), {} pairs of measurements, medians, CRIU {}.\n\n\
-         | workload | strategy | downtime | CRIU's | ratio (95 % interval of the median) |\n|---|---|---|---|---|\n",
-        results.kernel, results.accelerator, results.pairs, results.criu
-    );
-    for row in &results.rows {
-        text.push_str(&line(row));
-        text.push('\n');
+    for (part, rows) in groups {
+        for row in rows {
+            let (metric, unit, ratio) = (&row.metric, &row.unit, interval(&row.ratio));
+            let (value, baseline) = (row.value, row.baseline);
+            let _ = writeln!(
+                text,
+                "| {part} | {metric} | {value:.1} {unit} | {baseline:.1} {unit} | {ratio} |"
+            );
+        }
     }
-    text.push_str("\npmig's downtime by phase, ms:\n\n");
-    let names = results.rows.first().map(|row| &row.phases);
-    let names = names.into_iter().flatten().map(|(name, _)| name.as_str());
-    let names: Vec<&str> = names.collect();
-    let _ = writeln!(
-        text,
-        "| workload | strategy | {} |\n|---|---|{}",
-        names.join(" | "),
-        "---|".repeat(names.len())
-    );
-    for row in &results.rows {
-        let times = row
-            .phases
-            .iter()
-            .map(|(_, time)| format!("{:.0}", time * 1e3));
-        let times: Vec<String> = times.collect();
-        let _ = writeln!(
-            text,
-            "| {} | `{}` | {} |",
-            row.subject,
-            row.strategy,
-            times.join(" | ")
-        );
+    for server in results
+        .stalls
+        .chunk_by(|left, right| left.victim == right.victim)
+    {
+        let (rivals, own): (Vec<_>, Vec<_>) =
+            server.iter().partition(|gap| gap.mover.starts_with("CRIU"));
+        let best = rivals
+            .into_iter()
+            .min_by(|left, right| left.time.total_cmp(&right.time));
+        if let Some((own, best)) = own.first().zip(best) {
+            let (value, baseline, ratio) = (own.time, best.time, own.time / best.time);
+            let _ = writeln!(
+                text,
+                "| clients | {} ÷ {} | {value:.2} s | {baseline:.2} s | {ratio:.2} |",
+                own.victim, best.mover
+            );
+        }
     }
-    if let Some(stream) = &results.stream {
-        let _ = write!(
-            text,
-            "\nPages leave the source at {} times the throughput of raw TCP between the same guests.\n",
-            interval(stream)
-        );
-    }
-    if let Some(stream) = &results.encrypted {
-        let _ = writeln!(
-            text,
-            "With TLS it is {}, in a fifth as many pairs, with emulated ChaCha20.",
-            interval(stream)
-        );
-    }
-    text.push_str(&stalls(results));
-    text.push_str(&relays(results));
-    text.push_str(&files(results));
-    text
-}
-
-/// What ties cost.
-fn relays(results: &Results) -> String {
-    if results.relays.is_empty() {
-        return String::new();
-    }
-    let text = format!(
-        "\n## Ties\n\nThe cost of [ties](home-node.md) between two guests, with TLS; medians of {} pairs. Downtime is that which `pmigctl`\n\
-         reports for `sleep`. A round trip is one byte from Python to `cat` and back.\n\n",
-        results.relay_pairs
-    );
-    text + &table(results.relays.iter())
-}
-
-fn files(results: &Results) -> String {
-    if results.files.is_empty() {
-        return String::new();
-    }
-    let text = format!(
-        "\n## Files of a visitor\n\nA Python program in its [view](files.md), compared with the same on NFS 4.2, exported `async`. Two guests with one CPU\n\
-         each, without TLS; medians of {} pairs, each with new mounts.\n\n",
-        results.file_pairs
-    );
-    text + &table(results.files.iter())
-}
-
-fn pause(results: &Results) -> String {
-    format!(
-        "## Pause and total time\n\nIn one guest; medians of 5 pairs.\n\n{}\nBetween two guests; medians of {} pairs.\n\n{}",
-        table(results.counts.pause.iter()),
-        results.pause_runs,
-        table(results.pause.iter().chain(&results.services))
-    )
-}
-
-fn checkpoints(results: &Results) -> String {
-    format!(
-        "\n## Checkpoints\n\n256 MiB that do not compress, to tmpfs in one guest, timed by the program itself; medians of {} pairs.\n\n{}",
-        results.checkpoint_runs,
-        table(results.checkpoints.iter())
-    )
-}
-
-fn table<'a>(rows: impl Iterator<Item = &'a Comparison> + Clone) -> String {
-    let has_limits = rows.clone().any(|row| row.limit.is_some());
-    let (title, rule) = if has_limits {
-        (" limit |", "---|")
-    } else {
-        ("", "")
-    };
-    let mut text = format!("| metric | value | compared with | ratio (95 % interval of the median) |{title}\n|---|---|---|---|{rule}\n");
-    for row in rows {
-        let (metric, unit, ratio) = (&row.metric, &row.unit, interval(&row.ratio));
-        let limit = match row.limit {
-            Some(limit) if row.ratio.median <= limit => format!(" {limit}, met |"),
-            Some(limit) => format!(" {limit}, missed |"),
-            None => " |".repeat(has_limits.into()),
-        };
-        let _ = writeln!(
-            text,
-            "| {metric} | {:.1} {unit} | {:.1} {unit} | {ratio} |{limit}",
-            row.value, row.baseline
-        );
-    }
-    text
-}
-
-/// How long clients have waited.
-fn stalls(results: &Results) -> String {
-    if results.stalls.is_empty() {
-        return String::new();
-    }
-    let mut text = format!(
-        "\n## Clients\n\nThe longest response time that a client on a third guest sees while its server migrates, seconds; median of {}. Four clients of\n\
-         redis read all of its memory and write to it, each 5 ms after an answer; four of pgbench use PostgreSQL. The IP address moves too,\n\
-         which is done by hand for CRIU.\n\n\
-         | server | moved by | median | min | max |\n|---|---|---|---|---|\n",
-        results.clients_runs
-    );
-    for gap in &results.stalls {
-        let _ = writeln!(
-            text,
-            "| {} | {} | {:.2} | {:.2} | {:.2} |",
-            gap.victim, gap.mover, gap.time, gap.least, gap.most
-        );
-    }
-    text.push_str("\n![longest wait of a client](performance/clients.svg)\n");
-    text
+    text + &crate::balancing::rows(&results.balancing)
 }
 
 /// Puts the results into the page.
@@ -259,7 +143,7 @@ pub(crate) fn update(path: &Path, results: &Results) -> Result<()> {
     let (_, after) = rest
         .split_once(END)
         .context("the place for results does not end")?;
-    let text = text(results);
+    let text = table(results);
     std::fs::write(path, format!("{before}{BEGIN}\n\n{text}\n{END}{after}"))?;
     Ok(())
 }
