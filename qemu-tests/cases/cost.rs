@@ -15,11 +15,12 @@ use qemu_tests::Need;
 use serde_json::Value;
 
 /// For how long a program with 1 MiB may stand still, milliseconds: an eighth more than when this was written.
-const DOWNTIMES: [(&str, f64); 4] = [
-    ("stop-and-copy", 28.0),
-    ("pre-copy", 18.0),
-    ("hybrid", 18.0),
-    ("post-copy", 20.5),
+const DOWNTIMES: [(&str, f64); 5] = [
+    ("--home=never --strategy stop-and-copy", 28.0),
+    ("--home=never --strategy pre-copy", 18.0),
+    ("--home=never --strategy hybrid", 18.0),
+    ("--home=never --strategy post-copy", 20.5),
+    ("--home=always --strategy stop-and-copy", 117.0),
 ];
 
 /// Attempts to get there.
@@ -78,27 +79,27 @@ fn cost(cluster: &Cluster) -> Result<()> {
         return skip("the limits are those of the stock kernel");
     }
     let counted = Counted::start(cluster)?;
-    for (strategy, most) in DOWNTIMES {
+    for (options, most) in DOWNTIMES {
         // What else goes on in the guest only adds to it: after one boot of eight it was nearly as much again.
         let mut time = f64::INFINITY;
         let mut phases = Value::Null;
         for _ in 0..RUNS {
-            let cost = counted.migrate("size=1", strategy)?;
+            let cost = counted.migrate_with("size=1", options)?;
             time = time.min(cost.downtime * 1e3);
             phases = cost.report["phases"].clone();
             if time <= most {
                 break;
             }
         }
-        println!("          {strategy}: {time:.1} ms");
+        println!("          {options}: {time:.1} ms");
         if time > most {
             let threads = counted.guest().run_ok(BUSIEST)?;
-            bail!("{strategy}: {time:.1} ms, allowed are {most}\n{phases}\n{threads}");
+            bail!("{options}: {time:.1} ms, allowed are {most}\n{phases}\n{threads}");
         }
     }
     sweeping(&counted)?;
     // It is called off while its pages are on their way.
-    let hasty = format!("{TOOL} --socket /run/source/socket migrate --strategy stop-and-copy --max-downtime 20ms $PID localhost:7789");
+    let hasty = format!("{TOOL} --socket /run/source/socket migrate --home=never --strategy stop-and-copy --max-downtime 20ms $PID localhost:7789");
     let time = counted.gap(
         "size=16",
         &format!("{hasty} 2>&1 | grep downtime-exceeded || exit 1"),

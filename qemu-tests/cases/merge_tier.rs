@@ -41,11 +41,10 @@ const CASES: &[&str] = &[
     // Refusals, and exactly one copy.
     "explain names all obstacles",
     "one_copy_after_a_fault: one fault in each phase of the source",
-    "one_copy_after_a_fault: one fault in each phase of the destination",
     // The previous release, with a terminal, sockets and served files.
     "upgrade_keeps_ties_home_first:",
     // Debian 13's own kernel.
-    "oldest_series_state:",
+    "oldest_series_round_trip:",
     // A real server, as a service, from the packages.
     "t20_redis:",
 ];

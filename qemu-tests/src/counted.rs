@@ -79,7 +79,7 @@ impl<'cluster> Counted<'cluster> {
             PATIENCE,
             &format!(
                 "cd /run; rm -rf victim; mkdir victim
-                /pmig/workloads/bench_victim /run/victim/log beat=0 pulse=0 {victim} || {{ cat victim/log >&2; exit 1; }}
+                env -C / /pmig/workloads/bench_victim /run/victim/log beat=0 pulse=0 {victim} || {{ cat victim/log >&2; exit 1; }}
                 PID=$(sed -n 's/^READY //p' victim/log)
                 {command}
                 touch victim/log.finish
@@ -96,12 +96,17 @@ impl<'cluster> Counted<'cluster> {
         Ok(gap / 1e9)
     }
 
-    /// Migrates a victim.
+    /// Migrates a victim that keeps no home node.
     pub fn migrate(&self, victim: &str, strategy: &str) -> Result<Cost> {
+        self.migrate_with(victim, &format!("--home=never --strategy {strategy}"))
+    }
+
+    /// Migrates a victim with these options. By default it becomes a visitor, since its log is a local file.
+    pub fn migrate_with(&self, victim: &str, options: &str) -> Result<Cost> {
         let sent = "cat /sys/class/net/lo/statistics/tx_bytes";
         let command = format!(
             "{sent} >before
-            {TOOL} --socket /run/source/socket migrate --json --strategy {strategy} $PID localhost:7789 >report || {{
+            {TOOL} --socket /run/source/socket migrate --json {options} $PID localhost:7789 >report || {{
                 cat report destination.log >&2; exit 1; }}
             {sent} >after"
         );
@@ -125,7 +130,7 @@ impl<'cluster> Counted<'cluster> {
         )?;
         let command = format!(
             "echo '{COUNT}' >{EVENT}/trigger
-            {TOOL} --socket /run/source/socket migrate --strategy {strategy} $PID localhost:7789 >/dev/null || exit 1
+            {TOOL} --socket /run/source/socket migrate --home=never --strategy {strategy} $PID localhost:7789 >/dev/null || exit 1
             cat {EVENT}/hist >calls; echo '!{COUNT}' >{EVENT}/trigger"
         );
         // It hardly works meanwhile: who is who is not always told.

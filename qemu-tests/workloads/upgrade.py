@@ -126,7 +126,7 @@ def oldest():
     pid = waiting("; ".join([choose % 1, *(create % one for one in ids), choose % 0]))
     for host in (0, 1):
         pid = ctl(1 - host, f"migrate {pid} node{host + 1}")["destination_pid"]
-        found = re.findall(r"ID: (\d+)", run(host, f"cat /proc/{pid}/timers"))
+        found = re.findall(r"(?m)^ID: (\d+)", run(host, f"cat /proc/{pid}/timers"))
         assert tuple(sorted(map(int, found))) == ids, found
 
 
