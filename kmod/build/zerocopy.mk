@@ -16,7 +16,8 @@ pmig_flags_quote := $(call pmig_features,proc-macro) --extern proc_macro2
 pmig_flags_syn := $(call pmig_features,clone-impls derive full parsing printing proc-macro visit visit-mut) \
 	--extern proc_macro2 --extern quote --extern unicode_ident
 pmig_flags_zerocopy_derive := --extern proc_macro --extern proc_macro2 --extern quote --extern syn
-pmig_flags_zerocopy = $(rust_flags) --cfg no_fp_fmt_parse --sysroot=/dev/null -L $(objtree)/rust -Zfunction-sections=y
+# rustc 1.95 takes the kernel's target.json only with -Zunstable-options.
+pmig_flags_zerocopy = $(rust_flags) -Zunstable-options --cfg no_fp_fmt_parse --sysroot=/dev/null -L $(objtree)/rust -Zfunction-sections=y
 
 quiet_cmd_pmig_host_library = RUSTC H $(quiet_modtag) $@
       cmd_pmig_host_library = $(call pmig_host_crate,$*,rlib)
