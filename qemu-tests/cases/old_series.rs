@@ -10,7 +10,7 @@ use qemu_tests::Case;
 type Feature = (&'static str, (u32, u32));
 
 const GUARD_REGIONS: Feature = ("MADV_GUARD_INSTALL", (6, 18));
-const IO_URING: Feature = ("io_uring", (7, 1));
+const IO_URING: Feature = ("io_uring", (7, 2));
 const LANDLOCK: Feature = ("Landlock", (7, 2));
 
 /// The beginnings of their names.

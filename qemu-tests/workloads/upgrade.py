@@ -104,7 +104,7 @@ def oldest():
     ring = f"assert {call}(425, 4, ctypes.create_string_buffer(120)) > 0"
     landlock = f"assert {call}(446, {call}(444, struct.pack('Q', 1), 8, 0), 0) == 0"
     for code, feature in (
-        (ring, "io_uring as of Linux 7.1"),
+        (ring, "io_uring as of Linux 7.2"),
         (landlock, "Landlock as of Linux 7.2"),
         ("m = mmap.mmap(-1, 8192, mmap.MAP_PRIVATE); m.madvise(102, 0, 4096)", "MADV_GUARD_INSTALL"),
         ("s = socket.socket(socket.AF_UNIX); s.setsockopt(1, 83, 0)", "SO_PASSRIGHTS"),

@@ -59,7 +59,7 @@ pub(crate) const THP_IF_ADVISED: Feature = Feature::new("PR_THP_DISABLE_EXCEPT_A
 });
 /// What the module cannot restore on every kernel that has it.
 pub(crate) const RINGS: Feature =
-    Feature::new("io_uring as of Linux 7.1", || is_supported("io_uring"));
+    Feature::new("io_uring as of Linux 7.2", || is_supported("io_uring"));
 pub(crate) const DOMAINS: Feature =
     Feature::new("Landlock as of Linux 7.2", || is_supported("Landlock"));
 

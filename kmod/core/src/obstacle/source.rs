@@ -205,7 +205,7 @@ obstacles! {
         "{object} is blocked in a system call that cannot be restarted on another host",
         "try again after that system call has returned";
     IO_URING, Refusal, Source, "F19", "io-uring",
-        "{object} uses io_uring on Linux before 7.1, or has io_uring restrictions, a busy worker or an odd wait",
+        "{object} uses io_uring on Linux before 7.2, or has io_uring restrictions, a busy worker or an odd wait",
         "try again when its io_uring is idle, or disable io_uring in the program";
     AIO, Refusal, Source, "F19", "aio",
         "{object} has an AIO ring (io_setup) that it has unmapped, or changed with mprotect or madvise",
@@ -421,7 +421,7 @@ obstacles! {
         "{object} is a userfaultfd",
         "userfaultfd is not supported yet; disable its use in the program";
     IO_URING_FILE, Refusal, Source, "F19", "io-uring-descriptor",
-        "{object} is an io_uring on Linux before 7.1, or one whose submitter has exited or has its own fd table",
+        "{object} is an io_uring on Linux before 7.2, or one whose submitter has exited or has its own fd table",
         "disable io_uring in the program, or on the host before it starts (sysctl kernel.io_uring_disabled=2)";
     IO_URING_BUSY, Refusal, Source, "F19", "io-uring-busy",
         "{object} is an io_uring with requests in flight",

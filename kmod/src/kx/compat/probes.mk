@@ -64,7 +64,7 @@ pmig_has := \
 	$(call pmig_probe,LANDLOCK_DOMAIN,struct landlock_domain,security/landlock/cred.h)
 
 # io_uring and Landlock are moved where they have the structures that the module knows, and refused elsewhere.
-pmig_rings := $(and $(CONFIG_IO_URING),$(call pmig_probe,RINGS,int_flags,include/linux/io_uring_types.h))
+pmig_rings := $(and $(CONFIG_IO_URING),$(call pmig_probe,RINGS,hpage_acct,include/linux/io_uring_types.h))
 pmig_domains := $(and $(CONFIG_SECURITY_LANDLOCK),$(call pmig_probe,DOMAINS,quiet_masks,security/landlock/domain.h))
 pmig_has += $(if $(pmig_rings),MOVES_IO_URING) $(if $(pmig_domains),MOVES_LANDLOCK)
 pmig_unsupported := $(if $(pmig_rings),,io_uring) $(if $(pmig_domains),,Landlock) \
