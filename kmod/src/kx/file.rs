@@ -7,6 +7,7 @@ mod pressure;
 
 use crate::kx::base::rcu;
 use crate::kx::base::references::File;
+use crate::kx::base::string::as_char_ptr;
 use crate::kx::bpf::MapRef;
 use crate::kx::compat;
 use crate::kx::compat::ARef;
@@ -158,7 +159,7 @@ impl FileRef {
         // SAFETY: The path is terminated. The call returns a counted reference or an error.
         unsafe {
             Self::from_counted(from_err_ptr(bindings::filp_open(
-                path.as_ptr().cast(),
+                as_char_ptr(path),
                 flags as c_int,
                 0,
             ))?)
@@ -418,7 +419,7 @@ impl FileRef {
 pub(super) unsafe fn has_name(dentry: *mut bindings::dentry, name: &CStr) -> bool {
     let _guard = rcu::read_lock();
     // SAFETY: A name is always terminated, and a rename frees the old one after a grace period (`copy_name()`, fs/dcache.c).
-    unsafe { bindings::strcmp(sys::pmig_dentry_name(dentry), name.as_ptr().cast()) == 0 }
+    unsafe { bindings::strcmp(sys::pmig_dentry_name(dentry), as_char_ptr(name)) == 0 }
 }
 
 /// The open file behind the descriptor `fd` of `task`.

@@ -3,6 +3,7 @@
 //! Identifies the running kernel and this module.
 
 use super::file::FileRef;
+use crate::kx::base::string::from_char_ptr;
 use crate::kx::prelude::*;
 use crate::sys;
 use kernel::bindings;
@@ -10,13 +11,13 @@ use kernel::bindings;
 /// Returns the kernel release, as `uname -r` does.
 pub(crate) fn release() -> &'static [u8] {
     // SAFETY: The release of the initial UTS namespace is written only at boot and ends with a zero.
-    unsafe { CStr::from_ptr(sys::pmig_release().cast()) }.to_bytes()
+    unsafe { from_char_ptr(sys::pmig_release()) }.to_bytes()
 }
 
 /// Returns the module's version, as `modinfo` does.
 pub(crate) fn module_version() -> &'static CStr {
     // SAFETY: `pmig_version` of sys/version.c returns a string literal.
-    unsafe { CStr::from_ptr(sys::pmig_version().cast()) }
+    unsafe { from_char_ptr(sys::pmig_version()) }
 }
 
 /// Returns the CRC-32 of the BTF of the kernel that the module was built for.

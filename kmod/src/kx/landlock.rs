@@ -13,6 +13,7 @@ use super::task::Task;
 use crate::kx::base::atomic::Atomic;
 use crate::kx::base::atomic::Relaxed;
 use crate::kx::base::references::Credential;
+use crate::kx::base::string::as_char_ptr;
 use crate::kx::compat::landlock::handled_masks;
 use crate::kx::compat::landlock::rules;
 use crate::kx::compat::landlock::Domain;
@@ -65,7 +66,7 @@ static IS_FIRST: Atomic<bool> = Atomic::new(false);
 /// security/lsm_init.c).
 pub(crate) fn learn() {
     // SAFETY: The name is terminated; this is process context.
-    let file = unsafe { bindings::filp_open(c"/".as_ptr().cast(), bindings::O_PATH as i32, 0) };
+    let file = unsafe { bindings::filp_open(as_char_ptr(c"/"), bindings::O_PATH as i32, 0) };
     let Ok(file) = from_err_ptr(file) else { return };
     // SAFETY: `filp_open` has returned a counted reference.
     let Some(file) = (unsafe { FileRef::from_counted(file) }) else {

@@ -9,6 +9,7 @@ use super::live::Live;
 use super::sync::SpinGuard;
 use super::task::Task;
 use crate::kx::base::rcu;
+use crate::kx::base::string::from_char_ptr;
 use crate::kx::compat::container_of;
 use crate::kx::prelude::*;
 use crate::sys;
@@ -66,7 +67,7 @@ impl<'a> QueueRef<'a> {
             let inode = (*file.as_ptr()).f_inode;
             let superblock = (*inode).i_sb;
             let is_regular = u32::from((*inode).i_mode) & bindings::S_IFMT == bindings::S_IFREG;
-            if !is_regular || CStr::from_ptr((*(*superblock).s_type).name.cast()) != c"mqueue" {
+            if !is_regular || from_char_ptr((*(*superblock).s_type).name) != c"mqueue" {
                 return None;
             }
             let is_internal = (*file.path().mnt).mnt_flags as u32 & sys::PMIG_MNT_INTERNAL != 0;

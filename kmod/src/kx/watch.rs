@@ -12,6 +12,7 @@ use super::file::has_name;
 use super::file::FileRef;
 use super::task::Task;
 use crate::kx::base::once::SetOnce;
+use crate::kx::base::string::as_char_ptr;
 use crate::kx::prelude::*;
 use crate::sys;
 use kernel::bindings;
@@ -119,7 +120,7 @@ unsafe fn anonymous_file<T: ForeignOwnable>(
 ) -> Result<FileRef> {
     let data = <*const _>::cast_mut(data.into_foreign());
     // SAFETY: The name and the operations are static, and the file pins the module that owns them.
-    let file = unsafe { sys::anon_inode_getfile(name.as_ptr().cast(), operations, data, 0) };
+    let file = unsafe { sys::anon_inode_getfile(as_char_ptr(name), operations, data, 0) };
     let file = from_err_ptr(file).inspect_err(|_| {
         // SAFETY: No file has taken over what `into_foreign` gave.
         drop(unsafe { T::from_foreign(data) });

@@ -181,7 +181,7 @@ mod tests {
     fn no_package_is_advised_for_an_unsupported_kernel() {
         let without_btf = Some("# CONFIG_DEBUG_INFO_BTF is not set\n".into());
         for (release, config, reason) in [
-            ("6.12.1+deb13-amd64".to_owned(), None, "series"),
+            ("6.1.0-28-amd64".to_owned(), None, "series"),
             (format!("{}0.1+deb13-amd64", series()), None, "series"),
             (supported().release, without_btf, "CONFIG_DEBUG_INFO_BTF"),
         ] {
@@ -192,7 +192,7 @@ mod tests {
             };
             let (cause, remedy) = host.explain();
             assert!(cause.contains(reason), "{cause}");
-            assert!(remedy.starts_with(&format!("boot Debian's Linux {}", series())));
+            assert!(remedy.starts_with(&format!("boot Linux {}", series())));
             assert!(!remedy.contains("pmig-"), "{remedy}");
         }
     }

@@ -7,3 +7,4 @@ pub(super) mod mm;
 pub(crate) mod once;
 pub(super) mod rcu;
 pub(super) mod references;
+pub(super) mod string;

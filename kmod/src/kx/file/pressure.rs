@@ -6,9 +6,9 @@ use super::has_name;
 use super::FileRef;
 use crate::kx::base::atomic::atomic_load;
 use crate::kx::base::atomic::Acquire;
+use crate::kx::base::string::from_char_ptr;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
-use crate::kx::prelude::*;
 use crate::sys;
 use crate::sys::btf;
 use kernel::bindings;
@@ -62,7 +62,7 @@ impl FileRef {
     /// For a file of cgroup2.
     fn is_cgroup_pressure(&self) -> bool {
         // SAFETY: The file keeps its dentry, whose name is terminated and constant: cgroup2 has no rename.
-        let name = unsafe { CStr::from_ptr(sys::pmig_dentry_name(self.dentry()).cast()) };
+        let name = unsafe { from_char_ptr(sys::pmig_dentry_name(self.dentry())) };
         name.to_bytes().ends_with(b".pressure")
     }
 }

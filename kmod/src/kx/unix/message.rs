@@ -84,9 +84,9 @@ impl UnixRef<'_> {
     fn exclude_readers(self) -> Result<MutexGuard> {
         for _ in 0..1000 {
             // SAFETY: The mutex is part of the borrowed socket, and the guard is dropped within that borrow.
-            if let Some(guard) =
-                unsafe { MutexGuard::try_lock((&raw mut (*self.fields().as_ptr()).iolock).cast()) }
-            {
+            let guard =
+                unsafe { MutexGuard::try_lock((&raw mut (*self.fields().as_ptr()).iolock).cast()) };
+            if let Some(guard) = guard {
                 return Ok(guard);
             }
             time::sleep_microseconds(1000);
