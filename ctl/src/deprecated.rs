@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The public paths of release 0.2.0, re-exported from the internal crates that hold their items.
+
 #![expect(
     missing_docs,
     reason = "the items are documented where they are defined"
@@ -40,31 +41,31 @@ pub mod agent {
 
 #[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
 pub mod capture {
-    pub use pmig_state::capture::contents;
+    pub use pmig_host::process_tree::resident_bytes;
     pub use pmig_state::capture::describe;
     pub use pmig_state::capture::describe_mounts;
-    pub use pmig_state::capture::error::CaptureError;
-    pub use pmig_state::capture::has_movable_pids as has_movable_numbers;
     pub use pmig_state::capture::leftovers::Leftovers;
-    pub use pmig_state::capture::network;
-    pub use pmig_state::capture::ordinary_bytes;
-    pub use pmig_state::capture::pipe_contents;
-    pub use pmig_state::capture::refuse_shared_mounts as refuse_common_mounts;
-    pub use pmig_state::capture::resident_bytes;
-    pub use pmig_state::capture::scan_pages;
     pub use pmig_state::capture::scan_tree;
-    pub use pmig_state::capture::settle_files;
-    pub use pmig_state::filesync::deltas::Delta;
-    pub use pmig_state::filesync::deltas::Deltas;
+    pub use pmig_state::error::CaptureError;
+    pub use pmig_state::files::deltas::Delta;
+    pub use pmig_state::files::deltas::Deltas;
+    pub use pmig_state::files::stream::send_end;
     pub use pmig_state::memory::postcopy::selection::defer_to_postcopy as leave_behind;
     pub use pmig_state::memory::precopy::rounds::exclude_precopied as leave_out;
     pub use pmig_state::memory::precopy::rounds::has_untracked_writes as has_unnoticed_writes;
     pub use pmig_state::memory::precopy::rounds::trackable_pages as watchable_pages;
     pub use pmig_state::memory::precopy::rounds::PrecopyProcess as Watched;
-    pub use pmig_state::resources::ghost_files::capture::send_end;
+    pub use pmig_state::page_scan::ordinary_bytes;
+    pub use pmig_state::page_scan::scan_pages;
+    pub use pmig_state::resources::files::capture::settle as settle_files;
+    pub use pmig_state::resources::ghost_files::capture::contents;
     pub use pmig_state::resources::ghost_files::capture::Content;
     pub use pmig_state::resources::inet::capture::migrating_addresses as moving;
     pub use pmig_state::resources::inet::capture::stranded_sockets as stranded;
+    pub use pmig_state::resources::mounts::capture::refuse_common as refuse_common_mounts;
+    pub use pmig_state::resources::namespaces::capture::has_movable_pids as has_movable_numbers;
+    pub use pmig_state::resources::netns::capture::network;
+    pub use pmig_state::resources::pipe::capture::contents as pipe_contents;
 }
 
 #[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
@@ -99,30 +100,30 @@ pub mod history {
 
 #[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
 pub mod host {
+    pub use pmig_host::found::Found;
+    pub use pmig_host::namespaces::HostNamespaces;
     pub use pmig_state::authz::unprivileged_user::UnprivilegedUser as Guest;
     pub use pmig_state::compat::compare::compare;
     pub use pmig_state::compat::cpu::CpuFacts;
     pub use pmig_state::compat::facts::HostClocks;
     pub use pmig_state::compat::facts::HostFacts;
-    pub use pmig_state::compat::facts::HostNamespaces;
     pub use pmig_state::compat::limits::HostLimits;
     pub use pmig_state::compat::read::HostError;
-    pub use pmig_state::host::found::Found;
 
     pub mod addresses {
-        pub use pmig_state::host::addresses::add;
-        pub use pmig_state::host::addresses::all;
-        pub use pmig_state::host::addresses::interface_for;
-        pub use pmig_state::host::addresses::interface_index as interface_named;
-        pub use pmig_state::host::addresses::interface_name;
-        pub use pmig_state::host::addresses::remove;
-        pub use pmig_state::host::addresses::InterfaceAddress;
+        pub use pmig_host::addresses::add;
+        pub use pmig_host::addresses::all;
+        pub use pmig_host::addresses::interface_for;
+        pub use pmig_host::addresses::interface_index as interface_named;
+        pub use pmig_host::addresses::interface_name;
+        pub use pmig_host::addresses::remove;
+        pub use pmig_host::addresses::InterfaceAddress;
     }
 
     pub mod admission {
-        pub use pmig_state::host::admission::notes;
-        pub use pmig_state::host::admission::of_records;
-        pub use pmig_state::host::admission::Members;
+        pub use pmig_state::admission::records::notes;
+        pub use pmig_state::admission::records::of_records;
+        pub use pmig_state::admission::records::Members;
     }
 
     pub mod cpu_use {
@@ -151,12 +152,12 @@ pub mod host {
     }
 
     pub mod doctor {
-        pub use pmig_state::host::doctor::check_host;
-        pub use pmig_state::host::doctor::check_peer;
-        pub use pmig_state::host::doctor::unreachable_peer;
-        pub use pmig_state::host::doctor::Check;
-        pub use pmig_state::host::doctor::CheckStatus;
-        pub use pmig_state::host::doctor::DoctorPaths as Places;
+        pub use pmig_state::doctor::checks::check_host;
+        pub use pmig_state::doctor::checks::check_peer;
+        pub use pmig_state::doctor::checks::unreachable_peer;
+        pub use pmig_state::doctor::checks::Check;
+        pub use pmig_state::doctor::checks::CheckStatus;
+        pub use pmig_state::doctor::checks::DoctorPaths as Places;
     }
 
     pub mod elf {
@@ -194,21 +195,21 @@ pub mod host {
     }
 
     pub mod podman {
-        pub use pmig_state::runtime::podman::container::abandon;
-        pub use pmig_state::runtime::podman::container::adopt;
-        pub use pmig_state::runtime::podman::container::check_health;
-        pub use pmig_state::runtime::podman::container::hold;
-        pub use pmig_state::runtime::podman::container::lacks;
-        pub use pmig_state::runtime::podman::container::remove;
-        pub use pmig_state::runtime::podman::container::resume_monitor as let_go;
-        pub use pmig_state::runtime::podman::container::set_restart;
-        pub use pmig_state::runtime::podman::container::watches;
-        pub use pmig_state::runtime::podman::container::Container;
-        pub use pmig_state::runtime::podman::container::RUNTIME_VERB;
-        pub use pmig_state::runtime::podman::runtime_override::export;
-        pub use pmig_state::runtime::podman::runtime_override::RuntimeShim as Kit;
+        pub use pmig_runtime::podman::container::abandon;
+        pub use pmig_runtime::podman::container::adopt;
+        pub use pmig_runtime::podman::container::check_health;
+        pub use pmig_runtime::podman::container::hold;
+        pub use pmig_runtime::podman::container::lacks;
+        pub use pmig_runtime::podman::container::remove;
+        pub use pmig_runtime::podman::container::resume_monitor as let_go;
+        pub use pmig_runtime::podman::container::set_restart;
+        pub use pmig_runtime::podman::container::watches;
+        pub use pmig_runtime::podman::container::Container;
+        pub use pmig_runtime::podman::container::RUNTIME_VERB;
+        pub use pmig_runtime::podman::runtime_override::export;
+        pub use pmig_runtime::podman::runtime_override::RuntimeShim as Kit;
 
-        use pmig_state::runtime::podman::container as podman;
+        use pmig_runtime::podman::container as podman;
 
         pub fn container(pid: u32) -> Option<Container> {
             podman::find(pid).ok().flatten()
@@ -224,35 +225,35 @@ pub mod host {
     }
 
     pub mod process {
-        pub use pmig_state::host::process::is_pmig;
-        pub use pmig_state::host::process::own_pid_of;
-        pub use pmig_state::host::process::OwnProcess as Own;
-        pub use pmig_state::host::process::ProcessFacts;
-        pub use pmig_state::host::process::CGROUPS;
+        pub use pmig_host::process::is_pmig;
+        pub use pmig_host::process::own_pid_of;
+        pub use pmig_host::process::OwnProcess as Own;
+        pub use pmig_host::process::ProcessFacts;
+        pub use pmig_host::process::CGROUPS;
 
         pub fn directory_of_group(pid: u32) -> std::path::PathBuf {
-            let root = |_| pmig_state::host::process::CGROUPS.into();
-            pmig_state::host::process::cgroup_directory(pid).unwrap_or_else(root)
+            let root = |_| pmig_host::process::CGROUPS.into();
+            pmig_host::process::cgroup_directory(pid).unwrap_or_else(root)
         }
 
         pub fn cgroup_of(pid: u32) -> String {
-            pmig_state::host::process::cgroup_of(pid).unwrap_or_default()
+            pmig_host::process::cgroup_of(pid).unwrap_or_default()
         }
     }
 
     pub mod service {
-        pub use pmig_state::runtime::systemd::drop_in::DropIn as Settings;
-        pub use pmig_state::runtime::systemd::manager::properties;
-        pub use pmig_state::runtime::systemd::manager::Properties;
-        pub use pmig_state::runtime::systemd::service::among;
-        pub use pmig_state::runtime::systemd::service::is_managed;
-        pub use pmig_state::runtime::systemd::service::left;
-        pub use pmig_state::runtime::systemd::service::main_process;
-        pub use pmig_state::runtime::systemd::service::notify;
-        pub use pmig_state::runtime::systemd::service::stay;
-        pub use pmig_state::runtime::systemd::service::watch;
-        pub use pmig_state::runtime::systemd::service::Service;
-        pub use pmig_state::runtime::systemd::service::ServiceDeparture as Departure;
+        pub use pmig_runtime::systemd::drop_in::DropIn as Settings;
+        pub use pmig_runtime::systemd::manager::properties;
+        pub use pmig_runtime::systemd::manager::Properties;
+        pub use pmig_runtime::systemd::service::among;
+        pub use pmig_runtime::systemd::service::is_managed;
+        pub use pmig_runtime::systemd::service::left;
+        pub use pmig_runtime::systemd::service::main_process;
+        pub use pmig_runtime::systemd::service::notify;
+        pub use pmig_runtime::systemd::service::stay;
+        pub use pmig_runtime::systemd::service::watch;
+        pub use pmig_runtime::systemd::service::Service;
+        pub use pmig_runtime::systemd::service::ServiceDeparture as Departure;
         pub use pmig_sys::command::run as tool;
     }
 
@@ -269,27 +270,27 @@ pub mod host {
     pub mod translation {
         pub use pmig_state::resources::inet::conntrack::opposite;
         pub use pmig_state::resources::inet::conntrack::plain;
-        pub use pmig_state::resources::inet::conntrack::NatMapping as Translation;
+        pub use pmig_state::undo_log::network::NatMapping as Translation;
     }
 
     pub mod tree {
-        pub use pmig_state::host::process_tree::first_alive;
-        pub use pmig_state::host::process_tree::is_below;
-        pub use pmig_state::host::process_tree::is_ending;
-        pub use pmig_state::host::process_tree::last_allocated_pid as last_born;
-        pub use pmig_state::host::process_tree::parent;
-        pub use pmig_state::host::process_tree::start_time;
-        pub use pmig_state::host::targets::roots;
-        pub use pmig_state::host::targets::settled;
+        pub use pmig_host::process_tree::first_alive;
+        pub use pmig_host::process_tree::is_below;
+        pub use pmig_host::process_tree::is_ending;
+        pub use pmig_host::process_tree::last_allocated_pid as last_born;
+        pub use pmig_host::process_tree::parent;
+        pub use pmig_host::process_tree::start_time;
+        pub use pmig_runtime::targets::roots;
+        pub use pmig_runtime::targets::settled;
 
         pub fn below(roots: &[u32]) -> Vec<u32> {
-            pmig_state::host::process_tree::below(roots).unwrap_or_else(|_| roots.to_vec())
+            pmig_host::process_tree::below(roots).unwrap_or_else(|_| roots.to_vec())
         }
     }
 
     pub mod user {
         pub use pmig_state::authz::selection::tree_of;
-        pub use pmig_state::authz::user::User;
+        pub use pmig_state::user::User;
     }
 
     pub mod vdso {
@@ -297,13 +298,13 @@ pub mod host {
     }
 
     pub mod view {
-        pub use pmig_state::host::view::has_own_mount_namespace as is_apart;
-        pub use pmig_state::host::view::is_covered;
-        pub use pmig_state::host::view::on_host;
-        pub use pmig_state::host::view::own_time_namespace as own_time;
-        pub use pmig_state::host::view::Namespace;
-        pub use pmig_state::host::view::NamespaceView as View;
-        pub use pmig_state::host::view::NamespaceViewGuard as ViewGuard;
+        pub use pmig_host::view::has_own_mount_namespace as is_apart;
+        pub use pmig_host::view::is_covered;
+        pub use pmig_host::view::on_host;
+        pub use pmig_host::view::own_time_namespace as own_time;
+        pub use pmig_host::view::Namespace;
+        pub use pmig_host::view::NamespaceView as View;
+        pub use pmig_host::view::NamespaceViewGuard as ViewGuard;
         pub use pmig_sys::setns::aside;
         pub use pmig_sys::setns::file;
         pub use pmig_sys::setns::outside;
@@ -313,13 +314,36 @@ pub mod host {
 
 #[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
 pub mod image {
-    pub use pmig_state::filesync::image::AncestorDirectory as Way;
-    pub use pmig_state::filesync::image::FileAttribute;
-    pub use pmig_state::filesync::image::FileBuild;
-    pub use pmig_state::filesync::image::ManifestEntry as Offer;
-    pub use pmig_state::filesync::image::StaleCopy as Remnant;
+    pub use pmig_host::paths::is_below;
+    pub use pmig_runtime::podman::image::ContainerImage;
+    pub use pmig_runtime::systemd::image::ServiceImage;
+    pub use pmig_state::image::aio::AioImage;
+    pub use pmig_state::image::apparmor::Labels;
+    pub use pmig_state::image::apparmor::ProfileImage;
+    pub use pmig_state::image::bpf::BpfImage;
+    pub use pmig_state::image::cgroup::is_setting;
+    pub use pmig_state::image::cgroup::is_top_cgroup_setting as is_of_root;
+    pub use pmig_state::image::cgroup::CgroupImage as GroupImage;
+    pub use pmig_state::image::cgroup::CgroupLocation as GroupPlace;
+    pub use pmig_state::image::cgroup::CONTROLLERS;
+    pub use pmig_state::image::cgroup::CREATED_XATTR as MADE;
+    pub use pmig_state::image::cow::in_common;
     pub use pmig_state::image::error::ImageError;
+    pub use pmig_state::image::fdtable::FdTableView as Table;
+    pub use pmig_state::image::fdtable::FsContext as Directories;
+    pub use pmig_state::image::fdtable::Holder;
+    pub use pmig_state::image::fdtable::UnsharedThread as ApartThread;
     pub use pmig_state::image::file::OpenFile;
+    pub use pmig_state::image::filesync::AncestorDirectory as Way;
+    pub use pmig_state::image::filesync::FileAttribute;
+    pub use pmig_state::image::filesync::FileBuild;
+    pub use pmig_state::image::filesync::ManifestEntry as Offer;
+    pub use pmig_state::image::filesync::StaleCopy as Remnant;
+    pub use pmig_state::image::fsnotify::Mark;
+    pub use pmig_state::image::fsnotify::Watch;
+    pub use pmig_state::image::hugetlb::HugetlbImage as HugeImage;
+    pub use pmig_state::image::inet::InetSocketImage as InetEnd;
+    pub use pmig_state::image::io_uring::RingImage;
     pub use pmig_state::image::limits::ADDRESS_END;
     pub use pmig_state::image::limits::MAX_EPOLL_ENTRIES;
     pub use pmig_state::image::limits::MAX_FILES;
@@ -336,8 +360,39 @@ pub mod image {
     pub use pmig_state::image::limits::MAX_TIMERS;
     pub use pmig_state::image::limits::MAX_VMAS;
     pub use pmig_state::image::limits::MAX_WATCHES;
-    pub use pmig_state::image::paths::is_below;
+    pub use pmig_state::image::mempolicy::NodePolicy;
+    pub use pmig_state::image::mempolicy::RangePolicy;
+    pub use pmig_state::image::mounts::is_harmless_device as is_harmless;
+    pub use pmig_state::image::mounts::is_whiteout;
+    pub use pmig_state::image::mounts::MountPoint;
+    pub use pmig_state::image::mounts::Node;
+    pub use pmig_state::image::mqueue::PosixMessage;
+    pub use pmig_state::image::mqueue::PosixQueue;
+    pub use pmig_state::image::namespaces::device_sysctls as device_settings;
+    pub use pmig_state::image::namespaces::NamespaceImage;
+    pub use pmig_state::image::namespaces::UserNamespaceImage as UsersImage;
+    pub use pmig_state::image::namespaces::UtsImage as NamesImage;
+    pub use pmig_state::image::namespaces::BOOT_ID_PATH as BOOT;
+    pub use pmig_state::image::namespaces::IPC_SYSCTLS as IPC_SETTINGS;
+    pub use pmig_state::image::namespaces::NETWORK_SYSCTLS as NETWORK_SETTINGS;
+    pub use pmig_state::image::nested_namespaces::numbers as space_numbers;
+    pub use pmig_state::image::nested_namespaces::SubNamespaceImage as SpaceImage;
+    pub use pmig_state::image::netlink::NetlinkSocketImage as NetlinkEnd;
+    pub use pmig_state::image::netns::device_name;
+    pub use pmig_state::image::netns::Lifetime;
+    pub use pmig_state::image::netns::NetlinkConfigImage as SetupImage;
+    pub use pmig_state::image::netns::NFTABLES_MESSAGES as FILTERS;
+    pub use pmig_state::image::netns::RTNETLINK_MESSAGES as SETUP;
+    pub use pmig_state::image::packet::PacketSocketImage as PacketEnd;
+    pub use pmig_state::image::pipe::FifoBytes;
+    pub use pmig_state::image::pipe::PipeBytes;
     pub use pmig_state::image::process::Image;
+    pub use pmig_state::image::sockopt::OptionValue;
+    pub use pmig_state::image::sysv::is_attached;
+    pub use pmig_state::image::sysv::Semaphores;
+    pub use pmig_state::image::sysv::Sysv;
+    pub use pmig_state::image::sysv::SysvMessage;
+    pub use pmig_state::image::sysv::Undo;
     pub use pmig_state::image::thread::Filter;
     pub use pmig_state::image::thread::RegisterSet;
     pub use pmig_state::image::thread::ThreadCredentials;
@@ -345,82 +400,28 @@ pub mod image {
     pub use pmig_state::image::thread::ThreadPlacement;
     pub use pmig_state::image::tree::Tree;
     pub use pmig_state::image::tree::Uses;
-    pub use pmig_state::memory::cow::image::in_common;
-    pub use pmig_state::resources::aio::image::AioImage;
-    pub use pmig_state::resources::apparmor::image::Labels;
-    pub use pmig_state::resources::apparmor::image::ProfileImage;
-    pub use pmig_state::resources::bpf::image::BpfImage;
-    pub use pmig_state::resources::cgroup::image::is_setting;
-    pub use pmig_state::resources::cgroup::image::is_top_cgroup_setting as is_of_root;
-    pub use pmig_state::resources::cgroup::image::CgroupImage as GroupImage;
-    pub use pmig_state::resources::cgroup::image::CgroupLocation as GroupPlace;
-    pub use pmig_state::resources::cgroup::image::CONTROLLERS;
-    pub use pmig_state::resources::cgroup::image::CREATED_XATTR as MADE;
+    pub use pmig_state::image::tty::TerminalBytes;
+    pub use pmig_state::image::tun::TunImage;
+    pub use pmig_state::image::unix::UnixQueuedMessage as UnixWaiting;
+    pub use pmig_state::image::unix::UnixSocketImage as UnixEnd;
     pub use pmig_state::resources::fdtable::codec::mm_swap_records as exchanges;
-    pub use pmig_state::resources::fdtable::image::FdTableView as Table;
-    pub use pmig_state::resources::fdtable::image::FsContext as Directories;
-    pub use pmig_state::resources::fdtable::image::Holder;
-    pub use pmig_state::resources::fdtable::image::UnsharedThread as ApartThread;
-    pub use pmig_state::resources::fsnotify::image::Mark;
-    pub use pmig_state::resources::fsnotify::image::Watch;
-    pub use pmig_state::resources::hugetlb::image::HugetlbImage as HugeImage;
-    pub use pmig_state::resources::inet::image::InetSocketImage as InetEnd;
-    pub use pmig_state::resources::io_uring::image::RingImage;
-    pub use pmig_state::resources::mempolicy::image::NodePolicy;
-    pub use pmig_state::resources::mempolicy::image::RangePolicy;
-    pub use pmig_state::resources::mounts::image::is_harmless_device as is_harmless;
-    pub use pmig_state::resources::mounts::image::is_whiteout;
-    pub use pmig_state::resources::mounts::image::MountPoint;
-    pub use pmig_state::resources::mounts::image::Node;
-    pub use pmig_state::resources::mqueue::image::PosixMessage;
-    pub use pmig_state::resources::mqueue::image::PosixQueue;
-    pub use pmig_state::resources::namespaces::image::device_sysctls as device_settings;
-    pub use pmig_state::resources::namespaces::image::NamespaceImage;
-    pub use pmig_state::resources::namespaces::image::UserNamespaceImage as UsersImage;
-    pub use pmig_state::resources::namespaces::image::UtsImage as NamesImage;
-    pub use pmig_state::resources::namespaces::image::BOOT_ID_PATH as BOOT;
-    pub use pmig_state::resources::namespaces::image::IPC_SYSCTLS as IPC_SETTINGS;
-    pub use pmig_state::resources::namespaces::image::NETWORK_SYSCTLS as NETWORK_SETTINGS;
-    pub use pmig_state::resources::nested_namespaces::image::numbers as space_numbers;
-    pub use pmig_state::resources::nested_namespaces::image::SubNamespaceImage as SpaceImage;
-    pub use pmig_state::resources::netlink::image::NetlinkSocketImage as NetlinkEnd;
-    pub use pmig_state::resources::netns::image::device_name;
-    pub use pmig_state::resources::netns::image::Lifetime;
-    pub use pmig_state::resources::netns::image::NetlinkConfigImage as SetupImage;
-    pub use pmig_state::resources::netns::image::NFTABLES_MESSAGES as FILTERS;
-    pub use pmig_state::resources::netns::image::RTNETLINK_MESSAGES as SETUP;
-    pub use pmig_state::resources::packet::image::PacketSocketImage as PacketEnd;
-    pub use pmig_state::resources::pipe::image::FifoBytes;
-    pub use pmig_state::resources::pipe::image::PipeBytes;
-    pub use pmig_state::resources::sockopt::image::OptionValue;
-    pub use pmig_state::resources::sysv::image::is_attached;
-    pub use pmig_state::resources::sysv::image::Semaphores;
-    pub use pmig_state::resources::sysv::image::Sysv;
-    pub use pmig_state::resources::sysv::image::SysvMessage;
-    pub use pmig_state::resources::sysv::image::Undo;
-    pub use pmig_state::resources::tty::image::TerminalBytes;
-    pub use pmig_state::resources::tun::image::TunImage;
-    pub use pmig_state::resources::unix::image::UnixQueuedMessage as UnixWaiting;
-    pub use pmig_state::resources::unix::image::UnixSocketImage as UnixEnd;
-    pub use pmig_state::runtime::podman::image::ContainerImage;
-    pub use pmig_state::runtime::systemd::image::ServiceImage;
 
     pub mod blocks {
-        pub use pmig_state::filesync::blocks::digest;
-        pub use pmig_state::filesync::blocks::digests;
-        pub use pmig_state::filesync::blocks::numbers;
-        pub use pmig_state::filesync::blocks::parts;
-        pub use pmig_state::filesync::blocks::read;
-        pub use pmig_state::filesync::blocks::span;
-        pub use pmig_state::filesync::blocks::BlockRequest as Want;
-        pub use pmig_state::filesync::blocks::Digests;
+        pub use pmig_state::files::blocks::digest;
+        pub use pmig_state::files::blocks::digests;
+        pub use pmig_state::files::blocks::numbers;
+        pub use pmig_state::files::blocks::parts;
+        pub use pmig_state::files::blocks::read;
+        pub use pmig_state::files::blocks::span;
+        pub use pmig_state::files::blocks::BlockRequest as Want;
+        pub use pmig_state::files::blocks::Digests;
     }
 
     pub mod inet {
-        pub use pmig_state::resources::inet::image::address_of;
-        pub use pmig_state::resources::inet::image::mapped;
-        pub use pmig_state::resources::inet::image::to_wire;
-        pub use pmig_state::resources::inet::image::InetSocketImage as InetEnd;
+        pub use pmig_state::image::inet::address_of;
+        pub use pmig_state::image::inet::mapped;
+        pub use pmig_state::image::inet::to_wire;
+        pub use pmig_state::image::inet::InetSocketImage as InetEnd;
     }
 }
 
@@ -526,9 +527,16 @@ pub mod proto {
 
 #[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
 pub mod restore {
-    pub use pmig_state::filesync::staging::StagedFiles as Copies;
-    pub use pmig_state::filesync::stale_copies::restore::record_stale_copies as note_remnants;
-    pub use pmig_state::filesync::stale_copies::restore::stale_copies_of as remnants_of;
+    pub use pmig_host::error::VesselError;
+    pub use pmig_host::report::Finding;
+    pub use pmig_runtime::podman::created_container::clean_up as clean_up_containers;
+    pub use pmig_runtime::podman::created_container::CreatedContainer as Hull;
+    pub use pmig_runtime::systemd::restore::clean_up as clean_up_services;
+    pub use pmig_runtime::systemd::restore::directories as directories_of_service;
+    pub use pmig_runtime::systemd::restore::StandbyService as Standby;
+    pub use pmig_state::files::staging::StagedFiles as Copies;
+    pub use pmig_state::files::stale_copies::restore::record_stale_copies as note_remnants;
+    pub use pmig_state::files::stale_copies::restore::stale_copies_of as remnants_of;
     pub use pmig_state::image::capture_mode::CaptureMode as Moment;
     pub use pmig_state::memory::precopy::receive::regions;
     pub use pmig_state::memory::precopy::receive::PrecopiedPages as Ahead;
@@ -536,29 +544,22 @@ pub mod restore {
     pub use pmig_state::memory::precopy::receive::Region;
     pub use pmig_state::resources::cgroup::prepare::PreparedCgroup as PreparedGroup;
     pub use pmig_state::resources::cgroup::restore::remove as remove_groups;
+    pub use pmig_state::resources::mounts::nodes::refresh as refresh_mounts;
+    pub use pmig_state::resources::mounts::restore::check_mounts;
+    pub use pmig_state::resources::namespaces::prepare::make as surroundings;
+    pub use pmig_state::resources::namespaces::prepare::of_container as surroundings_of_container;
     pub use pmig_state::resources::namespaces::prepare::HostVethMode as Plugs;
-    pub use pmig_state::resources::namespaces::prepare::PreparedNamespaces as Surroundings;
+    pub use pmig_state::resources::unix::restore::one_sided;
     pub use pmig_state::restorer::check;
     pub use pmig_state::restorer::check_again;
-    pub use pmig_state::restorer::check_mounts;
-    pub use pmig_state::restorer::clean_up;
-    pub use pmig_state::restorer::container_namespaces as surroundings_of_container;
-    pub use pmig_state::restorer::error::VesselError;
-    pub use pmig_state::restorer::refresh_mounts;
-    pub use pmig_state::restorer::report::Finding;
-    pub use pmig_state::restorer::restore_plan::RestorePlan as Outline;
-    pub use pmig_state::restorer::spawn_options::PidNamespaceMode as PidPlace;
-    pub use pmig_state::restorer::spawn_options::SpawnOptions;
-    pub use pmig_state::restorer::surroundings;
     pub use pmig_state::restorer::tree_restorer::TreeRestorer as Fleet;
-    pub use pmig_state::restorer::unconnectable_unix_sockets as one_sided;
-    pub use pmig_state::restorer::undo_log::network::HostVeth as Plug;
-    pub use pmig_state::restorer::undo_log::UndoLog as Ledger;
-    pub use pmig_state::runtime::podman::created_container::clean_up as clean_up_containers;
-    pub use pmig_state::runtime::podman::created_container::CreatedContainer as Hull;
-    pub use pmig_state::runtime::systemd::restore::clean_up as clean_up_services;
-    pub use pmig_state::runtime::systemd::restore::directories as directories_of_service;
-    pub use pmig_state::runtime::systemd::restore::StandbyService as Standby;
+    pub use pmig_state::restorer::undo::clean_up;
+    pub use pmig_state::undo_log::network::HostVeth as Plug;
+    pub use pmig_state::undo_log::UndoLog as Ledger;
+    pub use pmig_state::vessels::restore_plan::RestorePlan as Outline;
+    pub use pmig_state::vessels::spawn_options::PidNamespaceMode as PidPlace;
+    pub use pmig_state::vessels::spawn_options::PreparedNamespaces as Surroundings;
+    pub use pmig_state::vessels::spawn_options::SpawnOptions;
     pub use pmig_sys::procfs::system::available_memory;
 }
 

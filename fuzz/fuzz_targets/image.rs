@@ -2,7 +2,7 @@
 //! Descriptions of processes, as the agent reads them. What is accepted stays the same when it is written and read again.
 #![no_main]
 
-use pmig_state::filesync::blocks::BlockRequest;
+use pmig_state::files::blocks::BlockRequest;
 use pmig_state::image::tree::Tree;
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| check(bytes));

@@ -1,8 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Requests and replies between `pmigctl` and the agent of its host.
 
-use std::path::PathBuf;
-
+use crate::checkpoint::api::CheckpointReport;
+use crate::checkpoint::api::CheckpointRequest;
+use crate::checkpoint::api::RestoreReport;
+use crate::checkpoint::api::RestoreRequest;
+use crate::checkpoint::api::ScheduleReport;
+use crate::cluster::api::Placement;
+use crate::cluster::api::Query;
+use crate::history::HistoryRecord;
 use pmig_proto::ActiveMigration;
 use pmig_proto::Body;
 use pmig_proto::Decision;
@@ -15,20 +21,12 @@ use pmig_proto::StatusReport;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
 use pmig_proto::TieReport;
-use pmig_state::authz::user::User;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
+use pmig_state::user::User;
 use pmig_wire::message::MessageKind;
 use serde::Deserialize;
 use serde::Serialize;
-
-use crate::checkpoint::api::CheckpointReport;
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::RestoreReport;
-use crate::checkpoint::api::RestoreRequest;
-use crate::checkpoint::api::ScheduleReport;
-use crate::cluster::api::Placement;
-use crate::cluster::api::Query;
-use crate::history::HistoryRecord;
+use std::path::PathBuf;
 
 /// A request to the local agent. Each connection carries one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -11,10 +11,10 @@ use pmig_proto::HomeMode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_state::compat::facts::HostFacts;
-use pmig_state::filesync::trees::select;
-use pmig_state::resources::homefs::image::HomefsImage;
-use pmig_state::resources::private_copies::image::InstalledFiles;
-use pmig_state::resources::ties::image::TiesImage;
+use pmig_state::files::trees::select;
+use pmig_state::image::homefs::HomefsImage;
+use pmig_state::image::private_copies::InstalledFiles;
+use pmig_state::image::ties::TiesImage;
 
 /// The result of surveying running processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,27 +2,25 @@
 //! Authorizes the requests of unprivileged users. Other users' processes are not even surveyed, and root's privileges are used
 //! only as far as the user's own processes require.
 
-use std::fs;
-
+use crate::agent::Agent;
+use crate::api::MigrateRequest;
+use crate::checkpoint::api::CheckpointRequest;
+use crate::checkpoint::api::PEER;
+use crate::config::Config;
+use pmig_host::process_tree;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::Target;
-use pmig_state::authz::user::User;
-use pmig_state::host::process_tree;
-use pmig_state::host::targets;
+use pmig_runtime::targets;
+use pmig_state::user::User;
 use pmig_sys::command;
 use pmig_sys::gone;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
-
-use crate::agent::Agent;
-use crate::api::MigrateRequest;
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::PEER;
-use crate::config::Config;
+use std::fs;
 
 pub(crate) fn denied(message: impl Into<String>) -> Failure {
     Failure::new(FailureCode::PermissionDenied, message)

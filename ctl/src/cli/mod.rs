@@ -27,13 +27,9 @@ pub use pmig_net::transport::address::DEFAULT_PORT;
 pub use pmig_proto::ExitStatus;
 pub use progress::Progress;
 
-use std::ffi::OsString;
-use std::io::IsTerminal;
-use std::net::IpAddr;
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::time::Duration;
-
+use crate::cli::directories::parse_directory;
+use crate::cli::duration::parse_peer_timeout;
+use crate::cli::names::parse_target;
 use clap::error::ErrorKind;
 use clap::Args;
 use clap::CommandFactory;
@@ -42,6 +38,7 @@ use clap::Subcommand;
 use pmig_agent::config;
 use pmig_agent::host::restart_probe;
 use pmig_core::phase::Fault;
+use pmig_host::process::SELF_TEST_VERB;
 use pmig_net::transport::ssh;
 use pmig_net::trust;
 use pmig_net::trust::invitation::Invitation;
@@ -49,13 +46,14 @@ use pmig_proto::CopyMode;
 use pmig_proto::HomeMode;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
-use pmig_state::host::process::SELF_TEST_VERB;
+use pmig_runtime::podman::container;
 use pmig_state::memory::strategy::MAX_STREAMS;
-use pmig_state::runtime::podman::container;
-
-use crate::cli::directories::parse_directory;
-use crate::cli::duration::parse_peer_timeout;
-use crate::cli::names::parse_target;
+use std::ffi::OsString;
+use std::io::IsTerminal;
+use std::net::IpAddr;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::time::Duration;
 
 /// The default path of the local agent's request socket.
 pub const DEFAULT_SOCKET: &str = "/run/pmig/agent.sock";

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Resolves the bare name of a unit or a program to the one [`Target`] that has it.
 
+use pmig_host::process::OwnProcess;
+use pmig_host::process::ProcessFacts;
 use pmig_proto::printable;
 use pmig_proto::Target;
-use pmig_state::host::process::OwnProcess;
-use pmig_state::host::process::ProcessFacts;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::HashMap;

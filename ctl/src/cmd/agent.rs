@@ -1,17 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl agent`
 
-use std::fs::DirBuilder;
-use std::fs::File;
-use std::fs::OpenOptions;
-use std::net::SocketAddr;
-use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
-use std::sync::Arc;
-use std::thread;
-use std::time::Duration;
-
+use crate::cli::AgentArgs;
+use crate::cmd::context::Context;
 use anyhow::Context as _;
 use nix::fcntl::Flock;
 use nix::fcntl::FlockArg;
@@ -40,9 +31,16 @@ use sd_notify::NotifyState;
 use signal_hook::consts::SIGINT;
 use signal_hook::consts::SIGTERM;
 use signal_hook::iterator::Signals;
-
-use crate::cli::AgentArgs;
-use crate::cmd::context::Context;
+use std::fs::DirBuilder;
+use std::fs::File;
+use std::fs::OpenOptions;
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
 
 /// How long shutdown waits for migrations that are past their commit point.
 const STOP_LIMIT: Duration = Duration::from_secs(60);
@@ -88,7 +86,7 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     };
     let faults = Faults::new(arguments.fault.clone());
     let agent = Agent::new(machine, transport, journal, options, faults);
-    restorer::clean_up();
+    restorer::undo::clean_up();
     agent.recover()?;
     let trust = || (!arguments.insecure).then(|| Trust::new(&context.trust_dir));
     if trust().is_some_and(|trust| trust.exists()) {

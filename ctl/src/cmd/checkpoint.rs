@@ -23,7 +23,7 @@ use pmig_agent::checkpoint::api::Settings;
 use pmig_agent::client::Client;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_state::host::targets;
+use pmig_runtime::targets;
 use pmig_sys::file;
 use std::fs::DirBuilder;
 use std::fs::File;

@@ -13,10 +13,10 @@ use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_state::compat::facts::HostFacts;
-use pmig_state::host::doctor;
-use pmig_state::host::doctor::Check;
-use pmig_state::host::doctor::CheckStatus;
-use pmig_state::host::doctor::DoctorPaths;
+use pmig_state::doctor::checks;
+use pmig_state::doctor::checks::Check;
+use pmig_state::doctor::checks::CheckStatus;
+use pmig_state::doctor::checks::DoctorPaths;
 use pmig_sys::kernel::netlink::NetlinkKernel;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
@@ -66,7 +66,7 @@ pub(super) fn run(
         state_directory: &state_directory,
         trust_directory: &context.trust_dir,
     };
-    let host = doctor::check_host(&module, &places);
+    let host = checks::check_host(&module, &places);
     let peer = match &arguments.peer {
         Some(peer) => {
             let address = PeerAddress::parse(peer, arguments.to_port)
@@ -132,8 +132,8 @@ fn peer_checks(
             .map_err(|error| Failure::new(FailureCode::ProtocolError, error.to_string()))
     });
     Ok(match there {
-        Ok(there) => doctor::check_peer(&here, &there),
-        Err(failure) => vec![doctor::unreachable_peer(&failure)],
+        Ok(there) => checks::check_peer(&here, &there),
+        Err(failure) => vec![checks::unreachable_peer(&failure)],
     })
 }
 

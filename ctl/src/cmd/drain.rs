@@ -24,15 +24,14 @@ use pmig_agent::drain::report::Item;
 use pmig_agent::drain::report::Outcome;
 use pmig_agent::drain::run::Drain;
 use pmig_agent::drain::selection::Criteria;
+use pmig_host::process::OwnProcess;
+use pmig_host::process::ProcessFacts;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
 use pmig_proto::TieReport;
-use pmig_state::host::process::OwnProcess;
-use pmig_state::host::process::ProcessFacts;
-
-use pmig_state::host::targets;
+use pmig_runtime::targets;
 use serde::Serialize;
 use std::io;
 use std::io::Write;

@@ -1,10 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Migrates and saves the jobs of `pmigctl drain`, through the local agent.
 
-use std::path::Path;
-use std::time::Instant;
-use std::time::UNIX_EPOCH;
-
+use super::context;
+use crate::cli::DrainArgs;
+use crate::cli::Progress;
+use crate::cli::DEFAULT_STATE_DIR;
+use crate::cmd::checkpoint;
+use crate::cmd::context::Context;
+use crate::cmd::explain;
+use crate::cmd::migrate::in_milliseconds;
 use pmig_agent::api::MigrateRequest;
 use pmig_agent::checkpoint::api::CheckpointRequest;
 use pmig_agent::checkpoint::api::Place;
@@ -20,6 +24,9 @@ use pmig_checkpoint::series;
 use pmig_cluster::placement;
 use pmig_cluster::placement::Demand;
 use pmig_core::obstacle::source::DIRECTORY_LOST;
+use pmig_host::found::Found;
+use pmig_host::process::ProcessFacts;
+use pmig_host::process_tree;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -29,20 +36,10 @@ use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
-use pmig_state::capture;
-use pmig_state::host::found::Found;
-use pmig_state::host::process::ProcessFacts;
-use pmig_state::host::process_tree;
 use pmig_sys::procfs::stat::Stat;
-
-use super::context;
-use crate::cli::DrainArgs;
-use crate::cli::Progress;
-use crate::cli::DEFAULT_STATE_DIR;
-use crate::cmd::checkpoint;
-use crate::cmd::context::Context;
-use crate::cmd::explain;
-use crate::cmd::migrate::in_milliseconds;
+use std::path::Path;
+use std::time::Instant;
+use std::time::UNIX_EPOCH;
 
 /// Returns the CPU time of a process and its descendants. It only orders the jobs.
 pub(super) fn cpu_ticks(pid: u32) -> u64 {
@@ -185,7 +182,7 @@ impl<'a> LocalHost<'a> {
             process_tree::below(&[pid])
                 .map_err(pmig_proto::system_error("the processes"))?
                 .into_iter()
-                .map(capture::resident_bytes)
+                .map(process_tree::resident_bytes)
                 .sum(),
         );
         let left = self

@@ -1,31 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl explain`
 
-use std::io;
-use std::io::Write;
-
-use pmig_agent::client::Client;
-use pmig_agent::host::machine::HostMachine;
-use pmig_agent::machine::Machine;
-use pmig_agent::peer;
-use pmig_agent::survey::Survey;
-use pmig_net::transport::address::PeerAddress;
-use pmig_proto::ExitStatus;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::MigrateExtras;
-use pmig_proto::MigrateOptions;
-use pmig_proto::ObstacleReport;
-use pmig_proto::Target;
-use pmig_state::host::found::Found;
-use pmig_state::host::process::OwnProcess;
-use pmig_state::host::process::ProcessFacts;
-use pmig_state::host::process_tree;
-use pmig_state::host::targets;
-use pmig_state::runtime::systemd::obstacles;
-use pmig_sys::setns;
-use serde::Serialize;
-
 use super::ranking;
 use super::ranking::Ranked;
 use crate::cli;
@@ -36,6 +11,29 @@ use crate::cmd::context::Context;
 use crate::cmd::table;
 use crate::cmd::ties;
 use crate::cmd::ties::Tie;
+use pmig_agent::client::Client;
+use pmig_agent::host::machine::HostMachine;
+use pmig_agent::machine::Machine;
+use pmig_agent::peer;
+use pmig_agent::survey::Survey;
+use pmig_host::found::Found;
+use pmig_host::process::OwnProcess;
+use pmig_host::process::ProcessFacts;
+use pmig_host::process_tree;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::ExitStatus;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Target;
+use pmig_runtime::systemd::obstacles;
+use pmig_runtime::targets;
+use pmig_sys::setns;
+use serde::Serialize;
+use std::io;
+use std::io::Write;
 
 /// The result of `explain` for one process.
 #[derive(Debug, Serialize)]
@@ -114,7 +112,7 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
 }
 
 /// Surveys the target as the agent would. The survey enters the target's namespaces, so it runs on another thread: the
-/// main thread must stay in the host's (see [`pmig_state::host::view::on_host`]).
+/// main thread must stay in the host's (see [`pmig_host::view::on_host`]).
 fn survey(
     machine: &HostMachine,
     target: &Target,

@@ -1,10 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl migrate`
 
-use std::io;
-use std::io::Write;
-use std::time::Duration;
-
+use crate::cli::directories::copy_mode;
+use crate::cli::obstacles;
+use crate::cli::output;
+use crate::cli::progress;
+use crate::cli::MigrateArgs;
+use crate::cmd::context::Context;
+use crate::cmd::ties;
+use crate::cmd::ties::Tie;
 use pmig_agent::api::MigrateRequest;
 use pmig_agent::api::RelayFailure;
 use pmig_agent::client::Client;
@@ -15,17 +19,11 @@ use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
 use pmig_proto::PhaseTime;
 use pmig_proto::StrategyName;
-use pmig_state::host::targets;
+use pmig_runtime::targets;
 use serde::Serialize;
-
-use crate::cli::directories::copy_mode;
-use crate::cli::obstacles;
-use crate::cli::output;
-use crate::cli::progress;
-use crate::cli::MigrateArgs;
-use crate::cmd::context::Context;
-use crate::cmd::ties;
-use crate::cmd::ties::Tie;
+use std::io;
+use std::io::Write;
+use std::time::Duration;
 
 /// Asks the local agent to migrate the target, and prints the report.
 pub(super) fn run(

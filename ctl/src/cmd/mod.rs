@@ -44,24 +44,22 @@ mod wait_in_call;
 
 pub use context::Context;
 
-use std::io;
-use std::io::IsTerminal;
-use std::process::ExitCode;
-
+use crate::cli::examples;
+use crate::cli::obstacles;
+use crate::cli::output;
+use crate::cli::Cli;
+use crate::cli::Command;
 use clap::Parser;
 use pmig_agent::config::ConfigFile;
 use pmig_net::transport::ssh::RELAY_VERB;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_state::runtime::podman::container;
+use pmig_runtime::podman::container;
+use std::io;
+use std::io::IsTerminal;
+use std::process::ExitCode;
 use tracing_subscriber::EnvFilter;
-
-use crate::cli::examples;
-use crate::cli::obstacles;
-use crate::cli::output;
-use crate::cli::Cli;
-use crate::cli::Command;
 
 /// Parses the command line, runs the subcommand and returns its exit code.
 pub fn main() -> ExitCode {
@@ -123,7 +121,7 @@ pub fn main() -> ExitCode {
             self_test,
         } => ("doctor", doctor::run(&context, &arguments, self_test)),
         Command::SelfTestProgram { name } => (
-            pmig_state::host::process::SELF_TEST_VERB,
+            pmig_host::process::SELF_TEST_VERB,
             self_test::run_program(&name),
         ),
         Command::Drain(arguments) => ("drain", drain::run(&context, &arguments)),

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The hidden subcommand that podman runs in place of its OCI runtime during a container migration: see
-//! [`pmig_state::runtime::podman::container`].
+//! [`pmig_runtime::podman::container`].
 
 use anyhow::Context as _;
 use nix::fcntl::fcntl;
@@ -8,9 +8,9 @@ use nix::fcntl::FcntlArg;
 use nix::sched::setns;
 use nix::sched::CloneFlags;
 use pmig_proto::ExitStatus;
-use pmig_state::runtime::podman::created_container::receive;
-use pmig_state::runtime::podman::created_container::send;
-use pmig_state::runtime::podman::created_container::Order;
+use pmig_runtime::podman::created_container::receive;
+use pmig_runtime::podman::created_container::send;
+use pmig_runtime::podman::created_container::Order;
 use std::ffi::OsStr;
 use std::ffi::OsString;
 use std::fs;

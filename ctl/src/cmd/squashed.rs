@@ -3,8 +3,8 @@
 
 use nix::unistd::geteuid;
 use pmig_proto::Target;
-use pmig_state::authz::user::User;
-use pmig_state::host::targets;
+use pmig_runtime::targets;
+use pmig_state::user::User;
 use pmig_sys::file;
 use pmig_sys::procfs;
 use std::fs;

@@ -3,21 +3,41 @@
 //! explains vessels, the stub and the restore helper.
 #![forbid(unsafe_code)]
 
+// The floors, from the bottom. A module imports only from the paragraphs above its own, which `floors` tests.
+pub mod error;
+mod parallel;
+pub mod user;
+
+pub mod image;
+
 mod arch;
+pub mod page_scan;
+
+pub mod compat;
+
+pub mod vessels;
+
+pub mod undo_log;
+
+pub mod files;
+
+pub mod engine;
+
+pub mod resources;
+
+pub mod checkpoint;
+pub mod memory;
+pub mod registry;
+
+pub mod codec;
+pub mod doctor;
+
+pub mod admission;
 pub mod authz;
 pub mod capture;
-pub mod checkpoint;
-pub mod codec;
-pub mod compat;
-pub mod filesync;
+pub mod restorer;
+
+#[cfg(test)]
+mod floors;
 #[cfg(test)]
 mod golden;
-pub mod host;
-pub mod image;
-pub mod memory;
-mod parallel;
-pub mod registry;
-pub mod resource;
-pub mod resources;
-pub mod restorer;
-pub mod runtime;

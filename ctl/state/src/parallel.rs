@@ -70,6 +70,14 @@ fn map_with<'a, T: Sync, R: Send>(
     results.into_iter().map(|(_, result)| result).collect()
 }
 
+/// Ends a log in another thread, so that a frozen process does not wait for it.
+pub(crate) fn in_background<T: Send + 'static>(log: Option<T>, end: fn(T)) {
+    if let Some(log) = log {
+        // If the thread cannot be spawned, the log is dropped here.
+        let _ = thread::Builder::new().spawn(move || end(log));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

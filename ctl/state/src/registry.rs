@@ -2,22 +2,24 @@
 //! The list of all resources, in the one order in which every driver calls them.
 //!
 //! A new resource is a folder with a `resource.rs`, a line in [`RESOURCES`], its wire kinds and its field of [`Tree`].
-//! If it must precede another resource in one pass and follow it in another, add a stage in [`crate::resource`].
+//! If it must precede another resource in one pass and follow it in another, add a stage in [`crate::engine::resource`].
 //!
 //! The core of a process (threads, address space, AIO contexts, file descriptor tables with their locks, signals and
 //! timers) has a section of its own in the record stream and is restored one process at a time. That part is not driven
 //! from here, but by the per-process code of [`crate::codec`] and by [`crate::restorer::process`].
 
-use crate::filesync::resource::FilesyncResource;
+use crate::engine::needs::Needs;
+use crate::engine::resource::Resource;
 use crate::image::tree::Tree;
-use crate::resource::Resource;
 use crate::resources::aio::resource::AioResource;
 use crate::resources::apparmor::resource::ApparmorResource;
 use crate::resources::bpf::resource::BpfResource;
 use crate::resources::cgroup::resource::CgroupResource;
+use crate::resources::container::resource::ContainerResource;
 use crate::resources::events::resource::EventsResource;
 use crate::resources::fdtable::resource::FdtableResource;
 use crate::resources::files::resource::FilesResource;
+use crate::resources::filesync::resource::FilesyncResource;
 use crate::resources::fown::resource::FownResource;
 use crate::resources::fsnotify::resource::FsnotifyResource;
 use crate::resources::ghost_files::resource::GhostFilesResource;
@@ -44,6 +46,7 @@ use crate::resources::pipe::resource::PipeResource;
 use crate::resources::private_copies::resource::PrivateCopiesResource;
 use crate::resources::process::resource::ProcessResource;
 use crate::resources::ptrace::resource::PtraceResource;
+use crate::resources::service::resource::ServiceResource;
 use crate::resources::socket_states::resource::SocketStatesResource;
 use crate::resources::sockopt::resource::SockoptResource;
 use crate::resources::syslog::resource::SyslogResource;
@@ -54,8 +57,6 @@ use crate::resources::tty::resource::TtyResource;
 use crate::resources::tun::resource::TunResource;
 use crate::resources::unix::resource::UnixResource;
 use crate::resources::vdso::resource::VdsoResource;
-use crate::runtime::podman::resource::PodmanResource;
-use crate::runtime::systemd::resource::SystemdResource;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
 use std::sync::LazyLock;
@@ -76,8 +77,8 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     // After `files`, whose capture finds the unlinked files that have another name, and so are no ghost files.
     &GhostFilesResource,
     &VdsoResource,
-    &SystemdResource,
-    &PodmanResource,
+    &ServiceResource,
+    &ContainerResource,
     &CgroupResource,
     // After `cgroup`: the capture of a cgroup namespace reads the captured cgroups.
     &NamespacesResource,
@@ -151,12 +152,6 @@ pub(crate) fn owner(kind: Kind) -> Option<&'static dyn Resource> {
         owners
     });
     OWNERS.get(kind as usize).copied().flatten()
-}
-
-/// Returns the resource that creates open files of `kind`.
-pub(crate) fn file_owner(kind: FileKind) -> Option<&'static dyn Resource> {
-    let mut all = RESOURCES.iter().copied();
-    all.find(|resource| resource.file_kinds().contains(&kind))
 }
 
 // No `..`: whoever adds a field to `Tree` must decide here whether it needs privileges.
@@ -242,6 +237,21 @@ const _: fn(&Tree) = |tree| {
         labels: _,
     } = tree;
 };
+
+/// Returns what all resources need to restore `tree`.
+pub(crate) fn needs(tree: &Tree) -> Needs {
+    let mut needs = Needs::default();
+    RESOURCES
+        .iter()
+        .for_each(|resource| resource.needs(tree, &mut needs));
+    needs
+}
+
+/// Returns the resource that creates open files of `kind`.
+pub(crate) fn file_owner(kind: FileKind) -> Option<&'static dyn Resource> {
+    let mut all = RESOURCES.iter().copied();
+    all.find(|resource| resource.file_kinds().contains(&kind))
+}
 
 #[cfg(test)]
 mod tests {

@@ -22,7 +22,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
-use pmig_state::authz::user::User;
+use pmig_state::user::User;
 use serde::Deserialize;
 use serde::Serialize;
 use std::io;

@@ -3,7 +3,7 @@
 
 use pmig_checkpoint::series;
 use pmig_proto::Schema;
-use pmig_state::authz::user::User;
+use pmig_state::user::User;
 use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;

@@ -3,42 +3,6 @@
 //!
 //! With `--stop`, the rename of the file is the commit point. Before it, the checkpoint must pass the admission of a restore.
 
-use std::io;
-use std::time::Instant;
-
-use nix::unistd::geteuid;
-use pmig_checkpoint::baseline::Baseline;
-use pmig_checkpoint::format::Description;
-use pmig_checkpoint::writer::Writer;
-use pmig_core::obstacle::source;
-use pmig_core::obstacle::Obstacle;
-use pmig_core::phase::Phase;
-use pmig_net::cancel::Cancel;
-use pmig_proto::listed;
-use pmig_proto::system_error;
-use pmig_proto::CopyMode;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::HomeMode;
-use pmig_proto::MigrateExtras;
-use pmig_proto::MigrateOptions;
-use pmig_proto::MigrationId;
-use pmig_proto::ObstacleReport;
-use pmig_proto::Owner;
-use pmig_proto::Progress;
-use pmig_proto::Role;
-use pmig_relay::program::FUSE_SUBTYPE;
-use pmig_state::authz::user::User;
-use pmig_state::checkpoint::rewind;
-use pmig_state::host::found::Found;
-use pmig_state::host::process_tree;
-use pmig_state::image::process::Image;
-use pmig_state::image::tree::Tree;
-use pmig_state::resources::namespaces::prepare::PreparedNamespaces;
-use pmig_state::resources::ties;
-use pmig_sys::procfs;
-use pmig_sys::procfs::system::available_memory;
-
 use crate::agent::Agent;
 use crate::checkpoint::api::CheckpointReport;
 use crate::checkpoint::api::CheckpointRequest;
@@ -66,6 +30,40 @@ use crate::peer::realtime_ns;
 use crate::process::Process;
 use crate::survey::Survey;
 use crate::users;
+use nix::unistd::geteuid;
+use pmig_checkpoint::baseline::Baseline;
+use pmig_checkpoint::format::Description;
+use pmig_checkpoint::writer::Writer;
+use pmig_core::obstacle::source;
+use pmig_core::obstacle::Obstacle;
+use pmig_core::phase::Phase;
+use pmig_host::found::Found;
+use pmig_host::process_tree;
+use pmig_net::cancel::Cancel;
+use pmig_proto::listed;
+use pmig_proto::system_error;
+use pmig_proto::CopyMode;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::HomeMode;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
+use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Owner;
+use pmig_proto::Progress;
+use pmig_proto::Role;
+use pmig_relay::program::FUSE_SUBTYPE;
+use pmig_state::checkpoint::rewind;
+use pmig_state::image::process::Image;
+use pmig_state::image::tree::Tree;
+use pmig_state::resources::ties;
+use pmig_state::user::User;
+use pmig_state::vessels::spawn_options::PreparedNamespaces;
+use pmig_sys::procfs;
+use pmig_sys::procfs::system::available_memory;
+use std::io;
+use std::time::Instant;
 
 /// The write-back cache takes a quarter of the available memory, up to this.
 const MAX_CACHE: u64 = 1 << 30;

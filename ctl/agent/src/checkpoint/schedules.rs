@@ -20,7 +20,7 @@ use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Target;
-use pmig_state::authz::user::User;
+use pmig_state::user::User;
 use pmig_sys::process;
 use serde::Deserialize;
 use serde::Serialize;

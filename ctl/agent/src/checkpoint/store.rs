@@ -2,6 +2,14 @@
 //! An agent's checkpoint state: records in `checkpoints/` of its state directory, and the page digests against which
 //! each job's next incremental checkpoint is taken.
 
+use crate::checkpoint::folder::Folder;
+use crate::commit::doubt::lock;
+use pmig_checkpoint::baseline::Baseline;
+use pmig_proto::MigrationId;
+use pmig_state::user::User;
+use pmig_sys::gone::UnlessGone;
+use serde::Deserialize;
+use serde::Serialize;
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::fs::DirBuilder;
@@ -13,16 +21,6 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::time::SystemTime;
-
-use pmig_checkpoint::baseline::Baseline;
-use pmig_proto::MigrationId;
-use pmig_state::authz::user::User;
-use pmig_sys::gone::UnlessGone;
-use serde::Deserialize;
-use serde::Serialize;
-
-use crate::checkpoint::folder::Folder;
-use crate::commit::doubt::lock;
 
 /// How much the page digests of one user may take. That is enough for 16 GiB of memory.
 const MAX_DIGEST_BYTES: usize = 192 << 20;

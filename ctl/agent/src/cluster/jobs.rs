@@ -1,21 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the jobs of this host, and measures what they need.
 
-use std::collections::HashMap;
-use std::collections::HashSet;
-use std::time::Duration;
-use std::time::Instant;
-
-use pmig_cluster::balancer::Job;
-use pmig_cluster::placement;
-use pmig_cluster::placement::Demand;
-use pmig_state::capture::resident_bytes;
-use pmig_state::host::process::OwnProcess;
-use pmig_state::host::process::ProcessFacts;
-use pmig_state::host::process_tree;
-use pmig_sys::procfs::stat::Stat;
-use pmig_sys::procfs::tasks;
-
 use crate::agent::Agent;
 use crate::checkpoint::schedules;
 use crate::cluster::residents::JobInfo;
@@ -24,6 +9,19 @@ use crate::cluster::selection;
 use crate::cluster::selection::Selection;
 use crate::config::cluster::Balance;
 use crate::config::Config;
+use pmig_cluster::balancer::Job;
+use pmig_cluster::placement;
+use pmig_cluster::placement::Demand;
+use pmig_host::process::OwnProcess;
+use pmig_host::process::ProcessFacts;
+use pmig_host::process_tree;
+use pmig_host::process_tree::resident_bytes;
+use pmig_sys::procfs::stat::Stat;
+use pmig_sys::procfs::tasks;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::time::Duration;
+use std::time::Instant;
 
 /// `USER_HZ` is 100 on x86.
 const TICK_MS: u64 = 10;

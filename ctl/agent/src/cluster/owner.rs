@@ -2,19 +2,17 @@
 //! Detects whether the owner of a workstation is using it, as LSF and Condor do: by terminal input and by load,
 //! excluding the load of processes from other hosts.
 
+use crate::agent::Agent;
+use crate::cluster::jobs;
+use crate::config::cluster::Owner;
+use pmig_host::process::is_pmig;
+use pmig_host::process_tree;
+use pmig_relay::program;
+use pmig_sys::procfs::stat::Stat;
 use std::collections::HashSet;
 use std::fs;
 use std::time::Duration;
 use std::time::Instant;
-
-use pmig_relay::program;
-use pmig_state::host::process::is_pmig;
-use pmig_state::host::process_tree;
-use pmig_sys::procfs::stat::Stat;
-
-use crate::agent::Agent;
-use crate::cluster::jobs;
-use crate::config::cluster::Owner;
 
 /// The majors of virtual consoles and of ptys (Documentation/admin-guide/devices.txt).
 const CONSOLES: u32 = 4;

@@ -1,13 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Chooses the destination of one request: reserves the cheapest host, and falls back to the next if that refuses.
 
-use std::collections::BTreeMap;
-
+use crate::agent::Agent;
+use crate::api::MigrateRequest;
+use crate::cluster::api::Quote;
+use crate::cluster::jobs::Usage;
+use crate::cluster::residents::JobInfo;
+use crate::migrate::phases::Observer;
 use pmig_cluster::balancer::reservation_seconds;
 use pmig_cluster::offer::Node;
 use pmig_cluster::packet::Bid;
 use pmig_cluster::placement;
 use pmig_cluster::placement::Demand;
+use pmig_host::process_tree;
 use pmig_net::cancel::Cancel;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
@@ -17,16 +22,9 @@ use pmig_proto::MigrationReport;
 use pmig_proto::Owner;
 use pmig_proto::Side;
 use pmig_proto::Target;
-use pmig_state::host::process_tree;
-use pmig_state::host::targets;
+use pmig_runtime::targets;
 use pmig_sys::procfs::status::Status;
-
-use crate::agent::Agent;
-use crate::api::MigrateRequest;
-use crate::cluster::api::Quote;
-use crate::cluster::jobs::Usage;
-use crate::cluster::residents::JobInfo;
-use crate::migrate::phases::Observer;
+use std::collections::BTreeMap;
 
 /// How many hosts are tried, and listed in an error.
 const MAX_TRIES: usize = 8;

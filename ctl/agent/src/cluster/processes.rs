@@ -1,22 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Lists the moved processes of the cluster. Each agent reports its own over TLS, because gossip is not encrypted.
 
-use std::sync::Mutex;
-use std::thread;
-
-use nix::unistd::User;
-use pmig_cluster::offer::Node;
-use pmig_cluster::offer::State;
-use pmig_proto::printable;
-use pmig_proto::read_body;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::MigrationId;
-use pmig_proto::Purpose;
-use pmig_proto::Role;
-use pmig_state::host::process::ProcessFacts;
-use pmig_state::host::process_tree;
-
 use crate::agent::Agent;
 use crate::cluster::api::Answer;
 use crate::cluster::api::MovedProcess;
@@ -25,6 +9,20 @@ use crate::cluster::jobs::Usage;
 use crate::cluster::residents::Resident;
 use crate::cluster::state::lock;
 use crate::peer;
+use nix::unistd::User;
+use pmig_cluster::offer::Node;
+use pmig_cluster::offer::State;
+use pmig_host::process::ProcessFacts;
+use pmig_host::process_tree;
+use pmig_proto::printable;
+use pmig_proto::read_body;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::Purpose;
+use pmig_proto::Role;
+use std::sync::Mutex;
+use std::thread;
 
 /// How many hosts are asked at once.
 const PARALLEL: usize = 16;

@@ -1,19 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Authorizes and answers the requests of `pmigctl` that concern the cluster. `uid` is the caller, unless that is root.
 
-use std::os::unix::net::UnixStream;
-use std::time::Duration;
-
-use pmig_cluster::balancer::LOAD_MARGIN;
-use pmig_cluster::offer::Node;
-use pmig_cluster::placement::Demand;
-use pmig_proto::system_error;
-use pmig_proto::write_body;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
-use pmig_state::host::process::ProcessFacts;
-
 use crate::agent::Agent;
 use crate::api::MigrateRequest;
 use crate::api::Reply;
@@ -29,6 +16,17 @@ use crate::cluster::selection::Selection;
 use crate::users;
 use crate::users::denied;
 use crate::watch::watched;
+use pmig_cluster::balancer::LOAD_MARGIN;
+use pmig_cluster::offer::Node;
+use pmig_cluster::placement::Demand;
+use pmig_host::process::ProcessFacts;
+use pmig_proto::system_error;
+use pmig_proto::write_body;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateOptions;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
 
 pub(crate) fn query(
     agent: &Agent,

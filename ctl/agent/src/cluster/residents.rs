@@ -1,6 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The process trees that have migrated to this host, in `residents.json` of the state directory.
 
+use crate::process::Process;
+use nix::sys::signal::kill;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use pmig_host::process_tree;
+use pmig_proto::MigrationId;
+use pmig_proto::Schema;
+use pmig_relay::program;
+use pmig_sys::gone::UnlessGone;
+use serde::Deserialize;
+use serde::Serialize;
+use serde_json::Map;
+use serde_json::Value;
 use std::collections::VecDeque;
 use std::fs;
 use std::io;
@@ -11,21 +24,6 @@ use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::UNIX_EPOCH;
-
-use nix::sys::signal::kill;
-use nix::sys::signal::Signal;
-use nix::unistd::Pid;
-use pmig_proto::MigrationId;
-use pmig_proto::Schema;
-use pmig_relay::program;
-use pmig_state::host::process_tree;
-use pmig_sys::gone::UnlessGone;
-use serde::Deserialize;
-use serde::Serialize;
-use serde_json::Map;
-use serde_json::Value;
-
-use crate::process::Process;
 
 const SCHEMA: Schema = Schema(1);
 const FILE_NAME: &str = "residents.json";

@@ -1,20 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Which processes `[balance]` selects, and which of them are the roots of jobs.
 
-use std::collections::HashMap;
-use std::io;
-
-use pmig_state::authz::user::User;
-use pmig_state::host::process::ProcessFacts;
-use pmig_state::host::process_tree;
-use pmig_state::host::process_tree::is_below;
-use pmig_sys::gone::UnlessGone;
-use pmig_sys::procfs;
-use pmig_sys::procfs::stat::Stat;
-
 use crate::config::cluster::Balance;
 use crate::drain::logins::SERVERS;
 use crate::drain::selection::is_system_daemon;
+use pmig_host::process::ProcessFacts;
+use pmig_host::process_tree;
+use pmig_host::process_tree::is_below;
+use pmig_state::user::User;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
+use std::collections::HashMap;
+use std::io;
 
 /// Programs whose children are independent jobs. Any other process moves with its descendants, which may share files and
 /// memory with it.

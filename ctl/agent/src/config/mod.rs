@@ -5,6 +5,13 @@
 pub mod cluster;
 pub mod mistakes;
 
+use bytesize::ByteSize;
+use pmig_host::view;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::ParseTargetError;
+use pmig_proto::Target;
+use serde::Deserialize;
 use std::collections::HashMap;
 use std::fs;
 use std::io::ErrorKind;
@@ -12,14 +19,6 @@ use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::path::PathBuf;
-
-use bytesize::ByteSize;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::ParseTargetError;
-use pmig_proto::Target;
-use pmig_state::host::view;
-use serde::Deserialize;
 
 /// The default path of the configuration file.
 pub const DEFAULT_PATH: &str = "/etc/pmig/pmig.toml";

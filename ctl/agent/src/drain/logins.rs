@@ -1,14 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Logins. A drain moves their jobs, and leaves the server and the login shell, which are of no use on another host.
 
-use std::collections::HashMap;
-use std::collections::HashSet;
-
-use pmig_state::host::process::ProcessFacts;
-
 use crate::drain::selection::Choice;
 use crate::drain::selection::Criteria;
 use crate::drain::selection::LeftAlone;
+use pmig_host::process::ProcessFacts;
+use std::collections::HashMap;
+use std::collections::HashSet;
 
 /// The programs that serve a login.
 pub(crate) const SERVERS: [&str; 4] = ["sshd", "sshd-session", "sshd-auth", "login"];

@@ -1,27 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Runs a drain: the destinations work in parallel, each on one migration at a time.
 
-use std::io;
-use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
-use std::sync::Mutex;
-use std::sync::PoisonError;
-use std::thread;
-use std::time::Duration;
-
-use pmig_core::obstacle::source::DIRECTORY_LOST;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::MigrationReport;
-use pmig_proto::ObstacleReport;
-use pmig_proto::Owner;
-use pmig_proto::Side;
-use pmig_state::host::found::Found;
-use pmig_state::host::process::OwnProcess;
-use pmig_state::host::process::ProcessFacts;
-use pmig_state::runtime::systemd::manager;
-use pmig_state::runtime::systemd::manager::Properties;
-
 use crate::drain::infrastructure;
 use crate::drain::logins;
 use crate::drain::report::DrainReport;
@@ -32,6 +11,25 @@ use crate::drain::selection::trees;
 use crate::drain::selection::Choice;
 use crate::drain::selection::Criteria;
 use crate::drain::selection::LeftAlone;
+use pmig_core::obstacle::source::DIRECTORY_LOST;
+use pmig_host::found::Found;
+use pmig_host::process::OwnProcess;
+use pmig_host::process::ProcessFacts;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationReport;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Owner;
+use pmig_proto::Side;
+use pmig_runtime::systemd::manager;
+use pmig_runtime::systemd::manager::Properties;
+use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
+use std::sync::Mutex;
+use std::sync::PoisonError;
+use std::thread;
+use std::time::Duration;
 
 /// How often, and after what pause, busy destinations are retried: in total a little longer than the `max-per-minute`
 /// window.

@@ -2,11 +2,11 @@
 //! Selects the processes that a drain migrates.
 
 use pmig_core::obstacle::selection::NO_SUCH_PROCESS;
-use pmig_state::host::found::Found;
-use pmig_state::host::process::OwnProcess;
-use pmig_state::host::process::ProcessFacts;
-use pmig_state::host::process_tree::is_below;
-use pmig_state::resources::cgroup::scope::AGENT_UNIT;
+use pmig_host::found::Found;
+use pmig_host::process::OwnProcess;
+use pmig_host::process::ProcessFacts;
+use pmig_host::process_tree::is_below;
+use pmig_runtime::systemd::scope::AGENT_UNIT;
 use std::collections::HashMap;
 use std::collections::HashSet;
 

@@ -2,21 +2,21 @@
 //! Steps that both roles share: decoding trees, reporting obstacles, entering namespaces.
 
 use crate::policy::Allowance;
+use pmig_host::found::Found;
+use pmig_host::process_tree;
+use pmig_host::report::Finding;
+use pmig_host::view::NamespaceView;
+use pmig_host::view::NamespaceViewGuard;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
-use pmig_state::host::found::Found;
-use pmig_state::host::process_tree;
-use pmig_state::host::targets;
-use pmig_state::host::view::NamespaceView;
-use pmig_state::host::view::NamespaceViewGuard;
+use pmig_runtime::targets;
+use pmig_state::image;
 use pmig_state::image::error::ImageError;
 use pmig_state::image::tree::Tree;
-use pmig_state::resources::inet;
 use pmig_state::resources::vdso;
-use pmig_state::restorer::report::Finding;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::setns;
 use pmig_wire::inet::MovedAddress;
@@ -97,7 +97,7 @@ pub(crate) fn block_packets(
         .iter()
         .partition(|one| one.flags.get() & OUTSIDE != 0);
     let [outside, own] =
-        [outside, own].map(|all| all.into_iter().map(inet::image::mapped).collect::<Vec<_>>());
+        [outside, own].map(|all| all.into_iter().map(image::inet::mapped).collect::<Vec<_>>());
     kernel.hold(session, &own)?;
     if outside.is_empty() {
         return Ok(());

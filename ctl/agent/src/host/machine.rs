@@ -7,16 +7,17 @@ use crate::host::restart_probe;
 use crate::machine::Machine;
 use crate::ties::table::TieTable;
 use crate::ties::transition::Transition;
+use pmig_host::view;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_runtime::runtime::Job;
+use pmig_runtime::runtime::RUNTIMES;
 use pmig_state::compat::facts::HostFacts;
-use pmig_state::host::view;
+use pmig_state::image::tree::Tree;
 use pmig_state::memory::page_cache::PageCache;
-use pmig_state::restorer::undo_log::UndoLog;
-use pmig_state::runtime::podman::created_container;
-use pmig_state::runtime::systemd;
+use pmig_state::undo_log::UndoLog;
 use pmig_sys::kernel::Device;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::SessionInfo;
@@ -78,17 +79,15 @@ impl HostMachine {
         };
         let failed = pmig_proto::system_error("the undo log");
         let sessions = self.sessions()?;
-        let (mut claimed, mut containers) = (Vec::new(), Vec::new());
+        let mut logs = Vec::new();
         for migration in UndoLog::all(directory).map_err(&failed)? {
             let is_alive = |one: &SessionInfo| {
                 one.migration == migration && one.state == SessionState::Committed
             };
             let mut undo_log = UndoLog::load(directory, migration).map_err(&failed)?;
-            let own = undo_log.container.iter().map(|(id, _)| id.clone());
-            containers.extend(own);
-            if sessions.iter().any(is_alive) {
-                let names = undo_log.service.into_iter().chain(undo_log.departs);
-                claimed.extend(names.map(|(name, _)| name));
+            let is_parked = sessions.iter().any(is_alive);
+            logs.push((undo_log.runtime_entries(), is_parked));
+            if is_parked {
                 continue;
             }
             if runs(migration) {
@@ -100,9 +99,8 @@ impl HostMachine {
                 undo_log.discard_outside();
             }
         }
-        systemd::restore::clean_up(&claimed);
-        if let Some(place) = self.work_root() {
-            created_container::clean_up(&place, &containers);
+        for runtime in RUNTIMES {
+            runtime.recover(&logs, self.work_root().as_deref());
         }
         Ok(())
     }
@@ -112,19 +110,29 @@ impl HostMachine {
         Transition::new(self.ties.clone(), migration, role)
     }
 
-    /// Returns this migration's working directory for podman.
-    pub(crate) fn work_dir(&self, migration: MigrationId) -> Result<PathBuf, Failure> {
-        let missing = || {
-            Failure::new(
-                FailureCode::SystemError,
-                "this agent has no state directory",
-            )
-        };
-        let place = self.work_root().ok_or_else(missing)?;
-        Ok(place.join(migration.to_string()))
+    /// Describes `tree` to the adapters. `host_pid` maps the index of a process to its PID on this host.
+    pub(crate) fn job<'a>(
+        &self,
+        migration: Option<MigrationId>,
+        tree: &'a Tree,
+        host_pid: impl Fn(usize) -> Option<u32>,
+    ) -> Job<'a> {
+        let main = tree
+            .service()
+            .and_then(|service| tree.place_of(service.main));
+        Job {
+            service: tree.service(),
+            container: tree.container.as_ref(),
+            root: host_pid(0).unwrap_or(0),
+            main: main.and_then(host_pid).unwrap_or(0),
+            directory: self
+                .work_root()
+                .zip(migration)
+                .map(|(root, id)| root.join(id.to_string())),
+        }
     }
 
-    pub(crate) fn work_root(&self) -> Option<PathBuf> {
+    fn work_root(&self) -> Option<PathBuf> {
         Some(self.state_directory()?.join("containers"))
     }
 

@@ -7,22 +7,21 @@ use crate::host::common::own_tree;
 use crate::machine::Parked;
 use crate::peer::realtime_ns;
 use crate::ties::transition::Transition;
+use pmig_host::process_tree;
+use pmig_host::view::NamespaceView;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_runtime::runtime;
+use pmig_runtime::runtime::Entries;
+use pmig_runtime::runtime::Event;
 use pmig_state::capture::leftovers::Leftovers;
-use pmig_state::filesync::stale_copies;
-use pmig_state::host::process_tree;
-use pmig_state::host::view::NamespaceView;
+use pmig_state::files::stale_copies;
 use pmig_state::memory::page_cache::DepartingProcesses;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
-use pmig_state::restorer::undo_log::UndoLog;
-use pmig_state::runtime::podman::container;
-use pmig_state::runtime::systemd;
-use pmig_state::runtime::systemd::hooks;
-use pmig_state::runtime::systemd::service;
+use pmig_state::undo_log::UndoLog;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::process;
 use pmig_sys::procfs;
@@ -82,12 +81,10 @@ pub(crate) struct HostParked {
     pub(crate) pids: Vec<u32>,
     /// Whether this host is the destination.
     pub(crate) arrives: bool,
-    /// The systemd service that leaves this host with them, and its main PID.
-    pub(crate) departs: Option<(String, u32)>,
-    /// The ID of their podman container, on either side.
-    pub(crate) container: Option<String>,
+    /// The entries of their supervisor, which outlive those of the undo log.
+    pub(crate) supervisor: Entries,
     /// The undo log, with the staged files that have yet to get their final names.
-    pub(crate) copies: UndoLog,
+    pub(crate) undo_log: UndoLog,
     /// What is removed when they are killed.
     pub(crate) leftovers: Leftovers,
     /// Their namespaces, in which the staged files are renamed, if they differ from the host's.
@@ -95,38 +92,13 @@ pub(crate) struct HostParked {
     /// Fetches their missing pages in post-copy.
     pub(crate) postcopy_receiver: Option<PostcopyReceiver>,
     /// Moves their memory to the page cache once they run elsewhere.
-    pub(crate) parting: Option<DepartingProcesses>,
+    pub(crate) departing: Option<DepartingProcesses>,
     /// Their relay, if they have ties.
     pub(crate) ties: Transition,
     /// Their dirty trackers, which collapse huge pages again if they stay.
-    pub(crate) watched: Vec<PrecopyProcess>,
+    pub(crate) tracked: Vec<PrecopyProcess>,
     /// What is no longer needed, but takes too long to drop during the downtime.
     pub(crate) spent: Option<Box<dyn Debug + Send>>,
-}
-
-impl HostParked {
-    /// Re-enables a service's hooks while its processes are still frozen, since the job may exit as soon as it runs.
-    /// Returns that service and its main PID.
-    fn restore_hooks(&mut self) -> Option<(String, u32)> {
-        let arriving = self.copies.service.clone();
-        if let Some((name, main)) = arriving.filter(|(name, _)| hooks::hides_hooks(name)) {
-            systemd::restore::StandbyService::hand_over(&name, main);
-            return Some((name, main));
-        }
-        let (name, main) = self.departs.take_if(|(name, _)| hooks::hides_hooks(name))?;
-        service::stay(&name, main);
-        Some((name, main))
-    }
-
-    /// Disables the hooks again after a failed thaw: this copy will be killed, like one that has left.
-    fn hide_hooks(&mut self, (name, main): (String, u32)) {
-        if let Err(error) = service::hide_hooks(&name) {
-            tracing::error!(%error, service = name, "its hooks will run although its job has not ended");
-        }
-        self.copies.service = None;
-        self.copies.departs = Some((name.clone(), main));
-        self.departs = Some((name, main));
-    }
 }
 
 impl Parked for HostParked {
@@ -137,64 +109,63 @@ impl Parked for HostParked {
     fn thaw(&mut self) -> Result<i64, Failure> {
         let _view = enter(self.view.as_deref())?;
         // First, while nothing else has changed: without its addresses the process would be unreachable.
-        let received = self.copies.receive_addresses();
+        let received = self.undo_log.receive_addresses();
         received.map_err(failure(FailureCode::SystemError))?;
-        let plugged = self.copies.plug_in();
+        let plugged = self.undo_log.plug_in();
         plugged.map_err(failure(FailureCode::SystemError))?;
-        self.copies.place();
+        self.undo_log.place();
         // Processes that resume on the source have left no new stale copies.
         if self.arrives {
             if let Err(error) =
-                stale_copies::restore::record_stale_copies(self.pid, &self.copies.remnants)
+                stale_copies::restore::record_stale_copies(self.pid, &self.undo_log.remnants)
             {
                 tracing::warn!(%error, "cannot record the stale copies that the processes left on other hosts");
             }
         }
         let activated = self.ties.before_thaw();
         activated.map_err(pmig_proto::system_error("the record of the relay"))?;
-        let hooked = self.restore_hooks();
+        runtime::notify(Event::Thawing, &mut self.supervisor);
         // Announce before packets are unblocked, so that the replies to the first ones come to this host.
-        self.copies.announce(self.kernel.as_mut());
+        self.undo_log.announce(self.kernel.as_mut());
         if let Err(error) = self.kernel.thaw(self.session) {
-            if let Some(service) = hooked {
-                self.hide_hooks(service);
+            if self.supervisor.hooked.is_some() {
+                runtime::notify(Event::ThawFailed, &mut self.supervisor);
+                self.undo_log.set_runtime_entries(self.supervisor.clone());
             }
             return Err(error.into());
         }
         let thawed_at = realtime_ns();
         self.ties.after_thaw();
         self.spent = None;
-        self.copies.settle();
-        if let Some((name, main)) = self.departs.take() {
-            service::stay(&name, main);
-        }
+        self.undo_log.settle();
+        runtime::notify(Event::Thawed, &mut self.supervisor);
         Ok(thawed_at)
     }
 
     fn kill(&mut self) -> Result<(), Failure> {
-        PrecopyProcess::release(std::mem::take(&mut self.watched));
+        PrecopyProcess::release(std::mem::take(&mut self.tracked));
         self.spent = None;
-        if let Some((id, monitor)) = &self.copies.left_container {
-            container::abandon(id, *monitor);
+        runtime::notify(Event::Killing, &mut self.supervisor);
+        if let Some((id, _)) = &self.supervisor.left_container {
             // If this agent dies, the next one removes the container.
-            self.copies.doom(id.clone());
+            self.undo_log.doom(id.clone());
         }
         // Before the module unblocks packets: this host no longer knows the connections.
-        self.copies
+        self.undo_log
             .release_addresses(process_tree::first_alive(self.pid));
         match enter(self.view.as_deref()) {
             // Only on the destination: the source's undo log is discarded after the kill.
             Ok(_view) if self.arrives => {
-                self.copies.discard();
-                if let Some(id) = &self.container {
-                    self.copies.doom(id.clone());
+                self.undo_log.discard();
+                if let Some(id) = self.supervisor.container_id() {
+                    self.undo_log.doom(id);
                 }
             }
             Ok(_) => {}
             Err(error) => tracing::warn!(%error, "copies of files are left behind"),
         }
-        if let Some(parting) = self.parting.take() {
-            parting.remember();
+        if let Some(departing) = self.departing.take() {
+            departing.remember();
         }
         // They are parked or zombies, so their PIDs have not been reused.
         let open = |pid: &u32| Some((*pid, process::pidfd_open(*pid).ok()?));
@@ -210,14 +181,8 @@ impl Parked for HostParked {
         }
         wait_until_reaped(&killed);
         self.leftovers.remove();
-        // Only after the kill, because podman waits for the container's processes to exit.
-        if let Some(id) = self.container.take() {
-            container::remove(&id);
-        }
-        self.copies.discard();
-        if let Some((name, _)) = self.departs.take() {
-            service::left(&name);
-        }
+        runtime::notify(Event::Killed, &mut self.supervisor);
+        self.undo_log.discard();
         Ok(())
     }
 

@@ -34,8 +34,8 @@ pub(crate) struct Held<T> {
     pub(crate) captured: Captured,
     /// When they were frozen, in nanoseconds of `CLOCK_REALTIME`.
     pub(crate) frozen_at: i64,
-    /// What limits the downtime.
-    pub(crate) limit: T,
+    /// Limits the downtime until it is dropped.
+    _limit: T,
 }
 
 impl Freeze<'_> {
@@ -62,7 +62,7 @@ impl Freeze<'_> {
                     return Ok(Held {
                         captured,
                         frozen_at,
-                        limit,
+                        _limit: limit,
                     })
                 }
                 Err(failure) if failure.code == FailureCode::NotMovable => {

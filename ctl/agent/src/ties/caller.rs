@@ -9,7 +9,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_relay::mailbox;
 use pmig_relay::program;
-use pmig_state::resources::ties::image::TiesImage;
+use pmig_state::image::ties::TiesImage;
 use pmig_state::resources::ties::notes;
 use pmig_sys::net::rights;
 use std::io;

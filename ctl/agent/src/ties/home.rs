@@ -19,7 +19,7 @@ use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::mailbox::Signs;
 use pmig_relay::program;
-use pmig_state::runtime::systemd::manager;
+use pmig_runtime::systemd::manager;
 use pmig_sys::exit_watch::ExitWatch;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::job;

@@ -9,7 +9,7 @@ use crate::ties::table::TieTable;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_relay::program;
-use pmig_state::resources::ties::image::TiesImage;
+use pmig_state::image::ties::TiesImage;
 use std::io;
 use std::sync::Arc;
 

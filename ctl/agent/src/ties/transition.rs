@@ -10,34 +10,6 @@
 //!
 //! Each step reads the records, so a later agent can take it.
 
-use std::io;
-use std::os::fd::AsFd;
-use std::os::fd::OwnedFd;
-use std::sync::Arc;
-use std::time::Duration;
-
-use pmig_net::transport::address::PeerAddress;
-use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::MigrationId;
-use pmig_proto::Role;
-use pmig_relay::frame::Notice;
-use pmig_relay::mailbox;
-use pmig_relay::mailbox::Order;
-use pmig_relay::mailbox::Signs;
-use pmig_relay::program;
-use pmig_relay::spec::Origin;
-use pmig_state::resources::ties::capture::Duty;
-use pmig_state::resources::ties::deputy::DeputyPlan;
-use pmig_state::resources::ties::image::TiesImage;
-use pmig_state::resources::ties::notes;
-use pmig_state::resources::ties::restore::StartedProxy;
-use pmig_sys::exit_watch::ExitWatch;
-use pmig_sys::kernel::Kernel;
-use pmig_sys::kernel::SessionInfo;
-use pmig_sys::process;
-use pmig_wire::netlink::SessionState;
-
 use crate::process::Process;
 use crate::ties::home;
 use crate::ties::homecoming;
@@ -49,6 +21,32 @@ use crate::ties::record::End;
 use crate::ties::record::Key;
 use crate::ties::record::Record;
 use crate::ties::table::TieTable;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_relay::frame::Notice;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use pmig_relay::mailbox::Signs;
+use pmig_relay::program;
+use pmig_relay::spec::Origin;
+use pmig_state::engine::proxy::StartedProxy;
+use pmig_state::image::ties::TiesImage;
+use pmig_state::resources::ties::capture::Duty;
+use pmig_state::resources::ties::deputy::DeputyPlan;
+use pmig_state::resources::ties::notes;
+use pmig_sys::exit_watch::ExitWatch;
+use pmig_sys::kernel::Kernel;
+use pmig_sys::kernel::SessionInfo;
+use pmig_sys::process;
+use pmig_wire::netlink::SessionState;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
 
 /// How long a deputy may take to start. `execve` has to tear down the address space first.
 const START_LIMIT: Duration = Duration::from_secs(120);

@@ -2,7 +2,7 @@
 //! The program of a batch job: a child, or the job of a `pmigctl restore` that is one.
 
 use crate::cmd::restore::RESTORED_VARIABLE;
-use pmig_state::host::process_tree;
+use pmig_host::process_tree;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::job;
 use pmig_sys::memory;

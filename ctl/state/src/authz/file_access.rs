@@ -2,18 +2,18 @@
 //! Checks which files of this host a user could open, create and replace. The kernel does the checks, so ACLs and all
 //! ancestor directories count.
 
-use crate::authz::user::User;
 use crate::image::file::OpenFile;
-use crate::image::paths::path_of;
+use crate::image::kernel_files::is_namespace;
+use crate::image::kernel_files::is_of_init;
 use crate::image::tree::Tree;
-use crate::resources::kernel_files::capture::is_namespace;
-use crate::resources::kernel_files::capture::is_of_init;
+use crate::user::User;
 use nix::errno::Errno;
 use nix::fcntl::AtFlags;
 use nix::fcntl::AT_FDCWD;
 use nix::unistd;
 use nix::unistd::AccessFlags;
 use pmig_core::admission::checks_opener;
+use pmig_host::paths::path_of;
 use pmig_sys::gone::UnlessGone;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;

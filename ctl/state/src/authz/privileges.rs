@@ -3,30 +3,35 @@
 //!
 //! The agent restores as root whatever the image describes, and the image may be forged, so nothing in it is trusted.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
+use crate::engine::demands::Demands;
 use crate::image::tree::Tree;
 use crate::registry::RESOURCES;
+use crate::user::User;
 
 /// Names everything in `tree` that `user` could not have created on any host. [`crate::authz::file_access`] checks access to this
 /// host's files.
 pub(crate) fn violations(user: &User, tree: &Tree) -> Vec<String> {
-    let mut found = Violations::default();
+    demands(user, tree).names
+}
+
+/// Like [`violations`], with the sizes that have a quota.
+pub(crate) fn demands(user: &User, tree: &Tree) -> Demands {
+    let mut found = Demands::default();
     for resource in RESOURCES {
         resource.authorize(user, tree, &mut found);
     }
-    found.0
+    found
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::filesync::image::FileAttribute;
     use crate::image::file::OpenFile;
+    use crate::image::filesync::FileAttribute;
+    use crate::image::inet::InetSocketImage;
     use crate::image::process::Image;
+    use crate::image::sockopt::OptionValue;
     use crate::image::thread::ThreadCredentials;
-    use crate::resources::inet::image::InetSocketImage;
-    use crate::resources::sockopt::image::OptionValue;
     use pmig_wire::file::File;
     use pmig_wire::file::LockKind;
     use pmig_wire::owner::Owner;

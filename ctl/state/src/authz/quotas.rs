@@ -2,9 +2,7 @@
 //! Checks the limits on the memory that a user may tie up with one object. They do not bind root, who restores the
 //! objects.
 
-use crate::authz::demands::Quotas;
-use crate::image::tree::Tree;
-use crate::registry::RESOURCES;
+use crate::engine::demands::Quotas;
 use pmig_sys::procfs;
 use std::io;
 
@@ -15,11 +13,7 @@ fn sysctl(name: &str) -> io::Result<u64> {
 }
 
 /// Names the objects that exceed the limits of a user whose `RLIMIT_MEMLOCK` is `lockable` bytes.
-pub(crate) fn violations(tree: &Tree, lockable: u64) -> io::Result<Vec<String>> {
-    let mut quotas = Quotas::default();
-    for resource in RESOURCES {
-        resource.quotas(tree, &mut quotas);
-    }
+pub(crate) fn violations(quotas: Quotas, lockable: u64) -> io::Result<Vec<String>> {
     let mut found = Vec::new();
     for (name, size) in quotas.sysctls {
         if size > sysctl(name)? {

@@ -2,10 +2,10 @@
 //! Decides whether a user may migrate the processes of a tree.
 
 use crate::authz::privileges;
-use crate::authz::user::User;
-use crate::host::found::Found;
 use crate::image::tree::Tree;
+use crate::user::User;
 use pmig_core::obstacle::selection;
+use pmig_host::found::Found;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;

@@ -4,13 +4,13 @@
 use crate::authz::file_access;
 use crate::authz::privileges;
 use crate::authz::quotas;
-use crate::authz::user::User;
-use crate::host::found::Found;
+use crate::image::cgroup::CgroupLocation;
 use crate::image::tree::Tree;
-use crate::resources::cgroup::image::CgroupLocation;
-use crate::runtime::systemd::service;
+use crate::user::User;
 use pmig_core::obstacle::destination;
+use pmig_host::found::Found;
 use pmig_proto::MigrationId;
+use pmig_runtime::systemd::service;
 use pmig_sys::command;
 use pmig_wire::process::LIMIT_COUNT;
 use std::io;
@@ -52,9 +52,10 @@ impl UnprivilegedUser {
 
     /// Returns the obstacles to restoring `tree` for this user, and notes on what [`UnprivilegedUser::confine`] would reduce.
     pub fn judge(&self, tree: &Tree) -> io::Result<Vec<Found>> {
-        let mut rights = privileges::violations(&self.user, tree);
+        let demands = privileges::demands(&self.user, tree);
+        let mut rights = demands.names;
         let (_, lockable) = self.limits[libc::RLIMIT_MEMLOCK as usize];
-        rights.extend(quotas::violations(tree, lockable)?);
+        rights.extend(quotas::violations(demands.quotas, lockable)?);
         let mut found: Vec<_> = rights
             .into_iter()
             .map(|object| Found::new(&destination::USER_RIGHTS, object))

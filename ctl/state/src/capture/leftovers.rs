@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The host-wide objects that migrated processes leave behind.
 
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Leftover;
+use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
 use crate::registry::RESOURCES;
-use crate::resource::Leftover;
-use crate::resources::sysv;
+use crate::resources::namespaces;
 use std::fmt::Debug;
 
 /// The IPC objects and cgroups that migrated processes leave on the source.
@@ -20,10 +23,14 @@ impl Leftovers {
 
     /// Collects those of frozen processes that were captured earlier.
     pub fn found(tree: &mut Tree) -> Self {
-        if !sysv::capture::is_visible(tree) {
+        if !namespaces::capture::shares_ipc_namespace(tree) {
             return Self::default();
         }
-        match RESOURCES.iter().try_for_each(|one| one.recapture(tree)) {
+        match super::run(
+            CaptureStage::Leftovers,
+            tree,
+            &mut Capture::new(CaptureMode::Frozen),
+        ) {
             Ok(()) => Self::of(tree),
             Err(error) => {
                 tracing::warn!(%error, "System V IPC objects may be left behind");

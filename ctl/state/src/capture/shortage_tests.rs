@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests that a capture without file descriptors fails, and does not find that nothing is there.
 
-use crate::compat::facts::HostNamespaces;
-use crate::filesync::manifest;
-use crate::filesync::stale_copies;
-use crate::filesync::trees::restore::written_files_except;
-use crate::host::process_tree;
+use crate::files::manifest;
+use crate::files::stale_copies;
+use crate::files::trees::restore::written_files_except;
 use crate::image::capture_mode::CaptureMode;
 use crate::resources::files::ownership;
 use crate::resources::membership;
 use crate::resources::namespaces;
 use crate::resources::sysv;
 use crate::restorer::testing;
+use pmig_host::namespaces::HostNamespaces;
+use pmig_host::process_tree;
 use pmig_proto::CopyMode;
 use pmig_sys::process;
 use pmig_wire::file::open;

@@ -3,9 +3,11 @@
 
 use crate::capture::*;
 use crate::compat::facts;
-use crate::resources::pipe::image::PipeBytes;
-use crate::restorer::spawn_options::SpawnOptions;
+use crate::image::pipe::PipeBytes;
+use crate::page_scan::scan_pages;
 use crate::restorer::testing::*;
+use crate::vessels::spawn_options::SpawnOptions;
+use pmig_host::process_tree::resident_bytes;
 use pmig_wire::event::EpollEntry;
 use pmig_wire::event::Eventfd;
 use pmig_wire::event::Signalfd;
@@ -155,7 +157,7 @@ fn pipes_are_read_without_being_consumed() {
     let mut copy = image.clone();
     for _ in 0..2 {
         copy.pipe_data.clear();
-        pipe_contents(&mut copy).expect("pipes");
+        crate::resources::pipe::capture::contents(&mut copy).expect("pipes");
         let of = |image: &Tree, inode| -> Vec<u8> {
             let parts = image.pipe_data.iter().filter(|data| data.inode == inode);
             parts.flat_map(|data| data.bytes.clone()).collect()
@@ -204,7 +206,7 @@ fn files_are_settled() {
     fs::remove_file(&gone).expect("remove");
     fs::rename(&moved, directory.path().join("elsewhere")).expect("rename");
     fs::write(&moved, b"another").expect("write");
-    settle_files(&mut image).expect("settle");
+    crate::resources::files::capture::settle(&mut image).expect("settle");
     let of = |id| image.file(id).expect("there");
     let [log, gone, moved] = files.map(of);
     assert_eq!(log.file.size.get(), 10);

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Turns a checkpoint into the data stream that the source of a migration sends ([`pmig_wire::pages`]).
 
-use crate::filesync::blocks::BlockRequest;
+use crate::files::blocks::BlockRequest;
+use crate::files::stream::header;
+use crate::files::stream::send_end;
 use crate::image::ranges;
+use crate::image::shmem::Inode;
 use crate::image::tree::Tree;
-use crate::memory::shmem::Inode;
-use crate::resources::ghost_files::capture::header;
-use crate::resources::ghost_files::capture::send_end;
 use crate::resources::ghost_files::capture::travelling;
-use crate::restorer::restore_plan::RestorePlan;
+use crate::vessels::restore_plan::RestorePlan;
 use pmig_checkpoint::error::ReadError;
 use pmig_checkpoint::format::windows;
 use pmig_checkpoint::format::Object;

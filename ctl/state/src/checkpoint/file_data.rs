@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Saves file data in a checkpoint: the files in the file manifest, ghost files and shared memory.
 
-use crate::authz::user::User;
-use crate::filesync::blocks;
-use crate::filesync::deltas::huge_pages;
-use crate::filesync::deltas::Stamp;
-use crate::filesync::image::ManifestEntry;
+use crate::files::blocks;
+use crate::files::deltas::huge_pages;
+use crate::files::deltas::Stamp;
+use crate::files::held;
+use crate::files::held::open_again;
+use crate::files::held::HeldFile;
 use crate::image::file::OpenFile;
+use crate::image::filesync::ManifestEntry;
 use crate::image::ranges;
+use crate::image::shmem::Inode;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::memory::shmem::Inode;
-use crate::resources::files;
-use crate::resources::files::held::HeldFile;
-use crate::resources::ghost_files::capture::open_again;
 use crate::resources::ghost_files::capture::Content;
+use crate::user::User;
 use pmig_checkpoint::format::Extents;
 use pmig_checkpoint::format::Object;
 use pmig_checkpoint::format::PAGE;
@@ -132,11 +132,10 @@ impl FileSaver {
     /// Saves the offered files while the processes run. One that cannot be opened is left for the freeze.
     pub fn save_first(&mut self, survey: &Tree, writer: &mut Writer) -> io::Result<()> {
         let _user = survey.assume_user()?;
-        let (uses, places) = (survey.uses(), files::capture::places(survey));
+        let (uses, places) = (survey.uses(), held::places(survey));
         for offer in survey.offered() {
             let of = offer.first;
-            let link = files::capture::link(survey, &uses, &places, of)
-                .filter(|_| !of.has(open::HUGE_PAGES));
+            let link = held::link(survey, &uses, &places, of).filter(|_| !of.has(open::HUGE_PAGES));
             let file = link.and_then(|link| open_again(of, &link).ok());
             let Some((status, file)) =
                 file.and_then(|file| Some((self.check(survey, of, &file).ok()?, file)))
@@ -164,12 +163,11 @@ impl FileSaver {
         writer: &mut Writer,
     ) -> io::Result<Extents> {
         let _user = tree.assume_user()?;
-        let (uses, places) = (tree.uses(), files::capture::places(tree));
+        let (uses, places) = (tree.uses(), held::places(tree));
         let mut all = Extents::new();
         for offer in tree.offered() {
             let (of, size) = (offer.first, offer.first.file.size.get());
-            let link =
-                files::capture::link(tree, &uses, &places, of).ok_or(io::ErrorKind::NotFound)?;
+            let link = held::link(tree, &uses, &places, of).ok_or(io::ErrorKind::NotFound)?;
             let file = open_again(of, &link).map_err(io::Error::other)?;
             let now = self.check(tree, of, &file)?;
             let is_valid = |first: &&FirstCopy| {

@@ -2,13 +2,13 @@
 //! Changes the files that [`super::rewind`] has chosen: all of them, or none.
 
 use crate::image::file::OpenFile;
-use crate::image::paths::path_of;
 use crate::image::ranges;
 use nix::sys::stat::futimens;
 use nix::sys::time::TimeSpec;
 use pmig_checkpoint::format::windows;
 use pmig_checkpoint::format::Object;
 use pmig_checkpoint::reader::Checkpoint;
+use pmig_host::paths::path_of;
 use std::fs::File;
 use std::io;
 use std::io::Write;

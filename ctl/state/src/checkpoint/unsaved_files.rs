@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Names the files that a job may have written after its checkpoint, and that are not in it.
 
-use crate::filesync::trees::select::is_scratch;
-use crate::filesync::trees::select::is_system;
-use crate::filesync::trees::select::working_directories;
-use crate::filesync::trees::select::Origin;
-use crate::host::found::Found;
-use crate::image::paths::path_of;
+use crate::files::trees::select::is_scratch;
+use crate::files::trees::select::is_system;
+use crate::files::trees::select::working_directories;
+use crate::files::trees::select::Origin;
 use crate::image::tree::Tree;
 use pmig_checkpoint::encryption;
 use pmig_checkpoint::series;
 use pmig_core::obstacle::destination::FILE_UNSAVED;
+use pmig_host::found::Found;
+use pmig_host::paths::path_of;
 use std::collections::HashSet;
 use std::fs;
 use std::fs::DirEntry;

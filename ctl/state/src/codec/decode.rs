@@ -1,11 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes a record stream into a tree. References between records are checked afterwards, in `validate`.
 
-use crate::codec::records::once;
-use crate::codec::records::parse;
-use crate::codec::records::push;
-use crate::codec::records::ByteCounts;
+use crate::image::aio::AioImage;
 use crate::image::error::ImageError;
+use crate::image::fdtable::UnsharedThread;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_GUARDS;
 use crate::image::limits::MAX_LOCKS;
@@ -16,7 +14,12 @@ use crate::image::limits::MAX_SEGMENTS;
 use crate::image::limits::MAX_THREADS;
 use crate::image::limits::MAX_TIMERS;
 use crate::image::limits::MAX_VMAS;
+use crate::image::mempolicy::NodePolicy;
 use crate::image::process::Image;
+use crate::image::records::once;
+use crate::image::records::parse;
+use crate::image::records::push;
+use crate::image::records::ByteCounts;
 use crate::image::thread::Filter;
 use crate::image::thread::RegisterSet;
 use crate::image::thread::ThreadCredentials;
@@ -26,9 +29,6 @@ use crate::image::tree::Tree;
 use crate::registry;
 use crate::registry::RESOURCES;
 use crate::resources::aio;
-use crate::resources::aio::image::AioImage;
-use crate::resources::fdtable::image::UnsharedThread;
-use crate::resources::mempolicy::image::NodePolicy;
 use pmig_wire::cred::Credentials;
 use pmig_wire::file::Descriptor;
 use pmig_wire::file::FileLock;
@@ -203,23 +203,7 @@ impl Section {
                 aio::codec::take(&mut self.aio, &mut self.aio_bytes, record)
             }
             Kind::Segment => push(&mut self.segments, kind, MAX_SEGMENTS, *parse(record)?.0),
-            Kind::Inherited | Kind::SentAhead | Kind::LeftBehind => {
-                let (tail, all) = match kind {
-                    Kind::Inherited => (
-                        parse::<Inherited>(record)?.1,
-                        self.inherited.get_or_insert_default(),
-                    ),
-                    Kind::SentAhead => (parse::<SentAhead>(record)?.1, &mut self.sent_ahead),
-                    _ => (parse::<LeftBehind>(record)?.1, &mut self.left_behind),
-                };
-                let ranges = <[PageRange]>::ref_from_bytes(tail)
-                    .map_err(|_| ImageError::Decode(DecodeError::Size(kind as u16)))?;
-                if all.len().saturating_add(ranges.len()) > MAX_RANGES {
-                    return Err(ImageError::TooMany(kind));
-                }
-                all.extend_from_slice(ranges);
-                Ok(())
-            }
+            Kind::Inherited | Kind::SentAhead | Kind::LeftBehind => self.take_ranges(record),
             Kind::Descriptor => {
                 let own = self.unshared.last_mut().map(|one| &mut one.descriptors);
                 let table = own.unwrap_or(&mut self.descriptors);
@@ -239,111 +223,8 @@ impl Section {
                 push(&mut self.unshared, kind, MAX_THREADS, own)
             }
             Kind::Thread => self.take_thread(*parse(record)?.0),
-            Kind::Registers => {
-                let (registers, bytes) = parse::<Registers>(record)?;
-                let thread = self.thread(kind, registers.tid.get())?;
-                let note = registers.note;
-                if thread
-                    .registers
-                    .iter()
-                    .any(|set| set.registers.note == note)
-                {
-                    return Err(ImageError::Duplicate(kind, registers.tid.get().into()));
-                }
-                thread.registers.push(RegisterSet {
-                    registers: *registers,
-                    bytes: bytes.to_vec(),
-                });
-                Ok(())
-            }
-            Kind::Restart => {
-                let (restart, _) = parse::<Restart>(record)?;
-                let tid = restart.tid.get();
-                match self.thread(kind, tid)?.restart.replace(*restart) {
-                    None => Ok(()),
-                    Some(_) => Err(ImageError::Duplicate(kind, tid.into())),
-                }
-            }
-            Kind::Placement => {
-                let (placement, cpus) = parse::<Placement>(record)?;
-                let tid = placement.tid.get();
-                let own = ThreadPlacement {
-                    placement: *placement,
-                    cpus: cpus.to_vec(),
-                };
-                match self.thread(kind, tid)?.placement.replace(own) {
-                    None => Ok(()),
-                    Some(_) => Err(ImageError::Duplicate(kind, tid.into())),
-                }
-            }
-            Kind::Deadline => {
-                let (deadline, _) = parse::<Deadline>(record)?;
-                let tid = deadline.tid.get();
-                match self.thread(kind, tid)?.deadline.replace(*deadline) {
-                    None => Ok(()),
-                    Some(_) => Err(ImageError::Duplicate(kind, tid.into())),
-                }
-            }
-            Kind::Ended => {
-                let (ended, _) = parse::<Ended>(record)?;
-                let tid = ended.tid.get();
-                match self.thread(kind, tid)?.ended.replace(*ended) {
-                    None => Ok(()),
-                    Some(_) => Err(ImageError::Duplicate(kind, tid.into())),
-                }
-            }
-            Kind::SyscallDispatch => {
-                let (own, _) = parse::<SyscallDispatch>(record)?;
-                once(&mut self.thread(kind, own.tid.get())?.dispatch, kind, *own)
-            }
-            Kind::ThreadUsage => {
-                let (usage, _) = parse::<ThreadUsage>(record)?;
-                let tid = usage.tid.get();
-                match self.thread(kind, tid)?.usage.replace(*usage) {
-                    None => Ok(()),
-                    Some(_) => Err(ImageError::Duplicate(kind, tid.into())),
-                }
-            }
-            Kind::Trace => {
-                let (trace, _) = parse::<Trace>(record)?;
-                let tid = trace.tid.get();
-                match self.thread(kind, tid)?.trace.replace(*trace) {
-                    None => Ok(()),
-                    Some(_) => Err(ImageError::Duplicate(kind, tid.into())),
-                }
-            }
             Kind::ProcessUsage => once(&mut self.usage, kind, *parse(record)?.0),
-            Kind::Credentials => self.take_credentials(record),
-            Kind::SeccompFilter => {
-                let (filter, program) = parse::<SeccompFilter>(record)?;
-                let program =
-                    <[Instruction]>::ref_from_bytes(program).map_err(|_| ImageError::Invalid {
-                        kind,
-                        object: filter.id.get().into(),
-                        reason: "the program is not a list of instructions",
-                    })?;
-                let own = Filter {
-                    filter: *filter,
-                    program: program.to_vec(),
-                };
-                push(&mut self.filters, kind, MAX_FILTERS, own)
-            }
-            Kind::Seccomp => {
-                let (seccomp, _) = parse::<Seccomp>(record)?;
-                let tid = seccomp.tid.get();
-                match self.thread(kind, tid)?.seccomp.replace(*seccomp) {
-                    None => Ok(()),
-                    Some(_) => Err(ImageError::Duplicate(kind, tid.into())),
-                }
-            }
-            Kind::ThreadLabel => {
-                let (label, _) = parse::<ThreadLabel>(record)?;
-                let tid = label.tid.get();
-                match self.thread(kind, tid)?.label.replace(*label) {
-                    None => Ok(()),
-                    Some(_) => Err(ImageError::Duplicate(kind, tid.into())),
-                }
-            }
+            Kind::SeccompFilter => self.take_filter(record),
             Kind::SignalAction => push(&mut self.actions, kind, 64, *parse(record)?.0),
             Kind::PendingSignal => push(
                 &mut self.pending,
@@ -353,8 +234,128 @@ impl Section {
             ),
             Kind::IntervalTimer => push(&mut self.interval_timers, kind, 3, *parse(record)?.0),
             Kind::PosixTimer => push(&mut self.posix_timers, kind, MAX_TIMERS, *parse(record)?.0),
+            _ => self.take_of_thread(record),
+        }
+    }
+
+    /// Takes a record that names its thread.
+    fn take_of_thread(&mut self, record: &Record<'_>) -> Result<(), ImageError> {
+        let kind = record.kind;
+        match kind {
+            Kind::Registers => self.take_registers(record),
+            Kind::Credentials => self.take_credentials(record),
+            Kind::Restart => {
+                let (own, _) = parse::<Restart>(record)?;
+                self.set(kind, own.tid.get(), *own, |thread| &mut thread.restart)
+            }
+            Kind::Deadline => {
+                let (own, _) = parse::<Deadline>(record)?;
+                self.set(kind, own.tid.get(), *own, |thread| &mut thread.deadline)
+            }
+            Kind::Ended => {
+                let (own, _) = parse::<Ended>(record)?;
+                self.set(kind, own.tid.get(), *own, |thread| &mut thread.ended)
+            }
+            Kind::ThreadUsage => {
+                let (own, _) = parse::<ThreadUsage>(record)?;
+                self.set(kind, own.tid.get(), *own, |thread| &mut thread.usage)
+            }
+            Kind::Trace => {
+                let (own, _) = parse::<Trace>(record)?;
+                self.set(kind, own.tid.get(), *own, |thread| &mut thread.trace)
+            }
+            Kind::Seccomp => {
+                let (own, _) = parse::<Seccomp>(record)?;
+                self.set(kind, own.tid.get(), *own, |thread| &mut thread.seccomp)
+            }
+            Kind::ThreadLabel => {
+                let (own, _) = parse::<ThreadLabel>(record)?;
+                self.set(kind, own.tid.get(), *own, |thread| &mut thread.label)
+            }
+            Kind::Placement => {
+                let (placement, cpus) = parse::<Placement>(record)?;
+                let own = ThreadPlacement {
+                    placement: *placement,
+                    cpus: cpus.to_vec(),
+                };
+                self.set(kind, placement.tid.get(), own, |thread| {
+                    &mut thread.placement
+                })
+            }
+            Kind::SyscallDispatch => {
+                let (own, _) = parse::<SyscallDispatch>(record)?;
+                once(&mut self.thread(kind, own.tid.get())?.dispatch, kind, *own)
+            }
             _ => Err(ImageError::Unconsumed(kind)),
         }
+    }
+
+    /// Stores a record that each thread has at most once.
+    fn set<T>(
+        &mut self,
+        kind: Kind,
+        tid: u32,
+        value: T,
+        field: fn(&mut ThreadImage) -> &mut Option<T>,
+    ) -> Result<(), ImageError> {
+        match field(self.thread(kind, tid)?).replace(value) {
+            None => Ok(()),
+            Some(_) => Err(ImageError::Duplicate(kind, tid.into())),
+        }
+    }
+
+    fn take_ranges(&mut self, record: &Record<'_>) -> Result<(), ImageError> {
+        let kind = record.kind;
+        let (tail, all) = match kind {
+            Kind::Inherited => (
+                parse::<Inherited>(record)?.1,
+                self.inherited.get_or_insert_default(),
+            ),
+            Kind::SentAhead => (parse::<SentAhead>(record)?.1, &mut self.sent_ahead),
+            _ => (parse::<LeftBehind>(record)?.1, &mut self.left_behind),
+        };
+        let ranges = <[PageRange]>::ref_from_bytes(tail)
+            .map_err(|_| ImageError::Decode(DecodeError::Size(kind as u16)))?;
+        if all.len().saturating_add(ranges.len()) > MAX_RANGES {
+            return Err(ImageError::TooMany(kind));
+        }
+        all.extend_from_slice(ranges);
+        Ok(())
+    }
+
+    fn take_registers(&mut self, record: &Record<'_>) -> Result<(), ImageError> {
+        let kind = record.kind;
+        let (registers, bytes) = parse::<Registers>(record)?;
+        let thread = self.thread(kind, registers.tid.get())?;
+        let note = registers.note;
+        if thread
+            .registers
+            .iter()
+            .any(|set| set.registers.note == note)
+        {
+            return Err(ImageError::Duplicate(kind, registers.tid.get().into()));
+        }
+        thread.registers.push(RegisterSet {
+            registers: *registers,
+            bytes: bytes.to_vec(),
+        });
+        Ok(())
+    }
+
+    fn take_filter(&mut self, record: &Record<'_>) -> Result<(), ImageError> {
+        let kind = record.kind;
+        let (filter, program) = parse::<SeccompFilter>(record)?;
+        let program =
+            <[Instruction]>::ref_from_bytes(program).map_err(|_| ImageError::Invalid {
+                kind,
+                object: filter.id.get().into(),
+                reason: "the program is not a list of instructions",
+            })?;
+        let own = Filter {
+            filter: *filter,
+            program: program.to_vec(),
+        };
+        push(&mut self.filters, kind, MAX_FILTERS, own)
     }
 
     fn take_thread(&mut self, thread: Thread) -> Result<(), ImageError> {
@@ -398,14 +399,9 @@ impl Section {
             credentials: *credentials,
             groups,
         };
-        match self
-            .thread(Kind::Credentials, tid)?
-            .credentials
-            .replace(own)
-        {
-            None => Ok(()),
-            Some(_) => Err(ImageError::Duplicate(Kind::Credentials, tid.into())),
-        }
+        self.set(Kind::Credentials, tid, own, |thread| {
+            &mut thread.credentials
+        })
     }
 
     fn thread(&mut self, kind: Kind, tid: u32) -> Result<&mut ThreadImage, ImageError> {
@@ -477,7 +473,7 @@ impl Section {
 #[cfg(test)]
 pub(crate) fn is_of_process(kind: Kind) -> bool {
     let payload = Sharing::new_zeroed();
-    let mut buffer = crate::codec::records::Buffer::default();
+    let mut buffer = crate::image::records::Buffer::default();
     buffer.record(&payload, &[]);
     let record = Reader::new(buffer.bytes()).next().expect("a record");
     let mut record = record.expect("a good record");

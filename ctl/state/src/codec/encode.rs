@@ -1,16 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Encodes a tree as a record stream.
 
-use crate::codec::records::Buffer;
+use crate::engine::resource::ModuleRecords;
+use crate::engine::resource::RecordStage;
 use crate::image::process::Image;
+use crate::image::records::Buffer;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
-use crate::image::tree::Uses;
 use crate::registry::RESOURCES;
-use crate::resource::ModuleRecords;
-use crate::resource::RecordStage;
 use crate::resources::aio;
-use crate::resources::apparmor;
 use pmig_wire::mm::Inherited;
 use pmig_wire::mm::LeftBehind;
 use pmig_wire::mm::SentAhead;
@@ -155,7 +153,9 @@ fn process(buffer: &mut Buffer, image: &Image) {
         }
     }
     seccomp(buffer, image);
-    apparmor::codec::threads(image, buffer);
+    for label in image.threads.iter().filter_map(|one| one.label.as_ref()) {
+        buffer.record(label, &[]);
+    }
     for action in &image.actions {
         buffer.record(action, &[]);
     }
@@ -176,14 +176,18 @@ fn process(buffer: &mut Buffer, image: &Image) {
 /// See [`Tree::restore_records`].
 pub(crate) fn restore_records(
     tree: &Tree,
-    index: usize,
-    uses: &Uses<'_>,
+    process: &ModuleRecords<'_>,
     host_tid: impl Fn(u32) -> Option<u32>,
-    descriptor: impl Fn(u32) -> Option<u32>,
     donors: &[u32],
 ) -> Option<Vec<u8>> {
-    let image = tree.processes.get(index)?;
+    let image = tree.processes.get(process.index)?;
+    let append = |stage, buffer: &mut Buffer| {
+        for resource in RESOURCES {
+            resource.module_records(stage, tree, process, buffer);
+        }
+    };
     let mut buffer = Buffer(Vec::new());
+    append(RecordStage::Credentials, &mut buffer);
     if image.sharing.memory.get() == 0 {
         buffer.record(&image.memory, &image.auxv);
     }
@@ -221,16 +225,6 @@ pub(crate) fn restore_records(
         buffer.record(&here, &[]);
     }
     seccomp(&mut buffer, image);
-    let process = ModuleRecords {
-        index,
-        uses,
-        descriptor: &descriptor,
-    };
-    let append = |stage, buffer: &mut Buffer| {
-        for resource in RESOURCES {
-            resource.module_records(stage, tree, &process, buffer);
-        }
-    };
     append(RecordStage::Labels, &mut buffer);
     for pending in &image.pending {
         buffer.record(pending, &[]);

@@ -3,8 +3,6 @@
 
 pub mod decode;
 pub mod encode;
-pub mod records;
-pub mod references;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod tree;

@@ -2,16 +2,16 @@
 //! Tests that images survive a round trip and that invalid record streams are rejected.
 
 use crate::image::error::ImageError;
+use crate::image::fdtable::UnsharedThread;
 use crate::image::file::OpenFile;
+use crate::image::pipe::PipeBytes;
 use crate::image::process::Image;
 use crate::image::thread::Filter;
 use crate::image::thread::RegisterSet;
 use crate::image::tree::Tree;
-use crate::resources::fdtable::image::UnsharedThread;
-use crate::resources::pipe::image::PipeBytes;
+use crate::image::unix::UnixQueuedMessage;
+use crate::image::unix::UnixSocketImage;
 use crate::resources::unix;
-use crate::resources::unix::image::UnixQueuedMessage;
-use crate::resources::unix::image::UnixSocketImage;
 use pmig_wire::event::EpollEntry;
 use pmig_wire::event::EpollPolling;
 use pmig_wire::event::Eventfd;

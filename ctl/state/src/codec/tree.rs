@@ -4,6 +4,8 @@
 use crate::codec::decode;
 use crate::codec::encode;
 use crate::codec::validate;
+use crate::engine::resource::ModuleRecords;
+use crate::engine::states::States;
 use crate::image::error::ImageError;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
@@ -35,7 +37,14 @@ impl Tree {
         descriptor: impl Fn(u32) -> Option<u32>,
         donors: &[u32],
     ) -> Option<Vec<u8>> {
-        encode::restore_records(self, place, uses, host_tid, descriptor, donors)
+        let process = ModuleRecords {
+            index: place,
+            uses,
+            tasks: &[],
+            states: &States::default(),
+            descriptor: &descriptor,
+        };
+        encode::restore_records(self, &process, host_tid, donors)
     }
 
     /// Checks that the image has everything needed to resume the processes. A survey, for example, lacks registers.

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates a decoded tree, and checks that a captured one is complete.
 
-use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::process::Image;
+use crate::image::references::invalid;
 use crate::image::tree::Tree;
 use crate::registry::RESOURCES;
 use crate::resources::aio;

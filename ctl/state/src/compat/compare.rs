@@ -2,10 +2,10 @@
 //! Checks that two hosts are compatible for migration.
 
 use crate::compat::facts::HostFacts;
-use crate::host::found::Found;
 use pmig_core::obstacle::destination as between;
 use pmig_core::obstacle::selection;
 use pmig_core::obstacle::Obstacle;
+use pmig_host::found::Found;
 use pmig_wire::thread::RestartKind;
 
 /// Wall clock skew above which a note is reported, in nanoseconds.

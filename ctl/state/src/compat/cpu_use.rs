@@ -6,17 +6,17 @@
 
 use crate::arch;
 use crate::compat::cpu::CpuFacts;
-use crate::host::found::Found;
-use crate::host::view;
 use crate::image::process::Image;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
-use crate::resources::vdso::image::retired;
+use crate::image::vdso::retired;
 use iced_x86::CpuidFeature;
 use iced_x86::Decoder;
 use iced_x86::DecoderOptions;
 use pmig_core::obstacle::destination::CPU_FEATURES;
 use pmig_core::obstacle::destination::CPU_STATE;
+use pmig_host::found::Found;
+use pmig_host::view;
 use pmig_sys::procfs;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;

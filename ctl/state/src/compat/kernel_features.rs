@@ -3,9 +3,9 @@
 //!
 //! Hosts exchange this list instead of comparing versions. A resource refuses state that needs a missing feature.
 
-use crate::restorer::report::Report;
 use linux_raw_sys::net as options;
 use pmig_core::obstacle::destination::KERNEL_FEATURE;
+use pmig_host::report::Report;
 use pmig_sys::memory;
 use pmig_sys::net;
 use pmig_sys::process;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Checks processes against the destination's system-wide limits.
 
-use crate::host::found::Found;
 use crate::image::tree::Tree;
 use pmig_core::obstacle::destination;
+use pmig_host::found::Found;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::SELF;
 use pmig_sys::procfs::system;

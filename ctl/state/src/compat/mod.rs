@@ -10,3 +10,4 @@ pub mod kernel_features;
 pub mod limits;
 pub mod read;
 pub mod vdso;
+pub(crate) mod vdso_code;

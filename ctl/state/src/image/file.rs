@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! An open file description and its path.
 
-use crate::image::paths::is_plain;
 use pmig_core::admission::MEMFD;
+use pmig_host::paths::is_plain;
 use pmig_wire::file::open;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;

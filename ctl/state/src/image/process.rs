@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The image of one process of a tree.
 
+use crate::image::aio::AioImage;
+use crate::image::fdtable::UnsharedThread;
+use crate::image::mempolicy::NodePolicy;
 use crate::image::thread::Filter;
 use crate::image::thread::ThreadCredentials;
 use crate::image::thread::ThreadImage;
-use crate::resources::aio::image::AioImage;
-use crate::resources::fdtable::image::UnsharedThread;
-use crate::resources::mempolicy::image::NodePolicy;
 use pmig_wire::cred::Credentials;
 use pmig_wire::file::Descriptor;
 use pmig_wire::file::FileLock;
@@ -58,7 +58,7 @@ pub struct Image {
     pub keys: Option<ProtectionKeys>,
     /// NUMA policies: those of mappings in ascending order, then those of threads.
     pub policies: Vec<NodePolicy>,
-    /// Set if it shares copy-on-write pages with its parent: all of [`crate::memory::cow::image::in_common`] except these ranges.
+    /// Set if it shares copy-on-write pages with its parent: all of [`crate::image::cow::in_common`] except these ranges.
     pub inherited: Option<Vec<PageRange>>,
     /// Pre-copied pages, in ascending order.
     pub sent_ahead: Vec<PageRange>,

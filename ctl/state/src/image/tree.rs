@@ -1,51 +1,52 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The image of a process tree: the processes that migrate together, and the objects that they share.
 
-use crate::authz::user::User;
-use crate::filesync::image::AncestorDirectory;
-use crate::filesync::image::FileAttribute;
-use crate::filesync::image::FileBuild;
-use crate::filesync::image::StaleCopy;
-use crate::filesync::trees::image::CopiedTrees;
+use crate::image::apparmor::Labels;
+use crate::image::bpf::BpfImage;
+use crate::image::cgroup::CgroupImage;
+use crate::image::cgroup::CgroupLocation;
+use crate::image::fdtable::Holder;
 use crate::image::file::OpenFile;
+use crate::image::files::UnreadText;
+use crate::image::filesync::AncestorDirectory;
+use crate::image::filesync::FileAttribute;
+use crate::image::filesync::FileBuild;
+use crate::image::filesync::StaleCopy;
+use crate::image::fsnotify::Mark;
+use crate::image::fsnotify::Watch;
+use crate::image::homefs::HomefsRecords;
+use crate::image::hugetlb::HugetlbImage;
+use crate::image::inet::InetSocketImage;
+use crate::image::io_uring::RingImage;
+use crate::image::landlock::Landlock;
+use crate::image::membership::Memberships;
+use crate::image::mempolicy::RangePolicy;
+use crate::image::mounts::MountPoint;
+use crate::image::mounts::Node;
+use crate::image::mqueue::PosixQueue;
+use crate::image::namespaces::NamespaceImage;
+use crate::image::namespaces::UserNamespaceImage;
+use crate::image::namespaces::UtsImage;
+use crate::image::nested_namespaces::SubNamespaceImage;
+use crate::image::netlink::NetlinkSocketImage;
+use crate::image::packet::PacketSocketImage;
+use crate::image::pipe::FifoBytes;
+use crate::image::pipe::PipeBytes;
+use crate::image::private_copies::InstalledFiles;
 use crate::image::process::Image;
-use crate::resources::apparmor::image::Labels;
-use crate::resources::bpf::image::BpfImage;
-use crate::resources::cgroup::image::CgroupImage;
-use crate::resources::cgroup::image::CgroupLocation;
-use crate::resources::fdtable::image::Holder;
-use crate::resources::files::image::UnreadText;
-use crate::resources::fsnotify::image::Mark;
-use crate::resources::fsnotify::image::Watch;
-use crate::resources::homefs::image::HomefsRecords;
-use crate::resources::hugetlb::image::HugetlbImage;
-use crate::resources::inet::image::InetSocketImage;
-use crate::resources::io_uring::image::RingImage;
-use crate::resources::landlock::image::Landlock;
-use crate::resources::membership::image::Memberships;
-use crate::resources::mempolicy::image::RangePolicy;
-use crate::resources::mounts::image::MountPoint;
-use crate::resources::mounts::image::Node;
-use crate::resources::mqueue::image::PosixQueue;
-use crate::resources::namespaces::image::NamespaceImage;
-use crate::resources::namespaces::image::UserNamespaceImage;
-use crate::resources::namespaces::image::UtsImage;
-use crate::resources::nested_namespaces::image::SubNamespaceImage;
-use crate::resources::netlink::image::NetlinkSocketImage;
-use crate::resources::packet::image::PacketSocketImage;
-use crate::resources::pipe::image::FifoBytes;
-use crate::resources::pipe::image::PipeBytes;
-use crate::resources::private_copies::image::InstalledFiles;
-use crate::resources::socket_states::image::SocketStates;
-use crate::resources::sysv::image::Sysv;
-use crate::resources::ties::image::TieRecords;
-use crate::resources::tty::image::TerminalBytes;
-use crate::resources::tun::image::TunImage;
-use crate::resources::unix::image::UnixQueuedMessage;
-use crate::resources::unix::image::UnixSocketImage;
-use crate::resources::vdso::image::VdsoImage;
-use crate::runtime::podman::image::ContainerImage;
-use crate::runtime::systemd::image::ServiceImage;
+use crate::image::socket_states::SocketStates;
+use crate::image::sysv::Sysv;
+use crate::image::ties::TieRecords;
+use crate::image::trees::CopiedTrees;
+use crate::image::tty::TerminalBytes;
+use crate::image::tun::TunImage;
+use crate::image::unix::UnixQueuedMessage;
+use crate::image::unix::UnixSocketImage;
+use crate::image::vdso::VdsoImage;
+use crate::user::User;
+use pmig_host::paths::is_below;
+use pmig_runtime::podman::image::ContainerImage;
+use pmig_runtime::systemd::image::ServiceImage;
 use pmig_wire::contents::Contents;
 use pmig_wire::copy::Access;
 use pmig_wire::copy::Database;
@@ -62,6 +63,7 @@ use pmig_wire::kernel_file::KernelFile;
 use pmig_wire::log::LogSocket;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
+use pmig_wire::mount::MountSource;
 use pmig_wire::namespace::Boot;
 use pmig_wire::owner::FileOwner;
 use pmig_wire::pidfd::Pidfd;
@@ -311,7 +313,7 @@ impl Tree {
 
     /// Returns the index of the process that records a structure which the process at `place` may share. `of` is the
     /// corresponding field of [`pmig_wire::process::Sharing`].
-    fn place_of_shared(&self, place: usize, of: u32) -> usize {
+    fn index_of_shared(&self, place: usize, of: u32) -> usize {
         match of {
             0 => place,
             pid => self.place_of(pid).unwrap_or(place),
@@ -321,13 +323,13 @@ impl Tree {
     /// Returns the index of the process that records the address space of the process at index `place`.
     pub fn memory_of(&self, place: usize) -> usize {
         let shared = |image: &Image| image.sharing.memory.get();
-        self.place_of_shared(place, self.processes.get(place).map_or(0, shared))
+        self.index_of_shared(place, self.processes.get(place).map_or(0, shared))
     }
 
     /// Returns the index of the process that records the file descriptor table of the process at index `place`.
     pub fn descriptors_of(&self, place: usize) -> usize {
         let shared = |image: &Image| image.sharing.descriptors.get();
-        self.place_of_shared(place, self.processes.get(place).map_or(0, shared))
+        self.index_of_shared(place, self.processes.get(place).map_or(0, shared))
     }
 
     /// Returns open file `id`.
@@ -497,5 +499,33 @@ impl From<Image> for Tree {
             processes: vec![image],
             ..Self::default()
         }
+    }
+}
+
+impl Tree {
+    /// Returns the service, if the tree is exactly one.
+    pub fn service(&self) -> Option<&ServiceImage> {
+        self.services.first().filter(|one| !one.is_parted)
+    }
+
+    /// Returns the mounts that cannot be recreated on another host. The files of such a tree are not inspected.
+    pub fn unsupported_mounts(&self) -> impl Iterator<Item = &MountPoint> {
+        let nested = self.spaces.iter().flat_map(|space| &space.mounts);
+        self.mounts
+            .iter()
+            .chain(nested)
+            .filter(|one| one.source == MountSource::Other)
+    }
+
+    /// Returns the user whose IPC objects logind would remove at his logout, if the tree has any.
+    pub fn ipc_user(&self) -> Option<u32> {
+        let has_sysv = !(self.sysv.segments.is_empty()
+            && self.sysv.sets.is_empty()
+            && self.sysv.queues.is_empty());
+        let is_posix = |of: &OpenFile| is_below(&of.path, b"/dev/shm") && !of.is_deleted();
+        let has_any = has_sysv || !self.mqueues.is_empty() || self.files.iter().any(is_posix);
+        self.file_credentials()
+            .filter(|_| has_any)
+            .map(|user| user.uid)
     }
 }

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Transfers the contents of memory: stop-and-copy, pre-copy, post-copy and flush.
 
+pub mod contents;
 pub mod cow;
 pub mod digests;
 pub mod page_cache;
 pub mod page_store;
 pub mod postcopy;
 pub mod precopy;
-pub mod scan;
 pub mod shmem;
 pub mod staging;
 pub mod strategy;

@@ -1,24 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Admission checks on the destination: finds the obstacles to restoring an image on this host.
 
-use crate::filesync::plan::Plan;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::files::plan::Plan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
+use crate::registry;
 use crate::registry::RESOURCES;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resources::mounts;
 use crate::resources::timers;
-use crate::restorer::report::Finding;
-use crate::restorer::report::Report;
 use pmig_core::obstacle::destination;
-
-/// See [`crate::restorer::check_mounts`].
-pub(crate) fn mounts(tree: &Tree) -> Vec<Finding> {
-    let mut report = Report::default();
-    mounts::restore::check(tree, &mut report);
-    report.0
-}
+use pmig_host::report::Finding;
+use pmig_host::report::Report;
 
 /// See [`crate::restorer::check`].
 pub(crate) fn check(
@@ -31,6 +24,8 @@ pub(crate) fn check(
         mode,
         resident,
         survey,
+        needs: registry::needs(tree),
+        surveyed_fd_limit: survey.map_or(0, |survey| registry::needs(survey).limit()),
         plan: Plan::default(),
         report: Report::default(),
     };

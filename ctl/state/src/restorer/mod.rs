@@ -29,104 +29,29 @@
 //! So the module makes them dumpable only when all are frozen. The restore helper and all temporary helpers exit before
 //! the thaw.
 
-#[allow(
-    dead_code,
-    unreachable_pub,
-    reason = "shared with the vessel, which uses the rest"
-)]
-#[path = "../../vessel/abi.rs"]
-pub(crate) mod abi;
-pub mod batch;
-pub mod check;
-pub mod cleanup_list;
-pub mod clone;
-pub mod clone_flags;
-pub mod control;
-pub mod error;
-pub mod fd_limit;
-pub mod fd_passing;
-pub mod fdstore;
-pub mod fork_planner;
-pub mod host_pids;
-pub mod late_files;
-pub mod layout;
+mod check;
 pub mod open_files;
-pub mod plan;
 mod prebuild;
 pub mod process;
-pub mod report;
-pub mod restore_plan;
-pub mod security_state;
-pub mod spawn;
-pub mod spawn_options;
-pub mod syscall_list;
-pub mod task;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 pub mod tree_restorer;
-pub mod undo_log;
-pub mod vessel;
+pub mod undo;
 
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
-use crate::registry::RESOURCES;
-use crate::resources::mounts::nodes;
-use crate::resources::namespaces;
-use crate::resources::unix;
-use crate::restorer;
-use crate::restorer::report::Finding;
-use std::path::Path;
-
-use crate::resources::namespaces::prepare::HostVethMode;
-use crate::resources::namespaces::prepare::PreparedNamespaces;
-use crate::restorer::error::VesselError;
-
-/// Lists what this host lacks to recreate the tree's mounts. [`check`] inspects the files in them.
-pub fn check_mounts(tree: &Tree) -> Vec<Finding> {
-    restorer::check::mounts(tree)
-}
-
-/// Creates the tree's private namespaces, as far as they can exist before the processes. `group` is the directory of
-/// the cgroup that the processes will be in.
-pub fn surroundings(
-    tree: &Tree,
-    group: &Path,
-    plugs: HostVethMode,
-) -> Result<Option<PreparedNamespaces>, VesselError> {
-    namespaces::prepare::make(tree, group, plugs)
-}
-
-/// Like [`surroundings()`], for a container that podman has created. The process `pid` is in it.
-pub fn container_namespaces(tree: &Tree, pid: u32) -> Result<PreparedNamespaces, VesselError> {
-    namespaces::prepare::of_container(tree, pid)
-}
-
-/// Updates the mounts whose contents migrate. `before` is the survey that they were created from.
-pub fn refresh_mounts(before: &Tree, tree: &Tree) -> Result<(), VesselError> {
-    nodes::refresh(before, tree)
-}
+use pmig_host::report::Finding;
 
 /// Lists the obstacles to restoring this tree on this host. `resident` is the resident memory of the processes on the
 /// source in bytes, or 0 if unknown.
 pub fn check(tree: &Tree, capture_mode: CaptureMode, resident: u64) -> Vec<Finding> {
-    restorer::check::check(tree, capture_mode, resident, None)
+    check::check(tree, capture_mode, resident, None)
 }
 
-/// Like [`check`], for frozen processes whose `survey` had no obstacles. Unchanged files are skipped; they are verified
+/// Like [`check()`], for frozen processes whose `survey` had no obstacles. Unchanged files are skipped; they are verified
 /// when they are opened.
 pub fn check_again(tree: &Tree, survey: &Tree, resident: u64) -> Vec<Finding> {
-    restorer::check::check(tree, CaptureMode::Frozen, resident, Some(survey))
-}
-
-/// Removes what an earlier agent left behind when it died during a migration.
-pub fn clean_up() {
-    RESOURCES.iter().for_each(|resource| resource.recover());
-}
-
-/// Returns the open file IDs of unix sockets that cannot be reconnected, because their peers are unnamed and connected
-/// to other sockets.
-pub fn unconnectable_unix_sockets(tree: &Tree) -> Vec<u32> {
-    unix::restore::one_sided(tree)
+    check::check(tree, CaptureMode::Frozen, resident, Some(survey))
 }

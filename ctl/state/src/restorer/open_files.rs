@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Fills the fdstore: has each resource create its open files in the restore helper.
 
+use crate::engine::fdstore::FdStore;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::resource::OpenStage;
 use crate::registry;
 use crate::registry::RESOURCES;
-use crate::resource::OpenStage;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::fdstore::FileRestorer;
+use pmig_host::error::VesselError;
 use pmig_wire::file::FileKind;
 
 /// Creates all open files of the tree, except those that refer to its processes.
@@ -18,7 +18,7 @@ pub(crate) fn create(restorer: FileRestorer<'_>) -> Result<FdStore, VesselError>
     for of in &restorer.needed {
         let kind = of.kind();
         match registry::file_owner(kind) {
-            Some(resource) => resource.open_file(&restorer, of)?,
+            Some(_) => {}
             // Shared memory that is only mapped.
             None if kind == FileKind::Memfd && restorer.uses.descriptors(of.id()).is_empty() => {}
             None => {
@@ -27,7 +27,6 @@ pub(crate) fn create(restorer: FileRestorer<'_>) -> Result<FdStore, VesselError>
             }
         }
     }
-    restorer.flush()?;
     for stage in [OpenStage::Objects, OpenStage::Contents, OpenStage::Channels] {
         for resource in RESOURCES {
             resource.open(stage, &restorer)?;

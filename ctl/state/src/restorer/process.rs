@@ -1,33 +1,31 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores the core of one process in its vessel: memory, file descriptors, signals, limits and credentials.
 
+use crate::engine::fdstore::FdStore;
+use crate::engine::late_files;
+use crate::engine::resource::ProcessStage;
+use crate::image;
 use crate::image::process::Image;
 use crate::image::ranges;
 use crate::image::thread::ThreadPlacement;
 use crate::image::tree::Tree;
-use crate::memory::cow;
 use crate::memory::staging::huge_pages;
 use crate::memory::staging::mappings;
 use crate::memory::staging::reshape;
 use crate::registry::RESOURCES;
 use crate::resources::aio;
-use crate::resources::events;
-use crate::resources::events::restore::EpollSets;
 use crate::resources::fdtable;
-use crate::resources::io_uring;
 use crate::resources::locks;
 use crate::resources::mempolicy;
 use crate::resources::mm;
 use crate::resources::mm::pkeys;
 use crate::resources::threads;
 use crate::resources::timers;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::late_files;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::syscall_list::What;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::syscall_list::What;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_sys::process;
 use pmig_sys::process::Scheduling;
 use pmig_sys::procfs;
@@ -58,7 +56,7 @@ impl Vessel {
             None => None,
         };
         pkeys::take(self, tree, image)?;
-        let common = |parent| cow::image::in_common(parent, image);
+        let common = |parent| image::cow::in_common(parent, image);
         let staged = mappings::kept(staged, &image.vmas);
         let kept = parent.map_or_else(
             || ranges::join([mappings::addresses(&staged), premapped].concat()),
@@ -116,7 +114,7 @@ impl Vessel {
             locks::restore::take(&vessel, tree, &table)?;
         }
         for resource in RESOURCES {
-            resource.restore_process(self, tree, index)?;
+            resource.restore_process(ProcessStage::Complete, self, tree, index)?;
         }
         self.discard_signals(Self::actions(image), tree)?;
         timers::restore::set(self, tree, image)?;
@@ -132,7 +130,7 @@ impl Vessel {
             let slot = self.thread(one.tid());
             let slot = slot.ok_or(VesselError::Incomplete(Kind::Thread))?.slot;
             let mut list = std::mem::take(&mut limits);
-            io_uring::restore::of_thread(&mut list, tree, image, one.tid());
+
             threads::restore::finish(&mut list, image, one, all, bounding)?;
             lists.push((slot, list));
         }
@@ -161,12 +159,12 @@ impl Vessel {
 
     /// Installs the file descriptors of each table that this process is the first to have. The restore helper must
     /// still be alive.
-    pub(crate) fn place_files(
+    pub(crate) fn install_fds(
         &self,
         restore_helper: &Vessel,
         tree: &Tree,
         index: usize,
-        sets: &EpollSets<'_>,
+
         store: &FdStore,
     ) -> Result<(), VesselError> {
         let Some(image) = tree.processes.get(index) else {
@@ -175,9 +173,16 @@ impl Vessel {
         locks::restore::take_detached(self, tree, index, store)?;
         for table in image.tables() {
             let vessel = self.through(table.tid)?;
-            let own = sets.first_in(index, table.tid);
-            late_files::fetch(&vessel, restore_helper, &table, own, store)?;
-            events::restore::watch(&vessel, own, store)?;
+            let ids = table.descriptors.iter().map(|one| one.file.get());
+            late_files::fetch(&vessel, restore_helper, ids, store)?;
+            let stage = ProcessStage::FdTable {
+                tid: table.tid,
+                helper: restore_helper,
+                store,
+            };
+            for resource in RESOURCES {
+                resource.restore_process(stage, &vessel, tree, index)?;
+            }
             fdtable::restore::place(&vessel, &table, store)?;
         }
         Ok(())

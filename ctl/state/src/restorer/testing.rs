@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Test fixtures: single-process trees and their vessels.
 
-use crate::filesync::staging::StagedFiles;
+use crate::files::staging::StagedFiles;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
-use crate::restorer::error::VesselError;
-use crate::restorer::spawn_options::SpawnOptions;
 use crate::restorer::tree_restorer::TreeRestorer;
+use crate::vessels::spawn_options::SpawnOptions;
+use pmig_host::error::VesselError;
 use pmig_sys::file::RIGHTS;
 use pmig_sys::process;
 use pmig_wire::copy::Access;

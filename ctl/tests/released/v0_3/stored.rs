@@ -5,7 +5,7 @@ use super::file;
 use crate::golden;
 use crate::samples::id;
 use pmig_net::trust::Trust;
-use pmig_state::restorer::undo_log::UndoLog;
+use pmig_state::undo_log::UndoLog;
 use std::fs;
 
 #[test]

@@ -248,6 +248,134 @@ pub(super) fn record(
     context: &Context<'_>,
     all: &mut impl FnMut(u32, &'static Obstacle, Object),
 ) -> Result<(), DecodeError> {
+    match item.kind {
+        Kind::Namespaces => of_namespaces(item, records, (pid, first), context, all),
+        Kind::File => of_open_file(item, records, sockets, all),
+        // Each ignores the kinds of the others.
+        _ => {
+            of_process(item, records, pid, context, all)?;
+            of_shared_object(item, records, all)?;
+            of_socket(item, records, pid, context, all)?;
+            of_event_source(item, records, all)?;
+            of_file_state(item, records, context, all)
+        }
+    }
+}
+
+/// Reports the namespaces that cannot be recreated. `first` are those of the first process.
+fn of_namespaces(
+    item: &Record<'_>,
+    records: &Reader<'_>,
+    (pid, first): (u32, Option<Namespaces>),
+    context: &Context<'_>,
+    all: &mut impl FnMut(u32, &'static Obstacle, Object),
+) -> Result<(), DecodeError> {
+    let mut report = |obstacle, object| all(pid, obstacle, object);
+    let own: &Namespaces = item.parse()?.0;
+    let first = first.unwrap_or(*own);
+    // Only namespaces that all processes share are described.
+    let common = [
+        (own.mnt == first.mnt, &found::MOUNT_NAMESPACE),
+        (own.uts == first.uts, &found::UTS_NAMESPACE),
+        (own.ipc == first.ipc, &found::IPC_NAMESPACE),
+        (own.net == first.net, &found::NETWORK_NAMESPACE),
+        (own.user == first.user, &found::USER_NAMESPACE),
+        (own.cgroup == first.cgroup, &found::CGROUP_NAMESPACE),
+    ];
+    let mut shown = *own;
+    if own.pid != first.pid && has_init(records, own.pid.get()) {
+        shown.pid = first.pid;
+    }
+    let children = own.pid_for_children;
+    if children == own.pid || has_init(records, children.get()) {
+        shown.pid_for_children = shown.pid;
+    }
+    namespaces(&shown, context, &mut |obstacle, object| {
+        let mut kinds = common.iter();
+        match kinds.find(|(_, own)| ptr::eq(obstacle, *own)) {
+            Some((is_same, _)) if !is_same || is_described(records, obstacle) => {}
+            _ => report(obstacle, object),
+        }
+    });
+    for (_, obstacle) in common.iter().filter(|(is_same, _)| !is_same) {
+        let may_differ = [&found::MOUNT_NAMESPACE, &found::UTS_NAMESPACE];
+        let may_differ = may_differ.iter().any(|one| ptr::eq(*one, *obstacle));
+        if !may_differ || !has_space_record(records, own) {
+            report(obstacle, Object::Process);
+        }
+    }
+    if shown.pid != first.pid {
+        report(&found::PID_NAMESPACE, Object::Process);
+    }
+    if own.time != first.time {
+        report(&found::TIME_NAMESPACE, Object::Process);
+    }
+    Ok(())
+}
+
+/// Reports the obstacles of an open file as such.
+fn of_open_file(
+    item: &Record<'_>,
+    records: &Reader<'_>,
+    sockets: &mut Sockets<'_>,
+    all: &mut impl FnMut(u32, &'static Obstacle, Object),
+) -> Result<(), DecodeError> {
+    let (entry, path) = item.parse::<File>()?;
+    let id = entry.id.get();
+    // The records are only searched for a descriptor once something is to be reported.
+    file(
+        entry,
+        path,
+        Object::File { file: id },
+        &mut |obstacle, _| {
+            // An offered file is copied, and a container gets new output pipes on the destination.
+            let is_moved = ptr::eq(obstacle, &found::HUGETLB) && is_offered(records, entry)
+                || ptr::eq(obstacle, &found::PIPE_OUTSIDE) && is_output(records, entry);
+            if !is_moved {
+                let (pid, object) = named(records, id);
+                all(pid, obstacle, object);
+            }
+        },
+    );
+    if entry.kind.get() == FileKind::Terminal as u16 && !is_end_of_pair(records, id) {
+        let (pid, object) = named(records, id);
+        all(pid, &found::TERMINAL_FILE, object);
+    }
+    if entry.kind.get() == FileKind::Socket as u16 {
+        let is_shared = entry.outside.get() != 0;
+        let obstacle = match (sockets.family(id), is_shared) {
+            (Some(_), false) => None,
+            // Processes that stay keep their own connection to the log.
+            (Some(Family::Unix), true) if is_log(records, id) => None,
+            (Some(Family::Unix), true) => Some(&found::UNIX_PEER_OUTSIDE),
+            (Some(Family::Inet | Family::Netlink | Family::Packet), true) => {
+                Some(&found::SOCKET_SHARED)
+            }
+            (None, _) => Some(&found::SOCKET),
+        };
+        if let Some(obstacle) = obstacle {
+            let (pid, object) = named(records, id);
+            all(pid, obstacle, object);
+        }
+    }
+    if entry.kind.get() == FileKind::IoUring as u16 && !is_ring(records, id) {
+        let (pid, object) = named(records, id);
+        all(pid, &found::IO_URING_FILE, object);
+    }
+    if is_mapped_memfd(entry) {
+        mapped_memfd(records, entry, path, all);
+    }
+    Ok(())
+}
+
+/// Reports the obstacles of the process `pid`, its threads and its address space.
+fn of_process(
+    item: &Record<'_>,
+    records: &Reader<'_>,
+    pid: u32,
+    context: &Context<'_>,
+    all: &mut impl FnMut(u32, &'static Obstacle, Object),
+) -> Result<(), DecodeError> {
     let mut report = |obstacle, object| all(pid, obstacle, object);
     match item.kind {
         Kind::Process => {
@@ -258,47 +386,6 @@ pub(super) fn record(
                     all(pid, obstacle, object);
                 }
             });
-        }
-        Kind::Namespaces => {
-            let own: &Namespaces = item.parse()?.0;
-            let first = first.unwrap_or(*own);
-            // Only namespaces that all processes share are described.
-            let common = [
-                (own.mnt == first.mnt, &found::MOUNT_NAMESPACE),
-                (own.uts == first.uts, &found::UTS_NAMESPACE),
-                (own.ipc == first.ipc, &found::IPC_NAMESPACE),
-                (own.net == first.net, &found::NETWORK_NAMESPACE),
-                (own.user == first.user, &found::USER_NAMESPACE),
-                (own.cgroup == first.cgroup, &found::CGROUP_NAMESPACE),
-            ];
-            let mut shown = *own;
-            if own.pid != first.pid && has_init(records, own.pid.get()) {
-                shown.pid = first.pid;
-            }
-            let children = own.pid_for_children;
-            if children == own.pid || has_init(records, children.get()) {
-                shown.pid_for_children = shown.pid;
-            }
-            namespaces(&shown, context, &mut |obstacle, object| {
-                let mut kinds = common.iter();
-                match kinds.find(|(_, own)| ptr::eq(obstacle, *own)) {
-                    Some((is_same, _)) if !is_same || is_described(records, obstacle) => {}
-                    _ => report(obstacle, object),
-                }
-            });
-            for (_, obstacle) in common.iter().filter(|(is_same, _)| !is_same) {
-                let may_differ = [&found::MOUNT_NAMESPACE, &found::UTS_NAMESPACE];
-                let may_differ = may_differ.iter().any(|one| ptr::eq(*one, *obstacle));
-                if !may_differ || !has_space_record(records, own) {
-                    report(obstacle, Object::Process);
-                }
-            }
-            if shown.pid != first.pid {
-                report(&found::PID_NAMESPACE, Object::Process);
-            }
-            if own.time != first.time {
-                report(&found::TIME_NAMESPACE, Object::Process);
-            }
         }
         Kind::Memory => {
             let (memory, _) = item.parse::<Memory>()?;
@@ -328,6 +415,27 @@ pub(super) fn record(
                 report(&found::AIO, Object::Process);
             }
         }
+        Kind::Thread => thread(item.parse()?.0, &mut report),
+        Kind::Restart => restart(item.parse()?.0, &mut report),
+        Kind::Trace => {
+            let (one, _) = item.parse::<Trace>()?;
+            let object = Object::Thread { tid: one.tid.get() };
+            trace::obstacles(one, context.is_frozen, object, &mut |obstacle, object| {
+                all(pid, obstacle, object);
+            });
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Reports the obstacles of IPC objects and BPF maps.
+fn of_shared_object(
+    item: &Record<'_>,
+    records: &Reader<'_>,
+    all: &mut impl FnMut(u32, &'static Obstacle, Object),
+) -> Result<(), DecodeError> {
+    match item.kind {
         Kind::SharedMemory => {
             let (one, _) = item.parse::<SharedMemory>()?;
             system_v(&one.ipc, "shared memory", &mut |obstacle, object| {
@@ -367,55 +475,20 @@ pub(super) fn record(
                 all(pid, &found::MQUEUE_NOTIFY, object);
             }
         }
-        Kind::Thread => thread(item.parse()?.0, &mut report),
-        Kind::Restart => restart(item.parse()?.0, &mut report),
-        Kind::File => {
-            let (entry, path) = item.parse::<File>()?;
-            let id = entry.id.get();
-            // The records are only searched for a descriptor once something is to be reported.
-            file(
-                entry,
-                path,
-                Object::File { file: id },
-                &mut |obstacle, _| {
-                    // An offered file is copied, and a container gets new output pipes on the destination.
-                    let is_moved = ptr::eq(obstacle, &found::HUGETLB) && is_offered(records, entry)
-                        || ptr::eq(obstacle, &found::PIPE_OUTSIDE) && is_output(records, entry);
-                    if !is_moved {
-                        let (pid, object) = named(records, id);
-                        all(pid, obstacle, object);
-                    }
-                },
-            );
-            if entry.kind.get() == FileKind::Terminal as u16 && !is_end_of_pair(records, id) {
-                let (pid, object) = named(records, id);
-                all(pid, &found::TERMINAL_FILE, object);
-            }
-            if entry.kind.get() == FileKind::Socket as u16 {
-                let is_shared = entry.outside.get() != 0;
-                let obstacle = match (sockets.family(id), is_shared) {
-                    (Some(_), false) => None,
-                    // Processes that stay keep their own connection to the log.
-                    (Some(Family::Unix), true) if is_log(records, id) => None,
-                    (Some(Family::Unix), true) => Some(&found::UNIX_PEER_OUTSIDE),
-                    (Some(Family::Inet | Family::Netlink | Family::Packet), true) => {
-                        Some(&found::SOCKET_SHARED)
-                    }
-                    (None, _) => Some(&found::SOCKET),
-                };
-                if let Some(obstacle) = obstacle {
-                    let (pid, object) = named(records, id);
-                    all(pid, obstacle, object);
-                }
-            }
-            if entry.kind.get() == FileKind::IoUring as u16 && !is_ring(records, id) {
-                let (pid, object) = named(records, id);
-                all(pid, &found::IO_URING_FILE, object);
-            }
-            if is_mapped_memfd(entry) {
-                mapped_memfd(records, entry, path, all);
-            }
-        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Reports the obstacles of sockets, their queues, and TUN devices.
+fn of_socket(
+    item: &Record<'_>,
+    records: &Reader<'_>,
+    pid: u32,
+    context: &Context<'_>,
+    all: &mut impl FnMut(u32, &'static Obstacle, Object),
+) -> Result<(), DecodeError> {
+    match item.kind {
         Kind::UnixSocket => {
             let (socket, _) = item.parse::<UnixSocket>()?;
             unix_socket(socket, context, &mut |obstacle| {
@@ -484,6 +557,18 @@ pub(super) fn record(
                 }
             }
         }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Reports the obstacles of io_uring, inotify, fanotify and epoll instances.
+fn of_event_source(
+    item: &Record<'_>,
+    records: &Reader<'_>,
+    all: &mut impl FnMut(u32, &'static Obstacle, Object),
+) -> Result<(), DecodeError> {
+    match item.kind {
         Kind::Ring => {
             let (one, _) = item.parse::<Ring>()?;
             let (pid, object) = named(records, one.file.get());
@@ -502,6 +587,53 @@ pub(super) fn record(
                 all(pid, &found::IO_URING_REGISTERED, object);
             }
         }
+        Kind::Inotify => {
+            let (one, _) = item.parse::<Inotify>()?;
+            let owner = named(records, one.file.get());
+            watcher(owner, one.waiting.get(), all);
+        }
+        Kind::Fanotify => {
+            let (one, _) = item.parse::<Fanotify>()?;
+            let owner = named(records, one.file.get());
+            watcher(owner, one.waiting.get(), all);
+            if one.flags.get() & !FANOTIFY_FLAGS != 0 {
+                all(owner.0, &found::FANOTIFY, owner.1);
+            }
+        }
+        Kind::FanotifyMark => {
+            let (mark, path) = item.parse::<FanotifyMark>()?;
+            if path.is_empty() {
+                let (pid, object) = named(records, mark.file.get());
+                all(pid, &found::FANOTIFY, object);
+            }
+        }
+        Kind::InotifyWatch => {
+            let (watch, path) = item.parse::<InotifyWatch>()?;
+            if path.is_empty() {
+                let (pid, object) = named(records, watch.file.get());
+                all(pid, &found::INOTIFY, object);
+            }
+        }
+        Kind::EpollEntry => {
+            let (entry, _) = item.parse::<EpollEntry>()?;
+            if entry.target.get() == 0 {
+                let (pid, object) = named(records, entry.file.get());
+                all(pid, &found::EPOLL_TARGET, object);
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// Reports the obstacles of the other state behind open files.
+fn of_file_state(
+    item: &Record<'_>,
+    records: &Reader<'_>,
+    context: &Context<'_>,
+    all: &mut impl FnMut(u32, &'static Obstacle, Object),
+) -> Result<(), DecodeError> {
+    match item.kind {
         Kind::FileLock => {
             let (lock, _) = item.parse::<FileLock>()?;
             let obstacle = match LockKind::from_wire(lock.kind.get()) {
@@ -522,13 +654,6 @@ pub(super) fn record(
             let (own, _) = item.parse::<Terminal>()?;
             let (pid, object) = named(records, master_of(records, own.pair.get()));
             terminal(own, records, context, &mut |obstacle| {
-                all(pid, obstacle, object);
-            });
-        }
-        Kind::Trace => {
-            let (one, _) = item.parse::<Trace>()?;
-            let object = Object::Thread { tid: one.tid.get() };
-            trace::obstacles(one, context.is_frozen, object, &mut |obstacle, object| {
                 all(pid, obstacle, object);
             });
         }
@@ -560,45 +685,11 @@ pub(super) fn record(
                 all(pid, obstacle, object);
             });
         }
-        Kind::Inotify => {
-            let (one, _) = item.parse::<Inotify>()?;
-            let owner = named(records, one.file.get());
-            watcher(owner, one.waiting.get(), all);
-        }
-        Kind::Fanotify => {
-            let (one, _) = item.parse::<Fanotify>()?;
-            let owner = named(records, one.file.get());
-            watcher(owner, one.waiting.get(), all);
-            if one.flags.get() & !FANOTIFY_FLAGS != 0 {
-                all(owner.0, &found::FANOTIFY, owner.1);
-            }
-        }
-        Kind::FanotifyMark => {
-            let (mark, path) = item.parse::<FanotifyMark>()?;
-            if path.is_empty() {
-                let (pid, object) = named(records, mark.file.get());
-                all(pid, &found::FANOTIFY, object);
-            }
-        }
-        Kind::InotifyWatch => {
-            let (watch, path) = item.parse::<InotifyWatch>()?;
-            if path.is_empty() {
-                let (pid, object) = named(records, watch.file.get());
-                all(pid, &found::INOTIFY, object);
-            }
-        }
         Kind::Attribute => {
             let (one, _) = item.parse::<Attribute>()?;
             if one.flags.get() & ATTRIBUTE_TOO_LONG != 0 {
                 let (pid, object) = named(records, one.file.get());
                 all(pid, &found::ATTRIBUTE_TOO_LONG, object);
-            }
-        }
-        Kind::EpollEntry => {
-            let (entry, _) = item.parse::<EpollEntry>()?;
-            if entry.target.get() == 0 {
-                let (pid, object) = named(records, entry.file.get());
-                all(pid, &found::EPOLL_TARGET, object);
             }
         }
         _ => {}

@@ -148,7 +148,7 @@ impl HostSource {
             .try_for_each(|own| own.save_first(&self.survey, writer))
             .map_err(failed)?;
         drop(view);
-        self.shmem = PrecopyShmem::all(&self.survey, self.frozen.kernel.as_mut());
+        self.memory.shmem = PrecopyShmem::all(&self.survey, self.frozen.kernel.as_mut());
         let mut sink = CheckpointSink {
             kernel: self.machine.open()?,
             writer,
@@ -162,7 +162,7 @@ impl HostSource {
         let saved = self
             .saver
             .as_ref()
-            .map(|own| own.save_rest(&self.tree, &self.contents, writer));
+            .map(|own| own.save_rest(&self.tree, &self.files.contents, writer));
         let mut extents = saved.transpose().map_err(failed)?.unwrap_or_default();
         drop(view);
         let mut all = Vec::new();
@@ -171,7 +171,7 @@ impl HostSource {
                 image.host_pid(),
                 ranges::from_wire(&std::mem::take(&mut image.sent_ahead)),
             );
-            let rest = self.ranges.iter().filter(|(other, _)| *other == pid);
+            let rest = self.memory.ranges.iter().filter(|(other, _)| *other == pid);
             for batch in rest.flat_map(|(_, pages)| batches(pages, BATCH_BYTES)) {
                 let from = fetch(
                     self.frozen.kernel.as_mut(),
@@ -194,7 +194,7 @@ impl HostSource {
         Ok(Description {
             summary: Vec::new(),
             records: self.tree.to_records(),
-            container: std::mem::take(&mut self.archive),
+            container: std::mem::take(&mut self.departure.archive),
             extents,
         })
     }

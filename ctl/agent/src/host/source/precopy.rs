@@ -35,14 +35,14 @@ const SLOW_BATCH_BYTES: u64 = 1024 * 1024;
 struct RoundState {
     totals: PageTotals,
     /// The throttle level: the processes are frozen for this many batches, then run for one.
-    slowness: usize,
+    throttle_level: usize,
     /// The batches of this round so far.
     batches: usize,
     /// Whether the destination stages private memory.
     stages: bool,
 }
 
-/// Page ranges by PID, in the order of [`HostSource::watched`].
+/// Page ranges by PID, in the order of the dirty trackers.
 type Pages = Vec<(u32, Vec<PageRange>)>;
 
 fn bytes_of(all: &Pages) -> u64 {
@@ -57,18 +57,18 @@ impl HostSource {
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure> {
         // The rounds borrow `self` to freeze and thaw, so the sink is taken out meanwhile.
-        let mut streams = std::mem::take(&mut self.streams);
-        let mut store = self.page_store.take();
+        let mut streams = std::mem::take(&mut self.memory.streams);
+        let mut store = self.memory.page_store.take();
         let sent = match (rounds.connection, &mut store) {
             (Some(_), _) => self.run_rounds(
                 rounds,
-                &mut StreamSink::new(&mut streams, self.is_ordered),
+                &mut StreamSink::new(&mut streams, self.memory.is_ordered),
                 progress,
             ),
             (None, Some(store)) => self.run_rounds(rounds, store, progress),
             (None, None) => Ok(PageTotals::default()),
         };
-        (self.streams, self.page_store) = (streams, store);
+        (self.memory.streams, self.memory.page_store) = (streams, store);
         sent
     }
 
@@ -78,21 +78,21 @@ impl HostSource {
         sink: &mut dyn PageSink,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure> {
-        let mut course = RoundState::default();
+        let mut state = RoundState::default();
         let mut replies = rounds
             .connection
             .map(|connection| connection.try_clone())
             .transpose()
             .map_err(lost)?;
         let mut splits_all = self.saver.is_none();
-        if let Some(replies) = replies.as_mut().filter(|_| self.is_ordered) {
+        if let Some(replies) = replies.as_mut().filter(|_| self.memory.is_ordered) {
             let mut flags = [0; 2];
             replies.read_exact(&mut flags).map_err(lost)?;
             // With cached pages, one write to a whole huge page would waste 511 of them.
-            [course.stages, splits_all] = flags.map(|flag| flag != 0);
-            self.shmem = PrecopyShmem::all(&self.survey, self.frozen.kernel.as_mut());
+            [state.stages, splits_all] = flags.map(|flag| flag != 0);
+            self.memory.shmem = PrecopyShmem::all(&self.survey, self.frozen.kernel.as_mut());
         }
-        if self.is_trackable {
+        if !pmig_state::memory::precopy::rounds::has_untracked_writes(&self.survey) {
             match self.freeze(rounds.deadline) {
                 Ok(()) => self.watch(splits_all),
                 Err(error) => {
@@ -106,38 +106,46 @@ impl HostSource {
             if number > 1 && !self.checkpoint(rounds.deadline)? {
                 break;
             }
-            let all = self.watched.iter_mut().map(|one| (one.pid, one.advance()));
+            let all = self
+                .memory
+                .tracked
+                .iter_mut()
+                .map(|one| (one.pid, one.advance()));
             let mut all: Pages = all.collect();
-            let (windows, shared): (Vec<_>, Vec<u64>) =
-                self.shmem.iter_mut().map(PrecopyShmem::advance).unzip();
+            let (windows, shared): (Vec<_>, Vec<u64>) = self
+                .memory
+                .shmem
+                .iter_mut()
+                .map(PrecopyShmem::advance)
+                .unzip();
             let shared: u64 = shared.into_iter().sum();
             let bytes = bytes_of(&all) + shared;
             // The rounds do not converge: this one would leave about as much dirty as the last.
             if bytes > last / 4 * 3 && bytes >= CONVERGED_BYTES {
-                if !rounds.slows_down || course.slowness == MAX_THROTTLE {
-                    let unsent = self.watched.iter_mut().zip(&all);
+                if !rounds.slows_down || state.throttle_level == MAX_THROTTLE {
+                    let unsent = self.memory.tracked.iter_mut().zip(&all);
                     unsent.for_each(|(one, (_, pages))| one.forget(pages));
                     break;
                 }
-                course.slowness += 1;
+                state.throttle_level += 1;
                 tracing::info!(
-                    course.slowness,
+                    state.throttle_level,
                     "throttling: the processes dirty memory faster than it is sent"
                 );
             }
             if let Some(mut stream) = replies.take() {
                 let known = skip_unchanged_pages(&mut stream, &mut all).map_err(lost)?;
-                course.totals.bytes += known.heard;
+                state.totals.bytes += known.heard;
                 tracing::debug!(
                     bytes = known.memory,
                     "found in the destination's page cache"
                 );
             }
             (rounds.begun)(number, bytes_of(&all) + shared);
-            course.batches = 0;
-            self.send_shmem(rounds, sink, windows, &mut course, progress)?;
-            let is_whole = self.send_round(rounds, sink, all, &mut course, progress)?;
-            if course.slowness > 0 {
+            state.batches = 0;
+            self.send_shmem(rounds, sink, windows, &mut state, progress)?;
+            let is_whole = self.send_round(rounds, sink, all, &mut state, progress)?;
+            if state.throttle_level > 0 {
                 self.thaw()?;
             }
             sink.end_round()?;
@@ -146,9 +154,9 @@ impl HostSource {
             }
             last = if is_whole { bytes } else { u64::MAX };
         }
-        self.shmem.iter_mut().for_each(PrecopyShmem::close);
-        sink.finish(&mut course.totals)?;
-        Ok(course.totals)
+        self.memory.shmem.iter_mut().for_each(PrecopyShmem::close);
+        sink.finish(&mut state.totals)?;
+        Ok(state.totals)
     }
 
     /// Starts dirty tracking for the frozen processes.
@@ -159,18 +167,18 @@ impl HostSource {
             let start = |tracker| PrecopyProcess::start(*pid, tracker, &frozen.pids, splits_all);
             let tracker = frozen.kernel.track(frozen.session, *pid);
             match tracker.map_err(std::io::Error::other).and_then(start) {
-                Ok(one) => self.watched.push(one),
+                Ok(one) => self.memory.tracked.push(one),
                 Err(error) => {
                     tracing::info!(%error, pid, "cannot track dirty pages; skipping pre-copy for this process")
                 }
             }
         }
-        self.watched.reverse();
+        self.memory.tracked.reverse();
     }
 
     /// Freezes the processes briefly to collect the dirty pages for another round. Returns whether that succeeded.
     fn checkpoint(&mut self, deadline: Duration) -> Result<bool, Failure> {
-        if self.watched.is_empty() {
+        if self.memory.tracked.is_empty() {
             return Ok(false);
         }
         let frozen = self.freeze(deadline);
@@ -178,8 +186,11 @@ impl HostSource {
             Ok(()) => {
                 let pids: HashSet<u32> = self.frozen.pids.iter().copied().collect();
                 // A process that has left the tree is not frozen.
-                self.watched.retain(|one| pids.contains(&one.pid));
-                self.watched.iter_mut().for_each(PrecopyProcess::checkpoint);
+                self.memory.tracked.retain(|one| pids.contains(&one.pid));
+                self.memory
+                    .tracked
+                    .iter_mut()
+                    .for_each(PrecopyProcess::checkpoint);
             }
             Err(error) => {
                 tracing::info!(%error, "cannot freeze for another round; ending pre-copy")
@@ -194,20 +205,20 @@ impl HostSource {
         rounds: &Rounds<'_>,
         sink: &mut dyn PageSink,
         windows: Vec<Vec<u64>>,
-        course: &mut RoundState,
+        state: &mut RoundState,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<(), Failure> {
         let (mut data, mut next_batch) = (Vec::new(), 0);
-        for (place, windows) in windows.into_iter().enumerate() {
+        for (index, windows) in windows.into_iter().enumerate() {
             for window in windows {
                 rounds.cancel.check()?;
-                if course.totals.bytes >= next_batch {
-                    next_batch = course.totals.bytes + SLOW_BATCH_BYTES;
-                    self.pace(rounds, course)?;
-                    progress(course.totals);
+                if state.totals.bytes >= next_batch {
+                    next_batch = state.totals.bytes + SLOW_BATCH_BYTES;
+                    self.pace(rounds, state)?;
+                    progress(state.totals);
                 }
-                if let Some(order) = self.shmem[place].take(window, &mut data) {
-                    sink.order(&order, &data, &mut course.totals)?;
+                if let Some(order) = self.memory.shmem[index].take(window, &mut data) {
+                    sink.order(&order, &data, &mut state.totals)?;
                 }
             }
         }
@@ -220,42 +231,42 @@ impl HostSource {
         rounds: &Rounds<'_>,
         sink: &mut dyn PageSink,
         all: Pages,
-        course: &mut RoundState,
+        state: &mut RoundState,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<bool, Failure> {
-        let most = match course.slowness {
+        let most = match state.throttle_level {
             0 => (bytes_of(&all) / 16).clamp(PROBE_BYTES, BATCH_BYTES) / PAGE_SIZE * PAGE_SIZE,
             _ => SLOW_BATCH_BYTES,
         };
         let mut is_whole = true;
-        for (place, (_, mut pages)) in all.into_iter().enumerate() {
-            let (earlier, rest) = self.watched.split_at_mut(place);
-            if let Some(layout) = course
+        for (index, (_, mut pages)) in all.into_iter().enumerate() {
+            let (earlier, rest) = self.memory.tracked.split_at_mut(index);
+            if let Some(layout) = state
                 .stages
                 .then(|| rest[0].lay_out(&mut pages, earlier))
                 .flatten()
             {
-                sink.order(&Order::Layout(layout), &[], &mut course.totals)?;
+                sink.order(&Order::Layout(layout), &[], &mut state.totals)?;
             }
             let batches = batches(&pages, most);
             for (number, batch) in batches.iter().enumerate() {
                 rounds.cancel.check()?;
-                if self.watched[place].is_too_coarse() {
-                    self.watched[place].forget(&batches[number..].concat());
+                if self.memory.tracked[index].is_too_coarse() {
+                    self.memory.tracked[index].forget(&batches[number..].concat());
                     is_whole = false;
                     break;
                 }
-                let batch = self.watched[place].unwritten(batch);
+                let batch = self.memory.tracked[index].unwritten(batch);
                 if !batch.is_empty() {
-                    self.pace(rounds, course)?;
+                    self.pace(rounds, state)?;
                     let missed = sink.put(
                         self.frozen.session,
-                        &self.watched[place],
+                        &self.memory.tracked[index],
                         batch,
-                        &mut course.totals,
+                        &mut state.totals,
                     )?;
-                    self.watched[place].forget(&missed);
-                    progress(course.totals);
+                    self.memory.tracked[index].forget(&missed);
+                    progress(state.totals);
                 }
             }
         }
@@ -263,11 +274,11 @@ impl HostSource {
     }
 
     /// Freezes or thaws throttled processes for the next batch.
-    fn pace(&mut self, rounds: &Rounds<'_>, course: &mut RoundState) -> Result<(), Failure> {
-        let step = course.batches % (course.slowness + 1);
-        course.batches += 1;
+    fn pace(&mut self, rounds: &Rounds<'_>, state: &mut RoundState) -> Result<(), Failure> {
+        let step = state.batches % (state.throttle_level + 1);
+        state.batches += 1;
         match step {
-            _ if course.slowness == 0 => Ok(()),
+            _ if state.throttle_level == 0 => Ok(()),
             0 => self.thaw(),
             1 => self.throttle(rounds.deadline),
             _ => Ok(()),

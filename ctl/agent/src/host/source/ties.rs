@@ -3,20 +3,20 @@
 
 use crate::host::common::failure;
 use crate::host::common::own_tree;
-use crate::host::frozen::Frozen;
 use crate::host::machine::HostMachine;
+use crate::host::source::frozen::Frozen;
 use crate::ties::transition::Transition;
 use pmig_core::obstacle::source;
+use pmig_host::found::Found;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
-use pmig_state::capture::error::CaptureError;
-use pmig_state::host::found::Found;
+use pmig_state::error::CaptureError;
+use pmig_state::image::ties::TiesImage;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::ties::capture;
 use pmig_state::resources::ties::capture::Duty;
 use pmig_state::resources::ties::capture::TieFinder;
-use pmig_state::resources::ties::image::TiesImage;
 use pmig_wire::inet::MovedAddress;
 
 /// The ties of processes that had some at the survey. Others cannot get any, and pay nothing.

@@ -13,6 +13,7 @@ use pmig_core::obstacle::destination;
 use pmig_core::obstacle::selection;
 use pmig_core::obstacle::source;
 use pmig_core::phase::Phase;
+use pmig_host::found::Found;
 use pmig_net::link::Link;
 use pmig_net::transport::Connection;
 use pmig_proto::listed;
@@ -24,8 +25,7 @@ use pmig_proto::Obstacles;
 use pmig_proto::Purpose;
 use pmig_proto::Role;
 use pmig_proto::Side;
-use pmig_state::host::found::Found;
-use pmig_state::runtime::systemd::obstacles;
+use pmig_runtime::systemd::obstacles;
 use std::net::IpAddr;
 use std::net::TcpStream;
 

@@ -6,13 +6,21 @@ pub mod decision;
 pub mod hold;
 pub mod precopy;
 
+use crate::agent::Agent;
+use crate::api::MigrateRequest;
+use crate::cluster::residents::JobInfo;
+use crate::commit::resolution;
+use crate::host::common::first_pid;
+use crate::machine::Captured;
+use crate::machine::Source;
+use crate::migrate::driver::Held;
+use crate::migrate::phases::Observer;
+use crate::migrate::phases::Phases;
 use crate::migrate::private_copies;
-use std::io;
-use std::path::Path;
-use std::thread;
-use std::time::Duration;
-use std::time::Instant;
-
+use crate::peer;
+use crate::peer::connect_for;
+use crate::survey::Survey;
+use crate::ties;
 use indicatif::HumanBytes;
 use pmig_core::obstacle::destination;
 use pmig_core::phase::Phase;
@@ -45,20 +53,11 @@ use pmig_state::memory::postcopy::server::PageServer;
 use pmig_state::memory::strategy;
 use pmig_state::memory::strategy::Strategy;
 use pmig_sys::kernel::PageTotals;
-
-use crate::agent::Agent;
-use crate::api::MigrateRequest;
-use crate::cluster::residents::JobInfo;
-use crate::commit::resolution;
-use crate::host::common::first_pid;
-use crate::machine::Captured;
-use crate::machine::Source;
-use crate::migrate::phases::Observer;
-use crate::migrate::phases::Phases;
-use crate::peer;
-use crate::peer::connect_for;
-use crate::survey::Survey;
-use crate::ties;
+use std::io;
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
 
 /// How long to wait for the root cause of an error.
 const REASON_LIMIT: Duration = Duration::from_millis(300);
@@ -197,6 +196,14 @@ struct Peer {
     clock_offset_ns: i64,
 }
 
+/// Frozen processes that the destination is ready to resume.
+struct Rebuilt {
+    server: Option<PageServer>,
+    held: Held<Option<hold::Limit>>,
+    totals: PageTotals,
+    ready: Ready,
+}
+
 impl SourceRun<'_> {
     fn run(mut self) -> Result<MigrationReport, Failure> {
         let (survey, own, peer) = self.negotiate()?;
@@ -245,20 +252,7 @@ impl SourceRun<'_> {
         let bytes = survey.memory_bytes;
         self.strategy = strategy::choose(self.request.strategy, bytes, self.downtime());
         if self.request.dry_run {
-            let _ = peer.link.send(&Abort(Failure::new(
-                FailureCode::Cancelled,
-                "only a dry run",
-            )));
-            let page_wait = self
-                .strategy
-                .page_wait(bytes, self.agent.options.history.rate());
-            self.page_wait_us = Some(microseconds(page_wait));
-            return Ok(MigrationReport {
-                dry_run: true,
-                downtime_us: self.estimate(bytes),
-                obstacles,
-                ..self.report()
-            });
+            return Ok(self.end_dry_run(peer, bytes, obstacles));
         }
         let streams = self
             .request
@@ -272,22 +266,14 @@ impl SourceRun<'_> {
         if self.strategy.may_serve() {
             self.server = Some(self.make_server(&peer.link)?);
         }
-        let moved = self
-            .hold(source.as_mut(), &peer.welcome.facts, &obstacles)
-            .and_then(|held| {
-                let captured = held.captured;
-                self.ensure_within_limit(held.frozen_at, &captured)?;
-                let lines = (&peer.link, pages.first.as_ref());
-                let totals =
-                    self.transfer(source.as_mut(), lines, &captured, survey.copies.is_some())?;
-                let server = self.serve(source.as_ref())?;
-                let ready = self.rebuild(&peer.link)?;
-                self.ensure_within_limit(held.frozen_at, &captured)?;
-                let times = (held.frozen_at, held.limit);
-                Ok((captured, totals, times, (ready, server)))
-            });
-        let (captured, totals, (frozen_at, limit), (ready, server)) = match moved {
-            Ok(moved) => moved,
+        let rebuilt = match self.stop_and_copy(
+            source.as_mut(),
+            peer,
+            pages.first.as_ref(),
+            &survey,
+            &obstacles,
+        ) {
+            Ok(rebuilt) => rebuilt,
             Err(failure) if failure.phase == Phase::Transfer.name() => {
                 return Err(self.cause_of(roll_back(source, failure)))
             }
@@ -295,35 +281,106 @@ impl SourceRun<'_> {
         };
         // Not earlier: the kernel gives up on an orphaned socket sooner, even with data still in flight.
         drop(pages);
-        let served = server.as_ref().map(|own| (own, captured.later_bytes));
+        let served = rebuilt
+            .server
+            .as_ref()
+            .map(|own| (own, rebuilt.held.captured.later_bytes));
         let thawed_at = self.decide(source, peer, served)?;
-        let later = server.map_or(0, |server| server.bytes());
-        drop(limit);
-        let downtime_ns = thawed_at
-            .map(|thawed_at| {
-                thawed_at
-                    .saturating_sub(peer.clock_offset_ns)
-                    .saturating_sub(frozen_at)
-            })
-            .unwrap_or_else(|| peer::realtime_ns().saturating_sub(frozen_at));
-        Ok(MigrationReport {
+        let thawed_at = thawed_at.map_or_else(peer::realtime_ns, |time| {
+            time.saturating_sub(peer.clock_offset_ns)
+        });
+        let mut report = self.final_report(rebuilt, thawed_at, bytes, obstacles);
+        report.bytes = report
+            .bytes
+            .saturating_add(ahead.bytes)
+            .saturating_add(copied);
+        report.pages = report.pages.saturating_add(ahead.pages);
+        report.pages_ahead = ahead.pages;
+        Ok(report)
+    }
+
+    /// Runs the phases from the freeze to the rebuild.
+    fn stop_and_copy(
+        &mut self,
+        source: &mut dyn Source,
+        peer: &Peer,
+        pages: &dyn Connection,
+        survey: &Survey,
+        obstacles: &[ObstacleReport],
+    ) -> Result<Rebuilt, Failure> {
+        let held = self.hold(source, &peer.welcome.facts, obstacles)?;
+        self.ensure_within_limit(held.frozen_at, &held.captured)?;
+        let totals = self.transfer(
+            source,
+            (&peer.link, pages),
+            &held.captured,
+            survey.copies.is_some(),
+        )?;
+        let server = self.serve(source)?;
+        let ready = self.rebuild(&peer.link)?;
+        self.ensure_within_limit(held.frozen_at, &held.captured)?;
+        Ok(Rebuilt {
+            server,
+            held,
+            totals,
+            ready,
+        })
+    }
+
+    /// Tells the destination that nothing follows, and estimates a move of `bytes` of memory.
+    fn end_dry_run(
+        &mut self,
+        peer: &Peer,
+        bytes: u64,
+        obstacles: Vec<ObstacleReport>,
+    ) -> MigrationReport {
+        let _ = peer.link.send(&Abort(Failure::new(
+            FailureCode::Cancelled,
+            "only a dry run",
+        )));
+        let page_wait = self
+            .strategy
+            .page_wait(bytes, self.agent.options.history.rate());
+        self.page_wait_us = Some(microseconds(page_wait));
+        MigrationReport {
+            dry_run: true,
+            downtime_us: self.estimate(bytes),
+            obstacles,
+            ..self.report()
+        }
+    }
+
+    /// Reports what was sent from the freeze on, of `resident` bytes of memory.
+    fn final_report(
+        &self,
+        rebuilt: Rebuilt,
+        thawed_at: i64,
+        resident: u64,
+        obstacles: Vec<ObstacleReport>,
+    ) -> MigrationReport {
+        let Rebuilt {
+            server,
+            held,
+            totals,
+            ready,
+        } = rebuilt;
+        let postcopied = server.map_or(0, |server| server.bytes());
+        MigrationReport {
             destination_pid: ready.pid,
-            downtime_us: u64::try_from(downtime_ns / 1_000).unwrap_or(0),
+            downtime_us: u64::try_from(thawed_at.saturating_sub(held.frozen_at) / 1_000)
+                .unwrap_or(0),
             bytes: totals
                 .bytes
-                .saturating_add(captured.records.len() as u64)
-                .saturating_add(ahead.bytes)
-                .saturating_add(copied)
-                .saturating_add(later),
-            pages: totals.pages.saturating_add(ahead.pages),
-            pages_ahead: ahead.pages,
+                .saturating_add(held.captured.records.len() as u64)
+                .saturating_add(postcopied),
+            pages: totals.pages,
             streams: self.streams,
             zero_pages: totals.zero_pages,
-            strategy_reason: self.reason(survey.memory_bytes, &captured),
+            strategy_reason: self.reason(resident, &held.captured),
             notes: ready.notes.iter().map(|note| printable(note)).collect(),
             obstacles: pmig_state::resources::ties::notes::remaining(obstacles, &ready.notes),
             ..self.report()
-        })
+        }
     }
 
     fn report(&self) -> MigrationReport {

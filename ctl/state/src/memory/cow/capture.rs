@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the copy-on-write pages that a child still shares with its parent.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::image::cow::in_common;
 use crate::image::process::Image;
 use crate::image::ranges;
 use crate::image::ranges::clip;
 use crate::image::ranges::subtract;
 use crate::image::ranges::wire;
-use crate::memory::cow::image::in_common;
-use crate::memory::scan;
+use crate::page_scan;
 use pmig_sys::procfs;
 use pmig_wire::pages::PageRange;
 use pmig_wire::PAGE_SIZE;
@@ -43,7 +43,7 @@ pub(crate) fn share(
             .flat_map(|part| clip(own, part).chain(clip(theirs, part)))
             .collect(),
     );
-    let (old, new) = (scan::open(parent)?, scan::open(child)?);
+    let (old, new) = (page_scan::open(parent)?, page_scan::open(child)?);
     let mut apart: Vec<Range<u64>> = Vec::new();
     let mut is_shared = false;
     for range in &either {

@@ -2,4 +2,3 @@
 //! Copy-on-write pages that a child still shares with its parent.
 
 pub mod capture;
-pub mod image;

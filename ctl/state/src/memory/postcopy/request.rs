@@ -2,8 +2,8 @@
 //! The post-copy page protocol. The client sends a [`PageRequest`]; the reply is a page stream as in
 //! [`pmig_wire::pages`], without zero pages. Requests may be pipelined, and are answered in order.
 
-use crate::host::process_tree::first_alive;
 use crate::image::ranges;
+use pmig_host::process_tree::first_alive;
 use pmig_net::transport::Connection;
 use pmig_sys::kernel::Device;
 use pmig_sys::memory::ReclaimableMemory;

@@ -157,7 +157,7 @@ impl DirtyLog {
         for near in candidates.chunk_by(|one, next| next.start - one.end < HUGE_PAGE / 2) {
             let span = near[0].start..near[near.len() - 1].end;
             let categories = pagemap::OWN.any | pagemap::SOFT_DIRTY | pagemap::HUGE;
-            let scanned = crate::memory::scan::visit(&file, span, &MAPPED, categories, |region| {
+            let scanned = crate::page_scan::visit(&file, span, &MAPPED, categories, |region| {
                 let parts = ranges::clip(near, &(region.start..region.end));
                 match region.categories & pagemap::SOFT_DIRTY {
                     0 => clean.extend(parts),
@@ -304,7 +304,7 @@ pub(crate) fn scan(
     // Reopen pagemap: the process may have called `execve` since the last scan.
     let pagemap = File::open(procfs::path::pagemap(pid))?;
     for part in ranges::join(parts.into_iter().collect()) {
-        let scanned = crate::memory::scan::scan_for(&pagemap, part, wanted, &mut found);
+        let scanned = crate::page_scan::scan_for(&pagemap, part, wanted, &mut found);
         scanned.map_err(|error| io::Error::other(error.to_string()))?;
     }
     Ok(ranges::join(found))

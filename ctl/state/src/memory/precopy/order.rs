@@ -5,7 +5,7 @@
 //! one before it reads the next, so a layout takes effect between the same pages on all streams.
 
 use crate::image::limits::ADDRESS_END;
-use crate::memory::shmem::Inode;
+use crate::image::shmem::Inode;
 use pmig_wire::mm::Vma;
 use pmig_wire::PAGE_SIZE;
 use serde::Deserialize;

@@ -3,12 +3,12 @@
 //! sparse files, at offsets derived from their addresses, until it is known which of them are still valid.
 
 use crate::image::ranges;
-use crate::restorer::error::VesselError;
 use nix::fcntl::fallocate;
 use nix::fcntl::FallocateFlags;
 use nix::sys::sendfile::sendfile64;
 use pmig_checkpoint::format::Object;
 use pmig_checkpoint::reader::Checkpoint;
+use pmig_host::error::VesselError;
 use pmig_net::transport::compression::unpack;
 use pmig_sys::memory;
 use pmig_sys::procfs::system::available_memory;

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The source's side of the pre-copy of shmem files.
 
-use crate::filesync::blocks;
+use crate::files::blocks;
+use crate::files::held;
+use crate::files::held::open_again;
+use crate::files::shmem_log;
+use crate::files::shmem_log::ShmemLog;
 use crate::image::file::OpenFile;
 use crate::image::ranges;
+use crate::image::shmem::Inode;
 use crate::image::tree::Tree;
 use crate::memory::precopy::order::Order;
-use crate::memory::shmem::tracking;
-use crate::memory::shmem::tracking::ShmemLog;
-use crate::memory::shmem::Inode;
-use crate::resources::files;
-use crate::resources::ghost_files::capture::open_again;
 use crate::resources::ghost_files::capture::travelling;
 use crate::resources::ghost_files::capture::Content;
 use pmig_sys::kernel::Kernel;
@@ -33,11 +33,11 @@ pub struct PrecopyShmem {
 impl PrecopyShmem {
     /// Starts tracking the shmem files of the surveyed `tree`.
     pub fn all(tree: &Tree, kernel: &mut dyn Kernel) -> Vec<Self> {
-        let (uses, places) = (tree.uses(), files::capture::places(tree));
+        let (uses, places) = (tree.uses(), held::places(tree));
         let start = |of: &OpenFile| {
             let (inode, size) = (Inode::of(of), of.file.size.get());
-            let link = files::capture::link(tree, &uses, &places, of)
-                .filter(|_| size >= tracking::MIN_SIZE)?;
+            let link =
+                held::link(tree, &uses, &places, of).filter(|_| size >= shmem_log::MIN_SIZE)?;
             let file = open_again(of, &link).ok()?;
             let log = ShmemLog::start(kernel, (tree, &uses), of, &file)?;
             Some(Self {
@@ -63,7 +63,7 @@ impl PrecopyShmem {
         let dirty = ranges::subtract(&data, &self.log.clean(file, self.size));
         let untracked = std::mem::replace(&mut self.unsent, ranges::bytes(&dirty));
         (
-            tracking::windows(&dirty).into_iter().collect(),
+            shmem_log::windows(&dirty).into_iter().collect(),
             self.unsent.saturating_sub(untracked),
         )
     }
@@ -102,7 +102,7 @@ impl PrecopyShmem {
     pub fn exclude(&self, tree: &Tree, contents: &mut [Content]) {
         let is_it =
             |content: &&mut Content| tree.file(content.id()).map(Inode::of) == Some(self.inode);
-        let size = if tracking::is_reliable(tree) {
+        let size = if shmem_log::is_reliable(tree) {
             self.size
         } else {
             0

@@ -3,8 +3,8 @@
 
 use crate::image::process::Image;
 use crate::image::ranges;
-use crate::memory::scan;
 use crate::memory::staging::mappings::Kept;
+use crate::page_scan;
 use nix::sys::uio::process_vm_writev;
 use nix::sys::uio::RemoteIoVec;
 use nix::unistd::Pid;
@@ -51,7 +51,7 @@ pub(crate) fn zero_stale(pid: u32, kept: &[Kept], valid: &[Range<u64>]) -> Vec<R
 
 fn is_huge(pagemap: &File, address: u64) -> bool {
     let mut found = Vec::new();
-    scan::scan_for(
+    page_scan::scan_for(
         pagemap,
         address..address + PAGE_SIZE,
         &pagemap::OWN_HUGE,

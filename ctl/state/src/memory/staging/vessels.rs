@@ -4,7 +4,6 @@
 //! They descend from a root of their own, so they outlive a restore helper that is replaced, and can serve a recalled
 //! deputy. Their mappings are `MADV_DONTFORK`, since a fork would copy the page tables and write-protect the pages.
 
-use crate::host::view;
 use crate::image::process::Image;
 use crate::image::ranges;
 use crate::image::tree::Tree;
@@ -13,22 +12,23 @@ use crate::memory::precopy::receive::PrecopiedPages;
 use crate::memory::staging::mappings;
 use crate::memory::staging::reshape;
 use crate::resources::mm;
-use crate::restorer::abi;
-use crate::restorer::clone::share;
-use crate::restorer::clone::CloneParams;
-use crate::restorer::control;
-use crate::restorer::control::Control;
-use crate::restorer::control::CODE_SIZE;
-use crate::restorer::error::VesselError;
-use crate::restorer::layout;
-use crate::restorer::plan;
-use crate::restorer::spawn;
-use crate::restorer::spawn::Own;
-use crate::restorer::spawn::Spawner;
-use crate::restorer::spawn_options::SpawnOptions;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::abi;
+use crate::vessels::clone::share;
+use crate::vessels::clone::CloneParams;
+use crate::vessels::control;
+use crate::vessels::control::Control;
+use crate::vessels::control::CODE_SIZE;
+use crate::vessels::layout;
+use crate::vessels::plan;
+use crate::vessels::spawn;
+use crate::vessels::spawn::HelperNamespaces;
+use crate::vessels::spawn::Spawner;
+use crate::vessels::spawn_options::SpawnOptions;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
+use pmig_host::view;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
 use pmig_sys::process;
@@ -132,13 +132,19 @@ impl StagingVessels {
     ) -> Result<Self, VesselError> {
         let slots = 3 * tree.processes.len() + SPARE_TASKS;
         let size = control::stub_size(slots);
-        let address = layout::staging_place(tree, size).ok_or(VesselError::NoGap { size })?;
+        let address = layout::staging_address(tree, size).ok_or(VesselError::NoGap { size })?;
         let options = SpawnOptions {
             cgroup,
             ..SpawnOptions::default()
         };
         let mut pids = DistantPids::new(tree);
-        let spawned = spawn::spawn(slots, address, Own::default(), pids.take(), &options)?;
+        let spawned = spawn::spawn(
+            slots,
+            address,
+            HelperNamespaces::default(),
+            pids.take(),
+            &options,
+        )?;
         let (control, numbers) = (Arc::new(spawned.control), (spawned.pid, spawned.own_pid));
         let vessels = Self {
             kernel,
@@ -213,14 +219,14 @@ impl StagingVessels {
 
     /// Creates a staging vessel, with those mappings of its parent that have retained pages.
     fn fork(&mut self, layout: &Layout) -> Result<StagingVessel, VesselError> {
-        let mut birth = CloneParams {
+        let mut params = CloneParams {
             pid: self.pids.take(),
             ..CloneParams::default()
         };
         let Some(parent) = layout.parent else {
-            birth.exit_signal = libc::SIGCHLD as u32;
+            params.exit_signal = libc::SIGCHLD as u32;
             return Ok(StagingVessel {
-                vessel: self.root.spawn(birth)?,
+                vessel: self.root.spawn(params)?,
                 vmas: Vec::new(),
                 stub: None,
             });
@@ -240,8 +246,8 @@ impl StagingVessels {
         };
         advise(libc::MADV_DOFORK)?;
         // A vessel dies with its parent.
-        birth.shares = share::PARENT;
-        let vessel = parent.vessel.spawn(birth)?;
+        params.shares = share::PARENT;
+        let vessel = parent.vessel.spawn(params)?;
         advise(libc::MADV_DONTFORK)?;
         Ok(StagingVessel {
             vessel,

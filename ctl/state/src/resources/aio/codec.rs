@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of Linux AIO contexts and the completion events in their rings.
 
-use crate::codec::records::Buffer;
+use crate::image::aio::AioImage;
 use crate::image::error::ImageError;
 use crate::image::process::Image;
-use crate::resources::aio::image::AioImage;
+use crate::image::records::Buffer;
 use pmig_core::aio;
 use pmig_wire::aio::AioContext;
 use pmig_wire::aio::AioEvents;

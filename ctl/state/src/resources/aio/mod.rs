@@ -6,6 +6,5 @@
 //! process, so the module waits for it during the freeze.
 
 pub mod codec;
-pub mod image;
 pub mod resource;
 pub mod restore;

@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for AIO contexts. Their records are in the section of their process.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::Resource;
 use crate::image::tree::Tree;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Resource;
 use crate::resources::aio;
+use crate::user::User;
 
 pub(crate) struct AioResource;
 
 impl Resource for AioResource {
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // Needs no privileges.
     }
 

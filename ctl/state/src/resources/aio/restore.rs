@@ -5,17 +5,17 @@
 use crate::compat::kernel_features;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::restorer::error::VesselError;
-use crate::restorer::report::Report;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use pmig_core::aio;
 use pmig_core::obstacle::destination;
 use pmig_core::vma::MAP_ANONYMOUS;
 use pmig_core::vma::MAP_FIXED_NOREPLACE;
 use pmig_core::vma::MAP_NORESERVE;
 use pmig_core::vma::MAP_PRIVATE;
+use pmig_host::error::VesselError;
+use pmig_host::report::Report;
 use pmig_sys::process;
 use pmig_sys::procfs::system;
 use pmig_wire::aio::AioContext;
@@ -75,8 +75,8 @@ pub(crate) fn make(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::image::aio::AioImage;
     use crate::image::capture_mode::CaptureMode;
-    use crate::resources::aio::image::AioImage;
     use crate::restorer;
     use zerocopy::FromZeros;
 

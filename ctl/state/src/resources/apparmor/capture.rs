@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the AppArmor profiles that confine the processes.
 
+use crate::image::apparmor::ProfileImage;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
-use crate::resources::apparmor::image::ProfileImage;
 use crate::resources::apparmor::securityfs;
 use pmig_wire::label::Profile;
 use zerocopy::little_endian::U32;

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of the AppArmor labels of threads, open files and sockets.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
+use crate::image::apparmor::Labels;
+use crate::image::apparmor::ProfileImage;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::process::Image;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resources::apparmor::image::Labels;
-use crate::resources::apparmor::image::ProfileImage;
 use pmig_wire::label::FileLabel;
 use pmig_wire::label::Label;
 use pmig_wire::label::Mode;

@@ -7,7 +7,6 @@
 
 pub mod capture;
 pub mod codec;
-pub mod image;
 pub mod resource;
 pub mod restore;
 pub mod securityfs;

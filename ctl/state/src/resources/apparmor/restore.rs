@@ -2,13 +2,13 @@
 //! Restores AppArmor labels. Vessels and the restore helper run unconfined; at the end the module labels the threads,
 //! and the open files that the agent passes to it.
 
+use crate::engine::fdstore::FdStore;
 use crate::image::tree::Tree;
 use crate::resources::apparmor::securityfs;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::report::Report;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::vessel::Vessel;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
+use pmig_host::report::Report;
 use pmig_sys::process;
 use pmig_wire::label::Mode;
 use std::collections::HashMap;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the elements of BPF maps.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
 use pmig_sys::bpf;

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the image records of BPF maps.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
+use crate::image::bpf::BpfImage;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::limits;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resources::bpf::image::BpfImage;
 use pmig_wire::bpf::BpfData;
 use pmig_wire::bpf::MAX_BPF_BYTES;
 use pmig_wire::file::FileKind;

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores BPF maps. The restore helper creates and opens them, and the agent fills them.
 
+use crate::engine::fdstore::FileRestorer;
+use crate::image::bpf::BpfImage;
 use crate::image::tree::Tree;
-use crate::resources::bpf::image::BpfImage;
 use crate::resources::events;
-use crate::resources::files::opener::access;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::report::Report;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
+use crate::vessels::opener::access;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
+use pmig_host::report::Report;
 use pmig_sys::bpf;
 use pmig_sys::process;
 use pmig_wire::bpf::BPF_FROZEN;

@@ -2,19 +2,20 @@
 //! Captures the tree's cgroups: those below the cgroup of a service or container, which the manager inside expects to
 //! find again, and those created for the tree alone, with their limits.
 
-use crate::host::process::cgroup_directory;
-use crate::host::process::CGROUPS;
+use crate::image::cgroup::is_setting;
+use crate::image::cgroup::is_top_cgroup_setting;
+use crate::image::cgroup::CgroupImage;
+use crate::image::cgroup::CgroupLocation;
+use crate::image::cgroup::CREATED_XATTR;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::cgroup::image::is_setting;
-use crate::resources::cgroup::image::is_top_cgroup_setting;
-use crate::resources::cgroup::image::CgroupImage;
-use crate::resources::cgroup::image::CgroupLocation;
-use crate::resources::cgroup::image::CREATED_XATTR;
-use crate::resources::cgroup::scope::is_for_arrival;
 use crate::resources::namespaces::capture::is_below;
 use crate::resources::namespaces::capture::is_keeper;
 use crate::resources::namespaces::capture::own_cgroup;
+use pmig_host::process::cgroup_directory;
+use pmig_host::process::is_removed;
+use pmig_host::process::CGROUPS;
+use pmig_runtime::systemd::scope::is_for_arrival;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
@@ -149,12 +150,6 @@ fn all(tree: &Tree, root: &Path, homes: &[(PathBuf, u32)]) -> io::Result<Vec<Cgr
         rest.extend(below);
     }
     Ok(found)
-}
-
-/// Returns whether an error proves that a cgroup, or the controller of one of its files, has been removed.
-pub(crate) fn is_removed(error: &io::Error) -> bool {
-    let gone = [libc::ENOENT, libc::ENODEV];
-    error.raw_os_error().is_some_and(|own| gone.contains(&own))
 }
 
 /// Returns whether an error means that an interface file has nothing to read in this kind of cgroup.

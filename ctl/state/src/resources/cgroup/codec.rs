@@ -2,15 +2,15 @@
 //! Decodes, encodes and validates the records of the cgroups that belong to the tree, such as those that a service
 //! manager creates in a container.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
+use crate::image::cgroup::is_path;
+use crate::image::cgroup::is_setting;
+use crate::image::cgroup::is_top_cgroup_setting;
+use crate::image::cgroup::CgroupImage;
+use crate::image::cgroup::CgroupLocation;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
 use crate::image::tree::Tree;
-use crate::resources::cgroup::image::is_path;
-use crate::resources::cgroup::image::is_setting;
-use crate::resources::cgroup::image::is_top_cgroup_setting;
-use crate::resources::cgroup::image::CgroupImage;
-use crate::resources::cgroup::image::CgroupLocation;
 use pmig_wire::control_group::ControlGroup;
 use pmig_wire::control_group::OwnGroup;
 use pmig_wire::control_group::GROUP_ODD;
@@ -137,8 +137,8 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::image::cgroup::CONTROLLERS;
     use crate::image::process::Image;
-    use crate::resources::cgroup::image::CONTROLLERS;
 
     fn group(path: &str, name: &str) -> CgroupImage {
         CgroupImage {

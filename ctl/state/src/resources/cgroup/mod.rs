@@ -5,8 +5,7 @@
 
 pub mod capture;
 pub mod codec;
-pub mod image;
+mod device_filter;
 pub mod prepare;
 pub mod resource;
 pub mod restore;
-pub mod scope;

@@ -2,18 +2,18 @@
 //! Recreates the cgroup that the processes had to themselves on the source, with its limits, as a systemd scope or a
 //! plain cgroup. Those that had none get a new [`scope`].
 
-use crate::host::process::CGROUPS;
+use crate::image::cgroup::CgroupImage;
+use crate::image::cgroup::CgroupLocation;
+use crate::image::cgroup::CREATED_XATTR;
 use crate::image::tree::Tree;
-use crate::resources::cgroup::image::CgroupImage;
-use crate::resources::cgroup::image::CgroupLocation;
-use crate::resources::cgroup::image::CREATED_XATTR;
-use crate::resources::cgroup::scope;
-use crate::resources::cgroup::scope::Purpose;
-use crate::resources::cgroup::scope::INFINITY;
 use crate::resources::namespaces;
-use crate::runtime::systemd::manager::Manager;
-use crate::runtime::systemd::manager::Setting;
-use crate::runtime::systemd::service::is_managed;
+use pmig_host::process::CGROUPS;
+use pmig_runtime::systemd::manager::Manager;
+use pmig_runtime::systemd::manager::Setting;
+use pmig_runtime::systemd::scope;
+use pmig_runtime::systemd::scope::Purpose;
+use pmig_runtime::systemd::scope::INFINITY;
+use pmig_runtime::systemd::service::is_managed;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;

@@ -1,22 +1,30 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for cgroup v2 subtrees.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::obstacles::withdraw;
+use crate::engine::resource::AdmissionStage;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Leftover;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::engine::resource::UndoStage;
+use crate::error::io;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Leftover;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
 use crate::resources::cgroup;
-use crate::restorer::error::VesselError;
+use crate::resources::cgroup::device_filter;
+use crate::resources::cgroup::restore::CgroupSubtree;
+use crate::undo_log::UndoLog;
+use crate::user::User;
+use pmig_core::obstacle::source;
+use pmig_host::error::VesselError;
+use pmig_host::found::Found;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use std::fmt::Debug;
@@ -47,8 +55,27 @@ impl Resource for CgroupResource {
         cgroup::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // `UnprivilegedUser::confine` handles them.
+    }
+
+    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
+        let AdmissionStage::Plan(tree, _) = stage else {
+            return;
+        };
+        if let Some(location) = &tree.group_place {
+            withdraw(found, &[&source::CGROUP_CHANGES]);
+            found.push(Found::new(&source::CGROUP_MOVES, &location.path));
+        }
+        let unsupported = tree.groups.iter().filter(|one| one.is_odd);
+        found.extend(unsupported.map(|one| match one.path.as_str() {
+            "" => Found::process(&source::CGROUP_KIND),
+            path => Found::new(&source::CGROUP_KIND, path),
+        }));
+        // A supervisor recreates the device filter of its service or container.
+        if tree.has_other_root() && tree.services.is_empty() && tree.container.is_none() {
+            found.extend(device_filter::device_filter_obstacles(tree));
+        }
     }
 
     fn capture(
@@ -57,32 +84,50 @@ impl Resource for CgroupResource {
         tree: &mut Tree,
         _: &mut Capture<'_>,
     ) -> Result<(), CaptureError> {
-        if stage == CaptureStage::Environment {
-            self.recapture(tree)?;
+        if let CaptureStage::Environment | CaptureStage::Leftovers = stage {
+            cgroup::capture::describe(tree).map_err(io("read the cgroups"))?;
         }
         Ok(())
     }
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {
-        if stage == RestoreStage::Limits {
-            if let Some(groups) = &restore.state.groups {
-                restore.notes.extend(groups.set(tree));
+        let groups = || restore.store.states.get_mut::<Option<CgroupSubtree>>();
+        match stage {
+            // The root of the cgroup namespace is the cgroup that the restore helper was in.
+            RestoreStage::Inherited { cgroup: Some(root) } => {
+                *groups() = CgroupSubtree::make(tree, root)?
             }
+            RestoreStage::Forked { vessel, image, .. } => groups()
+                .iter()
+                .try_for_each(|all| all.admit(image.pid(), vessel.pid()))?,
+            RestoreStage::Limits => restore
+                .notes
+                .extend(groups().iter().flat_map(|all| all.set(tree))),
+            _ => {}
         }
         Ok(())
     }
 
-    fn recapture(&self, tree: &mut Tree) -> Result<(), CaptureError> {
-        cgroup::capture::describe(tree).map_err(io("read the cgroups"))
-    }
-
     fn leftovers(&self, tree: &Tree) -> Option<Box<dyn Leftover>> {
         Some(Box::new(Directories(cgroup::capture::left_behind(tree))))
+    }
+
+    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
+        if let UndoStage::Settle(UndoLog {
+            scope: Some((name, limits)),
+            ..
+        }) = stage
+        {
+            if let Err(error) = cgroup::prepare::set_limits(name, limits) {
+                tracing::warn!(%error, scope = name, "cannot set the limits of a scope in systemd");
+            }
+        }
+        Ok(())
     }
 }
 

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores the cgroup subtree below the cgroup of a service or container.
 
-use crate::host::process::CGROUPS;
-use crate::image::paths::path_of;
+use crate::image::cgroup::CgroupImage;
+use crate::image::cgroup::CONTROLLERS;
 use crate::image::tree::Tree;
-use crate::resources::cgroup::image::CgroupImage;
-use crate::resources::cgroup::image::CONTROLLERS;
-use crate::restorer::error::VesselError;
+use pmig_host::error::VesselError;
+use pmig_host::paths::path_of;
+use pmig_host::process::CGROUPS;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use pmig_sys::xattr;
@@ -38,7 +38,7 @@ pub(crate) fn is_in_own_cgroups(tree: &Tree, path: &[u8]) -> bool {
 
 /// The cgroups that were created for a tree.
 #[derive(Debug)]
-pub(crate) struct Groups {
+pub(crate) struct CgroupSubtree {
     /// The root of the subtree.
     root: PathBuf,
     /// The cgroup of each process, by PID.
@@ -54,7 +54,7 @@ fn enter(group: &Path, pid: &str) -> io::Result<()> {
     }
 }
 
-impl Groups {
+impl CgroupSubtree {
     /// Creates the tree's cgroups below `root`, which holds only vessels. Returns `None` if the tree has none.
     pub(crate) fn make(tree: &Tree, root: &Path) -> Result<Option<Self>, VesselError> {
         if tree.groups.is_empty() {

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the busy poll parameters of epoll instances (`EPIOCGPARAMS`).
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
-use crate::resources::files::held;
 use pmig_sys::file;
 use pmig_wire::event::EpollPolling;
 use pmig_wire::file::FileKind;

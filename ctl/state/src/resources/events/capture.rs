@@ -2,13 +2,13 @@
 //! Captures eventfds, signalfds, timerfds and epoll instances from `/proc/PID/fdinfo`
 //! (Documentation/filesystems/proc.rst).
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
 use crate::compat::facts::HostClocks;
+use crate::error::io;
+use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::fdtable::Holder;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
-use crate::resources::fdtable::image::Holder;
 use pmig_sys::file;
 use pmig_sys::process;
 use pmig_sys::procfs;

@@ -1,26 +1,33 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for eventfd, signalfd, timerfd and epoll.
 
-use crate::authz::demands::Violations;
-use crate::authz::demands::ALARMS;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::parse;
-use crate::codec::records::push;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::demands::ALARMS;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::late_files;
+use crate::engine::needs::Needs;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::ProcessStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
-use crate::image::file::OpenFile;
 use crate::image::limits::MAX_EPOLL_ENTRIES;
 use crate::image::limits::MAX_FILES;
+use crate::image::records::parse;
+use crate::image::records::push;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Resource;
 use crate::resources::events;
 use crate::resources::events::busy_poll;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
+use crate::resources::events::restore::EpollSets;
+use crate::user::User;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -83,7 +90,7 @@ impl Resource for EventsResource {
         events::validate::complete_events(tree)
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         found.add_if(
             "a network namespace or device",
             !tree.epoll_polling.is_empty(),
@@ -119,7 +126,51 @@ impl Resource for EventsResource {
         ]
     }
 
-    fn open_file(&self, restorer: &FileRestorer<'_>, of: &OpenFile) -> Result<(), VesselError> {
-        events::restore::make(restorer, of)
+    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+        match stage {
+            OpenStage::Objects => restorer.create_each(self.file_kinds(), events::restore::make),
+            _ => Ok(()),
+        }
+    }
+
+    fn needs(&self, tree: &Tree, needs: &mut Needs) {
+        // An epoll entry may be keyed by an fd that has since been closed or reused.
+        let fds = tree.epoll_entries.iter().map(|entry| entry.fd.get());
+        needs.last_fd = fds.fold(needs.last_fd, u32::max);
+    }
+
+    fn restore(
+        &self,
+        stage: RestoreStage<'_>,
+        tree: &Tree,
+        restore: &mut Restore<'_>,
+    ) -> Result<(), VesselError> {
+        if matches!(stage, RestoreStage::Queues) {
+            *restore.store.states.get_mut() = EpollSets::of(tree);
+        }
+        Ok(())
+    }
+
+    fn restore_process(
+        &self,
+        stage: ProcessStage<'_>,
+        vessel: &Vessel,
+        _: &Tree,
+        index: usize,
+    ) -> Result<(), VesselError> {
+        let ProcessStage::FdTable { tid, helper, store } = stage else {
+            return Ok(());
+        };
+        let all = store.states.get::<EpollSets>();
+        let sets = all.first_in(index, tid);
+        if sets.is_empty() {
+            return Ok(());
+        }
+        let watched = sets
+            .iter()
+            .flat_map(|set| &set.entries)
+            .map(|entry| entry.target.get());
+        late_files::fetch(vessel, helper, watched, store)?;
+        events::restore::watch(vessel, sets, store)
     }
 }

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores eventfd, signalfd, timerfd, epoll, inotify and fanotify files.
 
+use crate::engine::fdstore::FdStore;
+use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
-use crate::resources::files::opener::status_flags;
 use crate::resources::timers::clock;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Call;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::opener::status_flags;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Call;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use libc::EPIOCSPARAMS;
 use linux_raw_sys::ioctl;
+use pmig_host::error::VesselError;
 use pmig_wire::event::EpollEntry;
 use pmig_wire::event::Timerfd;
 use pmig_wire::event::CLOCK_MONOTONIC;
@@ -236,25 +236,25 @@ fn set(restore_helper: &Vessel, fd: u32, timer: &Timerfd) -> Result<(), VesselEr
 }
 
 /// An epoll set and its entries.
-pub(crate) struct EpollSet<'a> {
+pub(crate) struct EpollSet {
     id: u32,
-    pub(crate) entries: Vec<&'a EpollEntry>,
+    pub(crate) entries: Vec<EpollEntry>,
 }
 
-/// The epoll sets of a tree, keyed by the first fd table that has them: process index and [`crate::resources::fdtable::image::FdTableView::tid`].
+/// The epoll sets of a tree, keyed by the first fd table that has them: process index and [`crate::image::fdtable::FdTableView::tid`].
 #[derive(Default)]
-pub(crate) struct EpollSets<'a>(HashMap<(usize, u32), Vec<EpollSet<'a>>>);
+pub(crate) struct EpollSets(HashMap<(usize, u32), Vec<EpollSet>>);
 
-impl<'a> EpollSets<'a> {
-    pub(crate) fn of(tree: &'a Tree) -> Self {
+impl EpollSets {
+    pub(crate) fn of(tree: &Tree) -> Self {
         let mut all = Self::default();
         if tree.epoll_entries.is_empty() {
             return all;
         }
         let uses = LazyCell::new(|| tree.uses());
-        let mut sets: BTreeMap<u32, Vec<&EpollEntry>> = BTreeMap::new();
+        let mut sets: BTreeMap<u32, Vec<EpollEntry>> = BTreeMap::new();
         for entry in &tree.epoll_entries {
-            sets.entry(entry.file.get()).or_default().push(entry);
+            sets.entry(entry.file.get()).or_default().push(*entry);
         }
         for (id, entries) in sets {
             if let Some(first) = uses.descriptors(id).first() {
@@ -266,7 +266,7 @@ impl<'a> EpollSets<'a> {
     }
 
     /// Returns the sets that this fd table is the first to have.
-    pub(crate) fn first_in(&self, place: usize, tid: u32) -> &[EpollSet<'a>] {
+    pub(crate) fn first_in(&self, place: usize, tid: u32) -> &[EpollSet] {
         self.0.get(&(place, tid)).map_or(&[], Vec::as_slice)
     }
 }
@@ -275,7 +275,7 @@ impl<'a> EpollSets<'a> {
 /// polled for the process that adds it, so the first process that has the set must do this.
 pub(crate) fn watch(
     vessel: &Vessel,
-    sets: &[EpollSet<'_>],
+    sets: &[EpollSet],
     store: &FdStore,
 ) -> Result<(), VesselError> {
     for set in sets {
@@ -285,11 +285,8 @@ pub(crate) fn watch(
             set: store.fd_of(set.id)?,
         };
         // Fired one-shot entries come first: disarming them takes an `epoll_wait`, which must see no other entry.
-        let (reported, others): (Vec<&EpollEntry>, Vec<&EpollEntry>) = set
-            .entries
-            .iter()
-            .copied()
-            .partition(|entry| has_fired(entry));
+        let (reported, others): (Vec<&EpollEntry>, Vec<&EpollEntry>) =
+            set.entries.iter().partition(|entry| has_fired(entry));
         for entry in reported {
             watcher.add_disarmed(entry)?;
         }

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates the records of eventfds, signalfds, timerfds and epoll instances.
 
-use crate::codec::references::invalid;
-use crate::codec::references::require_records;
-use crate::codec::references::resolve;
-use crate::codec::references::FileRecords;
-use crate::codec::references::FD_END;
 use crate::image::error::ImageError;
+use crate::image::references::invalid;
+use crate::image::references::require_records;
+use crate::image::references::resolve;
+use crate::image::references::FileRecords;
+use crate::image::references::FD_END;
 use crate::image::tree::Tree;
 use pmig_wire::event::EVENTFD_SEMAPHORE;
 use pmig_wire::event::TIMERFD_ABSOLUTE;

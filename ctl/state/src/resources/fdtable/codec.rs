@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Looks up the file descriptor tables of a tree, and encodes which threads share them.
 
-use crate::codec::records::Buffer;
+use crate::image::fdtable::FdTableView;
+use crate::image::fdtable::FsContext;
 use crate::image::process::Image;
+use crate::image::records::Buffer;
 use crate::image::tree::Tree;
-use crate::resources::fdtable::image::FdTableView;
-use crate::resources::fdtable::image::FsContext;
 use pmig_wire::file::Descriptor;
 use pmig_wire::thread::Apart;
 use std::collections::HashMap;

@@ -7,7 +7,6 @@
 //! processes exist.
 
 pub mod codec;
-pub mod image;
 pub mod resource;
 pub mod restore;
 pub mod validate;

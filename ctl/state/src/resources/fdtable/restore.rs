@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Installs file descriptors at their original fds, and sets the working directory, root and umask.
 
+use crate::engine::fdstore::FdStore;
+use crate::image::fdtable::FdTableView;
+use crate::image::fdtable::FsContext;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::fdtable::image::FdTableView;
-use crate::resources::fdtable::image::FsContext;
-use crate::resources::files::opener;
-use crate::resources::files::opener::Opener;
 use crate::resources::ghost_files::removed_directories;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::syscall_list::What;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::opener;
+use crate::vessels::opener::Opener;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::syscall_list::What;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_wire::file::DESCRIPTOR_CLOEXEC;
 
 /// Number of file descriptors installed by one list.

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates threads that do not share the `files_struct`, `fs_struct` or `SEM_UNDO` list of their process.
 
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
-use crate::codec::references::unresolved;
-use crate::codec::references::FD_END;
 use crate::image::error::ImageError;
+use crate::image::fdtable::FdTableView;
 use crate::image::process::Image;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
+use crate::image::references::unresolved;
+use crate::image::references::FD_END;
 use crate::image::tree::Tree;
-use crate::resources::fdtable::image::FdTableView;
 use pmig_wire::record::Kind;
 use pmig_wire::thread::Apart;
 use std::collections::HashSet;

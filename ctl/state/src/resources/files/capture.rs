@@ -1,18 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Flushes the regular files of frozen processes to storage and refreshes their metadata in the image.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::credentials::assume_user;
+use crate::files::held::hold;
+use crate::files::held::link;
+use crate::files::held::places;
 use crate::image::file::OpenFile;
-use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::resources::files::held::HeldFile;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
-use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
@@ -29,8 +30,10 @@ use std::os::unix::fs::OpenOptionsExt;
 /// Kinds of files whose state is on storage.
 const SETTLED: [FileKind; 3] = [FileKind::Regular, FileKind::Directory, FileKind::Path];
 
-/// See [`crate::capture::settle_files`].
-pub(crate) fn settle(tree: &mut Tree) -> Result<(), CaptureError> {
+/// Flushes the files that frozen processes have written, and refreshes their sizes, timestamps and names in the tree. A
+/// file whose path does not resolve to it gets [`open::UNLINKED`], so admission must run afterwards.
+pub fn settle(tree: &mut Tree) -> Result<(), CaptureError> {
+    let _user = assume_user(tree)?;
     let found = {
         let uses = tree.uses();
         let places = places(tree);
@@ -137,36 +140,6 @@ fn clear_unlinked(of: &mut OpenFile) {
     of.file.flags.set(flags);
 }
 
-/// Maps the file IDs of executables and of working and root directories to their procfs links, as (TID, link name).
-pub(crate) fn places(tree: &Tree) -> BTreeMap<u32, (u32, &'static str)> {
-    let mut places = BTreeMap::new();
-    for image in &tree.processes {
-        let executable = image.process.executable.get();
-        places
-            .entry(executable)
-            .or_insert((image.host_tid(), "exe"));
-        for own in image.directories() {
-            for (id, name) in [(own.working, "cwd"), (own.root, "root")] {
-                places.entry(id).or_insert((own.host_tid, name));
-            }
-        }
-    }
-    places
-}
-
-/// Holds a file of running or frozen processes.
-pub(crate) fn hold(
-    tree: &Tree,
-    uses: &Uses<'_>,
-    places: &BTreeMap<u32, (u32, &'static str)>,
-    of: &OpenFile,
-) -> std::io::Result<HeldFile> {
-    HeldFile::open(
-        of,
-        &link(tree, uses, places, of).ok_or(ErrorKind::NotFound)?,
-    )
-}
-
 /// Opens a file of frozen processes: duplicates a file descriptor, or follows a procfs link.
 fn reach(
     tree: &Tree,
@@ -199,31 +172,6 @@ fn reach(
             Err(CaptureError::Io { what, source })
         }
     }
-}
-
-/// Returns the procfs link to the file. It is for [`HeldFile::open`] to follow. For a file
-/// that is not open, returns its path, escaped by [`pmig_sys::procfs::names::escape`].
-pub(crate) fn link(
-    tree: &Tree,
-    uses: &Uses<'_>,
-    places: &BTreeMap<u32, (u32, &'static str)>,
-    of: &OpenFile,
-) -> Option<String> {
-    let host_tid = |place: usize| tree.processes.get(place).map_or(0, Image::host_tid);
-    if let Some(holder) = uses.descriptors(of.id()).first() {
-        let (tid, fd) = holder.name();
-        return Some(procfs::path::fd(tid, fd));
-    }
-    if let Some((place, one)) = uses.vmas(of.id()).first() {
-        let (tid, start, end) = (host_tid(*place), one.start.get(), one.end.get());
-        return Some(procfs::path::map_files(tid, start..end));
-    }
-    if of.has(open::FOLLOWS) {
-        let handle = tree.copied.handles.link(of.id());
-        return handle.or_else(|| Some(names::escape(&of.path)));
-    }
-    let (pid, name) = places.get(&of.id())?;
-    Some(procfs::path::of(pid, name))
 }
 
 /// Returns whether the process may have changed the file's data.

@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Admission checks for the files that the destination opens by path.
 
-use crate::filesync::plan;
+use crate::engine::resource::Check;
+use crate::files::identity;
+use crate::files::identity::Difference;
+use crate::files::plan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::resource::Check;
 use crate::resources::cgroup;
-use crate::resources::files::identity;
-use crate::resources::files::identity::Difference;
-use crate::resources::files::symlinks;
-use crate::restorer::report::Report;
 use nix::sys::statfs::statfs;
 use nix::sys::statfs::TMPFS_MAGIC;
 use pmig_core::obstacle::destination;
+use pmig_host::report::Report;
+use pmig_host::symlinks;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_wire::file::open;

@@ -2,16 +2,16 @@
 //! Decodes, encodes and validates the unlinked names by which files were opened, locks without a file descriptor, and
 //! unread `seq_file` text.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
 use crate::image::error::ImageError;
+use crate::image::files::UnreadText;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_LOCKS;
-use crate::image::paths::is_plain;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resources::files::image::UnreadText;
 use crate::resources::locks::validate::lock;
+use pmig_host::paths::is_plain;
 use pmig_wire::file::DetachedLock;
 use pmig_wire::file::FileKind;
 use pmig_wire::file::FormerName;

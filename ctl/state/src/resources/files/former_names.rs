@@ -2,13 +2,13 @@
 //! Restores files that were opened through a hard link that is gone. The restore helper has opened them by a remaining
 //! link; it links the former name, opens that and unlinks it, so that procfs shows what it showed on the source.
 
+use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
-use crate::image::paths::split;
 use crate::resources::ghost_files;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use pmig_host::error::VesselError;
+use pmig_host::paths::split;
 use pmig_sys::file;
 use pmig_sys::process;
 use std::os::fd::AsFd;

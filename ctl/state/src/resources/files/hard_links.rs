@@ -2,16 +2,16 @@
 //! Finds another hard link for files whose opened name has been unlinked, as happens to every `sem_open` semaphore.
 //! Such files migrate under the remaining name.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::held;
 use crate::image::file::OpenFile;
-use crate::image::paths::path_of;
 use crate::image::tree::Tree;
-use crate::resources::files;
 use nix::fcntl::openat2;
 use nix::fcntl::OFlag;
 use nix::fcntl::OpenHow;
 use nix::fcntl::ResolveFlag;
+use pmig_host::paths::path_of;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::gone::UnlessGone;
@@ -41,7 +41,7 @@ const MAX_ENTRIES: usize = 100_000;
 /// refused.
 pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
     let (found, hidden) = {
-        let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
+        let (uses, places) = (LazyCell::new(|| tree.uses()), held::places(tree));
         let kinds = [
             FileKind::Regular,
             FileKind::Directory,
@@ -52,7 +52,7 @@ pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
         let (mut found, mut hidden) = (Vec::new(), Vec::new());
         let mut known = HashMap::new();
         for of in tree.files.iter().filter(is_unlinked) {
-            let held = files::capture::hold(tree, &uses, &places, of);
+            let held = held::hold(tree, &uses, &places, of);
             let held = held
                 .and_then(|held| Ok((held.status()?, held)))
                 .unless_gone();

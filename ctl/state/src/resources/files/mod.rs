@@ -4,17 +4,11 @@
 //! The remaining hard link of an unlinked name is searched for among the open files, in the dentry cache, and by a
 //! bounded walk of the mount.
 
-pub mod build_ids;
 pub mod capture;
 pub mod check;
 pub mod codec;
 pub mod former_names;
 pub mod hard_links;
-pub(crate) mod held;
-pub mod identity;
-pub mod image;
-pub mod opener;
 pub mod ownership;
 pub mod resource;
 pub mod restore;
-pub mod symlinks;

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the owner and mode of the files that non-root processes have open.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::held;
+use crate::files::held::HeldFile;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
-use crate::resources::files;
-use crate::resources::files::held::HeldFile;
 use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::names;
@@ -22,7 +22,7 @@ use std::collections::HashMap;
 pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
     let mut found = Vec::new();
     {
-        let (uses, places) = (tree.uses(), files::capture::places(tree));
+        let (uses, places) = (tree.uses(), held::places(tree));
         let is_root = tree
             .processes
             .iter()
@@ -31,7 +31,7 @@ pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
         let is_named =
             |of: &&OpenFile| kinds.contains(&of.kind()) && !of.has(open::UNLINKED) && !is_root;
         let status = |of: &OpenFile| {
-            let held = files::capture::hold(tree, &uses, &places, of).unless_gone()?;
+            let held = held::hold(tree, &uses, &places, of).unless_gone()?;
             // A running process may have closed it.
             let by_path = || HeldFile::open(of, &names::escape(&of.path)).unless_unreadable();
             match held.map_or_else(by_path, |held| Ok(Some(held)))? {

@@ -1,33 +1,34 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for open files, and those among them that are opened by path.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::parse;
-use crate::codec::records::push;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
-use crate::codec::references::invalid;
-use crate::codec::references::MAX_PATH_LENGTH;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::needs::Needs;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::Resource;
+use crate::error::CaptureError;
+use crate::files::build_ids;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::limits::MAX_FILES;
+use crate::image::records::parse;
+use crate::image::records::push;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
+use crate::image::references::invalid;
+use crate::image::references::MAX_PATH_LENGTH;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::OpenStage;
-use crate::resource::Resource;
 use crate::resources::files;
-use crate::resources::files::build_ids;
 use crate::resources::files::former_names;
 use crate::resources::files::hard_links;
 use crate::resources::files::ownership;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
@@ -81,7 +82,7 @@ impl Resource for FilesResource {
         files::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // `authz::file_access` checks the paths. A former name is linked with the user's permissions, or not at all.
     }
 
@@ -139,6 +140,10 @@ impl Resource for FilesResource {
             }
             _ => Ok(()),
         }
+    }
+
+    fn needs(&self, tree: &Tree, needs: &mut Needs) {
+        needs.fds += tree.files.len();
     }
 }
 

@@ -1,25 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Opens files that exist on this host by their paths.
 
-use crate::filesync::plan;
+use crate::engine::fdstore::FileRestorer;
+use crate::files::identity;
+use crate::files::plan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
-use crate::image::paths::split;
-use crate::resources::files::identity;
-use crate::resources::files::opener;
-use crate::resources::files::opener::access;
-use crate::resources::files::opener::status_flags;
-use crate::resources::files::opener::Opener;
-use crate::resources::files::symlinks;
-use crate::restorer::batch::BATCH;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Argument;
-use crate::restorer::syscall_list::Call;
-use crate::restorer::syscall_list::CallResults;
-use crate::restorer::syscall_list::Data;
-use crate::restorer::syscall_list::List;
+use crate::vessels::batch::BATCH;
+use crate::vessels::opener;
+use crate::vessels::opener::access;
+use crate::vessels::opener::status_flags;
+use crate::vessels::opener::Opener;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Argument;
+use crate::vessels::syscall_list::Call;
+use crate::vessels::syscall_list::CallResults;
+use crate::vessels::syscall_list::Data;
+use crate::vessels::syscall_list::List;
+use pmig_host::error::VesselError;
+use pmig_host::paths::split;
 use pmig_sys::file::Status;
 use pmig_sys::file::STATX_FLAGS;
 use pmig_sys::file::STATX_MASK;
@@ -161,7 +160,7 @@ impl Request {
             | libc::O_NONBLOCK
             | libc::O_CLOEXEC;
         let (number, arguments) = match directory.zip(split(path)) {
-            Some((directory, (_, name))) => symlinks::open_at(list, directory.into(), name, how),
+            Some((directory, (_, name))) => opener::open_at(list, directory.into(), name, how),
             None => opener.open(list, path, how),
         };
         opener.begin(list);

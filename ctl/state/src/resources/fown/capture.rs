@@ -2,12 +2,12 @@
 //! Captures the signal owners of open files through a duplicate fd (`F_GETOWN_EX`, `F_GETSIG`, `F_GETOWNER_UIDS`;
 //! fs/fcntl.c).
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
-use crate::resources::files::held;
 use crate::resources::pidfd::capture::numbers;
 use pmig_sys::file;
 use pmig_sys::file::SigioTarget;

@@ -1,23 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for the owners of open files.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::parse;
-use crate::codec::records::push;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
+use crate::image::records::parse;
+use crate::image::records::push;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
 use crate::resources::fown;
-use crate::restorer::error::VesselError;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::owner::Owner;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -54,7 +54,7 @@ impl Resource for FownResource {
         fown::validate::complete(tree)
     }
 
-    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
         let mut senders = tree
             .owners
             .iter()
@@ -79,7 +79,7 @@ impl Resource for FownResource {
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {

@@ -4,12 +4,12 @@
 
 use crate::image::file;
 use crate::image::tree::Tree;
-use crate::resources::files::opener::status_flags;
-use crate::restorer::error::VesselError;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::opener::status_flags;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use linux_raw_sys::general;
+use pmig_host::error::VesselError;
 use pmig_wire::file::open;
 use pmig_wire::owner::Owner;
 use pmig_wire::record::Kind;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates the `F_SETOWN` owners of open files.
 
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
-use crate::codec::references::unresolved;
 use crate::image::error::ImageError;
 use crate::image::file;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
+use crate::image::references::unresolved;
 use crate::image::tree::Tree;
 use pmig_wire::file::open;
 use pmig_wire::owner::FileOwner;

@@ -4,14 +4,14 @@
 //! `/proc/PID/fdinfo` identifies them only by inode (fs/notify/fdinfo.c). Their paths are found through file handles,
 //! or among the tree's open files.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
-use crate::image::paths::path_of;
+use crate::image::fsnotify::DELETED;
 use crate::image::tree::Tree;
-use crate::resources::files::held;
-use crate::resources::fsnotify::image::DELETED;
+use pmig_host::paths::path_of;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::procfs;

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures fanotify groups and their marks.
 
-use crate::capture::error::CaptureError;
+use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::fsnotify::Mark;
 use crate::image::tree::Tree;
 use crate::resources::fsnotify::capture::watchers;
 use crate::resources::fsnotify::capture::Search;
 use crate::resources::fsnotify::capture::Target;
 use crate::resources::fsnotify::capture::Words;
-use crate::resources::fsnotify::image::Mark;
 use pmig_wire::event::Fanotify;
 use pmig_wire::event::FanotifyMark;
 use pmig_wire::event::FANOTIFY_FLAGS;

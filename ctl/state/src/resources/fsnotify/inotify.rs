@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures inotify instances and their watches.
 
-use crate::capture::error::CaptureError;
+use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::fsnotify::Watch;
 use crate::image::tree::Tree;
 use crate::resources::fsnotify::capture::watchers;
 use crate::resources::fsnotify::capture::Search;
 use crate::resources::fsnotify::capture::Target;
 use crate::resources::fsnotify::capture::Words;
-use crate::resources::fsnotify::image::Watch;
 use pmig_wire::event::Inotify;
 use pmig_wire::event::InotifyWatch;
 use pmig_wire::file::FileKind;

@@ -3,7 +3,6 @@
 
 pub mod capture;
 pub mod fanotify;
-pub mod image;
 pub mod inotify;
 pub mod resource;
 pub mod restore;

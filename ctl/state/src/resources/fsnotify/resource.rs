@@ -1,34 +1,34 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for inotify and fanotify.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::parse;
-use crate::codec::records::push;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
-use crate::codec::references::require_records;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
-use crate::image::file::OpenFile;
+use crate::image::fsnotify::Mark;
+use crate::image::fsnotify::Watch;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_WATCHES;
+use crate::image::records::parse;
+use crate::image::records::push;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
+use crate::image::references::require_records;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
 use crate::resources::events;
 use crate::resources::fsnotify;
 use crate::resources::fsnotify::fanotify;
-use crate::resources::fsnotify::image::Mark;
-use crate::resources::fsnotify::image::Watch;
 use crate::resources::fsnotify::inotify;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::event::FanotifyMark;
 use pmig_wire::event::InotifyWatch;
 use pmig_wire::file::FileKind;
@@ -111,7 +111,7 @@ impl Resource for FsnotifyResource {
         )
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         found.add_if("a fanotify group", !tree.fanotifies.is_empty());
     }
 
@@ -123,8 +123,8 @@ impl Resource for FsnotifyResource {
     ) -> Result<(), CaptureError> {
         match stage {
             CaptureStage::OpenFiles => {
-                inotify::describe(tree, &mut capture.search, capture.mode)?;
-                fanotify::describe(tree, &mut capture.search, capture.mode)
+                inotify::describe(tree, &mut capture.states.get_mut(), capture.mode)?;
+                fanotify::describe(tree, &mut capture.states.get_mut(), capture.mode)
             }
             _ => Ok(()),
         }
@@ -141,13 +141,16 @@ impl Resource for FsnotifyResource {
         &[FileKind::Inotify, FileKind::Fanotify]
     }
 
-    fn open_file(&self, restorer: &FileRestorer<'_>, of: &OpenFile) -> Result<(), VesselError> {
-        events::restore::make(restorer, of)
+    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+        match stage {
+            OpenStage::Objects => restorer.create_each(self.file_kinds(), events::restore::make),
+            _ => Ok(()),
+        }
     }
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {

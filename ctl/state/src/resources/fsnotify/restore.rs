@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores inotify watches and fanotify marks. The agent adds them last, so that the restore itself causes no events.
 
-use crate::filesync::plan::Plan;
+use crate::files::credentials;
+use crate::files::plan::Plan;
 use crate::image::file::OpenFile;
+use crate::image::fsnotify::deleted_file;
+use crate::image::fsnotify::Mark;
+use crate::image::fsnotify::Watch;
 use crate::image::tree::Tree;
 use crate::resources::cgroup;
-use crate::resources::files::opener;
-use crate::resources::files::symlinks;
-use crate::resources::fsnotify::image::deleted_file;
-use crate::resources::fsnotify::image::Mark;
-use crate::resources::fsnotify::image::Watch;
-use crate::restorer::error::VesselError;
-use crate::restorer::report::Report;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::vessel::Vessel;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
+use pmig_host::report::Report;
+use pmig_host::symlinks;
 use pmig_sys::file;
 use pmig_sys::memory;
 use pmig_sys::process;
@@ -124,7 +124,7 @@ fn instance(
             _ => copy_of(id),
         });
         let deleted = deleted.transpose()?;
-        let added = opener::act(tree, || Ok(add(instance, one, deleted.as_ref())));
+        let added = credentials::act(tree, || Ok(add(instance, one, deleted.as_ref())));
         added.map_err(VesselError::agent("become the user"))??;
     }
     match u32::try_from(of.file.special.get()) {

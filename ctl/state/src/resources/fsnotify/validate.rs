@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates the records of inotify instances and fanotify groups.
 
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
-use crate::codec::references::FileRecords;
-use crate::codec::references::MAX_PATH_LENGTH;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
+use crate::image::references::FileRecords;
+use crate::image::references::MAX_PATH_LENGTH;
 use crate::image::tree::Tree;
 use pmig_wire::event::INOTIFY_MASK;
 use pmig_wire::event::MARK_EVICTABLE;

@@ -1,17 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures ghost files and sends their data: anonymous shared memory, memfds and deleted files.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::credentials::assume_user;
+use crate::files::held;
+use crate::files::held::open_again;
+use crate::files::held::HeldFile;
+use crate::files::stream::header;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
+use crate::image::hugetlb::HugetlbImage;
 use crate::image::ranges;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::resources::files;
-use crate::resources::files::held;
-use crate::resources::files::held::HeldFile;
-use crate::resources::hugetlb::image::HugetlbImage;
 use pmig_sys::file;
 use pmig_sys::process;
 use pmig_wire::contents::Contents;
@@ -20,8 +22,6 @@ use pmig_wire::contents::CONTENTS_UNLINKED;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
-use pmig_wire::pages::ContentHeader;
-use pmig_wire::pages::CONTENT_MAGIC;
 use pmig_wire::pages::HOLE_MAGIC;
 use pmig_wire::PAGE_SIZE;
 use std::cell::LazyCell;
@@ -132,25 +132,11 @@ fn is_zero(bytes: &[u8]) -> bool {
     }
 }
 
-pub(crate) fn header(id: u32, offset: u64, length: u64) -> ContentHeader {
-    ContentHeader {
-        magic: CONTENT_MAGIC.into(),
-        file: id.into(),
-        offset: offset.into(),
-        length: length.into(),
-    }
-}
-
-/// Sends the terminator of the file data stream.
-pub fn send_end(to: &mut dyn Write) -> std::io::Result<()> {
-    to.write_all(header(0, 0, 0).as_bytes())
-}
-
 /// Adds a `Contents` record for each ghost file. A survey does not open the files.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let mut all = Vec::new();
     {
-        let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
+        let (uses, places) = (LazyCell::new(|| tree.uses()), held::places(tree));
         for group in tree.made() {
             let Some((of, link)) = link_of(tree, &uses, &places, &group) else {
                 continue;
@@ -217,14 +203,7 @@ pub(crate) fn link_of<'a>(
     group: &[&'a OpenFile],
 ) -> Option<(&'a OpenFile, String)> {
     let mut all = group.iter();
-    all.find_map(|of| Some((*of, files::capture::link(tree, uses, places, of)?)))
-}
-
-/// Opens a file of a process for reading, through a procfs link.
-pub(crate) fn open_again(of: &OpenFile, link: &str) -> Result<File, CaptureError> {
-    HeldFile::open(of, link)
-        .and_then(|held| held.reopen())
-        .map_err(io(format!("open {} through {link}", of.display())))
+    all.find_map(|of| Some((*of, held::link(tree, uses, places, of)?)))
 }
 
 /// Returns one open file of each inode whose data is sent.
@@ -246,12 +225,13 @@ pub(crate) fn travelling<'a>(tree: &'a Tree, uses: &Uses<'_>) -> Vec<&'a OpenFil
     tree.files.iter().filter(travels).collect()
 }
 
-/// See [`crate::capture::contents`].
-pub(crate) fn contents(tree: &Tree) -> Result<Vec<Content>, CaptureError> {
-    let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
+/// Returns the ghost files and shared memory objects whose data must be sent.
+pub fn contents(tree: &Tree) -> Result<Vec<Content>, CaptureError> {
+    let _user = assume_user(tree)?;
+    let (uses, places) = (LazyCell::new(|| tree.uses()), held::places(tree));
     let mut contents = Vec::new();
     for of in travelling(tree, &uses) {
-        if let Some(link) = files::capture::link(tree, &uses, &places, of) {
+        if let Some(link) = held::link(tree, &uses, &places, of) {
             contents.push(content(tree, of, open_again(of, &link)?)?);
         }
     }

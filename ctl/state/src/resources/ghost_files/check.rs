@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Checks that ghost files, FIFOs and staged files can be created on this host.
 
-use crate::filesync::plan::missing_ancestors;
-use crate::filesync::plan::Plan;
+use crate::files::plan::check_hugetlbfs;
+use crate::files::plan::missing_ancestors;
+use crate::files::plan::Plan;
 use crate::image::file::OpenFile;
-use crate::image::paths::split;
 use crate::image::tree::Tree;
-use crate::resources::files::symlinks;
-use crate::resources::hugetlb::check::pages;
-use crate::restorer::report::Report;
 use nix::sys::statfs::statfs;
 use nix::sys::statfs::TMPFS_MAGIC;
 use pmig_core::obstacle::destination;
+use pmig_host::paths::split;
+use pmig_host::report::Report;
+use pmig_host::symlinks;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::gone::UnlessGone;
@@ -38,7 +38,7 @@ pub(crate) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
         };
         if let Some(huge) = tree.huge_file(of.id()) {
             // Its space comes from the hugetlb pool.
-            pages(of, huge, report);
+            check_hugetlbfs(of, huge, report);
             continue;
         }
         let bytes = group.iter().find_map(|of| tree.contents(of.id()));

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates the records of ghost files: deleted files, memfds and FIFOs that the destination creates.
 
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
-use crate::image::paths::split;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
 use pmig_core::admission::MEMFD;
+use pmig_host::paths::split;
 use pmig_wire::contents::CONTENTS_HUNG_UP;
 use pmig_wire::contents::CONTENTS_OFFERED;
 use pmig_wire::contents::CONTENTS_REPLACES;

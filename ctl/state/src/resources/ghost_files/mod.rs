@@ -7,10 +7,8 @@
 pub mod capture;
 pub mod check;
 pub mod codec;
-pub mod data;
 pub mod nodes;
 pub mod pending_file;
-pub mod pieces;
 pub mod removed_directories;
 pub mod resource;
 pub mod restore;

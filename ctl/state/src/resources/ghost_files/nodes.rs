@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Steps that the restore helper takes to create and reopen any ghost file or FIFO.
 
+use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
-use crate::resources::files::opener;
-use crate::resources::files::opener::access;
-use crate::resources::files::opener::status_flags;
-use crate::resources::files::opener::Opener;
-use crate::resources::hugetlb::image::HugetlbImage;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Call;
-use crate::restorer::syscall_list::List;
+use crate::image::hugetlb::HugetlbImage;
+use crate::vessels::opener;
+use crate::vessels::opener::access;
+use crate::vessels::opener::status_flags;
+use crate::vessels::opener::Opener;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Call;
+use crate::vessels::syscall_list::List;
 use pmig_core::vma::MAP_HUGE_SHIFT;
+use pmig_host::error::VesselError;
 use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;

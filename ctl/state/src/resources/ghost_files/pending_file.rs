@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0
 //! A created file that awaits its data, metadata and seals.
 
+use crate::files::stream::allocate;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
-use crate::restorer::error::VesselError;
-use nix::errno::Errno;
-use nix::fcntl::fallocate;
 use nix::fcntl::fcntl;
 use nix::fcntl::FallocateFlags;
 use nix::fcntl::FcntlArg;
 use nix::fcntl::OFlag;
+use pmig_host::error::VesselError;
 use pmig_sys::file;
 use pmig_sys::xattr;
 use pmig_wire::contents::Contents;
 use pmig_wire::contents::CONTENTS_OFFERED;
 use pmig_wire::PAGE_SIZE;
+use std::collections::HashMap;
 use std::ffi::CString;
 use std::fs::File;
 use std::fs::FileTimes;
@@ -165,19 +165,6 @@ pub(crate) fn seals_late(seals: u32) -> bool {
     seals & SEAL_WRITE == 0 && seals & SEAL_FUTURE_WRITE != 0
 }
 
-/// Calls `fallocate`, retrying on `EINTR`.
-pub(crate) fn allocate(
-    file: &File,
-    flags: FallocateFlags,
-    offset: u64,
-    length: u64,
-) -> io::Result<()> {
-    let at = |number: u64| i64::try_from(number).map_err(io::Error::other);
-    let (offset, length) = (at(offset)?, at(length)?);
-    loop {
-        match fallocate(file, flags, offset, length) {
-            Err(Errno::EINTR) => {}
-            other => return Ok(other?),
-        }
-    }
-}
+/// The files that await their contents, and later their seals, by the ID of their first open file.
+#[derive(Default)]
+pub(crate) struct PendingFiles(pub(crate) HashMap<u32, PendingFile>);

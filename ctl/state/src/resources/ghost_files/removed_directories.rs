@@ -2,15 +2,15 @@
 //! Restores removed directories that are open, or are a working or root directory, by creating, opening and removing
 //! them.
 
+use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
-use crate::image::paths::split;
 use crate::resources::ghost_files;
 use crate::resources::ghost_files::pending_file::PendingFile;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
+use pmig_host::paths::split;
 use pmig_sys::file;
 use pmig_sys::process;
 use pmig_wire::contents::Contents;

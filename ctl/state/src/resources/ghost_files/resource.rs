@@ -1,27 +1,30 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for ghost files.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::parse;
-use crate::codec::records::push;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
+use crate::image::records::parse;
+use crate::image::records::push;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::OpenStage;
-use crate::resource::Resource;
 use crate::resources::ghost_files;
+use crate::resources::ghost_files::pending_file::PendingFiles;
 use crate::resources::ghost_files::shmem;
 use crate::resources::ghost_files::xattr;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -62,7 +65,7 @@ impl Resource for GhostFilesResource {
         ghost_files::codec::complete(tree)
     }
 
-    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
         // A root-owned set-user-ID file gives privileges to whoever executes it.
         let foreign = tree
             .contents
@@ -94,6 +97,25 @@ impl Resource for GhostFilesResource {
         match stage {
             OpenStage::Objects => shmem::make(restorer),
             OpenStage::Contents => ghost_files::restore::make(restorer),
+            _ => Ok(()),
+        }
+    }
+
+    fn restore(
+        &self,
+        stage: RestoreStage<'_>,
+        _: &Tree,
+        restore: &mut Restore<'_>,
+    ) -> Result<(), VesselError> {
+        match stage {
+            // These seals had to wait for the mappings.
+            RestoreStage::Sessions => restore
+                .store
+                .states
+                .take::<PendingFiles>()
+                .0
+                .into_values()
+                .try_for_each(|file| file.seal()),
             _ => Ok(()),
         }
     }

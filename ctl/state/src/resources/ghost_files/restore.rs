@@ -2,12 +2,8 @@
 //! Restores ghost files: memfds, deleted files and `O_TMPFILE` files. They are created empty and then filled. Owner,
 //! mode, times and seals come last, since they would interfere with filling.
 
+use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
-use crate::image::paths::split;
-use crate::resources::files::opener;
-use crate::resources::files::opener::access;
-use crate::resources::files::opener::status_flags;
-use crate::resources::files::opener::Opener;
 use crate::resources::ghost_files::nodes::again;
 use crate::resources::ghost_files::nodes::candidate;
 use crate::resources::ghost_files::nodes::close;
@@ -19,15 +15,20 @@ use crate::resources::ghost_files::nodes::unsupported;
 use crate::resources::ghost_files::nodes::NAMES;
 use crate::resources::ghost_files::pending_file::seals_late;
 use crate::resources::ghost_files::pending_file::PendingFile;
+use crate::resources::ghost_files::pending_file::PendingFiles;
 use crate::resources::ghost_files::removed_directories;
-use crate::restorer::error::VesselError;
-use crate::restorer::fd_passing;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
+use crate::resources::mm::precopied_shmem;
+use crate::vessels::opener;
+use crate::vessels::opener::access;
+use crate::vessels::opener::status_flags;
+use crate::vessels::opener::Opener;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
 use libc::MFD_EXEC;
 use libc::MFD_NOEXEC_SEAL;
 use pmig_core::admission::MEMFD;
+use pmig_host::error::VesselError;
+use pmig_host::paths::split;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::process;
@@ -77,7 +78,7 @@ pub(crate) fn copies(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         let file = copy.file().map_err(VesselError::agent(what))?;
         let made = PendingFile::new(file, restorer.tree, offer.first, &offer.contents);
         made.extend_to_size()?;
-        restorer.keep_pending(id, made);
+        restorer.states.get_mut::<PendingFiles>().0.insert(id, made);
     }
     Ok(())
 }
@@ -121,7 +122,7 @@ fn memfd(
     let seals = contents.seals.get();
     let (name, how) = memfd_arguments(first, seals);
     let precopied = match (name, how) == memfd_arguments(first, SEAL_EXEC) {
-        true => fd_passing::precopied(restorer, first)?,
+        true => precopied_shmem::precopied(restorer, first)?,
         false => None,
     };
     let create = || {
@@ -189,7 +190,11 @@ fn distribute(
         }
         None => close(restorer, number)?,
     }
-    restorer.keep_pending(first.id(), made);
+    restorer
+        .states
+        .get_mut::<PendingFiles>()
+        .0
+        .insert(first.id(), made);
     Ok(())
 }
 
@@ -330,7 +335,11 @@ fn named(
     if result < 0 {
         return Err(VesselError::call(what, result));
     }
-    restorer.keep_pending(first.id(), made);
+    restorer
+        .states
+        .get_mut::<PendingFiles>()
+        .0
+        .insert(first.id(), made);
     Ok(())
 }
 

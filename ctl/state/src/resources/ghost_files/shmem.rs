@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores shared anonymous memory. Each object is created once, however many processes map parts of it.
 
+use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
+use crate::image::hugetlb::HugetlbImage;
 use crate::resources::ghost_files::nodes::huge_flags;
-use crate::resources::hugetlb::image::HugetlbImage;
-use crate::restorer::error::VesselError;
-use crate::restorer::fd_passing;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::resources::mm::precopied_shmem;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use pmig_core::vma::MAP_HUGETLB;
+use pmig_host::error::VesselError;
 use pmig_sys::procfs;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
@@ -39,7 +39,7 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         let huge = files.iter().find_map(|of| restorer.tree.huge_file(of.id()));
         let page = huge.map_or(PAGE_SIZE, HugetlbImage::page_size);
         let size = size.unwrap_or(0).next_multiple_of(page).max(page);
-        let number = match fd_passing::precopied(restorer, files[0])? {
+        let number = match precopied_shmem::precopied(restorer, files[0])? {
             Some(number) => number,
             None => anonymous(restorer, size, huge)?,
         };

@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the extended attributes, including ACLs, of files that the destination creates.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
-use crate::filesync::image::FileAttribute;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::held;
+use crate::files::held::HeldFile;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
+use crate::image::filesync::FileAttribute;
 use crate::image::tree::Tree;
-use crate::resources::files;
-use crate::resources::files::held;
-use crate::resources::files::held::HeldFile;
 use crate::resources::ghost_files::capture::link_of;
 use pmig_sys::xattr;
 use pmig_wire::copy::MAX_ATTRIBUTE;
@@ -21,7 +20,7 @@ use std::ffi::CString;
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let mut all = Vec::new();
     {
-        let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
+        let (uses, places) = (LazyCell::new(|| tree.uses()), held::places(tree));
         let mut groups = tree.made();
         groups.extend(tree.offered().into_iter().map(|offer| {
             // The `Contents` record names this open file.

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the processes' homefs (FUSE) mounts and the file locks held through them.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::image::homefs::HomefsImage;
 use crate::image::tree::Tree;
-use crate::resources::homefs::image::HomefsImage;
 use crate::resources::mounts::capture::host_path;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;

@@ -2,14 +2,32 @@
 //! Selects the directories that are served to a host of an earlier release: working directories, and those of open data
 //! files.
 
-use std::collections::BTreeSet;
-use std::fs;
-use std::os::unix::fs::MetadataExt;
-
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::manifest;
+use crate::files::stale_copies::restore::try_stale_copies_of;
+use crate::files::trees::select as trees;
+use crate::files::trees::select::Origin;
+use crate::image::file::OpenFile;
+use crate::image::homefs::HomefsImage;
+use crate::image::homefs::ServedDirectory;
+use crate::image::homefs::MAX_BYTES;
+use crate::image::homefs::MAX_DIRECTORIES;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::resources::homefs::expected;
+use crate::resources::homefs::select::new_export;
+use crate::resources::homefs::select::user_of;
 use nix::fcntl::AtFlags;
 use nix::fcntl::AT_FDCWD;
 use nix::unistd::AccessFlags;
 use pmig_core::obstacle::source;
+use pmig_host::found::Found;
+use pmig_host::paths::ancestor_directories;
+use pmig_host::paths::is_below;
+use pmig_host::paths::is_plain;
+use pmig_host::paths::path_of;
+use pmig_host::paths::split;
 use pmig_proto::HomeMode;
 use pmig_proto::MigrateOptions;
 use pmig_relay::files::FileUser;
@@ -18,29 +36,9 @@ use pmig_sys::process;
 use pmig_sys::setns;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
-
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
-use crate::filesync::manifest;
-use crate::filesync::stale_copies::restore::try_stale_copies_of;
-use crate::filesync::trees::select as trees;
-use crate::filesync::trees::select::Origin;
-use crate::host::found::Found;
-use crate::image::file::OpenFile;
-use crate::image::paths::ancestor_directories;
-use crate::image::paths::is_below;
-use crate::image::paths::is_plain;
-use crate::image::paths::path_of;
-use crate::image::paths::split;
-use crate::image::process::Image;
-use crate::image::tree::Tree;
-use crate::resources::homefs::expected;
-use crate::resources::homefs::image::HomefsImage;
-use crate::resources::homefs::image::ServedDirectory;
-use crate::resources::homefs::image::MAX_BYTES;
-use crate::resources::homefs::image::MAX_DIRECTORIES;
-use crate::resources::homefs::select::new_export;
-use crate::resources::homefs::select::user_of;
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
 
 /// Sets the image of a survey, if the processes `may_stay_tied`. Returns the notes.
 pub(super) fn select(

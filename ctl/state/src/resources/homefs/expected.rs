@@ -1,6 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Guesses from argv and the environment which directories processes will use, for unattended migrations.
 
+use crate::files::manifest;
+use crate::files::trees::select as trees;
+use crate::files::trees::select::Origin;
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use pmig_host::paths::path_of;
+use pmig_sys::procfs;
 use std::collections::BTreeSet;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::ffi::OsStringExt;
@@ -8,15 +15,6 @@ use std::os::unix::fs::FileTypeExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
-
-use pmig_sys::procfs;
-
-use crate::filesync::manifest;
-use crate::filesync::trees::select as trees;
-use crate::filesync::trees::select::Origin;
-use crate::image::paths::path_of;
-use crate::image::process::Image;
-use crate::image::tree::Tree;
 
 /// Returns the paths in a command line that may lead out of the working directory, as in `-I../include`, `--out=/srv/x` or
 /// `sh -c 'make >/tmp/log'`.

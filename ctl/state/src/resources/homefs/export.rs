@@ -1,15 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Starts the homefs server on the home node, and hands it the file locks of the frozen processes.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
-use crate::image::paths::path_of;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::image::homefs::HomefsImage;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::cgroup::scope;
 use crate::resources::homefs::grants;
-use crate::resources::homefs::image::HomefsImage;
 use crate::resources::homefs::stand_ins;
+use pmig_host::paths::path_of;
 use pmig_relay::files::FilesSetup;
 use pmig_relay::files::StandIn;
 use pmig_relay::files::Suspended;
@@ -17,6 +16,7 @@ use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::program::Spawned;
 use pmig_relay::program::FILE_SERVER;
+use pmig_runtime::systemd::scope;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
 use pmig_sys::procfs::tasks;

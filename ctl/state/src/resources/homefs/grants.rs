@@ -1,13 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the served files that the processes have open, and that their user could not open by name.
 
-use crate::host::view;
 use crate::image::file::OpenFile;
-use crate::image::paths::ancestor_directories;
-use crate::image::paths::path_of;
-use crate::image::paths::split;
 use crate::image::tree::Tree;
-use crate::resources::files::opener;
+use crate::vessels::opener;
 use nix::errno::Errno;
 use nix::fcntl;
 use nix::fcntl::AtFlags;
@@ -15,6 +11,10 @@ use nix::fcntl::OFlag;
 use nix::fcntl::AT_FDCWD;
 use nix::sys::stat::Mode;
 use nix::unistd::AccessFlags;
+use pmig_host::paths::ancestor_directories;
+use pmig_host::paths::path_of;
+use pmig_host::paths::split;
+use pmig_host::view;
 use pmig_relay::files::FileUser;
 use pmig_relay::files::Grant;
 use pmig_sys::file;

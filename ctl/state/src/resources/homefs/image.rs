@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The image of what processes see of their home node.
 
-use crate::image::paths::is_below;
-use crate::image::paths::is_plain;
-use crate::image::paths::path_of;
+use pmig_host::paths::is_below;
+use pmig_host::paths::is_plain;
+use pmig_host::paths::path_of;
 use pmig_proto::MigrationId;
 use pmig_relay::files::FileUser;
 use pmig_relay::files::MountPoint;
@@ -16,8 +16,8 @@ use serde::Deserialize;
 use serde::Serialize;
 
 /// The most directories, and the most bytes of an image, which is one record.
-pub(super) const MAX_DIRECTORIES: usize = 64;
-pub(super) const MAX_BYTES: usize = 32 * 1024;
+pub(crate) const MAX_DIRECTORIES: usize = 64;
+pub(crate) const MAX_BYTES: usize = 32 * 1024;
 
 /// Returns whether a path is of the operating system, which is that of the host where the processes run.
 pub(crate) fn is_system(path: &[u8]) -> bool {
@@ -83,7 +83,7 @@ pub struct HomefsImage {
 
 impl HomefsImage {
     /// Returns the image of a new view, unless it is too large.
-    pub(super) fn of_view(export: MigrationId, user: FileUser, view: View) -> Option<Self> {
+    pub(crate) fn of_view(export: MigrationId, user: FileUser, view: View) -> Option<Self> {
         let image = Self {
             export,
             home: None,
@@ -96,7 +96,7 @@ impl HomefsImage {
         (image.to_bytes().len() < MAX_BYTES - 1024).then_some(image)
     }
 
-    pub(super) fn root() -> ServedDirectory {
+    pub(crate) fn root() -> ServedDirectory {
         ServedDirectory {
             index: 0,
             path: b"/".to_vec(),
@@ -104,7 +104,7 @@ impl HomefsImage {
         }
     }
 
-    pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (image, rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
         let view = match postcard::take_from_bytes(rest) {
             _ if rest.is_empty() => None,
@@ -121,7 +121,7 @@ impl HomefsImage {
         Self::from_bytes(own.parse::<Homefs>().ok()?.1)
     }
 
-    pub(super) fn to_bytes(&self) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         // Only sequences of unknown length fail to encode.
         let bytes = match &self.view {
             Some(view) => postcard::to_stdvec(&(self, view)),
@@ -131,7 +131,7 @@ impl HomefsImage {
     }
 
     /// Returns where a path is, if it is served.
-    pub(super) fn place_of(&self, path: &[u8]) -> Option<Place> {
+    pub(crate) fn place_of(&self, path: &[u8]) -> Option<Place> {
         let top = self
             .directories
             .iter()

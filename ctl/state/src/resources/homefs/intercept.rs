@@ -3,11 +3,11 @@
 
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::restorer::error::VesselError;
-use crate::restorer::spawn_options::SpawnOptions;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::spawn_options::SpawnOptions;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_relay::filter;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;

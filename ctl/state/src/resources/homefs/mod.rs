@@ -12,7 +12,6 @@ mod directories;
 mod expected;
 pub mod export;
 mod grants;
-pub mod image;
 pub(crate) mod intercept;
 mod network;
 pub mod resource;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the network file systems that two hosts mount alike. A visitor uses those directly.
 
-use crate::image::paths::is_plain;
-use crate::resources::homefs::image::is_system;
-use crate::resources::homefs::image::NetworkMount;
+use crate::image::homefs::is_system;
+use crate::image::homefs::NetworkMount;
+use pmig_host::paths::is_plain;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_sys::procfs::path::SELF;

@@ -1,29 +1,38 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for served directories.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::once;
-use crate::codec::records::parse;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
-use crate::codec::references::invalid;
-use crate::filesync::trees::select::is_system;
-use crate::filesync::trees::select::Origin;
+use crate::engine::demands::Demands;
+use crate::engine::obstacles::withdraw;
+use crate::engine::resource::AdmissionStage;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::error::CaptureError;
+use crate::files::trees::select::is_system;
+use crate::files::trees::select::Origin;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::error::ImageError;
-use crate::image::paths::ancestor_directories;
-use crate::image::paths::is_below;
-use crate::image::paths::is_plain;
+use crate::image::homefs::HomefsImage;
+use crate::image::homefs::ServedDirectory;
+use crate::image::homefs::MAX_DIRECTORIES;
+use crate::image::process::Image;
+use crate::image::records::once;
+use crate::image::records::parse;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
+use crate::image::references::invalid;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Resource;
 use crate::resources::homefs::capture;
-use crate::resources::homefs::image::HomefsImage;
-use crate::resources::homefs::image::ServedDirectory;
-use crate::resources::homefs::image::MAX_DIRECTORIES;
+use crate::resources::homefs::intercept;
+use crate::user::User;
+use pmig_core::obstacle::source;
+use pmig_host::error::VesselError;
+use pmig_host::found::Found;
+use pmig_host::paths::ancestor_directories;
+use pmig_host::paths::is_below;
+use pmig_host::paths::is_plain;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use pmig_wire::ties::Homefs;
@@ -89,7 +98,7 @@ impl Resource for HomefsResource {
         }
     }
 
-    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
         let Some(image) = &tree.homefs.image else {
             return;
         };
@@ -104,6 +113,12 @@ impl Resource for HomefsResource {
         found.add_if("the files of another user", image.view.is_some() && !is_own);
     }
 
+    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
+        if matches!(stage, AdmissionStage::Tree(tree, _) if has_only_served_locks(tree)) {
+            withdraw(found, &[&source::FILE_LOCK_LEAVES]);
+        }
+    }
+
     fn capture(
         &self,
         stage: CaptureStage,
@@ -115,4 +130,30 @@ impl Resource for HomefsResource {
             _ => Ok(()),
         }
     }
+
+    fn restore(
+        &self,
+        stage: RestoreStage<'_>,
+        tree: &Tree,
+        restore: &mut Restore<'_>,
+    ) -> Result<(), VesselError> {
+        match stage {
+            RestoreStage::Spawned { options, .. } => {
+                intercept::install(restore.helper, tree, options)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns whether all file locks of the processes stay on their home node.
+fn has_only_served_locks(tree: &Tree) -> bool {
+    let tables = tree.processes.iter().flat_map(Image::tables);
+    let mut locks = tables
+        .flat_map(|table| table.locks)
+        .chain(&tree.detached_locks);
+    locks.all(|lock| {
+        tree.file(lock.file.get())
+            .is_some_and(|of| tree.homefs.serves(&of.path))
+    })
 }

@@ -1,12 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Starts the client on the destination, and mounts the view or the served directories for the processes.
 
-use std::ffi::CString;
-use std::io;
-use std::os::fd::AsFd;
-use std::os::fd::OwnedFd;
-use std::sync::Arc;
-
+use crate::files::identity;
+use crate::files::manifest;
+use crate::files::plan;
+use crate::files::trees::select::working_directories;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::file::OpenFile;
+use crate::image::homefs::HomefsImage;
+use crate::image::homefs::ServedDirectory;
+use crate::image::tree::Tree;
+use crate::resources::homefs::export;
+use crate::resources::homefs::network;
+use crate::vessels::spawn_options::PreparedNamespaces;
 use nix::errno::Errno;
 use nix::fcntl;
 use nix::fcntl::OFlag;
@@ -17,11 +23,19 @@ use nix::sys::stat;
 use nix::sys::stat::Mode;
 use nix::unistd;
 use pmig_core::obstacle::destination;
+use pmig_host::found::Found;
+use pmig_host::paths::ancestor_directories;
+use pmig_host::paths::is_below;
+use pmig_host::paths::path_of;
+use pmig_host::symlinks;
+use pmig_host::symlinks::Parent;
+use pmig_host::view::NamespaceView;
 use pmig_relay::files::ClientSetup;
 use pmig_relay::files::ViewSetup;
 use pmig_relay::program;
 use pmig_relay::program::Spawned;
 use pmig_relay::view;
+use pmig_runtime::systemd::scope;
 use pmig_sys::file;
 use pmig_sys::gone::is_gone;
 use pmig_sys::mount;
@@ -29,27 +43,11 @@ use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_sys::setns;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
-
-use crate::filesync::manifest;
-use crate::filesync::plan;
-use crate::filesync::trees::select::working_directories;
-use crate::host::found::Found;
-use crate::host::view::NamespaceView;
-use crate::image::capture_mode::CaptureMode;
-use crate::image::file::OpenFile;
-use crate::image::paths::ancestor_directories;
-use crate::image::paths::is_below;
-use crate::image::paths::path_of;
-use crate::image::tree::Tree;
-use crate::resources::cgroup::scope;
-use crate::resources::files::identity;
-use crate::resources::files::symlinks;
-use crate::resources::files::symlinks::Parent;
-use crate::resources::homefs::export;
-use crate::resources::homefs::image::HomefsImage;
-use crate::resources::homefs::image::ServedDirectory;
-use crate::resources::homefs::network;
-use crate::resources::namespaces::prepare::PreparedNamespaces;
+use std::ffi::CString;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
 const IS_SHARED: &str = "it is on a network file system here";
 const LACKS_FUSE: &str = "this host lacks pmig-relay or /dev/fuse";

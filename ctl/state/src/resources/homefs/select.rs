@@ -1,27 +1,27 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decides whether processes visit, and so keep the files of their home node, or emigrate.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
-use crate::compat::facts::HostNamespaces;
-use crate::filesync::manifest;
-use crate::filesync::stale_copies::restore::try_stale_copies_of;
-use crate::filesync::trees::select::working_directories;
-use crate::host::found::Found;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::manifest;
+use crate::files::stale_copies::restore::try_stale_copies_of;
+use crate::files::trees::select::working_directories;
 use crate::image::file::OpenFile;
-use crate::image::paths::is_plain;
-use crate::image::paths::path_of;
+use crate::image::homefs::is_system;
+use crate::image::homefs::HomefsImage;
+use crate::image::homefs::View;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::homefs::capture;
 use crate::resources::homefs::directories;
-use crate::resources::homefs::image::is_system;
-use crate::resources::homefs::image::HomefsImage;
-use crate::resources::homefs::image::View;
 use crate::resources::homefs::intercept;
 use crate::resources::homefs::network;
 use crate::resources::ties::capture::may_have_ties;
 use pmig_core::obstacle::source;
+use pmig_host::found::Found;
+use pmig_host::namespaces::HostNamespaces;
+use pmig_host::paths::is_plain;
+use pmig_host::paths::path_of;
 use pmig_proto::HomeMode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;

@@ -2,19 +2,11 @@
 //! Checks that this host has enough free hugetlb pages.
 
 use crate::image::capture_mode::CaptureMode;
-use crate::image::file::OpenFile;
-use crate::image::paths::split;
 use crate::image::tree::Tree;
-use crate::resources::hugetlb::image::HugetlbImage;
-use crate::restorer::report::Report;
-use nix::sys::statfs::statfs;
-use nix::sys::statfs::HUGETLBFS_MAGIC;
-use pmig_core::obstacle::destination;
 use pmig_sys::procfs;
 use pmig_wire::mm::vma;
 use std::collections::BTreeMap;
 use std::collections::HashSet;
-use std::ffi::CString;
 
 /// Returns the maximum number of huge pages that a tree needs, by page shift. `MAP_NORESERVE` mappings may use fewer.
 fn needed(tree: &Tree, capture_mode: CaptureMode) -> BTreeMap<u8, u64> {
@@ -76,30 +68,12 @@ pub(crate) fn missing(tree: &Tree, capture_mode: CaptureMode) -> Option<String> 
     missing_pages(&needed(tree, capture_mode), available)
 }
 
-/// Reports a file whose directory is not on a hugetlbfs with its page size.
-pub(crate) fn pages(of: &OpenFile, huge: &HugetlbImage, report: &mut Report) {
-    if !has_pages(of, huge.page_size()) {
-        let kilobytes = huge.page_size() >> 10;
-        let text = format!("{} (no hugetlbfs of {kilobytes} KiB)", of.display());
-        report.add(&destination::DIRECTORY_MISSING, text);
-    }
-}
-
-/// Returns whether the file's directory is on a hugetlbfs with this page size.
-fn has_pages(of: &OpenFile, size: u64) -> bool {
-    let directory = split(&of.path).and_then(|(directory, _)| CString::new(directory).ok());
-    let found = directory.and_then(|directory| statfs(directory.as_c_str()).ok());
-    found.is_some_and(|found| {
-        found.filesystem_type() == HUGETLBFS_MAGIC && found.block_size() as u64 == size
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::image::file::OpenFile;
+    use crate::image::hugetlb::HugetlbImage;
     use crate::image::process::Image;
-    use crate::resources::hugetlb::image::HugetlbImage;
     use pmig_wire::file::File;
     use pmig_wire::file::FileKind;
     use pmig_wire::hugetlb::HugeFile;

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of hugetlbfs files.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
 use crate::image::error::ImageError;
+use crate::image::hugetlb::HugetlbImage;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_RANGES;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resources::hugetlb::image::HugetlbImage;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::hugetlb::HugeFile;

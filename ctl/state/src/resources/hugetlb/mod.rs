@@ -10,5 +10,4 @@
 
 pub mod check;
 pub mod codec;
-pub mod image;
 pub mod resource;

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for hugetlbfs files.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::Resource;
 use crate::image::error::ImageError;
+use crate::image::hugetlb::HugetlbImage;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Resource;
 use crate::resources::hugetlb;
-use crate::resources::hugetlb::image::HugetlbImage;
+use crate::user::User;
 use pmig_core::obstacle::destination;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -44,7 +44,7 @@ impl Resource for HugetlbResource {
         hugetlb::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // Needs no privileges.
     }
 

@@ -1,28 +1,28 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the options and conntrack NAT of IPv4 and IPv6 sockets, and selects the addresses that migrate with them.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
-use crate::host::addresses;
-use crate::host::addresses::InterfaceAddress;
-use crate::host::process_tree::below;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::inet::address_of;
+use crate::image::inet::to_wire;
+use crate::image::inet::InetSocketImage;
 use crate::image::process::Image;
+use crate::image::sockopt::OptionValue;
 use crate::image::tree::Tree;
-use crate::resources::files::held;
 use crate::resources::inet::conntrack;
-use crate::resources::inet::conntrack::NatMapping;
-use crate::resources::inet::image::address_of;
-use crate::resources::inet::image::to_wire;
-use crate::resources::inet::image::InetSocketImage;
 use crate::resources::netns::configuration;
 use crate::resources::sockopt;
 use crate::resources::sockopt::capture::DefaultOptions;
-use crate::resources::sockopt::image::OptionValue;
-use crate::runtime::podman::container;
+use crate::undo_log::network::NatMapping;
 use nix::sched::CloneFlags;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
+use pmig_host::addresses;
+use pmig_host::addresses::InterfaceAddress;
+use pmig_host::process_tree::below;
+use pmig_runtime::podman::container;
 use pmig_sys::procfs;
 use pmig_sys::setns;
 use pmig_wire::inet;

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of IPv4 and IPv6 sockets, and of the IP addresses that migrate with them.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
 use crate::image::error::ImageError;
+use crate::image::inet::address_of;
+use crate::image::inet::InetSocketImage;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_PIPE_BYTES;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resources::inet::image::address_of;
-use crate::resources::inet::image::InetSocketImage;
 use crate::resources::sockopt;
 use pmig_core::inet;
 use pmig_wire::file::FileKind;
@@ -274,10 +274,10 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 mod tests {
     use super::*;
     use crate::codec::tests::file;
+    use crate::image::inet::mapped;
+    use crate::image::inet::to_wire;
     use crate::image::process::Image;
-    use crate::resources::inet::image::mapped;
-    use crate::resources::inet::image::to_wire;
-    use crate::resources::sockopt::image::OptionValue;
+    use crate::image::sockopt::OptionValue;
     use pmig_wire::inet::InetSocket;
     use std::net::IpAddr;
     use std::net::Ipv6Addr;

@@ -2,15 +2,14 @@
 //! Reads, creates and deletes the conntrack entries of TCP connections that the host translates (NAT) for a private
 //! network namespace (`net/netfilter/nf_conntrack_netlink.c`).
 
-use crate::host::addresses::parse_address;
-use crate::host::modules::is_loaded;
+use crate::undo_log::network::NatMapping;
+use pmig_host::addresses::parse_address;
+use pmig_host::modules::is_loaded;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::rtnetlink::attribute;
 use pmig_sys::rtnetlink::attributes;
 use pmig_sys::rtnetlink::exchange;
 use pmig_sys::rtnetlink::message;
-use serde::Deserialize;
-use serde::Serialize;
 use std::io;
 use std::net::IpAddr;
 use std::net::SocketAddr;
@@ -24,19 +23,6 @@ const DELETE: u16 = NEW + 2;
 /// `CTA_TUPLE_ORIG`, `CTA_TUPLE_REPLY`
 const TUPLE_ORIG: u16 = 1;
 const TUPLE_REPLY: u16 = 2;
-
-/// The NAT mapping of a TCP connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NatMapping {
-    /// The local endpoint, in the network namespace of the processes.
-    pub own: SocketAddr,
-    /// The remote endpoint.
-    pub peer: SocketAddr,
-    /// The local endpoint as the peer sees it.
-    pub outside: SocketAddr,
-    /// Whether the processes opened the connection (SNAT), rather than accepted it (DNAT).
-    pub begun_inside: bool,
-}
 
 /// A conntrack tuple: source and destination.
 type Tuple = (SocketAddr, SocketAddr);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of IPv4 and IPv6 sockets, and of the IP addresses that migrate with them.
 
-use crate::codec::records::Buffer;
-use crate::resources::sockopt::image::OptionValue;
+use crate::image::records::Buffer;
+use crate::image::sockopt::OptionValue;
 use pmig_wire::inet::property;
 use pmig_wire::inet::state;
 use pmig_wire::inet::Datagram;

@@ -18,6 +18,6 @@
 pub mod capture;
 pub mod codec;
 pub mod conntrack;
-pub mod image;
 pub mod resource;
 pub mod restore;
+pub mod undo;

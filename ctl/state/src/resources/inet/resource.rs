@@ -1,31 +1,34 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for IPv4 and IPv6 sockets, and the addresses that move with them.
 
-use crate::authz::demands::Quotas;
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
 use crate::compat::kernel_features;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::needs::Needs;
+use crate::engine::obstacles::of_file;
+use crate::engine::resource::AdmissionStage;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::UndoStage;
+use crate::error::CaptureError;
+use crate::image;
 use crate::image::error::ImageError;
+use crate::image::inet::address_of;
+use crate::image::inet::InetSocketImage;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::HandOverStage;
-use crate::resource::OpenStage;
-use crate::resource::Resource;
 use crate::resources::inet;
-use crate::resources::inet::image::address_of;
-use crate::resources::inet::image::InetSocketImage;
 use crate::resources::sockopt::capture::is_unprivileged_option;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::undo_log::UndoLog;
+use crate::user::User;
 use pmig_core::obstacle::destination::KERNEL_FEATURE;
+use pmig_core::obstacle::source;
+use pmig_host::error::VesselError;
+use pmig_host::found::Found;
 use pmig_wire::inet::property;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -57,7 +60,7 @@ impl Resource for InetResource {
 
     fn sort(&self, tree: &mut Tree) {
         tree.inet_sockets
-            .sort_by_key(inet::image::InetSocketImage::id);
+            .sort_by_key(image::inet::InetSocketImage::id);
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
@@ -68,7 +71,7 @@ impl Resource for InetResource {
         inet::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         let ports = tree
             .inet_sockets
             .iter()
@@ -79,14 +82,23 @@ impl Resource for InetResource {
             .iter()
             .map(|one| address_of(one.family.get(), one.address));
         found.extend(addresses.map(|address| format!("the address {address}")));
-    }
-
-    fn quotas(&self, tree: &Tree, quotas: &mut Quotas) {
         let with = |flag| tree.inet_sockets.iter().filter(move |end| end.has(flag));
-        quotas.socket_buffers(
+        found.quotas.socket_buffers(
             with(property::SEND_BUFFER).map(|end| end.socket.send_buffer.get()),
             with(property::RECEIVE_BUFFER).map(|end| end.socket.receive_buffer.get()),
         );
+    }
+
+    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
+        let AdmissionStage::Plan(tree, _) = stage else {
+            return;
+        };
+        let stranded = inet::capture::stranded_sockets(tree).into_iter();
+        found.extend(stranded.map(|(id, why)| of_file(tree, id, why)));
+        let addresses = tree
+            .host_addresses()
+            .map(|one| address_of(one.family.get(), one.address));
+        found.extend(addresses.map(|address| Found::new(&source::ADDRESS_MOVES, address)));
     }
 
     fn capture(
@@ -122,18 +134,20 @@ impl Resource for InetResource {
         }
     }
 
-    fn hand_over(
-        &self,
-        stage: HandOverStage,
-        tree: &Tree,
-        _: &mut FdStore,
-        undo_log: &mut UndoLog,
-    ) -> Result<(), VesselError> {
-        if stage == HandOverStage::Addresses {
-            undo_log.arriving = inet::restore::arriving(tree)?;
-            undo_log.translations = inet::restore::translations(tree);
+    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
+        match stage {
+            UndoStage::HandOver(tree, _, log) => {
+                log.arriving = inet::restore::arriving(tree)?;
+                log.translations = inet::restore::translations(tree);
+            }
+            UndoStage::Discard(log) => inet::undo::discard(log),
+            _ => {}
         }
         Ok(())
+    }
+
+    fn needs(&self, tree: &Tree, needs: &mut Needs) {
+        needs.fds += tree.inet_sockets.len();
     }
 }
 

@@ -1,26 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores IPv4 and IPv6 sockets. TCP connections are created in `TCP_REPAIR` mode, so the peer sees no packets.
 
-use crate::host::addresses;
-use crate::host::addresses::InterfaceAddress;
+use crate::engine::fdstore::FileRestorer;
+use crate::image::inet::address_of;
+use crate::image::inet::InetSocketImage;
+use crate::image::namespaces::NamespaceImage;
+use crate::image::netns::device_name;
 use crate::image::tree::Tree;
 use crate::resources::inet::conntrack::plain;
-use crate::resources::inet::conntrack::NatMapping;
-use crate::resources::inet::image::address_of;
-use crate::resources::inet::image::InetSocketImage;
-use crate::resources::namespaces::image::NamespaceImage;
 use crate::resources::netns::configuration;
 use crate::resources::netns::devices;
-use crate::resources::netns::image::device_name;
 use crate::resources::sockopt;
 use crate::resources::sockopt::restore::Filter;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::report::Report;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Argument;
-use crate::restorer::syscall_list::Call;
-use crate::restorer::syscall_list::List;
+use crate::undo_log::network::NatMapping;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Argument;
+use crate::vessels::syscall_list::Call;
+use crate::vessels::syscall_list::List;
 use libc::IPV6_FREEBIND;
 use libc::IPV6_TRANSPARENT;
 use libc::MCAST_JOIN_GROUP;
@@ -31,6 +27,10 @@ use libc::TCP_REPAIR_QUEUE;
 use libc::TCP_TIMESTAMP;
 use pmig_core::inet;
 use pmig_core::obstacle::destination;
+use pmig_host::addresses;
+use pmig_host::addresses::InterfaceAddress;
+use pmig_host::error::VesselError;
+use pmig_host::report::Report;
 use pmig_sys::net;
 use pmig_sys::setns;
 use pmig_wire::inet::option;

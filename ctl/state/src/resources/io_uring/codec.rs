@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of io_uring instances, their registered resources and their ring memory.
 
-use crate::codec::records::Buffer;
 use crate::image::error::ImageError;
+use crate::image::io_uring::RingImage;
 use crate::image::limits::MAX_FILES;
+use crate::image::records::Buffer;
 use crate::image::tree::Tree;
-use crate::resources::io_uring::image::RingImage;
 use pmig_core::ring;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;

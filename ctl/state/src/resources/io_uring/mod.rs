@@ -11,6 +11,5 @@
 //! program is told that the thread sleeps, and wakes it.
 
 pub mod codec;
-pub mod image;
 pub mod resource;
 pub mod restore;

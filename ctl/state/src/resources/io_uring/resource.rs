@@ -1,25 +1,32 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for io_uring instances.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::needs::Needs;
+use crate::engine::obstacles::of_file;
+use crate::engine::resource::AdmissionStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::ModuleRecords;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::ProcessStage;
+use crate::engine::resource::RecordStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
 use crate::image::error::ImageError;
-use crate::image::file::OpenFile;
+use crate::image::io_uring::RingImage;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::ModuleRecords;
-use crate::resource::RecordStage;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
 use crate::resources::io_uring;
-use crate::resources::io_uring::image::RingImage;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::vessel::Vessel;
+use crate::user::User;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_core::obstacle::source;
+use pmig_host::error::VesselError;
+use pmig_host::found::Found;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -62,11 +69,18 @@ impl Resource for IoUringResource {
         io_uring::codec::complete(tree)
     }
 
-    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
         found.add_if(
             "an io_uring",
             !tree.rings.iter().all(|one| is_unprivileged_ring(user, one)),
         );
+    }
+
+    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
+        if let AdmissionStage::Plan(tree, plan) = stage {
+            let rings = plan.early_rings(tree).into_iter();
+            found.extend(rings.map(|id| of_file(tree, id, &source::IO_URING_SHARED)));
+        }
     }
 
     fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
@@ -79,17 +93,27 @@ impl Resource for IoUringResource {
         &[FileKind::IoUring]
     }
 
-    fn open_file(&self, restorer: &FileRestorer<'_>, of: &OpenFile) -> Result<(), VesselError> {
-        io_uring::restore::make(restorer, of)
+    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+        match stage {
+            OpenStage::Objects => restorer.create_each(self.file_kinds(), io_uring::restore::make),
+            _ => Ok(()),
+        }
     }
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {
         match stage {
+            RestoreStage::Unmapped(index) => io_uring::restore::make_bound(
+                (restore.vessel(index)?, index),
+                restore.helper,
+                tree,
+                restore.store,
+                false,
+            ),
             RestoreStage::LateFiles => {
                 for index in 0..tree.processes.len() {
                     let process = (restore.vessel(index)?, index);
@@ -109,13 +133,27 @@ impl Resource for IoUringResource {
 
     fn restore_process(
         &self,
+        stage: ProcessStage<'_>,
         vessel: &Vessel,
         tree: &Tree,
         index: usize,
     ) -> Result<(), VesselError> {
-        let image = tree.processes.get(index);
-        let image = image.ok_or(VesselError::Incomplete(Kind::Process))?;
-        io_uring::restore::register_buffers(vessel, tree, image)
+        if !matches!(stage, ProcessStage::Complete) || tree.rings.is_empty() {
+            return Ok(());
+        }
+        let image = tree
+            .processes
+            .get(index)
+            .ok_or(VesselError::Incomplete(Kind::Process))?;
+        io_uring::restore::register_buffers(vessel, tree, image)?;
+        for thread in &image.threads {
+            let mut list = List::new();
+            io_uring::restore::of_thread(&mut list, tree, image, thread.tid());
+            if !list.is_empty() {
+                vessel.through(thread.tid())?.run(&list)?;
+            }
+        }
+        Ok(())
     }
 
     fn module_records(
@@ -128,6 +166,16 @@ impl Resource for IoUringResource {
         if stage == RecordStage::Objects {
             io_uring::codec::objects(tree, process.index, out);
         }
+    }
+
+    fn needs(&self, tree: &Tree, needs: &mut Needs) {
+        needs
+            .held_files
+            .extend(tree.rings.iter().flat_map(RingImage::targets));
+        // `RLIMIT_NOFILE` also bounds a table of registered files.
+        let tables = tree.rings.iter().map(|one| u64::from(one.ring.files.get()));
+        needs.fd_limit = tables.fold(needs.fd_limit, u64::max);
+        needs.is_sequential |= !tree.rings.is_empty();
     }
 }
 

@@ -3,25 +3,23 @@
 //! files. The vessels map the rings and register buffers. The module restores the queue contents and positions.
 
 use crate::compat::kernel_features;
+use crate::engine::fdstore::FdStore;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::late_files;
 use crate::image::file::OpenFile;
+use crate::image::io_uring::RingImage;
 use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::events;
-use crate::resources::files::opener::status_flags;
-use crate::resources::io_uring::image::RingImage;
 use crate::resources::mm;
 use crate::resources::threads::credentials;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::late_files;
-use crate::restorer::report::Report;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Argument;
-use crate::restorer::syscall_list::Call;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::opener::status_flags;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Argument;
+use crate::vessels::syscall_list::Call;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use linux_raw_sys::io_uring;
 use linux_raw_sys::io_uring::IORING_SETUP_ATTACH_WQ;
 use linux_raw_sys::io_uring::IORING_SETUP_CQSIZE;
@@ -34,6 +32,8 @@ use pmig_core::vma::MAP_ANONYMOUS;
 use pmig_core::vma::MAP_FIXED_NOREPLACE;
 use pmig_core::vma::MAP_NORESERVE;
 use pmig_core::vma::MAP_PRIVATE;
+use pmig_host::error::VesselError;
+use pmig_host::report::Report;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_wire::mm::vma;
@@ -108,12 +108,6 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
             report.add(&destination::CPU_MISSING, format!("an io_uring, CPU {cpu}"));
         }
     }
-}
-
-/// Returns the `RLIMIT_NOFILE` that the largest table of registered files needs.
-pub(crate) fn limit(tree: &Tree) -> u64 {
-    let tables = tree.rings.iter().map(|one| one.ring.files.get());
-    tables.max().unwrap_or(0).into()
 }
 
 /// Returns whether a ring must be created by its own process: it has an `SQPOLL` thread, or lives in user memory.

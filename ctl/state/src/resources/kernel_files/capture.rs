@@ -1,20 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures open pseudo-files (procfs, sysfs, cgroupfs): what each describes, and how far it has been read.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
-use crate::host::view::namespace_of;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
+use crate::image::files::UnreadText;
+use crate::image::kernel_files::is_namespace;
+use crate::image::kernel_files::is_of_init;
+use crate::image::kernel_files::NAMESPACES;
+use crate::image::kernel_files::NAMESPACE_KINDS;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::files::held;
-use crate::resources::files::image::UnreadText;
 use nix::sys::statfs::fstatfs;
 use nix::sys::statfs::FsType;
 use nix::sys::statfs::CGROUP2_SUPER_MAGIC;
 use nix::sys::statfs::PROC_SUPER_MAGIC;
 use nix::sys::statfs::SYSFS_MAGIC;
+use pmig_host::view::namespace_of;
 use pmig_sys::file;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
@@ -74,35 +78,6 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
     }
     tree.kernel_files = all;
     Ok(())
-}
-
-/// Where the restore helper has the namespaces that it shares with the processes.
-const NAMESPACES: &str = "/proc/self/ns/";
-const NAMESPACE_KINDS: [&str; 4] = ["ipc", "mnt", "net", "uts"];
-
-/// Returns whether a path is one that [`name_namespaces`] gives.
-pub(crate) fn is_namespace(path: &[u8]) -> bool {
-    let kind = path.strip_prefix(NAMESPACES.as_bytes());
-    NAMESPACE_KINDS
-        .iter()
-        .any(|own| kind == Some(own.as_bytes()))
-}
-
-/// Returns whether a path tells everybody about init, which stands for its host.
-pub(crate) fn is_of_init(path: &[u8]) -> bool {
-    let names = [
-        "cgroup",
-        "cmdline",
-        "comm",
-        "limits",
-        "mountinfo",
-        "mounts",
-        "stat",
-        "statm",
-        "status",
-    ];
-    let name = path.strip_prefix(b"/proc/1/");
-    names.iter().any(|own| name == Some(own.as_bytes()))
 }
 
 /// Gives a path to the nsfs files of the namespaces that all the processes are in.

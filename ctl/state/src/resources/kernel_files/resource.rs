@@ -1,30 +1,31 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for open pseudo-files.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::parse;
-use crate::codec::records::push;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
-use crate::codec::references::require_records;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::ModuleRecords;
+use crate::engine::resource::RecordStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::error::CaptureError;
+use crate::image;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
+use crate::image::records::parse;
+use crate::image::records::push;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
+use crate::image::references::require_records;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::ModuleRecords;
-use crate::resource::RecordStage;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
 use crate::resources::files;
 use crate::resources::kernel_files;
-use crate::restorer::error::VesselError;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -71,7 +72,7 @@ impl Resource for KernelFilesResource {
         )
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // `authz::file_access` checks the paths.
     }
 
@@ -99,7 +100,7 @@ impl Resource for KernelFilesResource {
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {
@@ -131,7 +132,7 @@ fn first_held(tree: &Tree, uses: &Uses<'_>, index: usize, buffer: &mut Buffer) {
         // nsfs has neither text nor a check of the opener.
         let is_namespace = tree
             .file(one.file.get())
-            .is_some_and(|of| kernel_files::capture::is_namespace(&of.path));
+            .is_some_and(|of| image::kernel_files::is_namespace(&of.path));
         if let Some(first) = first.filter(|first| first.place == index && !is_namespace) {
             let mut here = *one;
             here.fd = first.descriptor.fd;

@@ -2,24 +2,24 @@
 //! Reopens procfs, sysfs and cgroupfs files. Some bind to a process's memory or directories at open, so the restore
 //! helper opens them by path once those are restored. The module then gives them the credentials of their holder.
 
+use crate::engine::fdstore::FdStore;
 use crate::image::file::OpenFile;
+use crate::image::kernel_files::is_namespace;
 use crate::image::tree::Tree;
 use crate::resources::cgroup;
-use crate::resources::files::opener::access;
-use crate::resources::files::opener::open_flags;
-use crate::resources::files::opener::status_flags;
-use crate::resources::kernel_files::capture::is_namespace;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::report::Report;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::opener::access;
+use crate::vessels::opener::open_flags;
+use crate::vessels::opener::status_flags;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use nix::sys::statfs::fstatfs;
 use nix::sys::statfs::CGROUP2_SUPER_MAGIC;
 use nix::sys::statfs::PROC_SUPER_MAGIC;
 use nix::sys::statfs::SYSFS_MAGIC;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
+use pmig_host::report::Report;
 use pmig_sys::file;
 use pmig_sys::process;
 use pmig_wire::file::open;

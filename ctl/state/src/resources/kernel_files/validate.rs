@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates the records of pseudo-files.
 
-use crate::codec::references::invalid;
-use crate::codec::references::unresolved;
-use crate::codec::references::FileRecords;
 use crate::image::error::ImageError;
+use crate::image::references::invalid;
+use crate::image::references::unresolved;
+use crate::image::references::FileRecords;
 use crate::image::tree::Tree;
 use pmig_wire::file::FileKind;
 use pmig_wire::kernel_file::KernelFile;

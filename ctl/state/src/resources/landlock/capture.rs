@@ -2,11 +2,11 @@
 //! Finds paths for the rules of Landlock domains. A rule holds only an inode, not the path that named it.
 
 use crate::image::file::OpenFile;
-use crate::image::paths::path_of;
+use crate::image::landlock::RuleImage;
 use crate::image::tree::Tree;
 use crate::resources::fsnotify::capture::Search;
 use crate::resources::fsnotify::capture::Target;
-use crate::resources::landlock::image::RuleImage;
+use pmig_host::paths::path_of;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;

@@ -2,15 +2,15 @@
 //! Decodes, encodes and validates the records of Landlock domains, their rules, and the tasks and open files that use
 //! them.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
 use crate::image::error::ImageError;
+use crate::image::landlock::Landlock;
+use crate::image::landlock::RuleImage;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_THREADS;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resources::landlock::image::Landlock;
-use crate::resources::landlock::image::RuleImage;
 use pmig_wire::landlock::domain;
 use pmig_wire::landlock::file;
 use pmig_wire::landlock::rule;

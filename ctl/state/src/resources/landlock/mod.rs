@@ -10,7 +10,6 @@
 
 pub mod capture;
 pub mod codec;
-pub mod image;
 pub mod obstacles;
 pub mod resource;
 pub mod restore;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds Landlock state that cannot be migrated.
 
-use crate::host::found::Found;
-use crate::resources::landlock::image::RuleImage;
+use crate::image::landlock::RuleImage;
 use pmig_core::obstacle::source;
+use pmig_host::found::Found;
 use pmig_wire::landlock::file;
 use pmig_wire::landlock::rule;
 use pmig_wire::landlock::LandlockFile;

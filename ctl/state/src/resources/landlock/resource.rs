@@ -1,24 +1,28 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for Landlock domains.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::AdmissionStage;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::ModuleRecords;
+use crate::engine::resource::RecordStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
 use crate::resources::landlock;
 use crate::resources::landlock::restore::Domains;
-use crate::restorer::error::VesselError;
+use crate::user::User;
+use pmig_host::error::VesselError;
+use pmig_host::found::Found;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use pmig_wire::thread::NO_NEW_PRIVS;
@@ -53,7 +57,7 @@ impl Resource for LandlockResource {
         landlock::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         // Like a seccomp filter, a Landlock domain can subvert a set-user-ID program.
         let confined: HashSet<u32> = tree
             .landlock
@@ -71,6 +75,12 @@ impl Resource for LandlockResource {
         );
     }
 
+    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
+        if let AdmissionStage::Records(records, name) = stage {
+            found.extend(landlock::obstacles::obstacles(records, name));
+        }
+    }
+
     fn capture(
         &self,
         stage: CaptureStage,
@@ -78,7 +88,7 @@ impl Resource for LandlockResource {
         capture: &mut Capture<'_>,
     ) -> Result<(), CaptureError> {
         if stage == CaptureStage::Environment {
-            landlock::capture::describe(tree, &mut capture.search);
+            landlock::capture::describe(tree, &mut capture.states.get_mut());
         }
         Ok(())
     }
@@ -91,18 +101,46 @@ impl Resource for LandlockResource {
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {
         match stage {
             RestoreStage::Installed => {
-                restore.state.subjects.domains =
+                *restore.store.states.get_mut() =
                     Domains::prepare(restore.helper, tree, restore.store)?;
                 Ok(())
             }
-            RestoreStage::Security => restore.state.subjects.domains.create(tree),
+            RestoreStage::Limits => restore.store.states.get_mut::<Domains>().create(tree),
             _ => Ok(()),
+        }
+    }
+
+    fn module_records(
+        &self,
+        stage: RecordStage,
+        tree: &Tree,
+        process: &ModuleRecords<'_>,
+        out: &mut Buffer,
+    ) {
+        let domains = process.states.get::<Domains>();
+        if stage == RecordStage::Credentials {
+            for one in process
+                .tasks
+                .iter()
+                .filter_map(|task| domains.of_task(*task))
+            {
+                out.record(&one, &[]);
+            }
+        }
+        // Open files come last, when no other record replaces their credentials.
+        if stage == RecordStage::Objects
+            && !process.tasks.is_empty()
+            && process.index + 1 == tree.processes.len()
+        {
+            for one in &tree.landlock.files {
+                out.record(&domains.of_file(one), &[]);
+            }
         }
     }
 }

@@ -3,17 +3,14 @@
 //! a file there, whose credentials pin the domain; the module assigns it to the frozen threads and to their open files.
 
 use crate::compat::kernel_features;
-use crate::filesync::plan::Plan;
-use crate::image::paths::path_of;
+use crate::engine::fdstore::FdStore;
+use crate::engine::task::Task;
+use crate::files::credentials;
+use crate::files::plan::Plan;
+use crate::image::landlock::RuleImage;
 use crate::image::tree::Tree;
 use crate::resources::cgroup;
-use crate::resources::files::opener;
-use crate::resources::landlock::image::RuleImage;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::report::Report;
-use crate::restorer::task::Task;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::vessel::Vessel;
 use nix::fcntl::openat2;
 use nix::fcntl::OFlag;
 use nix::fcntl::OpenHow;
@@ -21,6 +18,9 @@ use nix::fcntl::ResolveFlag;
 use nix::sys::eventfd::EfdFlags;
 use nix::sys::eventfd::EventFd;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
+use pmig_host::paths::path_of;
+use pmig_host::report::Report;
 use pmig_sys::landlock;
 use pmig_sys::landlock::Object;
 use pmig_sys::landlock::Ruleset;
@@ -80,7 +80,7 @@ fn open(tree: &Tree, root: &File, one: &RuleImage) -> io::Result<File> {
     if !one.has(rule::LOCATED) {
         return Err(io::ErrorKind::NotFound.into());
     }
-    let file = opener::act(tree, || {
+    let file = credentials::act(tree, || {
         let how = OpenHow::new()
             .flags(OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
             .resolve(ResolveFlag::RESOLVE_IN_ROOT | ResolveFlag::RESOLVE_NO_SYMLINKS);

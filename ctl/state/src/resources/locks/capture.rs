@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures file locks from `/proc/PID/fdinfo` (`lock_get_status()`, fs/locks.c).
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;

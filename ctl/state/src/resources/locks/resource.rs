@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for file locks. Their records are in the section of their process.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Resource;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Resource;
 use crate::resources::locks;
+use crate::user::User;
 use pmig_wire::file::open;
 use pmig_wire::record::Kind;
 use std::collections::HashSet;
@@ -23,7 +23,7 @@ impl Resource for LocksResource {
         complete_locks(tree)
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // `ProcessResource` checks leases. Other locks need no privileges.
     }
 

@@ -2,14 +2,14 @@
 //! Restores file locks and leases, which each vessel takes itself. Closing any file descriptor of a file releases the
 //! process's POSIX locks on it, so they are taken after the last close.
 
+use crate::engine::fdstore::FdStore;
+use crate::image::fdtable::FdTableView;
 use crate::image::tree::Tree;
-use crate::resources::fdtable::image::FdTableView;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use libc::F_SETLEASE;
+use pmig_host::error::VesselError;
 use pmig_wire::file::FileLock;
 use pmig_wire::file::LockKind;
 use pmig_wire::record::Kind;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates the records of file locks.
 
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
 use crate::image::error::ImageError;
+use crate::image::fdtable::FdTableView;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resources::fdtable::image::FdTableView;
 use pmig_wire::file::FileLock;
 use pmig_wire::file::LockKind;
 use pmig_wire::record::Kind;

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the cgroup v1 memberships of threads, and the nice values of autogroups.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::image::membership::CgroupMember;
+use crate::image::membership::CgroupPath;
 use crate::image::tree::Tree;
 use crate::resources::membership::autogroup;
-use crate::resources::membership::image::CgroupMember;
-use crate::resources::membership::image::CgroupPath;
 use nix::sched::setns;
 use nix::sched::CloneFlags;
 use pmig_sys::procfs;

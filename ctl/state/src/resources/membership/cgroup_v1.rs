@@ -5,12 +5,12 @@
 //! For a peer that is restricted to certain users (`peers.NAME.users`), or an unprivileged user, cgroups are created
 //! and joined with the rights of that user.
 
-use crate::authz::user::User;
-use crate::image::paths::path_of;
+use crate::image::membership::CgroupPath;
 use crate::image::tree::Tree;
-use crate::resources::membership::image::CgroupPath;
-use crate::restorer::report::Report;
+use crate::user::User;
 use pmig_core::obstacle::destination::CGROUP_V1_DIFFERS;
+use pmig_host::paths::path_of;
+use pmig_host::report::Report;
 use pmig_sys::credentials;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
@@ -91,7 +91,7 @@ pub(crate) struct CgroupsV1 {
 
 impl CgroupsV1 {
     /// Moves tasks into their cgroups and returns notes on failures that [`check`] did not predict. `host_tid` maps a
-    /// [`crate::resources::membership::image::CgroupMember::tid`] to its host TID, or to `None` to skip the task.
+    /// [`crate::image::membership::CgroupMember::tid`] to its host TID, or to `None` to skip the task.
     pub(crate) fn join(
         &mut self,
         tree: &Tree,

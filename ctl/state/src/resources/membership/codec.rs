@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of audit sessions, cgroup v1 memberships and autogroups.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_PROCESSES;
 use crate::image::limits::MAX_THREADS;
+use crate::image::membership::CgroupMember;
+use crate::image::membership::CgroupPath;
+use crate::image::membership::Memberships;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
 use crate::image::tree::Tree;
-use crate::resources::membership::image::CgroupMember;
-use crate::resources::membership::image::CgroupPath;
-use crate::resources::membership::image::Memberships;
 use pmig_wire::membership::CgroupV1;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;

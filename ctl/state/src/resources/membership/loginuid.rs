@@ -5,8 +5,8 @@
 //! the donor, opens it by writing its own `loginuid`, which the kernel checks and logs like any login. The module
 //! copies both values from the donor.
 
+use crate::engine::task::Task;
 use crate::image::tree::Tree;
-use crate::restorer::task::Task;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_wire::membership::Login;
@@ -135,8 +135,8 @@ impl Logins {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::authz::user::User;
     use crate::image::process::Image;
+    use crate::user::User;
     use zerocopy::FromZeros;
 
     #[test]

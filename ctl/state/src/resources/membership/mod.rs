@@ -10,7 +10,6 @@ pub mod autogroup;
 pub mod capture;
 pub mod cgroup_v1;
 pub mod codec;
-pub mod image;
 pub mod loginuid;
 pub mod resource;
 pub mod restore;

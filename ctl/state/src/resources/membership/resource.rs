@@ -1,24 +1,27 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for audit sessions, cgroup v1 membership and autogroups.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::ModuleRecords;
+use crate::engine::resource::RecordStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
 use crate::resources::membership;
 use crate::resources::membership::cgroup_v1;
+use crate::resources::membership::cgroup_v1::CgroupsV1;
 use crate::resources::membership::loginuid::Logins;
-use crate::restorer::error::VesselError;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -46,7 +49,7 @@ impl Resource for MembershipResource {
         membership::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // They are restored with the user's permissions and login UID, whatever the image says.
     }
 
@@ -70,26 +73,48 @@ impl Resource for MembershipResource {
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {
+        let (states, vessels) = (&restore.store.states, restore.vessels);
         match stage {
+            RestoreStage::Inherited { .. } => {
+                let of_namespace = |tid| (tid == 0).then(|| restore.helper.pid());
+                restore
+                    .notes
+                    .extend(states.get_mut::<CgroupsV1>().join(tree, of_namespace));
+            }
             RestoreStage::Limits => {
-                let vessels = restore.vessels;
                 let host_tid = |tid| vessels.values().find_map(|vessel| vessel.host_tid(tid));
                 restore
                     .notes
-                    .extend(restore.state.cgroups_v1.join(tree, host_tid));
+                    .extend(states.get_mut::<CgroupsV1>().join(tree, host_tid));
                 let notes = membership::restore::set(tree, |index| restore.pid(index));
                 restore.notes.extend(notes);
-                Ok(())
+                *states.get_mut() = Logins::open(tree, restore.notes);
             }
-            RestoreStage::Security => {
-                restore.state.subjects.logins = Logins::open(tree, restore.notes);
-                Ok(())
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn module_records(
+        &self,
+        stage: RecordStage,
+        _: &Tree,
+        process: &ModuleRecords<'_>,
+        out: &mut Buffer,
+    ) {
+        if stage == RecordStage::Credentials {
+            let logins = process.states.get::<Logins>();
+            for one in process
+                .tasks
+                .iter()
+                .filter_map(|task| logins.of_task(*task))
+            {
+                out.record(&one, &[]);
             }
-            _ => Ok(()),
         }
     }
 }

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of the NUMA memory policies of threads, mappings and tmpfs files.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_VMAS;
+use crate::image::mempolicy::NodePolicy;
+use crate::image::mempolicy::RangePolicy;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resources::mempolicy::image::NodePolicy;
-use crate::resources::mempolicy::image::RangePolicy;
 use pmig_wire::policy::FilePolicy;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;

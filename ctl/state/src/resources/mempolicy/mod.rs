@@ -6,6 +6,5 @@
 //! The restore helper sets them before the file has data, and again after all mappings have got their own.
 
 pub mod codec;
-pub mod image;
 pub mod resource;
 pub mod restore;

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for NUMA policies.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::Resource;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Resource;
 use crate::resources::mempolicy;
+use crate::user::User;
 use pmig_core::obstacle::destination;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -39,7 +39,7 @@ impl Resource for MempolicyResource {
         mempolicy::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // Needs no privileges.
     }
 

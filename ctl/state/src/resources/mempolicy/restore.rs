@@ -1,17 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores the NUMA policies of mappings, threads and files.
 
+use crate::engine::fdstore::FdStore;
+use crate::image::bitmap;
+use crate::image::mempolicy::NodePolicy;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::mempolicy::image::NodePolicy;
-
-use crate::image::bitmap;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Argument;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Argument;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::SELF;
 use pmig_sys::procfs::status::Status;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores the `madvise` flags of a mapping.
 
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::syscall_list::What;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::syscall_list::What;
 use libc::MADV_MERGEABLE;
 use pmig_core::vma::advice;
 use pmig_wire::mm::Vma;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures guard regions (`MADV_GUARD_INSTALL`).
 
-use crate::capture::error::CaptureError;
 use crate::compat::kernel_features;
+use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::process::Image;
-use crate::memory::scan;
+use crate::page_scan;
 use pmig_sys::pagemap;
 use pmig_sys::pagemap::ScanFilter;
 use pmig_wire::mm::vma;
@@ -51,11 +51,11 @@ fn find(image: &Image) -> Result<Vec<GuardRegion>, CaptureError> {
     {
         return Ok(Vec::new());
     }
-    let pagemap = scan::open(image)?;
+    let pagemap = page_scan::open(image)?;
     let mut ranges = Vec::new();
     for one in image.vmas.iter().filter(|one| may_hold(one.flags.get())) {
         let part = Image::range(one);
-        scan::scan_for(&pagemap, part, &GUARDED, &mut ranges)?;
+        page_scan::scan_for(&pagemap, part, &GUARDED, &mut ranges)?;
     }
     let guard = |range: std::ops::Range<u64>| GuardRegion {
         start: range.start.into(),

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads a vessel's current mappings.
 
-use crate::restorer::error::VesselError;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_sys::procfs;
 use std::ops::Range;
 

@@ -10,6 +10,7 @@ pub mod advice;
 pub mod guard_regions;
 pub mod maps;
 pub mod pkeys;
+pub mod precopied_shmem;
 pub mod resource;
 pub mod restore;
 pub mod validate;

@@ -3,12 +3,12 @@
 
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::restorer::error::VesselError;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use pmig_core::vma::to_mmap;
 use pmig_core::vma::PROT_EXEC;
+use pmig_host::error::VesselError;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::ProtectionKeys;
 use pmig_wire::mm::Vma;

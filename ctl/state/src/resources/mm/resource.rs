@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for the address space. Its records are in the section of their process.
 
-use crate::authz::demands::Quotas;
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
 use crate::compat::kernel_features;
+use crate::engine::demands::Demands;
+use crate::engine::needs::Needs;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::Resource;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Resource;
+use crate::user::User;
 use pmig_core::obstacle::destination;
 use pmig_sys::procfs::system::available_memory;
 use pmig_wire::mm::setting;
@@ -18,17 +18,16 @@ use pmig_wire::mm::vma;
 pub(crate) struct MmResource;
 
 impl Resource for MmResource {
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         // Locked memory is a quota, and mapped files are checked by path.
-    }
-
-    fn quotas(&self, tree: &Tree, quotas: &mut Quotas) {
         for image in &tree.processes {
             let locked = image
                 .vmas
                 .iter()
                 .filter(|one| one.flags.get() & vma::LOCKED != 0);
-            quotas.lock(locked.map(|one| one.end.get().saturating_sub(one.start.get())));
+            found
+                .quotas
+                .lock(locked.map(|one| one.end.get().saturating_sub(one.start.get())));
         }
     }
 
@@ -42,6 +41,14 @@ impl Resource for MmResource {
                 any(|image| image.memory.settings.get() & setting::HUGE_PAGES_IF_ADVISED != 0);
             kernel_features::THP_IF_ADVISED.require(advises, &mut check.report);
         }
+    }
+
+    fn needs(&self, tree: &Tree, needs: &mut Needs) {
+        needs.held_files.extend(
+            tree.processes
+                .iter()
+                .map(|image| image.process.executable.get()),
+        );
     }
 }
 

@@ -2,23 +2,22 @@
 //! Restores the address space layout: the mappings and their attributes, without page contents.
 
 use crate::arch;
+use crate::engine::fdstore::FdStore;
 use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;
 use crate::image::ranges;
 use crate::resources::aio;
-use crate::resources::files::opener::Opener;
 use crate::resources::io_uring;
 use crate::resources::mm::advice::advise;
 use crate::resources::mm::advice::length;
 use crate::resources::mm::advice::name;
 use crate::resources::mm::maps::maps;
 use crate::resources::sysv;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::syscall_list::What;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::opener::Opener;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::syscall_list::What;
+use crate::vessels::vessel::Vessel;
 use libc::MADV_MERGEABLE;
 use libc::MADV_UNMERGEABLE;
 use linux_raw_sys::general;
@@ -28,6 +27,7 @@ use pmig_core::vma::MAP_FIXED_NOREPLACE;
 use pmig_core::vma::MAP_HUGE_SHIFT;
 use pmig_core::vma::PROT_READ;
 use pmig_core::vma::PROT_WRITE;
+use pmig_host::error::VesselError;
 use pmig_sys::process;
 use pmig_wire::mm::setting;
 use pmig_wire::mm::vma;
@@ -178,7 +178,7 @@ pub(crate) fn map_all(
         }
     }
     vessel.run(&list)?;
-    sysv::restore::attach(vessel, image, &store.segments)
+    sysv::restore::attach(vessel, image, &store.states.get())
 }
 
 /// Sets the `mm_struct` boundaries, the auxiliary vector and the executable with `PR_SET_MM_MAP`, and maps the vDSO.

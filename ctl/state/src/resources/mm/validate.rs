@@ -2,13 +2,13 @@
 //! Validates the address space of a process: layout, mappings, guard regions, protection keys, NUMA policies, page
 //! ranges.
 
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
+use crate::image::cow::in_common;
 use crate::image::error::ImageError;
 use crate::image::process::Image;
 use crate::image::ranges;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::memory::cow::image::in_common;
 use pmig_core::validate::map_base;
 use pmig_wire::mm::setting;
 use pmig_wire::mm::vma;

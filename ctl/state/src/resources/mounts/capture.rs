@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures how the tree's mount namespace differs from the host's, as for services with `PrivateTmp=`.
 
-use crate::compat::facts::HostNamespaces;
-use crate::host::process::cgroup_directory;
-use crate::host::view;
-use crate::image::paths::is_below;
-use crate::image::paths::path_of;
+use crate::image::mounts::MountPoint;
+use crate::image::namespaces::BOOT_ID_PATH;
+use crate::image::nested_namespaces::numbers;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::cgroup;
 use crate::resources::homefs;
-use crate::resources::mounts::image::MountPoint;
 use crate::resources::mounts::overlay::Layers;
 use crate::resources::namespaces;
-use crate::resources::namespaces::image::BOOT_ID_PATH;
-use crate::resources::nested_namespaces::image::numbers;
-use crate::runtime::podman::container::Container;
+use pmig_host::namespaces::HostNamespaces;
+use pmig_host::paths::is_below;
+use pmig_host::paths::path_of;
+use pmig_host::process::cgroup_directory;
+use pmig_host::view;
+use pmig_runtime::podman::container::Container;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
@@ -97,7 +97,7 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
     };
     tree.homefs.client = client;
     let inner = take_inner(tree, (tid, None), &mut theirs);
-    let is_inside = namespaces::capture::has_own_numbers(tid);
+    let is_inside = namespaces::capture::has_own_pid_namespace(tid);
     let root = |all: &[MountInfo]| all.iter().find(|one| one.point == b"/").map(origin);
     if is_inside && root(&own) == root(&theirs) {
         // These come with a PID namespace, which pmig creates when needed.
@@ -394,8 +394,9 @@ fn unsupported_root(tree: &Tree, theirs: &[MountInfo], root: &Path) -> Option<&'
     }
 }
 
-/// Marks private mounts as unsupported if a process other than `pids` shares the mount namespace.
-pub(crate) fn refuse_common(tree: &mut Tree, pids: &[u32]) {
+/// Marks private mounts as unsupported if a process outside the tree uses them too. `pids` are the processes of the
+/// tree.
+pub fn refuse_common(tree: &mut Tree, pids: &[u32]) {
     let is_memory = |one: &MountPoint| one.source.has_own_files();
     if !tree.mounts.iter().any(is_memory) {
         return;

@@ -2,18 +2,18 @@
 //! Decodes, encodes and validates the records of the mounts in which the tree's mount namespace differs from the
 //! host's.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
-use crate::image::paths::ancestor_directories;
-use crate::image::paths::is_below;
-use crate::image::paths::is_plain;
+use crate::image::mounts::is_harmless_device;
+use crate::image::mounts::is_whiteout;
+use crate::image::mounts::MountPoint;
+use crate::image::mounts::Node;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
 use crate::image::tree::Tree;
-use crate::resources::mounts::image::is_harmless_device;
-use crate::resources::mounts::image::is_whiteout;
-use crate::resources::mounts::image::MountPoint;
-use crate::resources::mounts::image::Node;
+use pmig_host::paths::ancestor_directories;
+use pmig_host::paths::is_below;
+use pmig_host::paths::is_plain;
 use pmig_wire::mount::property;
 use pmig_wire::mount::Mount;
 use pmig_wire::mount::MountNode;

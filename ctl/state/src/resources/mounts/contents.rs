@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the contents of private mounts, whose files migrate with the tree.
 
-use crate::filesync::stale_copies::capture::follower;
-use crate::host::view;
+use crate::files::stale_copies::capture::follower;
 use crate::image::file::OpenFile;
-use crate::image::paths::path_of;
+use crate::image::mounts::is_harmless_device;
+use crate::image::mounts::MountPoint;
+use crate::image::mounts::Node;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::mounts::image::is_harmless_device;
-use crate::resources::mounts::image::MountPoint;
-use crate::resources::mounts::image::Node;
 use crate::resources::mounts::overlay::Layers;
+use pmig_host::paths::path_of;
+use pmig_host::view;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::procfs;

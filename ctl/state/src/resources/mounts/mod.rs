@@ -7,12 +7,11 @@
 //! mounts the same directory or a tmpfs copy of it, calls `pivot_root`, and mounts the rest inside.
 //!
 //! Paths in an image are as the processes see them. Agent threads resolve them in a copy of the namespace that has the
-//! host's `/proc` and `/sys` ([`crate::host::view`]), and reach the host through `/proc/self/root`.
+//! host's `/proc` and `/sys` ([`pmig_host::view`]), and reach the host through `/proc/self/root`.
 
 pub mod capture;
 pub mod codec;
 pub mod contents;
-pub mod image;
 pub mod nodes;
 pub mod overlay;
 pub mod resource;

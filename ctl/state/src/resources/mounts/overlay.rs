@@ -4,8 +4,6 @@
 //! A migrated overlay has its upper layer in a tmpfs mounted beneath it. That way the tmpfs lives exactly as long as
 //! the overlay, and the next migration can find it.
 
-use crate::host::view;
-use crate::image::paths::path_of;
 use nix::fcntl::openat;
 use nix::fcntl::OFlag;
 use nix::mount::umount2;
@@ -18,6 +16,8 @@ use nix::sys::stat::mkdirat;
 use nix::sys::stat::Mode;
 use nix::unistd::chroot;
 use nix::unistd::fchdir;
+use pmig_host::paths::path_of;
+use pmig_host::view;
 use pmig_sys::mount;
 use pmig_sys::mount::FileSystem;
 use pmig_sys::procfs;

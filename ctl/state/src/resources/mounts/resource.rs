@@ -1,20 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for the mount namespace.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::AdmissionStage;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
 use crate::resources::mounts;
-use crate::restorer::error::VesselError;
+use crate::user::User;
+use pmig_core::obstacle::source;
+use pmig_host::error::VesselError;
+use pmig_host::found::Found;
+use pmig_wire::mount::MountSource;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -42,8 +46,20 @@ impl Resource for MountsResource {
         mounts::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         found.add_if("a mount", !tree.mounts.is_empty());
+    }
+
+    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
+        match stage {
+            AdmissionStage::Tree(tree, _) => found.extend(tree.unsupported_mounts().map(|one| {
+                let [path, what] =
+                    [&one.path, &one.from].map(|bytes| String::from_utf8_lossy(bytes));
+                Found::new(&source::MOUNT_KIND, format!("{path} ({what})"))
+            })),
+            AdmissionStage::Plan(tree, _) => found.extend(overlays(tree)),
+            AdmissionStage::Records(..) => {}
+        }
     }
 
     fn capture(
@@ -57,6 +73,10 @@ impl Resource for MountsResource {
                 mounts::capture::describe(tree, capture.container);
                 Ok(())
             }
+            CaptureStage::View if tree.copied.is_unprivileged => {
+                mounts::capture::leave_inherited(tree);
+                Ok(())
+            }
             CaptureStage::FileList => {
                 mounts::contents::contents(tree);
                 Ok(())
@@ -67,15 +87,27 @@ impl Resource for MountsResource {
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {
         match stage {
+            RestoreStage::Spawned {
+                has_pid_namespace: true,
+                ..
+            } => mounts::restore::renew_proc(tree, restore.helper.pid()),
             RestoreStage::Limits => {
                 mounts::restore::mount_nested_procfs(tree, |index| restore.pid(index))
             }
             _ => Ok(()),
         }
     }
+}
+
+/// Returns a note for each overlayfs mount, whose upper layer moves too.
+fn overlays(tree: &Tree) -> impl Iterator<Item = Found> + '_ {
+    let all = tree.mounts.iter();
+    let all = all.filter(|one| one.source == MountSource::Overlay);
+    let paths = all.map(|one| String::from_utf8_lossy(&one.path));
+    paths.map(|path| Found::new(&source::OVERLAY_MOVES, path))
 }

@@ -1,22 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Recreates the mount namespaces of a tree from this host's file systems.
 
-use crate::host::process_tree::first_alive;
-use crate::host::view::is_covered;
-use crate::host::view::Namespace;
-use crate::image::paths::is_below;
-use crate::image::paths::path_of;
+use crate::files::nodes::empty;
+use crate::files::nodes::make_node;
+use crate::image::mounts::MountPoint;
+use crate::image::namespaces::BOOT_ID_PATH;
+use crate::image::nested_namespaces::SubNamespaceImage;
 use crate::image::tree::Tree;
-use crate::resources::files::symlinks;
-use crate::resources::mounts::image::MountPoint;
-use crate::resources::mounts::nodes::empty;
-use crate::resources::mounts::nodes::make_node;
 use crate::resources::mounts::nodes::make_nodes;
 use crate::resources::mounts::overlay;
-use crate::resources::namespaces::image::BOOT_ID_PATH;
-use crate::resources::nested_namespaces::image::SubNamespaceImage;
-use crate::restorer::error::VesselError;
-use crate::restorer::report::Report;
 use nix::dir::Dir;
 use nix::fcntl::openat;
 use nix::fcntl::OFlag;
@@ -33,6 +25,15 @@ use nix::unistd::chroot;
 use nix::unistd::fchdir;
 use nix::unistd::pivot_root;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
+use pmig_host::paths::is_below;
+use pmig_host::paths::path_of;
+use pmig_host::process_tree::first_alive;
+use pmig_host::report::Finding;
+use pmig_host::report::Report;
+use pmig_host::symlinks;
+use pmig_host::view::is_covered;
+use pmig_host::view::Namespace;
 use pmig_sys::mount;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
@@ -184,7 +185,7 @@ fn namespace(tree: &Tree, group: &Path) -> io::Result<OwnedFd> {
 }
 
 /// Sets up the mount namespace of the process `pid`, which starts as a copy of the first process's.
-pub(crate) fn make_space(space: &SubNamespaceImage, pid: u32) -> Result<(), VesselError> {
+pub(crate) fn make_nested(space: &SubNamespaceImage, pid: u32) -> Result<(), VesselError> {
     let file = |kind| pmig_sys::setns::file(&pid.to_string(), kind);
     let made = || {
         let (own, numbers) = (
@@ -501,4 +502,11 @@ pub(crate) fn of_container(tree: &Tree, pid: u32) -> Result<OwnedFd, VesselError
         Ok(openat(&own, "mnt", OFlag::O_CLOEXEC, Mode::empty())?)
     });
     made.map_err(VesselError::agent("take over the mounts of a container"))
+}
+
+/// Lists what this host lacks to recreate the tree's mounts. The files in them are checked separately.
+pub fn check_mounts(tree: &Tree) -> Vec<Finding> {
+    let mut report = Report::default();
+    check(tree, &mut report);
+    report.0
 }

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Removes the POSIX message queues that migrated processes leave on the source.
 
+use crate::engine::resource::Leftover;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
-use crate::resource::Leftover;
 use pmig_sys::mqueue;
 use std::collections::BTreeSet;
 use std::ffi::CString;

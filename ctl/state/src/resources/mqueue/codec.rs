@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the image records of POSIX message queues.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::limits;
+use crate::image::mqueue::PosixMessage;
+use crate::image::mqueue::PosixQueue;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resources::mqueue::image::PosixMessage;
-use crate::resources::mqueue::image::PosixQueue;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::mqueue::Mqueue;

@@ -1,23 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for POSIX message queues.
 
-use crate::authz::demands::Quotas;
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::Leftover;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::ProcessStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::UndoStage;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Leftover;
-use crate::resource::OpenStage;
-use crate::resource::Resource;
 use crate::resources::mqueue;
-use crate::restorer::cleanup_list;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::vessel::Vessel;
+use crate::user::User;
+use crate::vessels::cleanup_list;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -50,18 +51,19 @@ impl Resource for MqueueResource {
         mqueue::codec::complete(tree)
     }
 
-    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
         let mut queues = tree.mqueues.iter().map(|one| &one.queue);
         found.add_if(
             "a message queue",
             !queues.all(|one| user.is(one.uid, one.gid) && one.payer == user.uid),
         );
-    }
-
-    fn quotas(&self, tree: &Tree, quotas: &mut Quotas) {
         let queues = || tree.mqueues.iter().map(|one| &one.queue);
-        quotas.sysctl("fs/mqueue/msg_max", queues().map(|one| one.most.get()));
-        quotas.sysctl("fs/mqueue/msgsize_max", queues().map(|one| one.size.get()));
+        found
+            .quotas
+            .sysctl("fs/mqueue/msg_max", queues().map(|one| one.most.get()));
+        found
+            .quotas
+            .sysctl("fs/mqueue/msgsize_max", queues().map(|one| one.size.get()));
     }
 
     fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
@@ -81,15 +83,6 @@ impl Resource for MqueueResource {
         }
     }
 
-    fn restore_process(
-        &self,
-        vessel: &Vessel,
-        tree: &Tree,
-        index: usize,
-    ) -> Result<(), VesselError> {
-        mqueue::restore::notify(vessel, tree, index)
-    }
-
     fn leftovers(&self, tree: &Tree) -> Option<Box<dyn Leftover>> {
         // A private IPC namespace disappears with the processes.
         match tree.ipc_namespace {
@@ -98,7 +91,23 @@ impl Resource for MqueueResource {
         }
     }
 
-    fn recover(&self) {
-        cleanup_list::clean_up::<mqueue::restore::Name>();
+    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
+        if matches!(stage, UndoStage::Recover) {
+            cleanup_list::clean_up::<mqueue::restore::Name>();
+        }
+        Ok(())
+    }
+
+    fn restore_process(
+        &self,
+        stage: ProcessStage<'_>,
+        vessel: &Vessel,
+        tree: &Tree,
+        index: usize,
+    ) -> Result<(), VesselError> {
+        match stage {
+            ProcessStage::Complete => mqueue::restore::notify(vessel, tree, index),
+            _ => Ok(()),
+        }
     }
 }

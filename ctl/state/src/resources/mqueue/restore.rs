@@ -2,18 +2,18 @@
 //! Restores POSIX message queues. The restore helper creates and opens them, the agent fills them, and the processes
 //! call `mq_notify` after their last close.
 
+use crate::engine::fdstore::FileRestorer;
+use crate::image::mqueue::PosixQueue;
 use crate::image::tree::Tree;
-use crate::resources::files::opener::access;
-use crate::resources::files::opener::status_flags;
-use crate::resources::mqueue::image::PosixQueue;
-use crate::restorer::cleanup_list::HostObject;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::report::Report;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::cleanup_list::HostObject;
+use crate::vessels::opener::access;
+use crate::vessels::opener::status_flags;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
+use pmig_host::report::Report;
 use pmig_sys::file;
 use pmig_sys::mqueue;
 use pmig_sys::process;
@@ -210,7 +210,7 @@ pub(crate) fn notify(vessel: &Vessel, tree: &Tree, place: usize) -> Result<(), V
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::restorer::cleanup_list::tests::assert_released;
+    use crate::vessels::cleanup_list::tests::assert_released;
 
     #[test]
     fn the_released_cleanup_list_is_read() {

@@ -2,24 +2,26 @@
 //! Captures the namespaces in which the tree differs from the host, and recognizes those that pmig creates itself: a
 //! PID namespace when a PID is taken, and a time namespace when clocks differ.
 
-use crate::compat::facts::HostNamespaces;
-use crate::host::process_tree::first_alive;
-use crate::host::view;
+use crate::image::namespaces::NamespaceImage;
+use crate::image::namespaces::UserNamespaceImage;
+use crate::image::namespaces::UtsImage;
+use crate::image::namespaces::IPC_SYSCTLS;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::namespaces::image::NamespaceImage;
-use crate::resources::namespaces::image::UserNamespaceImage;
-use crate::resources::namespaces::image::UtsImage;
-use crate::resources::namespaces::image::IPC_SYSCTLS;
 use crate::resources::namespaces::sysctls::settings;
 use crate::resources::netns;
 use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
 use nix::sys::utsname::uname;
+use pmig_host::namespaces::HostNamespaces;
+use pmig_host::process_tree::first_alive;
+use pmig_host::view::namespace;
+use pmig_host::view::namespace_of;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::namespace;
 use pmig_sys::procfs;
+use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_sys::procfs::status::Status;
 use pmig_sys::procfs::tasks;
 use pmig_wire::namespace::IdRange;
@@ -40,19 +42,6 @@ fn numbers(pid: u32) -> Vec<u32> {
     Status::read(pid).unwrap_or_default().namespace_pids()
 }
 
-/// Returns the inode of a namespace of a process, or `None` if that is gone or hidden.
-pub(crate) fn namespace(pid: u32, kind: &str) -> io::Result<Option<u64>> {
-    if let Some(found) = view::namespace_of(pid, kind)? {
-        return Ok(Some(found));
-    }
-    // A leader that has exited has no namespaces.
-    let threads = tasks::threads_unless_gone(pid)
-        .unless_unreadable()?
-        .unwrap_or_default();
-    let found = threads.into_iter().map(|tid| view::namespace_of(tid, kind));
-    found.filter_map(Result::transpose).next().transpose()
-}
-
 /// Returns the parent of a process, or `None` if the process is gone or hidden.
 fn parent(pid: u32) -> io::Result<Option<u32>> {
     Ok(Status::read(pid)
@@ -61,7 +50,7 @@ fn parent(pid: u32) -> io::Result<Option<u32>> {
 }
 
 /// Returns whether a thread is in a nested PID namespace.
-pub(crate) fn has_own_numbers(tid: u32) -> bool {
+pub(crate) fn has_own_pid_namespace(tid: u32) -> bool {
     numbers(tid).len() > 1
 }
 
@@ -336,6 +325,24 @@ fn is_init(pid: u32) -> bool {
     name.trim() == INIT_NAME
         && root
         && namespace(pid, "user").is_ok_and(|own| own == Some(HostNamespaces::own().user.into()))
+}
+
+/// Returns whether all processes are in this IPC namespace.
+pub(crate) fn are_in_ipc_namespace(tree: &Tree, namespace: u64) -> bool {
+    // A process that has just exited has no namespaces.
+    let mut all = tree.processes.iter().filter(|image| image.is_alive());
+    all.all(|image| u64::from(image.namespaces.ipc.get()) == namespace)
+}
+
+/// Returns whether the processes are in the IPC namespace of the calling thread.
+pub(crate) fn shares_ipc_namespace(tree: &Tree) -> bool {
+    matches!(namespace_of(THREAD_SELF, "ipc"), Ok(Some(own)) if are_in_ipc_namespace(tree, own))
+}
+
+/// Returns whether a process and its descendants can keep their PIDs on another host: they are in a PID namespace that
+/// pmig created, or in one that contains only them.
+pub fn has_movable_pids(pid: u32) -> bool {
+    is_pmig(pid) || is_whole(pid)
 }
 
 #[cfg(test)]

@@ -2,19 +2,19 @@
 //! Decodes, encodes and validates the records of the tree's UTS, IPC, network, cgroup and user namespaces, and of its
 //! boot ID.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
+use crate::image;
 use crate::image::error::ImageError;
+use crate::image::namespaces::device_sysctls;
+use crate::image::namespaces::is_in;
+use crate::image::namespaces::lines;
+use crate::image::namespaces::NamespaceImage;
+use crate::image::namespaces::UserNamespaceImage;
+use crate::image::namespaces::UtsImage;
+use crate::image::namespaces::IPC_SYSCTLS;
+use crate::image::namespaces::NETWORK_SYSCTLS;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
 use crate::image::tree::Tree;
-use crate::resources::namespaces::image::device_sysctls;
-use crate::resources::namespaces::image::is_in;
-use crate::resources::namespaces::image::lines;
-use crate::resources::namespaces::image::NamespaceImage;
-use crate::resources::namespaces::image::UserNamespaceImage;
-use crate::resources::namespaces::image::UtsImage;
-use crate::resources::namespaces::image::IPC_SYSCTLS;
-use crate::resources::namespaces::image::NETWORK_SYSCTLS;
-use crate::resources::netns;
 use pmig_wire::namespace::Boot;
 use pmig_wire::namespace::HostNames;
 use pmig_wire::namespace::IdRange;
@@ -152,7 +152,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
         settings.all(|(name, _)| is_known(name))
     };
     let devices = tree.network.iter().flat_map(|one| &one.devices);
-    let of_devices = devices.flat_map(|one| device_sysctls(netns::image::device_name(&one.name)));
+    let of_devices = devices.flat_map(|one| device_sysctls(image::netns::device_name(&one.name)));
     let of_devices: Vec<String> = of_devices.collect();
     let is_of_network = |name: &str| is_in(name, &NETWORK_SYSCTLS) || is_in(name, &of_devices);
     let all = tree.ipc_namespace.iter().chain(&tree.network);

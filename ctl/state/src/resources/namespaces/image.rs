@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of the tree's UTS, IPC, network, cgroup and user namespaces, and of its boot ID.
 
-use crate::resources::netns::image::NetlinkConfigImage;
-use crate::resources::netns::image::NFTABLES_MESSAGES;
+use crate::image::netns::NetlinkConfigImage;
+use crate::image::netns::NFTABLES_MESSAGES;
 use pmig_sys::procfs::names;
 use pmig_wire::namespace::IdRange;
 use pmig_wire::namespace::NetworkDevice;

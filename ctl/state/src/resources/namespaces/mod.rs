@@ -12,7 +12,6 @@
 
 pub mod capture;
 pub mod codec;
-pub mod image;
 pub mod prepare;
 pub mod resource;
 pub mod restore;

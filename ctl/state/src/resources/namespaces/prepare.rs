@@ -1,20 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Creates the IPC, network and mount namespaces that must exist before the processes.
 
-use crate::compat::facts::HostNamespaces;
-use crate::host::view::Namespace;
-use crate::host::view::NamespaceView;
+use crate::image::namespaces::NamespaceImage;
+use crate::image::netns::device_name;
 use crate::image::tree::Tree;
 use crate::resources::mounts;
-use crate::resources::namespaces::image::NamespaceImage;
 use crate::resources::netns::configuration;
 use crate::resources::netns::devices;
-use crate::resources::netns::image::device_name;
-use crate::restorer::error::VesselError;
-use crate::restorer::undo_log::network::HostVeth;
+use crate::undo_log::network::HostVeth;
+use crate::vessels::spawn_options::PreparedNamespaces;
 use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
+use pmig_host::error::VesselError;
+use pmig_host::namespaces::HostNamespaces;
+use pmig_host::view::Namespace;
+use pmig_host::view::NamespaceView;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
 use pmig_wire::namespace::NetworkDevice;
@@ -26,22 +27,10 @@ use std::fs;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::OnceLock;
-
-/// The private namespaces of a process tree.
-#[derive(Debug)]
-pub struct PreparedNamespaces {
-    /// The mount namespace, if it is private.
-    pub(crate) mounts: Option<OwnedFd>,
-    /// Lets the agent enter all of them.
-    pub view: Arc<NamespaceView>,
-    /// The mailbox of the homefs client whose mounts they have.
-    pub(crate) client: Option<OwnedFd>,
-}
 
 /// Where the host ends of veth pairs are created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,8 +41,9 @@ pub enum HostVethMode {
     Made,
 }
 
-/// Creates the namespaces of a tree. Returns `None` if it has no private ones.
-pub(crate) fn make(
+/// Creates the tree's private namespaces, as far as they can exist before the processes. `group` is the directory of
+/// the cgroup that the processes will be in.
+pub fn make(
     tree: &Tree,
     group: &Path,
     plugs: HostVethMode,
@@ -81,8 +71,8 @@ pub(crate) fn make(
     }))
 }
 
-/// Sets up the namespaces of the process `pid`, which podman has created for a container.
-pub(crate) fn of_container(tree: &Tree, pid: u32) -> Result<PreparedNamespaces, VesselError> {
+/// Like [`make`], for a container that its engine has created. The process `pid` is in it.
+pub fn of_container(tree: &Tree, pid: u32) -> Result<PreparedNamespaces, VesselError> {
     let of = |kind, image: &NamespaceImage| -> io::Result<Namespace> {
         let own = pmig_sys::setns::file(&pid.to_string(), kind)?;
         pmig_sys::setns::aside(|| {

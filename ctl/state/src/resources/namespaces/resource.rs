@@ -1,17 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for the namespaces of the whole tree.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Resource;
 use crate::resources::namespaces;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -44,7 +47,7 @@ impl Resource for NamespacesResource {
         namespaces::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         found.add_if("a container", tree.boot.is_some());
         found.add_if("a user namespace", tree.user_namespace.is_some());
         found.add_if(
@@ -65,5 +68,17 @@ impl Resource for NamespacesResource {
             namespaces::capture::describe(tree);
         }
         Ok(())
+    }
+
+    fn restore(
+        &self,
+        stage: RestoreStage<'_>,
+        tree: &Tree,
+        restore: &mut Restore<'_>,
+    ) -> Result<(), VesselError> {
+        match stage {
+            RestoreStage::Inherited { .. } => namespaces::restore::unshare(restore.helper, tree),
+            _ => Ok(()),
+        }
     }
 }

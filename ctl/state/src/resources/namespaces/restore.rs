@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores UTS, cgroup and user namespaces, and `ns_last_pid`.
 
+use crate::image::namespaces::UserNamespaceImage;
+use crate::image::namespaces::UtsImage;
 use crate::image::tree::Tree;
-use crate::resources::namespaces::image::UserNamespaceImage;
-use crate::resources::namespaces::image::UtsImage;
-use crate::restorer::error::VesselError;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use linux_raw_sys::general;
+use pmig_host::error::VesselError;
 use pmig_sys::namespace;
 use pmig_sys::procfs;
 use pmig_sys::setns;
@@ -24,7 +24,7 @@ use std::process::Command;
 use std::process::Stdio;
 
 /// Gives the restore helper, and so its descendants, the tree's cgroup and UTS namespaces.
-pub(crate) fn part(restore_helper: &Vessel, tree: &Tree) -> Result<(), VesselError> {
+pub(crate) fn unshare(restore_helper: &Vessel, tree: &Tree) -> Result<(), VesselError> {
     let mut list = List::new();
     if tree.cgroup_namespace.is_some() {
         let what = "create a cgroup namespace";
@@ -84,7 +84,7 @@ fn lines(ranges: &[IdRange]) -> String {
 /// The module moves the vessels into it once they are complete: `setns` refuses multi-threaded processes, and restoring
 /// needs the host's privileges.
 #[derive(Debug)]
-pub(crate) struct Users {
+pub(crate) struct PreparedUserNamespace {
     image: UserNamespaceImage,
     uids: BTreeSet<u32>,
     /// The first one created the namespace.
@@ -120,7 +120,7 @@ pub(crate) fn start(configure: impl FnOnce(&mut Command)) -> io::Result<Child> {
     Ok(child)
 }
 
-impl Users {
+impl PreparedUserNamespace {
     /// Returns the tree's user namespace, if it has one. Reuses `before`, created for a survey, if it still matches.
     pub(crate) fn of(before: Option<Self>, tree: &Tree) -> Result<Option<Self>, VesselError> {
         let uids = real_users(tree);
@@ -164,7 +164,7 @@ impl Users {
     }
 }
 
-impl Drop for Users {
+impl Drop for PreparedUserNamespace {
     fn drop(&mut self) {
         for mut donor in self.donors.drain(..) {
             drop(donor.stdin.take());

@@ -2,19 +2,19 @@
 //! Captures mount and UTS namespaces that differ from those of the root process, such as those of services started by a
 //! systemd in a container. Their mounts and file paths are recorded relative to the root process's mount namespace.
 
-use crate::host::view;
-use crate::host::view::NamespaceView;
+use crate::files::held;
 use crate::image::file::OpenFile;
-use crate::image::paths::is_below;
+use crate::image::mounts::MountPoint;
+use crate::image::nested_namespaces::numbers;
+use crate::image::nested_namespaces::SubNamespaceImage;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::files;
 use crate::resources::mounts;
 use crate::resources::mounts::contents;
-use crate::resources::mounts::image::MountPoint;
 use crate::resources::namespaces;
-use crate::resources::nested_namespaces::image::numbers;
-use crate::resources::nested_namespaces::image::SubNamespaceImage;
+use pmig_host::paths::is_below;
+use pmig_host::view;
+use pmig_host::view::NamespaceView;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::gone::UnlessGone;
@@ -199,7 +199,7 @@ fn other_names(
     (theirs, own): (&[MountInfo], &[MountInfo]),
     first: u32,
 ) -> io::Result<Vec<(u32, Vec<u8>, bool)>> {
-    let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
+    let (uses, places) = (LazyCell::new(|| tree.uses()), held::places(tree));
     let status = |path: &[u8]| -> Option<Status> {
         let path = [procfs::path::root(first).as_bytes(), path].concat();
         file::status_of_path(&CString::new(path).ok()?, false).ok()
@@ -220,7 +220,7 @@ fn other_names(
         .into_iter()
         .filter_map(|id| tree.file(id));
     for of in used.filter(|of| of.path.starts_with(b"/")) {
-        let found = files::capture::hold(tree, &uses, &places, of).and_then(|held| held.status());
+        let found = held::hold(tree, &uses, &places, of).and_then(|held| held.status());
         all.extend(
             found
                 .unless_unreadable()?

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of mount and UTS namespaces that differ from those of the root process.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
+use crate::image::nested_namespaces::numbers;
+use crate::image::nested_namespaces::SubNamespaceImage;
 use crate::image::process::Image;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
 use crate::image::tree::Tree;
 use crate::resources::mounts;
 use crate::resources::namespaces;
-use crate::resources::nested_namespaces::image::numbers;
-use crate::resources::nested_namespaces::image::SubNamespaceImage;
 use pmig_wire::mount::Space;
 use pmig_wire::mount::SpacePath;
 use pmig_wire::record::Kind;
@@ -112,8 +112,8 @@ impl SubNamespaceImage {
 mod tests {
     use super::*;
     use crate::codec::tests::file;
-    use crate::resources::mounts::image::MountPoint;
-    use crate::resources::namespaces::image::UtsImage;
+    use crate::image::mounts::MountPoint;
+    use crate::image::namespaces::UtsImage;
     use pmig_wire::file::FileKind;
     use pmig_wire::mount::MountSource;
 

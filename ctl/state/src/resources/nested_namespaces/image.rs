@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of mount and UTS namespaces that differ from those of the root process. A "space" is one such pair.
 
+use crate::image::mounts::MountPoint;
+use crate::image::mounts::Node;
+use crate::image::namespaces::UtsImage;
 use crate::image::process::Image;
-use crate::resources::mounts::image::MountPoint;
-use crate::resources::mounts::image::Node;
-use crate::resources::namespaces::image::UtsImage;
 
 /// A pair of mount and UTS namespaces, described relative to those of the root process.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -1,20 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores the mount and UTS namespaces that differ from those of the tree's first process.
 
+use crate::engine::fdstore::FdStore;
+use crate::engine::late_files;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::files::opener;
 use crate::resources::mounts;
 use crate::resources::namespaces;
-use crate::restorer::batch::BATCH;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::late_files;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Call;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::batch::BATCH;
+use crate::vessels::opener;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Call;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
@@ -25,9 +25,9 @@ use std::os::unix::fs::MetadataExt;
 
 /// Maps each index of the tree's `spaces` to the PID of the first process in those namespaces.
 #[derive(Debug, Default)]
-pub(crate) struct SubNamespaces(HashMap<usize, u32>);
+pub(crate) struct NestedNamespaces(HashMap<usize, u32>);
 
-impl SubNamespaces {
+impl NestedNamespaces {
     /// Moves a new process into its namespaces. It starts in those of `restorer`, or else in the restore helper's, which
     /// are the first process's.
     pub(crate) fn enter(
@@ -74,7 +74,7 @@ impl SubNamespaces {
         }
         vessel.run(&list)?;
         if !space.mounts.is_empty() {
-            mounts::restore::make_space(space, vessel.pid())?;
+            mounts::restore::make_nested(space, vessel.pid())?;
             for some in apart(tree, place).chunks(BATCH) {
                 reopen((vessel, image), tree, some, (restore_helper, store))?;
             }

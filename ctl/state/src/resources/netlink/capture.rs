@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures netlink sockets.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::netlink::NetlinkSocketImage;
 use crate::image::process::Image;
+use crate::image::sockopt::OptionValue;
 use crate::image::tree::Tree;
-use crate::resources::netlink::image::NetlinkSocketImage;
 use crate::resources::netns::nftables;
 use crate::resources::sockopt;
 use crate::resources::sockopt::capture::DefaultOptions;
-use crate::resources::sockopt::image::OptionValue;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
 use pmig_sys::procfs;

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of netlink sockets.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_PIPE_BYTES;
+use crate::image::netlink::NetlinkSocketImage;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resources::netlink::image::NetlinkSocketImage;
 use crate::resources::sockopt;
 use pmig_wire::file::FileKind;
 use pmig_wire::netlink_socket::AUDIT;
@@ -80,7 +80,7 @@ mod tests {
     use super::*;
     use crate::codec::tests::file;
     use crate::image::process::Image;
-    use crate::resources::sockopt::image::OptionValue;
+    use crate::image::sockopt::OptionValue;
     use pmig_wire::netlink_socket::NetlinkSocket;
     use pmig_wire::netlink_socket::GROUPS;
     use pmig_wire::netlink_socket::LEVEL;

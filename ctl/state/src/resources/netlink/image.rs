@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of netlink sockets.
 
-use crate::resources::sockopt::image::OptionValue;
+use crate::image::sockopt::OptionValue;
 use pmig_wire::netlink_socket::NetlinkSocket;
 use pmig_wire::netlink_socket::GROUPS;
 use pmig_wire::netlink_socket::LEVEL;

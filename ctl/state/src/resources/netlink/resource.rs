@@ -1,23 +1,25 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for netlink sockets.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::needs::Needs;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::Resource;
+use crate::error::CaptureError;
+use crate::image;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::OpenStage;
-use crate::resource::Resource;
 use crate::resources::netlink;
 use crate::resources::sockopt::capture::is_unprivileged_option;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -40,7 +42,7 @@ impl Resource for NetlinkResource {
 
     fn sort(&self, tree: &mut Tree) {
         tree.netlink_sockets
-            .sort_by_key(netlink::image::NetlinkSocketImage::id);
+            .sort_by_key(image::netlink::NetlinkSocketImage::id);
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
@@ -51,7 +53,7 @@ impl Resource for NetlinkResource {
         netlink::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         let mut options = tree.netlink_sockets.iter().flat_map(|end| &end.options);
         found.add_if("a netlink socket", !options.all(is_unprivileged_option));
     }
@@ -79,5 +81,9 @@ impl Resource for NetlinkResource {
             OpenStage::Channels => netlink::restore::make(restorer),
             _ => Ok(()),
         }
+    }
+
+    fn needs(&self, tree: &Tree, needs: &mut Needs) {
+        needs.fds += tree.netlink_sockets.len();
     }
 }

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores netlink sockets.
 
+use crate::engine::fdstore::FileRestorer;
+use crate::image::netlink::NetlinkSocketImage;
+use crate::image::sockopt::OptionValue;
 use crate::image::tree::Tree;
-use crate::resources::netlink::image::NetlinkSocketImage;
 use crate::resources::sockopt;
-use crate::resources::sockopt::image::OptionValue;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::report::Report;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
 use libc::NETLINK_ADD_MEMBERSHIP;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
+use pmig_host::report::Report;
 use pmig_sys::net;
 use pmig_wire::netlink_socket::GROUPS;
 use pmig_wire::netlink_socket::LEVEL;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the tree's own network namespace.
 
+use crate::image::namespaces::device_sysctls;
+use crate::image::namespaces::NamespaceImage;
+use crate::image::namespaces::NETWORK_SYSCTLS;
 use crate::resources::namespaces;
-use crate::resources::namespaces::image::device_sysctls;
-use crate::resources::namespaces::image::NamespaceImage;
-use crate::resources::namespaces::image::NETWORK_SYSCTLS;
 use crate::resources::namespaces::prepare::HostVethMode;
 use crate::resources::namespaces::sysctls::settings;
 use crate::resources::netns::configuration;
@@ -111,4 +111,9 @@ fn image(inside: &NetnsState, devices: Vec<NetworkDevice>) -> io::Result<Option<
         );
     }
     Ok(is_same.then_some(image))
+}
+
+/// Captures the network namespace of a process. Returns `None` if that is not possible.
+pub fn network(pid: u32) -> Option<NamespaceImage> {
+    describe(pid).ok().flatten()
 }

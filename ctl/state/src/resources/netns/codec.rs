@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of the tree's own network namespace.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
 use crate::image::error::ImageError;
+use crate::image::netns::is_name;
+use crate::image::netns::Lifetime;
+use crate::image::netns::NetlinkConfigImage;
+use crate::image::netns::NFTABLES_MESSAGES;
+use crate::image::netns::RTNETLINK_MESSAGES;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
 use crate::image::tree::Tree;
-use crate::resources::netns::image::is_name;
-use crate::resources::netns::image::Lifetime;
-use crate::resources::netns::image::NetlinkConfigImage;
-use crate::resources::netns::image::NFTABLES_MESSAGES;
-use crate::resources::netns::image::RTNETLINK_MESSAGES;
 use pmig_wire::namespace::NetworkSetup;
 use pmig_wire::namespace::DEVICE_BRIDGE;
 use pmig_wire::namespace::DEVICE_CLOSED;
@@ -129,9 +129,9 @@ pub(crate) fn validate_setup(all: &[NetlinkConfigImage], kinds: &[u16]) -> Resul
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::image::namespaces::NamespaceImage;
     use crate::image::process::Image;
     use crate::resources::namespaces;
-    use crate::resources::namespaces::image::NamespaceImage;
     use pmig_wire::namespace::NetworkDevice;
     use zerocopy::FromZeros;
 

@@ -2,12 +2,11 @@
 //! Dumps and restores the configuration of a network namespace other than its devices: addresses, routes, neighbours,
 //! routing rules and nftables. Qdiscs, IPsec, ipsets and the like are dumped only for comparison.
 
-use crate::host::modules::is_loaded;
-use crate::resources::netns::image::Lifetime;
-use crate::resources::netns::image::NetlinkConfigImage;
-use crate::resources::netns::image::NFTABLES_MESSAGES;
+use crate::image::netns::Lifetime;
+use crate::image::netns::NetlinkConfigImage;
+use crate::image::netns::NFTABLES_MESSAGES;
+use crate::image::tun::TunImage;
 use crate::resources::netns::nftables;
-use crate::resources::tun::image::TunImage;
 use libc::IFA_CACHEINFO;
 use libc::IFA_FLAGS;
 use libc::IFA_F_NODAD;
@@ -19,6 +18,7 @@ use libc::RTPROT_KERNEL;
 use linux_raw_sys::netlink;
 use neli::consts::nl::NlmF;
 use neli::consts::socket::NlFamily;
+use pmig_host::modules::is_loaded;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::rtnetlink::attribute;

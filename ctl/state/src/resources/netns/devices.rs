@@ -2,13 +2,13 @@
 //! Describes and creates the network devices of a private network namespace, and connects them to the host's bridges
 //! and interfaces.
 
-use crate::host::view;
-use crate::resources::netns::image::device_name;
+use crate::image::netns::device_name;
 use libc::RTM_GETNSID;
 use linux_raw_sys::netlink;
 use neli::consts::nl::NlmF;
 use neli::consts::socket::NlFamily;
 use nix::sched::CloneFlags;
+use pmig_host::view;
 use pmig_sys::procfs;
 use pmig_sys::rtnetlink::attribute;
 use pmig_sys::rtnetlink::attributes;

@@ -11,6 +11,6 @@ pub mod capture;
 pub mod codec;
 pub mod configuration;
 pub mod devices;
-pub mod image;
 pub mod nftables;
 pub mod resource;
+mod undo;

@@ -5,12 +5,12 @@
 //! Counters and the timeouts of set elements are reset. The kernel does not report the protocol for which an iptables
 //! rule was written; where that matters it rejects the rule on restore, and the namespace is refused.
 
-use crate::host::modules::is_loaded;
-use crate::resources::netns::image::Lifetime;
-use crate::resources::netns::image::NetlinkConfigImage;
-use crate::resources::netns::image::NFTABLES_MESSAGES;
+use crate::image::netns::Lifetime;
+use crate::image::netns::NetlinkConfigImage;
+use crate::image::netns::NFTABLES_MESSAGES;
 use neli::consts::nl::NlmF;
 use neli::consts::socket::NlFamily;
+use pmig_host::modules::is_loaded;
 use pmig_sys::rtnetlink::attribute;
 use pmig_sys::rtnetlink::attributes;
 use pmig_sys::rtnetlink::exchange;

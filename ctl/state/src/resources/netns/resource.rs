@@ -1,20 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for the devices and configuration of a network namespace.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Resource;
+use crate::engine::resource::UndoStage;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::HandOverStage;
-use crate::resource::Resource;
 use crate::resources::namespaces;
 use crate::resources::netns;
 use crate::resources::tun;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::undo_log::UndoLog;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -46,19 +44,16 @@ impl Resource for NetnsResource {
         netns::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         found.add_if("a network namespace or device", tree.network.is_some());
     }
 
-    fn hand_over(
-        &self,
-        stage: HandOverStage,
-        tree: &Tree,
-        _: &mut FdStore,
-        undo_log: &mut UndoLog,
-    ) -> Result<(), VesselError> {
-        if stage == HandOverStage::Devices && tree.container.is_none() {
-            undo_log.plugs = namespaces::prepare::plugs(tree)?;
+    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
+        match stage {
+            UndoStage::HandOver(tree, _, log) if tree.container.is_none() => {
+                log.plugs = namespaces::prepare::plugs(tree)?
+            }
+            _ => {}
         }
         Ok(())
     }

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures packet sockets.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
-use crate::host::addresses;
+use crate::error::io;
+use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::packet::PacketSocketImage;
+use crate::image::sockopt::OptionValue;
 use crate::image::tree::Tree;
-use crate::resources::packet::image::PacketSocketImage;
 use crate::resources::packet::sock_diag;
 use crate::resources::packet::sock_diag::Membership;
 use crate::resources::packet::sock_diag::PacketFacts;
 use crate::resources::sockopt;
 use crate::resources::sockopt::capture::DefaultOptions;
-use crate::resources::sockopt::image::OptionValue;
 use libc::PACKET_FANOUT;
+use pmig_host::addresses;
 use pmig_sys::net;
 use pmig_wire::packet::PacketMembership;
 use pmig_wire::packet::PacketSocket;

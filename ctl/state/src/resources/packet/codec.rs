@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of packet sockets.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_PIPE_BYTES;
+use crate::image::packet::PacketSocketImage;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resources::packet::image::PacketSocketImage;
 use crate::resources::sockopt;
 use pmig_wire::file::FileKind;
 use pmig_wire::packet::PacketMembership;
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
     use crate::codec::tests::file;
     use crate::image::process::Image;
-    use crate::resources::sockopt::image::OptionValue;
+    use crate::image::sockopt::OptionValue;
     use pmig_wire::packet::PacketSocket;
     use zerocopy::FromZeros;
 

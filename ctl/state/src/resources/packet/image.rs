@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of packet sockets.
 
-use crate::resources::sockopt::image::OptionValue;
+use crate::image::sockopt::OptionValue;
 use pmig_wire::packet::PacketMembership;
 use pmig_wire::packet::PacketSocket;
 

@@ -3,7 +3,6 @@
 
 pub mod capture;
 pub mod codec;
-pub mod image;
 pub mod resource;
 pub mod restore;
 pub mod sock_diag;

@@ -1,22 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for packet sockets.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::needs::Needs;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::Resource;
+use crate::error::CaptureError;
+use crate::image;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::OpenStage;
-use crate::resource::Resource;
 use crate::resources::packet;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -39,7 +41,7 @@ impl Resource for PacketResource {
 
     fn sort(&self, tree: &mut Tree) {
         tree.packet_sockets
-            .sort_by_key(packet::image::PacketSocketImage::id);
+            .sort_by_key(image::packet::PacketSocketImage::id);
     }
 
     fn encode(&self, tree: &Tree, out: &mut Buffer) {
@@ -50,7 +52,7 @@ impl Resource for PacketResource {
         packet::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         found.add_if("a packet socket", !tree.packet_sockets.is_empty());
     }
 
@@ -77,5 +79,9 @@ impl Resource for PacketResource {
             OpenStage::Channels => packet::restore::make(restorer),
             _ => Ok(()),
         }
+    }
+
+    fn needs(&self, tree: &Tree, needs: &mut Needs) {
+        needs.fds += tree.packet_sockets.len();
     }
 }

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores packet sockets.
 
-use crate::host::addresses;
+use crate::engine::fdstore::FileRestorer;
+use crate::image::netns::device_name;
 use crate::image::tree::Tree;
-use crate::resources::netns::image::device_name;
 use crate::resources::packet::sock_diag;
 use crate::resources::sockopt;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::report::Report;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
 use libc::PACKET_ADD_MEMBERSHIP;
 use libc::PACKET_FANOUT;
 use pmig_core::obstacle::destination;
+use pmig_host::addresses;
+use pmig_host::error::VesselError;
+use pmig_host::report::Report;
 use pmig_wire::packet::LEVEL;
 use pmig_wire::packet::PACKET;
 use pmig_wire::packet::SHARES;

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures pidfds from `/proc/PID/fdinfo` (`pidfd_show_fdinfo()`, fs/pidfs.c) and `PIDFD_GET_INFO`.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
-use crate::resources::files::held;
 use pmig_sys::process;
 use pmig_sys::process::PidfdInfo;
 use pmig_sys::procfs;

@@ -2,16 +2,16 @@
 //! Restores pidfds. A pidfd of a reaped task is opened on a temporary process that exits with the same status. The
 //! others are opened once their processes exist.
 
+use crate::engine::fdstore::FdStore;
+use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
-use crate::resources::files::opener::status_flags;
-use crate::restorer::clone::CloneParams;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::clone::CloneParams;
+use crate::vessels::opener::status_flags;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_wire::pidfd::End;
 use pmig_wire::pidfd::Pidfd;
 use pmig_wire::pidfd::Target;
@@ -50,11 +50,11 @@ pub(crate) fn gone(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
     for pidfds in of_gone(restorer.tree).into_values() {
         let end = pidfds.first().and_then(|(_, one)| one.end());
         let end = end.ok_or(VesselError::Incomplete(Kind::Pidfd))?;
-        let birth = CloneParams {
+        let params = CloneParams {
             exit_signal: libc::SIGCHLD as u32,
             ..CloneParams::default()
         };
-        let helper = restorer.restore_helper.spawn(birth)?;
+        let helper = restorer.restore_helper.spawn(params)?;
         for (of, one) in pidfds {
             let number = open_one(
                 restorer.restore_helper,

@@ -2,10 +2,10 @@
 //! Decodes, encodes, validates and looks up the TIDs, PGIDs and SIDs in PID namespaces nested below that of the root
 //! process.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_THREADS;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
 use crate::image::tree::Tree;
 use pmig_wire::process::InnerNumber;
 use pmig_wire::process::InnerNumbers;

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for nested PID namespaces.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
 use crate::resources::pidns;
-use crate::restorer::error::VesselError;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -39,13 +39,13 @@ impl Resource for PidnsResource {
         pidns::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // Needs no privileges.
     }
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {

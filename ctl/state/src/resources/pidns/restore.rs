@@ -4,34 +4,34 @@
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::namespaces;
-use crate::restorer::clone::share;
-use crate::restorer::clone::CloneParams;
-use crate::restorer::error::VesselError;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::clone::share;
+use crate::vessels::clone::CloneParams;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 
 /// Has `restorer` create a process in its proper PID namespace: the same one, a new child, or an existing descendant.
 pub(crate) fn spawn(
     restorer: &Vessel,
     tree: &Tree,
-    birth: CloneParams<'_>,
+    params: CloneParams<'_>,
 ) -> Result<Vessel, VesselError> {
-    let Some(inmost) = birth.inner.last() else {
-        return restorer.spawn(birth);
+    let Some(inmost) = params.inner.last() else {
+        return restorer.spawn(params);
     };
     if restorer.inner().last().map(|own| own.namespace) == Some(inmost.namespace) {
-        return restorer.spawn(birth);
+        return restorer.spawn(params);
     }
     if inmost.number.get() == 1 {
-        let shares = birth.shares | share::NEW_PID_NAMESPACE;
-        return restorer.spawn(CloneParams { shares, ..birth });
+        let shares = params.shares | share::NEW_PID_NAMESPACE;
+        return restorer.spawn(CloneParams { shares, ..params });
     }
     // `pid_ns_for_children` is per thread.
-    let thread = restorer.through(birth.tid)?;
+    let thread = restorer.through(params.tid)?;
     enter(&thread, tree, inmost.namespace.get())?;
-    let made = restorer.spawn(birth);
+    let made = restorer.spawn(params);
     let own = restorer.inner().last();
     let own = own.map_or(restorer.own_pid(), |own| own.number.get());
     enter_namespace_of(&thread, own)?;

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the data queued in pipes and FIFOs, without consuming it.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::image::pipe::FifoBytes;
+use crate::image::pipe::PipeBytes;
 use crate::image::tree::Tree;
-use crate::resources::pipe::image::FifoBytes;
-use crate::resources::pipe::image::PipeBytes;
 use pmig_sys::file;
 use pmig_sys::process;
 use pmig_sys::procfs;
@@ -22,8 +22,8 @@ use std::os::unix::fs::OpenOptionsExt;
 /// Bytes per record; stays below the payload limit.
 const PIECE: usize = 32 * 1024;
 
-/// See [`crate::capture::pipe_contents`].
-pub(crate) fn contents(tree: &mut Tree) -> Result<(), CaptureError> {
+/// Copies the data queued in the pipes of frozen processes into the tree, without consuming it.
+pub fn contents(tree: &mut Tree) -> Result<(), CaptureError> {
     // One read end for each pipe. The data of a pipe without one can never be read, so it is dropped.
     let mut readers: BTreeMap<u64, (u32, u32)> = BTreeMap::new();
     let uses = LazyCell::new(|| tree.uses());

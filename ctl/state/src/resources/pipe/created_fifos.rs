@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The FIFOs that a restore has created, which are unlinked if it fails.
 
-use crate::restorer::error::VesselError;
-use crate::restorer::undo_log::files::Entry;
-use crate::restorer::undo_log::files::Stamp;
-use crate::restorer::undo_log::UndoLog;
+use crate::undo_log::files::Entry;
+use crate::undo_log::files::Stamp;
+use crate::undo_log::UndoLog;
+use pmig_host::error::VesselError;
 use pmig_sys::credentials;
 use pmig_sys::credentials::FileCredentials;
 use pmig_sys::file;
@@ -14,7 +14,7 @@ use std::os::fd::OwnedFd;
 
 /// The FIFOs that were created. They are unlinked on drop, unless they were handed over.
 #[derive(Debug, Default)]
-pub(crate) struct Names(pub(crate) Vec<Name>);
+pub(crate) struct CreatedFifos(pub(crate) Vec<Name>);
 
 #[derive(Debug)]
 pub(crate) struct Name {
@@ -25,7 +25,7 @@ pub(crate) struct Name {
     pub(crate) user: Option<FileCredentials>,
 }
 
-impl Names {
+impl CreatedFifos {
     /// Hands the FIFOs over to the undo log, which unlinks them if the migration aborts.
     pub(crate) fn hand_over(&mut self, undo_log: &mut UndoLog) -> Result<(), VesselError> {
         if self.0.is_empty() {
@@ -47,7 +47,7 @@ impl Names {
     }
 }
 
-impl Drop for Names {
+impl Drop for CreatedFifos {
     fn drop(&mut self) {
         for one in self.0.drain(..) {
             let _user = credentials::assume(one.user.as_ref());

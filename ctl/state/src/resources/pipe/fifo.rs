@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores FIFOs with both ends inside the tree: opens or creates them, and writes their queued data.
 
+use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
-use crate::image::paths::split;
 use crate::resources::ghost_files;
+use crate::resources::pipe::created_fifos::CreatedFifos;
 use crate::resources::pipe::created_fifos::Name;
-use crate::resources::pipe::created_fifos::Names;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use pmig_host::error::VesselError;
+use pmig_host::paths::split;
 use pmig_sys::file;
 use pmig_sys::process;
 use pmig_wire::contents::Contents;
@@ -118,8 +118,8 @@ fn fifo(
         };
         match first.has(open::UNLINKED) {
             // Dropping the name unlinks it.
-            true => drop(Names(vec![made])),
-            false => restorer.fifos.borrow_mut().0.push(made),
+            true => drop(CreatedFifos(vec![made])),
+            false => restorer.states.get_mut::<CreatedFifos>().0.push(made),
         }
         fchown(&pipe, Some(contents.uid.get()), Some(contents.gid.get()))
             .map_err(failed("set the owner of"))?;

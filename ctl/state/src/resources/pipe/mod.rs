@@ -4,6 +4,5 @@
 pub mod capture;
 pub mod created_fifos;
 pub mod fifo;
-pub mod image;
 pub mod resource;
 pub mod restore;

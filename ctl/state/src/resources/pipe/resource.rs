@@ -1,26 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for pipes and FIFOs.
 
-use crate::authz::demands::Quotas;
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::parse;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::UndoStage;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_PIPE_BYTES;
+use crate::image::pipe::FifoBytes;
+use crate::image::pipe::PipeBytes;
+use crate::image::records::parse;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::HandOverStage;
-use crate::resource::OpenStage;
-use crate::resource::Resource;
 use crate::resources::pipe;
+use crate::resources::pipe::created_fifos::CreatedFifos;
 use crate::resources::pipe::fifo;
-use crate::resources::pipe::image::FifoBytes;
-use crate::resources::pipe::image::PipeBytes;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::undo_log::UndoLog;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::contents::FifoData;
 use pmig_wire::file::FileKind;
 use pmig_wire::file::PipeData;
@@ -113,16 +111,15 @@ impl Resource for PipeResource {
         Ok(())
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         // `GhostFilesResource` checks the owner of a FIFO.
-    }
-
-    fn quotas(&self, tree: &Tree, quotas: &mut Quotas) {
         let pipes = tree
             .files
             .iter()
             .filter(|of| matches!(of.kind(), FileKind::Pipe | FileKind::Fifo));
-        quotas.sysctl("fs/pipe-max-size", pipes.map(|of| of.file.special.get()));
+        found
+            .quotas
+            .sysctl("fs/pipe-max-size", pipes.map(|of| of.file.special.get()));
     }
 
     fn file_kinds(&self) -> &'static [FileKind] {
@@ -137,15 +134,9 @@ impl Resource for PipeResource {
         }
     }
 
-    fn hand_over(
-        &self,
-        stage: HandOverStage,
-        _: &Tree,
-        store: &mut FdStore,
-        undo_log: &mut UndoLog,
-    ) -> Result<(), VesselError> {
+    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
         match stage {
-            HandOverStage::Files => store.fifos.hand_over(undo_log),
+            UndoStage::HandOver(_, states, log) => states.get_mut::<CreatedFifos>().hand_over(log),
             _ => Ok(()),
         }
     }

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores pipes with both ends inside the tree, and their queued data.
 
+use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
-use crate::resources::files::opener::access;
-use crate::resources::files::opener::status_flags;
-use crate::resources::pipe::image::PipeBytes;
-use crate::restorer::abi::OUTPUTS;
-use crate::restorer::batch::BATCH;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
+use crate::image::pipe::PipeBytes;
+use crate::vessels::abi::OUTPUTS;
+use crate::vessels::batch::BATCH;
+use crate::vessels::opener::access;
+use crate::vessels::opener::status_flags;
+use crate::vessels::syscall_list;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use pmig_host::error::VesselError;
 use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;

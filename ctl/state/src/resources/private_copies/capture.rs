@@ -2,9 +2,9 @@
 //! Marks the files of which a private copy is as good as the original.
 
 use crate::image::file::OpenFile;
-use crate::image::paths::is_plain;
 use crate::image::tree::Tree;
 use crate::resources::private_copies::cache;
+use pmig_host::paths::is_plain;
 use pmig_wire::copy::Installed;
 use pmig_wire::copy::INSTALLED_DELETED;
 use pmig_wire::file::open;

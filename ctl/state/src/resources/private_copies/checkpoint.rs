@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores the deleted libraries in a checkpoint as private copies. As ghost files they would need a writable `/usr`.
 
+use crate::image::shmem::Inode;
 use crate::image::tree::Tree;
-use crate::memory::shmem::Inode;
 use crate::resources::private_copies::capture;
 use nix::sys::memfd::memfd_create;
 use nix::sys::memfd::MFdFlags;

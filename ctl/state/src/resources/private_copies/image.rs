@@ -14,14 +14,14 @@ pub struct InstalledFiles {
     /// Whether the capture marks any. Set by the source.
     pub is_enabled: bool,
     /// Sorted by file ID.
-    pub(super) marked: Vec<Installed>,
+    pub(crate) marked: Vec<Installed>,
     /// Those that get a copy, by file ID, and the copy once it exists. Set by the destination.
-    pub(super) selected: BTreeMap<u32, Option<Arc<PrivateCopy>>>,
+    pub(crate) selected: BTreeMap<u32, Option<Arc<PrivateCopy>>>,
 }
 
 /// A complete copy, open for reading.
 #[derive(Debug)]
-pub(super) struct PrivateCopy(pub(super) File);
+pub(crate) struct PrivateCopy(pub(crate) File);
 
 impl PartialEq for PrivateCopy {
     fn eq(&self, other: &Self) -> bool {

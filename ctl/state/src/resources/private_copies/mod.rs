@@ -11,7 +11,6 @@
 mod cache;
 pub mod capture;
 pub mod checkpoint;
-pub mod image;
 pub(crate) mod resource;
 pub mod restore;
 pub mod transfer;

@@ -1,29 +1,29 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for private copies.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::parse;
-use crate::codec::records::push;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::Resource;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
+use crate::image::records::parse;
+use crate::image::records::push;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::OpenStage;
-use crate::resource::Resource;
 use crate::resources::private_copies::capture;
 use crate::resources::private_copies::restore;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
+use crate::user::User;
 use pmig_core::obstacle::destination::PRIVATE_COPY;
+use pmig_host::error::VesselError;
 use pmig_wire::copy::INSTALLED_DELETED;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -77,7 +77,7 @@ impl Resource for PrivateCopiesResource {
         Ok(())
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // The copies belong to the user, and no path leads to them.
     }
 

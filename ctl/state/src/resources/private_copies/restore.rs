@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Selects the files that need a private copy on this host, and opens the copies.
 
-use crate::filesync::plan;
+use crate::engine::fd_passing;
+use crate::engine::fdstore::FileRestorer;
+use crate::files::identity;
+use crate::files::identity::Difference;
+use crate::files::plan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
-use crate::image::paths::path_of;
 use crate::image::tree::Tree;
-use crate::resources::files::identity;
-use crate::resources::files::identity::Difference;
 use crate::resources::ghost_files::nodes;
-use crate::restorer::error::VesselError;
-use crate::restorer::fd_passing;
-use crate::restorer::fdstore::FileRestorer;
+use pmig_host::error::VesselError;
+use pmig_host::paths::path_of;
 use pmig_sys::file;
 use pmig_wire::record::Kind;
 use std::collections::BTreeMap;

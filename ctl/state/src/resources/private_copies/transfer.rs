@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The requests by which the destination fetches private copies, and the source's replies.
 
+use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
-use crate::image::paths::path_of;
+use crate::image::private_copies::PrivateCopy;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::resources::files;
 use crate::resources::ghost_files::pending_file::time;
 use crate::resources::private_copies::cache;
 use crate::resources::private_copies::cache::Cache;
-use crate::resources::private_copies::image::PrivateCopy;
 use crate::resources::private_copies::restore;
 use blake3::Hash;
+use pmig_host::paths::path_of;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::HashMap;
@@ -96,7 +96,7 @@ impl Server {
 /// Opens a marked file of local processes, unless they have closed it.
 pub fn open_marked(tree: &Tree, uses: &Uses<'_>, id: u32) -> Option<File> {
     let of = tree.installed.mark(id).and(tree.file(id))?;
-    let held = files::capture::hold(tree, uses, &files::capture::places(tree), of).ok()?;
+    let held = held::hold(tree, uses, &held::places(tree), of).ok()?;
     let now = held.status().ok()?;
     let is_unchanged = of.file.size == now.size && of.file.mtime_seconds == now.mtime_seconds;
     is_unchanged.then(|| held.reopen().ok())?

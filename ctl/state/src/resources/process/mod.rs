@@ -7,7 +7,7 @@
 //! counting references over the whole set.
 //!
 //! Zombie children are forked and exit again with the same status. A process that adopted orphans from a session and
-//! then left it repeats both steps in the fork plan ([`crate::restorer::plan`]).
+//! then left it repeats both steps in the fork plan ([`crate::vessels::plan`]).
 
 pub mod proc_settings;
 pub mod resource;

@@ -2,8 +2,8 @@
 //! Reports settings in `/proc/PID` that are not migrated: `projid_map`, resctrl groups, and the personality of a
 //! thread that differs from its leader's.
 
-use crate::host::found::Found;
 use pmig_core::obstacle::source;
+use pmig_host::found::Found;
 use pmig_sys::procfs;
 use pmig_wire::process::Process;
 use pmig_wire::record::Kind;

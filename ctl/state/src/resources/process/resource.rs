@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for processes and zombies. The codec handles their records.
 
-use crate::authz::demands::Violations;
-use crate::authz::demands::ALARMS;
-use crate::authz::user::User;
+use crate::engine::demands::Demands;
+use crate::engine::demands::ALARMS;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::Resource;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::process::Image;
 use crate::image::thread::ThreadCredentials;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Resource;
 use crate::resources::threads;
-use crate::restorer;
+use crate::user::User;
+use crate::vessels::plan;
 use pmig_core::obstacle::destination;
 use pmig_sys::process::own_capabilities;
 use pmig_sys::procfs::system;
@@ -24,7 +24,7 @@ use pmig_wire::trace::OPTION_SUSPEND_SECCOMP;
 pub(crate) struct ProcessResource;
 
 impl Resource for ProcessResource {
-    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
         for image in &tree.processes {
             found.extend(
                 of_process(user, tree, image).map(|what| format!("{what} {}", image.pid())),
@@ -43,17 +43,11 @@ impl Resource for ProcessResource {
 
 /// Reports IDs that exceed `pid_max` or are in use.
 fn check_pids(tree: &Tree, check: &mut Check<'_>) {
-    let last = |tree: &Tree| {
-        restorer::plan::numbers(tree)
-            .last()
-            .copied()
-            .unwrap_or(0)
-            .into()
-    };
+    let last = |tree: &Tree| plan::numbers(tree).last().copied().unwrap_or(0).into();
     if check.mode == CaptureMode::Frozen && !check.has_grown(tree, last) {
         return;
     }
-    let pids = restorer::plan::numbers(tree);
+    let pids = plan::numbers(tree);
     let limit = system::sysctl("kernel/pid_max").unwrap_or(u64::MAX);
     if let Some(large) = pids.iter().find(|pid| u64::from(**pid) >= limit) {
         check.report.add(&destination::PID_LIMIT, large.to_string());

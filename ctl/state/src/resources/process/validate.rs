@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates processes and the relations between them.
 
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
-use crate::codec::references::unresolved;
 use crate::image::error::ImageError;
 use crate::image::process::Image;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
+use crate::image::references::unresolved;
 use crate::image::tree::Tree;
 use pmig_core::validate::dumpable;
 use pmig_core::validate::end_status;

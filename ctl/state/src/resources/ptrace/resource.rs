@@ -1,24 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for tracers and their tracees.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
 use crate::image::tree::Tree;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
 use crate::resources::kernel_files;
 use crate::resources::ptrace;
-use crate::restorer::error::VesselError;
+use crate::user::User;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
 use pmig_sys::procfs::system;
 
 pub(crate) struct PtraceResource;
 
 impl Resource for PtraceResource {
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // Tracer and tracee are both in the tree. `ProcessResource` checks `PTRACE_O_SUSPEND_SECCOMP`.
     }
 
@@ -41,7 +41,7 @@ impl Resource for PtraceResource {
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {

@@ -4,10 +4,10 @@
 
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::restorer::error::VesselError;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use pmig_wire::trace::Trace;
 use std::collections::BTreeMap;

@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the less common state of sockets.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
 use crate::image::error::ImageError;
+use crate::image::inet::InetSocketImage;
 use crate::image::limits::MAX_FILES;
-use crate::image::paths::split;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::socket_states::InFlight;
+use crate::image::socket_states::SocketFileLocation;
 use crate::image::tree::Tree;
-use crate::resources::inet::image::InetSocketImage;
-use crate::resources::socket_states::image::InFlight;
-use crate::resources::socket_states::image::SocketFileLocation;
-use crate::resources::unix::image::UnixSocketImage;
+use crate::image::unix::UnixSocketImage;
+use pmig_host::paths::split;
 use pmig_wire::inet;
 use pmig_wire::inet::InetShutdown;
 use pmig_wire::inet::TcpData;

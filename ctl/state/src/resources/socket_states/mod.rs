@@ -2,5 +2,4 @@
 //! State of unix and inet sockets that has records of its own: renamed files, accept queues, shutdown.
 
 pub mod codec;
-pub mod image;
 pub mod resource;

@@ -2,14 +2,14 @@
 //! The [`Resource`] implementation for socket state with separate records: renamed unix socket files, pending unix
 //! connections, and IP sockets that were shut down.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Resource;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Resource;
 use crate::resources::socket_states;
+use crate::user::User;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -37,7 +37,7 @@ impl Resource for SocketStatesResource {
         socket_states::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // `authz::file_access` checks the paths, and `UnixResource` the accept queues.
     }
 }

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the socket options of IP, netlink and packet sockets.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
+use crate::image::sockopt::OptionValue;
 use crate::image::tree::Tree;
-use crate::resources::files::held;
-use crate::resources::sockopt::image::OptionValue;
 use nix::sys::socket::AddressFamily;
 use nix::sys::socket::SockType;
 use pmig_sys::gone::UnlessGone;

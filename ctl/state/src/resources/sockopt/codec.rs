@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of socket options.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
 use crate::image::error::ImageError;
-use crate::resources::sockopt::image::OptionValue;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::sockopt::OptionValue;
 use pmig_wire::inet::SocketOption;
 use pmig_wire::inet::FILTER;
 use pmig_wire::inet::MAX_FILTER;

@@ -2,16 +2,19 @@
 //! The [`Resource`] implementation for the options of inet, netlink and packet sockets. The resources of those sockets
 //! encode and restore the options.
 
-use crate::authz::demands::Quotas;
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Resource;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Resource;
 use crate::resources::inet;
 use crate::resources::netlink;
 use crate::resources::packet;
+use crate::resources::sockopt;
+use crate::user::User;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -39,11 +42,8 @@ impl Resource for SockoptResource {
         }
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         // The resource of each address family checks its options.
-    }
-
-    fn quotas(&self, tree: &Tree, quotas: &mut Quotas) {
         let sizes = |name| {
             let options = tree.netlink_sockets.iter().flat_map(|end| &end.options);
             options
@@ -51,6 +51,21 @@ impl Resource for SockoptResource {
                 .filter(move |one| one.is(libc::SOL_SOCKET, name))
                 .filter_map(|one| one.value.first_chunk().copied().map(u32::from_le_bytes))
         };
-        quotas.socket_buffers(sizes(libc::SO_SNDBUF), sizes(libc::SO_RCVBUF));
+        found
+            .quotas
+            .socket_buffers(sizes(libc::SO_SNDBUF), sizes(libc::SO_RCVBUF));
+    }
+
+    fn capture(
+        &self,
+        stage: CaptureStage,
+        tree: &mut Tree,
+        capture: &mut Capture<'_>,
+    ) -> Result<(), CaptureError> {
+        match stage {
+            // All sockets that can migrate have their records by now.
+            CaptureStage::Environment => sockopt::capture::name_unknown(tree, capture.mode),
+            _ => Ok(()),
+        }
     }
 }

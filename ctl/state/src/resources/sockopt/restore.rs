@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores the options of network sockets.
 
-use crate::resources::files::opener::status_flags;
-use crate::resources::sockopt::image::OptionValue;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Argument;
-use crate::restorer::syscall_list::Call;
-use crate::restorer::syscall_list::Data;
-use crate::restorer::syscall_list::List;
+use crate::engine::fdstore::FileRestorer;
+use crate::image::sockopt::OptionValue;
+use crate::vessels::opener::status_flags;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Argument;
+use crate::vessels::syscall_list::Call;
+use crate::vessels::syscall_list::Data;
+use crate::vessels::syscall_list::List;
+use pmig_host::error::VesselError;
 use pmig_wire::inet::FILTER;
 
 /// A socket filter. Its header points to its program, whose address is known only when the list is complete.

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds unix sockets that are connected to the host's syslog or journald.
 
+use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
-use crate::resources::files::held;
-use crate::resources::unix::image::UnixSocketImage;
+use crate::image::unix::UnixSocketImage;
 use nix::sys::socket::getpeername;
 use nix::sys::socket::UnixAddr;
 use pmig_wire::log::LogService;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates the records of sockets that are connected to syslog or journald.
 
-use crate::codec::references::invalid;
 use crate::image::error::ImageError;
+use crate::image::references::invalid;
 use crate::image::tree::Tree;
 use pmig_wire::log::LogService;
 use pmig_wire::record::Kind;
@@ -33,7 +33,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::resources::unix::image::UnixSocketImage;
+    use crate::image::unix::UnixSocketImage;
     use pmig_wire::log::LogSocket;
     use pmig_wire::unix::UnixSocket;
     use pmig_wire::unix::STREAM;

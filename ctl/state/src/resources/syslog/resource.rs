@@ -1,22 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for connections to syslog and journald.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::parse;
-use crate::codec::records::push;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::Resource;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
+use crate::image::records::parse;
+use crate::image::records::push;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Resource;
 use crate::resources::syslog;
+use crate::user::User;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -44,7 +44,7 @@ impl Resource for SyslogResource {
         syslog::codec::validate(tree)
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // Needs no privileges.
     }
 

@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reconnects syslog and journal sockets to this host's log service.
 
+use crate::engine::fdstore::FileRestorer;
 use crate::image::tree::Tree;
-use crate::resources::files::opener::Opener;
 use crate::resources::unix::address::address;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::report::Report;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
+use crate::vessels::opener::Opener;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
+use pmig_host::report::Report;
 use pmig_wire::log::LogService;
 use pmig_wire::log::LogSocket;
 use std::cell::LazyCell;

@@ -6,16 +6,17 @@
 //! only the last user, the waiters, and the holders of `SEM_UNDO` adjustments. In a private IPC namespace, all objects
 //! belong to the tree.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
-use crate::host::view::namespace_of;
+use crate::engine::resource::Leftover;
+use crate::error::io;
+use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::sysv::is_attached;
+use crate::image::sysv::Semaphores;
+use crate::image::sysv::SysvMessage;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
-use crate::resource::Leftover;
-use crate::resources::sysv::image::is_attached;
-use crate::resources::sysv::image::Semaphores;
-use crate::resources::sysv::image::SysvMessage;
+use crate::resources::namespaces::capture::are_in_ipc_namespace;
+use pmig_host::view::namespace_of;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_sys::procfs::system;
@@ -174,20 +175,13 @@ fn flag(ipc: &mut Ipc, flag: u32, is_set: bool) {
     }
 }
 
-/// Returns whether all processes are in this IPC namespace.
-fn are_in(tree: &Tree, namespace: u64) -> bool {
-    // A process that has just exited has no namespaces.
-    let mut all = tree.processes.iter().filter(|image| image.is_alive());
-    all.all(|image| u64::from(image.namespaces.ipc.get()) == namespace)
-}
-
 /// Captures the objects that belong to the tree. The module has already exported the `SEM_UNDO` adjustments, of the
 /// tree and of other processes.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let undos = std::mem::take(&mut tree.sysv.undos);
     let own = namespace_of(THREAD_SELF, "ipc").map_err(io("find the IPC namespace"))?;
     // Admission refuses processes in other IPC namespaces.
-    let Some(own) = own.filter(|own| are_in(tree, *own)) else {
+    let Some(own) = own.filter(|own| are_in_ipc_namespace(tree, *own)) else {
         return Ok(());
     };
     let is_alone = tree.ipc_namespace.is_some();
@@ -369,11 +363,6 @@ fn segments(tree: &Tree, members: &Members) -> Result<Vec<SharedMemory>, Capture
         });
     }
     Ok(found)
-}
-
-/// Returns whether the processes are in the IPC namespace of the calling thread.
-pub(crate) fn is_visible(tree: &Tree) -> bool {
-    matches!(namespace_of(THREAD_SELF, "ipc"), Ok(Some(own)) if are_in(tree, own))
 }
 
 /// The IDs of the objects that migrated processes leave on the source.

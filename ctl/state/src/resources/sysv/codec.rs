@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the image records of System V IPC objects.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::sysv::is_attached;
+use crate::image::sysv::Semaphores;
+use crate::image::sysv::Sysv;
+use crate::image::sysv::SysvMessage;
+use crate::image::sysv::Undo;
 use crate::image::tree::Tree;
-use crate::resources::sysv::image::is_attached;
-use crate::resources::sysv::image::Semaphores;
-use crate::resources::sysv::image::Sysv;
-use crate::resources::sysv::image::SysvMessage;
-use crate::resources::sysv::image::Undo;
 use pmig_wire::mm::vma;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;

@@ -11,6 +11,5 @@
 
 pub mod capture;
 pub mod codec;
-pub mod image;
 pub mod resource;
 pub mod restore;

@@ -1,30 +1,29 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for System V IPC.
 
-use crate::authz::demands::Quotas;
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
-use crate::image::capture_mode::CaptureMode;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::Leftover;
+use crate::engine::resource::ModuleRecords;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::RecordStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::engine::resource::UndoStage;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Leftover;
-use crate::resource::ModuleRecords;
-use crate::resource::OpenStage;
-use crate::resource::RecordStage;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
 use crate::resources::sysv;
-use crate::restorer::cleanup_list;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
+use crate::user::User;
+use crate::vessels::cleanup_list;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use pmig_wire::sysv::SEGMENT_LOCKED;
@@ -63,7 +62,7 @@ impl Resource for SysvResource {
         sysv::codec::complete(tree)
     }
 
-    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
         let sysv = &tree.sysv;
         let objects = sysv.segments.iter().map(|one| &one.ipc);
         let mut objects = objects
@@ -73,14 +72,13 @@ impl Resource for SysvResource {
             "a System V object",
             !objects.all(|one| user.is(one.creator_uid, one.creator_gid)),
         );
-    }
-
-    fn quotas(&self, tree: &Tree, quotas: &mut Quotas) {
         let queues = tree.sysv.queues.iter();
-        quotas.sysctl("kernel/msgmnb", queues.map(|one| one.most.get()));
+        found
+            .quotas
+            .sysctl("kernel/msgmnb", queues.map(|one| one.most.get()));
         let segments = tree.sysv.segments.iter();
         let locked = segments.filter(|one| one.ipc.flags.get() & SEGMENT_LOCKED != 0);
-        quotas.lock(locked.map(|one| one.size.get()));
+        found.quotas.lock(locked.map(|one| one.size.get()));
     }
 
     fn capture(
@@ -90,7 +88,9 @@ impl Resource for SysvResource {
         capture: &mut Capture<'_>,
     ) -> Result<(), CaptureError> {
         match stage {
-            CaptureStage::Environment => sysv::capture::describe(tree, capture.mode),
+            CaptureStage::Environment | CaptureStage::Leftovers => {
+                sysv::capture::describe(tree, capture.mode)
+            }
             _ => Ok(()),
         }
     }
@@ -110,7 +110,7 @@ impl Resource for SysvResource {
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {
@@ -134,10 +134,6 @@ impl Resource for SysvResource {
         }
     }
 
-    fn recapture(&self, tree: &mut Tree) -> Result<(), CaptureError> {
-        sysv::capture::describe(tree, CaptureMode::Frozen)
-    }
-
     fn leftovers(&self, tree: &Tree) -> Option<Box<dyn Leftover>> {
         // A private IPC namespace disappears with the processes.
         match tree.ipc_namespace {
@@ -146,7 +142,10 @@ impl Resource for SysvResource {
         }
     }
 
-    fn recover(&self) {
-        cleanup_list::clean_up::<sysv::restore::CreatedObject>();
+    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
+        if matches!(stage, UndoStage::Recover) {
+            cleanup_list::clean_up::<sysv::restore::CreatedObject>();
+        }
+        Ok(())
     }
 }

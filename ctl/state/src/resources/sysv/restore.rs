@@ -2,28 +2,28 @@
 //! Restores System V IPC objects. The restore helper creates them with their original IDs, and the processes attach
 //! segments and rebuild `SEM_UNDO` state. The module restores owners, PIDs and times.
 
+use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
+use crate::image::hugetlb::HugetlbImage;
 use crate::image::process::Image;
+use crate::image::sysv::is_attached;
+use crate::image::sysv::Semaphores;
+use crate::image::sysv::Undo;
 use crate::image::tree::Tree;
 use crate::resources::ghost_files::nodes::huge_flags;
-use crate::resources::hugetlb::image::HugetlbImage;
 use crate::resources::mm;
-use crate::resources::sysv::image::is_attached;
-use crate::resources::sysv::image::Semaphores;
-use crate::resources::sysv::image::Undo;
-use crate::restorer::cleanup_list::CleanupList;
-use crate::restorer::cleanup_list::HostObject;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::fdstore::Segments;
-use crate::restorer::report::Finding;
-use crate::restorer::report::Report;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Call;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::resources::mm::precopied_shmem::PrecopiedShmem;
+use crate::vessels::cleanup_list::CleanupList;
+use crate::vessels::cleanup_list::HostObject;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Call;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::Object;
+use pmig_host::error::VesselError;
+use pmig_host::report::Finding;
+use pmig_host::report::Report;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::SELF;
 use pmig_sys::procfs::system;
@@ -40,6 +40,7 @@ use pmig_wire::PAGE_SIZE;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::fs::File;
 
 /// `IPC_CREAT | IPC_EXCL` of include/uapi/linux/ipc.h.
@@ -267,7 +268,7 @@ fn segment(restorer: &FileRestorer<'_>, one: &SharedMemory) -> Result<(), Vessel
     let has_all = huge.is_none_or(|huge| huge.file.pages.get() >= whole / page);
     let reserve = if has_all { 0 } else { SHM_NORESERVE };
     let is_precopied = files.first().is_some_and(|of| {
-        let mut all = restorer.precopied.borrow_mut();
+        let mut all = restorer.states.get_mut::<PrecopiedShmem>();
         all.claim(of, &mut restorer.created.borrow_mut()).is_some()
     });
     if !is_precopied {
@@ -296,7 +297,11 @@ fn segment(restorer: &FileRestorer<'_>, one: &SharedMemory) -> Result<(), Vessel
     let number = restorer.restore_helper.run(&list)?.of(number) as u32;
     for of in files {
         restorer.keep(of.id(), number);
-        restorer.segments.borrow_mut().insert(of.id(), (id, whole));
+        restorer
+            .states
+            .get_mut::<Segments>()
+            .0
+            .insert(of.id(), (id, whole));
     }
     Ok(())
 }
@@ -346,7 +351,7 @@ pub(crate) fn attach(
         attachments.entry(one.file.get()).or_default().push(one);
     }
     for (file, parts) in attachments {
-        let found = segments.get(&file).copied();
+        let found = segments.0.get(&file).copied();
         let missing = VesselError::Incomplete(pmig_wire::record::Kind::SharedMemory);
         let (id, size) = found.ok_or(missing)?;
         attach_one(vessel, &parts, id, size)?;
@@ -487,10 +492,14 @@ pub(crate) fn settle<'a>(
     Ok(())
 }
 
+/// The ID and page-aligned size of each segment to attach, by open file ID.
+#[derive(Default)]
+pub(crate) struct Segments(HashMap<u32, (u32, u64)>);
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::restorer::cleanup_list::tests::assert_released;
+    use crate::vessels::cleanup_list::tests::assert_released;
 
     #[test]
     fn the_released_cleanup_list_is_read() {

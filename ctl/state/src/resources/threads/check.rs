@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Admission checks for threads: their number, scheduling, capabilities and CPU affinity.
 
+use crate::engine::resource::Check;
 use crate::image::bitmap::list_of;
 use crate::image::process::Image;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
-use crate::resource::Check;
 use crate::resources::threads::cpu_settings;
-use crate::restorer::report::Report;
 use pmig_core::obstacle::destination;
+use pmig_host::report::Report;
 use pmig_sys::process;
 use pmig_sys::procfs::system;
 use pmig_wire::thread::Deadline;

@@ -2,8 +2,8 @@
 //! Checks that this host supports the per-thread CPU settings: CPUID faulting and speculation controls.
 
 use crate::image::tree::Tree;
-use crate::restorer::report::Report;
 use pmig_core::obstacle::destination;
+use pmig_host::report::Report;
 use pmig_sys::process;
 use pmig_wire::thread::speculation;
 use pmig_wire::thread::NO_CPUID;

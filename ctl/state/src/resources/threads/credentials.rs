@@ -2,8 +2,9 @@
 //! Restores the credentials of a vessel thread, which starts as root with all capabilities.
 
 use crate::image::thread::ThreadCredentials;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
+use crate::vessels::opener::set_groups;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
 
 const PR_SET_SECUREBITS: u64 = libc::PR_SET_SECUREBITS as u64;
 const PR_CAPBSET_DROP: u64 = libc::PR_CAPBSET_DROP as u64;
@@ -12,20 +13,6 @@ const PR_CAP_AMBIENT_RAISE: u64 = libc::PR_CAP_AMBIENT_RAISE as u64;
 /// `SECBIT_NO_SETUID_FIXUP | SECBIT_KEEP_CAPS`: changing UIDs does not affect capabilities.
 const KEEP_EVERYTHING: u64 = (1 << 2) | (1 << 4);
 const CAPABILITY_VERSION_3: u32 = 0x2008_0522;
-
-/// Appends `setgroups`.
-pub(crate) fn set_groups(list: &mut List, groups: &[u32]) {
-    let bytes: Vec<u8> = groups
-        .iter()
-        .flat_map(|group| group.to_le_bytes())
-        .collect();
-    let place = list.data(&bytes);
-    list.call(
-        "set the supplementary groups",
-        libc::SYS_setgroups,
-        args![groups.len(), place],
-    );
-}
 
 /// Appends `capset`.
 pub(crate) fn set_capabilities(list: &mut List, effective: u64, permitted: u64, inheritable: u64) {

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for threads. Only shared I/O contexts have records outside the section of a process.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::parse;
-use crate::codec::records::push;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::Resource;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_THREADS;
+use crate::image::records::parse;
+use crate::image::records::push;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::Resource;
 use crate::resources::threads;
+use crate::user::User;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 
@@ -46,7 +46,7 @@ impl Resource for ThreadsResource {
         threads::validate::io_contexts(tree)
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // `ProcessResource` checks credentials, priorities and seccomp filters.
     }
 

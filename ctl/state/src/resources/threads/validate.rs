@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates threads: scheduling, registers, seccomp, signals, timers, ptrace and resource usage.
 
-use crate::codec::references::invalid;
-use crate::codec::references::unresolved;
 use crate::image::error::ImageError;
 use crate::image::process::Image;
+use crate::image::references::invalid;
+use crate::image::references::unresolved;
 use crate::image::tree::Tree;
 use pmig_core::seccomp;
 use pmig_core::seccomp::Totals;

@@ -1,22 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Replaces pipes, ttys and sockets whose other end stays behind with relay channels in the process image.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
-use crate::compat::facts::HostNamespaces;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::image::inet::InetSocketImage;
 use crate::image::process::Image;
+use crate::image::ties::RelayedFile;
+use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
-use crate::resources::inet::image::InetSocketImage;
 use crate::resources::syslog;
 use crate::resources::ties::deputy::DeputyPlan;
 use crate::resources::ties::find;
 use crate::resources::ties::find::Connections;
 use crate::resources::ties::find::Tie;
-use crate::resources::ties::image::RelayedFile;
-use crate::resources::ties::image::TiesImage;
 use crate::resources::ties::listeners;
 use crate::resources::ties::onward::LocalProxy;
 use crate::resources::ties::options;
+use pmig_host::namespaces::HostNamespaces;
 use pmig_proto::HomeMode;
 use pmig_relay::spec::ChannelId;
 use pmig_relay::spec::ChannelSpec;

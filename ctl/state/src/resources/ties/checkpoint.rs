@@ -2,12 +2,12 @@
 //! The ties of a checkpoint. The caller of `pmigctl restore` becomes a new deputy, with its own terminal and standard
 //! streams. All other ties are severed.
 
-use crate::host::found::Found;
+use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
 use crate::resources::ties::capture::new_image;
 use crate::resources::ties::capture::relayed;
-use crate::resources::ties::image::TiesImage;
 use pmig_core::obstacle::Obstacle;
+use pmig_host::found::Found;
 use pmig_relay::spec::ChannelId;
 use pmig_relay::spec::ChannelSpec;
 use pmig_relay::spec::DeputySetup;

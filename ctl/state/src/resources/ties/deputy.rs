@@ -2,9 +2,9 @@
 //! Turns the frozen copy of a process into its deputy, once the process runs elsewhere.
 
 use crate::image::process::Image;
+use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
-use crate::resources::files::opener::access;
-use crate::resources::ties::image::TiesImage;
+use crate::vessels::opener::access;
 use nix::sys::resource::Resource;
 use object::elf::FileHeader64;
 use object::elf::PT_INTERP;
@@ -81,7 +81,7 @@ pub(super) fn pending_signals(image: &Image) -> u64 {
 
 /// Returns the argument vector of a process, as far as the module takes it.
 pub(super) fn arguments(pid: u32) -> io::Result<Vec<u8>> {
-    let tid = crate::host::process_tree::first_alive(pid);
+    let tid = pmig_host::process_tree::first_alive(pid);
     let mut arguments = procfs::read(procfs::path::of(tid, "cmdline"))?;
     arguments.truncate(MAX_ARGUMENTS - 1);
     if arguments.last() != Some(&0) {

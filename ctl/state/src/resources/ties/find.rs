@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the open files that tie a tree to this host, and describes them as channels.
 
+use crate::files::held;
 use crate::image::file::OpenFile;
+use crate::image::inet::InetSocketImage;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::resources::files;
+use crate::image::unix::UnixSocketImage;
 use crate::resources::inet::capture::stranded_sockets;
-use crate::resources::inet::image::InetSocketImage;
-use crate::resources::unix::image::UnixSocketImage;
 use pmig_core::obstacle::source;
 use pmig_relay::spec::Endpoint;
 use pmig_sys::file;
@@ -134,7 +134,7 @@ pub(super) fn logs(tree: &Tree, uses: &Uses<'_>) -> io::Result<Vec<Tie>> {
     let mut ties = Vec::new();
     for of in tree.files.iter().filter(is_shared) {
         let (_user, mut head) = (tree.assume_user()?, Vec::new());
-        let held = files::capture::hold(tree, uses, &Default::default(), of)?;
+        let held = held::hold(tree, uses, &Default::default(), of)?;
         held.reopen()?.take(PAGE_SIZE).read_to_end(&mut head)?;
         // The writer of another format may seek.
         if !head.contains(&0) {

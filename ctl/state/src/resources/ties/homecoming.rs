@@ -6,11 +6,11 @@
 //! [in transit](pmig_relay::homecoming). Until then the module can turn the task into a deputy with the same state again.
 
 use crate::image::process::Image;
+use crate::image::ties::DeputyPlace;
+use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
-use crate::resources::files::opener::access;
 use crate::resources::ties::deputy;
-use crate::resources::ties::image::DeputyPlace;
-use crate::resources::ties::image::TiesImage;
+use crate::vessels::opener::access;
 use nix::sys::stat::fstat;
 use pmig_relay::homecoming::in_transit;
 use pmig_relay::homecoming::DeputyState;

@@ -80,9 +80,9 @@ pub struct DeputyPlace {
     /// The deputy's process group, which replaces the one that the process has led.
     pub(crate) group: u32,
     /// Whether [`Job::foreground`] has to be given the terminal.
-    pub(super) sets_foreground: bool,
+    pub(crate) sets_foreground: bool,
     /// The open file for each file ID in [`TiesImage::files`].
-    pub(super) files: Vec<(u32, OwnedFd)>,
+    pub(crate) files: Vec<(u32, OwnedFd)>,
 }
 
 impl PartialEq for DeputyPlace {

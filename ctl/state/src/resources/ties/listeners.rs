@@ -4,14 +4,14 @@
 //! Such a listener moves like any other socket, and the deputy keeps the original. Its channel has no file. If the process
 //! has no other tie, it leaves no deputy for this.
 
+use crate::image::inet::InetSocketImage;
+use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
-use crate::resources::inet::image::InetSocketImage;
 use crate::resources::ties::capture::drop_sockets;
 use crate::resources::ties::capture::relayed;
 use crate::resources::ties::capture::take_out;
 use crate::resources::ties::find;
 use crate::resources::ties::find::Connections;
-use crate::resources::ties::image::TiesImage;
 use pmig_relay::spec::ChannelId;
 use pmig_relay::spec::Endpoint;
 use std::collections::HashSet;

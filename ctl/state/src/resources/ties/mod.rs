@@ -17,7 +17,6 @@ pub mod deputy;
 mod endpoints;
 mod find;
 pub mod homecoming;
-pub mod image;
 pub mod listeners;
 pub mod notes;
 mod onward;

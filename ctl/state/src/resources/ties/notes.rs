@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tells the user what will still depend on the home node.
 
-use crate::host::found::Found;
+use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
-use crate::resources::ties::image::TiesImage;
 use crate::resources::ties::listeners;
 use pmig_core::obstacle::destination::PID_TAKEN;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
+use pmig_host::found::Found;
 use pmig_proto::ObstacleReport;
 use pmig_relay::spec::ChannelSpec;
 use pmig_relay::spec::Endpoint;

@@ -2,16 +2,16 @@
 //! When processes migrate again, captures their ties from this host's proxy, so that the proxy on the next host
 //! connects directly to the home node.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
 use crate::image::file::OpenFile;
+use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::resources::ties::capture::relayed;
 use crate::resources::ties::find;
 use crate::resources::ties::find::Connections;
 use crate::resources::ties::find::Tie;
-use crate::resources::ties::image::TiesImage;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::ReceiveTimeout;
 use nix::sys::time::TimeVal;

@@ -1,29 +1,34 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for ties.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::once;
-use crate::codec::records::parse;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
-use crate::codec::references::invalid;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::needs::Needs;
+use crate::engine::obstacles::withdraw;
+use crate::engine::resource::AdmissionStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
+use crate::image::records::once;
+use crate::image::records::parse;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
+use crate::image::references::invalid;
+use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::OpenStage;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
 use crate::resources::ties;
-use crate::resources::ties::image::TiesImage;
 use crate::resources::ties::options::OPTIONS;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
+use crate::user::User;
 use pmig_core::obstacle::destination;
+use pmig_core::obstacle::source;
+use pmig_host::error::VesselError;
+use pmig_host::found::Found;
 use pmig_relay::spec::Endpoint;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
@@ -91,8 +96,35 @@ impl Resource for TiesResource {
         }
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // The proxy acts only on the processes and their new files. `endpoints` gives those the user's credentials.
+    }
+
+    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
+        let AdmissionStage::Tree(tree, CaptureMode::Running) = stage else {
+            return;
+        };
+        let Some(image) = &tree.ties.image else {
+            return;
+        };
+        // The proxy stands for the parent, the session and the process group.
+        if image.has_parent {
+            withdraw(
+                found,
+                &[
+                    &source::PARENT_CHANGES,
+                    &source::SESSION_CHANGES,
+                    &source::GROUP_CHANGES,
+                ],
+            );
+        }
+        found.extend(ties::notes::of(tree, image));
+        if tree.homefs.view().is_some() {
+            withdraw(found, &[&source::LOCAL_SERVICES]);
+        }
+        if ties::deputy::check_host().is_err() || ties::deputy::lacks_libraries(tree) {
+            found.push(Found::process(&source::RELAY_MISSING));
+        }
     }
 
     fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
@@ -126,16 +158,29 @@ impl Resource for TiesResource {
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {
         match (stage, &tree.ties.image) {
+            (RestoreStage::Prebuild, _) => ties::restore::open_proxy_terminal(restore, tree),
+            (RestoreStage::SessionLeader(index), _) => ties::restore::control(
+                restore.vessel(index)?,
+                tree,
+                tree.processes[index].pid(),
+                restore.store,
+            ),
             (RestoreStage::Sessions, Some(image)) => {
                 ties::restore::give_terminal(restore, tree, image)
             }
             _ => Ok(()),
         }
+    }
+
+    fn needs(&self, tree: &Tree, needs: &mut Needs) {
+        needs.fds += ties::restore::limit(tree);
+        needs.helper_pid = ties::restore::proxy_pid(tree);
+        needs.helper_terminal = ties::restore::has_proxy_terminal(tree);
     }
 }
 

@@ -1,30 +1,30 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives the processes their relayed files, and turns the restore helper into their proxy.
 
-use crate::host::view;
+use crate::engine::fd_passing::give;
+use crate::engine::fd_passing::make_mailbox;
+use crate::engine::fdstore::FdStore;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::proxy::PendingProxy;
+use crate::engine::resource::Restore;
+use crate::image::ties::DeputyPlace;
+use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
-use crate::resource::Restore;
-use crate::resources::files::opener::access;
-use crate::resources::files::opener::status_flags;
 use crate::resources::ties::endpoints;
 use crate::resources::ties::endpoints::Ends;
-use crate::resources::ties::image::DeputyPlace;
-use crate::resources::ties::image::TiesImage;
 use crate::resources::ties::options;
 use crate::resources::ties::options::OPTIONS;
-use crate::restorer::error::VesselError;
-use crate::restorer::fd_passing::give;
-use crate::restorer::fd_passing::make_mailbox;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::opener::access;
+use crate::vessels::opener::status_flags;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use linux_raw_sys::ioctl::TIOCSCTTY;
 use linux_raw_sys::ioctl::TIOCSPGRP;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
 use nix::fcntl::OFlag;
+use pmig_host::error::VesselError;
 use pmig_relay::mailbox;
 use pmig_relay::program;
 use pmig_relay::spec::ChannelId;
@@ -35,20 +35,12 @@ use pmig_relay::spec::Setup;
 use pmig_sys::net;
 use pmig_sys::net::rights;
 use pmig_sys::process;
-use pmig_sys::procfs;
 use pmig_sys::setns;
-use pmig_wire::netlink::DEPUTY_VARIABLE;
 use pmig_wire::record::Kind;
 use std::collections::HashMap;
-use std::fs;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
-use std::path::Path;
-use std::time::Duration;
-
-/// How long the proxy may take to start.
-const START_LIMIT: Duration = Duration::from_secs(30);
 
 /// Returns the PID that the restore helper should have, so that `getppid()` does not change; 0 for any.
 pub(crate) fn proxy_pid(tree: &Tree) -> u32 {
@@ -64,26 +56,6 @@ pub(crate) fn limit(tree: &Tree) -> usize {
     image.map_or(0, |image| {
         rights::MAX_FILES + 8 + 2 * image.state.channels.len()
     })
-}
-
-/// What the restore helper has for its life as the proxy.
-#[derive(Debug)]
-pub(crate) struct PendingProxy {
-    /// The agent's end of the mailbox.
-    mailbox: OwnedFd,
-    /// The restore helper's fds of its own end, of the program, and of the controlling terminal.
-    own_end: u32,
-    program: u32,
-    terminal: Option<u32>,
-}
-
-/// A proxy that runs.
-#[derive(Debug)]
-pub struct StartedProxy {
-    /// Its PID on this host.
-    pub pid: u32,
-    /// The agent's end of its mailbox.
-    pub mailbox: OwnedFd,
 }
 
 fn failed() -> impl FnOnce(io::Error) -> VesselError {
@@ -233,7 +205,7 @@ fn make_ends(
                 let opened = spec
                     .endpoint
                     .is_controlling()
-                    .then(|| restorer.proxy_terminal.take());
+                    .then(|| restorer.states.take::<ProxyTerminal>().0);
                 let master = opened
                     .flatten()
                     .map_or_else(|| open_master(restorer.restore_helper, false), Ok)?;
@@ -300,14 +272,11 @@ pub(crate) fn has_proxy_terminal(tree: &Tree) -> bool {
     image.is_some_and(|image| image.channels().any(|spec| spec.endpoint.is_controlling()))
 }
 
-/// Gives the restore helper that terminal before the freeze, if `survey` has one. Returns the master.
-pub(crate) fn open_proxy_terminal(
-    helper: &Vessel,
-    survey: &Tree,
-) -> Result<Option<OwnedFd>, VesselError> {
-    has_proxy_terminal(survey)
-        .then(|| open_master(helper, true))
-        .transpose()
+/// Gives the restore helper that terminal before the freeze, if `survey` has one.
+pub(crate) fn open_proxy_terminal(restore: &Restore<'_>, survey: &Tree) -> Result<(), VesselError> {
+    let master = has_proxy_terminal(survey).then(|| open_master(restore.helper, true));
+    restore.store.states.get_mut::<ProxyTerminal>().0 = master.transpose()?;
+    Ok(())
 }
 
 /// Opens a pty master in the devpts instance that the processes see.
@@ -391,61 +360,6 @@ pub(crate) fn give_terminal(
     restore.vessel(index)?.run(&list).map(drop)
 }
 
-impl PendingProxy {
-    /// Has the restore helper execute the proxy, after it has moved to `cgroup`.
-    pub(crate) fn start(&self, helper: &Vessel, cgroup: Option<&Path>) -> Result<(), VesselError> {
-        let pid = helper.pid();
-        if let Some(cgroup) = cgroup {
-            let members = view::on_host(&cgroup.join("cgroup.procs"));
-            fs::write(members, pid.to_string()).map_err(VesselError::agent("move the proxy"))?;
-        }
-        // It is small, and the processes would lose their ties with it.
-        let score = fs::write(procfs::path::of(pid, "oom_score_adj"), "-1000");
-        score.map_err(VesselError::agent("protect the proxy"))?;
-        let mut list = List::new();
-        let name = list.path(b"pmig-proxy");
-        let variable = list.path(format!("{DEPUTY_VARIABLE}={}", self.own_end).as_bytes());
-        let (none, arguments, environment) =
-            (list.path(b""), list.words(&[0, 0]), list.words(&[0, 0]));
-        list.attempt(
-            "keep the mailbox",
-            libc::SYS_fcntl,
-            args![self.own_end, libc::F_SETFD, 0],
-        );
-        let call = args![
-            self.program,
-            none,
-            arguments,
-            environment,
-            libc::AT_EMPTY_PATH
-        ];
-        list.attempt("execute the proxy", libc::SYS_execveat, call);
-        list.call("exit", libc::SYS_exit_group, args![1]);
-        helper.execute(|address| {
-            for (vector, string) in [(arguments, name), (environment, variable)] {
-                list.set_word(vector, 0, list.address_of(string, address));
-            }
-            list
-        })
-    }
-
-    /// Waits until the proxy has started, and has closed the files of the processes.
-    pub(crate) fn wait(&self, helper: &Vessel) -> Result<(), VesselError> {
-        let waited = mailbox::wait(&[self.mailbox.as_fd(), helper.pidfd()], START_LIMIT);
-        waited.map_err(VesselError::agent("wait for the proxy"))?;
-        match mailbox::next_sign(self.mailbox.as_fd()) {
-            Some(mailbox::STARTED) => Ok(()),
-            _ => Err(VesselError::agent("start the proxy")(
-                io::ErrorKind::UnexpectedEof.into(),
-            )),
-        }
-    }
-
-    /// Returns the proxy that [`Self::start`] has made of `helper`.
-    pub(crate) fn started(self, helper: &Vessel) -> StartedProxy {
-        StartedProxy {
-            pid: helper.pid(),
-            mailbox: self.mailbox,
-        }
-    }
-}
+/// The master of the controlling terminal that the restore helper has got before the freeze.
+#[derive(Default)]
+pub(crate) struct ProxyTerminal(Option<OwnedFd>);

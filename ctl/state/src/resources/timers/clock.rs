@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads clocks inside a vessel, and encodes times for system calls.
 
-use crate::restorer::error::VesselError;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 
 /// Nanoseconds per second.
 const SECOND: i64 = 1_000_000_000;

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Pseudoterminals.
 
-pub mod image;
 pub mod resource;
 pub mod restore;
 pub mod validate;

@@ -1,30 +1,31 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for pseudoterminals.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::parse;
-use crate::codec::records::push;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::needs::Needs;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_PROCESSES;
 use crate::image::limits::MAX_TERMINALS;
 use crate::image::limits::MAX_TERMINAL_BYTES;
+use crate::image::records::parse;
+use crate::image::records::push;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::OpenStage;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
+use crate::image::tty::TerminalBytes;
 use crate::resources::tty;
-use crate::resources::tty::image::TerminalBytes;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
+use crate::user::User;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -98,16 +99,16 @@ impl Resource for TtyResource {
         tty::validate::complete_terminals(tree)
     }
 
-    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
         found.add_if(
             "a terminal",
             tree.terminals.iter().any(|one| one.uid != user.uid),
         );
     }
 
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
+    fn check(&self, stage: CheckStage, _: &Tree, check: &mut Check<'_>) {
         if stage == CheckStage::Host && check.mode == CaptureMode::Running {
-            if let Some(index) = tty::restore::taken(tree) {
+            if let Some(index) = check.needs.taken_pty() {
                 check
                     .report
                     .add(&destination::TERMINAL_TAKEN, index.to_string());
@@ -128,15 +129,34 @@ impl Resource for TtyResource {
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {
-        if stage == RestoreStage::Sessions {
-            for (index, image) in tree.processes.iter().enumerate() {
-                tty::restore::settle(restore.vessel(index)?, tree, image, restore.store)?;
+        match stage {
+            RestoreStage::SessionLeader(index) => tty::restore::control(
+                restore.vessel(index)?,
+                tree,
+                &tree.processes[index],
+                restore.store,
+            ),
+            RestoreStage::Sessions => {
+                tree.processes
+                    .iter()
+                    .enumerate()
+                    .try_for_each(|(index, image)| {
+                        tty::restore::settle(restore.vessel(index)?, tree, image, restore.store)
+                    })
             }
+            _ => Ok(()),
         }
-        Ok(())
+    }
+
+    fn needs(&self, tree: &Tree, needs: &mut Needs) {
+        needs
+            .ptys
+            .extend(tree.terminals.iter().map(|one| one.index.get()));
+        // All lower indices are opened on the way to the highest.
+        needs.fds += needs.ptys.iter().max().map_or(0, |last| *last as usize + 2);
     }
 }

@@ -1,20 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores pty pairs with their indices, queued data and controlling sessions.
 
+use crate::engine::fdstore::FdStore;
+use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::files::opener::access;
-use crate::resources::files::opener::status_flags;
-use crate::resources::tty::image::TerminalBytes;
-use crate::restorer::clone::CloneParams;
-use crate::restorer::clone_flags::HELPER_CLONE_FLAGS;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::image::tty::TerminalBytes;
+use crate::vessels::clone::CloneParams;
+use crate::vessels::clone_flags::HELPER_CLONE_FLAGS;
+use crate::vessels::opener::access;
+use crate::vessels::opener::status_flags;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use libc::EXTPROC;
 use libc::ICANON;
 use libc::IEXTEN;
@@ -33,11 +32,11 @@ use linux_raw_sys::ioctl::TIOCSPGRP;
 use linux_raw_sys::ioctl::TIOCSPTLCK;
 use linux_raw_sys::ioctl::TIOCSTI;
 use linux_raw_sys::ioctl::TIOCSWINSZ;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use pmig_wire::terminal::pair;
 use pmig_wire::terminal::Terminal;
 use pmig_wire::terminal::Waiting;
-use std::path::Path;
 
 /// `O_LARGEFILE` of include/uapi/asm-generic/fcntl.h; the C library says 0.
 const O_LARGEFILE: i32 = general::O_LARGEFILE as i32;
@@ -50,18 +49,6 @@ const QUOTE: u8 = 22;
 const ROOM: usize = 4095;
 /// Bytes injected by one list.
 const BATCH: usize = 2048;
-
-/// Returns the number of file descriptors needed at once to create the ptys.
-pub(crate) fn limit(tree: &Tree) -> usize {
-    let last = tree.terminals.iter().map(|one| one.index.get()).max();
-    last.map_or(0, |last| last as usize + 2)
-}
-
-/// Returns a pty index of the tree that is in use on this host.
-pub(crate) fn taken(tree: &Tree) -> Option<u32> {
-    let mut numbers = tree.terminals.iter().map(|one| one.index.get());
-    numbers.find(|number| Path::new(&format!("/dev/pts/{number}")).exists())
-}
 
 /// Creates all pty pairs.
 pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
@@ -209,13 +196,13 @@ impl Pair<'_> {
         // `/dev/tty` can only be opened with a controlling terminal. The restore helper is a session leader without
         // one, so it takes this one briefly. The resulting `SIGHUP` stays blocked.
         let helper = self.restorer.restore_helper;
-        let birth = CloneParams {
+        let params = CloneParams {
             shares: HELPER_CLONE_FLAGS,
             ..CloneParams::default()
         };
         // It must stay in the session of a recalled deputy, so a child does that.
         let is_recalled = self.restorer.tree.ties.place.is_some();
-        let child = is_recalled.then(|| helper.spawn(birth)).transpose()?;
+        let child = is_recalled.then(|| helper.spawn(params)).transpose()?;
         let mut list = List::new();
         if child.is_some() {
             list.call("create a session", libc::SYS_setsid, args![]);

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Validates pty pairs, their open files and queued data, and controlling terminals.
 
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
-use crate::codec::references::unresolved;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::limits::MAX_TERMINALS;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
+use crate::image::references::unresolved;
 use crate::image::tree::Tree;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;

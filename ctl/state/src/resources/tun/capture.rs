@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures open TUN/TAP devices.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::namespaces::device_sysctls;
+use crate::image::netns::device_name;
 use crate::image::tree::Tree;
-use crate::resources::files::held;
-use crate::resources::namespaces::image::device_sysctls;
+use crate::image::tun::TunImage;
 use crate::resources::namespaces::sysctls::settings;
 use crate::resources::netns::configuration;
 use crate::resources::netns::devices;
 use crate::resources::netns::devices::Device;
-use crate::resources::netns::image::device_name;
-use crate::resources::tun::image::TunImage;
 use linux_raw_sys::if_tun;
 use linux_raw_sys::if_tun::IFF_PERSIST;
 use nix::sched::CloneFlags;

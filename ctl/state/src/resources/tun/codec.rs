@@ -1,15 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of TUN/TAP devices.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
+use crate::image;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use crate::resources::namespaces;
+use crate::image::tun::TunImage;
 use crate::resources::netns;
-use crate::resources::tun::image::TunImage;
 use pmig_wire::file::FileKind;
 use pmig_wire::namespace::DEVICE_UP;
 use pmig_wire::record::DecodeError;
@@ -23,7 +23,7 @@ impl Tree {
     pub fn brings_device(&self, name: &[u8]) -> bool {
         let devices = self.tuns.iter().filter_map(|one| one.device.as_ref());
         devices
-            .map(|one| netns::image::device_name(&one.name))
+            .map(|one| image::netns::device_name(&one.name))
             .any(|own| own == name)
     }
 }
@@ -40,7 +40,7 @@ pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
         tree.tuns.push(TunImage {
             tun: *tun,
             device: None,
-            settings: namespaces::image::settings_of(settings).ok_or_else(damaged)?,
+            settings: image::namespaces::settings_of(settings).ok_or_else(damaged)?,
             setup: Vec::new(),
         });
         return Ok(());
@@ -59,7 +59,7 @@ pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
 /// Appends the records of all TUN/TAP devices.
 pub(crate) fn encode(tree: &Tree, buffer: &mut Buffer) {
     for one in &tree.tuns {
-        buffer.record(&one.tun, namespaces::image::lines(&one.settings).as_bytes());
+        buffer.record(&one.tun, image::namespaces::lines(&one.settings).as_bytes());
         if let Some(device) = &one.device {
             buffer.record(device, &[]);
         }
@@ -84,24 +84,24 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return wrong("invalid network device");
         }
         let of_device = one.device.as_ref().map(|device| {
-            let name = netns::image::device_name(&device.name);
-            namespaces::image::device_sysctls(name)
+            let name = image::netns::device_name(&device.name);
+            image::namespaces::device_sysctls(name)
         });
         let of_device = of_device.as_ref().map_or(&[][..], |own| own);
         if !one
             .settings
             .iter()
-            .all(|(name, _)| namespaces::image::is_in(name, of_device))
+            .all(|(name, _)| image::namespaces::is_in(name, of_device))
         {
             return wrong("unsupported setting");
         }
         if let Some(device) = &one.device {
             let is_good = device.flags.get() & !DEVICE_UP == 0 && device.index.get() > 1;
-            if !is_good || !netns::image::is_name(&device.name) {
+            if !is_good || !image::netns::is_name(&device.name) {
                 return wrong("invalid network device");
             }
         }
-        netns::codec::validate_setup(&one.setup, &netns::image::SETUP_OF_DEVICE)?;
+        netns::codec::validate_setup(&one.setup, &image::netns::SETUP_OF_DEVICE)?;
     }
     Ok(())
 }
@@ -110,9 +110,9 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 mod tests {
     use super::*;
     use crate::codec::tests::file;
+    use crate::image::netns::Lifetime;
+    use crate::image::netns::NetlinkConfigImage;
     use crate::image::process::Image;
-    use crate::resources::netns::image::Lifetime;
-    use crate::resources::netns::image::NetlinkConfigImage;
     use pmig_wire::namespace::NetworkDevice;
     use zerocopy::FromZeros;
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of TUN/TAP devices.
 
-use crate::resources::netns::image::NetlinkConfigImage;
+use crate::image::netns::NetlinkConfigImage;
 use pmig_wire::namespace::NetworkDevice;
 use pmig_wire::tun::Tun;
 

@@ -1,24 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for TUN and TAP devices.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
-use crate::codec::references::require_records;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::Resource;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
+use crate::image::references::require_records;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::OpenStage;
-use crate::resource::Resource;
+use crate::image::tun::TunImage;
 use crate::resources::tun;
-use crate::resources::tun::image::TunImage;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
+use crate::user::User;
+use pmig_host::error::VesselError;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -56,7 +56,7 @@ impl Resource for TunResource {
         )
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
         found.add_if("a network namespace or device", !tree.tuns.is_empty());
     }
 

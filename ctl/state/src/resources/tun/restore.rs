@@ -2,26 +2,26 @@
 //! Restores TUN/TAP devices. The restore helper creates them and the agent configures them. They disappear with their
 //! last open file.
 
-use crate::host::addresses;
+use crate::engine::fdstore::FileRestorer;
+use crate::image::netns::device_name;
 use crate::image::tree::Tree;
-use crate::resources::files::opener::access;
-use crate::resources::files::opener::status_flags;
-use crate::resources::files::symlinks;
+use crate::image::tun::TunImage;
 use crate::resources::namespaces;
 use crate::resources::netns::configuration;
 use crate::resources::netns::devices;
-use crate::resources::netns::image::device_name;
-use crate::resources::tun::image::TunImage;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::report::Report;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
+use crate::vessels::opener::access;
+use crate::vessels::opener::status_flags;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
 use linux_raw_sys::ioctl::TUNSETIFF;
 use linux_raw_sys::ioctl::TUNSETIFINDEX;
 use linux_raw_sys::ioctl::TUNSETPERSIST;
 use linux_raw_sys::ioctl::TUNSETSNDBUF;
 use pmig_core::obstacle::destination;
+use pmig_host::addresses;
+use pmig_host::error::VesselError;
+use pmig_host::report::Report;
+use pmig_host::symlinks;
 use pmig_sys::procfs::names;
 use pmig_sys::setns;
 use pmig_wire::namespace::NetworkDevice;

@@ -2,8 +2,8 @@
 //! Checks that the tree's abstract unix socket names are free.
 
 use crate::image::tree::Tree;
-use crate::restorer::report::Report;
 use pmig_core::obstacle::destination;
+use pmig_host::report::Report;
 use pmig_sys::procfs;
 use std::collections::HashSet;
 

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Builds a `sockaddr_un`.
 
-use crate::restorer::syscall_list::Data;
-use crate::restorer::syscall_list::List;
+use crate::vessels::syscall_list::Data;
+use crate::vessels::syscall_list::List;
 
 /// Adds a `sockaddr_un` with this name. Returns its location and length.
 pub(crate) fn address(list: &mut List, name: &[u8]) -> (Data, usize) {

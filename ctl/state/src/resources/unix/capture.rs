@@ -4,14 +4,14 @@
 //! The kernel keeps the name as `bind` got it. The file is elsewhere if the name is relative or leads through a symbolic link,
 //! if the file was renamed (the JVM), or if it was linked and then unlinked (the control socket of ssh).
 
+use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
-use crate::image::paths::path_of;
-use crate::image::paths::split;
+use crate::image::socket_states::SocketFileLocation;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::resources::files::held;
-use crate::resources::socket_states::image::SocketFileLocation;
-use crate::resources::unix::image::UnixSocketImage;
+use crate::image::unix::UnixSocketImage;
+use pmig_host::paths::path_of;
+use pmig_host::paths::split;
 use pmig_sys::net;
 use pmig_sys::procfs;
 use pmig_wire::unix::property;

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the image records of unix sockets.
 
-use crate::codec::records::Buffer;
-use crate::codec::references::invalid;
-use crate::codec::references::resolve;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_PIPE_BYTES;
-use crate::image::paths::split;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::references::resolve;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
-use crate::resources::unix::image::UnixQueuedMessage;
-use crate::resources::unix::image::UnixSocketImage;
+use crate::image::unix::UnixQueuedMessage;
+use crate::image::unix::UnixSocketImage;
+use pmig_host::paths::split;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;

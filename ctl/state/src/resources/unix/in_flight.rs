@@ -4,12 +4,12 @@
 //! The agent inspects open files through file descriptors. For these files the module installs one in the agent, and
 //! the message stays queued.
 
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::error::io;
+use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::socket_states::BorrowedInFlight;
+use crate::image::socket_states::InFlight;
 use crate::image::tree::Tree;
-use crate::resources::socket_states::image::BorrowedInFlight;
-use crate::resources::socket_states::image::InFlight;
 use nix::sys::stat::fstat;
 use pmig_core::admission::moves_in_socket;
 use pmig_sys::kernel::Kernel;

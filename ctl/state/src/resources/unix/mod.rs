@@ -9,7 +9,6 @@ pub mod abstract_names;
 pub mod address;
 pub mod capture;
 pub mod codec;
-pub mod image;
 pub mod in_flight;
 mod options;
 pub(crate) mod queues;

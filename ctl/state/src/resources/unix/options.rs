@@ -2,14 +2,14 @@
 //! Restores the options, listen backlog and shutdown state of unix sockets.
 
 use crate::compat::kernel_features;
+use crate::engine::fdstore::FdStore;
 use crate::image::tree::Tree;
-use crate::resources::files::opener::status_flags;
-use crate::resources::unix::image::UnixSocketImage;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
+use crate::image::unix::UnixSocketImage;
+use crate::vessels::opener::status_flags;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
 use libc::SO_PASSPIDFD;
+use pmig_host::error::VesselError;
 use pmig_wire::unix::property;
 
 const SO_PASSRIGHTS: i32 = linux_raw_sys::net::SO_PASSRIGHTS as i32;

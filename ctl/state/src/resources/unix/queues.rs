@@ -1,21 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores the receive queues of unix sockets by resending their messages.
 
+use crate::engine::fdstore::FdStore;
 use crate::image::tree::Tree;
+use crate::image::unix::UnixQueuedMessage;
+use crate::image::unix::UnixSocketImage;
 use crate::resources::unix::address::address;
-use crate::resources::unix::image::UnixQueuedMessage;
-use crate::resources::unix::image::UnixSocketImage;
 use crate::resources::unix::options::settings;
+use crate::resources::unix::restore::TemporaryPeers;
 use crate::resources::unix::restore::CLOSE_ON_EXEC;
 use crate::resources::unix::socket_paths::enter;
-use crate::restorer::batch::BATCH;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Argument;
-use crate::restorer::syscall_list::Data;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::resources::unix::socket_paths::SocketPaths;
+use crate::vessels::batch::BATCH;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Argument;
+use crate::vessels::syscall_list::Data;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_wire::unix::message;
 use pmig_wire::unix::DATAGRAM;
 use std::collections::HashSet;
@@ -98,7 +100,7 @@ impl Sender<'_> {
                 return Ok(Some((number, sender.peer() != id)));
             }
         }
-        if let Some(number) = self.store.temporary_peers.get(&id) {
+        if let Some(number) = self.store.states.get::<TemporaryPeers>().0.get(&id) {
             return Ok(Some((*number, false)));
         }
         match receiver.peer() {
@@ -161,7 +163,8 @@ impl Sender<'_> {
         let name = match to.and(self.tree.unix_socket(waiting.message.file.get())) {
             Some(receiver) => {
                 let name;
-                (name, working) = self.store.socket_paths.approach(list, receiver);
+                let paths = self.store.states.get::<SocketPaths>();
+                (name, working) = paths.approach(list, receiver);
                 let (place, length) = address(list, name);
                 if let Some(size) = header.get_mut(8..12) {
                     size.copy_from_slice(&(length as u32).to_le_bytes());

@@ -1,34 +1,37 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for unix sockets.
 
-use crate::authz::demands::Quotas;
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::capture::error::CaptureError;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
 use crate::compat::kernel_features;
+use crate::engine::demands::Demands;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::needs::Needs;
+use crate::engine::obstacles::of_file;
+use crate::engine::resource::AdmissionStage;
+use crate::engine::resource::Capture;
+use crate::engine::resource::CaptureStage;
+use crate::engine::resource::Check;
+use crate::engine::resource::CheckStage;
+use crate::engine::resource::ModuleRecords;
+use crate::engine::resource::OpenStage;
+use crate::engine::resource::RecordStage;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::engine::resource::UndoStage;
+use crate::error::CaptureError;
 use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Capture;
-use crate::resource::CaptureStage;
-use crate::resource::Check;
-use crate::resource::CheckStage;
-use crate::resource::HandOverStage;
-use crate::resource::ModuleRecords;
-use crate::resource::OpenStage;
-use crate::resource::RecordStage;
-use crate::resource::Resource;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
+use crate::image::unix::UnixSocketImage;
 use crate::resources::unix;
 use crate::resources::unix::abstract_names;
-use crate::resources::unix::image::UnixSocketImage;
 use crate::resources::unix::socket_paths;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::undo_log::UndoLog;
+use crate::resources::unix::socket_paths::SocketPaths;
+use crate::user::User;
+use pmig_core::obstacle::source;
+use pmig_host::error::VesselError;
+use pmig_host::found::Found;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -73,7 +76,7 @@ impl Resource for UnixResource {
         unix::codec::complete(tree)
     }
 
-    fn authorize(&self, user: &User, tree: &Tree, found: &mut Violations) {
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
         let mut sockets = tree.unix_sockets.iter();
         found.add_if(
             "a unix socket",
@@ -88,14 +91,18 @@ impl Resource for UnixResource {
             "a message of another user",
             !signed.all(|one| user.is(one.uid, one.gid)),
         );
-    }
-
-    fn quotas(&self, tree: &Tree, quotas: &mut Quotas) {
         let sockets = || tree.unix_sockets.iter().map(|end| &end.socket);
-        quotas.socket_buffers(
+        found.quotas.socket_buffers(
             sockets().map(|one| one.send_buffer.get()),
             sockets().map(|one| one.receive_buffer.get()),
         );
+    }
+
+    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
+        if let AdmissionStage::Plan(tree, _) = stage {
+            let sockets = unix::restore::one_sided(tree).into_iter();
+            found.extend(sockets.map(|id| of_file(tree, id, &source::UNIX_STATE)));
+        }
     }
 
     fn capture(
@@ -138,7 +145,7 @@ impl Resource for UnixResource {
 
     fn restore(
         &self,
-        stage: RestoreStage,
+        stage: RestoreStage<'_>,
         tree: &Tree,
         restore: &mut Restore<'_>,
     ) -> Result<(), VesselError> {
@@ -160,17 +167,19 @@ impl Resource for UnixResource {
         }
     }
 
-    fn hand_over(
-        &self,
-        stage: HandOverStage,
-        _: &Tree,
-        store: &mut FdStore,
-        undo_log: &mut UndoLog,
-    ) -> Result<(), VesselError> {
+    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
         match stage {
-            HandOverStage::Files => store.socket_paths.hand_over(undo_log),
+            UndoStage::HandOver(_, states, log) => states.get_mut::<SocketPaths>().hand_over(log),
             _ => Ok(()),
         }
+    }
+
+    fn needs(&self, tree: &Tree, needs: &mut Needs) {
+        // A socket with a closed peer needs a temporary one.
+        needs.fds += tree.unix_sockets.len();
+        needs
+            .held_files
+            .extend(tree.unix_messages.iter().flat_map(|one| &one.rights));
     }
 }
 

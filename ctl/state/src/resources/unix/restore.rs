@@ -1,20 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Creates, binds and connects unix sockets, when the other files are restored.
 
+use crate::engine::fdstore::FileRestorer;
 use crate::image::tree::Tree;
+use crate::image::unix::UnixSocketImage;
 use crate::resources::syslog;
 use crate::resources::unix::address::address;
-use crate::resources::unix::image::UnixSocketImage;
 use crate::resources::unix::options::set_option;
 use crate::resources::unix::options::INHERITED;
 use crate::resources::unix::socket_paths::enter;
-use crate::restorer::batch::BATCH;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Argument;
-use crate::restorer::syscall_list::Call;
-use crate::restorer::syscall_list::List;
+use crate::resources::unix::socket_paths::SocketPaths;
+use crate::vessels::batch::BATCH;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Argument;
+use crate::vessels::syscall_list::Call;
+use crate::vessels::syscall_list::List;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use pmig_wire::unix::property;
 use pmig_wire::unix::DATAGRAM;
@@ -42,8 +43,9 @@ struct Builder<'a> {
     pairs: Vec<(&'a UnixSocketImage, Option<&'a UnixSocketImage>)>,
 }
 
-/// See [`crate::restorer::unconnectable_unix_sockets`].
-pub(crate) fn one_sided(tree: &Tree) -> Vec<u32> {
+/// Returns the open file IDs of unix sockets that cannot be reconnected, because their peers are unnamed and connected
+/// to other sockets.
+pub fn one_sided(tree: &Tree) -> Vec<u32> {
     let is_one_sided = |end: &&UnixSocketImage| {
         end.socket.kind.get() == DATAGRAM
             && tree.unix_socket(end.peer()).is_some_and(|peer| {
@@ -130,11 +132,11 @@ impl<'a> Builder<'a> {
     ) -> Result<(), VesselError> {
         if !end.name.is_empty() {
             self.restorer
-                .socket_paths
-                .borrow_mut()
+                .states
+                .get_mut::<SocketPaths>()
                 .clear(self.restorer.tree, end)?;
             let namer = self.restorer.creator_of(end.id())?;
-            let paths = self.restorer.socket_paths.borrow();
+            let paths = self.restorer.states.get::<SocketPaths>();
             paths.bind(list, socket, end, namer);
         }
         Ok(())
@@ -142,8 +144,8 @@ impl<'a> Builder<'a> {
 
     fn settle(&self, end: &UnixSocketImage) -> Result<(), VesselError> {
         self.restorer
-            .socket_paths
-            .borrow_mut()
+            .states
+            .get_mut::<SocketPaths>()
             .settle(self.restorer.tree, end)
     }
 
@@ -156,7 +158,7 @@ impl<'a> Builder<'a> {
 
     /// Appends `connect` to the socket that was bound as `end`.
     fn join(&self, list: &mut List, socket: impl Into<Argument>, end: &UnixSocketImage) {
-        let paths = self.restorer.socket_paths.borrow();
+        let paths = self.restorer.states.get::<SocketPaths>();
         let (name, working) = paths.approach(list, end);
         let (place, length) = address(list, name);
         let arguments = [socket.into(), place.into(), length.into()];
@@ -296,8 +298,9 @@ impl<'a> Builder<'a> {
             Some(peer) => self.keep(peer, number),
             None => drop(
                 self.restorer
-                    .temporary_peers
-                    .borrow_mut()
+                    .states
+                    .get_mut::<TemporaryPeers>()
+                    .0
                     .insert(end.id(), number),
             ),
         }
@@ -410,3 +413,7 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 }
+
+/// The restore helper's fds of temporary peers, by the ID of the socket whose real peer is closed.
+#[derive(Default)]
+pub(crate) struct TemporaryPeers(pub(crate) HashMap<u32, u32>);

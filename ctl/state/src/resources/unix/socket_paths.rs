@@ -8,27 +8,27 @@
 //! A socket whose file was renamed or unlinked is bound while the restore helper is chrooted into an empty directory,
 //! so any name is free and has no effect outside. Its file then waits under a temporary name in the same way.
 
-use crate::filesync::directories;
-use crate::image::paths::path_of;
-use crate::image::paths::split;
+use crate::files::credentials::act;
+use crate::files::directories;
 use crate::image::tree::Tree;
-use crate::resources::files::opener::act;
-use crate::resources::files::opener::Opener;
-use crate::resources::files::symlinks;
+use crate::image::unix::UnixSocketImage;
 use crate::resources::unix::address::address;
-use crate::resources::unix::image::UnixSocketImage;
-use crate::restorer::error::VesselError;
-use crate::restorer::report::Report;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::Call;
-use crate::restorer::syscall_list::List;
-use crate::restorer::undo_log::files::Entry;
-use crate::restorer::undo_log::files::Stamp;
-use crate::restorer::undo_log::UndoLog;
+use crate::undo_log::files::Entry;
+use crate::undo_log::files::Stamp;
+use crate::undo_log::UndoLog;
+use crate::vessels::opener::Opener;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Call;
+use crate::vessels::syscall_list::List;
 use nix::errno::Errno;
 use nix::sys::socket::connect;
 use nix::sys::socket::UnixAddr;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
+use pmig_host::paths::path_of;
+use pmig_host::paths::split;
+use pmig_host::report::Report;
+use pmig_host::symlinks;
 use pmig_sys::credentials;
 use pmig_sys::credentials::CredentialsGuard;
 use pmig_sys::credentials::FileCredentials;

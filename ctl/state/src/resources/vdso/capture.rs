@@ -2,13 +2,13 @@
 //! Captures the vDSO, and the calls that are pending in it.
 
 use crate::arch::Context;
-use crate::capture::error::io;
-use crate::capture::error::CaptureError;
+use crate::compat::vdso_code::Code;
+use crate::error::io;
+use crate::error::CaptureError;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::vdso::code::Code;
-use crate::resources::vdso::image::retired;
-use crate::resources::vdso::image::VdsoImage;
+use crate::image::vdso::retired;
+use crate::image::vdso::VdsoImage;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_wire::mm::vma;

@@ -12,11 +12,11 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VdsoImage {
     /// The length of the vvar pages, and the ELF image.
-    pub(super) code: Option<(u32, Vec<u8>)>,
-    pub(super) vvar: Vec<VvarWord>,
+    pub(crate) code: Option<(u32, Vec<u8>)>,
+    pub(crate) vvar: Vec<VvarWord>,
     pub(crate) calls: Vec<VdsoCall>,
     /// The address of the vvar pages to retire, by PID. Set by the destination.
-    pub(super) retiring: BTreeMap<u32, u64>,
+    pub(crate) retiring: BTreeMap<u32, u64>,
 }
 
 /// Returns the digest of the code, if a mapping is a retired vDSO.

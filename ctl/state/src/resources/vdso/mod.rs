@@ -14,7 +14,5 @@
 //! call is pending in it, so that moves back and forth add no mappings.
 
 pub mod capture;
-pub(crate) mod code;
-pub mod image;
 pub(crate) mod resource;
 pub mod restore;

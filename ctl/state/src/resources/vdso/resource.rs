@@ -1,19 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for another vDSO.
 
-use crate::authz::demands::Violations;
-use crate::authz::user::User;
-use crate::codec::records::once;
-use crate::codec::records::parse;
-use crate::codec::records::push;
-use crate::codec::records::Buffer;
-use crate::codec::records::ByteCounts;
+use crate::engine::demands::Demands;
+use crate::engine::resource::ProcessStage;
+use crate::engine::resource::Resource;
 use crate::image::error::ImageError;
+use crate::image::records::once;
+use crate::image::records::parse;
+use crate::image::records::push;
+use crate::image::records::Buffer;
+use crate::image::records::ByteCounts;
 use crate::image::tree::Tree;
-use crate::resource::Resource;
 use crate::resources::vdso::restore;
-use crate::restorer::error::VesselError;
-use crate::restorer::vessel::Vessel;
+use crate::user::User;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use pmig_wire::vdso::Vdso;
@@ -61,16 +62,20 @@ impl Resource for VdsoResource {
         out.records(&tree.vdso.calls);
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Violations) {
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
         // Only the process executes that code.
     }
 
     fn restore_process(
         &self,
+        stage: ProcessStage<'_>,
         vessel: &Vessel,
         tree: &Tree,
         index: usize,
     ) -> Result<(), VesselError> {
-        restore::redirect(vessel, tree, &tree.processes[index])
+        match stage {
+            ProcessStage::Complete => restore::redirect(vessel, tree, &tree.processes[index]),
+            _ => Ok(()),
+        }
     }
 }

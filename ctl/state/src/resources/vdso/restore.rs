@@ -2,19 +2,19 @@
 //! Maps this host's vDSO, and replaces the source's with a copy in a memfd whose entry points jump to the new one.
 
 use crate::arch;
-use crate::host::found::Found;
+use crate::compat::vdso_code::Code;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
+use crate::image::vdso::retired;
 use crate::resources::mm::maps::maps;
-use crate::resources::vdso::code::Code;
-use crate::resources::vdso::image::retired;
-use crate::restorer::error::VesselError;
-use crate::restorer::layout;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::layout;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use pmig_core::obstacle::destination::VDSO;
 use pmig_core::obstacle::destination::VDSO_BUSY;
+use pmig_host::error::VesselError;
+use pmig_host::found::Found;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use pmig_wire::record::Kind;
@@ -101,7 +101,7 @@ pub(super) fn redirect(vessel: &Vessel, tree: &Tree, image: &Image) -> Result<()
             list.call(WHAT, libc::SYS_munmap, args![one.start.get(), new.length()]);
             one.start.get()
         }
-        None => layout::vdso_place(image, vessel.stub()),
+        None => layout::vdso_address(image, vessel.stub()),
     };
     list.call(WHAT, arch::MAP_VDSO.0, args![arch::MAP_VDSO.1, address]);
 

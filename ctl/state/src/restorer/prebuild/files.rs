@@ -1,21 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Opens programs and libraries before the freeze, and finds them again in the frozen tree, whose file IDs differ.
 
-use crate::filesync::staging::StagedFiles;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::needs::Needs;
+use crate::files::staging::StagedFiles;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
-use crate::memory::shmem::receive::PrecopiedShmem;
 use crate::resources::files;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_wire::file::open;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
-use std::cell::RefCell;
 use std::collections::HashMap;
+use std::sync::Arc;
 
 /// The first process that maps an open file, and the address.
 type FirstMapping = (u32, u64);
@@ -63,9 +63,9 @@ impl PreopenedFiles {
         helper: &Vessel,
         survey: &Tree,
         copies: &StagedFiles,
+        needs: &Needs,
     ) -> Result<Self, VesselError> {
-        let shmem = RefCell::new(PrecopiedShmem::default());
-        let restorer = FileRestorer::new(helper, survey, copies, &shmem);
+        let restorer = FileRestorer::new(helper, survey, copies, needs, Arc::default());
         let wanted: Vec<_> = candidates(&restorer).map(|(of, ..)| of).collect();
         if let Err(error) = files::restore::open(&restorer, &wanted) {
             tracing::info!(%error, "cannot open libraries before the freeze");

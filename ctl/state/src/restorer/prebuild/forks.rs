@@ -3,9 +3,9 @@
 
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::restorer::fork_planner::model::Plan;
-use crate::restorer::fork_planner::model::PlanProcess;
-use crate::restorer::fork_planner::model::Step;
+use crate::vessels::fork_planner::model::Plan;
+use crate::vessels::fork_planner::model::PlanProcess;
+use crate::vessels::fork_planner::model::Step;
 use pmig_wire::process::Sharing;
 use std::collections::HashSet;
 use zerocopy::FromZeros;
@@ -91,7 +91,7 @@ pub(crate) fn early<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::restorer::restore_plan::RestorePlan;
+    use crate::vessels::restore_plan::RestorePlan;
 
     /// Returns the PID and `leads` of the early forks among processes that are given as PID, parent and session.
     fn early_of(all: &[[u32; 3]], unwanted: u32) -> Vec<(u32, bool)> {

@@ -4,10 +4,10 @@
 use crate::image::process::Image;
 use crate::image::ranges;
 use crate::resources::mm;
-use crate::restorer::error::VesselError;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use std::collections::BTreeSet;

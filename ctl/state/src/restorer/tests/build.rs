@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests the mappings, file descriptors and address space boundaries of real vessels.
 
-use crate::resources::pipe::image::PipeBytes;
-use crate::resources::unix::image::UnixQueuedMessage;
-use crate::resources::unix::image::UnixSocketImage;
-use crate::restorer::spawn_options::SpawnOptions;
+use crate::image::pipe::PipeBytes;
+use crate::image::unix::UnixQueuedMessage;
+use crate::image::unix::UnixSocketImage;
 use crate::restorer::testing::*;
+use crate::vessels::spawn_options::SpawnOptions;
 use pmig_sys::file;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;

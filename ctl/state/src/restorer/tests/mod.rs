@@ -7,13 +7,14 @@ mod rings;
 mod tables;
 mod terminals;
 
-use crate::capture;
 use crate::image;
-use crate::restorer::spawn_options::PidNamespaceMode;
-use crate::restorer::spawn_options::SpawnOptions;
+use crate::resources::namespaces;
 use crate::restorer::testing::*;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::restorer::*;
+use crate::vessels::spawn_options::PidNamespaceMode;
+use crate::vessels::spawn_options::SpawnOptions;
+use pmig_host::error::VesselError;
 use pmig_sys::process;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
@@ -193,8 +194,8 @@ fn a_taken_pid_is_restored_in_a_namespace() {
             .trim(),
         "pmig-init"
     );
-    assert!(capture::has_movable_pids(pid));
-    assert!(!capture::has_movable_pids(own));
+    assert!(namespaces::capture::has_movable_pids(pid));
+    assert!(!namespaces::capture::has_movable_pids(own));
     // The namespace has its own /proc.
     let seen = fs::read_to_string(format!("/proc/{pid}/root/proc/{own}/comm")).expect("own proc");
     assert_eq!(seen.trim(), "moved1");

@@ -4,12 +4,12 @@
 
 use crate::image::process;
 use crate::image::tree;
-use crate::restorer::fork_planner::model::Node;
-use crate::restorer::fork_planner::model::Plan;
-use crate::restorer::fork_planner::model::PlanProcess;
-use crate::restorer::fork_planner::model::Step;
-use crate::restorer::plan::nodes;
-use crate::restorer::plan::plan;
+use crate::vessels::fork_planner::model::Node;
+use crate::vessels::fork_planner::model::Plan;
+use crate::vessels::fork_planner::model::PlanProcess;
+use crate::vessels::fork_planner::model::Step;
+use crate::vessels::plan::nodes;
+use crate::vessels::plan::plan;
 use pmig_wire::process::GROUP_OUTSIDE;
 use pmig_wire::process::SESSION_OUTSIDE;
 use proptest::prelude::*;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests io_uring instances in real vessels, except for the state that the module restores.
 
+use crate::image::io_uring::RingImage;
 use crate::image::tree::Tree;
-use crate::resources::io_uring::image::RingImage;
-use crate::restorer::spawn_options::SpawnOptions;
 use crate::restorer::testing::*;
+use crate::vessels::spawn_options::SpawnOptions;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;

@@ -2,10 +2,10 @@
 //! Tests unshared and shared `files_struct` and `fs_struct`. The module is not loaded, so only the records for it are
 //! checked.
 
-use crate::resources::fdtable::image::UnsharedThread;
-use crate::restorer::spawn_options::SpawnOptions;
+use crate::image::fdtable::UnsharedThread;
 use crate::restorer::testing::*;
 use crate::restorer::*;
+use crate::vessels::spawn_options::SpawnOptions;
 use pmig_wire::file::open;
 use pmig_wire::file::Descriptor;
 use pmig_wire::file::FileKind;
@@ -43,7 +43,7 @@ fn descriptors(tid: u32) -> Vec<(u32, PathBuf)> {
     all
 }
 
-fn add_apart(
+fn add_unshared(
     tree: &mut Tree,
     (tid, descriptors, directories): (u32, u32, u32),
     file: u32,
@@ -101,7 +101,7 @@ fn threads_have_tables_of_their_own() {
         ((c, c, b), other),
         ((d, d, d), own),
     ] {
-        add_apart(&mut tree, thread, file, here);
+        add_unshared(&mut tree, thread, file, here);
     }
     let mut vessel = built(&tree, &SpawnOptions::default());
     vessel.finish(&tree).expect("finish");

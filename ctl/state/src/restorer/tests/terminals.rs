@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests the ptys of real vessels.
 
-use crate::resources::tty::image::TerminalBytes;
-use crate::restorer::spawn_options::PidNamespaceMode;
-use crate::restorer::spawn_options::SpawnOptions;
+use crate::image::tty::TerminalBytes;
 use crate::restorer::testing::*;
 use crate::restorer::*;
+use crate::vessels::spawn_options::PidNamespaceMode;
+use crate::vessels::spawn_options::SpawnOptions;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::terminal::ControllingTerminal;

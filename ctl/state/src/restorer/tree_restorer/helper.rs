@@ -1,35 +1,31 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Spawns the restore helper for a survey, and checks that it still suits the frozen processes.
 
+use crate::engine::fdstore::FdStore;
+use crate::engine::needs::Needs;
+use crate::engine::resource::RestoreStage;
 use crate::image::tree::Tree;
-use crate::resource::ResourceState;
-use crate::resources::cgroup::scope::is_for_arrival;
-use crate::resources::homefs;
-use crate::resources::mounts;
-use crate::resources::namespaces::restore::Users;
-use crate::resources::nested_namespaces::restore::SubNamespaces;
-use crate::resources::pidfd;
+use crate::registry;
+use crate::resources::namespaces::restore::PreparedUserNamespace;
 use crate::resources::threads;
-use crate::resources::ties;
-use crate::resources::tty;
-use crate::restorer::clone_flags;
-use crate::restorer::control;
-use crate::restorer::error::VesselError;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::fork_planner::model::Plan;
-use crate::restorer::layout;
-use crate::restorer::plan;
-use crate::restorer::spawn;
-use crate::restorer::spawn::Own;
-use crate::restorer::spawn::Spawned;
-use crate::restorer::spawn_options::PidNamespaceMode;
-use crate::restorer::spawn_options::SpawnOptions;
 use crate::restorer::tree_restorer::index_of_init;
 use crate::restorer::tree_restorer::prebuilt::Prebuilt;
 use crate::restorer::tree_restorer::precopied::StagedMemory;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::restorer::tree_restorer::EXIT_TIMEOUT;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::clone_flags;
+use crate::vessels::control;
+use crate::vessels::fork_planner::model::Plan;
+use crate::vessels::layout;
+use crate::vessels::plan;
+use crate::vessels::spawn;
+use crate::vessels::spawn::HelperNamespaces;
+use crate::vessels::spawn::Spawned;
+use crate::vessels::spawn_options::PidNamespaceMode;
+use crate::vessels::spawn_options::SpawnOptions;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
+use pmig_runtime::systemd::scope::is_for_arrival;
 use pmig_sys::process;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
@@ -50,14 +46,14 @@ fn outgrown(reason: &str) -> VesselError {
 }
 
 /// Returns the number of tasks to create, including zombies and the helpers for pidfds and `CLONE_VM` sharing.
-fn count(tree: &Tree) -> usize {
-    let helpers = pidfd::restore::helpers(tree) + clone_flags::helpers(tree);
+fn count(tree: &Tree, needs: &Needs) -> usize {
+    let helpers = needs.helpers + clone_flags::helpers(tree);
     tree.thread_count() + tree.zombies.len() + helpers
 }
 
 /// Returns the number of slots, with room for prebuilt threads that are replaced, and for new ones.
-pub(super) fn slots(tree: &Tree) -> usize {
-    let count = count(tree);
+pub(super) fn slots(tree: &Tree, needs: &Needs) -> usize {
+    let count = count(tree, needs);
     2 * count + count / 4 + 64 + HELPERS + count.min(1024)
 }
 
@@ -73,7 +69,7 @@ impl TreeRestorer {
             (PidNamespaceMode::Host, Some(tid)) => return Err(VesselError::PidTaken { tid }),
             (PidNamespaceMode::Host, None) => false,
         };
-        let inside = match tty::restore::taken(tree) {
+        let inside = match registry::needs(tree).taken_pty() {
             Some(index) if !inside && options.place == PidNamespaceMode::Host => {
                 return Err(VesselError::TerminalTaken { index });
             }
@@ -98,30 +94,28 @@ impl TreeRestorer {
     }
 
     fn spawn_at(tree: &Tree, options: &SpawnOptions, inside: bool) -> Result<Self, VesselError> {
-        let slots = slots(tree);
+        let needs = registry::needs(tree);
+        let slots = slots(tree, &needs);
         let size = control::stub_size(slots);
         let places = layout::places(tree, size);
         let mut last = VesselError::NoGap { size };
         for address in places.iter().cycle().take(places.len().max(ATTEMPTS)) {
-            let own = Own {
-                numbers: inside,
-                terminals: inside && !tree.terminals.is_empty(),
+            let own = HelperNamespaces {
+                pid_namespace: inside,
+                devpts: inside && !needs.ptys.is_empty(),
                 is_init: index_of_init(tree).is_some(),
             };
-            match spawn::spawn(
-                slots,
-                *address,
-                own,
-                ties::restore::proxy_pid(tree),
-                options,
-            ) {
+            match spawn::spawn(slots, *address, own, needs.helper_pid, options) {
                 Ok(spawned) => {
                     let mut restorer = Self::from_spawned(spawned, own, options);
-                    homefs::intercept::install(&restorer.restore_helper, tree, options)?;
-                    restorer.users = Users::of(None, tree)?;
-                    if inside && !tree.mounts.is_empty() {
-                        mounts::restore::renew_proc(tree, restorer.restore_helper.pid())?;
-                    }
+                    restorer.restore(
+                        RestoreStage::Spawned {
+                            options,
+                            has_pid_namespace: inside,
+                        },
+                        tree,
+                    )?;
+                    restorer.users = PreparedUserNamespace::of(None, tree)?;
                     return Ok(restorer);
                 }
                 // The new process has a mapping of its own at this address.
@@ -132,14 +126,18 @@ impl TreeRestorer {
         Err(last)
     }
 
-    pub(super) fn from_spawned(spawned: Spawned, own: Own, options: &SpawnOptions) -> Self {
+    pub(super) fn from_spawned(
+        spawned: Spawned,
+        own: HelperNamespaces,
+        options: &SpawnOptions,
+    ) -> Self {
         let control = Arc::new(spawned.control);
         let numbers = (spawned.pid, spawned.own_pid);
         let restore_helper = Vessel::restore_helper(
             control.clone(),
             numbers,
             spawned.pidfd,
-            own.numbers,
+            own.pid_namespace,
             options.timeout,
         );
         Self {
@@ -159,10 +157,10 @@ impl TreeRestorer {
             prebuilt: Prebuilt::default(),
             mapped: BTreeSet::new(),
             store: FdStore::default(),
-            state: ResourceState::default(),
+            needs: Needs::default(),
             group: options.cgroup.clone().filter(|own| !is_for_arrival(own)),
             proxy_cgroup: None,
-            spaces: SubNamespaces::default(),
+
             users: None,
             unlisted: Vec::new(),
             notes: Vec::new(),
@@ -173,25 +171,25 @@ impl TreeRestorer {
     /// Checks that the restore helper, spawned for an earlier survey, can restore this tree. If not, drop it and spawn
     /// another.
     pub fn suits(&self, tree: &Tree) -> Result<(), VesselError> {
-        let prebuilt = self.prebuilt.tids();
+        let (prebuilt, needs) = (self.prebuilt.tids(), registry::needs(tree));
         if !layout::is_free(tree, &self.stub()) {
             return Err(outgrown("it has mapped memory at the address of the stub"));
         }
-        if count(tree) + HELPERS > self.control.free_slots() {
+        if count(tree, &needs) + HELPERS > self.control.free_slots() {
             return Err(outgrown("its thread count has grown too much"));
         }
-        if self.own.numbers && !self.own.terminals && !tree.terminals.is_empty() {
+        if self.own.pid_namespace && !self.own.devpts && !needs.ptys.is_empty() {
             return Err(outgrown("it has opened terminals"));
         }
-        if !self.own.numbers && tty::restore::taken(tree).is_some() {
+        if !self.own.pid_namespace && needs.taken_pty().is_some() {
             return Err(outgrown("a new pty has an index that is in use here"));
         }
-        if self.prebuilt.terminal.is_some() && !ties::restore::has_proxy_terminal(tree) {
+        if self.prebuilt.has_terminal && !needs.helper_terminal {
             return Err(outgrown("it has given up its terminal"));
         }
         let taken = plan::numbers(tree)
             .into_iter()
-            .filter(|number| !self.own.numbers && !prebuilt.contains(number))
+            .filter(|number| !self.own.pid_namespace && !prebuilt.contains(number))
             .find(|number| threads::restore::in_use(*number));
         match taken {
             Some(_) => Err(outgrown("a new thread has a TID that is in use here")),

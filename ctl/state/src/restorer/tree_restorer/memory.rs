@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The steps of the fork plan in which processes get their mappings.
 
+use crate::engine::resource::RestoreStage;
 use crate::image::tree::Tree;
-use crate::resources::io_uring;
 use crate::resources::mm;
-use crate::restorer::error::VesselError;
-use crate::restorer::fork_planner::model::Step;
 use crate::restorer::prebuild::mappings;
 use crate::restorer::tree_restorer::are_independent;
 use crate::restorer::tree_restorer::TreeRestorer;
+use crate::vessels::fork_planner::model::Step;
+use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
 use std::os::fd::OwnedFd;
 
@@ -20,15 +20,7 @@ impl TreeRestorer {
             return Ok(None);
         };
         if !self.mapped.remove(&index) {
-            let vessel = self.nodes.get(&index);
-            let vessel = vessel.ok_or(VesselError::Incomplete(Kind::Process))?;
-            io_uring::restore::make_bound(
-                (vessel, index),
-                &self.restore_helper,
-                tree,
-                &mut self.store,
-                false,
-            )?;
+            self.restore(RestoreStage::Unmapped(index), tree)?;
             self.map(tree, &[index])?;
         }
         Ok(Some(index))
@@ -43,7 +35,7 @@ impl TreeRestorer {
                 _ => None,
             });
             let due: Vec<usize> = due.collect();
-            if due.len() > 1 && are_independent(tree) {
+            if due.len() > 1 && are_independent(tree, &self.needs) {
                 self.map(tree, &due)?;
                 self.mapped.extend(due);
             }

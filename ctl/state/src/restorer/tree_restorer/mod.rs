@@ -8,50 +8,50 @@ pub mod precopied;
 mod recall;
 pub mod steps;
 
+use crate::codec::encode;
 use crate::compat::facts::HostClocks;
-use crate::filesync::staging::StagedFiles;
-use crate::host::process::cgroup_directory;
+use crate::engine::fdstore::FdStore;
+use crate::engine::fdstore::FileRestorer;
+use crate::engine::needs::Needs;
+use crate::engine::proxy::StartedProxy;
+use crate::engine::resource::ModuleRecords;
+use crate::engine::resource::Resource;
+use crate::engine::resource::Restore;
+use crate::engine::resource::RestoreStage;
+use crate::engine::resource::UndoStage;
+use crate::engine::task::Task;
+use crate::files::staging::StagedFiles;
+use crate::image::inet::InetSocketImage;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
+use crate::memory::contents;
 use crate::parallel;
+use crate::registry;
 use crate::registry::RESOURCES;
-use crate::resource::HandOverStage;
-use crate::resource::ResourceState;
-use crate::resource::Restore;
-use crate::resource::RestoreStage;
-use crate::resources::cgroup::restore::Groups;
-use crate::resources::events::restore::EpollSets;
-use crate::resources::ghost_files::data;
-use crate::resources::inet::image::InetSocketImage;
 use crate::resources::mempolicy;
 use crate::resources::namespaces;
-use crate::resources::namespaces::restore::Users;
-use crate::resources::nested_namespaces::restore::SubNamespaces;
+use crate::resources::namespaces::restore::PreparedUserNamespace;
 use crate::resources::threads;
-use crate::resources::ties;
-use crate::resources::ties::restore::StartedProxy;
-use crate::restorer::abi;
-use crate::restorer::clone::CloneParams;
-use crate::restorer::clone_flags;
-use crate::restorer::control::Control;
-use crate::restorer::error::VesselError;
-use crate::restorer::fd_limit;
-use crate::restorer::fdstore::FdStore;
-use crate::restorer::fdstore::FileRestorer;
-use crate::restorer::fork_planner::model::Plan;
-use crate::restorer::fork_planner::model::PlanProcess;
-use crate::restorer::fork_planner::model::Step;
 use crate::restorer::open_files;
-use crate::restorer::plan;
 use crate::restorer::prebuild::forks;
-use crate::restorer::restore_plan::RestorePlan;
-use crate::restorer::spawn::Own;
-use crate::restorer::spawn::Spawner;
 use crate::restorer::tree_restorer::prebuilt::Prebuilt;
 use crate::restorer::tree_restorer::precopied::StagedMemory;
-use crate::restorer::undo_log::UndoLog;
-use crate::restorer::vessel::Vessel;
+use crate::undo_log::UndoLog;
+use crate::vessels::abi;
+use crate::vessels::clone::CloneParams;
+use crate::vessels::clone_flags;
+use crate::vessels::control::Control;
+use crate::vessels::fork_planner::model::Plan;
+use crate::vessels::fork_planner::model::PlanProcess;
+use crate::vessels::fork_planner::model::Step;
+use crate::vessels::plan;
+use crate::vessels::restore_plan::RestorePlan;
+use crate::vessels::spawn::HelperNamespaces;
+use crate::vessels::spawn::Spawner;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
+use pmig_host::process::cgroup_directory;
 use pmig_sys::process;
 use pmig_wire::mm::Vma;
 use pmig_wire::record::Kind;
@@ -98,7 +98,7 @@ pub struct TreeRestorer {
     spawner: Option<Spawner>,
     restore_helper: Vessel,
     /// The private namespaces of the processes.
-    own: Own,
+    own: HelperNamespaces,
     /// The process with PID 1 or the recalled deputy, until the plan reaches it. It has forked the restore helper.
     init: Option<Vessel>,
     /// The PID of the recalled deputy, which only the module may end.
@@ -117,15 +117,15 @@ pub struct TreeRestorer {
     /// Indices of the processes that have got their mappings before their turn.
     mapped: BTreeSet<usize>,
     store: FdStore,
-    state: ResourceState,
+    /// What the tree needs: the survey, and after [`TreeRestorer::build`] the frozen tree.
+    needs: Needs,
     /// Directory of the cgroup that the restore helper was created in, unless that is the agent's or stands in for it.
     group: Option<PathBuf>,
     /// Where the proxy goes from `group`. Defaults to the agent's cgroup.
     proxy_cgroup: Option<PathBuf>,
-    /// Mount and UTS namespaces that differ from those of the first process.
-    spaces: SubNamespaces,
+
     /// The user namespace that the processes will be in, if that is not the host's.
-    users: Option<Users>,
+    users: Option<PreparedUserNamespace>,
     /// Processes that are not yet registered with the module.
     unlisted: Vec<Unregistered>,
     notes: Vec<String>,
@@ -138,14 +138,14 @@ fn index_of_init(tree: &Tree) -> Option<usize> {
 }
 
 /// Returns whether the processes can be restored in any order, and without the restore helper's help.
-fn are_independent(tree: &Tree) -> bool {
+fn are_independent(tree: &Tree, needs: &Needs) -> bool {
     let has_leader = |image: &Image| {
         image
             .first_alive()
             .is_none_or(|thread| thread.tid() == image.pid())
     };
     tree.inner_numbers.is_empty()
-        && tree.rings.is_empty()
+        && !needs.is_sequential
         && tree
             .processes
             .iter()
@@ -160,7 +160,7 @@ impl TreeRestorer {
 
     /// Returns whether the processes have their own PID namespace.
     pub fn in_namespace(&self) -> bool {
-        self.own.numbers
+        self.own.pid_namespace
     }
 
     /// Returns notes for the user on what will differ from the source.
@@ -207,6 +207,7 @@ impl TreeRestorer {
             apart,
             cow_children,
         } = RestorePlan::of(tree)?;
+        self.needs = registry::needs(tree);
         self.reconcile(tree, &plan)?;
         let mut processes = tree.processes.iter().enumerate();
         let is_odd = |(index, image): &(usize, &Image)| {
@@ -221,15 +222,14 @@ impl TreeRestorer {
         self.steps = plan.steps.clone().into();
         (self.plan, self.unshared_mm) = (plan, apart);
         self.note(tree);
-        self.restore_helper.relax_limits(fd_limit::limit(tree))?;
-        let of_namespace = |tid| (tid == 0).then(|| self.restore_helper.pid());
-        self.notes
-            .extend(self.state.cgroups_v1.join(tree, of_namespace));
-        namespaces::restore::part(&self.restore_helper, tree)?;
-        // The root of the cgroup namespace is the cgroup that the restore helper was in.
-        if let Some(group) = &self.group {
-            self.state.groups = Groups::make(tree, group)?;
-        }
+        self.restore_helper.relax_limits(self.needs.limit())?;
+        let cgroup = self.group.clone();
+        self.restore(
+            RestoreStage::Inherited {
+                cgroup: cgroup.as_deref(),
+            },
+            tree,
+        )?;
         if self.own.is_init {
             // Tasks created without `set_tid` must not take a PID that the tree needs.
             let last = plan::numbers(tree).last().copied();
@@ -243,17 +243,25 @@ impl TreeRestorer {
             })?;
             self.init = Some(std::mem::replace(&mut self.restore_helper, restore_helper));
         }
-        self.users = Users::of(self.users.take(), tree)?;
-        let shmem = std::mem::take(&mut self.staged.shmem).into();
-        let files = FileRestorer::new(&self.restore_helper, tree, copies, &shmem);
-        files.proxy_terminal.set(self.prebuilt.terminal.take());
+        self.users = PreparedUserNamespace::of(self.users.take(), tree)?;
+        let states = self.store.states.clone();
+        self.staged.shmem.unclaim();
+        std::mem::swap(&mut self.staged.shmem, &mut states.get_mut());
+        let files = FileRestorer::new(
+            &self.restore_helper,
+            tree,
+            copies,
+            &self.needs,
+            states.clone(),
+        );
+        self.prebuilt.has_terminal = false;
         let store = std::mem::take(&mut self.prebuilt.files)
             .claim(&files)
             .and_then(|ids| {
                 self.prebuilt.file_ids = ids;
                 open_files::create(files)
             });
-        self.staged.shmem = shmem.into_inner();
+        self.staged.shmem = states.take();
         self.store = store?;
         mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
         self.advance(tree)
@@ -304,10 +312,10 @@ impl TreeRestorer {
         tree: &Tree,
         from: &mut dyn Read,
     ) -> Result<u64, VesselError> {
-        data::receive(
+        contents::receive(
             &self.restore_helper,
             tree,
-            &mut self.store,
+            &self.store,
             &mut self.staged.shmem,
             from,
         )
@@ -325,7 +333,7 @@ impl TreeRestorer {
             .map(|index| Ok((self.node(index)?, index)));
         let all = all.collect::<Result<Vec<_>, VesselError>>()?;
         let work = |&(vessel, index): &(&Vessel, usize)| work(vessel, index);
-        match all.len() > 1 && are_independent(tree) {
+        match all.len() > 1 && are_independent(tree, &self.needs) {
             true => parallel::map(&all, work).into_iter().collect(),
             false => all.iter().try_for_each(work),
         }
@@ -356,7 +364,6 @@ impl TreeRestorer {
     /// Ends the helpers and installs the file descriptors. All processes must exist.
     pub fn settle(&mut self, tree: &Tree) -> Result<(), VesselError> {
         let alive = tree.processes.len();
-        self.store.seal()?;
         mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
         let vessels: Vec<&Vessel> = self.nodes.values().chain(self.helpers.values()).collect();
         parallel::map(&vessels, |vessel| vessel.clear_pdeathsig())
@@ -377,9 +384,8 @@ impl TreeRestorer {
             self.node(index)?.exit()?;
         }
         self.restore(RestoreStage::Queues, tree)?;
-        let sets = EpollSets::of(tree);
         self.for_each(tree, 0..alive, |vessel, index| {
-            vessel.place_files(&self.restore_helper, tree, index, &sets, &self.store)
+            vessel.install_fds(&self.restore_helper, tree, index, &self.store)
         })?;
         self.restore(RestoreStage::Installed, tree)?;
         match &self.store.proxy {
@@ -411,7 +417,7 @@ impl TreeRestorer {
         }
         self.restore(RestoreStage::Privileged, tree)?;
         // Closing its copy of the fdstore in one process may decide whether another gets a lease.
-        if are_independent(tree) && !has_locks {
+        if are_independent(tree, &self.needs) && !has_locks {
             self.for_each(tree, 0..tree.processes.len(), |vessel, index| {
                 vessel.finish(tree, index, &self.store)
             })?;
@@ -425,7 +431,6 @@ impl TreeRestorer {
             }
         }
         self.restore(RestoreStage::Limits, tree)?;
-        self.restore(RestoreStage::Security, tree)?;
         if !has_locks {
             self.wait_for_proxy()?;
         }
@@ -458,31 +463,28 @@ impl TreeRestorer {
     }
 
     /// Makes one pass over the resources.
-    fn restore(&mut self, stage: RestoreStage, tree: &Tree) -> Result<(), VesselError> {
+    fn restore(&mut self, stage: RestoreStage<'_>, tree: &Tree) -> Result<(), VesselError> {
         let mut restore = Restore {
             helper: &self.restore_helper,
             vessels: &self.nodes,
             store: &mut self.store,
-            state: &mut self.state,
             notes: &mut self.notes,
         };
-        RESOURCES
-            .iter()
-            .try_for_each(|resource| resource.restore(stage, tree, &mut restore))
+        let run = |resource: &&dyn Resource| resource.restore(stage, tree, &mut restore);
+        match stage {
+            RestoreStage::Inherited { .. } => RESOURCES.iter().rev().try_for_each(run),
+            _ => RESOURCES.iter().try_for_each(run),
+        }
     }
 
     /// Transfers the cleanup of created objects: from here on they are undone together with the frozen processes.
     /// `undo_log` moves the files into place.
     pub fn hand_over(&mut self, tree: &Tree, undo_log: &mut UndoLog) -> Result<(), VesselError> {
-        let mut run = |stage, store: &mut FdStore| {
-            RESOURCES
-                .iter()
-                .try_for_each(|resource| resource.hand_over(stage, tree, store, undo_log))
-        };
-        run(HandOverStage::Files, &mut self.store)?;
+        let mut stage = UndoStage::HandOver(tree, &self.store.states, undo_log);
+        RESOURCES
+            .iter()
+            .try_for_each(|resource| resource.undo(&mut stage))?;
         self.store.created.hand_over();
-        run(HandOverStage::Addresses, &mut self.store)?;
-        run(HandOverStage::Devices, &mut self.store)?;
         let is_noted =
             undo_log.arriving.is_empty() && undo_log.plugs.is_empty() && undo_log.scope.is_none();
         match is_noted && undo_log.service.is_none() && undo_log.container.is_none() {
@@ -542,7 +544,7 @@ impl TreeRestorer {
         {
             note("the exit signal of the process becomes SIGCHLD");
         }
-        if ![0, self.restore_helper.own_pid()].contains(&ties::restore::proxy_pid(tree)) {
+        if ![0, self.restore_helper.own_pid()].contains(&self.needs.helper_pid) {
             note("getppid() changes: the parent's PID is in use on the destination");
         }
         if tree.processes.iter().any(is_older_than_host) {
@@ -562,17 +564,44 @@ impl TreeRestorer {
         let elsewhere = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
         let host_tid = |tid| self.host_tid(index, tid).or_else(|| elsewhere(tid));
         let descriptor = |id: u32| {
-            let file = self.state.labelled.get(&id)?;
+            let file = self.store.lent.get(&id)?;
             u32::try_from(file.as_raw_fd()).ok()
         };
-        let donors = self.users.as_ref().map(Users::donors).unwrap_or_default();
-        tree.restore_records(index, uses, host_tid, descriptor, &donors)
-            .and_then(|records| {
-                self.state
-                    .subjects
-                    .around(tree, index, |index| self.pid(index), &records)
+        let donors = self
+            .users
+            .as_ref()
+            .map(PreparedUserNamespace::donors)
+            .unwrap_or_default();
+        let records = self.tasks(tree, index).and_then(|tasks| {
+            let process = ModuleRecords {
+                index,
+                uses,
+                tasks: &tasks,
+                states: &self.store.states,
+                descriptor: &descriptor,
+            };
+            encode::restore_records(tree, &process, host_tid, &donors)
+        });
+        records.ok_or(VesselError::Incomplete(Kind::Thread))
+    }
+
+    /// Returns the threads and the zombie children of the process at `index`.
+    fn tasks(&self, tree: &Tree, index: usize) -> Option<Vec<Task>> {
+        let image = tree.processes.get(index)?;
+        let threads = image
+            .threads
+            .iter()
+            .map(|one| (one.tid(), one.ended.map(|_| index)));
+        let zombies = tree.zombies.iter().zip(tree.processes.len()..);
+        let zombies = zombies.filter(|(one, _)| one.parent_pid == image.process.pid);
+        let all = threads.chain(zombies.map(|(one, index)| (one.pid.get(), Some(index))));
+        all.map(|(tid, ended)| {
+            Some(Task {
+                tid,
+                exited: ended.map_or(Some(0), |index| self.pid(index))?,
             })
-            .ok_or(VesselError::Incomplete(Kind::Thread))
+        })
+        .collect()
     }
 
     /// Gives up ownership of the processes, so that they survive this value.

@@ -1,31 +1,29 @@
 // SPDX-License-Identifier: GPL-2.0
 //! [Prebuilds](crate::restorer::prebuild) vessels, and reconciles them with the frozen tree.
 
-use crate::filesync::staging::StagedFiles;
+use crate::engine::late_files;
+use crate::engine::resource::RestoreStage;
+use crate::files::staging::StagedFiles;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::ties;
-use crate::restorer::clone::share;
-use crate::restorer::clone::CloneParams;
-use crate::restorer::error::VesselError;
-use crate::restorer::fd_limit;
-use crate::restorer::fdstore;
-use crate::restorer::fork_planner::model::Plan;
-use crate::restorer::late_files;
+use crate::registry;
 use crate::restorer::prebuild::files::PreopenedFiles;
 use crate::restorer::prebuild::forks;
 use crate::restorer::prebuild::forks::Fork;
 use crate::restorer::prebuild::mappings;
-use crate::restorer::restore_plan::RestorePlan;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
 use crate::restorer::tree_restorer::TreeRestorer;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::clone::share;
+use crate::vessels::clone::CloneParams;
+use crate::vessels::fork_planner::model::Plan;
+use crate::vessels::restore_plan::RestorePlan;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_wire::mm::Vma;
 use pmig_wire::record::Kind;
 use std::collections::HashMap;
 use std::collections::HashSet;
-use std::os::fd::OwnedFd;
 
 /// Creating a thread costs about as much as fetching this many files from the restore helper.
 const FILES_PER_THREAD: usize = 16;
@@ -58,8 +56,8 @@ pub(super) struct Prebuilt {
     pub(super) file_ids: HashMap<u32, u32>,
     /// The file mappings, by PID on the source.
     pub(super) mappings: HashMap<u32, Vec<Vma>>,
-    /// The master of the proxy's controlling terminal.
-    pub(super) terminal: Option<OwnedFd>,
+    /// Whether the restore helper has a controlling terminal.
+    pub(super) has_terminal: bool,
 }
 
 impl Prebuilt {
@@ -98,12 +96,14 @@ impl TreeRestorer {
         if self.staged.vessels.is_none() {
             return Ok(());
         }
-        self.restore_helper.relax_limits(fd_limit::limit(survey))?;
+        self.needs = registry::needs(survey);
+        self.restore_helper.relax_limits(self.needs.limit())?;
         if let Err(error) = self.prebuild_vessels(survey) {
             self.dismantle(&HashSet::new(), &HashSet::new())?;
             return Err(error);
         }
-        self.prebuilt.files = PreopenedFiles::open(&self.restore_helper, survey, copies)?;
+        self.prebuilt.files =
+            PreopenedFiles::open(&self.restore_helper, survey, copies, &self.needs)?;
         let fds = self.prebuilt.files.fds();
         for image in &survey.processes {
             let staging = self
@@ -136,11 +136,12 @@ impl TreeRestorer {
         let forks = forks::early(survey, &plan, |fork, image| {
             self.staged.holds(fork.source_pid) || !runs_parents_program(survey, image)
         });
-        if forks.is_empty() || (!self.own.numbers && Self::taken(survey).is_some()) {
+        if forks.is_empty() || (!self.own.pid_namespace && Self::taken(survey).is_some()) {
             return Ok(());
         }
-        grow_fd_table(&self.restore_helper, fd_limit::limit(survey))?;
-        self.prebuilt.terminal = ties::restore::open_proxy_terminal(&self.restore_helper, survey)?;
+        grow_fd_table(&self.restore_helper, self.needs.limit())?;
+        self.restore(RestoreStage::Prebuild, survey)?;
+        self.prebuilt.has_terminal = self.needs.helper_terminal;
         forks
             .into_iter()
             .try_for_each(|(fork, image)| self.prebuild_vessel(survey, fork, image))
@@ -188,7 +189,7 @@ impl TreeRestorer {
         if has_threads {
             grow_fd_table(
                 &new.vessel,
-                u64::from(fdstore::scratch(survey)) + survey.files.len() as u64,
+                u64::from(self.needs.scratch()) + survey.files.len() as u64,
             )?;
             new.vessel.make_threads(survey, image)?;
         }
@@ -209,8 +210,7 @@ impl TreeRestorer {
         if self.prebuilt.vessels.is_empty() {
             return suits;
         }
-        let is_usable = suits.is_ok()
-            && self.prebuilt.terminal.is_some() == ties::restore::has_proxy_terminal(tree);
+        let is_usable = suits.is_ok() && self.prebuilt.has_terminal == self.needs.helper_terminal;
         let kept = forks::early(tree, plan, |fork, _| {
             is_usable
                 && self
@@ -232,7 +232,7 @@ impl TreeRestorer {
             &kept.iter().map(|(fork, _)| fork.pid).collect(),
             &precopied.map(Image::host_pid).collect(),
         )?;
-        let limit = fd_limit::limit(tree);
+        let limit = self.needs.limit();
         for (fork, image) in kept {
             if let Some(one) = self.prebuilt.vessels.get_mut(&fork.pid) {
                 one.vessel

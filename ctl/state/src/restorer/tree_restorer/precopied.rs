@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The part of a restore that is done during pre-copy.
 
+use crate::image::shmem::Inode;
 use crate::image::tree::Tree;
-use crate::memory::shmem::receive::PrecopiedShmem;
-use crate::memory::shmem::Inode;
 use crate::memory::staging::vessels::StagingVessels;
-use crate::restorer::error::VesselError;
+use crate::resources::mm::precopied_shmem::PrecopiedShmem;
 use crate::restorer::tree_restorer::TreeRestorer;
+use pmig_host::error::VesselError;
 
 /// Memory that pre-copy has put in place. A restorer that replaces another takes it over.
 #[derive(Debug, Default)]

@@ -2,16 +2,16 @@
 //! Begins a restore whose first vessel is the deputy of the arriving process.
 
 use crate::image::tree::Tree;
-use crate::resources::namespaces::restore::Users;
-use crate::resources::tty;
-use crate::restorer::control;
-use crate::restorer::error::VesselError;
-use crate::restorer::layout;
-use crate::restorer::spawn;
-use crate::restorer::spawn::Own;
-use crate::restorer::spawn_options::SpawnOptions;
+use crate::registry;
+use crate::resources::namespaces::restore::PreparedUserNamespace;
 use crate::restorer::tree_restorer::helper::slots;
 use crate::restorer::tree_restorer::TreeRestorer;
+use crate::vessels::control;
+use crate::vessels::layout;
+use crate::vessels::spawn;
+use crate::vessels::spawn::HelperNamespaces;
+use crate::vessels::spawn_options::SpawnOptions;
+use pmig_host::error::VesselError;
 use std::io;
 use std::ops::Range;
 use std::os::fd::BorrowedFd;
@@ -28,17 +28,18 @@ impl TreeRestorer {
         if let Some(tid) = Self::taken(tree) {
             return Err(VesselError::PidTaken { tid });
         }
-        if let Some(index) = tty::restore::taken(tree) {
+        let needs = registry::needs(tree);
+        if let Some(index) = needs.taken_pty() {
             return Err(VesselError::TerminalTaken { index });
         }
-        let slots = slots(tree);
+        let slots = slots(tree, &needs);
         let size = control::stub_size(slots);
         let address = layout::places(tree, size).first().copied();
         let address = address.ok_or(VesselError::NoGap { size })?;
         let spawned = spawn::recall(slots, address, pid, options, launch)?;
-        let mut restorer = Self::from_spawned(spawned, Own::default(), options);
+        let mut restorer = Self::from_spawned(spawned, HelperNamespaces::default(), options);
         (restorer.recalled, restorer.group) = (Some(pid), None);
-        restorer.users = Users::of(None, tree)?;
+        restorer.users = PreparedUserNamespace::of(None, tree)?;
         Ok(restorer)
     }
 }

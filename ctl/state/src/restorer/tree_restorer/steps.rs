@@ -1,25 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Executes the steps of the fork plan.
 
+use crate::engine::resource::RestoreStage;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::memory::staging::mappings;
 use crate::resources::fdtable;
 use crate::resources::pidns;
-use crate::resources::ties;
-use crate::resources::tty;
-use crate::restorer::clone::share;
-use crate::restorer::clone::CloneParams;
-use crate::restorer::clone_flags;
-use crate::restorer::error::VesselError;
-use crate::restorer::fork_planner::model::PlanProcess;
-use crate::restorer::fork_planner::model::Step;
-use crate::restorer::syscall_list::args;
-use crate::restorer::syscall_list::List;
 use crate::restorer::tree_restorer::prebuilt::NewVessel;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::restorer::tree_restorer::Unregistered;
-use crate::restorer::vessel::Vessel;
+use crate::vessels::clone::share;
+use crate::vessels::clone::CloneParams;
+use crate::vessels::clone_flags;
+use crate::vessels::fork_planner::model::PlanProcess;
+use crate::vessels::fork_planner::model::Step;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use pmig_host::error::VesselError;
 use pmig_wire::process::Zombie;
 use pmig_wire::record::Kind;
 
@@ -35,13 +34,9 @@ impl TreeRestorer {
                     vessel.call("create a session", libc::SYS_setsid, args![])?;
                 }
                 match who {
-                    PlanProcess::Node(index) => match tree.processes.get(index) {
-                        Some(image) => {
-                            ties::restore::control(vessel, tree, image.pid(), &self.store)?;
-                            tty::restore::control(vessel, tree, image, &self.store)
-                        }
-                        None => Ok(()),
-                    },
+                    PlanProcess::Node(index) if index < tree.processes.len() => {
+                        self.restore(RestoreStage::SessionLeader(index), tree)
+                    }
                     _ => Ok(()),
                 }
             }
@@ -75,7 +70,7 @@ impl TreeRestorer {
         by: PlanProcess,
         pid: u32,
     ) -> Result<(), VesselError> {
-        let mut birth = CloneParams {
+        let mut params = CloneParams {
             pid,
             inner: tree.inner_numbers(pid),
             exit_signal: libc::SIGCHLD as u32,
@@ -85,12 +80,12 @@ impl TreeRestorer {
             PlanProcess::Node(index) => {
                 match (tree.processes.get(index), zombie(tree, index)) {
                     (Some(image), _) => {
-                        birth.exit_signal = image.process.exit_signal.get();
-                        birth.tid = image.process.parent_tid.get();
+                        params.exit_signal = image.process.exit_signal.get();
+                        params.tid = image.process.parent_tid.get();
                     }
                     (None, Some(zombie)) => {
-                        birth.exit_signal = zombie.exit_signal.get();
-                        birth.tid = zombie.parent_tid.get();
+                        params.exit_signal = zombie.exit_signal.get();
+                        params.tid = zombie.parent_tid.get();
                     }
                     (None, None) => return Err(VesselError::Incomplete(Kind::Process)),
                 }
@@ -98,18 +93,18 @@ impl TreeRestorer {
             }
             _ => None,
         };
-        birth.shares = match (who, image) {
+        params.shares = match (who, image) {
             (PlanProcess::Node(index), Some(image)) => {
                 clone_flags::shares(image, self.unshared_mm.contains(&index))
             }
             _ => clone_flags::HELPER_CLONE_FLAGS,
         };
         if !matches!(by, PlanProcess::Node(_)) {
-            birth.tid = 0;
+            params.tid = 0;
         }
         let (mut vessel, staged) = match self.claim(pid)? {
             Some(prebuilt) => prebuilt,
-            None => self.fork(tree, by, birth, image)?,
+            None => self.fork(tree, by, params, image)?,
         };
         if let (PlanProcess::Node(index), Some(image), Some(vmas)) = (who, image, staged) {
             if !mappings::serve(&vmas, image) {
@@ -127,24 +122,21 @@ impl TreeRestorer {
                 pid: vessel.pid(),
                 depth: vessel.inner().len(),
             }));
-        if let Some((groups, image)) = self.state.groups.as_ref().zip(image) {
-            groups.admit(image.pid(), vessel.pid())?;
-        }
         if let Some(image) = image {
-            // Before it has threads, so that they share its namespaces.
-            let restorer = match by {
-                PlanProcess::Node(restorer) => tree.processes.get(restorer),
-                PlanProcess::Helper(_) => {
-                    // A helper has the namespaces of whichever process forked it.
-                    let from = (&self.restore_helper, &self.store);
-                    self.spaces.leave(&vessel, from)?;
-                    None
-                }
-                PlanProcess::RestoreHelper => None,
+            let creator = match by {
+                PlanProcess::Node(creator) => tree.processes.get(creator),
+                _ => None,
             };
-            let own = (&vessel, image);
-            let from = (&self.restore_helper, &self.store);
-            self.spaces.enter(tree, own, restorer, from)?;
+            let by_temporary_helper = matches!(by, PlanProcess::Helper(_));
+            self.restore(
+                RestoreStage::Forked {
+                    vessel: &vessel,
+                    image,
+                    creator,
+                    by_temporary_helper,
+                },
+                tree,
+            )?;
         }
         match image {
             Some(image) => vessel.make_threads(tree, image)?,
@@ -167,10 +159,10 @@ impl TreeRestorer {
         &mut self,
         tree: &Tree,
         by: PlanProcess,
-        birth: CloneParams<'_>,
+        params: CloneParams<'_>,
         image: Option<&Image>,
     ) -> Result<NewVessel, VesselError> {
-        let vessel = match self.init.take_if(|init| birth.pid == init.own_pid()) {
+        let vessel = match self.init.take_if(|init| params.pid == init.own_pid()) {
             Some(init) => {
                 // It forked the restore helper with `CLONE_FILES | CLONE_FS`, so it already has what the others
                 // inherit.
@@ -182,7 +174,7 @@ impl TreeRestorer {
                 )?;
                 init
             }
-            None => pidns::restore::spawn(self.vessel(by)?, tree, birth)?,
+            None => pidns::restore::spawn(self.vessel(by)?, tree, params)?,
         };
         let Some((image, staging)) = image.zip(self.staged.vessels.as_mut()) else {
             return Ok((vessel, None));
@@ -205,21 +197,21 @@ impl TreeRestorer {
         };
         let missing = || VesselError::Incomplete(Kind::Process);
         let image = tree.processes.get(index).ok_or_else(missing)?;
-        let mut birth = CloneParams {
+        let mut params = CloneParams {
             shares: clone_flags::HELPER_CLONE_FLAGS | share::MEMORY,
             ..CloneParams::default()
         };
         let owner = match image.sharing.actions.get() {
             0 => image.sharing.memory.get(),
             owner => {
-                birth.shares |= share::ACTIONS;
+                params.shares |= share::ACTIONS;
                 owner
             }
         };
         let owner = tree.place_of(owner).ok_or_else(missing)?;
         let mut helpers = Vec::new();
         for one in &image.threads {
-            let vessel = self.node(owner)?.spawn(birth)?;
+            let vessel = self.node(owner)?.spawn(params)?;
             let tid = self.host_tid(index, one.tid()).ok_or_else(missing)?;
             helpers.push((tid, vessel.pid()));
             let number = self.plan.helpers.last_key_value();

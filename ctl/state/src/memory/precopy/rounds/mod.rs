@@ -4,8 +4,8 @@
 
 mod layouts;
 
-use crate::filesync::manifest;
-use crate::host::process_tree;
+use crate::files::held;
+use crate::files::manifest;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::ranges;
@@ -17,7 +17,8 @@ use crate::memory::precopy::dirty_tracking::scan;
 use crate::memory::precopy::dirty_tracking::DirtyLog;
 use crate::memory::staging;
 use crate::parallel;
-use crate::resources::files;
+use crate::parallel::in_background;
+use pmig_host::process_tree;
 use pmig_sys::pagemap;
 use pmig_sys::procfs;
 use pmig_sys::tracker::Tracker;
@@ -32,7 +33,6 @@ use std::fs;
 use std::io;
 use std::ops::Range;
 use std::os::fd::OwnedFd;
-use std::thread;
 
 /// Up to this many bytes of a tree's huge pages are split at once: a pass over their PTEs adds little to the downtime.
 const SPLIT_AT_ONCE: u64 = 32 << 20;
@@ -41,9 +41,9 @@ const SPLIT_AT_ONCE: u64 = 32 << 20;
 /// for `O_DIRECT` reads (fs/nfs/direct.c, for example). Block devices pin the pages instead, which the module detects
 /// when it sends them.
 pub fn has_untracked_writes(tree: &Tree) -> bool {
-    let (uses, places) = (LazyCell::new(|| tree.uses()), files::capture::places(tree));
+    let (uses, places) = (LazyCell::new(|| tree.uses()), held::places(tree));
     let is_local = |of: &OpenFile| {
-        let held = files::capture::hold(tree, &uses, &places, of);
+        let held = held::hold(tree, &uses, &places, of);
         held.is_ok_and(|held| !manifest::is_elsewhere(&held.path()))
     };
     let mut direct = tree.files.iter().filter(|of| of.has(open::DIRECT));
@@ -331,14 +331,6 @@ pub fn clean_pages(all: &[PrecopyProcess], tree: &Tree) -> HashMap<u32, CleanPag
         ))
     };
     parallel::map(all, clean).into_iter().flatten().collect()
-}
-
-/// Ends a log in another thread, so that a frozen process does not wait for it.
-pub(crate) fn in_background<T: Send + 'static>(log: Option<T>, end: fn(T)) {
-    if let Some(log) = log {
-        // If the thread cannot be spawned, the log is dropped here.
-        let _ = thread::Builder::new().spawn(move || end(log));
-    }
 }
 
 /// Removes the pre-copied pages, `known`, from the frozen process's `ranges`, and records them in its image.

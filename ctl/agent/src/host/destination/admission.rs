@@ -1,0 +1,106 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The destination's admission checks.
+
+use crate::host::common::enter;
+use crate::host::common::failure;
+use crate::host::common::found;
+use crate::host::common::peer_tree;
+use crate::host::common::reports;
+use crate::host::machine::HostMachine;
+use crate::survey::Survey;
+use crate::ties;
+use pmig_host::found::Found;
+use pmig_host::paths::path_of;
+use pmig_host::process::cgroup_directory;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::ObstacleReport;
+use pmig_relay::mailbox::Order;
+use pmig_runtime::runtime::RUNTIMES;
+use pmig_state::compat::limits;
+use pmig_state::compat::limits::HostLimits;
+use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::tree::Tree;
+use pmig_state::resources::homefs;
+use pmig_state::resources::mounts;
+use pmig_state::resources::namespaces::prepare;
+use pmig_state::resources::namespaces::prepare::HostVethMode;
+use pmig_state::resources::private_copies;
+use pmig_state::restorer;
+use pmig_wire::mount::MountSource;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+
+impl HostMachine {
+    /// See [`crate::machine::Machine::receive`].
+    pub(crate) fn check_arrival(&self, survey: &Survey) -> Result<Vec<ObstacleReport>, Failure> {
+        let mut tree = peer_tree(&survey.records)?;
+        let mut all = limits::check(&tree, &HostLimits::read());
+        let mut directories = None;
+        for runtime in RUNTIMES {
+            all.extend(runtime.check(&self.job(None, &tree, |_| None), &mut directories)?);
+        }
+        // The other checks have to wait until its engine has created the container.
+        if tree.container.is_some() {
+            return Ok(reports(&all));
+        }
+        if let Some(directories) = directories {
+            drop_future_mounts(&mut tree, &directories);
+        }
+        let _yielded = self.yield_to_homecoming(&tree, &Order::Yield)?;
+        all.extend(self.decide_homefs(&mut tree, false));
+        self.return_listeners(&mut tree)?;
+        let mut findings = mounts::restore::check_mounts(&tree);
+        // The files can only be checked if the mounts can be restored.
+        if findings.is_empty() {
+            let group = cgroup_directory(std::process::id());
+            let group = group.map_err(failure(FailureCode::SystemError))?;
+            let own = prepare::make(&tree, &group, HostVethMode::Trial);
+            let own = own.map_err(failure(FailureCode::RestoreFailed))?;
+            let _view = enter(own.as_ref().map(|own| own.view.as_ref()))?;
+            private_copies::restore::select(&mut tree);
+            findings = restorer::check(&tree, CaptureMode::Running, survey.memory_bytes);
+            // This host's own files do not matter there. The restore checks the home node's.
+            findings.retain(|one| !tree.homefs.serves(one.object.as_bytes()));
+        }
+        all.extend(findings.into_iter().map(found));
+        Ok(reports(&all))
+    }
+
+    /// See [`ties::homefs::yield_to_homecoming`].
+    pub(super) fn yield_to_homecoming(
+        &self,
+        tree: &Tree,
+        order: &Order,
+    ) -> Result<Option<OwnedFd>, Failure> {
+        let yielded = ties::homefs::yield_to_homecoming(
+            self.ties.as_deref(),
+            tree.homefs.image.as_ref(),
+            order,
+        );
+        yielded.map_err(pmig_proto::system_error("the file server"))
+    }
+
+    pub(super) fn decide_homefs(&self, tree: &mut Tree, is_confined: bool) -> Vec<Found> {
+        let image = tree.homefs.image.as_ref();
+        let is_home = image.is_some_and(|image| ties::homefs::is_home(self.ties.as_deref(), image));
+        homefs::restore::decide(tree, is_home, is_confined)
+    }
+}
+
+/// Drops bind mounts of `directories`, which systemd has yet to create for the tree's service, so that they are not
+/// reported missing.
+fn drop_future_mounts(tree: &mut Tree, directories: &[PathBuf]) {
+    let name = tree
+        .service()
+        .map(|one| one.name.clone())
+        .unwrap_or_default();
+    tree.mounts.retain(|one| {
+        let path = path_of(&one.from);
+        // Likewise the files of its cgroup that systemd mounts for it (`memory.pressure`).
+        let is_group = || path.iter().any(|part| part == name.as_str());
+        let will_be_there = directories.iter().any(|made| path.starts_with(made))
+            || path.starts_with("/sys/fs/cgroup") && is_group();
+        one.source != MountSource::Bind || !will_be_there || path.exists()
+    });
+}

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Creates the cgroups of incoming processes and of their proxy. Under systemd neither is left in the agent's.
+
+use crate::host::destination::HostDestination;
+use crate::policy::Allowance;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_state::image::tree::Tree;
+use pmig_state::resources::cgroup::prepare::PreparedCgroup;
+use pmig_state::vessels::spawn_options::SpawnOptions;
+
+/// Creates the tree's own cgroup, or returns a note on why that failed.
+pub(super) fn prepare_group(
+    tree: &Tree,
+    allowance: &Allowance,
+) -> Result<(Option<PreparedCgroup>, Option<String>), Failure> {
+    let Some(place) = &tree.group_place else {
+        return Ok((None, None));
+    };
+    match PreparedCgroup::make(place, &tree.groups) {
+        Ok(group) => Ok((Some(group), None)),
+        // In any other cgroup they would escape the limits of the user's slice.
+        Err(error) if allowance.unprivileged.is_some() => Err(system_error(
+            "cannot create a scope in the user's slice",
+        )(error)),
+        Err(error) => {
+            let note = format!("cannot create the cgroup {} here: {error}", place.path);
+            Ok((None, Some(note)))
+        }
+    }
+}
+
+/// Creates the scope for what has no cgroup yet: the processes with their proxy, or else only the proxy.
+pub(super) fn prepare_scope(
+    tree: &Tree,
+    options: &mut SpawnOptions,
+) -> Result<Option<PreparedCgroup>, Failure> {
+    if options.cgroup.is_some() || tree.container.is_some() {
+        return proxy_scope(tree);
+    }
+    let scope = PreparedCgroup::for_arrival(tree);
+    let scope = scope.map_err(system_error("cannot create a scope for the processes"))?;
+    options.cgroup = scope.as_ref().map(|own| own.directory().to_owned());
+    Ok(scope)
+}
+
+fn proxy_scope(tree: &Tree) -> Result<Option<PreparedCgroup>, Failure> {
+    match tree.ties.image {
+        Some(_) => {
+            PreparedCgroup::for_proxy().map_err(system_error("cannot create a scope for the proxy"))
+        }
+        None => Ok(None),
+    }
+}
+
+impl HostDestination {
+    /// Tells the restorer where the proxy goes. That scope exists already, unless the survey had no ties.
+    pub(super) fn prepare_proxy_cgroup(&mut self) -> Result<(), Failure> {
+        if self.scope.is_none() && self.deputy.is_none() {
+            self.scope = proxy_scope(&self.tree)?;
+        }
+        if let Some(scope) = &self.scope {
+            self.vessels.restorer.set_proxy_cgroup(scope.directory());
+        }
+        Ok(())
+    }
+}

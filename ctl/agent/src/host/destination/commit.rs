@@ -1,0 +1,129 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Commits the destination's session, which parks the processes.
+
+use crate::host::common::failure;
+use crate::host::destination::hold_session;
+use crate::host::destination::HostDestination;
+use crate::host::destination::VesselSession;
+use crate::host::parked::HostParked;
+use crate::machine::Destination;
+use crate::ties::transition::Transition;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Role;
+use pmig_runtime::runtime::Entries;
+use pmig_state::capture::leftovers::Leftovers;
+use pmig_state::engine::proxy::StartedProxy;
+use pmig_state::undo_log::UndoLog;
+use std::io;
+
+impl HostDestination {
+    /// See [`Destination::commit`].
+    pub(super) fn park(mut self) -> Result<HostParked, Failure> {
+        let pid = self.pid();
+        let mut undo_log = std::mem::take(&mut self.copies)
+            .into_ledger()
+            .map_err(failure(FailureCode::RestoreFailed))?;
+        let ties = self.machine.transition(self.migration, Role::Destination);
+        if let Err(failure) = self.hand_over(&mut undo_log, &ties) {
+            undo_log.discard();
+            ties.before_kill();
+            return Err(failure);
+        }
+        let VesselSession {
+            kernel,
+            session,
+            mut restorer,
+        } = self.vessels;
+        let (pids, staged) = (restorer.pids(&self.tree), std::mem::take(restorer.staged()));
+        restorer.release();
+        if let Some(deputy) = self.deputy {
+            deputy.keep();
+        }
+        if let Some(group) = self.group {
+            group.release();
+        }
+        if let Some(created) = &self.arrival.container {
+            created.release();
+        }
+        Ok(HostParked {
+            kernel,
+            session,
+            pid,
+            pids,
+            arrives: true,
+            supervisor: undo_log.runtime_entries(),
+            undo_log,
+            leftovers: Leftovers::of(&self.tree),
+            view: self.options.surroundings.map(|own| own.view.clone()),
+            postcopy_receiver: self.postcopy_receiver,
+            departing: None,
+            ties,
+            tracked: Vec::new(),
+            spent: Some(Box::new((
+                self.streams,
+                staged,
+                self.ahead,
+                self.spare,
+                self.scope,
+            ))),
+        })
+    }
+
+    /// Makes all that the processes need outlive this agent, and commits the session.
+    fn hand_over(&mut self, undo_log: &mut UndoLog, ties: &Transition) -> Result<(), Failure> {
+        let restorer = &mut self.vessels.restorer;
+        let proxy = restorer.proxy();
+        let job = self
+            .machine
+            .job(None, &self.tree, |index| restorer.pid(index));
+        let mut supervisor = Entries::default();
+        let entered = self
+            .arrival
+            .guards
+            .iter_mut()
+            .try_for_each(|guard| guard.commit(&job, &mut supervisor));
+        undo_log.set_runtime_entries(supervisor);
+        entered.map_err(failure(FailureCode::SystemError))?;
+        undo_log.scope = self.group.as_ref().and_then(|group| {
+            let limits = self.tree.groups.first()?.settings.clone();
+            Some((group.scope()?, limits))
+        });
+        restorer
+            .hand_over(&self.tree, undo_log)
+            .map_err(failure(FailureCode::RestoreFailed))?;
+        self.record_relays(proxy.as_ref(), ties)
+            .map_err(pmig_proto::system_error("the record of the relay"))?;
+        let VesselSession {
+            kernel, session, ..
+        } = &mut self.vessels;
+        if let Some(receiver) = &self.postcopy_receiver {
+            receiver.keep(kernel.as_mut(), *session)?;
+        }
+        hold_session(&self.tree)?;
+        Ok(kernel.commit(*session)?)
+    }
+
+    /// Records the homefs client and the proxy.
+    fn record_relays(&self, proxy: Option<&StartedProxy>, ties: &Transition) -> io::Result<()> {
+        let (restorer, pid) = (&self.vessels.restorer, self.pid());
+        if let Some((client, table)) = self.linked_client.as_ref().zip(self.machine.ties.as_ref()) {
+            let all = self.tree.processes.iter().enumerate();
+            let members: Vec<_> = all
+                .filter_map(|(index, image)| Some((image.pid(), restorer.pid(index)?)))
+                .collect();
+            client.keep(table, pid, &members)?;
+        }
+        let Some((proxy, image)) = proxy.zip(self.tree.ties.image.as_ref()) else {
+            return Ok(());
+        };
+        let root = self
+            .tree
+            .place_of(image.job.pid)
+            .and_then(|index| restorer.pid(index));
+        let (root, source) = root
+            .zip(self.source.as_ref())
+            .ok_or(io::ErrorKind::NotFound)?;
+        ties.arrive(proxy, root, image, source)
+    }
+}

@@ -1,0 +1,406 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The real [`Destination`]: restores the processes of an incoming migration.
+
+use crate::host::common::block_packets;
+use crate::host::common::failure;
+use crate::host::machine::HostMachine;
+use crate::host::streams::Streams;
+use crate::machine::Captured;
+use crate::machine::Destination;
+use crate::machine::Machine;
+use crate::machine::Parked;
+use crate::policy::Allowance;
+use crate::ties::homecoming::AwaitedDeputy;
+use crate::ties::homefs::LinkedClient;
+use pmig_checkpoint::reader::Checkpoint;
+use pmig_core::obstacle::destination::PID_TAKEN;
+use pmig_host::error::VesselError;
+use pmig_host::found::Found;
+use pmig_host::paths::path_of;
+use pmig_host::view::NamespaceViewGuard;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::Connection;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_relay::program::Spawned;
+use pmig_runtime::runtime::Arrival;
+use pmig_runtime::systemd::login;
+use pmig_state::compat::facts::HostClocks;
+use pmig_state::files::staging::StagedFiles;
+use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::tree::Tree;
+use pmig_state::memory::page_store::PageStore;
+use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
+use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
+use pmig_state::memory::precopy::receive::PrecopiedPages;
+use pmig_state::resources::cgroup::prepare::PreparedCgroup;
+use pmig_state::resources::private_copies::transfer::Ask;
+use pmig_state::resources::private_copies::transfer::Fetcher;
+use pmig_state::restorer::tree_restorer::TreeRestorer;
+use pmig_state::vessels::spawn_options::SpawnOptions;
+use pmig_sys::kernel::Kernel;
+use pmig_sys::kernel::PageTotals;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long freezing an idle vessel may take.
+const VESSEL_DEADLINE: Duration = Duration::from_secs(10);
+
+/// Computes the time namespace offsets that make the processes' clocks continue from their values on the source.
+pub(crate) fn spawn_options(tree: &Tree, clock_offset_ns: i64) -> Result<SpawnOptions, Failure> {
+    let here = HostClocks::now().map_err(failure(FailureCode::SystemError))?;
+    let first = tree
+        .first()
+        .ok_or_else(|| Failure::new(FailureCode::ProtocolError, "the peer has sent no process"))?;
+    let then = &first.clocks;
+    // The source's current wall-clock time.
+    let there = here.realtime.saturating_sub(clock_offset_ns);
+    let passed = there.saturating_sub(then.realtime.get()).max(0);
+    let offset = |view: i64, host: i64| view.saturating_add(passed).saturating_sub(host);
+    Ok(SpawnOptions {
+        monotonic_offset: offset(then.monotonic.get(), here.monotonic),
+        boottime_offset: offset(then.boottime.get(), here.boottime),
+        ..SpawnOptions::default()
+    })
+}
+
+/// Returns the failure for memory or files that could not be received.
+pub(super) fn receive_error(errno: Option<i32>, error: impl ToString) -> Failure {
+    Failure::new(
+        FailureCode::RestoreFailed.or_tampered(errno),
+        error.to_string(),
+    )
+}
+
+/// Returns the failure for vessels that could not be created. It names a taken PID, so that the source starts over.
+pub(super) fn build_error(error: VesselError) -> Failure {
+    let mut failure = Failure::new(FailureCode::RestoreFailed, error.to_string());
+    if let VesselError::PidTaken { tid } = error {
+        failure.obstacles = vec![Found::new(&PID_TAKEN, tid.to_string()).report()];
+    }
+    failure
+}
+
+/// Keeps the user's logout from removing the IPC objects of `tree`.
+pub(super) fn hold_session(tree: &Tree) -> Result<(), Failure> {
+    tree.ipc_user()
+        .map_or(Ok(()), login::hold_session)
+        .map_err(pmig_proto::system_error("a logind session for the user"))
+}
+
+/// The vessels and their module session.
+#[derive(Debug)]
+pub(crate) struct VesselSession {
+    // Dropped first: the module kills what is in the session.
+    pub(crate) kernel: Box<dyn Kernel>,
+    pub(crate) session: u32,
+    pub(crate) restorer: TreeRestorer,
+}
+
+impl VesselSession {
+    pub(crate) fn new(
+        machine: &HostMachine,
+        migration: MigrationId,
+        tree: &Tree,
+        options: &SpawnOptions,
+    ) -> Result<Self, Failure> {
+        let mut kernel = machine.open_outside()?;
+        let session = kernel.session_new(Role::Destination.into(), migration)?;
+        let restorer =
+            TreeRestorer::spawn(tree, options).map_err(failure(FailureCode::RestoreFailed))?;
+        Ok(Self {
+            kernel,
+            session,
+            restorer,
+        })
+    }
+
+    /// Blocks packets, so that this host does not answer for connections that are not restored yet.
+    pub(super) fn block_packets(&mut self, tree: &Tree) -> Result<(), Failure> {
+        match tree.inet_sockets.is_empty() {
+            true => Ok(()),
+            false => block_packets(self.kernel.as_mut(), self.session, &tree.addresses),
+        }
+    }
+
+    /// Has the module put sockets into the states that no system call can reach.
+    fn reconnect(&mut self, tree: &Tree) -> Result<(), Failure> {
+        for one in self.restorer.sockets(tree) {
+            let one = one.map_err(failure(FailureCode::RestoreFailed))?;
+            for records in &one.records {
+                self.kernel
+                    .socket(self.session, one.socket.as_fd(), records)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Registers the vessels created since the last call with the module.
+    fn register_new(&mut self) -> Result<(), Failure> {
+        for pid in self.restorer.take_unlisted() {
+            self.kernel
+                .vessel(self.session, pid, self.restorer.stub())?;
+        }
+        Ok(())
+    }
+}
+
+/// The processes of an incoming migration, while they are restored.
+#[derive(Debug)]
+pub(crate) struct HostDestination {
+    pub(crate) machine: HostMachine,
+    pub(crate) migration: MigrationId,
+    /// The source's agent.
+    pub(crate) source: Option<PeerAddress>,
+    /// The client of their served directories, before and after it is linked.
+    pub(crate) homefs_client: Option<Spawned>,
+    pub(crate) linked_client: Option<LinkedClient>,
+    /// On their home node: keeps their PIDs and the addresses of their listeners free.
+    pub(crate) yielded: Vec<OwnedFd>,
+    pub(crate) options: SpawnOptions,
+    pub(crate) allowance: Allowance,
+    /// The page streams. Dropped before the vessels, whose memory they may hold.
+    pub(crate) streams: Streams,
+    pub(crate) vessels: VesselSession,
+    /// The deputy whose place they take.
+    pub(crate) deputy: Option<AwaitedDeputy>,
+    pub(crate) copies: StagedFiles,
+    /// Set if the survey has needed private copies.
+    pub(crate) private_copies: Option<Fetcher>,
+    pub(crate) mode: CaptureMode,
+    /// The surveyed tree at first, then the captured one.
+    pub(crate) tree: Tree,
+    /// Whether pre-copy is directed by orders.
+    pub(crate) is_ordered: bool,
+    /// The pre-copied memory that is not staged.
+    pub(crate) ahead: Arc<PrecopiedPages>,
+    /// A post-copy handler for that memory, created before the freeze and not in use yet.
+    pub(crate) spare: Option<PostcopyReceiver>,
+    /// Whether they may resume before the pre-copied pages are installed.
+    pub(crate) may_defer: bool,
+    /// The page store, if memory comes through one.
+    pub(crate) page_store: Option<PageStore>,
+    /// Fetches their missing pages after the thaw.
+    pub(crate) postcopy_receiver: Option<PostcopyReceiver>,
+    /// The service or container that awaits them. Dropped after the vessels.
+    pub(crate) arrival: Arrival,
+    /// Their own cgroup.
+    pub(crate) group: Option<PreparedCgroup>,
+    /// The scope of their proxy, and theirs too if they have no other cgroup.
+    pub(crate) scope: Option<PreparedCgroup>,
+    /// Why they could not get their service, their cgroup or their deputy's place.
+    pub(crate) note: Option<String>,
+    /// Keeps this thread in their namespaces until the other fields are dropped.
+    pub(crate) _view: Option<NamespaceViewGuard>,
+}
+
+impl Destination for HostDestination {
+    fn pid(&self) -> u32 {
+        self.vessels.restorer.pid(0).unwrap_or(0)
+    }
+
+    fn comes_from(&mut self, source: &PeerAddress) {
+        self.source = Some(source.clone());
+    }
+
+    fn reach_home(&mut self) -> Result<(), Failure> {
+        let Some((client, image)) = self
+            .homefs_client
+            .take()
+            .zip(self.tree.homefs.image.as_ref())
+        else {
+            return Ok(());
+        };
+        let link = || {
+            let table = self.machine.ties.as_deref().zip(self.source.as_ref());
+            let (table, source) = table.ok_or(io::ErrorKind::Unsupported)?;
+            let linked = LinkedClient::new(table, client, image, source)?;
+            // It waits for the link, which must not add to the downtime.
+            let mut all = image.directories.iter();
+            all.try_for_each(|one| nix::sys::statvfs::statvfs(path_of(&one.path)).map(drop))?;
+            io::Result::Ok(linked)
+        };
+        let linked =
+            link().map_err(pmig_proto::system_error("the directories of the home node"))?;
+        self.linked_client = Some(linked);
+        Ok(())
+    }
+
+    fn notes(&self) -> Vec<String> {
+        let notes = self.vessels.restorer.notes().iter();
+        notes.chain(&self.note).cloned().collect()
+    }
+
+    fn fetch_private_copies(&mut self, ask: Ask<'_>) -> Result<(), Failure> {
+        let missing = || {
+            Failure::new(
+                FailureCode::SystemError,
+                "this agent has no state directory",
+            )
+        };
+        let directory = self
+            .machine
+            .state_directory()
+            .ok_or_else(missing)?
+            .join("private-copies");
+        let fetcher = self
+            .private_copies
+            .insert(Fetcher::new(directory, self.allowance.memory()));
+        fetcher
+            .fetch(&mut self.tree, CaptureMode::Running, ask)
+            .map_err(failure(FailureCode::RestoreFailed))
+    }
+
+    fn build(&mut self, captured: &Captured) -> Result<(), Failure> {
+        self.build_with(captured, &mut |_| Err(io::ErrorKind::NotConnected.into()))
+    }
+
+    fn build_with(&mut self, captured: &Captured, ask: Ask<'_>) -> Result<(), Failure> {
+        self.build_frozen(captured, ask)
+    }
+
+    fn wanted(&mut self) -> Result<Vec<u8>, Failure> {
+        let failed = failure(FailureCode::RestoreFailed);
+        if self.mode == CaptureMode::Running {
+            self.copies
+                .prepare(&self.tree, self.mode)
+                .map_err(&failed)?;
+        }
+        let wanted = self.copies.wanted(&self.tree).map_err(&failed)?;
+        if self.mode == CaptureMode::Frozen {
+            // Any further writer already has them open.
+            self.copies.close();
+        }
+        Ok(wanted)
+    }
+
+    fn receive_copies(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
+        let mut stream = connection
+            .try_clone()
+            .map_err(pmig_proto::system_error("the page connection"))?;
+        self.copies
+            .receive_first(&self.tree, &mut stream)
+            .map_err(|error| receive_error(error.errno(), error))
+    }
+
+    fn use_orders(&mut self) {
+        self.is_ordered = true;
+    }
+
+    fn has_room(&self, bytes: u64) -> bool {
+        // Staged pages exist once, stored ones twice.
+        PrecopiedPages::has_room(if self.can_stage() { bytes / 2 } else { bytes })
+    }
+
+    fn use_checkpoint(&mut self, checkpoint: Arc<Checkpoint>) {
+        self.ahead = Arc::new(PrecopiedPages::in_checkpoint(checkpoint));
+        self.allow_deferral();
+    }
+
+    fn use_shelf(&mut self, page_store: PageStore) {
+        self.page_store = Some(page_store);
+    }
+
+    fn use_streams(&mut self, connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
+        self.streams = Streams::new(connections, || self.machine.open_outside())?;
+        Ok(())
+    }
+
+    fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
+        let Some((pages, all)) = self.receive_rounds(connection)? else {
+            // Any number but the source's own tells it so.
+            return Ok(u64::MAX);
+        };
+        self.ahead = Arc::new(all);
+        if self.may_defer {
+            self.expect_lack();
+        }
+        Ok(pages)
+    }
+
+    fn expect_lack(&mut self) {
+        self.spare = PostcopyReceiver::new(self.ahead.clone()).ok();
+    }
+
+    fn allow_deferral(&mut self) {
+        self.may_defer = true;
+    }
+
+    fn is_supplied(&self) -> bool {
+        let mut images = self.tree.processes.iter();
+        images.any(|image| !image.left_behind.is_empty())
+    }
+
+    fn connect(&mut self, connection: Box<dyn Connection>) {
+        if let Some(postcopy_receiver) = &self.postcopy_receiver {
+            postcopy_receiver.connect(connection);
+        }
+    }
+
+    fn receive_pages(&mut self, connection: &dyn Connection) -> Result<PageTotals, Failure> {
+        self.receive_frozen(connection)
+    }
+
+    fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure> {
+        Ok(Box::new(self.park()?))
+    }
+
+    fn finish(&mut self) -> Result<(), Failure> {
+        self.prepare_proxy_cgroup()?;
+        let failed = failure(FailureCode::RestoreFailed);
+        let VesselSession {
+            kernel,
+            session,
+            restorer,
+        } = &mut self.vessels;
+        while let Some(records) = restorer.share_memory(&self.tree).map_err(&failed)? {
+            kernel.share(*session, &records)?;
+        }
+        kernel.share(*session, &restorer.shares(&self.tree).map_err(&failed)?)?;
+        restorer.settle(&self.tree).map_err(&failed)?;
+        restorer.finish(&self.tree).map_err(&failed)?;
+        let pids = restorer.pids(&self.tree);
+        kernel.freeze(*session, &pids, VESSEL_DEADLINE)?;
+        let uses = self.tree.uses();
+        for (place, pid) in pids.iter().enumerate() {
+            let records = restorer.restore_records(&self.tree, &uses, place);
+            let records = records.map_err(&failed)?;
+            kernel.restore(*session, *pid, &records)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::peer::realtime_ns;
+    use pmig_state::image::process::Image;
+
+    #[test]
+    fn clocks_go_on_where_they_were() {
+        let mut image = Image::empty(7);
+        let hour = 3_600_000_000_000i64;
+        image.clocks.realtime = (realtime_ns() - 1_000_000_000 + hour).into();
+        image.clocks.monotonic = 5_000_000_000i64.into();
+        // The source's clock is an hour ahead, and the survey is a second old.
+        let options = spawn_options(&Tree::from(image), -hour).expect("clocks");
+        let here = HostClocks::now().expect("clocks").monotonic;
+        let view = here + options.monotonic_offset;
+        assert!((5_900_000_000..7_000_000_000).contains(&view), "{view}");
+    }
+}
+
+mod admission;
+mod build;
+mod cgroups;
+mod commit;
+mod homecoming;
+mod pages;
+mod prepare;
+mod staging;

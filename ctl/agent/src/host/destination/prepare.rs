@@ -1,0 +1,192 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Prepares the destination from a survey: supervisor, cgroup, namespaces and the restore helper.
+
+use crate::host::common::allowed_tree;
+use crate::host::common::enter;
+use crate::host::common::failure;
+use crate::host::common::found;
+use crate::host::common::reports;
+use crate::host::destination::cgroups;
+use crate::host::destination::hold_session;
+use crate::host::destination::spawn_options;
+use crate::host::destination::HostDestination;
+use crate::host::destination::VesselSession;
+use crate::host::machine::HostMachine;
+use crate::host::streams::Streams;
+use crate::policy::Allowance;
+use pmig_core::obstacle;
+use pmig_host::found::Found;
+use pmig_host::process::cgroup_directory;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_relay::mailbox::Order;
+use pmig_runtime::runtime::Arrival;
+use pmig_runtime::runtime::RUNTIMES;
+use pmig_state::files::staging::StagedFiles;
+use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::tree::Tree;
+use pmig_state::resources::homefs;
+use pmig_state::resources::namespaces::prepare;
+use pmig_state::resources::namespaces::prepare::HostVethMode;
+use pmig_state::resources::netns;
+use pmig_state::restorer;
+use pmig_state::vessels::spawn_options::PreparedNamespaces;
+use pmig_state::vessels::spawn_options::SpawnOptions;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+impl HostDestination {
+    /// See [`crate::machine::Machine::destination`].
+    pub(crate) fn new(
+        machine: &HostMachine,
+        migration: MigrationId,
+        survey: &[u8],
+        clock_offset_ns: i64,
+        container: &[u8],
+        allowance: &Allowance,
+    ) -> Result<Self, Failure> {
+        let mut tree = allowed_tree(survey, allowance, migration)?;
+        let pids = machine.yield_to_homecoming(&tree, &Order::YieldPids)?;
+        machine.decide_homefs(&mut tree, allowance.unprivileged.is_some());
+        machine.return_listeners(&mut tree)?;
+        let mounted = tree
+            .homefs
+            .image
+            .as_ref()
+            .map(|image| homefs::restore::mount(&tree, image));
+        let mounted = mounted
+            .transpose()
+            .map_err(pmig_proto::system_error("homefs"))?;
+        let (homefs_client, homefs_mounts) = mounted.unzip();
+        // The commit needs it, and should not wait for logind.
+        hold_session(&tree)?;
+        let mut options = spawn_options(&tree, clock_offset_ns)?;
+        let mut arrival = Arrival::default();
+        for runtime in RUNTIMES {
+            runtime.arrive(
+                &machine.job(Some(migration), &tree, |_| None),
+                container,
+                &mut arrival,
+            )?;
+        }
+        options.hull = arrival.container.clone();
+        let (group, missed) = cgroups::prepare_group(&tree, allowance)?;
+        let note = arrival.note.take().or(missed);
+        let own_group = group
+            .as_ref()
+            .filter(|_| arrival.container.is_none())
+            .map(|group| group.directory().to_owned());
+        options.cgroup = own_group
+            .or(arrival.cgroup.clone())
+            .or(allowance.cgroup.clone());
+        let scope = cgroups::prepare_scope(&tree, &mut options)?;
+        let own = prepare_namespaces(&tree, &options)?;
+        options.surroundings = own
+            .or(homefs_mounts)
+            .map(Arc::new)
+            .or(allowance.mounts.clone());
+        let view = options.surroundings.as_ref().map(|own| own.view.clone());
+        // Vessels inherit this thread's namespaces, except for the mount namespace.
+        let view = enter(view.as_deref())?;
+        if let Some(created) = &options.hull {
+            check_container(&tree, created.pid())?;
+        }
+        let vessels = VesselSession::new(machine, migration, &tree, &options)?;
+        if let Some(created) = &options.hull {
+            let adopted = created.man(vessels.restorer.first());
+            adopted.map_err(failure(FailureCode::RestoreFailed))?;
+        }
+        let copies = StagedFiles::new(machine.copies.as_deref(), migration);
+        Ok(Self {
+            machine: machine.clone(),
+            migration,
+            source: None,
+            homefs_client,
+            linked_client: None,
+            yielded: Vec::from_iter(pids),
+            private_copies: None,
+            allowance: allowance.clone(),
+            vessels,
+            deputy: None,
+            copies,
+            ahead: Arc::default(),
+            spare: None,
+            may_defer: false,
+            is_ordered: false,
+            streams: Streams::default(),
+            page_store: None,
+            postcopy_receiver: None,
+            mode: CaptureMode::Running,
+            tree,
+            arrival,
+            group,
+            scope,
+            options,
+            note,
+            _view: view,
+        })
+    }
+}
+
+/// Creates the tree's private namespaces, or opens those of its created container.
+fn prepare_namespaces(
+    tree: &Tree,
+    options: &SpawnOptions,
+) -> Result<Option<PreparedNamespaces>, Failure> {
+    let own = match &options.hull {
+        Some(created) => prepare::of_container(tree, created.pid()).map(Some),
+        None => {
+            let group = options
+                .cgroup
+                .clone()
+                .map_or_else(|| cgroup_directory(std::process::id()), Ok);
+            prepare::make(
+                tree,
+                &group.map_err(failure(FailureCode::SystemError))?,
+                HostVethMode::Made,
+            )
+        }
+    };
+    own.map_err(failure(FailureCode::RestoreFailed))
+}
+
+/// Makes the admission checks that had to wait for the container, in which the process `pid` and this thread are.
+fn check_container(tree: &Tree, pid: u32) -> Result<(), Failure> {
+    let findings = restorer::check(tree, CaptureMode::Running, 0).into_iter();
+    let obstacles: Vec<Found> = findings
+        .map(found)
+        .chain(network_mismatch(tree, pid))
+        .collect();
+    match obstacles.iter().any(Found::refuses) {
+        true => Err(Failure::not_movable(reports(&obstacles))),
+        false => Ok(()),
+    }
+}
+
+/// How long the kernel may take to autoconfigure the addresses of a new network namespace.
+const AUTOCONF_LIMIT: Duration = Duration::from_secs(5);
+
+/// Returns an obstacle if the network namespace that podman created for `pid` differs from the container's original
+/// one.
+fn network_mismatch(tree: &Tree, pid: u32) -> Option<Found> {
+    let wanted = tree.network.as_ref()?;
+    let end = Instant::now() + AUTOCONF_LIMIT;
+    loop {
+        let found = netns::capture::network(pid);
+        if found.as_ref().is_some_and(|found| found.is_like(wanted)) {
+            return None;
+        }
+        if Instant::now() > end {
+            tracing::debug!(
+                ?found,
+                ?wanted,
+                "podman created a different network namespace"
+            );
+            return Some(Found::process(&obstacle::destination::CONTAINER_NETWORK));
+        }
+        thread::sleep(Duration::from_millis(50));
+    }
+}

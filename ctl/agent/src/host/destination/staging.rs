@@ -1,0 +1,220 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Pre-copy on the destination: carries out the source's [`Order`]s.
+
+use crate::host::common::failure;
+use crate::host::destination::receive_error;
+use crate::host::destination::HostDestination;
+use crate::host::streams::Stream;
+use pmig_host::error::VesselError;
+use pmig_host::process::cgroup_directory;
+use pmig_net::transport::Connection;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Role;
+use pmig_state::image::ranges;
+use pmig_state::image::shmem::Inode;
+use pmig_state::image::tree::Tree;
+use pmig_state::memory::precopy::order::Layout;
+use pmig_state::memory::precopy::order::Order;
+use pmig_state::memory::precopy::receive::PrecopiedPages;
+use pmig_state::memory::precopy::receive::PrecopyReceiver;
+use pmig_state::memory::staging::vessels::StagingVessels;
+use pmig_state::restorer::tree_restorer::precopied::StagedMemory;
+use pmig_sys::kernel::PageTotals;
+use pmig_wire::PAGE_SIZE;
+use std::fmt::Display;
+use std::io;
+use std::io::Read;
+use std::io::Write;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// Bytes of a shmem file per write.
+const CHUNK: u64 = 256 << 10;
+
+fn broken(error: io::Error) -> Failure {
+    receive_error(error.raw_os_error(), error)
+}
+
+impl HostDestination {
+    /// Returns whether private memory can be staged. A limit on the peer's memory would count forked pages many times.
+    pub(super) fn can_stage(&self) -> bool {
+        self.is_ordered
+            && self.allowance.memory() == u64::MAX
+            && self
+                .final_cgroup()
+                .is_ok_and(|cgroup| StagingVessels::suit(&self.tree, cgroup.as_deref()))
+    }
+
+    fn final_cgroup(&self) -> io::Result<Option<PathBuf>> {
+        match self.machine.deputy_of(&self.tree)? {
+            Some(deputy) => cgroup_directory(deputy.pid).map(Some),
+            None => Ok(self.options.cgroup.clone()),
+        }
+    }
+
+    /// Receives all rounds. Returns the number of pages and those that are not staged, unless all had to be discarded.
+    pub(super) fn receive_rounds(
+        &mut self,
+        connection: &dyn Connection,
+    ) -> Result<Option<(u64, PrecopiedPages)>, Failure> {
+        if self.is_ordered {
+            let vessels = self.can_stage().then(|| self.staging_vessels()).transpose();
+            let vessels = vessels.inspect_err(|error| tracing::info!(%error, "cannot stage memory; it is copied during the freeze"));
+            let vessels = vessels.ok().flatten();
+            let has_cached = self.machine.page_cache.expects(&connection.identity());
+            self.streams
+                .first()?
+                .write_all(&[vessels.is_some().into(), has_cached.into()])
+                .map_err(broken)?;
+            self.vessels.restorer.staged().vessels = vessels;
+        }
+        let mut known = PrecopiedPages::default();
+        let (page_cache, host) = (&self.machine.page_cache, connection.identity());
+        page_cache
+            .recall(&host, &self.tree, &mut known, &mut *self.streams.first()?)
+            .map_err(broken)?;
+        let receiver = Arc::new(PrecopyReceiver::new(known, self.allowance.memory()));
+        let pages = match self.is_ordered {
+            true => self.follow_orders(&receiver)?,
+            false => self.receive_stored(&receiver)?,
+        };
+        Ok(receiver.finish().map(|stored| (pages, stored)))
+    }
+
+    fn staging_vessels(&self) -> Result<StagingVessels, Failure> {
+        let mut kernel = self.machine.open_outside()?;
+        // An older module, which stays loaded after an upgrade, knows neither this command nor `GiveMm`.
+        kernel.track_shmem()?;
+        let session = kernel.session_new(Role::Destination.into(), self.migration)?;
+        let cgroup = self
+            .final_cgroup()
+            .map_err(failure(FailureCode::SystemError))?;
+        let vessels = StagingVessels::new(&self.tree, cgroup, kernel, session);
+        vessels.map_err(failure(FailureCode::RestoreFailed))
+    }
+
+    fn follow_orders(&mut self, receiver: &Arc<PrecopyReceiver>) -> Result<u64, Failure> {
+        let (mut pages, mut buffer) = (0, Vec::new());
+        loop {
+            let order = Order::read(&mut *self.streams.first()?).map_err(broken)?;
+            match order {
+                Order::End => break,
+                Order::Compress => self.streams.run(Stream::decompress).map(drop)?,
+                Order::Layout(layout) => self.lay_out(receiver, &layout),
+                Order::Shmem(inode, parts) => {
+                    pages += self.receive_shmem(receiver, inode, &parts, &mut buffer)?
+                }
+                Order::Pages(pid) => {
+                    let vessels = self.vessels.restorer.staged().vessels.as_ref();
+                    pages += match vessels.and_then(|vessels| vessels.receiver(pid)) {
+                        Some(whose) => {
+                            self.streams
+                                .run(move |stream| stream.receive_batch(whose))?
+                                .pages
+                        }
+                        None => self.receive_stored(receiver)?,
+                    };
+                }
+            }
+            let fits = receiver
+                .store()
+                .as_ref()
+                .is_some_and(|store| store.fits(self.allowance.memory()));
+            if !fits {
+                self.discard(receiver, "too little memory");
+            }
+        }
+        self.streams.run(Stream::end_compression)?;
+        if let Err(error) = self.prebuild() {
+            self.discard(receiver, error);
+        }
+        Ok(pages)
+    }
+
+    fn prebuild(&mut self) -> Result<(), VesselError> {
+        self.vessels.restorer.end_staging()?;
+        // A deputy is recalled only after the freeze, and replaces this restore helper.
+        match self.machine.deputy_of(&self.tree) {
+            // After an error, the build asks again.
+            Ok(Some(_)) | Err(_) => Ok(()),
+            Ok(None) => self.vessels.restorer.prebuild(&self.tree, &self.copies),
+        }
+    }
+
+    /// Gives up all pre-copied memory. The rest is drained, and the source sends everything during the freeze.
+    fn discard(&mut self, receiver: &PrecopyReceiver, reason: impl Display) {
+        if receiver.finish().is_some() {
+            tracing::warn!(%reason, "discarding the pre-copied memory");
+        }
+        *self.vessels.restorer.staged() = StagedMemory::default();
+    }
+
+    fn lay_out(&mut self, receiver: &PrecopyReceiver, layout: &Layout) {
+        let vessels = self.vessels.restorer.staged().vessels.as_mut();
+        let done = vessels
+            .zip(receiver.store().as_ref())
+            .map(|(vessels, store)| vessels.lay_out(layout, &self.tree, store));
+        match done {
+            Some(Ok(())) => {}
+            Some(Err(error)) => self.discard(receiver, error),
+            None => self.discard(receiver, "a layout that was not asked for"),
+        }
+    }
+
+    fn receive_stored(&mut self, receiver: &Arc<PrecopyReceiver>) -> Result<u64, Failure> {
+        let receiver = receiver.clone();
+        let totals = self.streams.run(move |stream| {
+            Ok(PageTotals {
+                pages: receiver.receive(stream).map_err(broken)?,
+                ..PageTotals::default()
+            })
+        });
+        Ok(totals?.pages)
+    }
+
+    fn receive_shmem(
+        &mut self,
+        receiver: &PrecopyReceiver,
+        inode: Inode,
+        parts: &[Range<u64>],
+        buffer: &mut Vec<u8>,
+    ) -> Result<u64, Failure> {
+        buffer.resize(CHUNK as usize, 0);
+        let mut total = 0;
+        for piece in ranges::pieces(parts, CHUNK) {
+            let bytes = &mut buffer[..(piece.end - piece.start) as usize];
+            self.streams.first()?.read_exact(bytes).map_err(broken)?;
+            total += bytes.len() as u64;
+            if receiver.store().is_none() {
+                continue;
+            }
+            if let Err(error) =
+                self.vessels
+                    .restorer
+                    .stage_shmem(&self.tree, inode, piece.start, bytes)
+            {
+                self.discard(receiver, error);
+            }
+        }
+        Ok(total.div_ceil(PAGE_SIZE))
+    }
+
+    /// Drops the staged memory that the frozen processes do not use. Returns how many bytes remain to be copied into them.
+    pub(super) fn settle_staged(&mut self, tree: &Tree) -> u64 {
+        let staged = self.vessels.restorer.staged();
+        staged.shmem.retain(tree);
+        staged
+            .vessels
+            .iter_mut()
+            .for_each(|vessels| vessels.retain(tree));
+        let stored = tree
+            .processes
+            .iter()
+            .filter(|image| !staged.holds(image.host_pid()));
+        stored
+            .map(|image| ranges::bytes(&ranges::from_wire(&image.sent_ahead)))
+            .sum()
+    }
+}

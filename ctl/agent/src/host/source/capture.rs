@@ -1,0 +1,197 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Captures frozen processes.
+
+use crate::host::common::block_packets;
+use crate::host::common::enter;
+use crate::host::common::failure;
+use crate::host::common::own_tree;
+use crate::host::common::reports;
+use crate::host::source::describe::Description;
+use crate::host::source::describe::Selection;
+use crate::host::source::moving_addresses;
+use crate::host::source::page_sink::length;
+use crate::host::source::ties;
+use crate::host::source::ties::SourceTies;
+use crate::host::source::HostSource;
+use crate::machine::Captured;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::ObstacleReport;
+use pmig_state::admission::records;
+use pmig_state::capture;
+use pmig_state::capture::leftovers::Leftovers;
+use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::process::Image;
+use pmig_state::image::tree::Tree;
+use pmig_state::memory::postcopy::selection;
+use pmig_state::memory::precopy::rounds;
+use pmig_state::memory::precopy::rounds::CleanPages;
+use pmig_state::page_scan;
+use pmig_state::resources::files;
+use pmig_state::resources::ghost_files;
+use pmig_state::resources::ghost_files::capture::Content;
+use pmig_state::resources::pipe;
+use pmig_state::resources::vdso;
+use pmig_state::undo_log::network::HostVeth;
+use pmig_state::vessels::restore_plan::RestorePlan;
+use pmig_sys::kernel::Kernel;
+use std::collections::HashMap;
+
+/// Follows the decisions of the survey.
+struct Surveyed<'a> {
+    survey: &'a Tree,
+    kernel: &'a mut dyn Kernel,
+    ties: Option<&'a mut SourceTies>,
+    is_checkpoint: bool,
+    redirects_vdso: bool,
+}
+
+impl Selection for Surveyed<'_> {
+    fn kernel(&mut self) -> Result<&mut dyn Kernel, Failure> {
+        Ok(self.kernel)
+    }
+
+    fn outside_view(&mut self, tree: &mut Tree) -> Result<bool, Failure> {
+        self.ties.iter_mut().try_for_each(|ties| ties.lift(tree))?;
+        Ok(true)
+    }
+
+    fn in_view(&mut self, tree: &mut Tree) -> Result<(), Failure> {
+        let failed = failure(FailureCode::CaptureFailed);
+        files::capture::settle(tree).map_err(&failed)?;
+        pipe::capture::contents(tree).map_err(&failed)?;
+        tree.copied.roots = self.survey.copied.roots.clone();
+        tree.copied.is_checkpoint = self.is_checkpoint;
+        tree.homefs.image = self.survey.homefs.image.clone();
+        vdso::capture::describe(tree, self.redirects_vdso || self.is_checkpoint).map_err(&failed)
+    }
+}
+
+impl HostSource {
+    /// See [`crate::machine::Source::capture`].
+    pub(super) fn capture_frozen(&mut self, least: Option<u64>) -> Result<Captured, Failure> {
+        let mut tree = self.read_records()?;
+        let clean = rounds::clean_pages(&self.memory.tracked, &tree);
+        let description = Description {
+            mode: CaptureMode::Frozen,
+            copies: self.files.copies,
+            options: &self.options,
+            container: self.departure.container.as_ref(),
+        };
+        let mut selection = Surveyed {
+            survey: &self.survey,
+            kernel: self.frozen.kernel.as_mut(),
+            ties: self.ties.as_mut(),
+            is_checkpoint: self.saver.is_some(),
+            redirects_vdso: self.options.redirects_vdso,
+        };
+        let (_guard, view) = description
+            .run(&mut tree, &mut selection)?
+            .unwrap_or_default();
+        self.view = view;
+        if let Some(export) = &mut self.export {
+            export.find_locks(&tree).map_err(ties::failed)?;
+        }
+        require_complete(&tree)?;
+        let (memory_bytes, later_bytes) = self.select_pages(&mut tree, clean, least)?;
+        self.leftovers = Leftovers::of(&tree);
+        self.memory.departing.of(&tree);
+        self.undo_log.unplugged = match self.departure.container {
+            // Its engine removes the veth devices that it created.
+            Some(_) => Vec::new(),
+            None => HostVeth::of(&tree),
+        };
+        let records = tree.to_records();
+        if self.files.copies.is_some() {
+            self.tree = tree;
+        }
+        Ok(Captured {
+            records,
+            memory_bytes,
+            later_bytes,
+        })
+    }
+
+    /// Stops their traffic, and has the module capture them.
+    fn read_records(&mut self) -> Result<Tree, Failure> {
+        let (addresses, frozen) = (moving_addresses(&self.survey), &mut self.frozen);
+        if !self.survey.inet_sockets.is_empty() {
+            // Block packets in their network namespace, so that connection state does not change from here on.
+            let _view = enter(self.view.as_ref())?;
+            block_packets(frozen.kernel.as_mut(), frozen.session, addresses)?;
+        }
+        if let Some(ties) = &mut self.ties {
+            ties.begin(&self.machine, frozen, addresses)?;
+        }
+        let mut tree = own_tree(&frozen.kernel.capture(frozen.session, &frozen.pids)?)?;
+        tree.addresses = addresses.to_vec();
+        let services = self
+            .survey
+            .services
+            .iter()
+            .filter(|one| tree.place_of(one.main).is_some());
+        tree.services = services.cloned().collect();
+        Ok(tree)
+    }
+
+    /// Decides which pages are sent before the thaw, and in which order. Returns their size, and that of the rest.
+    fn select_pages(
+        &mut self,
+        tree: &mut Tree,
+        mut known: HashMap<u32, CleanPages>,
+        least: Option<u64>,
+    ) -> Result<(u64, u64), Failure> {
+        let failed = failure(FailureCode::CaptureFailed);
+        if rounds::has_untracked_writes(tree) {
+            known.clear();
+        }
+        let mut ranges = capture::scan_precopied(tree, &known).map_err(&failed)?;
+        for (image, ranges) in tree.processes.iter_mut().zip(&mut ranges) {
+            if let Some(known) = known.get(&image.host_pid()) {
+                rounds::exclude_precopied(image, ranges, &known.pages);
+            }
+        }
+        if let Some(least) = least {
+            selection::defer_to_postcopy(tree, &mut ranges, least);
+        }
+        self.write_to_store(tree)?;
+        let images = tree.processes.iter();
+        let later = images.flat_map(|image| &image.left_behind);
+        let later_bytes = later.map(length).sum();
+        self.memory.has_postcopy = later_bytes != 0;
+        self.files.contents = ghost_files::capture::contents(tree).map_err(&failed)?;
+        for shmem in &self.memory.shmem {
+            shmem.exclude(tree, &mut self.files.contents);
+        }
+        let pages = tree.processes.iter().zip(&ranges);
+        let pages = pages.map(|(image, ranges)| page_scan::ordinary_bytes(image, ranges));
+        let contents = self.files.contents.iter().map(Content::memory);
+        let memory_bytes = pages.chain(contents).fold(0, u64::saturating_add);
+        let plan = RestorePlan::of(tree).map_err(failure(FailureCode::CaptureFailed))?;
+        let of = |index: usize| {
+            let pid = tree.processes.get(index).map_or(0, Image::host_pid);
+            let own = ranges.get_mut(index).map(std::mem::take);
+            (pid, own.unwrap_or_default())
+        };
+        self.memory.ranges = plan.order().map(of).collect();
+        Ok((memory_bytes, later_bytes))
+    }
+}
+
+fn require_complete(tree: &Tree) -> Result<(), Failure> {
+    tree.require_complete().map_err(|error| {
+        // A missing record may be caused by an obstacle, possibly a transient one.
+        let refusals = refusals(&tree.to_records());
+        match refusals.is_empty() {
+            true => Failure::new(FailureCode::CaptureFailed, error.to_string()),
+            false => Failure::not_movable(refusals),
+        }
+    })
+}
+
+/// Returns the refusals for the frozen processes in `records`.
+fn refusals(records: &[u8]) -> Vec<ObstacleReport> {
+    let members = records::Members::of(records);
+    let found = records::of_records(records, &members, true);
+    reports(found.iter().filter(|one| one.refuses()))
+}

@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Commits the source's session, which parks the processes.
+
+use crate::host::common::failure;
+use crate::host::parked::HostParked;
+use crate::host::source::frozen::Frozen;
+use crate::host::source::moving_addresses;
+use crate::host::source::HostSource;
+use crate::host::source::SourceMemory;
+use crate::machine::Source;
+use crate::ties::transition::Transition;
+use pmig_host::addresses;
+use pmig_host::addresses::InterfaceAddress;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Role;
+use pmig_runtime::runtime;
+use pmig_runtime::runtime::Entries;
+use pmig_runtime::runtime::Event;
+use pmig_state::image;
+use pmig_wire::inet::OUTSIDE;
+
+impl HostSource {
+    /// See [`Source::commit`].
+    pub(super) fn park(mut self) -> Result<HostParked, Failure> {
+        self.finish_preparing()?;
+        self.undo_log.leaving = self.leaving_addresses()?;
+        let mut supervisor = Entries::default();
+        let job = self.machine.job(None, &self.survey, |_| None);
+        for guard in &mut self.departure.guards {
+            guard
+                .commit(&job, &mut supervisor)
+                .map_err(failure(FailureCode::SystemError))?;
+        }
+        self.undo_log.set_runtime_entries(supervisor.clone());
+        let ties = self.machine.transition(self.frozen.migration, Role::Source);
+        let recorded = self.record(&ties);
+        runtime::notify(Event::Committing, &mut supervisor);
+        let Frozen {
+            mut kernel,
+            session,
+            pids,
+            ..
+        } = self.frozen;
+        if let Err(failure) = recorded.and_then(|()| Ok(kernel.commit(session)?)) {
+            self.undo_log.discard();
+            ties.after_thaw();
+            runtime::notify(Event::Thawed, &mut supervisor);
+            return Err(failure);
+        }
+        let SourceMemory {
+            tracked,
+            shmem,
+            streams,
+            departing,
+            ..
+        } = self.memory;
+        Ok(HostParked {
+            kernel,
+            session,
+            pid: pids.first().copied().unwrap_or(0),
+            pids,
+            arrives: false,
+            supervisor,
+            undo_log: self.undo_log,
+            leftovers: self.leftovers,
+            view: None,
+            postcopy_receiver: None,
+            departing: Some(departing),
+            ties,
+            tracked,
+            spent: Some(Box::new((streams, shmem, self.files.deltas, self.survey))),
+        })
+    }
+
+    /// Returns the addresses that this host gives up. Most of those in a private network namespace belong to that.
+    fn leaving_addresses(&self) -> Result<Vec<InterfaceAddress>, Failure> {
+        let moving = moving_addresses(&self.survey).iter();
+        let moving: Vec<_> = moving
+            .filter(|one| self.survey.network.is_none() || one.flags.get() & OUTSIDE != 0)
+            .collect();
+        if moving.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut here = addresses::all().map_err(pmig_proto::system_error("addresses"))?;
+        here.retain(|one| {
+            let address = image::inet::to_wire(one.address);
+            moving
+                .iter()
+                .any(|moved| (moved.family.get(), moved.address) == address)
+        });
+        Ok(here)
+    }
+
+    /// Makes what the commit changes outlive this agent: the undo log, the ties and the file server.
+    fn record(&mut self, transition: &Transition) -> Result<(), Failure> {
+        let (ties, export, log) = (self.ties.take(), self.export.take(), &self.undo_log);
+        let has_supervisor = log.left_container.is_some() || log.departs.is_some();
+        if has_supervisor || !log.leaving.is_empty() || !log.unplugged.is_empty() {
+            log.write().map_err(failure(FailureCode::SystemError))?;
+        }
+        ties.map_or(Ok(()), |own| own.commit(transition))?;
+        export.map_or(Ok(()), |own| {
+            own.keep()
+                .map_err(pmig_proto::system_error("the file server"))
+        })
+    }
+}

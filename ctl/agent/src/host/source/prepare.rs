@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Prepares the source from a survey.
+
+use crate::host::common::failure;
+use crate::host::common::own_tree;
+use crate::host::machine::HostMachine;
+use crate::host::source::admission::view_of;
+use crate::host::source::frozen::Frozen;
+use crate::host::source::ties::SourceTies;
+use crate::host::source::HostSource;
+use crate::host::source::SourceFiles;
+use crate::host::source::SourceMemory;
+use crate::host::streams::Streams;
+use crate::survey::Survey;
+use crate::ties;
+use pmig_host::process_tree;
+use pmig_host::view::NamespaceView;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateOptions;
+use pmig_proto::MigrationId;
+use pmig_proto::Target;
+use pmig_runtime::runtime::Departure;
+use pmig_runtime::runtime::RUNTIMES;
+use pmig_state::admission::detached_helpers;
+use pmig_state::capture::leftovers::Leftovers;
+use pmig_state::checkpoint::file_data::FileSaver;
+use pmig_state::image::tree::Tree;
+use pmig_state::memory::page_cache::DepartingProcesses;
+use pmig_state::resources::homefs::export::Export;
+use pmig_state::resources::mounts;
+use pmig_state::undo_log::UndoLog;
+use pmig_state::user::User;
+use std::io;
+
+impl HostSource {
+    /// See [`crate::machine::Machine::source`]. The processes go on here unless `is_leaving`.
+    pub(crate) fn new(
+        machine: &HostMachine,
+        migration: MigrationId,
+        target: &Target,
+        survey: &Survey,
+        is_leaving: bool,
+    ) -> Result<Self, Failure> {
+        let known = own_tree(&survey.records)?;
+        let job = machine.job(Some(migration), &known, |index| {
+            Some(known.processes.get(index)?.host_pid())
+        });
+        let mut departure = Departure::default();
+        for runtime in RUNTIMES {
+            runtime.depart(&job, is_leaving, &mut departure)?;
+        }
+        let mut frozen = Frozen::new(machine.open()?, migration, target)?;
+        if matches!(target, Target::Process(_)) {
+            frozen.helpers = detached_helpers::among(&known);
+        }
+        let undo_log = machine
+            .copies
+            .as_ref()
+            .map(|directory| UndoLog::new(directory, migration));
+        Ok(Self {
+            ties: SourceTies::of(&known),
+            export: machine
+                .export(migration, &known)
+                .map_err(pmig_proto::system_error("the file server"))?,
+            view: view_of(&known)?,
+            machine: machine.clone(),
+            frozen,
+            options: MigrateOptions::default(),
+            survey: known,
+            tree: Tree::default(),
+            files: SourceFiles {
+                copies: survey.copies,
+                ..SourceFiles::default()
+            },
+            leftovers: Leftovers::default(),
+            memory: SourceMemory {
+                ranges: Vec::new(),
+                has_postcopy: false,
+                page_store: None,
+                tracked: Vec::new(),
+                shmem: Vec::new(),
+                is_ordered: false,
+                streams: Streams::default(),
+                departing: DepartingProcesses::new(machine.page_cache.clone()),
+            },
+            undo_log: undo_log.unwrap_or_default(),
+            departure,
+            saver: None,
+            reader: None,
+        })
+    }
+
+    /// Has the processes, whose first is `pid`, go into a checkpoint of `user`.
+    pub(crate) fn save_for(&mut self, pid: u32, user: Option<&User>) -> Result<(), Failure> {
+        self.saver = Some(FileSaver::new(user.cloned()));
+        self.reader = user.cloned();
+        let tid = process_tree::first_alive(pid);
+        if user.is_some() && self.view.is_none() && mounts::capture::is_inherited(tid) {
+            self.view =
+                NamespaceView::of(tid, true).map_err(failure(FailureCode::CaptureFailed))?;
+        }
+        Ok(())
+    }
+}
+
+impl HostMachine {
+    /// Starts the file server, if this host becomes the home node of directories.
+    fn export(&self, migration: MigrationId, tree: &Tree) -> io::Result<Option<Export>> {
+        let Some(image) = tree
+            .homefs
+            .image
+            .as_ref()
+            .filter(|image| image.home.is_none())
+        else {
+            return Ok(None);
+        };
+        let table = self.ties.as_deref().ok_or(io::ErrorKind::Unsupported)?;
+        let export = Export::start(image)?;
+        export.grant(tree)?;
+        let root = tree.first().map_or(0, |image| image.host_pid());
+        ties::homefs::add_server(table, image, migration, [export.pid(), root])?;
+        Ok(Some(export))
+    }
+}

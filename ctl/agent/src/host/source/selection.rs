@@ -1,0 +1,211 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The part of a survey that decides what moves with the processes.
+
+use crate::host::common::failure;
+use crate::host::machine::HostMachine;
+use crate::host::source::describe::Description;
+use crate::host::source::describe::Selection;
+use crate::host::source::frozen::FreezeGuard;
+use crate::migrate::vfork::VforkChildren;
+use crate::survey::Survey;
+use pmig_core::obstacle;
+use pmig_host::found::Found;
+use pmig_proto::CopyMode;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
+use pmig_runtime::podman::container::Container;
+use pmig_runtime::runtime::Supervised;
+use pmig_runtime::runtime::RUNTIMES;
+use pmig_runtime::systemd::image::ServiceImage;
+use pmig_state::error::CaptureError;
+use pmig_state::files::trees;
+use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::error::ImageError;
+use pmig_state::image::tree::Tree;
+use pmig_state::resources::homefs;
+use pmig_state::resources::inet;
+use pmig_state::resources::mounts;
+use pmig_state::resources::ties;
+use pmig_sys::credentials::CredentialsGuard;
+use pmig_sys::kernel::Kernel;
+use pmig_wire::inet::MovedAddress;
+
+/// The decisions of a survey.
+struct Selector<'a> {
+    machine: &'a HostMachine,
+    kernel: Option<Box<dyn Kernel>>,
+    pids: &'a [u32],
+    extras: &'a MigrateExtras,
+    options: &'a MigrateOptions,
+    /// The addresses that move, if finding the ties has needed them and they still hold.
+    addresses: Option<Vec<MovedAddress>>,
+    /// Whether the parent would take the move for an exit.
+    misleads_parent: bool,
+    /// The obstacles of their directories.
+    found: Vec<Found>,
+}
+
+impl Selector<'_> {
+    fn copies_files(&self) -> bool {
+        self.extras
+            .copies
+            .is_some_and(|mode| mode != CopyMode::Memory)
+    }
+}
+
+fn assume_user(tree: &Tree) -> Result<CredentialsGuard, Failure> {
+    tree.assume_user()
+        .map_err(pmig_proto::system_error("the credentials of the processes"))
+}
+
+impl Selection for Selector<'_> {
+    fn kernel(&mut self) -> Result<&mut dyn Kernel, Failure> {
+        Ok(self.kernel.insert(self.machine.open()?).as_mut())
+    }
+
+    fn outside_view(&mut self, tree: &mut Tree) -> Result<bool, Failure> {
+        let failed = failure(FailureCode::CaptureFailed);
+        mounts::capture::refuse_common(tree, self.pids);
+        self.addresses = lift_ties(tree, self.extras, self.options).map_err(&failed)?;
+        self.misleads_parent =
+            self.options.protects_parent() && ties::capture::misleads_parent(tree);
+        let _user = assume_user(tree)?;
+        self.found =
+            homefs::select::select(tree, self.copies_files(), self.options).map_err(&failed)?;
+        // Inspecting its files would wait for the home node, or take them for this host's.
+        Ok(tree.homefs.client.is_none() || !self.found.iter().any(Found::refuses))
+    }
+
+    fn in_view(&mut self, tree: &mut Tree) -> Result<(), Failure> {
+        let (_user, copies_files) = (assume_user(tree)?, self.copies_files());
+        self.found
+            .extend(trees::select::select(tree, copies_files, self.options));
+        self.found.extend(homefs::select::lost_directories(
+            tree,
+            copies_files,
+            self.options,
+        ));
+        Ok(())
+    }
+}
+
+impl HostMachine {
+    /// Completes the module's records from user space, and adds the source's obstacles. Processes frozen by `still`
+    /// stay frozen until the records are complete.
+    pub(super) fn describe(
+        &self,
+        pids: &[u32],
+        mut records: Vec<u8>,
+        tree: Option<Result<Tree, ImageError>>,
+        vforked: &VforkChildren,
+        (extras, options): (&MigrateExtras, &MigrateOptions),
+        still: Option<FreezeGuard>,
+    ) -> Result<Survey, Failure> {
+        let pid = pids.first().copied().unwrap_or(0);
+        let is_odd = matches!(tree, Some(Err(_)));
+        let mut copies = extras.copies;
+        let mut selector = Selector {
+            machine: self,
+            kernel: None,
+            pids,
+            extras,
+            options,
+            addresses: None,
+            misleads_parent: false,
+            found: Vec::new(),
+        };
+        // Records that form no valid tree are refused for that reason.
+        if let Some(Ok(mut tree)) = tree {
+            vforked.mark(&mut tree);
+            tree.copied.is_checkpoint = options.is_checkpoint;
+            let container = find_supervisors(&mut tree, pids)?;
+            let mode = copies.unwrap_or(CopyMode::Memory);
+            let description = Description {
+                mode: CaptureMode::Running,
+                copies: Some(mode),
+                options,
+                container: container.as_ref(),
+            };
+            let Some(_view) = description.run(&mut tree, &mut selector)? else {
+                let obstacles = selector.found.iter().map(Found::report).collect();
+                return Ok(Survey {
+                    pid,
+                    obstacles,
+                    is_odd: true,
+                    records,
+                    ..Survey::default()
+                });
+            };
+            selector.misleads_parent &= container.is_none();
+            // Children come and go with their temporary files, so a tree may have such a file at the freeze even if it
+            // has none now.
+            let may_offer = pids.len() > 1 || !tree.offered().is_empty();
+            let may_offer = may_offer || !tree.copied.roots.is_empty();
+            copies = copies.or(may_offer.then_some(mode));
+            let find = || inet::capture::migrating_addresses(&tree, &extras.addresses);
+            tree.addresses = selector
+                .addresses
+                .map_or_else(find, Ok)
+                .map_err(failure(FailureCode::CaptureFailed))?;
+            records = tree.to_records();
+        }
+        drop(still);
+        let mut obstacles = self.judge(&records, false)?;
+        obstacles.extend(selector.found.iter().map(Found::report));
+        if selector.misleads_parent {
+            obstacles.retain(|one| one.code != obstacle::source::PARENT_CHANGES.code);
+            obstacles.push(Found::process(&obstacle::source::PARENT_WAITS).report());
+        }
+        Ok(Survey {
+            pid,
+            obstacles,
+            records,
+            memory_bytes: 0,
+            copies,
+            is_odd,
+            user: String::new(),
+        })
+    }
+}
+
+/// Takes the ties out of a survey. Returns the addresses that move, if it had to find them and they still hold.
+fn lift_ties(
+    tree: &mut Tree,
+    extras: &MigrateExtras,
+    options: &MigrateOptions,
+) -> Result<Option<Vec<MovedAddress>>, CaptureError> {
+    if !ties::capture::may_have_ties(tree, options.home) {
+        return Ok(None);
+    }
+    let has_addresses = ties::capture::may_relay_connections(tree);
+    if has_addresses {
+        tree.addresses = inet::capture::migrating_addresses(tree, &extras.addresses)?;
+    }
+    let sockets = tree.inet_sockets.len();
+    ties::capture::lift_running(tree, options.home)?;
+    let addresses = std::mem::take(&mut tree.addresses);
+    Ok((has_addresses && tree.inet_sockets.len() == sockets).then_some(addresses))
+}
+
+/// Adds the services whose main processes are among `pids` to `tree`, and returns its container.
+fn find_supervisors(tree: &mut Tree, pids: &[u32]) -> Result<Option<Container>, Failure> {
+    let mut found = Supervised::default();
+    for runtime in RUNTIMES {
+        runtime.survey(pids, &mut found)?;
+    }
+    let services = found.services.into_iter().filter_map(|one| {
+        let main = tree
+            .processes
+            .iter()
+            .find(|image| image.host_pid() == one.main)?;
+        Some(ServiceImage {
+            name: one.name,
+            main: main.pid(),
+            is_parted: one.is_parted,
+        })
+    });
+    tree.services = services.collect();
+    Ok(found.container)
+}

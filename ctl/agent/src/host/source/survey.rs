@@ -1,0 +1,177 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The survey: the admission scan of running processes.
+
+use crate::host::common::failure;
+use crate::host::common::members;
+use crate::host::common::members_with;
+use crate::host::common::own_tree;
+use crate::host::machine::HostMachine;
+use crate::host::source::admission_retries::SurveyRetries;
+use crate::host::source::frozen::FreezeGuard;
+use crate::host::source::frozen::Frozen;
+use crate::migrate::vfork::VforkChildren;
+use crate::survey::Survey;
+use pmig_core::obstacle;
+use pmig_host::found::Found;
+use pmig_host::process::OwnProcess;
+use pmig_host::process::ProcessFacts;
+use pmig_host::process_tree;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateExtras;
+use pmig_proto::MigrateOptions;
+use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Target;
+use pmig_state::admission::detached_helpers;
+use pmig_state::admission::records;
+use pmig_state::image::tree::Tree;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How long a freeze for a survey may take.
+const FREEZE_LIMIT: Duration = Duration::from_millis(250);
+/// How long the processes stay frozen for a survey at most: twice as long as the last one took, within these bounds.
+const FROZEN_LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+
+impl HostMachine {
+    /// Surveys the target, retrying until the result is stable.
+    pub(crate) fn survey_until_stable(
+        &self,
+        target: &Target,
+        extras: &MigrateExtras,
+        options: &MigrateOptions,
+    ) -> Result<Survey, Failure> {
+        let mut vforked = VforkChildren::new();
+        let mut retries = SurveyRetries::new();
+        let (mut last, mut helpers) = (members(target)?, Vec::new());
+        let mut frozen_limit = FROZEN_LIMITS.0;
+        loop {
+            let is_last = !retries.next();
+            let frozen = match vforked.last() {
+                true => None,
+                false => retries.stop(|| self.stop(target, &helpers)),
+            };
+            // Read before the listing, which misses a child that is forked meanwhile.
+            let born = process_tree::last_allocated_pid();
+            let all = members_with(target, &helpers)?;
+            let pids = match &frozen {
+                Some(frozen) => frozen.pids.clone(),
+                None => without_exiting(all.clone()),
+            };
+            // An exiting process still holds resources that will shortly belong to the others alone.
+            let are_settled = all == pids;
+            let begin = Instant::now();
+            let still = frozen.map(|frozen| frozen.hold(frozen_limit));
+            let has_expired = still.as_ref().map(FreezeGuard::has_expired);
+            let are_frozen = still.is_some();
+            if are_frozen && !are_settled {
+                retries.count_failed_freeze();
+            }
+            let records = self.open()?.survey(&pids);
+            // A child may have been forked unseen and have exited by now.
+            let are_others = std::mem::replace(&mut last, pids.clone()) != pids
+                || process_tree::last_allocated_pid() != born;
+            let tree = records.as_deref().ok().map(Tree::from_records);
+            // Processes fork, exit and are reparented during a survey, and a thread may exit before it is described. An
+            // inconsistent snapshot is retried.
+            let is_odd = match (&records, &tree) {
+                (Err(error), _) => error.is_gone(),
+                (_, tree) => matches!(tree, Some(Err(_))),
+            };
+            if is_odd && !is_last {
+                continue;
+            }
+            let records = records?;
+            if vforked.look(&records) {
+                continue;
+            }
+            // A system call in progress, or a child forked meanwhile, holds references that appear to have no owner.
+            let found = records::of_records(&records, &records::Members::of(&records), false);
+            if !are_frozen && retries.is_quick() && found.iter().any(Found::refuses) {
+                continue;
+            }
+            let wanted = (extras, options);
+            let described = self.describe(&pids, records, tree, &vforked, wanted, still);
+            // They may have resumed before the survey was complete.
+            let are_frozen = has_expired.is_some_and(|has_expired| !has_expired());
+            if !are_frozen {
+                frozen_limit = (2 * begin.elapsed()).clamp(FROZEN_LIMITS.0, FROZEN_LIMITS.1);
+            }
+            let mut survey = match described {
+                // A running process closes, unmaps and executes while it is read. Only a failure with frozen processes is believed.
+                Err(failure) if !are_frozen && !is_last => {
+                    tracing::debug!(%failure, "the processes are surveyed again");
+                    continue;
+                }
+                survey => survey?,
+            };
+            let is_shared =
+                |one: &ObstacleReport| one.code == obstacle::source::DESCRIPTION_SHARED.code;
+            if matches!(target, Target::Process(_))
+                && helpers.is_empty()
+                && survey.obstacles.iter().any(is_shared)
+                && !survey.is_odd
+            {
+                helpers = detached_helpers::find(&own_tree(&survey.records)?)
+                    .map_err(failure(FailureCode::SystemError))?;
+                if !helpers.is_empty() {
+                    continue;
+                }
+            }
+            let refusals = survey.obstacles.iter().filter(|one| one.refuses());
+            let refusals: Vec<String> = refusals.map(|one| one.message.clone()).collect();
+            // Exiting processes hold resources that are about to be released.
+            let moves = !refusals.is_empty()
+                && (!are_settled
+                    || are_others
+                    || pids.iter().copied().any(process_tree::is_ending)
+                    || members_with(target, &helpers)? != pids);
+            if retries.prove(refusals, moves, are_frozen && are_settled) || is_last {
+                let included = |pid| {
+                    Found::new(&obstacle::source::HELPER_INCLUDED, format!("process {pid}"))
+                        .report()
+                };
+                survey.obstacles.extend(helpers.iter().map(included));
+                let resident = pids.iter().map(|pid| process_tree::resident_bytes(*pid));
+                survey.memory_bytes = resident.fold(0, u64::saturating_add);
+                return Ok(survey);
+            }
+        }
+    }
+
+    /// Freezes the target for a survey. Returns `None` if that takes too long or one of its processes is protected.
+    fn stop(&self, target: &Target, helpers: &[u32]) -> Option<Frozen> {
+        let own = OwnProcess::read().ok()?;
+        for pid in members_with(target, helpers).ok()? {
+            let process = ProcessFacts::read(pid).ok()?;
+            let found = process.as_ref().and_then(|one| one.protected(&own));
+            if found.is_some_and(|found| found.obstacle != &obstacle::selection::EXITING) {
+                return None;
+            }
+        }
+        // System calls whose restart block is not probed would restart from the beginning.
+        self.learn().ok()?;
+        let begin = || {
+            let migration = MigrationId::random().ok()?;
+            let mut frozen = Frozen::new(self.open().ok()?, migration, target).ok()?;
+            frozen.helpers = helpers.to_vec();
+            Some(frozen)
+        };
+        let mut frozen = begin()?;
+        match frozen.freeze(FREEZE_LIMIT) {
+            Ok(()) => Some(frozen),
+            Err(error) => {
+                tracing::debug!(%error, "cannot freeze; surveying the processes while they run");
+                None
+            }
+        }
+    }
+}
+
+/// Drops the exiting processes, except for the first. They stay on this host.
+fn without_exiting(mut pids: Vec<u32>) -> Vec<u32> {
+    let first = pids.first().copied();
+    pids.retain(|pid| Some(*pid) == first || !process_tree::is_ending(*pid));
+    pids
+}

@@ -1,0 +1,15 @@
+// SPDX-License-Identifier: GPL-2.0
+//! This host as pmig sees it: its processes, namespaces, paths and addresses, and the findings and errors about them.
+#![forbid(unsafe_code)]
+
+pub mod addresses;
+pub mod error;
+pub mod found;
+pub mod modules;
+pub mod namespaces;
+pub mod paths;
+pub mod process;
+pub mod process_tree;
+pub mod report;
+pub mod symlinks;
+pub mod view;

@@ -1,0 +1,177 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The interface between a migration and the programs that supervise its processes.
+
+use crate::podman::adapter::Podman;
+use crate::podman::container::Container;
+use crate::podman::created_container::CreatedContainer;
+use crate::podman::image::ContainerImage;
+use crate::systemd::adapter::Systemd;
+use crate::systemd::image::ServiceImage;
+use crate::systemd::service::Service;
+use pmig_host::found::Found;
+use pmig_proto::Failure;
+use std::fmt::Debug;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// All adapters. Each ignores the processes that it does not supervise.
+pub static RUNTIMES: &[&dyn Runtime] = &[&Systemd, &Podman];
+
+/// A program that supervises processes.
+pub trait Runtime: Sync {
+    /// Returns the PID of the init process of its container `name`, if that runs.
+    fn find_init(&self, _name: &str) -> io::Result<Option<u32>> {
+        Ok(None)
+    }
+
+    /// Adds what it supervises among the running processes `pids`.
+    fn survey(&self, pids: &[u32], found: &mut Supervised) -> Result<(), Failure>;
+
+    /// Returns what it would do on the source after they have left, and pmig cannot prevent.
+    fn obstacles(&self, _services: &[ServiceImage], _pids: &[u32]) -> Result<Vec<Found>, Failure> {
+        Ok(Vec::new())
+    }
+
+    /// Returns the obstacle on the destination, if any. Adds the directories that it will create to `directories`.
+    fn check(
+        &self,
+        job: &Job<'_>,
+        directories: &mut Option<Vec<PathBuf>>,
+    ) -> Result<Option<Found>, Failure>;
+
+    /// Prepares the source. The processes go on here unless `is_leaving`.
+    fn depart(
+        &self,
+        job: &Job<'_>,
+        is_leaving: bool,
+        departure: &mut Departure,
+    ) -> Result<(), Failure>;
+
+    /// Prepares the destination, with [`Departure::archive`] of the source.
+    fn arrive(&self, job: &Job<'_>, archive: &[u8], arrival: &mut Arrival) -> Result<(), Failure>;
+
+    /// Acts on its entries of an undo log. It is too late to fail.
+    fn notify(&self, event: Event, entries: &mut Entries);
+
+    /// Removes what a dead agent has left. `logs` are its undo logs, each with whether its processes are still parked.
+    /// `directory` is the parent of each [`Job::directory`].
+    fn recover(&self, logs: &[(Entries, bool)], directory: Option<&Path>);
+}
+
+/// Tells all adapters of `event`.
+pub fn notify(event: Event, entries: &mut Entries) {
+    RUNTIMES
+        .iter()
+        .for_each(|runtime| runtime.notify(event, entries));
+}
+
+/// What the adapters have found in a survey.
+#[derive(Debug, Default)]
+pub struct Supervised {
+    /// The services whose main processes are among the processes.
+    pub services: Vec<Service>,
+    /// The container whose init is the first process.
+    pub container: Option<Container>,
+}
+
+/// A process tree, as far as adapters know it.
+#[derive(Debug)]
+pub struct Job<'a> {
+    /// Its service, if it is exactly one.
+    pub service: Option<&'a ServiceImage>,
+    /// Its container.
+    pub container: Option<&'a ContainerImage>,
+    /// The PID of its first process on this host, or 0.
+    pub root: u32,
+    /// The PID of the service's main process on this host, or 0.
+    pub main: u32,
+    /// A directory for working files, unless the agent has no state directory.
+    pub directory: Option<PathBuf>,
+}
+
+/// A change that an adapter has made for a migration. Dropping the guard undoes it.
+pub trait Guard: Debug + Send {
+    /// Waits until the change is in force. It precedes the freeze.
+    fn wait(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Enters the change into the undo log, which takes it over. The processes are frozen.
+    fn commit(&mut self, job: &Job<'_>, entries: &mut Entries) -> io::Result<()>;
+}
+
+/// What the adapters have prepared on the source.
+#[derive(Debug, Default)]
+pub struct Departure {
+    /// The container that leaves.
+    pub container: Option<Container>,
+    /// Its engine's description of it.
+    pub archive: Vec<u8>,
+    /// Their changes.
+    pub guards: Vec<Box<dyn Guard>>,
+}
+
+/// What the adapters have prepared on the destination.
+#[derive(Debug, Default)]
+pub struct Arrival {
+    /// The directory of the cgroup that the processes belong in.
+    pub cgroup: Option<PathBuf>,
+    /// Why they do without their supervisor.
+    pub note: Option<String>,
+    /// Their changes.
+    pub guards: Vec<Box<dyn Guard>>,
+    /// The container that awaits them.
+    pub container: Option<Arc<CreatedContainer>>,
+}
+
+/// The adapters' entries of an undo log.
+#[derive(Clone, Debug, Default)]
+pub struct Entries {
+    /// The service that awaits the processes here, and the host PID of its main process.
+    pub service: Option<(String, u32)>,
+    /// The service that leaves this host, and the host PID of its main process.
+    pub departs: Option<(String, u32)>,
+    /// The container of the arriving processes, and the host PID of its init.
+    pub container: Option<(String, u32)>,
+    /// Its restart policy.
+    pub restart: String,
+    /// The container that leaves this host, and the PID of its monitor.
+    pub left_container: Option<(String, u32)>,
+    /// The service whose hooks [`Event::Thawing`] has enabled. It is not stored.
+    pub hooked: Option<(String, u32)>,
+}
+
+impl Entries {
+    /// Returns the ID of the arriving or leaving container.
+    pub fn container_id(&self) -> Option<String> {
+        let own = self.container.as_ref().or(self.left_container.as_ref());
+        own.map(|(id, _)| id.clone())
+    }
+}
+
+/// What happens to parked processes, or to their undo log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// The source is about to commit.
+    Committing,
+    /// They are about to run here, and may exit at once.
+    Thawing,
+    /// That has failed. They will be killed, like a copy that has left.
+    ThawFailed,
+    /// They run here.
+    Thawed,
+    /// They are about to be killed.
+    Killing,
+    /// They are dead.
+    Killed,
+    /// The log is settled, because they run here.
+    Settled,
+    /// The log is discarded, because they never will.
+    Discarded,
+    /// It is about to be discarded, and they died with an earlier agent.
+    Orphaned,
+    /// It is deleted, for either reason.
+    Forgotten,
+}

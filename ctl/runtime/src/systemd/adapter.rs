@@ -1,0 +1,159 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Runtime`] implementation for systemd.
+
+use crate::runtime::Arrival;
+use crate::runtime::Departure;
+use crate::runtime::Entries;
+use crate::runtime::Event;
+use crate::runtime::Guard;
+use crate::runtime::Job;
+use crate::runtime::Runtime;
+use crate::runtime::Supervised;
+use crate::systemd::hooks::hides_hooks;
+use crate::systemd::image::ServiceImage;
+use crate::systemd::obstacles;
+use crate::systemd::restore;
+use crate::systemd::restore::StandbyService;
+use crate::systemd::service;
+use crate::systemd::service::ServiceDeparture;
+use pmig_core::obstacle::destination::SERVICE_MISSING;
+use pmig_host::found::Found;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+
+pub(crate) struct Systemd;
+
+fn failed(error: io::Error) -> Failure {
+    Failure::new(FailureCode::SystemError, error.to_string())
+}
+
+impl Runtime for Systemd {
+    fn survey(&self, pids: &[u32], found: &mut Supervised) -> Result<(), Failure> {
+        found.services = service::among(pids).map_err(failed)?;
+        Ok(())
+    }
+
+    fn obstacles(&self, services: &[ServiceImage], pids: &[u32]) -> Result<Vec<Found>, Failure> {
+        let names: Vec<&str> = services.iter().map(|one| one.name.as_str()).collect();
+        obstacles::obstacles(&names, pids).map_err(failed)
+    }
+
+    fn check(
+        &self,
+        job: &Job<'_>,
+        directories: &mut Option<Vec<PathBuf>>,
+    ) -> Result<Option<Found>, Failure> {
+        let Some(own) = job.service.filter(|_| job.container.is_none()) else {
+            return Ok(None);
+        };
+        *directories = restore::directories(&own.name).map_err(failed)?;
+        Ok(directories
+            .is_none()
+            .then(|| Found::new(&SERVICE_MISSING, &own.name)))
+    }
+
+    fn depart(
+        &self,
+        job: &Job<'_>,
+        is_leaving: bool,
+        departure: &mut Departure,
+    ) -> Result<(), Failure> {
+        if let Some(own) = job.service.filter(|_| is_leaving) {
+            let guard = ServiceDeparture::announce(&own.name, job.main).map_err(failed)?;
+            departure.guards.push(Box::new(guard));
+        }
+        Ok(())
+    }
+
+    fn arrive(&self, job: &Job<'_>, _: &[u8], arrival: &mut Arrival) -> Result<(), Failure> {
+        let Some(own) = job.service else {
+            return Ok(());
+        };
+        match StandbyService::start(&own.name) {
+            Ok(standby) => {
+                arrival.cgroup = Some(standby.cgroup().to_owned());
+                arrival.guards.push(Box::new(Some(standby)));
+            }
+            Err(error) => {
+                arrival.note = Some(format!("{} runs without its service: {error}", own.name))
+            }
+        }
+        Ok(())
+    }
+
+    fn notify(&self, event: Event, entries: &mut Entries) {
+        match (event, &entries.service) {
+            (Event::Thawing, _) => entries.hooked = enable_hooks(entries),
+            (Event::ThawFailed, _) => disable_hooks(entries),
+            (Event::Thawed, _) => entries
+                .departs
+                .take()
+                .into_iter()
+                .for_each(|(name, main)| service::stay(&name, main)),
+            (Event::Killed, _) => entries
+                .departs
+                .take()
+                .into_iter()
+                .for_each(|(name, _)| service::left(&name)),
+            (Event::Settled, Some((name, main))) => restore::take_over(name, *main),
+            (Event::Discarded, Some((name, _))) => restore::dismiss(name),
+            _ => {}
+        }
+    }
+
+    fn recover(&self, logs: &[(Entries, bool)], _: Option<&Path>) {
+        let parked = logs.iter().filter(|(_, is_parked)| *is_parked);
+        let services = parked.flat_map(|(log, _)| log.service.iter().chain(&log.departs));
+        restore::clean_up(&services.map(|(name, _)| name.clone()).collect::<Vec<_>>());
+    }
+}
+
+/// Enables a service's hooks while its processes are still frozen. Returns that service and its main PID.
+fn enable_hooks(entries: &mut Entries) -> Option<(String, u32)> {
+    if let Some((name, main)) = entries
+        .service
+        .clone()
+        .filter(|(name, _)| hides_hooks(name))
+    {
+        restore::take_over(&name, main);
+        return Some((name, main));
+    }
+    let (name, main) = entries.departs.take_if(|(name, _)| hides_hooks(name))?;
+    service::stay(&name, main);
+    Some((name, main))
+}
+
+fn disable_hooks(entries: &mut Entries) {
+    let Some((name, main)) = entries.hooked.take() else {
+        return;
+    };
+    if let Err(error) = service::hide_hooks(&name) {
+        tracing::error!(%error, service = name, "its hooks will run although its job has not ended");
+    }
+    (entries.service, entries.departs) = (None, Some((name, main)));
+}
+
+impl Guard for Option<ServiceDeparture> {
+    fn wait(&mut self) -> io::Result<()> {
+        self.iter_mut().try_for_each(ServiceDeparture::wait)
+    }
+
+    fn commit(&mut self, _: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
+        self.iter().try_for_each(ServiceDeparture::commit)?;
+        entries.departs = self.take().map(ServiceDeparture::release);
+        Ok(())
+    }
+}
+
+impl Guard for Option<StandbyService> {
+    fn commit(&mut self, job: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
+        // The service is stopped if the undo log is replayed, and otherwise waits for the thaw.
+        entries.service = self
+            .take_if(|_| job.main != 0)
+            .map(|standby| (standby.release(), job.main));
+        Ok(())
+    }
+}

@@ -1,0 +1,127 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The temporary drop-in with which pmig overrides the settings of a service during its migration.
+
+use crate::systemd::manager::properties;
+use crate::systemd::manager::word;
+use crate::systemd::manager::Manager;
+use crate::systemd::manager::Reload;
+use pmig_host::view;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+use std::thread;
+
+/// Exists if systemd manages the host (`sd_booted(3)`). Its contents last until the next boot.
+pub const MANAGED: &str = "/run/systemd/system";
+
+/// Name of our drop-in. Drop-ins apply in lexical order, and the last one wins.
+pub const DROP_IN: &str = "zz-pmig.conf";
+
+/// A temporary drop-in that overrides the settings of a service.
+#[derive(Debug)]
+#[must_use]
+pub struct DropIn {
+    name: String,
+    file: PathBuf,
+}
+
+impl DropIn {
+    /// Refers to the drop-in of the service `name`, whether or not it exists.
+    pub fn of(name: &str) -> Self {
+        let directory = Path::new(MANAGED).join(format!("{name}.d"));
+        Self {
+            name: name.to_owned(),
+            file: view::on_host(&directory.join(DROP_IN)),
+        }
+    }
+
+    /// Returns the content of the drop-in, or `None` if it does not exist.
+    pub fn text(&self) -> Option<String> {
+        fs::read_to_string(&self.file).ok()
+    }
+
+    /// Returns whether the drop-in is known not to exist.
+    pub fn is_absent(&self) -> bool {
+        matches!(self.file.try_exists(), Ok(false))
+    }
+
+    /// Returns the services that have such a drop-in.
+    pub fn all() -> Vec<String> {
+        let entries = fs::read_dir(view::on_host(Path::new(MANAGED)));
+        let entries = entries.into_iter().flatten().flatten();
+        let settled = entries.filter(|entry| entry.path().join(DROP_IN).exists());
+        let name = |entry: fs::DirEntry| {
+            let name = entry.file_name().into_string().ok()?;
+            name.strip_suffix(".d").map(str::to_owned)
+        };
+        settled.filter_map(name).collect()
+    }
+
+    /// Writes the drop-in, and waits until it is in force.
+    pub fn set(self, text: &str) -> io::Result<Self> {
+        match self
+            .write(text)
+            .and_then(|reload| reload.map_or(Ok(()), Reload::wait))
+        {
+            Ok(()) => Ok(self),
+            Err(error) => {
+                self.forget();
+                Err(error)
+            }
+        }
+    }
+
+    /// Writes the drop-in. Returns the reload that puts it in force, unless systemd has read it anyway: an inactive unit
+    /// that nothing refers to is loaded anew for each use.
+    pub fn write(&self, text: &str) -> io::Result<Option<Reload>> {
+        let had_another = self.is_loaded()?;
+        if let Some(directory) = self.file.parent() {
+            fs::create_dir_all(directory)?;
+        }
+        // Another reload must not see half of it.
+        let new = self.file.with_extension("new");
+        fs::write(&new, text).and_then(|()| fs::rename(&new, &self.file))?;
+        (had_another || !self.is_loaded()?)
+            .then(|| Manager::System.reload())
+            .transpose()
+    }
+
+    fn is_loaded(&self) -> io::Result<bool> {
+        let found = properties(Some(&self.name), "DropInPaths")?;
+        Ok(word(&found, "DropInPaths").contains(DROP_IN))
+    }
+
+    /// Removes the drop-in, and waits until the service has its own settings.
+    pub fn forget(self) {
+        self.await_removal(self.remove());
+    }
+
+    /// Removes the drop-in without waiting for the reload.
+    pub fn forget_in_background(self) {
+        let reload = self.remove();
+        // Without the thread, only a failure goes unreported.
+        let _ = thread::Builder::new().spawn(move || self.await_removal(reload));
+    }
+
+    fn remove(&self) -> io::Result<Option<Reload>> {
+        match fs::remove_file(&self.file) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        if let Some(directory) = self.file.parent() {
+            // The directory may hold other drop-ins.
+            let _ = fs::remove_dir(directory);
+        }
+        self.is_loaded()
+            .unwrap_or(true)
+            .then(|| Manager::System.reload())
+            .transpose()
+    }
+
+    fn await_removal(&self, reload: io::Result<Option<Reload>>) {
+        if let Err(error) = reload.and_then(|reload| reload.map_or(Ok(()), Reload::wait)) {
+            tracing::warn!(%error, service = self.name, "cannot remove the drop-in of a service");
+        }
+    }
+}

@@ -1,0 +1,118 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Keeps a user logged in while his restored processes run. When his last session ends, systemd-logind removes all his
+//! System V and POSIX IPC objects (`RemoveIPC=`; `user_finalize()`, src/login/logind-user.c).
+
+use crate::systemd::scope;
+use crate::systemd::service::is_managed;
+use pmig_host::process::CGROUPS;
+use pmig_relay::program;
+use pmig_relay::program::Spawned;
+use pmig_relay::spec::Setup;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::setns;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::Mutex;
+use zbus::blocking::Connection;
+use zbus::blocking::Proxy;
+use zbus::zvariant;
+use zbus::zvariant::OwnedObjectPath;
+use zbus::zvariant::Value;
+
+/// logind makes it when it starts.
+const SESSIONS: &str = "/run/systemd/sessions";
+/// `SYS_UID_MAX` by default. logind leaves the objects of system users alone.
+const LAST_SYSTEM_UID: u32 = 999;
+/// Held while a session is opened, so that a user gets only one.
+static OPENING: Mutex<()> = Mutex::new(());
+
+/// The reply to `CreateSession`, whose fourth field is the FIFO.
+type Created = (
+    String,
+    OwnedObjectPath,
+    String,
+    zvariant::OwnedFd,
+    u32,
+    String,
+    u32,
+    bool,
+);
+
+/// Opens a session for the user `uid`, if he has none.
+pub fn hold_session(uid: u32) -> io::Result<()> {
+    if uid <= LAST_SYSTEM_UID || !is_managed() {
+        return Ok(());
+    }
+    setns::outside(|| open(uid))
+}
+
+fn has_session(uid: u32) -> io::Result<bool> {
+    let slice = Path::new(CGROUPS).join(format!("user.slice/user-{uid}.slice"));
+    for entry in fs::read_dir(slice).unless_gone()?.into_iter().flatten() {
+        let path = entry?.path();
+        let is_session = path
+            .file_name()
+            .is_some_and(|name| name.as_encoded_bytes().starts_with(b"session-"));
+        let pids = if is_session {
+            fs::read_to_string(path.join("cgroup.procs")).unless_gone()?
+        } else {
+            None
+        };
+        for pid in pids
+            .iter()
+            .flat_map(|all| all.lines())
+            .filter_map(|pid| pid.parse().ok())
+        {
+            if program::is_named(pid, program::SESSION)? {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+fn open(uid: u32) -> io::Result<()> {
+    let _lock = OPENING.lock();
+    if !Path::new(SESSIONS).try_exists()? || has_session(uid)? {
+        return Ok(());
+    }
+    let bus = Connection::system().map_err(io::Error::other)?;
+    let logind = Proxy::new(
+        &bus,
+        "org.freedesktop.login1",
+        "/org/freedesktop/login1",
+        "org.freedesktop.login1.Manager",
+    )
+    .map_err(io::Error::other)?;
+    if !logind.get_property("RemoveIPC").map_err(io::Error::other)? {
+        return Ok(());
+    }
+    let leader = Spawned::new(program::SESSION)?;
+    // logind refuses a leader that is in a session, as an agent may be.
+    scope::adopt_relay(leader.pid)?;
+    let create = |class: &str| {
+        let properties: &[(&str, Value<'_>)] = &[];
+        let arguments = (
+            uid,
+            leader.pid,
+            "pmig",
+            "unspecified",
+            class,
+            "",
+            "",
+            0u32,
+            "",
+            "",
+            false,
+            "",
+            "",
+            properties,
+        );
+        logind.call::<_, _, Created>("CreateSession", &arguments)
+    };
+    // The first starts no user manager, and needs systemd 256.
+    let created = create("background-light").or_else(|_| create("background"));
+    let fifo = created.map_err(io::Error::other)?.3;
+    leader.set_up(&Setup::Session { uid }, &[fifo.into()])
+}

@@ -1,0 +1,288 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Queries and controls the systemd system manager or a user manager (org.freedesktop.systemd1(5)).
+
+use crate::systemd::dbus::Connection;
+use crate::systemd::dbus::MANAGER;
+use crate::systemd::dbus::MANAGER_PATH;
+use pmig_sys::process;
+use pmig_sys::setns;
+use serde::Serialize;
+use std::collections::HashMap;
+use std::io;
+use zbus::zvariant::DynamicType;
+use zbus::zvariant::OwnedObjectPath;
+use zbus::zvariant::Value;
+
+/// GID of the group `nogroup`.
+const NOGROUP: u32 = 65534;
+
+/// A unit property to set, by its D-Bus name.
+pub type Setting = (&'static str, Value<'static>);
+
+/// An instance of systemd.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Manager {
+    /// PID 1.
+    System,
+    /// `systemd --user` of this UID.
+    User(u32),
+}
+
+impl Manager {
+    /// Queries properties of a unit, or of the manager if `name` is `None`.
+    pub fn properties(self, name: Option<&str>, wanted: &str) -> io::Result<Properties> {
+        query(&mut self.connect()?, name, wanted)
+    }
+
+    /// Queries properties of several units, in the order of `names`.
+    pub fn properties_of_each(self, names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut connection = self.connect()?;
+        let wanted = format!("Id,{wanted}");
+        let each = |name: &&str| query(&mut connection, Some(name), &wanted);
+        names.iter().map(each).collect()
+    }
+
+    /// Returns whether the manager is shutting down, and so starts no units.
+    pub fn is_stopping(self) -> io::Result<bool> {
+        let state = self.properties(None, "SystemState")?;
+        Ok(word(&state, "SystemState") == "stopping")
+    }
+
+    /// Begins to reload the unit files, like `systemctl daemon-reload`. systemd serves no later client until it has finished.
+    pub fn reload(self) -> io::Result<Reload> {
+        let mut connection = self.connect()?;
+        let serial = connection
+            .send((MANAGER_PATH, MANAGER, "Reload"), &())
+            .map_err(failed("Reload"))?;
+        Ok(Reload { connection, serial })
+    }
+
+    /// Starts a unit and waits for the job.
+    pub fn start(self, name: &str) -> io::Result<()> {
+        self.run_job("StartUnit", name, &(name, "replace"))
+    }
+
+    /// Stops a unit and waits for the job.
+    pub fn stop(self, name: &str) -> io::Result<()> {
+        self.run_job("StopUnit", name, &(name, "replace"))
+    }
+
+    /// Queues a job that stops a unit, and does not wait for it.
+    pub fn queue_stop(self, name: &str) -> io::Result<()> {
+        self.call("StopUnit", &(name, "replace"))
+    }
+
+    /// Creates a transient unit, starts it with this job mode, and waits for the job. Fails if the unit exists.
+    pub fn start_transient(self, name: &str, mode: &str, settings: &[Setting]) -> io::Result<()> {
+        let auxiliary_units: &[(&str, &[Setting])] = &[];
+        self.run_job(
+            "StartTransientUnit",
+            name,
+            &(name, mode, settings, auxiliary_units),
+        )
+    }
+
+    /// Sets properties of a unit until the next boot, like `systemctl set-property --runtime`.
+    pub fn set_properties(self, name: &str, settings: &[Setting]) -> io::Result<()> {
+        self.call("SetUnitProperties", &(name, true, settings))
+    }
+
+    fn call(self, method: &str, arguments: &(impl Serialize + DynamicType)) -> io::Result<()> {
+        let reply = self.connect()?.call_manager(method, arguments);
+        reply.map(drop).map_err(failed(method))
+    }
+
+    fn run_job(
+        self,
+        method: &str,
+        name: &str,
+        arguments: &(impl Serialize + DynamicType),
+    ) -> io::Result<()> {
+        let what = format!("{method} {name}");
+        let result = self.connect()?.run_job(method, arguments);
+        match result.map_err(failed(&what))?.as_str() {
+            "done" | "skipped" => Ok(()),
+            result => Err(io::Error::other(format!(
+                "systemd: {what}: the job's result is `{result}`; see `systemctl status {name}`"
+            ))),
+        }
+    }
+
+    /// Opens a new connection. None is kept, since systemd queues all its signals on each.
+    fn connect(self) -> io::Result<Connection> {
+        let (path, uid) = match self {
+            Self::System => ("/run/systemd/private".to_owned(), 0),
+            Self::User(uid) => (format!("/run/user/{uid}/systemd/private"), uid),
+        };
+        let connection = setns::outside(|| {
+            if self != Self::System {
+                // The socket is in a directory that the user controls, so connect without root privileges.
+                process::set_thread_groups(&[])?;
+                process::set_thread_effective_ids(uid, NOGROUP)?;
+            }
+            Connection::open(&path, uid)
+        });
+        connection.map_err(failed(&path))
+    }
+}
+
+/// A reload that systemd has been asked for.
+#[derive(Debug)]
+#[must_use]
+pub struct Reload {
+    connection: Connection,
+    serial: u32,
+}
+
+impl Reload {
+    /// Waits until the manager has reloaded.
+    pub fn wait(mut self) -> io::Result<()> {
+        self.connection
+            .reply(self.serial)
+            .map(drop)
+            .map_err(failed("Reload"))
+    }
+}
+
+/// Properties of a unit or of the manager, as text: booleans are `yes` or `no`, and lists are separated by spaces.
+pub type Properties = HashMap<String, String>;
+
+/// Returns the value of a property; empty if it is missing.
+pub fn word<'a>(found: &'a Properties, name: &str) -> &'a str {
+    found.get(name).map_or("", String::as_str)
+}
+
+/// Queries properties of a service, or of the manager if `name` is `None`.
+pub fn properties(name: Option<&str>, wanted: &str) -> io::Result<Properties> {
+    Manager::System.properties(name, wanted)
+}
+
+/// Queries properties of several units at once. The results are in the order of `names`.
+pub fn properties_of_each(names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
+    Manager::System.properties_of_each(names, wanted)
+}
+
+/// Returns a function that prefixes an error with what failed.
+fn failed(what: &str) -> impl Fn(io::Error) -> io::Error + '_ {
+    move |error| io::Error::other(format!("systemd: {what}: {error}"))
+}
+
+/// Returns those of the comma-separated properties `wanted` that a unit, or the manager, has.
+fn query(connection: &mut Connection, name: Option<&str>, wanted: &str) -> io::Result<Properties> {
+    let path = name.map_or_else(|| MANAGER_PATH.to_owned(), unit_path);
+    if let Some(interface) = interface_of(name, wanted) {
+        let value = connection
+            .property(&path, interface, wanted)
+            .map_err(failed(name.unwrap_or(MANAGER_PATH)))?;
+        return Ok([(wanted.to_owned(), text(&value))].into());
+    }
+    let all = connection.properties(&path);
+    let all = all.map_err(failed(name.unwrap_or(MANAGER_PATH)))?;
+    let property = |key: &str| Some((key.to_owned(), text(all.get(key)?)));
+    Ok(wanted.split(',').filter_map(property).collect())
+}
+
+/// Returns the interface of a property that is often queried alone. `GetAll` computes hundreds, some from files.
+fn interface_of(name: Option<&str>, property: &str) -> Option<&'static str> {
+    match property {
+        "SystemState" if name.is_none() => Some("Manager"),
+        "ActiveState" | "DropInPaths" if name.is_some() => Some("Unit"),
+        "MainPID" | "ControlGroup" | "PIDFile" if name?.ends_with(".service") => Some("Service"),
+        _ => None,
+    }
+}
+
+/// Returns the object path of a unit. Using it makes systemd load the unit.
+fn unit_path(name: &str) -> String {
+    let escape = |byte: u8| match byte {
+        _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
+        b':' | b'-' | b'_' | b'.' | b'\\' | b'@' => format!("_{byte:02x}"),
+        // A cgroup may have a name that no unit can have. systemctl escapes it as `\xNN`, and finds no such unit.
+        _ => format!("_5cx{byte:02x}"),
+    };
+    let label: String = name.bytes().map(escape).collect();
+    format!("{MANAGER_PATH}/unit/{label}")
+}
+
+/// Formats the value of a property. Lists are separated by spaces.
+fn text(value: &Value<'_>) -> String {
+    match value {
+        Value::Str(string) => string.as_str().to_owned(),
+        Value::Bool(true) => "yes".to_owned(),
+        Value::Bool(false) => "no".to_owned(),
+        Value::U32(number) => number.to_string(),
+        Value::I32(number) => number.to_string(),
+        Value::U64(number) => number.to_string(),
+        Value::Array(list) => list.iter().map(text).collect::<Vec<_>>().join(" "),
+        other => other.to_string(),
+    }
+}
+
+/// Reads `NAME=VALUE` lines.
+#[cfg(test)]
+pub fn parse(text: &str) -> Properties {
+    let pairs = text.lines().filter_map(|line| line.split_once('='));
+    pairs
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect()
+}
+
+/// Returns whether systemd is shutting this host down.
+pub fn is_shutting_down() -> io::Result<bool> {
+    Ok(is_init() && Manager::System.is_stopping()?)
+}
+
+/// Returns whether systemd's shutdown ends in a reboot.
+pub fn is_rebooting() -> io::Result<bool> {
+    const TARGETS: [&str; 3] = ["reboot.target", "kexec.target", "soft-reboot.target"];
+    /// The ID, unit, type and state, and the paths of the job and of the unit.
+    type Job = (
+        u32,
+        String,
+        String,
+        String,
+        OwnedObjectPath,
+        OwnedObjectPath,
+    );
+    let reply = Manager::System.connect()?.call_manager("ListJobs", &());
+    let jobs: Vec<Job> = super::dbus::decode(&reply.map_err(failed("ListJobs"))?)?;
+    Ok(jobs
+        .iter()
+        .any(|job| TARGETS.contains(&job.1.as_str()) && job.2 == "start"))
+}
+
+/// Returns whether systemd is the init of this host, as sd_booted(3) does.
+pub fn is_init() -> bool {
+    std::path::Path::new("/run/systemd/system").is_dir()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unit_names_are_escaped_in_object_paths() {
+        for (name, label) in [
+            ("a-b@1.service", "a_2db_401_2eservice"),
+            (r"a\x2d_.service", "a_5cx2d_5f_2eservice"),
+            ("a b.service", "a_5cx20b_2eservice"),
+        ] {
+            assert_eq!(unit_path(name), format!("{MANAGER_PATH}/unit/{label}"));
+        }
+    }
+
+    #[test]
+    fn only_an_empty_list_of_commands_is_empty_text() {
+        assert_eq!(text(&Vec::<(&str, bool)>::new().into()), "");
+        assert_ne!(text(&vec![("", false)].into()), "");
+        assert_eq!(
+            text(&vec!["a.socket", "b.timer"].into()),
+            "a.socket b.timer"
+        );
+        assert_eq!(text(&7u32.into()), "7");
+        assert_eq!(text(&false.into()), "no");
+    }
+}

@@ -1,0 +1,25 @@
+// SPDX-License-Identifier: GPL-2.0
+//! systemd services.
+//!
+//! On the destination the service starts before the freeze, so its directories and cgroup exist, and its limits and
+//! memory accounting apply from the start. On the source, systemd is told not to restart it before the frozen copy
+//! dies. Both use drop-ins below `/run/systemd/system`, which the next agent removes after a crash. The undo log
+//! records which service still waits for its main process.
+//!
+//! A drop-in of a loaded unit needs a reload of the manager, which no D-Bus call replaces: `Restart=` and `ExecStop=` can be
+//! set only while a transient unit is created. Both hosts reload at the same time, and the final reloads are asynchronous.
+//!
+//! For a service with exit hooks ([`hooks`]), the drop-ins change only while its processes are frozen: on the source at
+//! the commit, and on the destination before the thaw. So it cannot exit while its hooks are disabled.
+
+pub(crate) mod adapter;
+mod dbus;
+pub mod drop_in;
+pub mod hooks;
+pub mod image;
+pub mod login;
+pub mod manager;
+pub mod obstacles;
+pub mod restore;
+pub mod scope;
+pub mod service;

@@ -1,0 +1,394 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Restores migrated processes into the systemd service that they belonged to.
+//!
+//! The service is started with a placeholder, which has its limits but none of its commands, while the processes are
+//! created in its cgroup. Once they run, systemd is told which is the main process.
+
+use crate::systemd::drop_in::DropIn;
+use crate::systemd::hooks::has_hooks;
+use crate::systemd::hooks::hides_hooks;
+use crate::systemd::hooks::NO_HOOKS;
+use crate::systemd::manager::properties;
+use crate::systemd::manager::Manager;
+use crate::systemd::manager::Properties;
+use crate::systemd::service::is_managed;
+use crate::systemd::service::main_process;
+use crate::systemd::service::notify;
+use crate::systemd::service::watch;
+use crate::systemd::service::watchdog;
+use nix::sys::signal::kill;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use pmig_host::process::is_removed;
+use pmig_host::process::CGROUPS;
+use pmig_host::process_tree::is_ending;
+use pmig_host::view;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
+use std::fs;
+use std::fs::OpenOptions;
+use std::io;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// `argv[0]` of the placeholder.
+const PLACEHOLDER: &str = "pmig-placeholder";
+/// Unit overrides that apply until the processes run. `NotifyAccess=all` lets any process in the service set `MAINPID`.
+const SETTINGS: &str = "[Service]
+Type=exec
+NotifyAccess=all
+ExecCondition=
+ExecStartPre=
+ExecStart=
+ExecStart=+@/usr/bin/sleep pmig-placeholder infinity
+ExecStartPost=
+ExecStop=
+ExecStopPost=
+Restart=no
+RestartForceExitStatus=
+KillMode=control-group
+KillSignal=SIGKILL
+SuccessExitStatus=SIGKILL
+WatchdogSec=0
+";
+/// How long systemd may take to reach a requested state.
+const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(5);
+/// The unit settings that make systemd create directories, and their base paths.
+const DIRECTORIES: [(&str, &str); 5] = [
+    ("RuntimeDirectory", "/run"),
+    ("StateDirectory", "/var/lib"),
+    ("CacheDirectory", "/var/cache"),
+    ("LogsDirectory", "/var/log"),
+    ("ConfigurationDirectory", "/etc"),
+];
+
+/// Returns the directories that systemd will create for the service `name`, or `None` if the service is unknown or
+/// already running.
+pub fn directories(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
+    if !is_managed() {
+        return Ok(None);
+    }
+    let kinds = DIRECTORIES.map(|(kind, _)| kind).join(",");
+    let wanted = format!("LoadState,ActiveState,{kinds}");
+    let end = Instant::now() + SYSTEMD_TIMEOUT;
+    loop {
+        let found = properties(Some(name), &wanted)?;
+        // An earlier attempt may still be stopping.
+        let passes = found
+            .get("ActiveState")
+            .is_some_and(|state| state == "deactivating");
+        if !passes || Instant::now() >= end {
+            return Ok(is_idle(&found).then(|| directories_of(&found)));
+        }
+        thread::sleep(Duration::from_millis(50));
+    }
+}
+
+fn is_idle(found: &Properties) -> bool {
+    let of = |name: &str| found.get(name).map(String::as_str);
+    of("LoadState") == Some("loaded") && matches!(of("ActiveState"), Some("inactive" | "failed"))
+}
+
+fn directories_of(found: &Properties) -> Vec<PathBuf> {
+    let below = |(kind, root): (&str, &'static str)| {
+        let names = found.get(kind).cloned().unwrap_or_default();
+        let names: Vec<String> = names.split_whitespace().map(str::to_owned).collect();
+        names.into_iter().map(move |name| {
+            // An entry may also name a symlink, after a colon.
+            let name = name.split(':').next().unwrap_or_default().to_owned();
+            Path::new(root).join(name)
+        })
+    };
+    DIRECTORIES.into_iter().flat_map(below).collect()
+}
+
+/// Returns the cgroup directory of a service, if it runs.
+fn cgroup(name: &str) -> io::Result<Option<PathBuf>> {
+    let found = properties(Some(name), "ControlGroup")?;
+    let path = found.get("ControlGroup").filter(|path| !path.is_empty());
+    Ok(path.map(|path| Path::new(CGROUPS).join(path.trim_start_matches('/'))))
+}
+
+/// Returns the processes of a service, including those in child cgroups.
+fn processes(name: &str) -> io::Result<Vec<u32>> {
+    let mut found = Vec::new();
+    let mut rest = Vec::from_iter(cgroup(name)?);
+    while let Some(directory) = rest.pop() {
+        match read_cgroup(&directory) {
+            Ok((pids, below)) => {
+                found.extend(pids);
+                rest.extend(below);
+            }
+            Err(error) if is_removed(&error) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the processes and the children of a cgroup.
+fn read_cgroup(directory: &Path) -> io::Result<(Vec<u32>, Vec<PathBuf>)> {
+    let text = match procfs::read_to_string(directory.join("cgroup.procs")) {
+        // The root of a threaded subtree lists all its processes.
+        Err(error) if error.raw_os_error() == Some(libc::EOPNOTSUPP) => String::new(),
+        text => text?,
+    };
+    let mut below = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        below.extend(entry.file_type()?.is_dir().then(|| entry.path()));
+    }
+    Ok((
+        text.lines().filter_map(|line| line.parse().ok()).collect(),
+        below,
+    ))
+}
+
+fn is_placeholder(pid: u32) -> io::Result<bool> {
+    let line = procfs::read(format!("/proc/{pid}/cmdline")).unless_gone()?;
+    Ok(line.is_some_and(|line| line.starts_with(PLACEHOLDER.as_bytes())))
+}
+
+/// Returns whether a service has a main process other than the placeholder.
+fn has_real_main(name: &str) -> io::Result<bool> {
+    let main = main_process(name)?;
+    Ok(main != 0 && !is_placeholder(main)?)
+}
+
+/// Returns the placeholder of a service, and whether any other process runs in it.
+fn members(name: &str) -> io::Result<(Option<u32>, bool)> {
+    let (mut placeholder, mut has_others) = (None, false);
+    for pid in processes(name)? {
+        match is_placeholder(pid)? {
+            true => placeholder = Some(pid),
+            false => has_others |= !is_ending(pid),
+        }
+    }
+    Ok((placeholder, has_others))
+}
+
+/// Serializes changes to services, since two migrations may want the same one.
+static SERVICE_LOCK: Mutex<()> = Mutex::new(());
+
+fn lock_services() -> MutexGuard<'static, ()> {
+    SERVICE_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A service that waits for its processes. It is stopped on drop.
+#[derive(Debug)]
+pub struct StandbyService {
+    name: String,
+    cgroup: PathBuf,
+}
+
+impl StandbyService {
+    /// Starts the service `name` with the placeholder. Fails if it is already running.
+    pub fn start(name: &str) -> io::Result<Self> {
+        let _guard = lock_services();
+        if directories(name)?.is_none() {
+            return Err(io::Error::other(format!("{name} is already running there")));
+        }
+        let start = || {
+            // The placeholder's exit must not trigger the unit's hooks.
+            let hooks = if has_hooks(name)? { NO_HOOKS } else { "" };
+            let _settings = DropIn::of(name).set(&[SETTINGS, hooks].concat())?;
+            Manager::System.start(name)?;
+            match is_placeholder(main_process(name)?)? {
+                true => {
+                    cgroup(name)?.ok_or_else(|| io::Error::other(format!("{name} has no cgroup")))
+                }
+                false => Err(io::Error::other(format!("{name} was started concurrently"))),
+            }
+        };
+        match start() {
+            Ok(cgroup) => Ok(Self {
+                name: name.to_owned(),
+                cgroup,
+            }),
+            Err(error) => {
+                end(name);
+                Err(error)
+            }
+        }
+    }
+
+    /// Makes `main` the main process of a released service, and restores the unit's own settings.
+    pub fn hand_over(name: &str, main: u32) {
+        take_over(name, main);
+    }
+
+    /// Returns the directory of the service's cgroup.
+    pub fn cgroup(&self) -> &Path {
+        &self.cgroup
+    }
+
+    /// Leaves it to the caller to stop the service or set its main process. Returns its name.
+    pub fn release(mut self) -> String {
+        std::mem::take(&mut self.name)
+    }
+}
+
+impl Drop for StandbyService {
+    fn drop(&mut self) {
+        if !self.name.is_empty() {
+            dismiss(&self.name);
+        }
+    }
+}
+
+/// Stops a service whose processes will not arrive, killing everything in it.
+pub fn dismiss(name: &str) {
+    let _guard = lock_services();
+    end(name);
+}
+
+/// Like [`dismiss`], with the lock held. A service with a real main process is someone else's, and keeps running.
+fn end(name: &str) {
+    let stopped = has_real_main(name).and_then(|is_foreign| match is_foreign {
+        true => Ok(()),
+        false => Manager::System.stop(name),
+    });
+    if let Err(error) = stopped {
+        // The drop-in stays, so that the next agent finds the service.
+        tracing::error!(%error, service = name, "cannot stop the placeholder of a service");
+        return;
+    }
+    DropIn::of(name).forget();
+}
+
+/// Makes `main`, which runs in the service, its main process. If it has already exited, that counts as the exit of the
+/// main process.
+pub fn take_over(name: &str, main: u32) {
+    let _guard = lock_services();
+    // A service with hooks was taken over before the thaw.
+    if DropIn::of(name).is_absent() {
+        return;
+    }
+    let is_alive = || !is_ending(main);
+    let is_known = || main_process(name).is_ok_and(|found| found == main);
+    let end = Instant::now() + SYSTEMD_TIMEOUT;
+    let mut told = notify(main, &[]);
+    while !is_known() && is_alive() && Instant::now() < end {
+        thread::sleep(Duration::from_millis(100));
+        told = notify(main, &[]);
+    }
+    if !is_known() && is_alive() {
+        tracing::error!(service = name, main, ?told,
+            "systemd did not accept the main process of a service; the process runs in it regardless");
+        return;
+    }
+    if is_alive() {
+        if let Err(error) = write_pid_file(name, main) {
+            tracing::warn!(%error, service = name, "cannot write the PID file of a service");
+        }
+    }
+    // Hooks must be in force before the thaw, and the unit's own settings before it loses its main process. A watchdog must
+    // not be armed while systemd takes no keep-alives.
+    if hides_hooks(name) || !is_alive() || !matches!(watchdog(main), Ok(None)) {
+        settle(name);
+        watch(main, true);
+    } else {
+        kill_placeholder(name);
+        DropIn::of(name).forget_in_background();
+    }
+}
+
+/// Restores the unit's own settings and kills the placeholder. A service without another main process then stops.
+fn settle(name: &str) {
+    DropIn::of(name).forget();
+    kill_placeholder(name);
+}
+
+fn kill_placeholder(name: &str) {
+    match members(name) {
+        Ok((Some(pid), _)) => drop(kill(Pid::from_raw(pid as i32), Signal::SIGKILL)),
+        Ok((None, _)) => {}
+        Err(error) => {
+            tracing::warn!(%error, service = name, "cannot find the placeholder of a service")
+        }
+    }
+}
+
+/// Writes the service's PID file, which was not open and so did not migrate.
+fn write_pid_file(name: &str, main: u32) -> io::Result<()> {
+    let found = properties(Some(name), "PIDFile")?;
+    let Some(path) = found.get("PIDFile").filter(|path| !path.is_empty()) else {
+        return Ok(());
+    };
+    let mut options = OpenOptions::new();
+    // The service may own the directory.
+    let file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o644)
+        .open(view::on_host(Path::new(path)));
+    match file {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        file => writeln!(file?, "{main}"),
+    }
+}
+
+/// Cleans up the services that a dead agent left. `claimed` are those whose processes await a commit decision.
+pub fn clean_up(claimed: &[String]) {
+    let _guard = lock_services();
+    let left = DropIn::all().into_iter();
+    for name in left.filter(|name| !claimed.contains(name)) {
+        match members(&name).and_then(|members| Ok((members, has_real_main(&name)?))) {
+            Ok(((Some(_), true), false)) => tracing::warn!(
+                service = name,
+                "systemd does not know the main process of a service that was moved here"
+            ),
+            Ok(((Some(_), false), false)) => end(&name),
+            Ok(_) => settle(&name),
+            Err(error) => {
+                tracing::error!(%error, service = name, "cannot inspect a service; it keeps its drop-in")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn found(text: &[(&str, &str)]) -> Properties {
+        let pairs = text.iter();
+        pairs
+            .map(|(name, value)| (name.to_string(), value.to_string()))
+            .collect()
+    }
+
+    #[test]
+    fn only_a_known_service_that_does_not_run_is_taken_over() {
+        let states = |load, active| found(&[("LoadState", load), ("ActiveState", active)]);
+        assert!(is_idle(&states("loaded", "inactive")));
+        assert!(is_idle(&states("loaded", "failed")));
+        assert!(!is_idle(&states("loaded", "active")));
+        assert!(!is_idle(&states("not-found", "inactive")));
+        assert!(!is_idle(&states("masked", "inactive")));
+        assert!(!is_idle(&found(&[])));
+    }
+
+    #[test]
+    fn systemd_makes_directories_for_services() {
+        let properties = [("RuntimeDirectory", "a b/c"), ("StateDirectory", "d:e")];
+        let made = directories_of(&found(&properties));
+        assert_eq!(
+            made,
+            ["/run/a", "/run/b/c", "/var/lib/d"].map(PathBuf::from)
+        );
+    }
+
+    #[test]
+    fn the_placeholder_is_found_by_its_name() {
+        assert!(SETTINGS.contains(&format!("sleep {PLACEHOLDER} ")));
+    }
+}

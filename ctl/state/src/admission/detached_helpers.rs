@@ -1,0 +1,69 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Detached helpers: orphans that a process has started, and that still share the position of one of its open files.
+//! They move with it.
+
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use pmig_host::process_tree;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::process;
+use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
+use pmig_wire::file::FileKind;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+
+/// Returns those that are not in `tree`. The standard streams do not count: unrelated programs of a script share them.
+pub fn find(tree: &Tree) -> io::Result<Vec<u32>> {
+    let (Some(first), uses) = (tree.first().map(Image::host_pid), tree.uses()) else {
+        return Ok(Vec::new());
+    };
+    let shared = tree
+        .files
+        .iter()
+        .filter(|of| of.kind() == FileKind::Regular && of.file.outside.get() != 0);
+    let holders = shared
+        .map(|of| uses.descriptors(of.id()))
+        .filter(|all| all.iter().all(|one| one.fd() > 2));
+    let (ancestors, mut shared) = (process_tree::lineage(first), Vec::new());
+    for file in holders.filter_map(|all| Some(all.first()?.name())) {
+        // What the process has inherited, its siblings have too.
+        if !process::is_open_in(file, ancestors.get(1..).unwrap_or_default())? {
+            shared.push(file);
+        }
+    }
+    let owner = |pid| {
+        fs::metadata(procfs::path::task(pid))
+            .map(|own| own.uid())
+            .unless_gone()
+    };
+    let (uid, started) = (owner(first)?, process_tree::start_time(first));
+    let mut found = Vec::new();
+    let is_reaper =
+        |pid: &&u32| Stat::read(**pid).is_ok_and(|stat| stat.comm() == Some(b"systemd"));
+    for reaper in ancestors.iter().filter(is_reaper).chain(&[1]) {
+        for pid in process_tree::children(*reaper)? {
+            let is_known = found.contains(&pid)
+                || ancestors.contains(&pid)
+                || tree.processes.iter().any(|image| image.host_pid() == pid);
+            if is_known || process_tree::start_time(pid) < started || owner(pid)? != uid {
+                continue;
+            }
+            for file in &shared {
+                if process::is_open_in(*file, &[pid])? {
+                    found.push(pid);
+                    break;
+                }
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Returns those that the survey of one process has included.
+pub fn among(survey: &Tree) -> Vec<u32> {
+    let others = survey.processes.iter().skip(1);
+    let is_orphan = |image: &&Image| survey.place_of(image.process.parent_pid.get()).is_none();
+    others.filter(is_orphan).map(Image::host_pid).collect()
+}

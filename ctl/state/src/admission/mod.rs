@@ -1,0 +1,6 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The admission checks of the source.
+
+pub mod detached_helpers;
+pub mod records;
+pub mod tree;

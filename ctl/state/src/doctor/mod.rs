@@ -1,0 +1,5 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The checks of `pmigctl doctor`.
+
+pub mod checks;
+mod module_file;

@@ -1,0 +1,13 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What resources and drivers share: the [`resource::Resource`] trait, and the fdstore.
+
+pub mod demands;
+pub mod fd_passing;
+pub mod fdstore;
+pub mod late_files;
+pub(crate) mod needs;
+pub(crate) mod obstacles;
+pub mod proxy;
+pub mod resource;
+pub(crate) mod states;
+pub mod task;

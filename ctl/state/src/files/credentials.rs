@@ -1,0 +1,59 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The credentials with which the agent inspects and changes the files of a tree.
+
+use crate::error;
+use crate::error::CaptureError;
+use crate::image::tree::Tree;
+use crate::user::User;
+use pmig_sys::credentials::CredentialsGuard;
+use pmig_sys::credentials::FileCredentials;
+use pmig_sys::credentials::Privileges;
+use std::io;
+
+impl Tree {
+    /// Returns the credentials of the first process that is not root's, with root's privileges.
+    pub fn file_credentials(&self) -> Option<FileCredentials> {
+        let all = self
+            .processes
+            .iter()
+            .filter(|_| self.user_namespace.is_none());
+        let mut all = all.filter_map(|image| image.threads.first()?.credentials.as_ref());
+        let own = all.find(|own| own.credentials.fsuid.get() != 0)?;
+        Some(FileCredentials {
+            uid: own.credentials.fsuid.get(),
+            gid: own.credentials.fsgid.get(),
+            groups: own.groups.clone(),
+            privileges: Privileges::All,
+        })
+    }
+
+    /// Has the calling thread inspect files with those.
+    pub fn assume_user(&self) -> io::Result<CredentialsGuard> {
+        pmig_sys::credentials::assume(self.file_credentials().as_ref())
+    }
+
+    /// Returns the credentials with which files are changed: for an unprivileged user only his own.
+    pub(crate) fn writer_credentials(&self) -> Option<FileCredentials> {
+        let guest = self.guest.as_ref().map(User::file_credentials);
+        guest.or_else(|| self.file_credentials())
+    }
+
+    /// Has the calling thread fill files, within the disk quota of an unprivileged user.
+    pub(crate) fn assume_filler(&self) -> io::Result<CredentialsGuard> {
+        let guest = self
+            .guest
+            .as_ref()
+            .map(|user| user.file_credentials().with(Privileges::WithinQuota));
+        pmig_sys::credentials::assume(guest.or_else(|| self.file_credentials()).as_ref())
+    }
+}
+
+/// Runs file operations in the agent, with [`Tree::writer_credentials`].
+pub(crate) fn act<T>(tree: &Tree, work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    pmig_sys::credentials::act(tree.writer_credentials().as_ref(), work)
+}
+
+pub(crate) fn assume_user(tree: &Tree) -> Result<CredentialsGuard, CaptureError> {
+    tree.assume_user()
+        .map_err(error::io("assume the credentials of the processes"))
+}

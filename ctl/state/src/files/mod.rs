@@ -1,0 +1,24 @@
+// SPDX-License-Identifier: GPL-2.0
+//! `--copy-files`: copies the files that the destination lacks, as block deltas.
+//!
+//! Most blocks are sent before the freeze. The processes are restored with the staged files open, and these get their
+//! final names at the thaw. `docs/protocol.md` describes the exchange.
+
+pub mod blocks;
+pub mod build_ids;
+pub mod credentials;
+pub(crate) mod databases;
+pub mod deltas;
+pub mod directories;
+pub(crate) mod held;
+pub mod identity;
+pub mod manifest;
+pub mod nodes;
+pub mod plan;
+pub mod shmem_log;
+pub mod staging;
+pub mod stale_copies;
+pub mod stream;
+mod temporary_directories;
+pub mod temporary_files;
+pub mod trees;

@@ -1,0 +1,109 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Creates and removes directories, symlinks and device nodes.
+
+use crate::image::mounts::is_whiteout;
+use crate::image::mounts::Node;
+use nix::dir::Dir;
+use nix::errno::Errno;
+use nix::fcntl::AtFlags;
+use nix::fcntl::OFlag;
+use nix::sys::stat::fchmodat;
+use nix::sys::stat::fstatat;
+use nix::sys::stat::mkdirat;
+use nix::sys::stat::mknodat;
+use nix::sys::stat::utimensat;
+use nix::sys::stat::FchmodatFlags;
+use nix::sys::stat::Mode;
+use nix::sys::stat::SFlag;
+use nix::sys::stat::UtimensatFlags;
+use nix::sys::time::TimeSpec;
+use nix::unistd::fchownat;
+use nix::unistd::symlinkat;
+use nix::unistd::unlinkat;
+use nix::unistd::Gid;
+use nix::unistd::Uid;
+use nix::unistd::UnlinkatFlags;
+use pmig_host::paths::path_of;
+use pmig_host::symlinks::Parent;
+use std::ffi::CString;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+
+/// Removes the contents of a directory.
+pub(crate) fn empty(inside: &mut Dir) -> nix::Result<()> {
+    let names: Vec<CString> = inside
+        .iter()
+        .flatten()
+        .map(|entry| entry.file_name().to_owned())
+        .filter(|name| !matches!(name.to_bytes(), b"." | b".."))
+        .collect();
+    // Staged files would be lost.
+    if names
+        .iter()
+        .any(|name| name.to_bytes().starts_with(b".pmig-"))
+    {
+        return Err(Errno::EBUSY);
+    }
+    for name in names {
+        remove_all(inside.as_fd(), name.to_bytes())?;
+    }
+    Ok(())
+}
+
+/// Removes a file, or a directory recursively.
+pub(crate) fn remove_all(directory: BorrowedFd<'_>, name: &[u8]) -> nix::Result<()> {
+    match unlinkat(directory, name, UnlinkatFlags::NoRemoveDir) {
+        Err(Errno::EISDIR) => {}
+        Err(Errno::ENOENT) => return Ok(()),
+        result => return result,
+    }
+    let how = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    let mut inside = Dir::openat(directory, name, how, Mode::empty())?;
+    empty(&mut inside)?;
+    unlinkat(directory, name, UnlinkatFlags::RemoveDir)
+}
+
+pub(crate) fn make_node(one: &Node) -> io::Result<()> {
+    // Anyone with write access could plant a symlink in the path. procfs may not be mounted yet, so use the fd
+    // directly.
+    let parent = Parent::of(&one.path)?;
+    let (directory, name) = parent.entry(&one.path);
+    let node = &one.node;
+    if is_whiteout(node) {
+        return Ok(remove_all(directory, name)?);
+    }
+    let mode = node.mode.get();
+    let kind = mode & libc::S_IFMT;
+    let made = match kind {
+        libc::S_IFDIR => mkdirat(directory, name, Mode::S_IRWXU),
+        libc::S_IFLNK => symlinkat(path_of(&one.target), directory, name),
+        _ => {
+            let kind = SFlag::from_bits_truncate(kind);
+            mknodat(directory, name, kind, Mode::S_IRUSR, node.special.get())
+        }
+    };
+    match made {
+        // The root of the mount, or an existing node. The type must match, or root could follow a symlink.
+        Err(Errno::EEXIST) => {
+            let found = fstatat(directory, name, AtFlags::AT_SYMLINK_NOFOLLOW)?;
+            if found.st_mode & libc::S_IFMT != kind {
+                return Err(Errno::EEXIST.into());
+            }
+        }
+        made => made?,
+    }
+    let owner = Some(Uid::from_raw(node.uid.get()));
+    let group = Some(Gid::from_raw(node.gid.get()));
+    fchownat(directory, name, owner, group, AtFlags::AT_SYMLINK_NOFOLLOW)?;
+    if kind != libc::S_IFLNK {
+        let mode = Mode::from_bits_truncate(mode & 0o7777);
+        fchmodat(directory, name, mode, FchmodatFlags::FollowSymlink)?;
+    }
+    let time = TimeSpec::new(
+        node.mtime_seconds.get(),
+        node.mtime_nanoseconds.get().into(),
+    );
+    let stay = UtimensatFlags::NoFollowSymlink;
+    Ok(utimensat(directory, name, &time, &time, stay)?)
+}

@@ -1,0 +1,103 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Dirty page tracking for one shmem file.
+
+use crate::image::file::OpenFile;
+use crate::image::ranges;
+use crate::image::tree::Tree;
+use crate::image::tree::Uses;
+use crate::parallel::in_background;
+use pmig_sys::file;
+use pmig_sys::kernel::Kernel;
+use pmig_sys::tracker::ShmemTracker;
+use pmig_wire::mm::vma;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::ops::Range;
+use std::os::fd::AsFd;
+
+/// Smaller files are not worth a tracker.
+pub(crate) const MIN_SIZE: u64 = 256 << 10;
+
+/// Tells which pages of a shmem file have not changed since they were armed. It keeps no reference to the file, which
+/// a capture would count as another process's. Whatever fails leaves pages dirty.
+#[derive(Debug)]
+pub(crate) struct ShmemLog {
+    tracker: Option<ShmemTracker>,
+    /// The windows with armed pages.
+    windows: BTreeSet<u64>,
+}
+
+/// Returns the windows that `parts` overlap.
+pub(crate) fn windows(parts: &[Range<u64>]) -> BTreeSet<u64> {
+    let of = |part: &Range<u64>| {
+        part.start / ShmemTracker::WINDOW..part.end.div_ceil(ShmemTracker::WINDOW)
+    };
+    parts.iter().flat_map(of).collect()
+}
+
+/// Returns whether all writes of `tree` set `PG_dirty`. Those to the fixed buffers of io_uring do not (`io_release_ubuf()`,
+/// io_uring/rsrc.c).
+pub(crate) fn is_reliable(tree: &Tree) -> bool {
+    tree.rings.is_empty()
+}
+
+impl ShmemLog {
+    /// Starts tracking `file`, the inode of `of`, if that is shmem and the processes cannot notice.
+    pub(crate) fn start(
+        kernel: &mut dyn Kernel,
+        (tree, uses): (&Tree, &Uses<'_>),
+        of: &OpenFile,
+        file: &File,
+    ) -> Option<Self> {
+        // The tracker's page references would make `F_SEAL_WRITE` fail (`memfd_wait_for_pins()`, mm/memfd.c).
+        let is_sealable =
+            file::seals(file.as_fd()).ok()? & (libc::F_SEAL_SEAL | libc::F_SEAL_WRITE) as u32 == 0;
+        // Zapping a PTE undoes `mlock`.
+        let same = tree
+            .files
+            .iter()
+            .filter(|other| other.object() == of.object());
+        let mut vmas = same.flat_map(|other| uses.vmas(other.id()));
+        let is_locked = vmas.any(|(_, vma)| vma.flags.get() & vma::LOCKED != 0);
+        if is_sealable || is_locked || of.file.size.get() < MIN_SIZE || !is_reliable(tree) {
+            return None;
+        }
+        let tracker = ShmemTracker::new(kernel.track_shmem().ok()?);
+        tracker.clean(file.as_fd(), 0).ok()?;
+        Some(Self {
+            tracker: Some(tracker),
+            windows: BTreeSet::new(),
+        })
+    }
+
+    /// Arms the dirty pages of a window, and returns them. They count as sent from here on.
+    pub(crate) fn arm(&mut self, file: &File, window: u64) -> Vec<Range<u64>> {
+        let armed = self
+            .tracker
+            .as_ref()
+            .and_then(|tracker| tracker.arm(file.as_fd(), window).ok());
+        self.windows.insert(window);
+        armed.unwrap_or_else(|| {
+            self.stop();
+            Vec::new()
+        })
+    }
+
+    /// Returns the clean bytes below `size`. The result is exact only while all writers are frozen.
+    pub(crate) fn clean(&self, file: &File, size: u64) -> Vec<Range<u64>> {
+        let of = |window: &u64| self.tracker.as_ref()?.clean(file.as_fd(), *window).ok();
+        let clean = ranges::join(self.windows.iter().filter_map(of).flatten().collect());
+        ranges::clip(&clean, &(0..size)).collect()
+    }
+
+    /// Makes all pages count as dirty for good.
+    pub(crate) fn stop(&mut self) {
+        in_background(self.tracker.take(), drop);
+    }
+}
+
+impl Drop for ShmemLog {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}

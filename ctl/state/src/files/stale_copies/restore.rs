@@ -1,0 +1,173 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Tracks stale copies: files that migrated processes left behind on this host during an earlier stay, or on other
+//! hosts.
+
+use crate::image::filesync::StaleCopy;
+use crate::image::tree::Tree;
+use crate::undo_log::files::Stamp;
+use pmig_host::process_tree::first_alive;
+use pmig_host::view;
+use pmig_proto::Schema;
+use pmig_sys::procfs::tasks;
+use std::collections::HashSet;
+use std::fs;
+use std::io;
+use std::io::ErrorKind;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// Directory of the records. A reboot clears it along with the processes.
+const RECORDS_DIRECTORY: &str = "/proc/self/root/run/pmig/remnants";
+const SCHEMA: Schema = Schema(1);
+
+/// Returns the path of the record for a migrated process and its descendants. It is named after their time namespace,
+/// which nothing else shares.
+fn record_path(pid: u32) -> io::Result<Option<PathBuf>> {
+    let namespace = view::try_own_time_namespace(first_alive(pid))?;
+    Ok(namespace.map(|own| PathBuf::from(format!("{RECORDS_DIRECTORY}/{own}"))))
+}
+
+/// Returns the stale copies that the tree of the process with this host PID has left on other hosts.
+pub(crate) fn try_stale_copies_of(pid: u32) -> io::Result<Vec<StaleCopy>> {
+    let Some(record) = record_path(pid)? else {
+        return Ok(Vec::new());
+    };
+    match read(&record) {
+        // A record that is damaged or of a later release stays so, and must not pin the processes to this host.
+        Err(error) if error.raw_os_error().is_none() => {
+            tracing::warn!(%error, pid, "cannot read the record of stale copies; they will not be removed");
+            Ok(Vec::new())
+        }
+        copies => copies,
+    }
+}
+
+/// Returns the stale copies of the tree of the process with this host PID; none on any error.
+pub fn stale_copies_of(pid: u32) -> Vec<StaleCopy> {
+    try_stale_copies_of(pid).unwrap_or_default()
+}
+
+/// Records the stale copies of a process that is about to run here.
+pub fn record_stale_copies(pid: u32, remnants: &[StaleCopy]) -> io::Result<()> {
+    let Some(note) = record_path(pid)? else {
+        return Ok(());
+    };
+    // Namespace inode numbers are reused.
+    match fs::remove_file(&note) {
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    if remnants.is_empty() {
+        return Ok(());
+    }
+    fs::create_dir_all(RECORDS_DIRECTORY)?;
+    write(&note, remnants)
+}
+
+fn read(record: &Path) -> io::Result<Vec<StaleCopy>> {
+    match fs::read(record) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        bytes => SCHEMA
+            .parse_all(&bytes?)
+            .map_err(|error| error.in_file(record)),
+    }
+}
+
+fn write(record: &Path, copies: &[StaleCopy]) -> io::Result<()> {
+    fs::write(record, serde_json::to_vec(&SCHEMA.tag_all(copies))?)
+}
+
+/// Removes the records of processes that have exited.
+pub(crate) fn clean_up() {
+    let notes: Vec<fs::DirEntry> = fs::read_dir(RECORDS_DIRECTORY)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .collect();
+    if notes.is_empty() {
+        return;
+    }
+    let alive = match time_namespaces() {
+        Ok(alive) => alive,
+        Err(error) => {
+            return tracing::warn!(%error, "cannot tell which records of stale copies are outdated")
+        }
+    };
+    for note in notes {
+        let is_alive = note
+            .file_name()
+            .to_str()
+            .is_some_and(|name| alive.contains(name));
+        if !is_alive {
+            let _ = fs::remove_file(note.path());
+        }
+    }
+}
+
+/// Returns the inode numbers of the time namespaces of all processes.
+fn time_namespaces() -> io::Result<HashSet<String>> {
+    let mut all = HashSet::new();
+    for pid in tasks::processes()? {
+        all.extend(view::namespace(pid?, "time")?.map(|own| own.to_string()));
+    }
+    Ok(all)
+}
+
+/// What happens to the stale copies of a tree on this host.
+#[derive(Debug, Default)]
+pub(crate) struct StaleCopies {
+    /// Unchanged here, and since deleted where the processes ran.
+    pub(crate) removed: Vec<(Vec<u8>, Stamp)>,
+    /// On other hosts, as far as this one can tell.
+    pub(crate) elsewhere: Vec<StaleCopy>,
+}
+
+/// Classifies the stale copies. A file that migrates with the tree replaces its stale copy.
+pub(crate) fn fate(tree: &Tree) -> StaleCopies {
+    let coming = tree.files.iter().filter(|of| of.can_be_offered());
+    let coming: HashSet<&[u8]> = coming.map(|of| of.path.as_slice()).collect();
+    let mut fate = StaleCopies::default();
+    for one in &tree.remnants {
+        let now = Stamp::of_path(&one.path).ok().flatten();
+        match now.filter(|now| now.is_of(one)) {
+            None => fate.elsewhere.push(one.clone()),
+            Some(now) if !coming.contains(one.path.as_slice()) => {
+                fate.removed.push((one.path.clone(), now));
+            }
+            Some(_) => {}
+        }
+    }
+    fate
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::golden;
+
+    const RELEASED: &str = "run/remnants/4026532001";
+
+    #[test]
+    fn the_released_record_is_read_and_keeps_its_keys() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&file, golden::bytes(RELEASED)).expect("written");
+        let copies = [StaleCopy {
+            path: b"/s/\xff".to_vec(),
+            inode: 41,
+            size: 42,
+            mtime: (43, 44),
+        }];
+        assert_eq!(read(file.path()).expect("read"), copies);
+        write(file.path(), &copies).expect("written");
+        let written = fs::read_to_string(&file).expect("read");
+        assert_eq!(written, golden::with_schema(RELEASED, 1));
+    }
+
+    #[test]
+    fn a_newer_schema_is_refused() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        fs::write(&file, golden::with_schema(RELEASED, 2)).expect("written");
+        let error = read(file.path()).expect_err("refused");
+        assert!(error.to_string().contains("schema 2"), "{error}");
+    }
+}

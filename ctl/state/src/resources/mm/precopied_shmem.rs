@@ -1,0 +1,234 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The destination's side of the pre-copy of shmem files.
+
+use crate::engine::fd_passing::give;
+use crate::engine::fd_passing::make_mailbox;
+use crate::engine::fdstore::FileRestorer;
+use crate::files::blocks;
+use crate::image::file::OpenFile;
+use crate::image::ranges;
+use crate::image::shmem::Inode;
+use crate::image::tree::Tree;
+use crate::resources::ghost_files;
+use crate::resources::sysv;
+use crate::vessels::cleanup_list::CleanupList;
+use crate::vessels::syscall_list::args;
+use crate::vessels::vessel::Vessel;
+use nix::sys::memfd::memfd_create;
+use nix::sys::memfd::MFdFlags;
+use pmig_host::error::VesselError;
+use pmig_host::report::Finding;
+use pmig_sys::memory;
+use pmig_wire::file::FileKind;
+use std::collections::hash_map::Entry;
+use std::collections::HashMap;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
+
+/// Bytes per write of a local copy.
+const CHUNK: u64 = 256 << 10;
+
+/// What cannot be changed of an object once it is created.
+#[derive(Debug, PartialEq, Eq)]
+enum Shape {
+    Anonymous {
+        size: u64,
+    },
+    Memfd {
+        name: Vec<u8>,
+        flags: u32,
+    },
+    Segment {
+        id: u32,
+        key: u32,
+        mode: u32,
+        size: u64,
+    },
+}
+
+impl Shape {
+    /// Returns `None` for a file that only the restore can create.
+    fn of(tree: &Tree, of: &OpenFile) -> Option<Self> {
+        // A NUMA policy must precede the pages.
+        if of.kind() != FileKind::Memfd
+            || !tree.file_policies.is_empty()
+            || tree.huge_file(of.id()).is_some()
+        {
+            return None;
+        }
+        if of.is_memory_file() {
+            // A survey has no seals, but a memfd without `x` bits nearly always has `F_SEAL_EXEC`.
+            let (name, flags) =
+                ghost_files::restore::memfd_arguments(of, ghost_files::restore::SEAL_EXEC);
+            return Some(Self::Memfd {
+                name: name.to_vec(),
+                flags,
+            });
+        }
+        if !of.is_segment() {
+            return Some(Self::Anonymous {
+                size: of.file.size.get(),
+            });
+        }
+        // Cleanup lists are for the host's IPC namespace.
+        tree.segment_of(of)
+            .filter(|_| tree.ipc_namespace.is_none())
+            .map(|segment| Self::Segment {
+                id: segment.ipc.id.get(),
+                key: segment.ipc.key.get(),
+                mode: segment.ipc.mode.get(),
+                size: segment.size.get(),
+            })
+    }
+}
+
+#[derive(Debug)]
+struct Object {
+    file: File,
+    size: u64,
+    /// `None` if the file only stores the data.
+    shape: Option<Shape>,
+    /// Removes a System V segment.
+    created: CleanupList,
+    /// Whether the present restore uses the file itself.
+    is_claimed: bool,
+}
+
+impl Object {
+    fn new(helper: &Vessel, survey: &Tree, of: &OpenFile) -> Result<Self, VesselError> {
+        let failed = || VesselError::agent(format!("create {}", of.display()));
+        let (shape, size) = (Shape::of(survey, of), of.file.size.get());
+        let mut created = CleanupList::default();
+        let file = match (&shape, survey.segment_of(of)) {
+            (Some(Shape::Segment { .. }), Some(segment)) => {
+                sysv::restore::early_segment(helper, segment, &mut created)?
+            }
+            (Some(Shape::Anonymous { .. }), _) => ghost_files::shmem::early(helper, size)?,
+            (Some(Shape::Memfd { name, flags }), _) => {
+                let file = memfd_create(name.as_slice(), MFdFlags::from_bits_retain(*flags));
+                file.map_err(|errno| failed()(errno.into()))?.into()
+            }
+            _ => memory::memfd(c"pmig-ahead", false)
+                .map_err(failed())?
+                .into(),
+        };
+        Ok(Self {
+            file,
+            size,
+            shape,
+            created,
+            is_claimed: false,
+        })
+    }
+}
+
+/// The pre-copied shmem files of a tree.
+#[derive(Debug, Default)]
+pub struct PrecopiedShmem(HashMap<Inode, Object>);
+
+impl PrecopiedShmem {
+    /// Writes to a file of `survey`, which is created at its first bytes.
+    pub(crate) fn write(
+        &mut self,
+        (helper, survey): (&Vessel, &Tree),
+        inode: Inode,
+        offset: u64,
+        bytes: &[u8],
+    ) -> Result<(), VesselError> {
+        let failed = || VesselError::agent("pre-copy shared memory");
+        let object = match self.0.entry(inode) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => {
+                let all = ghost_files::capture::travelling(survey, &survey.uses());
+                let of = all.into_iter().find(|of| Inode::of(of) == inode);
+                let of = of.ok_or_else(|| failed()(io::ErrorKind::NotFound.into()))?;
+                place.insert(Object::new(helper, survey, of)?)
+            }
+        };
+        match offset.saturating_add(bytes.len() as u64) <= object.size {
+            true => object.file.write_all_at(bytes, offset).map_err(failed()),
+            false => Err(failed()(io::ErrorKind::FileTooLarge.into())),
+        }
+    }
+
+    /// Drops the files that the frozen `tree` lacks, and gives up the objects that no longer fit it.
+    pub fn retain(&mut self, tree: &Tree) {
+        self.0.retain(|inode, object| {
+            let of = tree.files.iter().find(|of| Inode::of(of) == *inode);
+            // `kernel.shm_rmid_forced` removes a segment that is not attached.
+            let is_gone = matches!(object.shape, Some(Shape::Segment { id, .. }) if pmig_sys::sysv::segment(id).is_err());
+            if is_gone || of.and_then(|of| Shape::of(tree, of)) != object.shape {
+                object.shape = None;
+                object.created.remove();
+            }
+            of.is_some()
+        });
+    }
+
+    /// Returns whether `finding` only says that one of these objects exists.
+    pub fn explains(&self, finding: &Finding) -> bool {
+        let mut shapes = self.0.values().flat_map(|object| &object.shape);
+        shapes.any(|shape| matches!(shape, Shape::Segment { id, .. } if sysv::restore::says_taken(finding, *id)))
+    }
+
+    /// Begins a restore. The objects of an earlier one are not used again.
+    pub(crate) fn unclaim(&mut self) {
+        self.0
+            .values_mut()
+            .for_each(|object| object.is_claimed = false);
+    }
+
+    /// Returns the object of `of`, if it is there. `created` takes over its removal.
+    pub(crate) fn claim(&mut self, of: &OpenFile, created: &mut CleanupList) -> Option<&File> {
+        let object = self.0.get_mut(&Inode::of(of))?;
+        object.shape.take()?;
+        object.is_claimed = true;
+        created.append(&mut object.created);
+        Some(&object.file)
+    }
+
+    /// Copies the data of unclaimed files to what `target` returns for them, with its size, and closes all.
+    pub(crate) fn finish(
+        &mut self,
+        tree: &Tree,
+        target: impl Fn(&OpenFile) -> Option<(File, u64)>,
+    ) -> io::Result<()> {
+        for (inode, object) in self.0.drain().filter(|(_, object)| !object.is_claimed) {
+            let mut same = tree.files.iter().filter(|of| Inode::of(of) == inode);
+            // An `O_TMPFILE` file may have got a name, and is then copied like others.
+            if !same
+                .clone()
+                .any(|of| of.is_made() || of.kind() == FileKind::Memfd)
+            {
+                continue;
+            }
+            let (to, size) = same.find_map(&target).ok_or(io::ErrorKind::NotFound)?;
+            let mut buffer = vec![0; CHUNK as usize];
+            for piece in ranges::pieces(&blocks::parts(&object.file, size)?, CHUNK) {
+                let bytes = &mut buffer[..(piece.end - piece.start) as usize];
+                object.file.read_exact_at(bytes, piece.start)?;
+                to.write_all_at(bytes, piece.start)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Passes the pre-copied object of `of`, if there is one. Returns its fd.
+pub(crate) fn precopied(
+    restorer: &FileRestorer<'_>,
+    of: &OpenFile,
+) -> Result<Option<u32>, VesselError> {
+    let mut all = restorer.states.get_mut::<PrecopiedShmem>();
+    let Some(file) = all.claim(of, &mut restorer.created.borrow_mut()) else {
+        return Ok(None);
+    };
+    let (own_end, mailbox) = make_mailbox(restorer)?;
+    let mut numbers = give(restorer, (mailbox.as_fd(), own_end), &[file.as_fd()])?;
+    restorer
+        .restore_helper
+        .call("close a mailbox", libc::SYS_close, args![own_end])?;
+    Ok(numbers.pop())
+}

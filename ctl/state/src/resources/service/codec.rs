@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Decodes, encodes and validates the records of the systemd service that a tree runs as.
+
+use crate::image::error::ImageError;
+use crate::image::records::Buffer;
+use crate::image::references::invalid;
+use crate::image::tree::Tree;
+use pmig_runtime::systemd::image::ServiceImage;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Record;
+use pmig_wire::service::Service;
+use pmig_wire::service::PARTED;
+
+/// Maximum number of services that may have processes in one tree.
+const MAX_SERVICES: usize = 1 << 10;
+/// Maximum length of a unit name (src/basic/unit-name.h of systemd).
+const MAX_NAME: usize = 255;
+
+/// Returns whether `name` is a valid service unit name.
+fn is_name(name: &str) -> bool {
+    let is_good = |letter: char| letter.is_ascii_alphanumeric() || r":-_.\@".contains(letter);
+    let stem = name.strip_suffix(".service").unwrap_or_default();
+    !stem.is_empty() && name.len() <= MAX_NAME && name.chars().all(is_good)
+}
+
+/// Decodes a `Service` record.
+pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
+    let (own, name) = record.parse::<Service>().map_err(ImageError::Decode)?;
+    tree.services.push(ServiceImage {
+        name: String::from_utf8_lossy(name).into_owned(),
+        main: own.main.get(),
+        is_parted: own.flags.get() & PARTED != 0,
+    });
+    match tree.services.len() > MAX_SERVICES {
+        true => Err(ImageError::TooMany(record.kind)),
+        false => Ok(()),
+    }
+}
+
+pub(crate) fn encode(tree: &Tree, buffer: &mut Buffer) {
+    for one in &tree.services {
+        let own = Service {
+            main: one.main.into(),
+            flags: if one.is_parted { PARTED } else { 0 }.into(),
+        };
+        buffer.record(&own, one.name.as_bytes());
+    }
+}
+
+/// Checks that each service has a valid name and its main process, and that a complete service is the only one.
+pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
+    for one in &tree.services {
+        let wrong = |reason| invalid(Kind::Service, one.main.into(), reason);
+        if !is_name(&one.name) {
+            return wrong("invalid service name");
+        }
+        if tree.place_of(one.main).is_none() {
+            return wrong("its main process is missing");
+        }
+        if !one.is_parted && tree.services.len() > 1 {
+            return wrong("a complete service must be the only one");
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::process::Image;
+
+    #[test]
+    fn only_service_unit_names_are_accepted() {
+        for good in ["a.service", "postgresql@17-main.service", r"a\x2db.service"] {
+            assert!(is_name(good), "{good}");
+        }
+        let long = format!("{}.service", "a".repeat(MAX_NAME));
+        for bad in [
+            "",
+            ".service",
+            "a.scope",
+            "../a.service",
+            "a b.service",
+            &long,
+        ] {
+            assert!(!is_name(bad), "{bad}");
+        }
+    }
+
+    #[test]
+    fn processes_are_one_service_or_parts_of_several() {
+        let service = |name: &str, main, is_parted| ServiceImage {
+            name: name.to_owned(),
+            main,
+            is_parted,
+        };
+        let tree = |services: &[ServiceImage]| Tree {
+            services: services.to_vec(),
+            ..Tree::from(Image::empty(7))
+        };
+        let whole = service("a.service", 7, false);
+        let alone = tree(std::slice::from_ref(&whole));
+        assert!(validate(&alone).is_ok());
+        assert_eq!(alone.service(), Some(&whole));
+        let parts = tree(&[service("a.service", 7, true), service("b.service", 7, true)]);
+        assert!(validate(&parts).is_ok());
+        assert_eq!(parts.service(), None);
+        for bad in [
+            &[whole.clone(), service("b.service", 7, true)][..],
+            &[service("a", 7, false)],
+            &[service("a.service", 8, false)],
+        ] {
+            assert!(validate(&tree(bad)).is_err(), "{bad:?}");
+        }
+    }
+}

@@ -1,0 +1,168 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The staged files of an undo log, and how they are renamed into place or removed.
+
+use crate::image::filesync::StaleCopy;
+use nix::errno::Errno;
+use nix::fcntl::renameat2;
+use nix::fcntl::RenameFlags;
+use nix::fcntl::AT_FDCWD;
+use pmig_host::paths::path_of;
+use pmig_host::symlinks::Parent;
+use pmig_sys::file;
+use pmig_sys::file::Status;
+use serde::Deserialize;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::ffi::CString;
+use std::fs;
+use std::fs::OpenOptions;
+use std::fs::Permissions;
+use std::io;
+use std::os::unix::fs::fchown;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::PermissionsExt;
+
+/// The identity and version of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stamp {
+    device: u64,
+    inode: u64,
+    size: u64,
+    mtime: (i64, u32),
+}
+
+impl From<&Status> for Stamp {
+    fn from(status: &Status) -> Self {
+        Self {
+            device: status.device,
+            inode: status.inode,
+            size: status.size,
+            mtime: (status.mtime_seconds, status.mtime_nanoseconds),
+        }
+    }
+}
+
+impl Stamp {
+    /// Returns whether this is the stale copy `one`. The device is ignored, since its number may change at reboot.
+    pub(crate) fn is_of(&self, one: &StaleCopy) -> bool {
+        (self.inode, self.size, self.mtime) == (one.inode, one.size, one.mtime)
+    }
+
+    /// Returns the stamp of the file at `path`, or `None` if there is none.
+    pub(crate) fn of_path(path: &[u8]) -> io::Result<Option<Self>> {
+        let path = CString::new(path)?;
+        match file::status_of_path(&path, false) {
+            Ok(status) => Ok(Some(Self::from(&status))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// A staged file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    /// Its current path.
+    pub(crate) temporary: Vec<u8>,
+    /// Its final path.
+    pub(crate) path: Vec<u8>,
+    /// The file at the final path when staging began.
+    pub(crate) before: Option<Stamp>,
+    /// Its own stamp, if others could create a file under its current name.
+    #[serde(default)]
+    pub(crate) made: Option<Stamp>,
+}
+
+impl Entry {
+    /// Removes the file, unless another has replaced it.
+    pub(super) fn remove(&self) {
+        let is_it = |made: &Stamp| {
+            let now = Stamp::of_path(&self.temporary).ok().flatten();
+            now.is_some_and(|now| (now.device, now.inode) == (made.device, made.inode))
+        };
+        if self.made.as_ref().is_none_or(is_it) {
+            remove(&self.temporary);
+        }
+    }
+}
+
+/// Removes a staged file or a stale copy.
+pub(crate) fn remove(path: &[u8]) {
+    match Parent::of(path).and_then(|parent| fs::remove_file(parent.reach(path))) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            tracing::warn!(%error, path = %path_of(path).display(), "a file could not be removed");
+        }
+        _ => {}
+    }
+}
+
+/// Removes a created directory, unless another process has put files into it.
+pub(crate) fn remove_directory(path: &[u8]) {
+    let _ = Parent::of(path).and_then(|parent| fs::remove_dir(parent.reach(path)));
+}
+
+pub(super) fn place(one: &Entry) -> io::Result<()> {
+    // Already in place, perhaps renamed by the previous agent.
+    if one.temporary == one.path || Stamp::of_path(&one.temporary)?.is_none() {
+        return Ok(());
+    }
+    let (home, goal) = (Parent::of(&one.temporary)?, Parent::of(&one.path)?);
+    let (from, to) = (home.reach(&one.temporary), goal.reach(&one.path));
+    if one.before.is_some() && Stamp::of_path(&one.path)? == one.before {
+        return fs::rename(from, to);
+    }
+    let how = RenameFlags::RENAME_NOREPLACE;
+    match renameat2(AT_FDCWD, &from, AT_FDCWD, &to, how) {
+        Ok(()) => Ok(()),
+        // The file system does not support `RENAME_NOREPLACE`.
+        Err(Errno::EINVAL) if Stamp::of_path(&one.path)?.is_none() => fs::rename(from, to),
+        Err(Errno::EEXIST | Errno::EINVAL) => {
+            let mut aside = one.temporary.clone();
+            aside.extend(b".other");
+            tracing::error!(path = %path_of(&one.path).display(), now = %path_of(&aside).display(),
+                "a file was created or modified while it was being copied here; it was renamed");
+            fs::rename(&to, home.reach(&aside))?;
+            fs::rename(from, to)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Mode, UID and GID.
+pub(crate) type Access = (u32, u32, u32);
+
+/// What the commit does to directories that the processes have left here, or that were created for them.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct DirectoryChanges {
+    pub(crate) removed: BTreeSet<Vec<u8>>,
+    pub(crate) updated: Vec<(Vec<u8>, Access)>,
+}
+
+impl DirectoryChanges {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.removed.is_empty() && self.updated.is_empty()
+    }
+
+    /// Applies them. A directory that is not empty stays.
+    pub(crate) fn apply(&self) {
+        for path in self.removed.iter().rev() {
+            remove_directory(path);
+        }
+        for (path, access) in &self.updated {
+            if let Err(error) = update(path, *access) {
+                let path = path_of(path).display();
+                tracing::warn!(%error, %path, "cannot set the owner and mode of a directory");
+            }
+        }
+    }
+}
+
+fn update(path: &[u8], (mode, uid, gid): Access) -> io::Result<()> {
+    let parent = Parent::of(path)?;
+    let directory = OpenOptions::new()
+        .read(true)
+        .custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW)
+        .open(parent.reach(path))?;
+    fchown(&directory, Some(uid), Some(gid))?;
+    directory.set_permissions(Permissions::from_mode(mode & 0o7777))
+}

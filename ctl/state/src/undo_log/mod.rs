@@ -1,0 +1,321 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Write-ahead undo log of a migration's changes to the host. After an agent crash, the next agent completes or undoes
+//! them.
+//!
+//! A staged file has a temporary name next to its final one, and is renamed only on commit. Unix socket files are
+//! treated alike. Files that already have their final name, such as FIFOs, are only removed on abort.
+
+pub(crate) mod files;
+pub mod network;
+#[cfg(test)]
+mod tests;
+
+use crate::image::filesync::StaleCopy;
+use crate::undo_log::files::place;
+use crate::undo_log::files::remove;
+use crate::undo_log::files::remove_directory;
+use crate::undo_log::files::DirectoryChanges;
+use crate::undo_log::files::Entry;
+use crate::undo_log::files::Stamp;
+use crate::undo_log::network::HostVeth;
+use crate::undo_log::network::NatMapping;
+use pmig_host::addresses::InterfaceAddress;
+use pmig_host::error::VesselError;
+use pmig_host::paths::path_of;
+use pmig_proto::MigrationId;
+use pmig_proto::Schema;
+use pmig_runtime::runtime;
+use pmig_runtime::runtime::Entries;
+use pmig_runtime::runtime::Event;
+use pmig_sys::credentials;
+use pmig_sys::credentials::CredentialsGuard;
+use pmig_sys::credentials::FileCredentials;
+use serde::Deserialize;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::fs;
+use std::fs::DirBuilder;
+use std::fs::File;
+use std::io;
+use std::io::Write;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+use std::path::PathBuf;
+
+const SCHEMA: Schema = Schema(1);
+
+/// The undo log of one migration: staged files, created directories, moving addresses, and service or container state.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct UndoLog {
+    #[serde(skip)]
+    file: Option<PathBuf>,
+    pub(crate) entries: Vec<Entry>,
+    /// Created directories, parents first.
+    pub(crate) directories: Vec<Vec<u8>>,
+    /// The directories that the source has removed. They exist only until the files in them are open and unlinked.
+    #[serde(default)]
+    pub(crate) transient: Vec<Vec<u8>>,
+    /// Stale copies from an earlier stay on this host whose files have since been deleted.
+    pub(crate) removed: Vec<(Vec<u8>, Stamp)>,
+    /// Changes to the directories of copied trees.
+    #[serde(default, skip_serializing_if = "DirectoryChanges::is_empty")]
+    pub(crate) directory_changes: DirectoryChanges,
+    /// Stale copies on other hosts.
+    pub remnants: Vec<StaleCopy>,
+    /// Addresses that this host gains on commit.
+    pub arriving: Vec<InterfaceAddress>,
+    /// The arriving addresses that are already assigned.
+    #[serde(default)]
+    pub(crate) received: Vec<InterfaceAddress>,
+    /// Addresses that this host gives up on commit.
+    pub leaving: Vec<InterfaceAddress>,
+    /// Conntrack NAT entries for connections from those addresses into the tree's network namespace.
+    #[serde(default)]
+    pub translations: Vec<NatMapping>,
+    /// Host ends that connect the tree's network namespace when the processes run here.
+    #[serde(default)]
+    pub plugs: Vec<HostVeth>,
+    /// Host ends to remove when the processes have left, since others may keep the namespace alive.
+    #[serde(default)]
+    pub unplugged: Vec<HostVeth>,
+    /// Whether the paths are relative to a root directory other than this host's.
+    #[serde(default)]
+    pub has_other_root: bool,
+    /// The service that awaits the processes here, and the host PID of its main process.
+    #[serde(default)]
+    pub service: Option<(String, u32)>,
+    /// The service that leaves this host, and the host PID of its main process.
+    #[serde(default)]
+    pub departs: Option<(String, u32)>,
+    /// The systemd scope that was created for the processes, and its limits.
+    #[serde(default)]
+    pub scope: Option<(String, Vec<(String, String)>)>,
+    /// The podman container of the arriving processes, and the host PID of its init.
+    #[serde(default)]
+    pub container: Option<(String, u32)>,
+    /// The container's restart policy.
+    #[serde(default)]
+    pub restart: String,
+    /// The container that leaves this host, and the PID of its conmon.
+    #[serde(default)]
+    pub left_container: Option<(String, u32)>,
+    /// Who renames and removes the files, unless root does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) user: Option<FileCredentials>,
+}
+
+impl UndoLog {
+    /// Creates an empty log for a migration, to be stored in `directory`.
+    pub fn new(directory: &Path, migration: MigrationId) -> Self {
+        Self {
+            file: Some(directory.join(migration.to_string())),
+            ..Self::default()
+        }
+    }
+
+    /// Loads the log of a migration from `directory`. A missing log is empty.
+    pub fn load(directory: &Path, migration: MigrationId) -> io::Result<Self> {
+        let fresh = Self::new(directory, migration);
+        let path = directory.join(migration.to_string());
+        match fs::read(&path) {
+            // The host crashed before the unsynced log reached the disk; nothing that it named survives a reboot.
+            Ok(bytes) if bytes.is_empty() => Ok(fresh),
+            Ok(bytes) => Ok(Self {
+                file: fresh.file,
+                ..SCHEMA.parse(&bytes).map_err(|error| error.in_file(&path))?
+            }),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(fresh),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Lists the migrations that have a log in `directory`.
+    pub fn all(directory: &Path) -> io::Result<Vec<MigrationId>> {
+        let entries = match fs::read_dir(directory) {
+            Ok(entries) => entries,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            Err(error) => return Err(error),
+        };
+        let name = |entry: fs::DirEntry| entry.file_name().into_string().ok();
+        let entries: Vec<fs::DirEntry> = entries.collect::<Result<_, _>>()?;
+        let names = entries.into_iter().filter_map(name);
+        Ok(names.filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// Writes the log to disk. Must precede the creation of anything that it names.
+    pub fn write(&self) -> Result<(), VesselError> {
+        let failed = || VesselError::agent("write the undo log");
+        let Some(file) = &self.file else {
+            let text = "this agent has no state directory";
+            return Err(failed()(io::Error::other(text)));
+        };
+        self.write_to(file).map_err(failed())
+    }
+
+    fn write_to(&self, path: &Path) -> io::Result<()> {
+        let _root = credentials::assume(
+            self.user
+                .as_ref()
+                .map(|_| FileCredentials::default())
+                .as_ref(),
+        )?;
+        let directory = path.parent().unwrap_or(Path::new("/"));
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(directory)?;
+        let new = path.with_extension("new");
+        let mut file = File::create(&new)?;
+        file.write_all(&serde_json::to_vec(&SCHEMA.tag(self))?)?;
+        if !self.outlives_host() {
+            return fs::rename(&new, path);
+        }
+        file.sync_all()?;
+        fs::rename(&new, path)?;
+        File::open(directory)?.sync_all()
+    }
+
+    /// Returns whether the log names state that survives a reboot: files, or what other programs persist. Only then is
+    /// it synced, since the processes wait for that.
+    fn outlives_host(&self) -> bool {
+        let has_files = !self.entries.is_empty() || !self.directories.is_empty();
+        let has_left = !self.leaving.is_empty() || !self.unplugged.is_empty();
+        let has_container = self.container.is_some() || self.left_container.is_some();
+        let has_service = self.service.is_some() || self.departs.is_some();
+        has_files || has_left || has_container || has_service
+    }
+
+    /// For steps that cannot fail, and are then left to root.
+    pub(crate) fn assume_user(&self) -> Option<CredentialsGuard> {
+        let user = self.user.as_ref().filter(|_| self.has_files());
+        let guard = credentials::assume(user);
+        guard
+            .inspect_err(|error| tracing::error!(%error, "cannot become the user"))
+            .ok()
+    }
+
+    fn has_files(&self) -> bool {
+        let has_changes = !self.removed.is_empty() || !self.directory_changes.is_empty();
+        !self.entries.is_empty() || !self.directories.is_empty() || has_changes
+    }
+
+    /// Returns the ID of the arriving or leaving container.
+    pub fn container_id(&self) -> Option<String> {
+        self.runtime_entries().container_id()
+    }
+
+    /// Records a container that must be removed because its processes end on this host.
+    pub fn doom(&mut self, id: String) {
+        self.container = Some((id, 0));
+        if let Err(error) = self.write() {
+            tracing::warn!(%error, "a container may be left behind if the agent exits now");
+        }
+    }
+
+    /// Clears the log and deletes its file.
+    fn forget(&mut self) {
+        runtime::notify(Event::Forgotten, &mut self.runtime_entries());
+        *self = Self {
+            file: self.file.take(),
+            user: self.user.take(),
+            has_other_root: self.has_other_root,
+            ..Self::default()
+        };
+        if let Some(file) = &self.file {
+            let _ = fs::remove_file(file);
+        }
+    }
+
+    /// Returns the entries of systemd and the container engines.
+    pub fn runtime_entries(&self) -> Entries {
+        Entries {
+            service: self.service.clone(),
+            departs: self.departs.clone(),
+            container: self.container.clone(),
+            restart: self.restart.clone(),
+            left_container: self.left_container.clone(),
+            ..Entries::default()
+        }
+    }
+
+    /// Replaces those entries.
+    pub fn set_runtime_entries(&mut self, entries: Entries) {
+        Entries {
+            service: self.service,
+            departs: self.departs,
+            container: self.container,
+            restart: self.restart,
+            left_container: self.left_container,
+            ..
+        } = entries;
+    }
+
+    /// Syncs the renames, and clears the log.
+    pub(crate) fn settle_files(&mut self) {
+        let parents = self
+            .entries
+            .iter()
+            .filter_map(|one| path_of(&one.path).parent());
+        for parent in parents.collect::<BTreeSet<_>>() {
+            let synced = credentials::act(self.user.as_ref(), || File::open(parent)?.sync_all());
+            if let Err(error) = synced {
+                tracing::warn!(%error, directory = %parent.display(), "cannot sync a directory");
+            }
+        }
+        self.forget();
+    }
+
+    /// Removes the staged files and created directories, and clears the log.
+    pub(crate) fn discard_files(&mut self) {
+        let user = self.assume_user();
+        self.entries.iter().for_each(Entry::remove);
+        self.directories
+            .iter()
+            .rev()
+            .for_each(|path| remove_directory(path));
+        drop(user);
+        self.forget();
+    }
+
+    /// Fails if a file that is to be replaced has changed since staging began.
+    pub(crate) fn verify(&self) -> Result<(), VesselError> {
+        let _user = self.assume_user();
+        for one in &self.entries {
+            let what = || String::from_utf8_lossy(&one.path).into_owned();
+            let now = Stamp::of_path(&one.path)
+                .map_err(VesselError::agent(format!("stat {}", what())))?;
+            if now != one.before {
+                return Err(VesselError::FileDiffers {
+                    path: what(),
+                    difference: "it was modified while it was being copied".to_owned(),
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// Renames the staged files into place and removes stale copies. The migration has committed, so this cannot fail:
+    /// a file that cannot be renamed keeps its temporary name, and a conflicting file is renamed aside.
+    pub fn place(&self) {
+        let _user = self.assume_user();
+        for (path, stamp) in &self.removed {
+            // Keep it if it was modified meanwhile.
+            if Stamp::of_path(path).is_ok_and(|now| now.as_ref() == Some(stamp)) {
+                remove(path);
+            }
+        }
+        for one in &self.entries {
+            let result = credentials::act(self.user.as_ref(), || place(one));
+            if let Err(error) = result {
+                let (copy, path) = (path_of(&one.temporary), path_of(&one.path));
+                tracing::error!(%error, copy = %copy.display(), path = %path.display(),
+                    "cannot rename a staged file; it keeps its temporary name");
+            }
+        }
+        self.directory_changes.apply();
+        self.transient
+            .iter()
+            .rev()
+            .for_each(|path| remove_directory(path));
+    }
+}

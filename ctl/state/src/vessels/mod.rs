@@ -1,0 +1,25 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Vessels: the processes that execute lists of system calls and become the restored ones, and the plan that forks them.
+
+#[allow(
+    dead_code,
+    unreachable_pub,
+    reason = "shared with the vessel, which uses the rest"
+)]
+#[path = "../../vessel/abi.rs"]
+pub(crate) mod abi;
+pub mod batch;
+pub mod cleanup_list;
+pub mod clone;
+pub mod clone_flags;
+pub mod control;
+pub mod fork_planner;
+pub mod host_pids;
+pub mod layout;
+pub mod opener;
+pub mod plan;
+pub mod restore_plan;
+pub mod spawn;
+pub mod spawn_options;
+pub mod syscall_list;
+pub mod vessel;

@@ -1,0 +1,478 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The agent's handle to one vessel.
+
+use crate::image::process::Image;
+use crate::image::tree::Tree;
+use crate::vessels::clone;
+use crate::vessels::clone::share;
+use crate::vessels::clone::CloneParams;
+use crate::vessels::clone::VesselThread;
+use crate::vessels::control::Control;
+use crate::vessels::host_pids;
+use crate::vessels::syscall_list;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::CallResults;
+use crate::vessels::syscall_list::List;
+use linux_raw_sys::general;
+use pmig_host::error::VesselError;
+use pmig_sys::process;
+use pmig_sys::procfs;
+use pmig_wire::process::InnerNumber;
+use pmig_wire::record::Kind;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::Duration;
+use std::time::Instant;
+
+/// The resource number of the open file limit.
+const RLIMIT_NOFILE: u32 = general::RLIMIT_NOFILE;
+
+/// A process that is being restored, or a helper.
+#[derive(Debug)]
+pub(crate) struct Vessel {
+    pub(crate) control: Arc<Control>,
+    /// PID on this host.
+    pub(crate) pid: u32,
+    /// PID in the namespace of the tree.
+    own_pid: u32,
+    /// PIDs in nested namespaces.
+    inner: Vec<InnerNumber>,
+    pidfd: Arc<OwnedFd>,
+    /// The thread that executes the lists.
+    first: VesselThread,
+    pub(crate) threads: HashMap<u32, VesselThread>,
+    /// Depth of the tree's PID namespace below the host's.
+    depth: usize,
+    pub(crate) timeout: Duration,
+    pub(crate) capabilities: (u64, u64),
+}
+
+impl Vessel {
+    /// Creates the handle of the restore helper, which has the first slot.
+    pub(crate) fn restore_helper(
+        control: Arc<Control>,
+        (pid, own_pid): (u32, u32),
+        pidfd: OwnedFd,
+        inside: bool,
+        timeout: Duration,
+    ) -> Self {
+        let depth = match inside {
+            true => host_pids::namespace_pids(pid).len().saturating_sub(1),
+            false => 0,
+        };
+        let names = (pid, own_pid, Vec::new());
+        Self::new(control, names, pidfd, 0, depth, timeout)
+    }
+
+    fn new(
+        control: Arc<Control>,
+        (pid, own_pid, inner): (u32, u32, Vec<InnerNumber>),
+        pidfd: OwnedFd,
+        slot: usize,
+        depth: usize,
+        timeout: Duration,
+    ) -> Self {
+        let leader = VesselThread {
+            host_tid: pid,
+            slot,
+        };
+        Self {
+            control,
+            pid,
+            own_pid,
+            inner,
+            pidfd: pidfd.into(),
+            first: leader,
+            threads: HashMap::from([(own_pid, leader)]),
+            depth,
+            timeout,
+            capabilities: process::own_capabilities(),
+        }
+    }
+
+    /// Forks a child.
+    pub(crate) fn spawn(&self, params: CloneParams<'_>) -> Result<Self, VesselError> {
+        let slot = self.control.take_slots(1)?;
+        // `getppid` returns 0 if the parent is in another PID namespace.
+        let is_near = params.pid == 0 || params.inner.len() == self.inner.len();
+        let own = self
+            .inner
+            .last()
+            .map_or(self.own_pid, |one| one.number.get());
+        let is_parent = is_near && params.shares & share::PARENT == 0;
+        self.control
+            .set_parent(slot, if is_parent { own } else { 0 });
+        let parent = match params.tid {
+            0 => self.first,
+            tid => self.thread(tid).unwrap_or(self.first),
+        };
+        let list = clone::make_process(&self.control, params, self.inner.len(), slot);
+        let answers = self
+            .control
+            .run_some(parent.slot, &list, self.pidfd(), self.timeout)?;
+        let result = answers.results.first().copied().unwrap_or(0);
+        if answers.completed < list.len() {
+            if result == -i64::from(libc::EEXIST) {
+                return Err(VesselError::PidTaken { tid: params.pid });
+            }
+            return Err(VesselError::call(list.what(0), result));
+        }
+        let seen = u32::try_from(result).map_err(|_| VesselError::Died)?;
+        let pid = match self.depth + self.inner.len() {
+            0 => seen,
+            level => {
+                let found = host_pids::child(self.pid, parent.host_tid, (level, seen));
+                let found = found.map_err(VesselError::agent("list the children of a vessel"))?;
+                found.ok_or(VesselError::Died)?
+            }
+        };
+        let (own_pid, inner) = match params.pid {
+            0 if self.inner.is_empty() => (seen, Vec::new()),
+            0 => self.pids_in_same_namespace(pid)?,
+            own_pid => (own_pid, params.inner.to_vec()),
+        };
+        // The PID cannot be reused: only its parent reaps it, and only when told to.
+        let pidfd =
+            process::pidfd_open(pid).map_err(VesselError::agent("open a pidfd of the vessel"))?;
+        Ok(Self::new(
+            self.control.clone(),
+            (pid, own_pid, inner),
+            pidfd,
+            slot,
+            self.depth,
+            self.timeout,
+        ))
+    }
+
+    /// Returns the tree PID and nested PIDs of the host process `pid`, which is in the same PID namespace.
+    fn pids_in_same_namespace(&self, pid: u32) -> Result<(u32, Vec<InnerNumber>), VesselError> {
+        let numbers = host_pids::namespace_pids(pid);
+        let own_pid = numbers.get(self.depth).copied();
+        let inner = numbers.into_iter().skip(self.depth + 1);
+        let inner = self.inner.iter().zip(inner);
+        let inner = inner.map(|(own, number)| InnerNumber {
+            number: number.into(),
+            ..*own
+        });
+        Ok((own_pid.ok_or(VesselError::Died)?, inner.collect()))
+    }
+
+    /// Returns its PIDs in nested namespaces.
+    pub(crate) fn inner(&self) -> &[InnerNumber] {
+        &self.inner
+    }
+
+    /// Translates a TID, PGID or SID of the tree into this process's PID namespace.
+    pub(crate) fn name_of(&self, tree: &Tree, number: u32) -> Result<u32, VesselError> {
+        let name = tree.number_for(&self.inner, number);
+        name.ok_or_else(|| VesselError::Unsupported {
+            object: format!(
+                "ID {number}, which is outside the PID namespace of process {}",
+                self.own_pid
+            ),
+        })
+    }
+
+    /// Creates the threads of the image that it lacks.
+    pub(crate) fn make_threads(&mut self, tree: &Tree, image: &Image) -> Result<(), VesselError> {
+        let tids = image.threads.iter().map(|one| one.tid());
+        let tids: Vec<u32> = tids
+            .filter(|tid| *tid != image.pid() && !self.threads.contains_key(tid))
+            .collect();
+        if tids.is_empty() {
+            return Ok(());
+        }
+        let first = self.control.take_slots(tids.len())?;
+        let wanted: Vec<(u32, usize)> = tids.into_iter().zip(first..).collect();
+        let is_common = |one: &(u32, usize)| image.undoes_with_process(one.0);
+        let (common, apart): (Vec<_>, Vec<_>) = wanted.iter().copied().partition(is_common);
+        self.make_some(tree, &common, share::UNDO)?;
+        self.make_some(tree, &apart, 0)?;
+        let mut host: HashMap<u32, u32> = HashMap::new();
+        let is_elsewhere = self.depth + self.inner.len() != 0;
+        if is_elsewhere {
+            let numbers = host_pids::numbers(self.pid, self.depth);
+            let numbers = numbers.map_err(VesselError::agent("list the vessel's threads"))?;
+            host.extend(numbers.into_iter().map(|(host_tid, tid)| (tid, host_tid)));
+        }
+        for (tid, slot) in wanted {
+            let found = if is_elsewhere {
+                host.get(&tid).copied()
+            } else {
+                Some(tid)
+            };
+            let host_tid = found.ok_or(VesselError::Died)?;
+            self.threads.insert(tid, VesselThread { host_tid, slot });
+        }
+        self.part(image)
+    }
+
+    /// Ends all threads but the leader and `tids`, and waits until their TIDs are free.
+    pub(crate) fn retain_threads(&mut self, tids: &HashSet<u32>) -> Result<(), VesselError> {
+        let stays = |tid: &u32| *tid == self.own_pid || tids.contains(tid);
+        for (_, thread) in self.threads.iter().filter(|(tid, _)| !stays(tid)) {
+            self.control.end(thread.slot, self.pidfd(), self.timeout)?;
+            let deadline = Instant::now() + self.timeout;
+            // The kernel wakes `clear_child_tid` before it releases the task.
+            while process::is_pid_allocated(thread.host_tid) && Instant::now() < deadline {
+                std::thread::yield_now();
+            }
+        }
+        self.threads.retain(|tid, _| stays(tid));
+        Ok(())
+    }
+
+    /// Has the first thread create threads with these TIDs in these slots.
+    fn make_some(
+        &self,
+        tree: &Tree,
+        wanted: &[(u32, usize)],
+        flags: u64,
+    ) -> Result<(), VesselError> {
+        for batch in wanted.chunks(clone::BATCH) {
+            let list = clone::make(&self.control, tree, batch, flags);
+            let answers =
+                self.control
+                    .run_some(self.first.slot, &list, self.pidfd.as_fd(), self.timeout)?;
+            if answers.completed < list.len() {
+                let result = answers.results.get(answers.completed).copied().unwrap_or(0);
+                let tid = batch.get(answers.completed).map_or(0, |(tid, _)| *tid);
+                if result == -i64::from(libc::EEXIST) {
+                    return Err(VesselError::PidTaken { tid });
+                }
+                return Err(VesselError::call(list.what(answers.completed), result));
+            }
+        }
+        Ok(())
+    }
+
+    /// Unshares `files_struct` and `fs_struct` in the threads that are the first to have their own.
+    fn part(&self, image: &Image) -> Result<(), VesselError> {
+        let mut lists = Vec::new();
+        for one in &image.apart {
+            let mut parts = 0;
+            for (is_own, flag) in [
+                (one.has_own_descriptors(), share::DESCRIPTORS),
+                (one.has_own_directories(), share::DIRECTORIES),
+            ] {
+                parts |= if is_own { flag } else { 0 };
+            }
+            if parts == 0 {
+                continue;
+            }
+            let thread = self.thread(one.apart.tid.get());
+            let slot = thread.ok_or(VesselError::Incomplete(Kind::Thread))?.slot;
+            let mut list = List::new();
+            let what = "unshare CLONE_FILES or CLONE_FS";
+            list.call(what, libc::SYS_unshare, args![parts]);
+            lists.push((slot, list));
+        }
+        self.control.run_all(&lists, self.pidfd(), self.timeout)
+    }
+
+    /// Makes the leader exit if it had exited on the source while other threads ran. The first live thread executes
+    /// later lists.
+    pub(crate) fn end_leader(&mut self, image: &Image) -> Result<(), VesselError> {
+        let Some(next) = image.first_alive().filter(|one| one.tid() != self.own_pid) else {
+            return Ok(());
+        };
+        let next = self.thread(next.tid());
+        let next = next.ok_or(VesselError::Incomplete(Kind::Thread))?;
+        let slot = self.first.slot;
+        self.control.end(slot, self.pidfd.as_fd(), self.timeout)?;
+        self.first = next;
+        Ok(())
+    }
+
+    pub(crate) fn thread(&self, tid: u32) -> Option<VesselThread> {
+        self.threads.get(&tid).copied()
+    }
+
+    /// Returns a handle that executes lists in the thread `tid`, or in the first thread if 0. Threads may have their
+    /// own `files_struct` and `fs_struct`.
+    pub(crate) fn through(&self, tid: u32) -> Result<Self, VesselError> {
+        let thread = match tid {
+            0 => Some(self.first),
+            tid => self.thread(tid),
+        };
+        let thread = thread.ok_or(VesselError::Incomplete(Kind::Thread))?;
+        let pidfd = match [thread, self.first].map(|one| one.host_tid) == [self.pid; 2] {
+            true => Ok(self.pidfd.clone()),
+            false => process::thread_open(thread.host_tid).map(Arc::new),
+        };
+        let pidfd = pidfd.map_err(VesselError::agent("open a pidfd of a vessel thread"))?;
+        Ok(Self {
+            control: self.control.clone(),
+            pid: self.pid,
+            own_pid: self.own_pid,
+            inner: self.inner.clone(),
+            pidfd,
+            first: thread,
+            threads: HashMap::new(),
+            depth: self.depth,
+            timeout: self.timeout,
+            capabilities: self.capabilities,
+        })
+    }
+
+    /// Returns the host PID.
+    pub(crate) fn pid(&self) -> u32 {
+        self.pid
+    }
+
+    /// Returns the PID in the tree's namespace.
+    pub(crate) fn own_pid(&self) -> u32 {
+        self.own_pid
+    }
+
+    /// Returns the host TID of the thread `tid`.
+    pub(crate) fn host_tid(&self, tid: u32) -> Option<u32> {
+        self.thread(tid).map(|one| one.host_tid)
+    }
+
+    /// Returns the address range that the module unmaps at the thaw.
+    pub(crate) fn stub(&self) -> Range<u64> {
+        self.control.stub()
+    }
+
+    /// Returns the pidfd of the process.
+    pub(crate) fn pidfd(&self) -> BorrowedFd<'_> {
+        self.pidfd.as_fd()
+    }
+
+    /// Returns the vessel address at which a list is placed.
+    pub(crate) fn list_address(&self) -> u64 {
+        self.control.list_address()
+    }
+
+    /// Executes a list in the first thread. Fails unless all entries complete.
+    pub(crate) fn run(&self, list: &List) -> Result<CallResults, VesselError> {
+        if list.is_empty() {
+            return Ok(CallResults::default());
+        }
+        self.control
+            .run(self.first.slot, list, self.pidfd(), self.timeout)
+    }
+
+    /// Executes a list of any length whose entries do not refer to each other.
+    pub(crate) fn run_long(&self, list: List) -> Result<(), VesselError> {
+        list.split()
+            .iter()
+            .try_for_each(|part| self.run(part).map(|_| ()))
+    }
+
+    /// Executes a single system call.
+    pub(crate) fn call(
+        &self,
+        what: &'static str,
+        number: libc::c_long,
+        arguments: &[syscall_list::Argument],
+    ) -> Result<i64, VesselError> {
+        let mut list = List::new();
+        let call = list.call(what, number, arguments);
+        Ok(self.run(&list)?.of(call))
+    }
+
+    /// Opens the file of its mapping at `range` in the agent, and unmaps it.
+    pub(crate) fn take_mapped(&self, range: Range<u64>) -> Result<File, VesselError> {
+        let path = procfs::path::map_files(self.pid, range.clone());
+        let file = File::options().read(true).write(true).open(path);
+        self.call(
+            "unmap shared memory",
+            libc::SYS_munmap,
+            args![range.start, range.end - range.start],
+        )?;
+        file.map_err(VesselError::agent("open shared memory"))
+    }
+
+    /// Clears `PR_SET_PDEATHSIG`, so that the process survives its parent.
+    pub(crate) fn clear_pdeathsig(&self) -> Result<(), VesselError> {
+        const PR_SET_PDEATHSIG: u64 = libc::PR_SET_PDEATHSIG as u64;
+        self.call(
+            "clear the parent death signal",
+            libc::SYS_prctl,
+            args![PR_SET_PDEATHSIG, 0],
+        )?;
+        Ok(())
+    }
+
+    /// Makes the process exit.
+    pub(crate) fn exit(&self) -> Result<(), VesselError> {
+        let mut list = List::new();
+        list.call("exit", libc::SYS_exit_group, args![0]);
+        self.run_last(&list)
+    }
+
+    /// Executes a list that terminates the process, and waits for the exit.
+    pub(crate) fn run_last(&self, list: &List) -> Result<(), VesselError> {
+        self.control.submit_last(self.first.slot, list)?;
+        if process::pidfd_wait(self.pidfd(), self.timeout) {
+            return Ok(());
+        }
+        let what = "exit a process".to_owned();
+        Err(VesselError::Timeout { what })
+    }
+
+    /// Starts a list that ends with an `execve`, after which the process is no vessel any more. `list` gets the address
+    /// that its result will have.
+    pub(crate) fn execute(&self, list: impl FnOnce(u64) -> List) -> Result<(), VesselError> {
+        let room = self.control.take_slots(1)?;
+        let list = list(self.control.slot_address(room));
+        self.control.submit_aside(self.first.slot, &list, room)
+    }
+
+    /// Reaps a child that has exited.
+    pub(crate) fn reap(&self, child: &Vessel) -> Result<(), VesselError> {
+        const WALL: u64 = 0x4000_0000;
+        // The child is in the same PID namespace or a nested one.
+        let name = match self.inner.len().checked_sub(1) {
+            None => Some(child.own_pid),
+            Some(place) => child.inner.get(place).map(|one| one.number.get()),
+        };
+        let arguments = args![name.ok_or(VesselError::Died)?, 0, WALL, 0];
+        self.call("reap a process", libc::SYS_wait4, arguments)?;
+        Ok(())
+    }
+
+    /// Kills the process.
+    pub(crate) fn kill(&self) {
+        // A process that is already gone is not an error.
+        let _: Result<(), io::Error> = process::pidfd_send_signal(self.pidfd(), libc::SIGKILL);
+    }
+
+    /// Lifts the resource limits during restore. The process's own limits are set at the end.
+    pub(crate) fn relax_limits(&self, descriptors: u64) -> Result<(), VesselError> {
+        let pid = self.pid;
+        for resource in
+            (0..pmig_wire::process::LIMIT_COUNT as u32).filter(|one| *one != RLIMIT_NOFILE)
+        {
+            if process::set_limit(pid, resource, u64::MAX, u64::MAX).is_err() {
+                // Without `CAP_SYS_RESOURCE`, raise it to the hard limit.
+                process::limit(pid, resource)
+                    .and_then(|(_, hard)| process::set_limit(pid, resource, hard, hard))
+                    .map_err(VesselError::agent(format!(
+                        "change the resource limit {resource}"
+                    )))?;
+            }
+        }
+        self.raise_fd_limit(descriptors)
+    }
+
+    /// Raises `RLIMIT_NOFILE` to at least `descriptors`.
+    pub(crate) fn raise_fd_limit(&self, descriptors: u64) -> Result<(), VesselError> {
+        let raise = |(soft, hard): (u64, u64)| match soft < descriptors {
+            true => process::set_limit(self.pid, RLIMIT_NOFILE, descriptors, hard.max(descriptors)),
+            false => Ok(()),
+        };
+        process::limit(self.pid, RLIMIT_NOFILE)
+            .and_then(raise)
+            .map_err(VesselError::agent("raise RLIMIT_NOFILE"))
+    }
+}
