@@ -143,7 +143,7 @@ pub(crate) fn owner(kind: Kind) -> Option<&'static dyn Resource> {
     static OWNERS: LazyLock<Vec<Option<&dyn Resource>>> = LazyLock::new(|| {
         let mut owners = Vec::new();
         for resource in RESOURCES {
-            for kind in resource.kinds() {
+            for kind in resource.codec().kinds {
                 let index = *kind as usize;
                 owners.resize(owners.len().max(index + 1), None);
                 owners[index] = Some(*resource);
@@ -276,7 +276,9 @@ mod tests {
         // These go to the module or into the file content stream.
         let foreign = [Kind::UnixPeer, Kind::PidfdInode, Kind::Blocks];
         for kind in Kind::ALL {
-            let owners = RESOURCES.iter().filter(|one| one.kinds().contains(&kind));
+            let owners = RESOURCES
+                .iter()
+                .filter(|one| one.codec().kinds.contains(&kind));
             let owners = owners.count() + usize::from(crate::codec::decode::is_of_process(kind));
             assert_eq!(owners, usize::from(!foreign.contains(&kind)), "{kind:?}");
         }
@@ -330,7 +332,7 @@ mod tests {
     #[test]
     fn only_the_core_of_a_process_precedes_the_open_files() {
         let before = RESOURCES[..position(&FilesResource)].iter();
-        let kinds: Vec<Kind> = before.flat_map(|one| one.kinds()).copied().collect();
+        let kinds: Vec<Kind> = before.flat_map(|one| one.codec().kinds).copied().collect();
         assert_eq!(kinds, [Kind::IoContext]);
     }
 }

@@ -128,7 +128,7 @@ impl Draft {
     fn take(&mut self, record: &Record<'_>) -> Result<(), ImageError> {
         let kind = record.kind;
         if let Some(resource) = registry::owner(kind) {
-            return resource.decode(&mut self.tree, &mut self.counts, record);
+            return (resource.codec().decode)(&mut self.tree, &mut self.counts, record);
         }
         match kind {
             Kind::Process => {
@@ -170,7 +170,7 @@ impl Draft {
             return Err(ImageError::Missing(Kind::Process));
         }
         for resource in RESOURCES {
-            resource.sort(&mut tree);
+            (resource.codec().sort)(&mut tree);
         }
         Ok(tree)
     }

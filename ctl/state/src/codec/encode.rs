@@ -65,7 +65,7 @@ fn seccomp(buffer: &mut Buffer, image: &Image) {
 pub(crate) fn encode(tree: &Tree) -> Vec<u8> {
     let mut buffer = Buffer(Vec::new());
     for resource in RESOURCES {
-        resource.encode(tree, &mut buffer);
+        (resource.codec().encode)(tree, &mut buffer);
     }
     for image in &tree.processes {
         process(&mut buffer, image);

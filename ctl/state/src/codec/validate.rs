@@ -21,7 +21,7 @@ use pmig_wire::thread::PINNED;
 /// Validates a freshly decoded tree.
 pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
     for resource in RESOURCES {
-        resource.validate(tree)?;
+        (resource.codec().validate)(tree)?;
     }
     for (index, image) in tree.processes.iter().enumerate() {
         mm::validate::left_behind(tree, index, image)?;
@@ -52,7 +52,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 /// Checks that a captured tree has everything needed to resume its threads.
 pub(crate) fn require_complete(tree: &Tree) -> Result<(), ImageError> {
     for resource in RESOURCES {
-        resource.require_complete(tree)?;
+        (resource.codec().require_complete)(tree)?;
     }
     tree.processes.iter().try_for_each(complete_process)
 }

@@ -7,6 +7,7 @@ pub mod fdstore;
 pub mod late_files;
 pub(crate) mod needs;
 pub(crate) mod obstacles;
+pub(crate) mod prelude;
 pub mod proxy;
 pub mod resource;
 pub(crate) mod states;

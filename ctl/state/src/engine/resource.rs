@@ -39,35 +39,9 @@ use std::path::Path;
 
 /// One kind of kernel state that moves with a process tree.
 pub(crate) trait Resource: Sync {
-    /// Returns the kinds of record that it decodes. Each kind has one owner.
-    fn kinds(&self) -> &'static [Kind] {
-        &[]
-    }
-
-    /// Decodes a record of one of its kinds. References to other records are checked later.
-    fn decode(
-        &self,
-        _tree: &mut Tree,
-        _counts: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        Err(ImageError::Unconsumed(record.kind))
-    }
-
-    /// Sorts its lists after the last record, so that they can be searched.
-    fn sort(&self, _tree: &mut Tree) {}
-
-    /// Appends its records.
-    fn encode(&self, _tree: &Tree, _out: &mut Buffer) {}
-
-    /// Validates what was decoded. The peer is not trusted.
-    fn validate(&self, _tree: &Tree) -> Result<(), ImageError> {
-        Ok(())
-    }
-
-    /// Checks that a capture of frozen processes has all that the restore needs.
-    fn require_complete(&self, _tree: &Tree) -> Result<(), ImageError> {
-        Ok(())
+    /// Returns the functions that read and write its records.
+    fn codec(&self) -> Codec {
+        Codec::NONE
     }
 
     /// Names the state that `user` could not have created on any host, and adds the sizes that have a quota. The agent
@@ -149,6 +123,34 @@ pub(crate) trait Resource: Sync {
     fn name(&self) -> &'static str {
         std::any::type_name::<Self>()
     }
+}
+
+/// How the records of a resource become a part of the tree, and back.
+#[derive(Clone, Copy)]
+pub(crate) struct Codec {
+    /// The kinds of record that it decodes. Each kind has one owner.
+    pub(crate) kinds: &'static [Kind],
+    /// Decodes a record of one of its kinds. References to other records are checked later.
+    pub(crate) decode: fn(&mut Tree, &mut ByteCounts, &Record<'_>) -> Result<(), ImageError>,
+    /// Sorts its lists after the last record, so that they can be searched.
+    pub(crate) sort: fn(&mut Tree),
+    /// Appends its records.
+    pub(crate) encode: fn(&Tree, &mut Buffer),
+    /// Validates what was decoded. The peer is not trusted.
+    pub(crate) validate: fn(&Tree) -> Result<(), ImageError>,
+    /// Checks that a capture of frozen processes has all that the restore needs.
+    pub(crate) require_complete: fn(&Tree) -> Result<(), ImageError>,
+}
+
+impl Codec {
+    pub(crate) const NONE: Self = Self {
+        kinds: &[],
+        decode: |_, _, record| Err(ImageError::Unconsumed(record.kind)),
+        sort: |_| (),
+        encode: |_, _| (),
+        validate: |_| Ok(()),
+        require_complete: |_| Ok(()),
+    };
 }
 
 /// The passes of a capture, in order.

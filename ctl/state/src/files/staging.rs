@@ -406,9 +406,9 @@ mod tests {
     use crate::image;
     use crate::image::file::OpenFile;
     use crate::image::process::Image;
+    use crate::memory::contents;
     use crate::user::User;
     use pmig_host::paths;
-    use pmig_wire::contents;
     use pmig_wire::contents::Contents;
     use pmig_wire::contents::CONTENTS_OFFERED;
     use pmig_wire::contents::CONTENTS_YIELDS;

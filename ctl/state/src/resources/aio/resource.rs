@@ -1,13 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for AIO contexts. Their records are in the section of their process.
 
-use crate::engine::demands::Demands;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::Resource;
-use crate::image::tree::Tree;
+use crate::engine::prelude::*;
 use crate::resources::aio;
-use crate::user::User;
 
 pub(crate) struct AioResource;
 

@@ -1,52 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for BPF maps.
 
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::Resource;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
+use crate::engine::prelude::*;
 use crate::resources::bpf;
-use crate::user::User;
-use pmig_host::error::VesselError;
-use pmig_wire::file::FileKind;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct BpfResource;
 
 impl Resource for BpfResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::BpfMap, Kind::BpfData]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        bpf::codec::take(&mut tree.bpf_maps, record)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        bpf::codec::encode(&tree.bpf_maps, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        bpf::codec::validate(tree)
-    }
-
-    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        bpf::codec::complete(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::BpfMap, Kind::BpfData],
+            decode: |tree, _, record| bpf::codec::take(&mut tree.bpf_maps, record),
+            encode: |tree, out| bpf::codec::encode(&tree.bpf_maps, out),
+            validate: bpf::codec::validate,
+            require_complete: bpf::codec::complete,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {

@@ -1,32 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for cgroup v2 subtrees.
 
-use crate::engine::demands::Demands;
 use crate::engine::obstacles::withdraw;
-use crate::engine::resource::AdmissionStage;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
+use crate::engine::prelude::*;
 use crate::engine::resource::Leftover;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::engine::resource::UndoStage;
 use crate::error::io;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::resources::cgroup;
 use crate::resources::cgroup::device_filter;
 use crate::resources::cgroup::restore::CgroupSubtree;
 use crate::undo_log::UndoLog;
-use crate::user::User;
 use pmig_core::obstacle::source;
-use pmig_host::error::VesselError;
-use pmig_host::found::Found;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 use std::fmt::Debug;
 use std::fs;
 use std::path::PathBuf;
@@ -34,25 +17,14 @@ use std::path::PathBuf;
 pub(crate) struct CgroupResource;
 
 impl Resource for CgroupResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::ControlGroup, Kind::OwnGroup]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        cgroup::codec::take(tree, record)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        cgroup::codec::encode(tree, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        cgroup::codec::validate(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::ControlGroup, Kind::OwnGroup],
+            decode: |tree, _, record| cgroup::codec::take(tree, record),
+            encode: cgroup::codec::encode,
+            validate: cgroup::codec::validate,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {

@@ -1,49 +1,28 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for Podman containers.
 
-use crate::engine::demands::Demands;
 use crate::engine::obstacles::withdraw;
-use crate::engine::resource::AdmissionStage;
-use crate::engine::resource::Resource;
+use crate::engine::prelude::*;
 use crate::image;
-use crate::image::error::ImageError;
 use crate::image::namespaces::NamespaceImage;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::resources::container;
-use crate::user::User;
 use pmig_core::obstacle::source;
-use pmig_host::found::Found;
 use pmig_runtime::podman::image::ContainerImage;
 use pmig_wire::inet::MovedAddress;
 use pmig_wire::namespace::DEVICE_CLOSED;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 use std::net::SocketAddr;
 
 pub(crate) struct ContainerResource;
 
 impl Resource for ContainerResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::Container]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        container::codec::take(tree, record)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        container::codec::encode(tree, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        container::codec::validate(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::Container],
+            decode: |tree, _, record| container::codec::take(tree, record),
+            encode: container::codec::encode,
+            validate: container::codec::validate,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {

@@ -1,93 +1,36 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for eventfd, signalfd, timerfd and epoll.
 
-use crate::engine::demands::Demands;
 use crate::engine::demands::ALARMS;
-use crate::engine::fdstore::FileRestorer;
 use crate::engine::late_files;
-use crate::engine::needs::Needs;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::ProcessStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
+use crate::engine::prelude::*;
 use crate::image::limits::MAX_EPOLL_ENTRIES;
 use crate::image::limits::MAX_FILES;
 use crate::image::records::parse;
 use crate::image::records::push;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::resources::events;
 use crate::resources::events::busy_poll;
 use crate::resources::events::restore::EpollSets;
-use crate::user::User;
 use crate::vessels::vessel::Vessel;
-use pmig_host::error::VesselError;
-use pmig_wire::file::FileKind;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct EventsResource;
 
 impl Resource for EventsResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[
-            Kind::Eventfd,
-            Kind::Signalfd,
-            Kind::Timerfd,
-            Kind::EpollPolling,
-            Kind::EpollEntry,
-        ]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        let kind = record.kind;
-        match kind {
-            Kind::Eventfd => push(&mut tree.eventfds, kind, MAX_FILES, *parse(record)?.0),
-            Kind::Signalfd => push(&mut tree.signalfds, kind, MAX_FILES, *parse(record)?.0),
-            Kind::Timerfd => push(&mut tree.timerfds, kind, MAX_FILES, *parse(record)?.0),
-            Kind::EpollPolling => push(&mut tree.epoll_polling, kind, MAX_FILES, *parse(record)?.0),
-            Kind::EpollEntry => push(
-                &mut tree.epoll_entries,
-                kind,
-                MAX_EPOLL_ENTRIES,
-                *parse(record)?.0,
-            ),
-            _ => Err(ImageError::Unconsumed(kind)),
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[
+                Kind::Eventfd,
+                Kind::Signalfd,
+                Kind::Timerfd,
+                Kind::EpollPolling,
+                Kind::EpollEntry,
+            ],
+            decode: decode,
+            sort: sort,
+            encode: encode,
+            validate: events::validate::events,
+            require_complete: events::validate::complete_events,
         }
-    }
-
-    fn sort(&self, tree: &mut Tree) {
-        tree.eventfds.sort_by_key(|one| one.file.get());
-        tree.signalfds.sort_by_key(|one| one.file.get());
-        tree.timerfds.sort_by_key(|one| one.file.get());
-        tree.epoll_polling.sort_by_key(|one| one.file.get());
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        out.records(&tree.eventfds);
-        out.records(&tree.signalfds);
-        out.records(&tree.timerfds);
-        out.records(&tree.epoll_polling);
-        out.records(&tree.epoll_entries);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        events::validate::events(tree)
-    }
-
-    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        events::validate::complete_events(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
@@ -173,4 +116,36 @@ impl Resource for EventsResource {
         late_files::fetch(vessel, helper, watched, store)?;
         events::restore::watch(vessel, sets, store)
     }
+}
+
+fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    let kind = record.kind;
+    match kind {
+        Kind::Eventfd => push(&mut tree.eventfds, kind, MAX_FILES, *parse(record)?.0),
+        Kind::Signalfd => push(&mut tree.signalfds, kind, MAX_FILES, *parse(record)?.0),
+        Kind::Timerfd => push(&mut tree.timerfds, kind, MAX_FILES, *parse(record)?.0),
+        Kind::EpollPolling => push(&mut tree.epoll_polling, kind, MAX_FILES, *parse(record)?.0),
+        Kind::EpollEntry => push(
+            &mut tree.epoll_entries,
+            kind,
+            MAX_EPOLL_ENTRIES,
+            *parse(record)?.0,
+        ),
+        _ => Err(ImageError::Unconsumed(kind)),
+    }
+}
+
+fn sort(tree: &mut Tree) {
+    tree.eventfds.sort_by_key(|one| one.file.get());
+    tree.signalfds.sort_by_key(|one| one.file.get());
+    tree.timerfds.sort_by_key(|one| one.file.get());
+    tree.epoll_polling.sort_by_key(|one| one.file.get());
+}
+
+fn encode(tree: &Tree, out: &mut Buffer) {
+    out.records(&tree.eventfds);
+    out.records(&tree.signalfds);
+    out.records(&tree.timerfds);
+    out.records(&tree.epoll_polling);
+    out.records(&tree.epoll_entries);
 }

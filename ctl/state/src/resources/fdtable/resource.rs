@@ -1,14 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for file descriptor tables. Their records are in the section of their process.
 
-use crate::engine::demands::Demands;
-use crate::engine::needs::Needs;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::Resource;
+use crate::engine::prelude::*;
 use crate::image::process::Image;
-use crate::image::tree::Tree;
-use crate::user::User;
 use pmig_core::obstacle::destination;
 use pmig_sys::procfs::system;
 

@@ -1,85 +1,37 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for open files, and those among them that are opened by path.
 
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::needs::Needs;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::Resource;
-use crate::error::CaptureError;
+use crate::engine::prelude::*;
 use crate::files::build_ids;
-use crate::image::capture_mode::CaptureMode;
-use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::limits::MAX_FILES;
 use crate::image::records::parse;
 use crate::image::records::push;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
 use crate::image::references::invalid;
 use crate::image::references::MAX_PATH_LENGTH;
-use crate::image::tree::Tree;
 use crate::resources::files;
 use crate::resources::files::former_names;
 use crate::resources::files::hard_links;
 use crate::resources::files::ownership;
-use crate::user::User;
-use pmig_host::error::VesselError;
 use pmig_wire::file::File;
-use pmig_wire::file::FileKind;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct FilesResource;
 
 impl Resource for FilesResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[
-            Kind::File,
-            Kind::DetachedLock,
-            Kind::FormerName,
-            Kind::KernelText,
-        ]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        counts: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        let kind = record.kind;
-        match kind {
-            Kind::File => {
-                let (file, path) = parse::<File>(record)?;
-                let open = OpenFile {
-                    file: *file,
-                    path: path.to_vec(),
-                };
-                push(&mut tree.files, kind, MAX_FILES, open)
-            }
-            _ => files::codec::take(tree, counts.of(Kind::KernelText), record),
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[
+                Kind::File,
+                Kind::DetachedLock,
+                Kind::FormerName,
+                Kind::KernelText,
+            ],
+            decode: decode,
+            sort: |tree| tree.files.sort_by_key(OpenFile::id),
+            encode: encode,
+            validate: validate,
+            ..Codec::NONE
         }
-    }
-
-    fn sort(&self, tree: &mut Tree) {
-        tree.files.sort_by_key(OpenFile::id);
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        for open in &tree.files {
-            out.record(&open.file, &open.path);
-        }
-        files::codec::encode(tree, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        validate_files(tree)?;
-        files::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
@@ -174,4 +126,31 @@ fn validate_files(tree: &Tree) -> Result<(), ImageError> {
         }
     }
     Ok(())
+}
+
+fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    let kind = record.kind;
+    match kind {
+        Kind::File => {
+            let (file, path) = parse::<File>(record)?;
+            let open = OpenFile {
+                file: *file,
+                path: path.to_vec(),
+            };
+            push(&mut tree.files, kind, MAX_FILES, open)
+        }
+        _ => files::codec::take(tree, counts.of(Kind::KernelText), record),
+    }
+}
+
+fn encode(tree: &Tree, out: &mut Buffer) {
+    for open in &tree.files {
+        out.record(&open.file, &open.path);
+    }
+    files::codec::encode(tree, out);
+}
+
+fn validate(tree: &Tree) -> Result<(), ImageError> {
+    validate_files(tree)?;
+    files::codec::validate(tree)
 }

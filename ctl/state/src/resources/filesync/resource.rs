@@ -1,99 +1,46 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for copied files and the metadata of files.
 
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::UndoStage;
+use crate::engine::prelude::*;
 use crate::error::io;
-use crate::error::CaptureError;
 use crate::files::databases;
 use crate::files::directories;
 use crate::files::manifest;
 use crate::files::plan;
 use crate::files::stale_copies;
 use crate::files::trees;
-use crate::image::error::ImageError;
 use crate::image::filesync::FileAttribute;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::resources::filesync;
 use crate::resources::filesync::tree_codec;
 use crate::resources::ghost_files;
-use crate::user::User;
-use pmig_host::error::VesselError;
 use pmig_wire::copy::Attribute;
 use pmig_wire::copy::ATTRIBUTE_TOO_LONG;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 use std::collections::BTreeSet;
 use zerocopy::little_endian::U32;
 
 pub(crate) struct FilesyncResource;
 
 impl Resource for FilesyncResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[
-            Kind::Build,
-            Kind::Access,
-            Kind::Attribute,
-            Kind::Directory,
-            Kind::Remnant,
-            Kind::CopiedRoot,
-            Kind::CopiedNode,
-            Kind::Database,
-        ]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        counts: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        filesync::codec::take(tree, counts.of(Kind::Attribute), record)
-    }
-
-    fn sort(&self, tree: &mut Tree) {
-        tree.builds.sort_by_key(|one| one.build.file.get());
-        tree.access.sort_by_key(|one| one.file.get());
-        tree.attributes.sort_by_key(|one| one.file);
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        for one in &tree.builds {
-            out.record(&one.build, &one.id);
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[
+                Kind::Build,
+                Kind::Access,
+                Kind::Attribute,
+                Kind::Directory,
+                Kind::Remnant,
+                Kind::CopiedRoot,
+                Kind::CopiedNode,
+                Kind::Database,
+            ],
+            decode: |tree, counts, record| {
+                filesync::codec::take(tree, counts.of(Kind::Attribute), record)
+            },
+            sort: sort,
+            encode: encode,
+            validate: validate,
+            ..Codec::NONE
         }
-        out.records(&tree.access);
-        for one in &tree.attributes {
-            let flags = one.value.as_ref().map_or(ATTRIBUTE_TOO_LONG, |_| 0);
-            let record = Attribute {
-                file: one.file.into(),
-                flags: flags.into(),
-                name: U32::new(u32::try_from(one.name.len()).unwrap_or(u32::MAX)),
-            };
-            let value = one.value.as_deref().unwrap_or_default();
-            out.record(&record, &[&one.name, value].concat());
-        }
-        for one in &tree.ways {
-            out.record(&one.directory, &one.path);
-        }
-        tree_codec::encode(&tree.copied, out);
-        out.records(&tree.databases);
-        for one in &tree.remnants {
-            out.record(&pmig_wire::copy::Remnant::from(one), &one.path);
-        }
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        tree_codec::validate(&tree.copied)?;
-        filesync::codec::validate(tree)
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
@@ -169,3 +116,39 @@ fn is_unprivileged_attribute(one: &FileAttribute) -> bool {
 /// The paths of the files that migrate with the processes whether or not they are open.
 #[derive(Default)]
 struct Followed(BTreeSet<Vec<u8>>);
+
+fn sort(tree: &mut Tree) {
+    tree.builds.sort_by_key(|one| one.build.file.get());
+    tree.access.sort_by_key(|one| one.file.get());
+    tree.attributes.sort_by_key(|one| one.file);
+}
+
+fn encode(tree: &Tree, out: &mut Buffer) {
+    for one in &tree.builds {
+        out.record(&one.build, &one.id);
+    }
+    out.records(&tree.access);
+    for one in &tree.attributes {
+        let flags = one.value.as_ref().map_or(ATTRIBUTE_TOO_LONG, |_| 0);
+        let record = Attribute {
+            file: one.file.into(),
+            flags: flags.into(),
+            name: U32::new(u32::try_from(one.name.len()).unwrap_or(u32::MAX)),
+        };
+        let value = one.value.as_deref().unwrap_or_default();
+        out.record(&record, &[&one.name, value].concat());
+    }
+    for one in &tree.ways {
+        out.record(&one.directory, &one.path);
+    }
+    tree_codec::encode(&tree.copied, out);
+    out.records(&tree.databases);
+    for one in &tree.remnants {
+        out.record(&pmig_wire::copy::Remnant::from(one), &one.path);
+    }
+}
+
+fn validate(tree: &Tree) -> Result<(), ImageError> {
+    tree_codec::validate(&tree.copied)?;
+    filesync::codec::validate(tree)
+}

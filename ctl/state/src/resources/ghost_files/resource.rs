@@ -1,68 +1,27 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for ghost files.
 
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
+use crate::engine::prelude::*;
 use crate::image::limits::MAX_FILES;
 use crate::image::records::parse;
 use crate::image::records::push;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::resources::ghost_files;
 use crate::resources::ghost_files::pending_file::PendingFiles;
 use crate::resources::ghost_files::shmem;
 use crate::resources::ghost_files::xattr;
-use crate::user::User;
-use pmig_host::error::VesselError;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct GhostFilesResource;
 
 impl Resource for GhostFilesResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::Contents]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        push(
-            &mut tree.contents,
-            record.kind,
-            MAX_FILES,
-            *parse(record)?.0,
-        )
-    }
-
-    fn sort(&self, tree: &mut Tree) {
-        tree.contents.sort_by_key(|one| one.file.get());
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        out.records(&tree.contents);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        ghost_files::codec::validate(tree)
-    }
-
-    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        ghost_files::codec::complete(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::Contents],
+            decode: decode,
+            sort: |tree| tree.contents.sort_by_key(|one| one.file.get()),
+            encode: |tree, out| out.records(&tree.contents),
+            validate: ghost_files::codec::validate,
+            require_complete: ghost_files::codec::complete,
+        }
     }
 
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
@@ -119,4 +78,13 @@ impl Resource for GhostFilesResource {
             _ => Ok(()),
         }
     }
+}
+
+fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    push(
+        &mut tree.contents,
+        record.kind,
+        MAX_FILES,
+        *parse(record)?.0,
+    )
 }

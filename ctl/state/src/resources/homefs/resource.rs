@@ -1,100 +1,35 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for served directories.
 
-use crate::engine::demands::Demands;
 use crate::engine::obstacles::withdraw;
-use crate::engine::resource::AdmissionStage;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::error::CaptureError;
+use crate::engine::prelude::*;
 use crate::files::trees::select::is_system;
 use crate::files::trees::select::Origin;
-use crate::image::capture_mode::CaptureMode;
-use crate::image::error::ImageError;
 use crate::image::homefs::HomefsImage;
 use crate::image::homefs::ServedDirectory;
 use crate::image::homefs::MAX_DIRECTORIES;
 use crate::image::process::Image;
 use crate::image::records::once;
 use crate::image::records::parse;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
 use crate::image::references::invalid;
-use crate::image::tree::Tree;
 use crate::resources::homefs::capture;
 use crate::resources::homefs::intercept;
-use crate::user::User;
 use pmig_core::obstacle::source;
-use pmig_host::error::VesselError;
-use pmig_host::found::Found;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::is_below;
 use pmig_host::paths::is_plain;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 use pmig_wire::ties::Homefs;
 
 pub(crate) struct HomefsResource;
 
 impl Resource for HomefsResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::Homefs]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        let (header, bytes) = parse::<Homefs>(record)?;
-        match HomefsImage::from_bytes(bytes) {
-            Some(image) if header.length.get() as usize == bytes.len() => {
-                once(&mut tree.homefs.image, Kind::Homefs, image)
-            }
-            _ => invalid(Kind::Homefs, 0, "it cannot be decoded"),
-        }
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        if let Some(bytes) = tree.homefs.image.as_ref().map(HomefsImage::to_bytes) {
-            let length = (bytes.len() as u32).into();
-            out.record(&Homefs { length }, &bytes);
-        }
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        let Some(all) = tree.homefs.image.as_ref().map(|image| &image.directories) else {
-            return Ok(());
-        };
-        let is_valid = |one: &ServedDirectory| {
-            let overlaps = |other: &&ServedDirectory| {
-                other.index == one.index || is_below(&one.path, &other.path)
-            };
-            is_plain(&one.path)
-                && !is_system(&one.path, Origin::Working)
-                && one.components.len() == ancestor_directories(&one.path).len() + 1
-                && all.iter().filter(overlaps).count() == 1
-        };
-        let are_valid = match tree.homefs.view() {
-            Some(_) => *all == [HomefsImage::root()],
-            None => all.len() <= MAX_DIRECTORIES && all.iter().all(is_valid),
-        };
-        if !are_valid {
-            return invalid(Kind::Homefs, 0, "invalid directory");
-        }
-        let is_apart =
-            tree.network.is_some() || tree.ipc_namespace.is_some() || tree.user_namespace.is_some();
-        match is_apart || !tree.mounts.is_empty() || tree.container.is_some() {
-            true => invalid(
-                Kind::Homefs,
-                0,
-                "such a tree cannot have served directories",
-            ),
-            false => Ok(()),
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::Homefs],
+            decode: decode,
+            encode: encode,
+            validate: validate,
+            ..Codec::NONE
         }
     }
 
@@ -156,4 +91,52 @@ fn has_only_served_locks(tree: &Tree) -> bool {
         tree.file(lock.file.get())
             .is_some_and(|of| tree.homefs.serves(&of.path))
     })
+}
+
+fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    let (header, bytes) = parse::<Homefs>(record)?;
+    match HomefsImage::from_bytes(bytes) {
+        Some(image) if header.length.get() as usize == bytes.len() => {
+            once(&mut tree.homefs.image, Kind::Homefs, image)
+        }
+        _ => invalid(Kind::Homefs, 0, "it cannot be decoded"),
+    }
+}
+
+fn encode(tree: &Tree, out: &mut Buffer) {
+    if let Some(bytes) = tree.homefs.image.as_ref().map(HomefsImage::to_bytes) {
+        let length = (bytes.len() as u32).into();
+        out.record(&Homefs { length }, &bytes);
+    }
+}
+
+fn validate(tree: &Tree) -> Result<(), ImageError> {
+    let Some(all) = tree.homefs.image.as_ref().map(|image| &image.directories) else {
+        return Ok(());
+    };
+    let is_valid = |one: &ServedDirectory| {
+        let overlaps =
+            |other: &&ServedDirectory| other.index == one.index || is_below(&one.path, &other.path);
+        is_plain(&one.path)
+            && !is_system(&one.path, Origin::Working)
+            && one.components.len() == ancestor_directories(&one.path).len() + 1
+            && all.iter().filter(overlaps).count() == 1
+    };
+    let are_valid = match tree.homefs.view() {
+        Some(_) => *all == [HomefsImage::root()],
+        None => all.len() <= MAX_DIRECTORIES && all.iter().all(is_valid),
+    };
+    if !are_valid {
+        return invalid(Kind::Homefs, 0, "invalid directory");
+    }
+    let is_apart =
+        tree.network.is_some() || tree.ipc_namespace.is_some() || tree.user_namespace.is_some();
+    match is_apart || !tree.mounts.is_empty() || tree.container.is_some() {
+        true => invalid(
+            Kind::Homefs,
+            0,
+            "such a tree cannot have served directories",
+        ),
+        false => Ok(()),
+    }
 }

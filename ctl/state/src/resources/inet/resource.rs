@@ -2,73 +2,40 @@
 //! The [`Resource`] implementation for IPv4 and IPv6 sockets, and the addresses that move with them.
 
 use crate::compat::kernel_features;
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::needs::Needs;
 use crate::engine::obstacles::of_file;
-use crate::engine::resource::AdmissionStage;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::UndoStage;
-use crate::error::CaptureError;
+use crate::engine::prelude::*;
 use crate::image;
-use crate::image::error::ImageError;
 use crate::image::inet::address_of;
 use crate::image::inet::InetSocketImage;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::resources::inet;
 use crate::resources::sockopt::capture::is_unprivileged_option;
-use crate::user::User;
 use pmig_core::obstacle::destination::KERNEL_FEATURE;
 use pmig_core::obstacle::source;
-use pmig_host::error::VesselError;
-use pmig_host::found::Found;
 use pmig_wire::inet::property;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct InetResource;
 
 impl Resource for InetResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[
-            Kind::InetSocket,
-            Kind::TcpConnection,
-            Kind::TcpData,
-            Kind::Datagram,
-            Kind::Group,
-            Kind::MovedAddress,
-            Kind::Translation,
-        ]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        counts: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        // IP, netlink and packet sockets share one limit.
-        inet::codec::take(tree, counts.of(Kind::InetSocket), record)
-    }
-
-    fn sort(&self, tree: &mut Tree) {
-        tree.inet_sockets
-            .sort_by_key(image::inet::InetSocketImage::id);
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        inet::codec::encode(tree, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        inet::codec::validate(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[
+                Kind::InetSocket,
+                Kind::TcpConnection,
+                Kind::TcpData,
+                Kind::Datagram,
+                Kind::Group,
+                Kind::MovedAddress,
+                Kind::Translation,
+            ],
+            decode: decode,
+            sort: |tree| {
+                tree.inet_sockets
+                    .sort_by_key(image::inet::InetSocketImage::id)
+            },
+            encode: inet::codec::encode,
+            validate: inet::codec::validate,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
@@ -164,4 +131,9 @@ fn is_unprivileged_inet(end: &InetSocketImage) -> bool {
         && (end.connection.is_none() || is_inside)
         && end.translation.is_none()
         && end.options.iter().all(is_unprivileged_option)
+}
+
+fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    // IP, netlink and packet sockets share one limit.
+    inet::codec::take(tree, counts.of(Kind::InetSocket), record)
 }

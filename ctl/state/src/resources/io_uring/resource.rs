@@ -1,72 +1,38 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for io_uring instances.
 
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::needs::Needs;
 use crate::engine::obstacles::of_file;
-use crate::engine::resource::AdmissionStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::ModuleRecords;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::ProcessStage;
-use crate::engine::resource::RecordStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::image::error::ImageError;
+use crate::engine::prelude::*;
 use crate::image::io_uring::RingImage;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::resources::io_uring;
-use crate::user::User;
 use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;
 use pmig_core::obstacle::source;
-use pmig_host::error::VesselError;
-use pmig_host::found::Found;
-use pmig_wire::file::FileKind;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 use pmig_wire::ring;
 
 pub(crate) struct IoUringResource;
 
 impl Resource for IoUringResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[
-            Kind::Ring,
-            Kind::RingSlot,
-            Kind::RingGroup,
-            Kind::RingPoller,
-            Kind::RingMemory,
-            Kind::RingCredentials,
-            Kind::RingHandle,
-            Kind::RingData,
-        ]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        counts: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        io_uring::codec::take(tree, counts.of(Kind::RingData), record)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        io_uring::codec::encode(tree, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        io_uring::codec::validate(tree)
-    }
-
-    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        io_uring::codec::complete(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[
+                Kind::Ring,
+                Kind::RingSlot,
+                Kind::RingGroup,
+                Kind::RingPoller,
+                Kind::RingMemory,
+                Kind::RingCredentials,
+                Kind::RingHandle,
+                Kind::RingData,
+            ],
+            decode: |tree, counts, record| {
+                io_uring::codec::take(tree, counts.of(Kind::RingData), record)
+            },
+            encode: io_uring::codec::encode,
+            validate: io_uring::codec::validate,
+            require_complete: io_uring::codec::complete,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {

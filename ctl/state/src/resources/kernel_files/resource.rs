@@ -1,75 +1,28 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for open pseudo-files.
 
-use crate::engine::demands::Demands;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::ModuleRecords;
-use crate::engine::resource::RecordStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::error::CaptureError;
+use crate::engine::prelude::*;
 use crate::image;
-use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::records::parse;
 use crate::image::records::push;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
 use crate::image::references::require_records;
-use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::resources::files;
 use crate::resources::kernel_files;
-use crate::user::User;
-use pmig_host::error::VesselError;
-use pmig_wire::file::FileKind;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct KernelFilesResource;
 
 impl Resource for KernelFilesResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::KernelFile]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        push(
-            &mut tree.kernel_files,
-            record.kind,
-            MAX_FILES,
-            *parse(record)?.0,
-        )
-    }
-
-    fn sort(&self, tree: &mut Tree) {
-        tree.kernel_files.sort_by_key(|one| one.file.get());
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        out.records(&tree.kernel_files);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        kernel_files::validate::validate(tree)
-    }
-
-    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        require_records(
-            tree,
-            FileKind::Kernel,
-            Kind::KernelFile,
-            tree.kernel_files.iter().map(|one| one.file.get()),
-        )
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::KernelFile],
+            decode: decode,
+            sort: |tree| tree.kernel_files.sort_by_key(|one| one.file.get()),
+            encode: |tree, out| out.records(&tree.kernel_files),
+            validate: kernel_files::validate::validate,
+            require_complete: require_complete,
+        }
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
@@ -141,4 +94,22 @@ fn first_held(tree: &Tree, uses: &Uses<'_>, index: usize, buffer: &mut Buffer) {
             files::codec::encode_text(tree, one.file.get(), (first.tid, first.fd()), buffer);
         }
     }
+}
+
+fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    push(
+        &mut tree.kernel_files,
+        record.kind,
+        MAX_FILES,
+        *parse(record)?.0,
+    )
+}
+
+fn require_complete(tree: &Tree) -> Result<(), ImageError> {
+    require_records(
+        tree,
+        FileKind::Kernel,
+        Kind::KernelFile,
+        tree.kernel_files.iter().map(|one| one.file.get()),
+    )
 }

@@ -1,60 +1,29 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for Landlock domains.
 
-use crate::engine::demands::Demands;
-use crate::engine::resource::AdmissionStage;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::ModuleRecords;
-use crate::engine::resource::RecordStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
+use crate::engine::prelude::*;
 use crate::image::thread::ThreadImage;
-use crate::image::tree::Tree;
 use crate::resources::landlock;
 use crate::resources::landlock::restore::Domains;
-use crate::user::User;
-use pmig_host::error::VesselError;
-use pmig_host::found::Found;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 use pmig_wire::thread::NO_NEW_PRIVS;
 use std::collections::HashSet;
 
 pub(crate) struct LandlockResource;
 
 impl Resource for LandlockResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[
-            Kind::LandlockDomain,
-            Kind::LandlockRule,
-            Kind::LandlockThread,
-            Kind::LandlockFile,
-        ]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        landlock::codec::take(&mut tree.landlock, record)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        landlock::codec::encode(&tree.landlock, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        landlock::codec::validate(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[
+                Kind::LandlockDomain,
+                Kind::LandlockRule,
+                Kind::LandlockThread,
+                Kind::LandlockFile,
+            ],
+            decode: |tree, _, record| landlock::codec::take(&mut tree.landlock, record),
+            encode: |tree, out| landlock::codec::encode(&tree.landlock, out),
+            validate: landlock::codec::validate,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {

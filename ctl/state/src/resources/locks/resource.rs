@@ -1,26 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for file locks. Their records are in the section of their process.
 
-use crate::engine::demands::Demands;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Resource;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
+use crate::engine::prelude::*;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
-use crate::image::tree::Tree;
 use crate::resources::locks;
-use crate::user::User;
 use pmig_wire::file::open;
-use pmig_wire::record::Kind;
 use std::collections::HashSet;
 
 pub(crate) struct LocksResource;
 
 impl Resource for LocksResource {
-    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        complete_locks(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            require_complete: complete_locks,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {

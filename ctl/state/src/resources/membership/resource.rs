@@ -1,52 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for audit sessions, cgroup v1 membership and autogroups.
 
-use crate::engine::demands::Demands;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::ModuleRecords;
-use crate::engine::resource::RecordStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
+use crate::engine::prelude::*;
 use crate::resources::membership;
 use crate::resources::membership::cgroup_v1;
 use crate::resources::membership::cgroup_v1::CgroupsV1;
 use crate::resources::membership::loginuid::Logins;
-use crate::user::User;
-use pmig_host::error::VesselError;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct MembershipResource;
 
 impl Resource for MembershipResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::Login, Kind::CgroupV1, Kind::Autogroup]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        membership::codec::take(&mut tree.memberships, record)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        membership::codec::encode(&tree.memberships, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        membership::codec::validate(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::Login, Kind::CgroupV1, Kind::Autogroup],
+            decode: |tree, _, record| membership::codec::take(&mut tree.memberships, record),
+            encode: |tree, out| membership::codec::encode(&tree.memberships, out),
+            validate: membership::codec::validate,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {

@@ -2,14 +2,8 @@
 //! The [`Resource`] implementation for the address space. Its records are in the section of their process.
 
 use crate::compat::kernel_features;
-use crate::engine::demands::Demands;
-use crate::engine::needs::Needs;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::Resource;
+use crate::engine::prelude::*;
 use crate::image::process::Image;
-use crate::image::tree::Tree;
-use crate::user::User;
 use pmig_core::obstacle::destination;
 use pmig_sys::procfs::system::available_memory;
 use pmig_wire::mm::setting;

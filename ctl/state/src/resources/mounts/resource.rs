@@ -1,49 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for the mount namespace.
 
-use crate::engine::demands::Demands;
-use crate::engine::resource::AdmissionStage;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
+use crate::engine::prelude::*;
 use crate::resources::mounts;
-use crate::user::User;
 use pmig_core::obstacle::source;
-use pmig_host::error::VesselError;
-use pmig_host::found::Found;
 use pmig_wire::mount::MountSource;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct MountsResource;
 
 impl Resource for MountsResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::Mount, Kind::MountNode]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        mounts::codec::take(tree, record)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        mounts::codec::encode(&tree.mounts, &tree.nodes, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        mounts::codec::validate(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::Mount, Kind::MountNode],
+            decode: |tree, _, record| mounts::codec::take(tree, record),
+            encode: |tree, out| mounts::codec::encode(&tree.mounts, &tree.nodes, out),
+            validate: mounts::codec::validate,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {

@@ -1,54 +1,26 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for POSIX message queues.
 
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
+use crate::engine::prelude::*;
 use crate::engine::resource::Leftover;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::ProcessStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::UndoStage;
-use crate::image::error::ImageError;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::resources::mqueue;
-use crate::user::User;
 use crate::vessels::cleanup_list;
 use crate::vessels::vessel::Vessel;
-use pmig_host::error::VesselError;
-use pmig_wire::file::FileKind;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct MqueueResource;
 
 impl Resource for MqueueResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::Mqueue, Kind::MqueueMessage, Kind::MqueueNotification]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        counts: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        mqueue::codec::take(&mut tree.mqueues, counts.of(Kind::MqueueMessage), record)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        mqueue::codec::encode(&tree.mqueues, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        mqueue::codec::validate(tree)
-    }
-
-    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        mqueue::codec::complete(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::Mqueue, Kind::MqueueMessage, Kind::MqueueNotification],
+            decode: |tree, counts, record| {
+                mqueue::codec::take(&mut tree.mqueues, counts.of(Kind::MqueueMessage), record)
+            },
+            encode: |tree, out| mqueue::codec::encode(&tree.mqueues, out),
+            validate: mqueue::codec::validate,
+            require_complete: mqueue::codec::complete,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {

@@ -1,50 +1,25 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for the namespaces of the whole tree.
 
-use crate::engine::demands::Demands;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
+use crate::engine::prelude::*;
 use crate::resources::namespaces;
-use crate::user::User;
-use pmig_host::error::VesselError;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct NamespacesResource;
 
 impl Resource for NamespacesResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[
-            Kind::HostNames,
-            Kind::UserNamespace,
-            Kind::OwnNamespace,
-            Kind::Boot,
-        ]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        namespaces::codec::take(tree, record)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        namespaces::codec::encode(tree, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        namespaces::codec::validate(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[
+                Kind::HostNames,
+                Kind::UserNamespace,
+                Kind::OwnNamespace,
+                Kind::Boot,
+            ],
+            decode: |tree, _, record| namespaces::codec::take(tree, record),
+            encode: namespaces::codec::encode,
+            validate: namespaces::codec::validate,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {

@@ -1,46 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for mount and UTS namespaces of single processes.
 
-use crate::engine::demands::Demands;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
+use crate::engine::prelude::*;
 use crate::resources::nested_namespaces;
 use crate::resources::nested_namespaces::restore::NestedNamespaces;
-use crate::user::User;
-use pmig_host::error::VesselError;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct NestedNamespacesResource;
 
 impl Resource for NestedNamespacesResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::Space, Kind::SpacePath]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        nested_namespaces::codec::take(tree, record)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        nested_namespaces::codec::encode(tree, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        nested_namespaces::codec::validate(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::Space, Kind::SpacePath],
+            decode: |tree, _, record| nested_namespaces::codec::take(tree, record),
+            encode: nested_namespaces::codec::encode,
+            validate: nested_namespaces::codec::validate,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {

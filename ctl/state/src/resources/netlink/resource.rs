@@ -1,56 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for netlink sockets.
 
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::needs::Needs;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::Resource;
-use crate::error::CaptureError;
-use crate::image;
-use crate::image::error::ImageError;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
+use crate::engine::prelude::*;
+use crate::image::netlink::NetlinkSocketImage;
 use crate::resources::netlink;
 use crate::resources::sockopt::capture::is_unprivileged_option;
-use crate::user::User;
-use pmig_host::error::VesselError;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct NetlinkResource;
 
 impl Resource for NetlinkResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::NetlinkSocket]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        counts: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        // IP, netlink and packet sockets share one limit.
-        netlink::codec::take(tree, counts.of(Kind::InetSocket), record)
-    }
-
-    fn sort(&self, tree: &mut Tree) {
-        tree.netlink_sockets
-            .sort_by_key(image::netlink::NetlinkSocketImage::id);
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        netlink::codec::encode(tree, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        netlink::codec::validate(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::NetlinkSocket],
+            decode: decode,
+            sort: |tree| tree.netlink_sockets.sort_by_key(NetlinkSocketImage::id),
+            encode: netlink::codec::encode,
+            validate: netlink::codec::validate,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
@@ -86,4 +53,9 @@ impl Resource for NetlinkResource {
     fn needs(&self, tree: &Tree, needs: &mut Needs) {
         needs.fds += tree.netlink_sockets.len();
     }
+}
+
+fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    // IP, netlink and packet sockets share one limit.
+    netlink::codec::take(tree, counts.of(Kind::InetSocket), record)
 }

@@ -2,74 +2,31 @@
 //! The [`Resource`] implementation for pidfds.
 
 use crate::compat::kernel_features;
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::needs::Needs;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::ModuleRecords;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::RecordStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
+use crate::engine::prelude::*;
 use crate::image::limits::MAX_FILES;
 use crate::image::records::parse;
 use crate::image::records::push;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
 use crate::image::references::require_records;
-use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::resources::pidfd;
-use crate::user::User;
-use pmig_host::error::VesselError;
-use pmig_wire::file::FileKind;
 use pmig_wire::pidfd::Pidfd;
 use pmig_wire::pidfd::PidfdInode;
 use pmig_wire::pidfd::Target;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct PidfdResource;
 
 impl Resource for PidfdResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::Pidfd]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        push(&mut tree.pidfds, record.kind, MAX_FILES, *parse(record)?.0)
-    }
-
-    fn sort(&self, tree: &mut Tree) {
-        tree.pidfds.sort_by_key(|one| one.file.get());
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        out.records(&tree.pidfds);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        pidfd::validate::validate(tree)
-    }
-
-    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        require_records(
-            tree,
-            FileKind::Pidfd,
-            Kind::Pidfd,
-            tree.pidfds.iter().map(|one| one.file.get()),
-        )
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::Pidfd],
+            decode: |tree, _, record| {
+                push(&mut tree.pidfds, record.kind, MAX_FILES, *parse(record)?.0)
+            },
+            sort: |tree| tree.pidfds.sort_by_key(|one| one.file.get()),
+            encode: |tree, out| out.records(&tree.pidfds),
+            validate: pidfd::validate::validate,
+            require_complete: require_complete,
+        }
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
@@ -149,4 +106,13 @@ fn first_held(tree: &Tree, uses: &Uses<'_>, index: usize, buffer: &mut Buffer) {
             buffer.record(&here, &[]);
         }
     }
+}
+
+fn require_complete(tree: &Tree) -> Result<(), ImageError> {
+    require_records(
+        tree,
+        FileKind::Pidfd,
+        Kind::Pidfd,
+        tree.pidfds.iter().map(|one| one.file.get()),
+    )
 }

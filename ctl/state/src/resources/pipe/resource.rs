@@ -1,114 +1,30 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for pipes and FIFOs.
 
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::UndoStage;
-use crate::image::error::ImageError;
+use crate::engine::prelude::*;
 use crate::image::limits::MAX_PIPE_BYTES;
 use crate::image::pipe::FifoBytes;
 use crate::image::pipe::PipeBytes;
 use crate::image::records::parse;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::resources::pipe;
 use crate::resources::pipe::created_fifos::CreatedFifos;
 use crate::resources::pipe::fifo;
-use crate::user::User;
-use pmig_host::error::VesselError;
 use pmig_wire::contents::FifoData;
-use pmig_wire::file::FileKind;
 use pmig_wire::file::PipeData;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 use std::collections::HashSet;
 use zerocopy::little_endian::U64;
 
 pub(crate) struct PipeResource;
 
 impl Resource for PipeResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::PipeData, Kind::FifoData]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        counts: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        let kind = record.kind;
-        // Pipes and FIFOs share one limit.
-        match kind {
-            Kind::PipeData => {
-                let (data, bytes) = parse::<PipeData>(record)?;
-                let size = counts.of(Kind::PipeData);
-                *size = size.saturating_add(bytes.len());
-                if bytes.is_empty() || *size > MAX_PIPE_BYTES {
-                    return Err(ImageError::TooMany(kind));
-                }
-                tree.pipe_data.push(PipeBytes {
-                    inode: data.inode.get(),
-                    bytes: bytes.to_vec(),
-                });
-                Ok(())
-            }
-            Kind::FifoData => {
-                let (data, bytes) = parse::<FifoData>(record)?;
-                let size = counts.of(Kind::PipeData);
-                *size = size.saturating_add(bytes.len());
-                if bytes.is_empty() || *size > MAX_PIPE_BYTES {
-                    return Err(ImageError::TooMany(kind));
-                }
-                tree.fifo_data.push(FifoBytes {
-                    file: data.file.get(),
-                    bytes: bytes.to_vec(),
-                });
-                Ok(())
-            }
-            _ => Err(ImageError::Unconsumed(kind)),
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::PipeData, Kind::FifoData],
+            decode: decode,
+            encode: encode,
+            validate: validate,
+            ..Codec::NONE
         }
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        for data in &tree.pipe_data {
-            out.record(
-                &PipeData {
-                    inode: U64::new(data.inode),
-                },
-                &data.bytes,
-            );
-        }
-        for data in &tree.fifo_data {
-            let record = FifoData {
-                file: data.file.into(),
-                reserved: 0.into(),
-            };
-            out.record(&record, &data.bytes);
-        }
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        let pipes: HashSet<u64> = tree
-            .files
-            .iter()
-            .filter(|open| open.kind() == FileKind::Pipe)
-            .map(|open| open.file.inode.get())
-            .collect();
-        for data in &tree.pipe_data {
-            if !pipes.contains(&data.inode) {
-                return Err(ImageError::Unresolved {
-                    kind: Kind::PipeData,
-                    object: data.inode,
-                    target: Kind::File,
-                    reference: data.inode,
-                });
-            }
-        }
-        Ok(())
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
@@ -140,4 +56,76 @@ impl Resource for PipeResource {
             _ => Ok(()),
         }
     }
+}
+
+fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    let kind = record.kind;
+    // Pipes and FIFOs share one limit.
+    match kind {
+        Kind::PipeData => {
+            let (data, bytes) = parse::<PipeData>(record)?;
+            let size = counts.of(Kind::PipeData);
+            *size = size.saturating_add(bytes.len());
+            if bytes.is_empty() || *size > MAX_PIPE_BYTES {
+                return Err(ImageError::TooMany(kind));
+            }
+            tree.pipe_data.push(PipeBytes {
+                inode: data.inode.get(),
+                bytes: bytes.to_vec(),
+            });
+            Ok(())
+        }
+        Kind::FifoData => {
+            let (data, bytes) = parse::<FifoData>(record)?;
+            let size = counts.of(Kind::PipeData);
+            *size = size.saturating_add(bytes.len());
+            if bytes.is_empty() || *size > MAX_PIPE_BYTES {
+                return Err(ImageError::TooMany(kind));
+            }
+            tree.fifo_data.push(FifoBytes {
+                file: data.file.get(),
+                bytes: bytes.to_vec(),
+            });
+            Ok(())
+        }
+        _ => Err(ImageError::Unconsumed(kind)),
+    }
+}
+
+fn encode(tree: &Tree, out: &mut Buffer) {
+    for data in &tree.pipe_data {
+        out.record(
+            &PipeData {
+                inode: U64::new(data.inode),
+            },
+            &data.bytes,
+        );
+    }
+    for data in &tree.fifo_data {
+        let record = FifoData {
+            file: data.file.into(),
+            reserved: 0.into(),
+        };
+        out.record(&record, &data.bytes);
+    }
+}
+
+fn validate(tree: &Tree) -> Result<(), ImageError> {
+    let pipes: HashSet<u64> = tree
+        .files
+        .iter()
+        .filter(|open| open.kind() == FileKind::Pipe)
+        .map(|open| open.file.inode.get())
+        .collect();
+    for data in &tree.pipe_data {
+        if !pipes.contains(&data.inode) {
+            return Err(ImageError::Unresolved {
+                kind: Kind::PipeData,
+                object: data.inode,
+                target: Kind::File,
+                reference: data.inode,
+            });
+        }
+    }
+    Ok(())
 }

@@ -1,18 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for processes and zombies. The codec handles their records.
 
-use crate::engine::demands::Demands;
 use crate::engine::demands::ALARMS;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::Resource;
-use crate::image::capture_mode::CaptureMode;
+use crate::engine::prelude::*;
 use crate::image::process::Image;
 use crate::image::thread::ThreadCredentials;
 use crate::image::thread::ThreadImage;
-use crate::image::tree::Tree;
 use crate::resources::threads;
-use crate::user::User;
 use crate::vessels::plan;
 use pmig_core::obstacle::destination;
 use pmig_sys::process::own_capabilities;

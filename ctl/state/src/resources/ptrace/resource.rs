@@ -1,18 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for tracers and their tracees.
 
-use crate::engine::demands::Demands;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::image::tree::Tree;
+use crate::engine::prelude::*;
 use crate::resources::kernel_files;
 use crate::resources::ptrace;
-use crate::user::User;
 use pmig_core::obstacle::destination;
-use pmig_host::error::VesselError;
 use pmig_sys::procfs::system;
 
 pub(crate) struct PtraceResource;

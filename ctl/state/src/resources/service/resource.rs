@@ -1,43 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for systemd services.
 
-use crate::engine::demands::Demands;
 use crate::engine::obstacles::withdraw;
-use crate::engine::resource::AdmissionStage;
-use crate::engine::resource::Resource;
-use crate::image::error::ImageError;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
+use crate::engine::prelude::*;
 use crate::resources::service;
-use crate::user::User;
 use pmig_core::obstacle::source;
-use pmig_host::found::Found;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct ServiceResource;
 
 impl Resource for ServiceResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::Service]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        service::codec::take(tree, record)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        service::codec::encode(tree, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        service::codec::validate(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::Service],
+            decode: |tree, _, record| service::codec::take(tree, record),
+            encode: service::codec::encode,
+            validate: service::codec::validate,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {

@@ -2,43 +2,20 @@
 //! The [`Resource`] implementation for the options of inet, netlink and packet sockets. The resources of those sockets
 //! encode and restore the options.
 
-use crate::engine::demands::Demands;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Resource;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
+use crate::engine::prelude::*;
 use crate::resources::inet;
 use crate::resources::netlink;
 use crate::resources::packet;
 use crate::resources::sockopt;
-use crate::user::User;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct SockoptResource;
 
 impl Resource for SockoptResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::SocketOption]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        counts: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        let size = counts.of(Kind::InetSocket);
-        // Options belong to the last socket; IP sockets are encoded first, packet sockets last.
-        if !tree.packet_sockets.is_empty() {
-            packet::codec::take(tree, size, record)
-        } else if !tree.netlink_sockets.is_empty() {
-            netlink::codec::take(tree, size, record)
-        } else {
-            inet::codec::take(tree, size, record)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::SocketOption],
+            decode: decode,
+            ..Codec::NONE
         }
     }
 
@@ -67,5 +44,17 @@ impl Resource for SockoptResource {
             CaptureStage::Environment => sockopt::capture::name_unknown(tree, capture.mode),
             _ => Ok(()),
         }
+    }
+}
+
+fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    let size = counts.of(Kind::InetSocket);
+    // Options belong to the last socket; IP sockets are encoded first, packet sockets last.
+    if !tree.packet_sockets.is_empty() {
+        packet::codec::take(tree, size, record)
+    } else if !tree.netlink_sockets.is_empty() {
+        netlink::codec::take(tree, size, record)
+    } else {
+        inet::codec::take(tree, size, record)
     }
 }

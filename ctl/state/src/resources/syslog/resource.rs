@@ -1,47 +1,25 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for connections to syslog and journald.
 
-use crate::engine::demands::Demands;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::Resource;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
+use crate::engine::prelude::*;
 use crate::image::limits::MAX_FILES;
 use crate::image::records::parse;
 use crate::image::records::push;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::resources::syslog;
-use crate::user::User;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 
 pub(crate) struct SyslogResource;
 
 impl Resource for SyslogResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::LogSocket]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        push(&mut tree.logs, record.kind, MAX_FILES, *parse(record)?.0)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        out.records(&tree.logs);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        syslog::codec::validate(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::LogSocket],
+            decode: |tree, _, record| {
+                push(&mut tree.logs, record.kind, MAX_FILES, *parse(record)?.0)
+            },
+            encode: |tree, out| out.records(&tree.logs),
+            validate: syslog::codec::validate,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {

@@ -1,65 +1,32 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for System V IPC.
 
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
+use crate::engine::prelude::*;
 use crate::engine::resource::Leftover;
-use crate::engine::resource::ModuleRecords;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::RecordStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::engine::resource::UndoStage;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::resources::sysv;
-use crate::user::User;
 use crate::vessels::cleanup_list;
-use pmig_host::error::VesselError;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 use pmig_wire::sysv::SEGMENT_LOCKED;
 
 pub(crate) struct SysvResource;
 
 impl Resource for SysvResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[
-            Kind::SharedMemory,
-            Kind::SemaphoreSet,
-            Kind::SemaphoreUndo,
-            Kind::MessageQueue,
-            Kind::QueuedMessage,
-        ]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        counts: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        sysv::codec::take(&mut tree.sysv, counts.of(Kind::QueuedMessage), record)
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        sysv::codec::encode(&tree.sysv, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        sysv::codec::validate(tree)
-    }
-
-    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        sysv::codec::complete(tree)
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[
+                Kind::SharedMemory,
+                Kind::SemaphoreSet,
+                Kind::SemaphoreUndo,
+                Kind::MessageQueue,
+                Kind::QueuedMessage,
+            ],
+            decode: |tree, counts, record| {
+                sysv::codec::take(&mut tree.sysv, counts.of(Kind::QueuedMessage), record)
+            },
+            encode: |tree, out| sysv::codec::encode(&tree.sysv, out),
+            validate: sysv::codec::validate,
+            require_complete: sysv::codec::complete,
+            ..Codec::NONE
+        }
     }
 
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {

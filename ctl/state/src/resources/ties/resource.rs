@@ -1,38 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for ties.
 
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::needs::Needs;
 use crate::engine::obstacles::withdraw;
-use crate::engine::resource::AdmissionStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::image::capture_mode::CaptureMode;
-use crate::image::error::ImageError;
+use crate::engine::prelude::*;
 use crate::image::limits::MAX_FILES;
 use crate::image::records::once;
 use crate::image::records::parse;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
 use crate::image::references::invalid;
 use crate::image::ties::TiesImage;
-use crate::image::tree::Tree;
 use crate::resources::ties;
 use crate::resources::ties::options::OPTIONS;
-use crate::user::User;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
-use pmig_host::error::VesselError;
-use pmig_host::found::Found;
 use pmig_relay::spec::Endpoint;
-use pmig_wire::file::FileKind;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 use pmig_wire::ties::Ties;
 use pmig_wire::unix::MAX_NAME;
 use std::collections::HashSet;
@@ -45,54 +25,13 @@ const MAX_BYTES: usize = 256 << 20;
 pub(crate) struct TiesResource;
 
 impl Resource for TiesResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::Ties]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        let (header, chunk) = parse::<Ties>(record)?;
-        let (length, own) = (header.length.get() as usize, &mut tree.ties);
-        own.chunks.extend_from_slice(chunk);
-        if length > MAX_BYTES || own.chunks.len() > length {
-            return Err(ImageError::TooMany(Kind::Ties));
-        }
-        if own.chunks.len() < length {
-            return Ok(());
-        }
-        match postcard::take_from_bytes(&std::mem::take(&mut own.chunks)) {
-            Ok((image, [])) => once(&mut own.image, Kind::Ties, image),
-            _ => invalid(Kind::Ties, 0, "it cannot be decoded"),
-        }
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        let encoded = tree.ties.image.as_ref().map(postcard::to_stdvec);
-        // Without its records the relayed files make the image invalid.
-        let bytes = encoded.and_then(Result::ok).unwrap_or_default();
-        let length = (bytes.len() as u32).into();
-        for chunk in bytes.chunks(CHUNK) {
-            out.record(&Ties { length }, chunk);
-        }
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        let relayed = tree
-            .files
-            .iter()
-            .filter(|of| of.kind() == FileKind::Relayed);
-        let listed = tree.ties.image.iter().flat_map(|image| &image.files);
-        if !tree.ties.chunks.is_empty() || !relayed.map(|of| of.id()).eq(listed.map(|one| one.file))
-        {
-            return invalid(Kind::Ties, 0, "it does not list the relayed files");
-        }
-        match tree.ties.image.as_ref().and_then(|image| flaw(tree, image)) {
-            Some(reason) => invalid(Kind::Ties, 0, reason),
-            None => Ok(()),
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::Ties],
+            decode: decode,
+            encode: encode,
+            validate: validate,
+            ..Codec::NONE
         }
     }
 
@@ -223,4 +162,45 @@ fn flaw(tree: &Tree, image: &TiesImage) -> Option<&'static str> {
         return Some("it names another process");
     }
     (!tree.can_have_proxy()).then_some("such a tree cannot have a proxy")
+}
+
+fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    let (header, chunk) = parse::<Ties>(record)?;
+    let (length, own) = (header.length.get() as usize, &mut tree.ties);
+    own.chunks.extend_from_slice(chunk);
+    if length > MAX_BYTES || own.chunks.len() > length {
+        return Err(ImageError::TooMany(Kind::Ties));
+    }
+    if own.chunks.len() < length {
+        return Ok(());
+    }
+    match postcard::take_from_bytes(&std::mem::take(&mut own.chunks)) {
+        Ok((image, [])) => once(&mut own.image, Kind::Ties, image),
+        _ => invalid(Kind::Ties, 0, "it cannot be decoded"),
+    }
+}
+
+fn encode(tree: &Tree, out: &mut Buffer) {
+    let encoded = tree.ties.image.as_ref().map(postcard::to_stdvec);
+    // Without its records the relayed files make the image invalid.
+    let bytes = encoded.and_then(Result::ok).unwrap_or_default();
+    let length = (bytes.len() as u32).into();
+    for chunk in bytes.chunks(CHUNK) {
+        out.record(&Ties { length }, chunk);
+    }
+}
+
+fn validate(tree: &Tree) -> Result<(), ImageError> {
+    let relayed = tree
+        .files
+        .iter()
+        .filter(|of| of.kind() == FileKind::Relayed);
+    let listed = tree.ties.image.iter().flat_map(|image| &image.files);
+    if !tree.ties.chunks.is_empty() || !relayed.map(|of| of.id()).eq(listed.map(|one| one.file)) {
+        return invalid(Kind::Ties, 0, "it does not list the relayed files");
+    }
+    match tree.ties.image.as_ref().and_then(|image| flaw(tree, image)) {
+        Some(reason) => invalid(Kind::Ties, 0, reason),
+        None => Ok(()),
+    }
 }

@@ -1,102 +1,35 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for pseudoterminals.
 
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::needs::Needs;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::image::capture_mode::CaptureMode;
-use crate::image::error::ImageError;
+use crate::engine::prelude::*;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_PROCESSES;
 use crate::image::limits::MAX_TERMINALS;
 use crate::image::limits::MAX_TERMINAL_BYTES;
 use crate::image::records::parse;
 use crate::image::records::push;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::image::tty::TerminalBytes;
 use crate::resources::tty;
-use crate::user::User;
 use pmig_core::obstacle::destination;
-use pmig_host::error::VesselError;
-use pmig_wire::file::FileKind;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 use pmig_wire::terminal::TerminalData;
 
 pub(crate) struct TtyResource;
 
 impl Resource for TtyResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[
-            Kind::Terminal,
-            Kind::TerminalFile,
-            Kind::TerminalData,
-            Kind::ControllingTerminal,
-        ]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        counts: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        let kind = record.kind;
-        match kind {
-            Kind::Terminal => push(&mut tree.terminals, kind, MAX_TERMINALS, *parse(record)?.0),
-            Kind::TerminalFile => {
-                push(&mut tree.terminal_files, kind, MAX_FILES, *parse(record)?.0)
-            }
-            Kind::ControllingTerminal => push(
-                &mut tree.controlling_terminals,
-                kind,
-                MAX_PROCESSES,
-                *parse(record)?.0,
-            ),
-            Kind::TerminalData => {
-                let (data, bytes) = parse::<TerminalData>(record)?;
-                // An empty line counts against the limit too.
-                let cost = bytes.len().saturating_add(1);
-                let size = counts.of(kind);
-                *size = size.saturating_add(cost);
-                let limit = tree.terminals.len().saturating_mul(MAX_TERMINAL_BYTES);
-                if *size > limit {
-                    return Err(ImageError::TooMany(kind));
-                }
-                tree.terminal_data.push(TerminalBytes {
-                    data: *data,
-                    bytes: bytes.to_vec(),
-                });
-                Ok(())
-            }
-            _ => Err(ImageError::Unconsumed(kind)),
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[
+                Kind::Terminal,
+                Kind::TerminalFile,
+                Kind::TerminalData,
+                Kind::ControllingTerminal,
+            ],
+            decode: decode,
+            encode: encode,
+            validate: tty::validate::terminals,
+            require_complete: tty::validate::complete_terminals,
+            ..Codec::NONE
         }
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        // First, because the limit on queued data depends on the number of pairs.
-        out.records(&tree.terminals);
-        out.records(&tree.terminal_files);
-        for one in &tree.terminal_data {
-            out.record(&one.data, &one.bytes);
-        }
-        out.records(&tree.controlling_terminals);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        tty::validate::terminals(tree)
-    }
-
-    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        tty::validate::complete_terminals(tree)
     }
 
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
@@ -159,4 +92,45 @@ impl Resource for TtyResource {
         // All lower indices are opened on the way to the highest.
         needs.fds += needs.ptys.iter().max().map_or(0, |last| *last as usize + 2);
     }
+}
+
+fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    let kind = record.kind;
+    match kind {
+        Kind::Terminal => push(&mut tree.terminals, kind, MAX_TERMINALS, *parse(record)?.0),
+        Kind::TerminalFile => push(&mut tree.terminal_files, kind, MAX_FILES, *parse(record)?.0),
+        Kind::ControllingTerminal => push(
+            &mut tree.controlling_terminals,
+            kind,
+            MAX_PROCESSES,
+            *parse(record)?.0,
+        ),
+        Kind::TerminalData => {
+            let (data, bytes) = parse::<TerminalData>(record)?;
+            // An empty line counts against the limit too.
+            let cost = bytes.len().saturating_add(1);
+            let size = counts.of(kind);
+            *size = size.saturating_add(cost);
+            let limit = tree.terminals.len().saturating_mul(MAX_TERMINAL_BYTES);
+            if *size > limit {
+                return Err(ImageError::TooMany(kind));
+            }
+            tree.terminal_data.push(TerminalBytes {
+                data: *data,
+                bytes: bytes.to_vec(),
+            });
+            Ok(())
+        }
+        _ => Err(ImageError::Unconsumed(kind)),
+    }
+}
+
+fn encode(tree: &Tree, out: &mut Buffer) {
+    // First, because the limit on queued data depends on the number of pairs.
+    out.records(&tree.terminals);
+    out.records(&tree.terminal_files);
+    for one in &tree.terminal_data {
+        out.record(&one.data, &one.bytes);
+    }
+    out.records(&tree.controlling_terminals);
 }

@@ -4,6 +4,7 @@
 use crate::image;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
+use crate::image::netns::SETUP_OF_DEVICE;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::references::resolve;
@@ -101,7 +102,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
                 return wrong("invalid network device");
             }
         }
-        netns::codec::validate_setup(&one.setup, &image::netns::SETUP_OF_DEVICE)?;
+        netns::codec::validate_setup(&one.setup, &SETUP_OF_DEVICE)?;
     }
     Ok(())
 }

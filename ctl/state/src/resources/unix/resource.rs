@@ -2,78 +2,29 @@
 //! The [`Resource`] implementation for unix sockets.
 
 use crate::compat::kernel_features;
-use crate::engine::demands::Demands;
-use crate::engine::fdstore::FileRestorer;
-use crate::engine::needs::Needs;
 use crate::engine::obstacles::of_file;
-use crate::engine::resource::AdmissionStage;
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
-use crate::engine::resource::ModuleRecords;
-use crate::engine::resource::OpenStage;
-use crate::engine::resource::RecordStage;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::engine::resource::UndoStage;
-use crate::error::CaptureError;
-use crate::image::error::ImageError;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
+use crate::engine::prelude::*;
 use crate::image::unix::UnixSocketImage;
 use crate::resources::unix;
 use crate::resources::unix::abstract_names;
 use crate::resources::unix::socket_paths;
 use crate::resources::unix::socket_paths::SocketPaths;
-use crate::user::User;
 use pmig_core::obstacle::source;
-use pmig_host::error::VesselError;
-use pmig_host::found::Found;
-use pmig_wire::file::FileKind;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 use pmig_wire::unix::message;
 use pmig_wire::unix::property;
 
 pub(crate) struct UnixResource;
 
 impl Resource for UnixResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::UnixSocket, Kind::UnixFile, Kind::UnixMessage]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        counts: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        let kind = record.kind;
-        match kind {
-            Kind::UnixSocket => unix::codec::take_socket(tree, record),
-            Kind::UnixFile => unix::codec::take_file(tree, record),
-            Kind::UnixMessage => unix::codec::take_message(tree, counts.of(kind), record),
-            _ => Err(ImageError::Unconsumed(kind)),
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::UnixSocket, Kind::UnixFile, Kind::UnixMessage],
+            decode: decode,
+            sort: |tree| tree.unix_sockets.sort_by_key(UnixSocketImage::id),
+            encode: unix::codec::encode,
+            validate: unix::codec::validate,
+            require_complete: unix::codec::complete,
         }
-    }
-
-    fn sort(&self, tree: &mut Tree) {
-        tree.unix_sockets.sort_by_key(UnixSocketImage::id);
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        unix::codec::encode(tree, out);
-    }
-
-    fn validate(&self, tree: &Tree) -> Result<(), ImageError> {
-        unix::codec::validate(tree)
-    }
-
-    fn require_complete(&self, tree: &Tree) -> Result<(), ImageError> {
-        unix::codec::complete(tree)
     }
 
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
@@ -204,4 +155,14 @@ fn is_unprivileged_unix(user: &User, tree: &Tree, end: &UnixSocketImage) -> bool
         && end
             .file
             .is_none_or(|file| user.is(file.uid, file.gid) && !is_reached())
+}
+
+fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    let kind = record.kind;
+    match kind {
+        Kind::UnixSocket => unix::codec::take_socket(tree, record),
+        Kind::UnixFile => unix::codec::take_file(tree, record),
+        Kind::UnixMessage => unix::codec::take_message(tree, counts.of(kind), record),
+        _ => Err(ImageError::Unconsumed(kind)),
+    }
 }

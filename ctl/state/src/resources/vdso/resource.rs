@@ -1,22 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for another vDSO.
 
-use crate::engine::demands::Demands;
-use crate::engine::resource::ProcessStage;
-use crate::engine::resource::Resource;
-use crate::image::error::ImageError;
+use crate::engine::prelude::*;
 use crate::image::records::once;
 use crate::image::records::parse;
 use crate::image::records::push;
-use crate::image::records::Buffer;
-use crate::image::records::ByteCounts;
-use crate::image::tree::Tree;
 use crate::resources::vdso::restore;
-use crate::user::User;
 use crate::vessels::vessel::Vessel;
-use pmig_host::error::VesselError;
-use pmig_wire::record::Kind;
-use pmig_wire::record::Record;
 use pmig_wire::vdso::Vdso;
 
 const MAX_RECORDS: usize = 1 << 16;
@@ -24,42 +14,13 @@ const MAX_RECORDS: usize = 1 << 16;
 pub(crate) struct VdsoResource;
 
 impl Resource for VdsoResource {
-    fn kinds(&self) -> &'static [Kind] {
-        &[Kind::Vdso, Kind::VvarWord, Kind::VdsoCall]
-    }
-
-    fn decode(
-        &self,
-        tree: &mut Tree,
-        _: &mut ByteCounts,
-        record: &Record<'_>,
-    ) -> Result<(), ImageError> {
-        let (own, kind) = (&mut tree.vdso, record.kind);
-        match kind {
-            Kind::VvarWord => push(&mut own.vvar, kind, MAX_RECORDS, *parse(record)?.0),
-            Kind::VdsoCall => push(&mut own.calls, kind, MAX_RECORDS, *parse(record)?.0),
-            _ => {
-                let (header, bytes) = parse::<Vdso>(record)?;
-                once(
-                    &mut own.code,
-                    kind,
-                    (header.vvar_length.get(), bytes.to_vec()),
-                )
-            }
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::Vdso, Kind::VvarWord, Kind::VdsoCall],
+            decode: decode,
+            encode: encode,
+            ..Codec::NONE
         }
-    }
-
-    fn encode(&self, tree: &Tree, out: &mut Buffer) {
-        if let Some((length, bytes)) = &tree.vdso.code {
-            out.record(
-                &Vdso {
-                    vvar_length: (*length).into(),
-                },
-                bytes,
-            );
-        }
-        out.records(&tree.vdso.vvar);
-        out.records(&tree.vdso.calls);
     }
 
     fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
@@ -78,4 +39,33 @@ impl Resource for VdsoResource {
             _ => Ok(()),
         }
     }
+}
+
+fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    let (own, kind) = (&mut tree.vdso, record.kind);
+    match kind {
+        Kind::VvarWord => push(&mut own.vvar, kind, MAX_RECORDS, *parse(record)?.0),
+        Kind::VdsoCall => push(&mut own.calls, kind, MAX_RECORDS, *parse(record)?.0),
+        _ => {
+            let (header, bytes) = parse::<Vdso>(record)?;
+            once(
+                &mut own.code,
+                kind,
+                (header.vvar_length.get(), bytes.to_vec()),
+            )
+        }
+    }
+}
+
+fn encode(tree: &Tree, out: &mut Buffer) {
+    if let Some((length, bytes)) = &tree.vdso.code {
+        out.record(
+            &Vdso {
+                vvar_length: (*length).into(),
+            },
+            bytes,
+        );
+    }
+    out.records(&tree.vdso.vvar);
+    out.records(&tree.vdso.calls);
 }

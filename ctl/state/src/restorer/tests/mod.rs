@@ -7,7 +7,7 @@ mod rings;
 mod tables;
 mod terminals;
 
-use crate::image;
+use crate::image::process::Image;
 use crate::resources::namespaces;
 use crate::restorer::testing::*;
 use crate::restorer::tree_restorer::TreeRestorer;
@@ -421,9 +421,8 @@ fn a_tree_has_its_parents_sessions_and_groups() {
             let pid = host(place);
             let path = format!("/proc/{pid}/task/{pid}/children");
             let children = fs::read_to_string(path).expect("children");
-            let own = |other: &&image::process::Image| {
-                other.process.parent_pid.get() == tree.processes[place].pid()
-            };
+            let own =
+                |other: &&Image| other.process.parent_pid.get() == tree.processes[place].pid();
             let own = tree.processes.iter().filter(own).count() + usize::from(place == 1);
             assert_eq!(children.split_whitespace().count(), own, "{children}");
         }

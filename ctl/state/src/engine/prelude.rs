@@ -1,0 +1,32 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The types in the signatures of [`Resource`], for its implementations.
+
+pub(crate) use crate::engine::demands::Demands;
+pub(crate) use crate::engine::fdstore::FileRestorer;
+pub(crate) use crate::engine::needs::Needs;
+pub(crate) use crate::engine::resource::AdmissionStage;
+pub(crate) use crate::engine::resource::Capture;
+pub(crate) use crate::engine::resource::CaptureStage;
+pub(crate) use crate::engine::resource::Check;
+pub(crate) use crate::engine::resource::CheckStage;
+pub(crate) use crate::engine::resource::Codec;
+pub(crate) use crate::engine::resource::ModuleRecords;
+pub(crate) use crate::engine::resource::OpenStage;
+pub(crate) use crate::engine::resource::ProcessStage;
+pub(crate) use crate::engine::resource::RecordStage;
+pub(crate) use crate::engine::resource::Resource;
+pub(crate) use crate::engine::resource::Restore;
+pub(crate) use crate::engine::resource::RestoreStage;
+pub(crate) use crate::engine::resource::UndoStage;
+pub(crate) use crate::error::CaptureError;
+pub(crate) use crate::image::capture_mode::CaptureMode;
+pub(crate) use crate::image::error::ImageError;
+pub(crate) use crate::image::records::Buffer;
+pub(crate) use crate::image::records::ByteCounts;
+pub(crate) use crate::image::tree::Tree;
+pub(crate) use crate::user::User;
+pub(crate) use pmig_host::error::VesselError;
+pub(crate) use pmig_host::found::Found;
+pub(crate) use pmig_wire::file::FileKind;
+pub(crate) use pmig_wire::record::Kind;
+pub(crate) use pmig_wire::record::Record;
