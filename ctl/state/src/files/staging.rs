@@ -402,7 +402,6 @@ fn begin(one: &PendingCopy) -> io::Result<Copy> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::files;
     use crate::image;
     use crate::image::file::OpenFile;
     use crate::image::process::Image;

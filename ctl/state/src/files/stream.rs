@@ -7,7 +7,6 @@ use nix::errno::Errno;
 use nix::fcntl::fallocate;
 use nix::fcntl::FallocateFlags;
 use pmig_host::error::VesselError;
-use pmig_sys::file;
 use pmig_sys::memory::SharedMemory;
 use pmig_wire::pages::ContentHeader;
 use pmig_wire::pages::CONTENT_MAGIC;

@@ -115,7 +115,6 @@ mod tests {
     use super::*;
     use crate::image;
     use crate::image::process;
-    use crate::resources::mounts;
 
     #[test]
     fn records_round_trip() {
