@@ -58,7 +58,7 @@ pub(crate) struct Spawned {
 #[derive(Debug)]
 pub(crate) enum Spawner {
     /// A child of the agent.
-    HelperNamespaces(Child),
+    Own(Child),
     /// A child of a container's conmon.
     Foreign(OwnedFd),
 }
@@ -67,7 +67,7 @@ impl Spawner {
     /// Joins the vessels in the scope of an arrival. Killed together with the agent, it would leave them there for good.
     fn leave_agent(&self, options: &SpawnOptions) -> Result<(), VesselError> {
         match (self, &options.cgroup) {
-            (Self::HelperNamespaces(child), Some(scope)) if is_for_arrival(scope) => {
+            (Self::Own(child), Some(scope)) if is_for_arrival(scope) => {
                 let members = view::on_host(&scope.join("cgroup.procs"));
                 fs::write(members, child.id().to_string())
                     .map_err(VesselError::agent("move the spawner"))
@@ -78,7 +78,7 @@ impl Spawner {
 
     fn has_ended(&mut self) -> bool {
         match self {
-            Self::HelperNamespaces(child) => !matches!(child.try_wait(), Ok(None)),
+            Self::Own(child) => !matches!(child.try_wait(), Ok(None)),
             Self::Foreign(pidfd) => process::pidfd_wait(pidfd.as_fd(), Duration::ZERO),
         }
     }
@@ -93,7 +93,7 @@ impl Spawner {
             std::thread::sleep(Duration::from_micros(200));
         }
         match self {
-            Self::HelperNamespaces(mut child) => {
+            Self::Own(mut child) => {
                 let _ = child.kill();
                 let _ = child.wait();
             }
@@ -253,7 +253,7 @@ fn start(control: &Control, options: &SpawnOptions) -> Result<Spawner, VesselErr
     loop {
         let result = match &options.hull {
             Some(created) => start_in(created, program, files).map(Spawner::Foreign),
-            None => start_here(program, files).map(Spawner::HelperNamespaces),
+            None => start_here(program, files).map(Spawner::Own),
         };
         attempt += 1;
         match result {

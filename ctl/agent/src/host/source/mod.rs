@@ -118,6 +118,8 @@ struct SourceMemory {
     /// The dirty trackers of the pre-copied processes and shmem files.
     tracked: Vec<PrecopyProcess>,
     shmem: Vec<PrecopyShmem>,
+    /// Whether dirty tracking sees all writes to their memory.
+    is_trackable: bool,
     /// Whether pre-copy is directed by orders.
     is_ordered: bool,
     streams: Streams,

@@ -92,7 +92,7 @@ impl HostSource {
             [state.stages, splits_all] = flags.map(|flag| flag != 0);
             self.memory.shmem = PrecopyShmem::all(&self.survey, self.frozen.kernel.as_mut());
         }
-        if !pmig_state::memory::precopy::rounds::has_untracked_writes(&self.survey) {
+        if self.memory.is_trackable {
             match self.freeze(rounds.deadline) {
                 Ok(()) => self.watch(splits_all),
                 Err(error) => {

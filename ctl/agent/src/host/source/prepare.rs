@@ -27,6 +27,7 @@ use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::checkpoint::file_data::FileSaver;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::page_cache::DepartingProcesses;
+use pmig_state::memory::precopy::rounds;
 use pmig_state::resources::homefs::export::Export;
 use pmig_state::resources::mounts;
 use pmig_state::undo_log::UndoLog;
@@ -58,6 +59,7 @@ impl HostSource {
             .copies
             .as_ref()
             .map(|directory| UndoLog::new(directory, migration));
+        let is_trackable = !rounds::has_untracked_writes(&known);
         Ok(Self {
             ties: SourceTies::of(&known),
             export: machine
@@ -80,6 +82,7 @@ impl HostSource {
                 page_store: None,
                 tracked: Vec::new(),
                 shmem: Vec::new(),
+                is_trackable,
                 is_ordered: false,
                 streams: Streams::default(),
                 departing: DepartingProcesses::new(machine.page_cache.clone()),

@@ -524,6 +524,8 @@ impl TreeRestorer {
         }
         self.nodes.clear();
         self.prebuilt = Prebuilt::default();
+        // A retry also needs what the resources hold, such as a pty index.
+        self.store.states = Arc::default();
         self.helpers.clear();
     }
 

@@ -53,13 +53,13 @@ fn fork_sessions(nodes: &[Node], children: &[Vec<usize>]) -> Vec<Option<u32>> {
     let mut fork_sessions: Vec<Option<u32>> = vec![None; nodes.len()];
     for (place, node) in nodes.iter().enumerate() {
         let own = || candidates.get(place).into_iter().flatten().copied();
-        let params = node
+        let initial_session = node
             .parent
             .and_then(|parent| fork_sessions.get(parent).copied());
         let parent = node.parent.and_then(|parent| nodes.get(parent));
         // The parent's current and original sessions.
         let is_near = |session: &u32| {
-            params.flatten() == Some(*session)
+            initial_session.flatten() == Some(*session)
                 || parent.is_some_and(|parent| parent.pid == *session)
         };
         let found = if node.session != node.pid {
@@ -127,7 +127,7 @@ pub(crate) struct Planner<'a> {
     alive: usize,
     children: Vec<Vec<usize>>,
     /// The session that each node must be forked in, or `None` where any will do.
-    params: Vec<Option<u32>>,
+    initial_session: Vec<Option<u32>>,
     /// The node below which each is created: its parent, or a temporary ancestor.
     homes: Vec<Option<usize>>,
     /// Pairs of a helper and its child, which leaves its temporary ancestor when the helper exits at the end.
@@ -155,12 +155,12 @@ impl<'a> Planner<'a> {
                 list.push(place);
             }
         }
-        let params = fork_sessions(nodes, &children);
+        let initial_session = fork_sessions(nodes, &children);
         let mut planner = Self {
             nodes,
             alive,
             children,
-            params,
+            initial_session,
             homes: nodes.iter().map(|node| node.parent).collect(),
             guests: Vec::new(),
             made: vec![false; nodes.len()],
@@ -187,8 +187,10 @@ impl<'a> Planner<'a> {
         for place in 0..self.nodes.len() {
             let Some((session, adopter)) = self.adoption(place) else {
                 // An orphan that was adopted outside the tree was forked in its session too.
-                let params = self.params(place).filter(|_| self.home(place).is_none());
-                let leader = params.and_then(|session| self.leader_of(session));
+                let initial_session = self
+                    .initial_session(place)
+                    .filter(|_| self.home(place).is_none());
+                let leader = initial_session.and_then(|session| self.leader_of(session));
                 let is_apart = |leader: &usize| !self.is_at_home_below(*leader, place);
                 if let Some(leader) = leader.filter(is_apart) {
                     self.move_below(place, leader);
@@ -209,9 +211,12 @@ impl<'a> Planner<'a> {
 
     /// Returns the session that a node is adopted from, and its adopter.
     fn adoption(&self, place: usize) -> Option<(u32, usize)> {
-        let session = self.params(place).filter(|session| *session != COMMON)?;
+        let session = self
+            .initial_session(place)
+            .filter(|session| *session != COMMON)?;
         let adopter = self.node(place).parent?;
-        let is_adopted = self.params(adopter) != Some(session) && self.node(adopter).pid != session;
+        let is_adopted =
+            self.initial_session(adopter) != Some(session) && self.node(adopter).pid != session;
         is_adopted.then_some((session, adopter))
     }
 
@@ -223,9 +228,9 @@ impl<'a> Planner<'a> {
             }
             place = above;
         }
-        let is_before = |child| self.params(child) == self.params(place);
+        let is_before = |child| self.initial_session(child) == self.initial_session(place);
         let is_free = self.is_leader(place) && !self.children(place).any(is_before);
-        if let Some(slot) = self.params.get_mut(place).filter(|_| is_free) {
+        if let Some(slot) = self.initial_session.get_mut(place).filter(|_| is_free) {
             *slot = None;
         }
         if let Some(list) = self.home(place).and_then(|old| self.children.get_mut(old)) {
@@ -325,8 +330,8 @@ impl<'a> Planner<'a> {
         node.session == node.pid
     }
 
-    fn params(&self, place: usize) -> Option<u32> {
-        self.params.get(place).copied().flatten()
+    fn initial_session(&self, place: usize) -> Option<u32> {
+        self.initial_session.get(place).copied().flatten()
     }
 
     pub(crate) fn run(&mut self) -> Result<(), VesselError> {
@@ -334,7 +339,7 @@ impl<'a> Planner<'a> {
             .filter(|place| self.home(*place).is_none())
             .collect();
         for root in roots {
-            match self.params(root) {
+            match self.initial_session(root) {
                 None | Some(COMMON)
                     if self.initial_group(root).is_none() && self.can_be_forked(root) =>
                 {
@@ -437,17 +442,20 @@ impl<'a> Planner<'a> {
 
     /// Returns whether a node forks `child` in its original session.
     fn is_before(&self, place: usize, child: usize) -> bool {
-        let params = self.params(child);
+        let initial_session = self.initial_session(child);
         match self.is_leader(place) {
-            true => params.is_some() && params == self.params(place),
-            false => params.is_none() || params == self.params(place),
+            true => initial_session.is_some() && initial_session == self.initial_session(place),
+            false => initial_session.is_none() || initial_session == self.initial_session(place),
         }
     }
 
     /// Returns whether a node forks `child` in the session that it leads.
     fn is_after(&self, place: usize, child: usize) -> bool {
         let own = self.node(place).pid;
-        self.is_leader(place) && self.params(child).is_none_or(|params| params == own)
+        self.is_leader(place)
+            && self
+                .initial_session(child)
+                .is_none_or(|initial_session| initial_session == own)
     }
 
     /// Returns work items for the children that satisfy `fits` and can be forked now.
@@ -514,14 +522,14 @@ impl<'a> Planner<'a> {
                     let list = if is_late { &self.filled } else { &self.made };
                     Self::flag(list, parent)
                 });
-                let params = self.params(*place);
-                let is_free = params.is_none_or(|session| self.is_anchored(session));
+                let initial_session = self.initial_session(*place);
+                let is_free = initial_session.is_none_or(|session| self.is_anchored(session));
                 is_made && is_free && self.can_be_forked(*place)
             });
             let Some(index) = ready else { return Ok(()) };
             let place = self.adopted.swap_remove(index);
             let home = self.home(place);
-            let anchor = match self.params(place) {
+            let anchor = match self.initial_session(place) {
                 Some(session) => self.anchor(session),
                 None => home.map_or(PlanProcess::RestoreHelper, PlanProcess::Node),
             };
@@ -579,7 +587,7 @@ impl<'a> Planner<'a> {
                 // The helper passes its inherited memory on to its children, whatever their final session.
                 let mut cow_children = self.nodes.iter().enumerate();
                 let is_late = cow_children
-                    .any(|(place, node)| node.late && self.params(place) == Some(session));
+                    .any(|(place, node)| node.late && self.initial_session(place) == Some(session));
                 let deepest = self.deepest_adopter(session);
                 let is_filled = deepest.is_none_or(|place| Self::flag(&self.filled, place));
                 let mut adopters = self.adopters(session);
@@ -591,9 +599,10 @@ impl<'a> Planner<'a> {
     /// Returns all nodes that adopt from a session, including those that already have.
     fn adopters(&self, session: u32) -> impl Iterator<Item = usize> + '_ {
         let is_adopted = move |place: &usize| {
-            self.params(*place) == Some(session)
+            self.initial_session(*place) == Some(session)
                 && self.node(*place).parent.is_some_and(|parent| {
-                    self.params(parent) != Some(session) && self.node(parent).pid != session
+                    self.initial_session(parent) != Some(session)
+                        && self.node(parent).pid != session
                 })
         };
         let adopted = (0..self.nodes.len()).filter(is_adopted);
