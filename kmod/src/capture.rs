@@ -38,7 +38,7 @@ use crate::resources::landlock;
 use crate::resources::mempolicy;
 use crate::resources::mm;
 use crate::resources::mqueue;
-use crate::resources::pid_namespace;
+use crate::resources::pidns;
 use crate::resources::process;
 use crate::resources::ptrace;
 use crate::resources::records::Records;
@@ -94,7 +94,7 @@ pub(crate) fn capture(
     for zombie in relations.zombies() {
         sections.add(&zombie)?;
     }
-    pid_namespace::capture(&mut sections, &leaders, &relations)?;
+    pidns::capture(&mut sections, &leaders, &relations)?;
     let mut records = Records::new();
     #[cfg(MOVES_IO_URING)]
     io_uring::add_registered(&mut files)?;

@@ -23,8 +23,8 @@ use crate::kx::trace::TraceeTarget;
 use kernel::bindings;
 use kernel::sync::Arc;
 use kernel::time::Msecs;
+use pmig_wire::ptrace::Stop;
 use pmig_wire::signal::SIGINFO_SIZE;
-use pmig_wire::trace::Stop;
 
 /// How long tracees may take to reach their stops, in nanoseconds. They only have to enter a system call.
 const STOP_TIMEOUT: i64 = 5_000_000_000;

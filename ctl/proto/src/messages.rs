@@ -167,7 +167,7 @@ body!(Capture, Capture);
 /// The blocks of the offered files that the destination needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wanted {
-    /// Bytes of [`pmig_wire::copy::Blocks`] records that follow; 0 if no file is needed.
+    /// Bytes of [`pmig_wire::filesync::Blocks`] records that follow; 0 if no file is needed.
     pub length: u64,
 }
 body!(Wanted, Wanted);

@@ -5,9 +5,9 @@ use crate::obstacle::source as found;
 use crate::obstacle::Object;
 use crate::obstacle::Obstacle;
 use crate::validate::Reason;
-use pmig_wire::trace;
-use pmig_wire::trace::Stop;
-use pmig_wire::trace::Trace;
+use pmig_wire::ptrace;
+use pmig_wire::ptrace::Stop;
+use pmig_wire::ptrace::Trace;
 
 /// Reports the obstacles of a thread that another process of the stream traces.
 ///
@@ -19,13 +19,13 @@ pub fn obstacles(
     report: &mut impl FnMut(&'static Obstacle, Object),
 ) {
     let flags = one.flags.get();
-    let lasts = is_frozen || flags & trace::TOLD != 0;
+    let lasts = is_frozen || flags & ptrace::TOLD != 0;
     let is_other = one.stop.get() == Stop::Other as u32;
     for (obstacle, is_true) in [
         (&found::TRACE_STOP, is_other && lasts),
         (
             &found::TRACE_PRIVILEGES,
-            flags & trace::OTHER_PRIVILEGES != 0,
+            flags & ptrace::OTHER_PRIVILEGES != 0,
         ),
     ] {
         if is_true {
@@ -40,8 +40,8 @@ pub fn check(one: &Trace, known: impl Fn(u32) -> bool) -> Result<Stop, Reason> {
     let has = |flag: u32| flags & flag != 0;
     // `PTRACE_O_TRACESYSGOOD`, which distinguishes syscall-stops from signals.
     let has_sysgood = options & 1 != 0;
-    let traces_seccomp =
-        options & (trace::OPTION_SECCOMP | trace::OPTION_SUSPEND_SECCOMP) == trace::OPTION_SECCOMP;
+    let traces_seccomp = options & (ptrace::OPTION_SECCOMP | ptrace::OPTION_SUSPEND_SECCOMP)
+        == ptrace::OPTION_SECCOMP;
     let stop = Stop::from_wire(one.stop.get()).ok_or(Reason::Trace)?;
     let signal = one
         .siginfo
@@ -53,20 +53,20 @@ pub fn check(one: &Trace, known: impl Fn(u32) -> bool) -> Result<Stop, Reason> {
     };
     let is_stop_right = match stop {
         Stop::Running => {
-            !has(trace::TOLD) && (!has(trace::AGAIN) || has(trace::SYSCALLS) || traces_seccomp)
+            !has(ptrace::TOLD) && (!has(ptrace::AGAIN) || has(ptrace::SYSCALLS) || traces_seccomp)
         }
-        Stop::Entry | Stop::Exit => !has(trace::AGAIN) && has_sysgood,
-        Stop::Seccomp => !has(trace::AGAIN) && has_sysgood && traces_seccomp,
-        Stop::Signal | Stop::Trap => !has(trace::AGAIN),
+        Stop::Entry | Stop::Exit => !has(ptrace::AGAIN) && has_sysgood,
+        Stop::Seccomp => !has(ptrace::AGAIN) && has_sysgood && traces_seccomp,
+        Stop::Signal | Stop::Trap => !has(ptrace::AGAIN),
         Stop::Other => false,
     };
-    let listens_right = !has(trace::LISTENS) || (stop == Stop::Trap && has(trace::SEIZED));
+    let listens_right = !has(ptrace::LISTENS) || (stop == Stop::Trap && has(ptrace::SEIZED));
     let is_right = known(one.tid.get())
         && listens_right
         && one.tracer.get() != 0
         && !known(one.tracer.get())
-        && flags & (trace::OTHER_PRIVILEGES | !trace::FLAGS) == 0
-        && options & !trace::OPTIONS == 0
+        && flags & (ptrace::OTHER_PRIVILEGES | !ptrace::FLAGS) == 0
+        && options & !ptrace::OPTIONS == 0
         && is_signal_right
         && is_stop_right;
     match is_right {

@@ -2,15 +2,15 @@
 //! Validation of the ptrace stops in a peer's records.
 
 use pmig_core::trace::check;
-use pmig_wire::trace::Stop;
-use pmig_wire::trace::Trace;
-use pmig_wire::trace::AGAIN;
-use pmig_wire::trace::LISTENS;
-use pmig_wire::trace::OPTION_SECCOMP;
-use pmig_wire::trace::OPTION_SUSPEND_SECCOMP;
-use pmig_wire::trace::SEIZED;
-use pmig_wire::trace::SYSCALLS;
-use pmig_wire::trace::TOLD;
+use pmig_wire::ptrace::Stop;
+use pmig_wire::ptrace::Trace;
+use pmig_wire::ptrace::AGAIN;
+use pmig_wire::ptrace::LISTENS;
+use pmig_wire::ptrace::OPTION_SECCOMP;
+use pmig_wire::ptrace::OPTION_SUSPEND_SECCOMP;
+use pmig_wire::ptrace::SEIZED;
+use pmig_wire::ptrace::SYSCALLS;
+use pmig_wire::ptrace::TOLD;
 use zerocopy::FromZeros;
 
 fn is_right(stop: Stop, flags: u32, signal: u8) -> bool {

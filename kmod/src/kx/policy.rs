@@ -8,7 +8,7 @@ mod read;
 use crate::kx::file::FileRef;
 use core::ops::Range;
 use kernel::bindings;
-use pmig_wire::policy::MemoryPolicy;
+use pmig_wire::mempolicy::MemoryPolicy;
 
 /// A copy of a `struct mempolicy`.
 pub(crate) struct Policy {

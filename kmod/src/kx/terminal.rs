@@ -17,8 +17,8 @@ use crate::sys;
 use crate::sys::btf;
 use kernel::bindings;
 use n_tty::NTty;
-use pmig_wire::terminal::pair;
-use pmig_wire::terminal::Terminal;
+use pmig_wire::tty::pair;
+use pmig_wire::tty::Terminal;
 use zerocopy::FromZeros;
 
 pub(crate) use n_tty::Waiting;

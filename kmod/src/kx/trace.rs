@@ -42,9 +42,9 @@ use kernel::bindings;
 use kernel::new_mutex;
 use kernel::sync::Mutex;
 use pmig_wire::process::stop as job_stop;
+use pmig_wire::ptrace;
+use pmig_wire::ptrace::Stop;
 use pmig_wire::signal::SIGINFO_SIZE;
-use pmig_wire::trace;
-use pmig_wire::trace::Stop;
 use status::Status;
 use zerocopy::IntoBytes;
 
@@ -58,7 +58,7 @@ pub(crate) struct View {
     pub(crate) stop: Stop,
     /// `PTRACE_O_*`
     pub(crate) options: u32,
-    /// The bits of [`pmig_wire::trace::Trace::flags`] that can be read from the thread itself.
+    /// The bits of [`pmig_wire::ptrace::Trace::flags`] that can be read from the thread itself.
     pub(crate) flags: u32,
     /// It is about to stop, or is being single-stepped.
     pub(crate) is_unsettled: bool,
@@ -108,11 +108,11 @@ pub(crate) fn look(task: &Task) -> Option<View> {
     };
     let mut flags = 0;
     for (flag, is_true) in [
-        (trace::SEIZED, found.seized),
-        (trace::SYSCALLS, found.syscalls),
-        (trace::TOLD, found.stopped && found.exit_code == 0),
-        (trace::LISTENS, found.listening),
-        (trace::OTHER_PRIVILEGES, !privileges_match(task)),
+        (ptrace::SEIZED, found.seized),
+        (ptrace::SYSCALLS, found.syscalls),
+        (ptrace::TOLD, found.stopped && found.exit_code == 0),
+        (ptrace::LISTENS, found.listening),
+        (ptrace::OTHER_PRIVILEGES, !privileges_match(task)),
     ] {
         if is_true {
             flags |= flag;

@@ -159,7 +159,7 @@ pub mod open {
     pub const CONTENT_SHARED: u32 = 1 << 23;
     /// Has a write lease, which any further `open` breaks, even for reading.
     pub const WRITE_LEASE: u32 = 1 << 27;
-    /// Not open: it is carried along from an earlier migration ([`crate::copy::Remnant`]).
+    /// Not open: it is carried along from an earlier migration ([`crate::filesync::Remnant`]).
     pub const FOLLOWS: u32 = 1 << 28;
     /// A hugetlbfs file, described by a [`crate::hugetlb::HugeFile`].
     pub const HUGE_PAGES: u32 = 1 << 24;

@@ -33,21 +33,23 @@
 #![forbid(unsafe_code)]
 
 pub mod aio;
+pub mod apparmor;
 pub mod bpf;
+pub mod cgroup;
 pub mod container;
-pub mod contents;
-pub mod control_group;
-pub mod copy;
 pub mod cred;
 pub mod event;
 pub mod file;
+pub mod filesync;
+pub mod fown;
+pub mod ghost_files;
 pub mod hugetlb;
 pub mod inet;
+pub mod io_uring;
 pub mod kernel_file;
-pub mod label;
 pub mod landlock;
-pub mod log;
 pub mod membership;
+pub mod mempolicy;
 pub mod message;
 pub mod mm;
 pub mod mount;
@@ -55,28 +57,48 @@ pub mod mqueue;
 pub mod namespace;
 pub mod netlink;
 pub mod netlink_socket;
-pub mod owner;
 pub mod packet;
 pub mod pages;
 pub mod pidfd;
-pub mod policy;
 pub mod process;
+pub mod ptrace;
 pub mod record;
-pub mod ring;
 pub mod seccomp;
 pub mod segment;
 pub mod service;
 pub mod signal;
+pub mod syslog;
 pub mod sysv;
-pub mod terminal;
 pub mod thread;
 pub mod ties;
 pub mod timer;
-pub mod trace;
+pub mod tty;
 pub mod tun;
 pub mod unix;
 pub mod usage;
 pub mod vdso;
+
+// Released names.
+#[doc(hidden)]
+pub use apparmor as label;
+#[doc(hidden)]
+pub use cgroup as control_group;
+#[doc(hidden)]
+pub use filesync as copy;
+#[doc(hidden)]
+pub use fown as owner;
+#[doc(hidden)]
+pub use ghost_files as contents;
+#[doc(hidden)]
+pub use io_uring as ring;
+#[doc(hidden)]
+pub use mempolicy as policy;
+#[doc(hidden)]
+pub use ptrace as trace;
+#[doc(hidden)]
+pub use syslog as log;
+#[doc(hidden)]
+pub use tty as terminal;
 
 /// Version of the interface between the module and pmigctl, and of the protocol between two agents.
 ///

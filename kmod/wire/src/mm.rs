@@ -136,7 +136,7 @@ pub mod vma {
     pub const DEVICE: u64 = 1 << 23;
     /// Registered with a userfaultfd.
     pub const USERFAULTFD: u64 = 1 << 24;
-    /// Has a NUMA policy: its [`crate::policy::MemoryPolicy`].
+    /// Has a NUMA policy: its [`crate::mempolicy::MemoryPolicy`].
     pub const POLICY: u64 = 1 << 25;
     /// Has a protection key: [`super::Vma::protection_key`].
     pub const PROTECTION_KEY: u64 = 1 << 26;

@@ -71,7 +71,7 @@ pub enum Kind {
     GuardRegion = 11,
     /// [`crate::mm::ProtectionKeys`]
     ProtectionKeys = 12,
-    /// [`crate::policy::MemoryPolicy`]
+    /// [`crate::mempolicy::MemoryPolicy`]
     MemoryPolicy = 13,
     /// [`crate::file::File`]
     File = 16,
@@ -117,21 +117,21 @@ pub enum Kind {
     IntervalTimer = 42,
     /// [`crate::timer::PosixTimer`]
     PosixTimer = 43,
-    /// [`crate::contents::Contents`]
+    /// [`crate::ghost_files::Contents`]
     Contents = 64,
-    /// [`crate::contents::FifoData`]
+    /// [`crate::ghost_files::FifoData`]
     FifoData = 65,
     /// [`crate::file::DetachedLock`]
     DetachedLock = 66,
     /// [`crate::file::FormerName`]
     FormerName = 67,
-    /// [`crate::terminal::TerminalFile`]
+    /// [`crate::tty::TerminalFile`]
     TerminalFile = 56,
-    /// [`crate::terminal::Terminal`]
+    /// [`crate::tty::Terminal`]
     Terminal = 57,
-    /// [`crate::terminal::TerminalData`]
+    /// [`crate::tty::TerminalData`]
     TerminalData = 58,
-    /// [`crate::terminal::ControllingTerminal`]
+    /// [`crate::tty::ControllingTerminal`]
     ControllingTerminal = 59,
     /// [`crate::unix::UnixSocket`]
     UnixSocket = 48,
@@ -141,7 +141,7 @@ pub enum Kind {
     UnixPeer = 50,
     /// [`crate::unix::UnixFile`]
     UnixFile = 51,
-    /// [`crate::log::LogSocket`]
+    /// [`crate::syslog::LogSocket`]
     LogSocket = 52,
     /// [`crate::unix::UnixPlace`]
     UnixPlace = 53,
@@ -177,25 +177,25 @@ pub enum Kind {
     MqueueMessage = 89,
     /// [`crate::mqueue::MqueueNotification`]
     MqueueNotification = 90,
-    /// [`crate::owner::FileOwner`]
+    /// [`crate::fown::FileOwner`]
     FileOwner = 92,
-    /// [`crate::trace::Trace`]
+    /// [`crate::ptrace::Trace`]
     Trace = 96,
-    /// [`crate::ring::Ring`]
+    /// [`crate::io_uring::Ring`]
     Ring = 100,
-    /// [`crate::ring::RingData`]
+    /// [`crate::io_uring::RingData`]
     RingData = 101,
-    /// [`crate::copy::Build`]
+    /// [`crate::filesync::Build`]
     Build = 104,
-    /// [`crate::copy::Attribute`]
+    /// [`crate::filesync::Attribute`]
     Attribute = 105,
-    /// [`crate::copy::Directory`]
+    /// [`crate::filesync::Directory`]
     Directory = 106,
-    /// [`crate::copy::Blocks`]
+    /// [`crate::filesync::Blocks`]
     Blocks = 107,
-    /// [`crate::copy::Remnant`]
+    /// [`crate::filesync::Remnant`]
     Remnant = 108,
-    /// [`crate::copy::Access`]
+    /// [`crate::filesync::Access`]
     Access = 109,
     /// [`crate::kernel_file::KernelFile`]
     KernelFile = 110,
@@ -207,33 +207,33 @@ pub enum Kind {
     Apart = 118,
     /// [`crate::thread::Deadline`]
     Deadline = 119,
-    /// [`crate::ring::RingSlot`]
+    /// [`crate::io_uring::RingSlot`]
     RingSlot = 122,
-    /// [`crate::ring::RingHandle`]
+    /// [`crate::io_uring::RingHandle`]
     RingHandle = 123,
     /// [`crate::thread::Ended`]
     Ended = 124,
-    /// [`crate::ring::RingGroup`]
+    /// [`crate::io_uring::RingGroup`]
     RingGroup = 125,
-    /// [`crate::ring::RingPoller`]
+    /// [`crate::io_uring::RingPoller`]
     RingPoller = 126,
-    /// [`crate::ring::RingCredentials`]
+    /// [`crate::io_uring::RingCredentials`]
     RingCredentials = 127,
-    /// [`crate::label::Label`]
+    /// [`crate::apparmor::Label`]
     Label = 128,
-    /// [`crate::label::ThreadLabel`]
+    /// [`crate::apparmor::ThreadLabel`]
     ThreadLabel = 129,
-    /// [`crate::label::FileLabel`]
+    /// [`crate::apparmor::FileLabel`]
     FileLabel = 130,
-    /// [`crate::label::Profile`]
+    /// [`crate::apparmor::Profile`]
     Profile = 131,
     /// [`crate::aio::AioContext`]
     AioContext = 132,
     /// [`crate::aio::AioEvents`]
     AioEvents = 133,
-    /// [`crate::ring::RingMemory`]
+    /// [`crate::io_uring::RingMemory`]
     RingMemory = 134,
-    /// [`crate::policy::FilePolicy`]
+    /// [`crate::mempolicy::FilePolicy`]
     FilePolicy = 136,
     /// [`crate::thread::IoContext`]
     IoContext = 137,
@@ -271,7 +271,7 @@ pub enum Kind {
     NetworkSetup = 173,
     /// [`crate::container::Container`]
     Container = 174,
-    /// [`crate::control_group::ControlGroup`]
+    /// [`crate::cgroup::ControlGroup`]
     ControlGroup = 175,
     /// [`crate::bpf::BpfMap`]
     BpfMap = 176,
@@ -283,7 +283,7 @@ pub enum Kind {
     Boot = 179,
     /// [`crate::inet::Translation`]
     Translation = 180,
-    /// [`crate::control_group::OwnGroup`]
+    /// [`crate::cgroup::OwnGroup`]
     OwnGroup = 181,
     /// [`crate::mount::Space`]
     Space = 182,
@@ -319,11 +319,11 @@ pub enum Kind {
     Ties = 227,
     /// [`crate::ties::Homefs`]
     Homefs = 228,
-    /// [`crate::copy::CopiedRoot`]
+    /// [`crate::filesync::CopiedRoot`]
     CopiedRoot = 230,
-    /// [`crate::copy::CopiedNode`]
+    /// [`crate::filesync::CopiedNode`]
     CopiedNode = 231,
-    /// [`crate::copy::Database`]
+    /// [`crate::filesync::Database`]
     Database = 232,
     /// [`crate::vdso::Vdso`]
     Vdso = 233,
@@ -331,7 +331,7 @@ pub enum Kind {
     VvarWord = 234,
     /// [`crate::vdso::VdsoCall`]
     VdsoCall = 235,
-    /// [`crate::copy::Installed`]
+    /// [`crate::filesync::Installed`]
     Installed = 236,
 }
 

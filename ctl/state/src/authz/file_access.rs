@@ -139,8 +139,8 @@ mod tests {
     use super::*;
     use crate::authz::privileges::tests::alice;
     use crate::image::process::Image;
-    use pmig_wire::contents::CONTENTS_OFFERED;
     use pmig_wire::file::File;
+    use pmig_wire::ghost_files::CONTENTS_OFFERED;
     use std::os::unix::ffi::OsStrExt;
     use std::os::unix::fs::chown;
     use std::os::unix::fs::PermissionsExt;

@@ -34,7 +34,7 @@ pub(crate) mod tests {
     use crate::image::thread::ThreadCredentials;
     use pmig_wire::file::File;
     use pmig_wire::file::LockKind;
-    use pmig_wire::owner::Owner;
+    use pmig_wire::fown::Owner;
     use pmig_wire::seccomp::Seccomp;
     use pmig_wire::thread::NO_NEW_PRIVS;
     use zerocopy::FromZeros;

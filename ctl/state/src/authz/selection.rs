@@ -9,8 +9,8 @@ use pmig_host::found::Found;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
-use pmig_wire::copy::Access;
 use pmig_wire::file::open;
+use pmig_wire::filesync::Access;
 
 /// Decodes a record stream into a process tree.
 pub fn tree_of(records: &[u8]) -> Result<Tree, Failure> {

@@ -4,10 +4,10 @@
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use pmig_sys::file;
-use pmig_wire::copy::Blocks;
-use pmig_wire::copy::BLOCK;
-use pmig_wire::copy::BLOCKS_FIRST_COPY;
-use pmig_wire::copy::DIGEST;
+use pmig_wire::filesync::Blocks;
+use pmig_wire::filesync::BLOCK;
+use pmig_wire::filesync::BLOCKS_FIRST_COPY;
+use pmig_wire::filesync::DIGEST;
 use pmig_wire::record::write;
 use pmig_wire::record::DecodeError;
 use pmig_wire::record::Kind;

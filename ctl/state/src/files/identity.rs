@@ -192,7 +192,7 @@ mod tests {
         let here = elf::identity(&this().expect("this program")).expect("read");
         let Some(here) = here else { return };
         let mut build = FileBuild {
-            build: pmig_wire::copy::Build {
+            build: pmig_wire::filesync::Build {
                 file: 1.into(),
                 segments: here.segments,
             },

@@ -408,11 +408,11 @@ mod tests {
     use crate::memory::contents;
     use crate::user::User;
     use pmig_host::paths;
-    use pmig_wire::contents::Contents;
-    use pmig_wire::contents::CONTENTS_OFFERED;
-    use pmig_wire::contents::CONTENTS_YIELDS;
-    use pmig_wire::copy::Directory;
     use pmig_wire::file::FileKind;
+    use pmig_wire::filesync::Directory;
+    use pmig_wire::ghost_files::Contents;
+    use pmig_wire::ghost_files::CONTENTS_OFFERED;
+    use pmig_wire::ghost_files::CONTENTS_YIELDS;
     use std::fs;
     use std::os::unix::ffi::OsStrExt;
     use std::path::PathBuf;

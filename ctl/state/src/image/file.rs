@@ -56,7 +56,7 @@ impl OpenFile {
             && is_plain(&self.path)
     }
 
-    /// Returns whether it is a ghost file, which the destination creates from a [`pmig_wire::contents::Contents`].
+    /// Returns whether it is a ghost file, which the destination creates from a [`pmig_wire::ghost_files::Contents`].
     pub fn is_made(&self) -> bool {
         self.is_memory_file()
             || self.is_deleted()

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The image of one thread.
 
+use pmig_wire::apparmor::ThreadLabel;
 use pmig_wire::cred::Credentials;
-use pmig_wire::label::ThreadLabel;
+use pmig_wire::ptrace::Trace;
 use pmig_wire::seccomp::Instruction;
 use pmig_wire::seccomp::Seccomp;
 use pmig_wire::seccomp::SeccompFilter;
@@ -13,7 +14,6 @@ use pmig_wire::thread::Registers;
 use pmig_wire::thread::Restart;
 use pmig_wire::thread::SyscallDispatch;
 use pmig_wire::thread::Thread;
-use pmig_wire::trace::Trace;
 use pmig_wire::usage::ThreadUsage;
 
 /// One register set of a thread.

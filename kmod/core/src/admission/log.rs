@@ -4,9 +4,9 @@
 use super::each_of;
 use pmig_wire::container::Container;
 use pmig_wire::file::File;
-use pmig_wire::log::LogSocket;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
+use pmig_wire::syslog::LogSocket;
 
 /// Returns whether the open file `id` is connected to syslog or the journal, which every host has.
 pub(super) fn is_log(records: &Reader<'_>, id: u32) -> bool {

@@ -9,11 +9,11 @@ use pmig_wire::process::Process;
 use pmig_wire::process::Zombie;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
-use pmig_wire::terminal::pair;
-use pmig_wire::terminal::ControllingTerminal;
-use pmig_wire::terminal::Terminal;
-use pmig_wire::terminal::TerminalFile;
-use pmig_wire::terminal::TERMINAL_MASTER;
+use pmig_wire::tty::pair;
+use pmig_wire::tty::ControllingTerminal;
+use pmig_wire::tty::Terminal;
+use pmig_wire::tty::TerminalFile;
+use pmig_wire::tty::TERMINAL_MASTER;
 
 /// Returns whether the open file `id` is an end of a pty pair whose master is migrated.
 pub(super) fn is_end_of_pair(records: &Reader<'_>, id: u32) -> bool {

@@ -13,11 +13,11 @@ use crate::sys::btf;
 use core::ops::Range;
 use kernel::bindings;
 use kernel::page::PAGE_SHIFT;
-use pmig_wire::policy::MemoryPolicy;
-use pmig_wire::policy::BALANCING;
-use pmig_wire::policy::NO_NODE;
-use pmig_wire::policy::RELATIVE_NODES;
-use pmig_wire::policy::STATIC_NODES;
+use pmig_wire::mempolicy::MemoryPolicy;
+use pmig_wire::mempolicy::BALANCING;
+use pmig_wire::mempolicy::NO_NODE;
+use pmig_wire::mempolicy::RELATIVE_NODES;
+use pmig_wire::mempolicy::STATIC_NODES;
 use zerocopy::FromZeros;
 
 impl Policy {

@@ -21,8 +21,8 @@ use core::slice;
 use kernel::bindings;
 use kernel::page::PAGE_SHIFT;
 use kernel::page::PAGE_SIZE;
-use pmig_wire::ring::REGION_QUEUES;
-use pmig_wire::ring::REGION_SUBMISSIONS;
+use pmig_wire::io_uring::REGION_QUEUES;
+use pmig_wire::io_uring::REGION_SUBMISSIONS;
 
 /// Takes the mmap lock for reading, unless that takes long.
 pub(super) fn lock_mmap(mm: &Mm) -> Option<MmapReadGuard<'_>> {

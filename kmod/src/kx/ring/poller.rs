@@ -13,7 +13,7 @@ use crate::sys;
 use crate::sys::btf;
 use core::iter::successors;
 use kernel::bindings;
-use pmig_wire::ring::RingPoller;
+use pmig_wire::io_uring::RingPoller;
 use zerocopy::FromZeros;
 
 impl<'a> RingRef<'a> {

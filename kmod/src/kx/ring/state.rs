@@ -18,8 +18,8 @@ use core::array;
 use core::ptr;
 use kernel::bindings;
 use pmig_core::ring::SETUP;
-use pmig_wire::ring::state;
-use pmig_wire::ring::Ring;
+use pmig_wire::io_uring::state;
+use pmig_wire::io_uring::Ring;
 use zerocopy::FromZeros;
 
 /// Setup flags that only say how the sizes were chosen, or concern the SQPOLL thread.

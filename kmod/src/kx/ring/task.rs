@@ -15,7 +15,7 @@ use crate::sys;
 use crate::sys::btf;
 use core::iter::successors;
 use kernel::bindings;
-use pmig_wire::ring::MAX_HANDLES;
+use pmig_wire::io_uring::MAX_HANDLES;
 
 /// The ring that `task` has registered under `index` with `IORING_REGISTER_RING_FDS`.
 pub(crate) fn handle_of(task: &Task, index: u32) -> Option<FileRef> {

@@ -7,8 +7,8 @@ use crate::kx::signal::SiglockGuard;
 use crate::kx::task::Flag;
 use crate::kx::task::Task;
 use kernel::bindings;
+use pmig_wire::ptrace::Stop;
 use pmig_wire::signal::SIGINFO_SIZE;
-use pmig_wire::trace::Stop;
 
 /// The ptrace state of a task, read under its siglock. What belongs to a ptrace stop is zero outside of one.
 pub(super) struct Status {

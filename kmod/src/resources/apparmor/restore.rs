@@ -12,11 +12,11 @@ use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
 use pmig_core::validate::Reason;
-use pmig_wire::label::FileLabel;
-use pmig_wire::label::ThreadLabel;
-use pmig_wire::label::MAX_LABELS;
-use pmig_wire::label::MAX_NAME;
-use pmig_wire::label::PEER_SEEN;
+use pmig_wire::apparmor::FileLabel;
+use pmig_wire::apparmor::ThreadLabel;
+use pmig_wire::apparmor::MAX_LABELS;
+use pmig_wire::apparmor::MAX_NAME;
+use pmig_wire::apparmor::PEER_SEEN;
 use pmig_wire::record::Record;
 use zerocopy::little_endian::U32;
 
@@ -46,7 +46,7 @@ impl Labels {
 #[inline(never)]
 pub(crate) fn restore_label(labels: &mut Labels, record: &Record<'_>) -> Result<(), Failure> {
     let (one, name) = record
-        .parse::<pmig_wire::label::Label>()
+        .parse::<pmig_wire::apparmor::Label>()
         .map_err(|_| malformed(record.kind))?;
     let is_next = one.id.get() as usize == labels.0.len().saturating_add(1);
     if !is_next || labels.0.len() >= MAX_LABELS || name.is_empty() || name.len() > MAX_NAME {

@@ -10,11 +10,11 @@ use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
 use pmig_core::ring as judge;
+use pmig_wire::io_uring::Ring;
+use pmig_wire::io_uring::RingCredentials;
+use pmig_wire::io_uring::RingData;
+use pmig_wire::io_uring::RingGroup;
 use pmig_wire::record::Record;
-use pmig_wire::ring::Ring;
-use pmig_wire::ring::RingCredentials;
-use pmig_wire::ring::RingData;
-use pmig_wire::ring::RingGroup;
 
 /// Sets a ring's queue positions, restrictions, clock, busy polling and memory accounting.
 #[inline(never)]

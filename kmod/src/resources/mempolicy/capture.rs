@@ -7,7 +7,7 @@ use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
-use pmig_wire::policy::FilePolicy;
+use pmig_wire::mempolicy::FilePolicy;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 

@@ -10,10 +10,10 @@ use crate::kx::task::Task;
 use crate::kx::trace;
 use crate::kx::trace::TraceeTarget;
 use crate::resources::records::Records;
+use pmig_wire::ptrace::Stop;
+use pmig_wire::ptrace::Trace;
+use pmig_wire::ptrace::AGAIN;
 use pmig_wire::signal::SIGINFO_SIZE;
-use pmig_wire::trace::Stop;
-use pmig_wire::trace::Trace;
-use pmig_wire::trace::AGAIN;
 use zerocopy::FromZeros;
 
 /// Captures the traced threads of a process.

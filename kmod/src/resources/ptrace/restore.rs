@@ -12,14 +12,14 @@ use crate::resources::vessel::bad;
 use crate::resources::vessel::malformed;
 use crate::resources::vessel::Finder;
 use pmig_core::trace::check;
+use pmig_wire::ptrace::Stop;
+use pmig_wire::ptrace::Trace;
+use pmig_wire::ptrace::AGAIN;
+use pmig_wire::ptrace::LISTENS;
+use pmig_wire::ptrace::SEIZED;
+use pmig_wire::ptrace::SYSCALLS;
+use pmig_wire::ptrace::TOLD;
 use pmig_wire::record::Record;
-use pmig_wire::trace::Stop;
-use pmig_wire::trace::Trace;
-use pmig_wire::trace::AGAIN;
-use pmig_wire::trace::LISTENS;
-use pmig_wire::trace::SEIZED;
-use pmig_wire::trace::SYSCALLS;
-use pmig_wire::trace::TOLD;
 
 /// Restores the ptrace state of a thread. It reaches its stop when it is released.
 #[inline(never)]

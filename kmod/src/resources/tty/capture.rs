@@ -11,13 +11,13 @@ use crate::kx::terminal::Side;
 use crate::resources::files::Files;
 use crate::resources::records::Records;
 use crate::sys;
-use pmig_wire::terminal::pair;
-use pmig_wire::terminal::ControllingTerminal;
-use pmig_wire::terminal::Terminal;
-use pmig_wire::terminal::TerminalData;
-use pmig_wire::terminal::TerminalFile;
-use pmig_wire::terminal::Waiting;
-use pmig_wire::terminal::TERMINAL_MASTER;
+use pmig_wire::tty::pair;
+use pmig_wire::tty::ControllingTerminal;
+use pmig_wire::tty::Terminal;
+use pmig_wire::tty::TerminalData;
+use pmig_wire::tty::TerminalFile;
+use pmig_wire::tty::Waiting;
+use pmig_wire::tty::TERMINAL_MASTER;
 use zerocopy::little_endian::U32;
 
 /// Bytes per record, within the payload limit.

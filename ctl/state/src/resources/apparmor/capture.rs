@@ -5,7 +5,7 @@ use crate::image::apparmor::ProfileImage;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
 use crate::resources::apparmor::securityfs;
-use pmig_wire::label::Profile;
+use pmig_wire::apparmor::Profile;
 use zerocopy::little_endian::U32;
 
 /// Records the profiles of all labels, so that the destination can compare them with its own. It does so before the

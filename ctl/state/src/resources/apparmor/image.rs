@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of the AppArmor labels of threads, open files and sockets.
 
-use pmig_wire::label::FileLabel;
-use pmig_wire::label::Profile;
+use pmig_wire::apparmor::FileLabel;
+use pmig_wire::apparmor::Profile;
 
 /// The AppArmor labels of a tree.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -10,7 +10,7 @@ use pmig_core::obstacle::destination;
 use pmig_host::error::VesselError;
 use pmig_host::report::Report;
 use pmig_sys::process;
-use pmig_wire::label::Mode;
+use pmig_wire::apparmor::Mode;
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
 

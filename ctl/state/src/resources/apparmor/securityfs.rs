@@ -2,8 +2,8 @@
 //! Reads the loaded AppArmor profiles from securityfs.
 
 use pmig_sys::procfs;
-use pmig_wire::label::Mode;
-use pmig_wire::label::STACKED;
+use pmig_wire::apparmor::Mode;
+use pmig_wire::apparmor::STACKED;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fs;

@@ -10,9 +10,9 @@ use crate::image::tree::Tree;
 use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::names;
-use pmig_wire::copy::Access;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use pmig_wire::filesync::Access;
 use std::collections::HashMap;
 
 /// Records the owner and mode of each named file, unless all processes run as root.

@@ -14,16 +14,16 @@ use crate::image::references::resolve;
 use crate::image::tree::Tree;
 use crate::resources::filesync::tree_codec;
 use pmig_host::paths::is_plain;
-use pmig_wire::contents::Contents;
-use pmig_wire::contents::CONTENTS_OFFERED;
-use pmig_wire::copy;
-use pmig_wire::copy::Access;
-use pmig_wire::copy::Attribute;
-use pmig_wire::copy::Build;
-use pmig_wire::copy::Directory;
-use pmig_wire::copy::ATTRIBUTE_TOO_LONG;
-use pmig_wire::copy::MAX_BUILD_ID;
 use pmig_wire::file::FileKind;
+use pmig_wire::filesync;
+use pmig_wire::filesync::Access;
+use pmig_wire::filesync::Attribute;
+use pmig_wire::filesync::Build;
+use pmig_wire::filesync::Directory;
+use pmig_wire::filesync::ATTRIBUTE_TOO_LONG;
+use pmig_wire::filesync::MAX_BUILD_ID;
+use pmig_wire::ghost_files::Contents;
+use pmig_wire::ghost_files::CONTENTS_OFFERED;
 use pmig_wire::record::DecodeError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -90,7 +90,7 @@ pub(crate) fn take(
             bounded(kind, tree.ways.len())
         }
         Kind::Remnant => {
-            let (one, path) = parse::<copy::Remnant>(record)?;
+            let (one, path) = parse::<filesync::Remnant>(record)?;
             tree.remnants.push(StaleCopy {
                 path: path.to_vec(),
                 inode: one.inode.get(),
@@ -101,7 +101,7 @@ pub(crate) fn take(
         }
         Kind::CopiedRoot | Kind::CopiedNode => tree_codec::take(&mut tree.copied, record),
         Kind::Database => {
-            tree.databases.push(*parse::<copy::Database>(record)?.0);
+            tree.databases.push(*parse::<filesync::Database>(record)?.0);
             bounded(kind, tree.databases.len())
         }
         _ => Err(ImageError::Unconsumed(kind)),

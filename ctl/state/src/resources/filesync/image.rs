@@ -2,10 +2,10 @@
 //! Image records for file synchronization: build IDs, ownership, extended attributes, parent directories, stale copies.
 
 use crate::image::file::OpenFile;
-use pmig_wire::contents::Contents;
-use pmig_wire::copy;
-use pmig_wire::copy::Build;
-use pmig_wire::copy::Directory;
+use pmig_wire::filesync;
+use pmig_wire::filesync::Build;
+use pmig_wire::filesync::Directory;
+use pmig_wire::ghost_files::Contents;
 use serde::Deserialize;
 use serde::Serialize;
 
@@ -42,7 +42,7 @@ pub struct StaleCopy {
     pub mtime: (i64, u32),
 }
 
-impl From<&StaleCopy> for copy::Remnant {
+impl From<&StaleCopy> for filesync::Remnant {
     fn from(one: &StaleCopy) -> Self {
         Self {
             inode: one.inode.into(),
@@ -65,7 +65,7 @@ pub struct AncestorDirectory {
 impl AncestorDirectory {
     /// Returns whether it has been removed on the source.
     pub fn is_removed(&self) -> bool {
-        self.directory.mode.get() & copy::DIRECTORY_REMOVED != 0
+        self.directory.mode.get() & filesync::DIRECTORY_REMOVED != 0
     }
 }
 

@@ -13,8 +13,8 @@ use crate::image::filesync::FileAttribute;
 use crate::resources::filesync;
 use crate::resources::filesync::tree_codec;
 use crate::resources::ghost_files;
-use pmig_wire::copy::Attribute;
-use pmig_wire::copy::ATTRIBUTE_TOO_LONG;
+use pmig_wire::filesync::Attribute;
+use pmig_wire::filesync::ATTRIBUTE_TOO_LONG;
 use std::collections::BTreeSet;
 use zerocopy::little_endian::U32;
 
@@ -144,7 +144,7 @@ fn encode(tree: &Tree, out: &mut Buffer) {
     tree_codec::encode(&tree.copied, out);
     out.records(&tree.databases);
     for one in &tree.remnants {
-        out.record(&pmig_wire::copy::Remnant::from(one), &one.path);
+        out.record(&pmig_wire::filesync::Remnant::from(one), &one.path);
     }
 }
 

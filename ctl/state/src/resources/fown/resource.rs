@@ -6,7 +6,7 @@ use crate::image::limits::MAX_FILES;
 use crate::image::records::parse;
 use crate::image::records::push;
 use crate::resources::fown;
-use pmig_wire::owner::Owner;
+use pmig_wire::fown::Owner;
 
 pub(crate) struct FownResource;
 

@@ -11,7 +11,7 @@ use crate::vessels::vessel::Vessel;
 use linux_raw_sys::general;
 use pmig_host::error::VesselError;
 use pmig_wire::file::open;
-use pmig_wire::owner::Owner;
+use pmig_wire::fown::Owner;
 use pmig_wire::record::Kind;
 use std::cell::LazyCell;
 

@@ -8,9 +8,9 @@ use crate::image::references::resolve;
 use crate::image::references::unresolved;
 use crate::image::tree::Tree;
 use pmig_wire::file::open;
-use pmig_wire::owner::FileOwner;
-use pmig_wire::owner::Owner;
-use pmig_wire::owner::OWNER_SEVERAL;
+use pmig_wire::fown::FileOwner;
+use pmig_wire::fown::Owner;
+use pmig_wire::fown::OWNER_SEVERAL;
 use pmig_wire::record::Kind;
 
 /// The highest signal number.

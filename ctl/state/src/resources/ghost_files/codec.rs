@@ -8,12 +8,12 @@ use crate::image::references::resolve;
 use crate::image::tree::Tree;
 use pmig_core::admission::MEMFD;
 use pmig_host::paths::split;
-use pmig_wire::contents::CONTENTS_HUNG_UP;
-use pmig_wire::contents::CONTENTS_OFFERED;
-use pmig_wire::contents::CONTENTS_REPLACES;
-use pmig_wire::contents::CONTENTS_UNLINKED;
-use pmig_wire::contents::CONTENTS_UNTRACED;
-use pmig_wire::contents::CONTENTS_YIELDS;
+use pmig_wire::ghost_files::CONTENTS_HUNG_UP;
+use pmig_wire::ghost_files::CONTENTS_OFFERED;
+use pmig_wire::ghost_files::CONTENTS_REPLACES;
+use pmig_wire::ghost_files::CONTENTS_UNLINKED;
+use pmig_wire::ghost_files::CONTENTS_UNTRACED;
+use pmig_wire::ghost_files::CONTENTS_YIELDS;
 use pmig_wire::record::Kind;
 use std::collections::HashSet;
 
@@ -111,10 +111,10 @@ pub(crate) fn complete(tree: &Tree) -> Result<(), ImageError> {
 mod tests {
     use super::*;
     use crate::image::process::Image;
-    use pmig_wire::contents::Contents;
     use pmig_wire::file::open;
     use pmig_wire::file::File;
     use pmig_wire::file::FileKind;
+    use pmig_wire::ghost_files::Contents;
     use zerocopy::FromZeros;
 
     fn tree(kind: FileKind, flags: u32, path: &[u8]) -> Tree {

@@ -13,7 +13,7 @@ use pmig_host::error::VesselError;
 use pmig_host::paths::split;
 use pmig_sys::file;
 use pmig_sys::process;
-use pmig_wire::contents::Contents;
+use pmig_wire::ghost_files::Contents;
 use std::fs::File;
 use std::os::fd::AsFd;
 

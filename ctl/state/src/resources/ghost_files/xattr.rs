@@ -11,8 +11,8 @@ use crate::image::filesync::FileAttribute;
 use crate::image::tree::Tree;
 use crate::resources::ghost_files::capture::link_of;
 use pmig_sys::xattr;
-use pmig_wire::copy::MAX_ATTRIBUTE;
 use pmig_wire::file::FileKind;
+use pmig_wire::filesync::MAX_ATTRIBUTE;
 use std::cell::LazyCell;
 use std::ffi::CString;
 

@@ -2,15 +2,15 @@
 //! Image records of io_uring instances, their registered resources and their ring memory.
 
 use pmig_core::ring;
-use pmig_wire::ring::Ring;
-use pmig_wire::ring::RingCredentials;
-use pmig_wire::ring::RingData;
-use pmig_wire::ring::RingGroup;
-use pmig_wire::ring::RingMemory;
-use pmig_wire::ring::RingPoller;
-use pmig_wire::ring::RingSlot;
-use pmig_wire::ring::GROUP_MAPPED;
-use pmig_wire::ring::REGION_BUFFERS;
+use pmig_wire::io_uring::Ring;
+use pmig_wire::io_uring::RingCredentials;
+use pmig_wire::io_uring::RingData;
+use pmig_wire::io_uring::RingGroup;
+use pmig_wire::io_uring::RingMemory;
+use pmig_wire::io_uring::RingPoller;
+use pmig_wire::io_uring::RingSlot;
+use pmig_wire::io_uring::GROUP_MAPPED;
+use pmig_wire::io_uring::REGION_BUFFERS;
 
 /// An io_uring instance.
 #[derive(Debug, Clone, PartialEq, Eq)]

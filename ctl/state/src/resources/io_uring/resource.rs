@@ -8,7 +8,6 @@ use crate::resources::io_uring;
 use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;
 use pmig_core::obstacle::source;
-use pmig_wire::ring;
 
 pub(crate) struct IoUringResource;
 
@@ -148,6 +147,9 @@ impl Resource for IoUringResource {
 /// An SQPOLL thread has root's credentials until the image gives it others.
 fn is_unprivileged_ring(user: &User, one: &RingImage) -> bool {
     let own = &one.ring;
-    let is_paid = own.state.get() & ring::state::CHARGED != 0 && own.payer == user.uid;
-    is_paid && own.setup.get() & ring::setup::SQPOLL == 0 && one.credentials.is_empty()
+    let is_paid =
+        own.state.get() & pmig_wire::io_uring::state::CHARGED != 0 && own.payer == user.uid;
+    is_paid
+        && own.setup.get() & pmig_wire::io_uring::setup::SQPOLL == 0
+        && one.credentials.is_empty()
 }

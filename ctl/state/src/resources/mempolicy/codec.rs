@@ -9,7 +9,7 @@ use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::references::resolve;
 use crate::image::tree::Tree;
-use pmig_wire::policy::FilePolicy;
+use pmig_wire::mempolicy::FilePolicy;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use pmig_wire::PAGE_SIZE;
@@ -69,9 +69,9 @@ mod tests {
     use crate::codec::tests::file;
     use crate::image::process::Image;
     use pmig_wire::file::FileKind;
-    use pmig_wire::policy::MemoryPolicy;
-    use pmig_wire::policy::PolicyMode;
-    use pmig_wire::policy::NO_NODE;
+    use pmig_wire::mempolicy::MemoryPolicy;
+    use pmig_wire::mempolicy::PolicyMode;
+    use pmig_wire::mempolicy::NO_NODE;
     use zerocopy::FromZeros;
 
     fn range(file: u32, start: u64, end: u64) -> RangePolicy {

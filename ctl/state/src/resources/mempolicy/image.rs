@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of the NUMA memory policies of threads, mappings and tmpfs files.
 
-use pmig_wire::policy::MemoryPolicy;
-use pmig_wire::policy::PolicyMode;
-use pmig_wire::policy::BALANCING;
-use pmig_wire::policy::MAX_NODE_SET;
-use pmig_wire::policy::NO_NODE;
-use pmig_wire::policy::RELATIVE_NODES;
-use pmig_wire::policy::STATIC_NODES;
+use pmig_wire::mempolicy::MemoryPolicy;
+use pmig_wire::mempolicy::PolicyMode;
+use pmig_wire::mempolicy::BALANCING;
+use pmig_wire::mempolicy::MAX_NODE_SET;
+use pmig_wire::mempolicy::NO_NODE;
+use pmig_wire::mempolicy::RELATIVE_NODES;
+use pmig_wire::mempolicy::STATIC_NODES;
 
 /// The NUMA memory policy of a thread, a mapping or a file range.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -14,12 +14,12 @@ use pmig_host::error::VesselError;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::SELF;
 use pmig_sys::procfs::status::Status;
+use pmig_wire::mempolicy::BALANCING;
+use pmig_wire::mempolicy::NO_NODE;
+use pmig_wire::mempolicy::RELATIVE_NODES;
+use pmig_wire::mempolicy::STATIC_NODES;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
-use pmig_wire::policy::BALANCING;
-use pmig_wire::policy::NO_NODE;
-use pmig_wire::policy::RELATIVE_NODES;
-use pmig_wire::policy::STATIC_NODES;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -176,7 +176,7 @@ fn set(text: &str) -> Vec<u8> {
         let (Ok(first), Ok(last)) = (first.parse::<usize>(), last.parse::<usize>()) else {
             continue;
         };
-        for node in first..=last.min(pmig_wire::policy::MAX_NODE_SET * 8 - 1) {
+        for node in first..=last.min(pmig_wire::mempolicy::MAX_NODE_SET * 8 - 1) {
             if set.len() <= node / 8 {
                 set.resize(node / 8 + 1, 0);
             }
@@ -258,7 +258,7 @@ pub(crate) fn missing_of_files(tree: &Tree) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pmig_wire::policy::MemoryPolicy;
+    use pmig_wire::mempolicy::MemoryPolicy;
     use zerocopy::FromZeros;
 
     #[test]

@@ -13,7 +13,7 @@ pub struct PipeBytes {
 /// A chunk of the data queued in a FIFO.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FifoBytes {
-    /// ID of the open file that the FIFO's [`pmig_wire::contents::Contents`] names.
+    /// ID of the open file that the FIFO's [`pmig_wire::ghost_files::Contents`] names.
     pub file: u32,
     /// The bytes.
     pub bytes: Vec<u8>,

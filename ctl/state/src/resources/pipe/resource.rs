@@ -9,8 +9,8 @@ use crate::image::records::parse;
 use crate::resources::pipe;
 use crate::resources::pipe::created_fifos::CreatedFifos;
 use crate::resources::pipe::fifo;
-use pmig_wire::contents::FifoData;
 use pmig_wire::file::PipeData;
+use pmig_wire::ghost_files::FifoData;
 use std::collections::HashSet;
 use zerocopy::little_endian::U64;
 

@@ -8,7 +8,7 @@ use nix::sys::memfd::memfd_create;
 use nix::sys::memfd::MFdFlags;
 use pmig_checkpoint::format::windows;
 use pmig_checkpoint::reader::Checkpoint;
-use pmig_wire::contents::Contents;
+use pmig_wire::ghost_files::Contents;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::fchown;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The files of which the destination may get private copies.
 
-use pmig_wire::copy::Installed;
-use pmig_wire::copy::INSTALLED_DELETED;
+use pmig_wire::filesync::Installed;
+use pmig_wire::filesync::INSTALLED_DELETED;
 use pmig_wire::record::Reader;
 use std::collections::BTreeMap;
 use std::fs::File;

@@ -10,7 +10,7 @@ use crate::image::references::resolve;
 use crate::resources::private_copies::capture;
 use crate::resources::private_copies::restore;
 use pmig_core::obstacle::destination::PRIVATE_COPY;
-use pmig_wire::copy::INSTALLED_DELETED;
+use pmig_wire::filesync::INSTALLED_DELETED;
 use std::collections::BTreeSet;
 
 /// How many files the note names.

@@ -12,8 +12,8 @@ use pmig_core::obstacle::destination;
 use pmig_sys::process::own_capabilities;
 use pmig_sys::procfs::system;
 use pmig_wire::file::LockKind;
+use pmig_wire::ptrace::OPTION_SUSPEND_SECCOMP;
 use pmig_wire::thread::NO_NEW_PRIVS;
-use pmig_wire::trace::OPTION_SUSPEND_SECCOMP;
 
 pub(crate) struct ProcessResource;
 

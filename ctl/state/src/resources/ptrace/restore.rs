@@ -8,8 +8,8 @@ use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
+use pmig_wire::ptrace::Trace;
 use pmig_wire::record::Kind;
-use pmig_wire::trace::Trace;
 use std::collections::BTreeMap;
 
 /// From include/uapi/linux/ptrace.h. It does not stop the tracee. The module clears the seized state of tracees that

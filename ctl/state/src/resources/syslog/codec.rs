@@ -4,8 +4,8 @@
 use crate::image::error::ImageError;
 use crate::image::references::invalid;
 use crate::image::tree::Tree;
-use pmig_wire::log::LogService;
 use pmig_wire::record::Kind;
+use pmig_wire::syslog::LogService;
 use std::collections::HashSet;
 
 /// Checks that each record names a unix socket that has no peer in the tree and the type that its log service needs.
@@ -34,7 +34,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
 mod tests {
     use super::*;
     use crate::image::unix::UnixSocketImage;
-    use pmig_wire::log::LogSocket;
+    use pmig_wire::syslog::LogSocket;
     use pmig_wire::unix::UnixSocket;
     use pmig_wire::unix::STREAM;
     use zerocopy::FromZeros;

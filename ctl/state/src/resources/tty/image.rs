@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The data queued in ptys.
 
-use pmig_wire::terminal::TerminalData;
+use pmig_wire::tty::TerminalData;
 
 /// A chunk of the data queued in a pty pair.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use crate::image::records::push;
 use crate::image::tty::TerminalBytes;
 use crate::resources::tty;
 use pmig_core::obstacle::destination;
-use pmig_wire::terminal::TerminalData;
+use pmig_wire::tty::TerminalData;
 
 pub(crate) struct TtyResource;
 

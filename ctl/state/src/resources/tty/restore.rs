@@ -34,9 +34,9 @@ use linux_raw_sys::ioctl::TIOCSTI;
 use linux_raw_sys::ioctl::TIOCSWINSZ;
 use pmig_host::error::VesselError;
 use pmig_wire::record::Kind;
-use pmig_wire::terminal::pair;
-use pmig_wire::terminal::Terminal;
-use pmig_wire::terminal::Waiting;
+use pmig_wire::tty::pair;
+use pmig_wire::tty::Terminal;
+use pmig_wire::tty::Waiting;
 
 /// `O_LARGEFILE` of include/uapi/asm-generic/fcntl.h; the C library says 0.
 const O_LARGEFILE: i32 = general::O_LARGEFILE as i32;
@@ -421,7 +421,7 @@ pub(crate) fn settle(
         vessel.run(&list)?;
         return Ok(());
     }
-    let has = |own: &pmig_wire::terminal::ControllingTerminal| own.pid.get() == image.pid();
+    let has = |own: &pmig_wire::tty::ControllingTerminal| own.pid.get() == image.pid();
     if tree.controlling_terminals.iter().any(has) {
         return Ok(());
     }

@@ -10,9 +10,9 @@ use crate::image::references::unresolved;
 use crate::image::tree::Tree;
 use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
-use pmig_wire::terminal::pair;
-use pmig_wire::terminal::Waiting;
-use pmig_wire::terminal::TERMINAL_MASTER;
+use pmig_wire::tty::pair;
+use pmig_wire::tty::Waiting;
+use pmig_wire::tty::TERMINAL_MASTER;
 use std::collections::HashMap;
 use std::collections::HashSet;
 

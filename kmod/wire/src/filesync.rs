@@ -2,7 +2,7 @@
 //! File copying, for files that the destination lacks or has in an older version: build IDs, file metadata, and the
 //! blocks that the destination already has.
 //!
-//! The source offers a file by a [`crate::contents::Contents`] with [`crate::contents::CONTENTS_OFFERED`]. The
+//! The source offers a file by a [`crate::ghost_files::Contents`] with [`crate::ghost_files::CONTENTS_OFFERED`]. The
 //! destination answers with [`Blocks`] for each file that it wants, and the source sends the remaining blocks as file
 //! data in the stream of [`crate::pages`]. This happens twice: before the freeze, and again for what has changed since.
 
@@ -69,7 +69,7 @@ pub const ATTRIBUTE_TOO_LONG: u32 = 1;
 #[repr(C)]
 #[doc(alias = "xattr")]
 pub struct Attribute {
-    /// ID of the [`crate::file::File`] that its [`crate::contents::Contents`] names.
+    /// ID of the [`crate::file::File`] that its [`crate::ghost_files::Contents`] names.
     pub file: U32,
     /// [`ATTRIBUTE_TOO_LONG`].
     pub flags: U32,
@@ -157,7 +157,7 @@ pub struct CopiedNode {
     pub uid: U32,
     /// Its group.
     pub gid: U32,
-    /// [`crate::contents::CONTENTS_REPLACES`], [`crate::contents::CONTENTS_YIELDS`].
+    /// [`crate::ghost_files::CONTENTS_REPLACES`], [`crate::ghost_files::CONTENTS_YIELDS`].
     pub flags: U32,
     /// Its size in bytes.
     pub size: U64,
