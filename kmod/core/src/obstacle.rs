@@ -100,7 +100,16 @@ pub struct Message<'a> {
 
 impl fmt::Display for Message<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.template.split_once("{object}") {
+        const MARK: &str = "{object}";
+        // `split_once` can call `slice_error_fail`, which the objtool of Linux 7.0 does not know as `noreturn`.
+        let mut windows = self.template.as_bytes().windows(MARK.len());
+        let at = windows.position(|window| window == MARK.as_bytes());
+        let parts = at.and_then(|at| {
+            self.template
+                .get(..at)
+                .zip(self.template.get(at..)?.strip_prefix(MARK))
+        });
+        match parts {
             Some((before, after)) => write!(formatter, "{before}{}{after}", self.object),
             None => formatter.write_str(self.template),
         }
