@@ -25,9 +25,9 @@ impl Resource for EventsResource {
                 Kind::EpollPolling,
                 Kind::EpollEntry,
             ],
-            decode: decode,
-            sort: sort,
-            encode: encode,
+            decode,
+            sort,
+            encode,
             validate: events::validate::events,
             require_complete: events::validate::complete_events,
         }

@@ -26,10 +26,10 @@ impl Resource for FilesResource {
                 Kind::FormerName,
                 Kind::KernelText,
             ],
-            decode: decode,
+            decode,
             sort: |tree| tree.files.sort_by_key(OpenFile::id),
-            encode: encode,
-            validate: validate,
+            encode,
+            validate,
             ..Codec::NONE
         }
     }

@@ -36,9 +36,9 @@ impl Resource for FilesyncResource {
             decode: |tree, counts, record| {
                 filesync::codec::take(tree, counts.of(Kind::Attribute), record)
             },
-            sort: sort,
-            encode: encode,
-            validate: validate,
+            sort,
+            encode,
+            validate,
             ..Codec::NONE
         }
     }

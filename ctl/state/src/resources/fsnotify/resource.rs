@@ -27,11 +27,11 @@ impl Resource for FsnotifyResource {
                 Kind::Fanotify,
                 Kind::FanotifyMark,
             ],
-            decode: decode,
+            decode,
             sort: |tree| tree.inotifies.sort_by_key(|one| one.file.get()),
-            encode: encode,
+            encode,
             validate: fsnotify::validate::validate,
-            require_complete: require_complete,
+            require_complete,
         }
     }
 

@@ -16,7 +16,7 @@ impl Resource for GhostFilesResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::Contents],
-            decode: decode,
+            decode,
             sort: |tree| tree.contents.sort_by_key(|one| one.file.get()),
             encode: |tree, out| out.records(&tree.contents),
             validate: ghost_files::codec::validate,

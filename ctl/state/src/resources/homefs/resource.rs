@@ -26,9 +26,9 @@ impl Resource for HomefsResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::Homefs],
-            decode: decode,
-            encode: encode,
-            validate: validate,
+            decode,
+            encode,
+            validate,
             ..Codec::NONE
         }
     }

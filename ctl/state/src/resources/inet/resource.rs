@@ -27,7 +27,7 @@ impl Resource for InetResource {
                 Kind::MovedAddress,
                 Kind::Translation,
             ],
-            decode: decode,
+            decode,
             sort: |tree| {
                 tree.inet_sockets
                     .sort_by_key(image::inet::InetSocketImage::id)

@@ -17,11 +17,11 @@ impl Resource for KernelFilesResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::KernelFile],
-            decode: decode,
+            decode,
             sort: |tree| tree.kernel_files.sort_by_key(|one| one.file.get()),
             encode: |tree, out| out.records(&tree.kernel_files),
             validate: kernel_files::validate::validate,
-            require_complete: require_complete,
+            require_complete,
         }
     }
 

@@ -12,7 +12,7 @@ impl Resource for NetlinkResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::NetlinkSocket],
-            decode: decode,
+            decode,
             sort: |tree| tree.netlink_sockets.sort_by_key(NetlinkSocketImage::id),
             encode: netlink::codec::encode,
             validate: netlink::codec::validate,

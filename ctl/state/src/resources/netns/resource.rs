@@ -12,7 +12,7 @@ impl Resource for NetnsResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::NetworkDevice, Kind::NetworkSetup],
-            decode: decode,
+            decode,
             encode: netns::codec::encode,
             validate: netns::codec::validate,
             ..Codec::NONE

@@ -11,7 +11,7 @@ impl Resource for PacketResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::PacketSocket, Kind::PacketMembership],
-            decode: decode,
+            decode,
             sort: |tree| tree.packet_sockets.sort_by_key(PacketSocketImage::id),
             encode: packet::codec::encode,
             validate: packet::codec::validate,

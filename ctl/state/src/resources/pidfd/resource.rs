@@ -25,7 +25,7 @@ impl Resource for PidfdResource {
             sort: |tree| tree.pidfds.sort_by_key(|one| one.file.get()),
             encode: |tree, out| out.records(&tree.pidfds),
             validate: pidfd::validate::validate,
-            require_complete: require_complete,
+            require_complete,
         }
     }
 

@@ -20,9 +20,9 @@ impl Resource for PipeResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::PipeData, Kind::FifoData],
-            decode: decode,
-            encode: encode,
-            validate: validate,
+            decode,
+            encode,
+            validate,
             ..Codec::NONE
         }
     }

@@ -22,10 +22,10 @@ impl Resource for PrivateCopiesResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::Installed],
-            decode: decode,
+            decode,
             sort: |tree| tree.installed.marked.sort_by_key(|one| one.file.get()),
             encode: |tree, out| out.records(&tree.installed.marked),
-            validate: validate,
+            validate,
             ..Codec::NONE
         }
     }

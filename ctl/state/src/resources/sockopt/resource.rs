@@ -14,7 +14,7 @@ impl Resource for SockoptResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::SocketOption],
-            decode: decode,
+            decode,
             ..Codec::NONE
         }
     }

@@ -13,7 +13,7 @@ impl Resource for ThreadsResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::IoContext],
-            decode: decode,
+            decode,
             encode: |tree, out| out.records(&tree.io_contexts),
             validate: threads::validate::io_contexts,
             ..Codec::NONE

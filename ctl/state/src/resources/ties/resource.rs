@@ -28,9 +28,9 @@ impl Resource for TiesResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::Ties],
-            decode: decode,
-            encode: encode,
-            validate: validate,
+            decode,
+            encode,
+            validate,
             ..Codec::NONE
         }
     }

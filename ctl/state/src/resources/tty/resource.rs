@@ -24,8 +24,8 @@ impl Resource for TtyResource {
                 Kind::TerminalData,
                 Kind::ControllingTerminal,
             ],
-            decode: decode,
-            encode: encode,
+            decode,
+            encode,
             validate: tty::validate::terminals,
             require_complete: tty::validate::complete_terminals,
             ..Codec::NONE

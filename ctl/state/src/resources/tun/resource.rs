@@ -15,7 +15,7 @@ impl Resource for TunResource {
             decode: |tree, _, record| tun::codec::take(tree, record),
             encode: tun::codec::encode,
             validate: tun::codec::validate,
-            require_complete: require_complete,
+            require_complete,
             ..Codec::NONE
         }
     }

@@ -19,7 +19,7 @@ impl Resource for UnixResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::UnixSocket, Kind::UnixFile, Kind::UnixMessage],
-            decode: decode,
+            decode,
             sort: |tree| tree.unix_sockets.sort_by_key(UnixSocketImage::id),
             encode: unix::codec::encode,
             validate: unix::codec::validate,

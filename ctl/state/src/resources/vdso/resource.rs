@@ -17,8 +17,8 @@ impl Resource for VdsoResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::Vdso, Kind::VvarWord, Kind::VdsoCall],
-            decode: decode,
-            encode: encode,
+            decode,
+            encode,
             ..Codec::NONE
         }
     }
