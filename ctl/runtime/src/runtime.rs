@@ -12,6 +12,7 @@ use pmig_host::found::Found;
 use pmig_proto::Failure;
 use std::fmt::Debug;
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -24,6 +25,11 @@ pub trait Runtime: Sync {
     /// Returns the PID of the init process of its container `name`, if that runs.
     fn find_init(&self, _name: &str) -> io::Result<Option<u32>> {
         Ok(None)
+    }
+
+    /// Returns the host ports that its containers publish, except the container `id`.
+    fn published_ports(&self, _id: &str) -> io::Result<Vec<SocketAddr>> {
+        Ok(Vec::new())
     }
 
     /// Adds what it supervises among the running processes `pids`.
@@ -58,6 +64,12 @@ pub trait Runtime: Sync {
     /// Removes what a dead agent has left. `logs` are its undo logs, each with whether its processes are still parked.
     /// `directory` is the parent of each [`Job::directory`].
     fn recover(&self, logs: &[(Entries, bool)], directory: Option<&Path>);
+}
+
+/// Returns the host ports that containers other than `id` publish.
+pub fn published_by_others(id: &str) -> io::Result<Vec<SocketAddr>> {
+    let all: io::Result<Vec<_>> = RUNTIMES.iter().map(|one| one.published_ports(id)).collect();
+    Ok(all?.concat())
 }
 
 /// Tells all adapters of `event`.

@@ -69,8 +69,9 @@ fn imports() -> Vec<(PathBuf, String, Vec<String>)> {
             .expect("a source")
             .with_extension("");
         let top = relative.iter().next().expect("a name").to_string_lossy();
-        // A resource's `image.rs` is a module of `image`.
-        let top = if file.ends_with("image.rs") {
+        // A resource's `image.rs` may be a module of `image`.
+        let path = format!("\"../{}.rs\"", relative.display());
+        let top = if include_str!("image/mod.rs").contains(&path) {
             "image"
         } else {
             &top

@@ -10,6 +10,7 @@
 
 use crate::engine::needs::Needs;
 use crate::engine::resource::Resource;
+use crate::engine::stage::Stage;
 use crate::image::tree::Tree;
 use crate::resources::aio::resource::AioResource;
 use crate::resources::apparmor::resource::ApparmorResource;
@@ -137,6 +138,26 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     &HomefsResource,
 ];
 
+/// Iterates over the functions that the resources have for a [`Stage`](crate::engine::stage::Stage), in their order.
+macro_rules! stage {
+    ($name:ident) => {
+        $crate::registry::stages()
+            .iter()
+            .filter_map(|stage| match stage {
+                $crate::engine::stage::Stage::$name(run) => Some(*run),
+                _ => None,
+            })
+    };
+}
+pub(crate) use stage;
+
+/// Returns the work of all resources.
+pub(crate) fn stages() -> &'static [&'static Stage] {
+    static ALL: LazyLock<Vec<&Stage>> =
+        LazyLock::new(|| RESOURCES.iter().flat_map(|one| one.stages()).collect());
+    &ALL
+}
+
 /// Returns the resource that decodes records of `kind`, or `None` if they are in the section of a process.
 pub(crate) fn owner(kind: Kind) -> Option<&'static dyn Resource> {
     // A table, because this runs for every record while the processes are frozen.
@@ -191,6 +212,7 @@ const _: fn(&Tree) = |tree| {
         container: _,
         landlock: _,
         homefs: _,
+        parts: _,
         // These are checked by path.
         files: _,
         socket_states: _,

@@ -18,6 +18,7 @@ use pmig_host::found::Found;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -41,6 +42,10 @@ fn directory<'a>(job: &'a Job<'_>) -> Result<&'a Path, Failure> {
 impl Runtime for Podman {
     fn find_init(&self, name: &str) -> io::Result<Option<u32>> {
         container::find_init(name)
+    }
+
+    fn published_ports(&self, id: &str) -> io::Result<Vec<SocketAddr>> {
+        container::published_by_others(id)
     }
 
     fn survey(&self, pids: &[u32], found: &mut Supervised) -> Result<(), Failure> {

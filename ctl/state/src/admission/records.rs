@@ -1,8 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Turns the module's records of a process into obstacles with messages.
 
-use crate::engine::resource::AdmissionStage;
-use crate::registry::RESOURCES;
+use crate::registry::stage;
 use crate::resources::namespaces;
 use crate::resources::process::proc_settings;
 use pmig_core::admission;
@@ -108,9 +107,7 @@ fn find_obstacles(records: &[u8], members: &Members, context: &Context<'_>) -> V
             .of_object(0, Object::File { file })
             .unwrap_or_default()
     };
-    for resource in RESOURCES {
-        resource.obstacles(AdmissionStage::Records(records, &name), &mut found);
-    }
+    stage!(AdmitRecords).for_each(|run| run(records, &name, &mut found));
     // Several unnamed objects may yield the same obstacle.
     let mut seen = HashSet::new();
     found.retain(|found| seen.insert((found.obstacle.code, found.object.clone())));

@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The host-wide objects that migrated processes leave behind.
 
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
 use crate::engine::resource::Leftover;
+use crate::engine::stage::Capture;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
+use crate::registry::stage;
 use crate::registry::RESOURCES;
 use crate::resources::namespaces;
 use std::fmt::Debug;
@@ -26,11 +26,8 @@ impl Leftovers {
         if !namespaces::capture::shares_ipc_namespace(tree) {
             return Self::default();
         }
-        match super::run(
-            CaptureStage::Leftovers,
-            tree,
-            &mut Capture::new(CaptureMode::Frozen),
-        ) {
+        let mut capture = Capture::new(CaptureMode::Frozen);
+        match stage!(CaptureLeftovers).try_for_each(|run| run(tree, &mut capture)) {
             Ok(()) => Self::of(tree),
             Err(error) => {
                 tracing::warn!(%error, "System V IPC objects may be left behind");

@@ -10,8 +10,7 @@ mod shortage_tests;
 #[cfg(test)]
 mod tests;
 
-use crate::engine::resource::Capture;
-use crate::engine::resource::CaptureStage;
+use crate::engine::stage::Capture;
 use crate::error::CaptureError;
 use crate::files::credentials::assume_user;
 use crate::image::capture_mode::CaptureMode;
@@ -21,7 +20,7 @@ use crate::memory::cow;
 use crate::memory::precopy::rounds::CleanPages;
 use crate::page_scan;
 use crate::parallel;
-use crate::registry::RESOURCES;
+use crate::registry::stage;
 use crate::resources::mm::guard_regions;
 use crate::resources::threads;
 use crate::vessels::restore_plan::RestorePlan;
@@ -83,15 +82,8 @@ pub fn scan_precopied(
 /// Captures the mounts that differ from the host's, or between processes of the tree. `container` is the Podman
 /// container that the tree runs as.
 pub fn describe_mounts(tree: &mut Tree, container: Option<&Container>) {
-    let mut capture = Capture {
-        container,
-        ..Capture::new(CaptureMode::Running)
-    };
-    for stage in [CaptureStage::Mounts, CaptureStage::View] {
-        if let Err(error) = run(stage, tree, &mut capture) {
-            tracing::warn!(%error, "cannot capture the mounts");
-        }
-    }
+    stage!(CaptureMounts).for_each(|run| run(tree, container));
+    stage!(CaptureView).for_each(|run| run(tree));
 }
 
 /// Captures the state that the module leaves to the agent, such as ghost files, event file descriptors, file locks,
@@ -109,28 +101,14 @@ pub fn describe(
         ..Capture::new(capture_mode)
     };
     let _user = assume_user(tree)?;
-    for stage in [
-        CaptureStage::FileList,
-        CaptureStage::FileMetadata,
-        CaptureStage::OpenFiles,
-        CaptureStage::Environment,
-    ] {
-        run(stage, tree, &mut capture)?;
-    }
+    stage!(CaptureFileList)
+        .chain(stage!(CaptureFileMetadata))
+        .chain(stage!(CaptureOpenFiles))
+        .chain(stage!(CaptureEnvironment))
+        .try_for_each(|run| run(tree, &mut capture))?;
     for image in &mut tree.processes {
         guard_regions::describe(image, capture_mode)?;
         threads::capture::describe(image)?;
     }
     Ok(())
-}
-
-/// Makes one pass over the resources.
-fn run(
-    stage: CaptureStage,
-    tree: &mut Tree,
-    capture: &mut Capture<'_>,
-) -> Result<(), CaptureError> {
-    RESOURCES
-        .iter()
-        .try_for_each(|resource| resource.capture(stage, tree, capture))
 }

@@ -19,6 +19,7 @@ use crate::image::process::Image;
 use crate::image::records::once;
 use crate::image::records::parse;
 use crate::image::records::push;
+use crate::image::records::push_record;
 use crate::image::records::ByteCounts;
 use crate::image::thread::Filter;
 use crate::image::thread::RegisterSet;
@@ -136,12 +137,7 @@ impl Draft {
                 self.section.process = Some(*parse(record)?.0);
                 Ok(())
             }
-            Kind::Zombie => push(
-                &mut self.tree.zombies,
-                kind,
-                MAX_PROCESSES,
-                *parse(record)?.0,
-            ),
+            Kind::Zombie => push_record(&mut self.tree.zombies, MAX_PROCESSES, record),
             _ if self.section.process.is_none() => Err(ImageError::Missing(Kind::Process)),
             _ => self.section.take(record),
         }
@@ -188,8 +184,8 @@ impl Section {
                 let (memory, auxv) = parse::<Memory>(record)?;
                 once(&mut self.memory, kind, (*memory, auxv.to_vec()))
             }
-            Kind::Vma => push(&mut self.vmas, kind, MAX_VMAS, *parse(record)?.0),
-            Kind::GuardRegion => push(&mut self.guards, kind, MAX_GUARDS, *parse(record)?.0),
+            Kind::Vma => push_record(&mut self.vmas, MAX_VMAS, record),
+            Kind::GuardRegion => push_record(&mut self.guards, MAX_GUARDS, record),
             Kind::ProtectionKeys => once(&mut self.keys, kind, *parse(record)?.0),
             Kind::MemoryPolicy => {
                 let (policy, nodes) = parse::<MemoryPolicy>(record)?;
@@ -202,17 +198,17 @@ impl Section {
             Kind::AioContext | Kind::AioEvents => {
                 aio::codec::take(&mut self.aio, &mut self.aio_bytes, record)
             }
-            Kind::Segment => push(&mut self.segments, kind, MAX_SEGMENTS, *parse(record)?.0),
+            Kind::Segment => push_record(&mut self.segments, MAX_SEGMENTS, record),
             Kind::Inherited | Kind::SentAhead | Kind::LeftBehind => self.take_ranges(record),
             Kind::Descriptor => {
                 let own = self.unshared.last_mut().map(|one| &mut one.descriptors);
                 let table = own.unwrap_or(&mut self.descriptors);
-                push(table, kind, MAX_FILES, *parse(record)?.0)
+                push_record(table, MAX_FILES, record)
             }
             Kind::FileLock => {
                 let own = self.unshared.last_mut().map(|one| &mut one.locks);
                 let table = own.unwrap_or(&mut self.locks);
-                push(table, kind, MAX_LOCKS, *parse(record)?.0)
+                push_record(table, MAX_LOCKS, record)
             }
             Kind::Apart => {
                 let own = UnsharedThread {
@@ -225,15 +221,10 @@ impl Section {
             Kind::Thread => self.take_thread(*parse(record)?.0),
             Kind::ProcessUsage => once(&mut self.usage, kind, *parse(record)?.0),
             Kind::SeccompFilter => self.take_filter(record),
-            Kind::SignalAction => push(&mut self.actions, kind, 64, *parse(record)?.0),
-            Kind::PendingSignal => push(
-                &mut self.pending,
-                kind,
-                MAX_PENDING,
-                *parse::<Pending>(record)?.0,
-            ),
-            Kind::IntervalTimer => push(&mut self.interval_timers, kind, 3, *parse(record)?.0),
-            Kind::PosixTimer => push(&mut self.posix_timers, kind, MAX_TIMERS, *parse(record)?.0),
+            Kind::SignalAction => push_record(&mut self.actions, 64, record),
+            Kind::PendingSignal => push_record(&mut self.pending, MAX_PENDING, record),
+            Kind::IntervalTimer => push_record(&mut self.interval_timers, 3, record),
+            Kind::PosixTimer => push_record(&mut self.posix_timers, MAX_TIMERS, record),
             _ => self.take_of_thread(record),
         }
     }

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Encodes a tree as a record stream.
 
-use crate::engine::resource::ModuleRecords;
-use crate::engine::resource::RecordStage;
+use crate::engine::stage::ModuleRecords;
 use crate::image::process::Image;
 use crate::image::records::Buffer;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
+use crate::registry::stage;
 use crate::registry::RESOURCES;
 use crate::resources::aio;
 use pmig_wire::mm::Inherited;
@@ -181,13 +181,9 @@ pub(crate) fn restore_records(
     donors: &[u32],
 ) -> Option<Vec<u8>> {
     let image = tree.processes.get(process.index)?;
-    let append = |stage, buffer: &mut Buffer| {
-        for resource in RESOURCES {
-            resource.module_records(stage, tree, process, buffer);
-        }
-    };
+
     let mut buffer = Buffer(Vec::new());
-    append(RecordStage::Credentials, &mut buffer);
+    stage!(ModuleCredentials).for_each(|run| run(tree, process, &mut buffer));
     if image.sharing.memory.get() == 0 {
         buffer.record(&image.memory, &image.auxv);
     }
@@ -225,7 +221,7 @@ pub(crate) fn restore_records(
         buffer.record(&here, &[]);
     }
     seccomp(&mut buffer, image);
-    append(RecordStage::Labels, &mut buffer);
+    stage!(ModuleLabels).for_each(|run| run(tree, process, &mut buffer));
     for pending in &image.pending {
         buffer.record(pending, &[]);
     }
@@ -239,8 +235,8 @@ pub(crate) fn restore_records(
     for timer in image.posix_timers.iter().filter(has_more) {
         buffer.record(timer, &[]);
     }
-    append(RecordStage::Peers, &mut buffer);
-    append(RecordStage::Objects, &mut buffer);
+    stage!(ModulePeers).for_each(|run| run(tree, process, &mut buffer));
+    stage!(ModuleObjects).for_each(|run| run(tree, process, &mut buffer));
     if let Some(usage) = &image.usage {
         buffer.record(usage, &[]);
     }

@@ -4,7 +4,7 @@
 use crate::codec::decode;
 use crate::codec::encode;
 use crate::codec::validate;
-use crate::engine::resource::ModuleRecords;
+use crate::engine::stage::ModuleRecords;
 use crate::engine::states::States;
 use crate::image::error::ImageError;
 use crate::image::tree::Tree;

@@ -10,5 +10,6 @@ pub(crate) mod obstacles;
 pub(crate) mod prelude;
 pub mod proxy;
 pub mod resource;
+pub mod stage;
 pub(crate) mod states;
 pub mod task;

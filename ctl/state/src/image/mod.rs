@@ -11,6 +11,7 @@ pub mod cow;
 pub mod error;
 pub mod file;
 pub mod limits;
+pub mod parts;
 pub mod process;
 pub mod ranges;
 pub mod records;
@@ -20,7 +21,7 @@ pub mod thread;
 pub mod tree;
 pub mod trees;
 
-// The data types of a resource are in its folder, but on this floor, because `Tree` has them.
+// The data types that have a field in `Tree` are in the folder of their resource, but on this floor.
 #[path = "../resources/aio/image.rs"]
 pub mod aio;
 #[path = "../resources/apparmor/image.rs"]

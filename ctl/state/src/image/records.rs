@@ -78,3 +78,25 @@ pub(crate) fn push<T>(
     list.push(value);
     Ok(())
 }
+
+/// Appends the fixed part of `record` to a list of at most `limit` entries.
+pub(crate) fn push_record<T: Payload + Copy>(
+    list: &mut Vec<T>,
+    limit: usize,
+    record: &Record<'_>,
+) -> Result<(), ImageError> {
+    push(list, record.kind, limit, *parse(record)?.0)
+}
+
+/// Adds the size of `record` to `count`, which may reach `limit`.
+pub(crate) fn charge(
+    count: &mut usize,
+    limit: usize,
+    record: &Record<'_>,
+) -> Result<(), ImageError> {
+    *count = count.saturating_add(record.bytes.len());
+    match *count > limit {
+        true => Err(ImageError::TooMany(record.kind)),
+        false => Ok(()),
+    }
+}

@@ -30,6 +30,7 @@ use crate::image::namespaces::UtsImage;
 use crate::image::nested_namespaces::SubNamespaceImage;
 use crate::image::netlink::NetlinkSocketImage;
 use crate::image::packet::PacketSocketImage;
+use crate::image::parts::Parts;
 use crate::image::pipe::FifoBytes;
 use crate::image::pipe::PipeBytes;
 use crate::image::private_copies::InstalledFiles;
@@ -226,6 +227,8 @@ pub struct Tree {
     pub vdso: VdsoImage,
     /// The files of which the destination may get private copies.
     pub installed: InstalledFiles,
+    /// The images of the other resources.
+    pub parts: Parts,
     /// The unprivileged user of the destination whose permissions alone are used to access files. Set by the
     /// destination, never by a record.
     pub guest: Option<User>,

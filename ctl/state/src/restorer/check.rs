@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Admission checks on the destination: finds the obstacles to restoring an image on this host.
 
-use crate::engine::resource::Check;
-use crate::engine::resource::CheckStage;
+use crate::engine::stage::Check;
 use crate::files::plan::Plan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
 use crate::registry;
-use crate::registry::RESOURCES;
+use crate::registry::stage;
 use crate::resources::timers;
 use pmig_core::obstacle::destination;
 use pmig_host::report::Finding;
@@ -36,10 +35,8 @@ pub(crate) fn check(
             .add(&destination::USER_RIGHTS, format!("its user ({error})"));
     }
     timers::restore::check(tree, &mut check.report);
-    for stage in [CheckStage::Host, CheckStage::Paths] {
-        for resource in RESOURCES {
-            resource.check(stage, tree, &mut check);
-        }
+    for run in stage!(CheckHost).chain(stage!(CheckPaths)) {
+        run(tree, &mut check);
     }
     check.report.0
 }

@@ -3,9 +3,8 @@
 
 use crate::engine::fdstore::FdStore;
 use crate::engine::fdstore::FileRestorer;
-use crate::engine::resource::OpenStage;
 use crate::registry;
-use crate::registry::RESOURCES;
+use crate::registry::stage;
 use pmig_host::error::VesselError;
 use pmig_wire::file::FileKind;
 
@@ -27,10 +26,9 @@ pub(crate) fn create(restorer: FileRestorer<'_>) -> Result<FdStore, VesselError>
             }
         }
     }
-    for stage in [OpenStage::Objects, OpenStage::Contents, OpenStage::Channels] {
-        for resource in RESOURCES {
-            resource.open(stage, &restorer)?;
-        }
-    }
+    stage!(OpenObjects)
+        .chain(stage!(OpenContents))
+        .chain(stage!(OpenChannels))
+        .try_for_each(|run| run(&restorer))?;
     Ok(restorer.into_store(pidfd))
 }

@@ -3,7 +3,7 @@
 
 use crate::engine::fdstore::FdStore;
 use crate::engine::late_files;
-use crate::engine::resource::ProcessStage;
+use crate::engine::stage::FdTable;
 use crate::image;
 use crate::image::process::Image;
 use crate::image::ranges;
@@ -12,7 +12,7 @@ use crate::image::tree::Tree;
 use crate::memory::staging::huge_pages;
 use crate::memory::staging::mappings;
 use crate::memory::staging::reshape;
-use crate::registry::RESOURCES;
+use crate::registry::stage;
 use crate::resources::aio;
 use crate::resources::fdtable;
 use crate::resources::locks;
@@ -113,9 +113,7 @@ impl Vessel {
             fdtable::restore::close_store(&vessel, store)?;
             locks::restore::take(&vessel, tree, &table)?;
         }
-        for resource in RESOURCES {
-            resource.restore_process(ProcessStage::Complete, self, tree, index)?;
-        }
+        stage!(RestoreComplete).try_for_each(|run| run(self, tree, index))?;
         self.discard_signals(Self::actions(image), tree)?;
         timers::restore::set(self, tree, image)?;
         self.set_by_agent(image)?;
@@ -175,14 +173,14 @@ impl Vessel {
             let vessel = self.through(table.tid)?;
             let ids = table.descriptors.iter().map(|one| one.file.get());
             late_files::fetch(&vessel, restore_helper, ids, store)?;
-            let stage = ProcessStage::FdTable {
+            let empty = FdTable {
+                index,
                 tid: table.tid,
+                vessel: &vessel,
                 helper: restore_helper,
                 store,
             };
-            for resource in RESOURCES {
-                resource.restore_process(stage, &vessel, tree, index)?;
-            }
+            stage!(RestoreFdTable).try_for_each(|run| run(&empty))?;
             fdtable::restore::place(&vessel, &table, store)?;
         }
         Ok(())

@@ -85,9 +85,9 @@ impl HostSource {
             is_checkpoint: self.saver.is_some(),
             redirects_vdso: self.options.redirects_vdso,
         };
-        let (_guard, view) = description
-            .run(&mut tree, &mut selection)?
-            .unwrap_or_default();
+        let unreadable = || Failure::new(FailureCode::CaptureFailed, "cannot inspect the files");
+        let entered = description.run(&mut tree, &mut selection)?;
+        let (_guard, view) = entered.ok_or_else(unreadable)?;
         self.view = view;
         if let Some(export) = &mut self.export {
             export.find_locks(&tree).map_err(ties::failed)?;

@@ -11,9 +11,9 @@ impl Resource for AioResource {
         // Needs no privileges.
     }
 
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            aio::restore::check(tree, &mut check.report);
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[CheckHost(|tree, check| {
+            aio::restore::check(tree, &mut check.report)
+        })]
     }
 }

@@ -21,45 +21,20 @@ impl Resource for ApparmorResource {
         // Needs no privileges.
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        if stage == CaptureStage::Environment {
-            apparmor::capture::describe(tree, capture.mode);
-        }
-        Ok(())
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            apparmor::restore::check(tree, &mut check.report);
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        if matches!(stage, RestoreStage::Installed) {
-            restore.store.lent = apparmor::restore::reach(restore.helper, tree, restore.store)?;
-        }
-        Ok(())
-    }
-
-    fn module_records(
-        &self,
-        stage: RecordStage,
-        tree: &Tree,
-        process: &ModuleRecords<'_>,
-        out: &mut Buffer,
-    ) {
-        if stage == RecordStage::Labels {
-            apparmor::codec::objects(tree, process.index, process.descriptor, out);
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureEnvironment(|tree, capture| {
+                apparmor::capture::describe(tree, capture.mode);
+                Ok(())
+            }),
+            CheckHost(|tree, check| apparmor::restore::check(tree, &mut check.report)),
+            RestoreInstalled(|tree, restore| {
+                restore.store.lent = apparmor::restore::reach(restore.helper, tree, restore.store)?;
+                Ok(())
+            }),
+            ModuleLabels(|tree, process, out| {
+                apparmor::codec::objects(tree, process.index, process.descriptor, out)
+            }),
+        ]
     }
 }

@@ -22,32 +22,15 @@ impl Resource for BpfResource {
         found.add_if("a BPF map", !tree.bpf_maps.is_empty());
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::OpenFiles => bpf::capture::describe(tree, capture.mode),
-            _ => Ok(()),
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            bpf::restore::check(tree, &mut check.report);
-        }
-    }
-
     fn file_kinds(&self) -> &'static [FileKind] {
         &[FileKind::BpfMap]
     }
 
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Objects => bpf::restore::make(restorer),
-            _ => Ok(()),
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureOpenFiles(|tree, capture| bpf::capture::describe(tree, capture.mode)),
+            CheckHost(|tree, check| bpf::restore::check(tree, &mut check.report)),
+            OpenObjects(bpf::restore::make),
+        ]
     }
 }

@@ -9,6 +9,7 @@ use crate::resources::cgroup;
 use crate::resources::cgroup::device_filter;
 use crate::resources::cgroup::restore::CgroupSubtree;
 use crate::undo_log::UndoLog;
+use crate::vessels::restore_plan::RestorePlan;
 use pmig_core::obstacle::source;
 use std::fmt::Debug;
 use std::fs;
@@ -31,75 +32,65 @@ impl Resource for CgroupResource {
         // `UnprivilegedUser::confine` handles them.
     }
 
-    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
-        let AdmissionStage::Plan(tree, _) = stage else {
-            return;
-        };
-        if let Some(location) = &tree.group_place {
-            withdraw(found, &[&source::CGROUP_CHANGES]);
-            found.push(Found::new(&source::CGROUP_MOVES, &location.path));
-        }
-        let unsupported = tree.groups.iter().filter(|one| one.is_odd);
-        found.extend(unsupported.map(|one| match one.path.as_str() {
-            "" => Found::process(&source::CGROUP_KIND),
-            path => Found::new(&source::CGROUP_KIND, path),
-        }));
-        // A supervisor recreates the device filter of its service or container.
-        if tree.has_other_root() && tree.services.is_empty() && tree.container.is_none() {
-            found.extend(device_filter::device_filter_obstacles(tree));
-        }
-    }
-
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        _: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        if let CaptureStage::Environment | CaptureStage::Leftovers = stage {
-            cgroup::capture::describe(tree).map_err(io("read the cgroups"))?;
-        }
-        Ok(())
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        let groups = || restore.store.states.get_mut::<Option<CgroupSubtree>>();
-        match stage {
-            // The root of the cgroup namespace is the cgroup that the restore helper was in.
-            RestoreStage::Inherited { cgroup: Some(root) } => {
-                *groups() = CgroupSubtree::make(tree, root)?
-            }
-            RestoreStage::Forked { vessel, image, .. } => groups()
-                .iter()
-                .try_for_each(|all| all.admit(image.pid(), vessel.pid()))?,
-            RestoreStage::Limits => restore
-                .notes
-                .extend(groups().iter().flat_map(|all| all.set(tree))),
-            _ => {}
-        }
-        Ok(())
-    }
-
     fn leftovers(&self, tree: &Tree) -> Option<Box<dyn Leftover>> {
         Some(Box::new(Directories(cgroup::capture::left_behind(tree))))
     }
 
-    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
-        if let UndoStage::Settle(UndoLog {
-            scope: Some((name, limits)),
-            ..
-        }) = stage
-        {
-            if let Err(error) = cgroup::prepare::set_limits(name, limits) {
-                tracing::warn!(%error, scope = name, "cannot set the limits of a scope in systemd");
-            }
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureEnvironment(describe),
+            CaptureLeftovers(describe),
+            AdmitPlan(obstacles),
+            RestoreInherited(|tree, restore, cgroup| {
+                // The root of the cgroup namespace is the cgroup that the restore helper was in.
+                if let Some(root) = cgroup {
+                    *restore.store.states.get_mut() = CgroupSubtree::make(tree, root)?;
+                }
+                Ok(())
+            }),
+            RestoreForked(|_, restore, new| {
+                let groups = restore.store.states.get::<Option<CgroupSubtree>>();
+                groups
+                    .iter()
+                    .try_for_each(|all| all.admit(new.image.pid(), new.vessel.pid()))
+            }),
+            RestoreLimits(|tree, restore| {
+                let groups = restore.store.states.get::<Option<CgroupSubtree>>();
+                restore
+                    .notes
+                    .extend(groups.iter().flat_map(|all| all.set(tree)));
+                Ok(())
+            }),
+            UndoSettle(set_scope_limits),
+        ]
+    }
+}
+
+fn describe(tree: &mut Tree, _: &mut Capture) -> Result<(), CaptureError> {
+    cgroup::capture::describe(tree).map_err(io("read the cgroups"))
+}
+
+fn obstacles(tree: &Tree, _: &RestorePlan, found: &mut Vec<Found>) {
+    if let Some(location) = &tree.group_place {
+        withdraw(found, &[&source::CGROUP_CHANGES]);
+        found.push(Found::new(&source::CGROUP_MOVES, &location.path));
+    }
+    let unsupported = tree.groups.iter().filter(|one| one.is_odd);
+    found.extend(unsupported.map(|one| match one.path.as_str() {
+        "" => Found::process(&source::CGROUP_KIND),
+        path => Found::new(&source::CGROUP_KIND, path),
+    }));
+    // A supervisor recreates the device filter of its service or container.
+    if tree.has_other_root() && tree.services.is_empty() && tree.container.is_none() {
+        found.extend(device_filter::device_filter_obstacles(tree));
+    }
+}
+
+fn set_scope_limits(log: &UndoLog) {
+    if let Some((name, limits)) = &log.scope {
+        if let Err(error) = cgroup::prepare::set_limits(name, limits) {
+            tracing::warn!(%error, scope = name, "cannot set the limits of a scope in systemd");
         }
-        Ok(())
     }
 }
 

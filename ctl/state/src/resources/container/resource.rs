@@ -29,18 +29,13 @@ impl Resource for ContainerResource {
         found.add_if("a container", tree.container.is_some());
     }
 
-    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
-        if let AdmissionStage::Tree(
-            tree @ Tree {
-                container: Some(one),
-                ..
-            },
-            _,
-        ) = stage
-        {
-            withdraw(found, &[&source::CGROUP_CHANGES, &source::PARENT_CHANGES]);
-            found.push(of_container(tree, one));
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[AdmitTree(|tree, _, found| {
+            if let Some(one) = &tree.container {
+                withdraw(found, &[&source::CGROUP_CHANGES, &source::PARENT_CHANGES]);
+                found.push(of_container(tree, one));
+            }
+        })]
     }
 }
 

@@ -4,14 +4,13 @@
 use crate::engine::demands::ALARMS;
 use crate::engine::late_files;
 use crate::engine::prelude::*;
+use crate::engine::stage::FdTable;
 use crate::image::limits::MAX_EPOLL_ENTRIES;
 use crate::image::limits::MAX_FILES;
-use crate::image::records::parse;
-use crate::image::records::push;
+use crate::image::records::push_record;
 use crate::resources::events;
 use crate::resources::events::busy_poll;
 use crate::resources::events::restore::EpollSets;
-use crate::vessels::vessel::Vessel;
 
 pub(crate) struct EventsResource;
 
@@ -45,21 +44,6 @@ impl Resource for EventsResource {
         );
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::OpenFiles => {
-                events::capture::describe(tree, capture.mode)?;
-                busy_poll::describe(tree, capture.mode)
-            }
-            _ => Ok(()),
-        }
-    }
-
     fn file_kinds(&self) -> &'static [FileKind] {
         &[
             FileKind::Eventfd,
@@ -69,68 +53,46 @@ impl Resource for EventsResource {
         ]
     }
 
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Objects => restorer.create_each(self.file_kinds(), events::restore::make),
-            _ => Ok(()),
-        }
-    }
-
     fn needs(&self, tree: &Tree, needs: &mut Needs) {
         // An epoll entry may be keyed by an fd that has since been closed or reused.
         let fds = tree.epoll_entries.iter().map(|entry| entry.fd.get());
         needs.last_fd = fds.fold(needs.last_fd, u32::max);
     }
 
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        if matches!(stage, RestoreStage::Queues) {
-            *restore.store.states.get_mut() = EpollSets::of(tree);
-        }
-        Ok(())
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureOpenFiles(|tree, capture| events::capture::describe(tree, capture.mode)),
+            CaptureOpenFiles(|tree, capture| busy_poll::describe(tree, capture.mode)),
+            OpenObjects(|restorer| restorer.create_each(Self.file_kinds(), events::restore::make)),
+            RestoreQueues(|tree, restore| {
+                *restore.store.states.get_mut() = EpollSets::of(tree);
+                Ok(())
+            }),
+            RestoreFdTable(fill_epoll_sets),
+        ]
     }
+}
 
-    fn restore_process(
-        &self,
-        stage: ProcessStage<'_>,
-        vessel: &Vessel,
-        _: &Tree,
-        index: usize,
-    ) -> Result<(), VesselError> {
-        let ProcessStage::FdTable { tid, helper, store } = stage else {
-            return Ok(());
-        };
-        let all = store.states.get::<EpollSets>();
-        let sets = all.first_in(index, tid);
-        if sets.is_empty() {
-            return Ok(());
-        }
-        let watched = sets
-            .iter()
-            .flat_map(|set| &set.entries)
-            .map(|entry| entry.target.get());
-        late_files::fetch(vessel, helper, watched, store)?;
-        events::restore::watch(vessel, sets, store)
+fn fill_epoll_sets(table: &FdTable<'_>) -> Result<(), VesselError> {
+    let all = table.store.states.get::<EpollSets>();
+    let sets = all.first_in(table.index, table.tid);
+    if sets.is_empty() {
+        return Ok(());
     }
+    let entries = sets.iter().flat_map(|set| &set.entries);
+    let watched = entries.map(|entry| entry.target.get());
+    late_files::fetch(table.vessel, table.helper, watched, table.store)?;
+    events::restore::watch(table.vessel, sets, table.store)
 }
 
 fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
     let kind = record.kind;
     match kind {
-        Kind::Eventfd => push(&mut tree.eventfds, kind, MAX_FILES, *parse(record)?.0),
-        Kind::Signalfd => push(&mut tree.signalfds, kind, MAX_FILES, *parse(record)?.0),
-        Kind::Timerfd => push(&mut tree.timerfds, kind, MAX_FILES, *parse(record)?.0),
-        Kind::EpollPolling => push(&mut tree.epoll_polling, kind, MAX_FILES, *parse(record)?.0),
-        Kind::EpollEntry => push(
-            &mut tree.epoll_entries,
-            kind,
-            MAX_EPOLL_ENTRIES,
-            *parse(record)?.0,
-        ),
+        Kind::Eventfd => push_record(&mut tree.eventfds, MAX_FILES, record),
+        Kind::Signalfd => push_record(&mut tree.signalfds, MAX_FILES, record),
+        Kind::Timerfd => push_record(&mut tree.timerfds, MAX_FILES, record),
+        Kind::EpollPolling => push_record(&mut tree.epoll_polling, MAX_FILES, record),
+        Kind::EpollEntry => push_record(&mut tree.epoll_entries, MAX_EPOLL_ENTRIES, record),
         _ => Err(ImageError::Unconsumed(kind)),
     }
 }

@@ -13,25 +13,27 @@ impl Resource for FdtableResource {
         // `ProcessResource` checks the root directory.
     }
 
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        // While file descriptors are installed, all files are also open at higher fds.
-        let needed = check.needs.limit();
-        let is_due = stage == CheckStage::Host && needed > check.surveyed_fd_limit;
-        if is_due && system::sysctl("fs/nr_open").is_some_and(|limit| needed > limit) {
-            let tables = tree.processes.iter().flat_map(Image::tables);
-            let last = tables.filter_map(|table| table.descriptors.last());
-            let last = last.map(|one| one.fd.get()).max().unwrap_or(0);
-            check
-                .report
-                .add(&destination::DESCRIPTOR_LIMIT, last.to_string());
-        }
+    fn needs(&self, tree: &Tree, needs: &mut Needs) {
+        needs.last_fd = needs.last_fd.max(last_fd(tree));
     }
 
-    fn needs(&self, tree: &Tree, needs: &mut Needs) {
-        let tables = tree.processes.iter().flat_map(Image::tables);
-        let fds = tables
-            .flat_map(|table| table.descriptors)
-            .map(|one| one.fd.get());
-        needs.last_fd = fds.fold(needs.last_fd, u32::max);
+    fn stages(&self) -> &'static [Stage] {
+        &[CheckHost(check_limit)]
     }
+}
+
+fn check_limit(tree: &Tree, check: &mut Check<'_>) {
+    // While file descriptors are installed, all files are also open at higher fds.
+    let needed = check.needs.limit();
+    let is_due = needed > check.surveyed_fd_limit;
+    if is_due && system::sysctl("fs/nr_open").is_some_and(|limit| needed > limit) {
+        let last = last_fd(tree).to_string();
+        check.report.add(&destination::DESCRIPTOR_LIMIT, last);
+    }
+}
+
+fn last_fd(tree: &Tree) -> u32 {
+    let tables = tree.processes.iter().flat_map(Image::tables);
+    let all = tables.flat_map(|table| table.descriptors);
+    all.map(|one| one.fd.get()).max().unwrap_or(0)
 }

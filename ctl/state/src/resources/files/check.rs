@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Admission checks for the files that the destination opens by path.
 
-use crate::engine::resource::Check;
+use crate::engine::stage::Check;
 use crate::files::identity;
 use crate::files::identity::Difference;
 use crate::files::plan;

@@ -38,35 +38,6 @@ impl Resource for FilesResource {
         // `authz::file_access` checks the paths. A former name is linked with the user's permissions, or not at all.
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::FileList => {
-                if capture.mode == CaptureMode::Running {
-                    files::capture::find_names(tree)?;
-                }
-                files::capture::name_temporary(tree);
-                files::capture::part_positions(tree);
-                hard_links::describe(tree).map(|()| files::capture::mark_silly_renamed(tree))
-            }
-            CaptureStage::FileMetadata => {
-                build_ids::describe(tree)?;
-                ownership::describe(tree)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Paths {
-            files::check::check(tree, check);
-        }
-    }
-
     fn file_kinds(&self) -> &'static [FileKind] {
         &[
             FileKind::Regular,
@@ -76,27 +47,37 @@ impl Resource for FilesResource {
         ]
     }
 
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Objects => {
-                let needed = restorer.needed.iter().copied();
-                let named: Vec<_> = needed
-                    .filter(|of| {
-                        self.file_kinds().contains(&of.kind())
-                            && restorer.kept(of.id()).is_none()
-                            && !restorer.tree.installed.is_selected(of.id())
-                    })
-                    .collect();
-                files::restore::open(restorer, &named)?;
-                former_names::reopen(restorer)
-            }
-            _ => Ok(()),
-        }
-    }
-
     fn needs(&self, tree: &Tree, needs: &mut Needs) {
         needs.fds += tree.files.len();
     }
+
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureFileList(|tree, capture| {
+                if capture.mode == CaptureMode::Running {
+                    files::capture::find_names(tree)?;
+                }
+                files::capture::name_temporary(tree);
+                files::capture::part_positions(tree);
+                hard_links::describe(tree).map(|()| files::capture::mark_silly_renamed(tree))
+            }),
+            CaptureFileMetadata(|tree, _| build_ids::describe(tree)),
+            CaptureFileMetadata(|tree, _| ownership::describe(tree)),
+            CheckPaths(files::check::check),
+            OpenObjects(open_by_path),
+            OpenObjects(former_names::reopen),
+        ]
+    }
+}
+
+fn open_by_path(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+    let mut named = restorer.needed.clone();
+    named.retain(|of| {
+        FilesResource.file_kinds().contains(&of.kind())
+            && restorer.kept(of.id()).is_none()
+            && !restorer.tree.installed.is_selected(of.id())
+    });
+    files::restore::open(restorer, &named)
 }
 
 /// Checks that file IDs are unique, and kinds and paths valid.

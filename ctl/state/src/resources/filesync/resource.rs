@@ -53,20 +53,15 @@ impl Resource for FilesyncResource {
         found.extend(foreign.filter_map(|one| Some(tree.file(one.file)?.display())));
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::FileList => {
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureFileList(|tree, capture| {
                 trees::capture::list(tree, capture.mode)?;
                 capture.states.get_mut::<Followed>().0 = stale_copies::capture::follow(tree)
                     .map_err(io("find the files that follow the processes"))?;
                 Ok(())
-            }
-            CaptureStage::FileMetadata => {
+            }),
+            CaptureFileMetadata(|tree, capture| {
                 if let Some(copies) = capture.copies {
                     manifest::describe(tree, copies, capture.mode)?;
                     stale_copies::capture::leave(tree, &capture.states.get::<Followed>().0);
@@ -75,31 +70,15 @@ impl Resource for FilesyncResource {
                 }
                 directories::capture::describe(tree, capture.copies);
                 Ok(())
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            check.plan = plan::check(tree, check.mode, &mut check.report);
-            directories::restore::check(tree, &mut check.plan, &mut check.report);
-            databases::check(tree, &mut check.report);
-        }
-    }
-
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Contents => ghost_files::restore::copies(restorer),
-            _ => Ok(()),
-        }
-    }
-
-    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
-        if matches!(stage, UndoStage::Recover) {
-            stale_copies::restore::clean_up();
-        }
-        Ok(())
+            }),
+            CheckHost(|tree, check| {
+                check.plan = plan::check(tree, check.mode, &mut check.report);
+                directories::restore::check(tree, &mut check.plan, &mut check.report);
+                databases::check(tree, &mut check.report);
+            }),
+            OpenContents(ghost_files::restore::copies),
+            UndoRecover(stale_copies::restore::clean_up),
+        ]
     }
 }
 

@@ -3,8 +3,7 @@
 
 use crate::engine::prelude::*;
 use crate::image::limits::MAX_FILES;
-use crate::image::records::parse;
-use crate::image::records::push;
+use crate::image::records::push_record;
 use crate::resources::fown;
 use pmig_wire::fown::Owner;
 
@@ -14,9 +13,7 @@ impl Resource for FownResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::FileOwner],
-            decode: |tree, _, record| {
-                push(&mut tree.owners, record.kind, MAX_FILES, *parse(record)?.0)
-            },
+            decode: |tree, _, record| push_record(&mut tree.owners, MAX_FILES, record),
             sort: |tree| tree.owners.sort_by_key(|one| one.file.get()),
             encode: |tree, out| out.records(&tree.owners),
             validate: fown::validate::owners,
@@ -35,27 +32,12 @@ impl Resource for FownResource {
         );
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::OpenFiles => fown::capture::describe(tree, capture.mode),
-            _ => Ok(()),
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::Privileged => fown::restore::set(tree, |index| restore.vessel(index)),
-            _ => Ok(()),
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureOpenFiles(|tree, capture| fown::capture::describe(tree, capture.mode)),
+            RestorePrivileged(|tree, restore| {
+                fown::restore::set(tree, |index| restore.vessel(index))
+            }),
+        ]
     }
 }

@@ -8,6 +8,7 @@ use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_WATCHES;
 use crate::image::records::parse;
 use crate::image::records::push;
+use crate::image::records::push_record;
 use crate::image::references::require_records;
 use crate::resources::events;
 use crate::resources::fsnotify;
@@ -39,56 +40,32 @@ impl Resource for FsnotifyResource {
         found.add_if("a fanotify group", !tree.fanotifies.is_empty());
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::OpenFiles => {
-                inotify::describe(tree, &mut capture.states.get_mut(), capture.mode)?;
-                fanotify::describe(tree, &mut capture.states.get_mut(), capture.mode)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            fsnotify::restore::check(tree, &mut check.report);
-            fsnotify::restore::check_copies(tree, &check.plan, &mut check.report);
-        }
-    }
-
     fn file_kinds(&self) -> &'static [FileKind] {
         &[FileKind::Inotify, FileKind::Fanotify]
     }
 
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Objects => restorer.create_each(self.file_kinds(), events::restore::make),
-            _ => Ok(()),
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::Watches => fsnotify::restore::watch(tree, |index| restore.vessel(index)),
-            _ => Ok(()),
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureOpenFiles(|tree, capture| {
+                inotify::describe(tree, &mut capture.states.get_mut(), capture.mode)?;
+                fanotify::describe(tree, &mut capture.states.get_mut(), capture.mode)
+            }),
+            CheckHost(|tree, check| {
+                fsnotify::restore::check(tree, &mut check.report);
+                fsnotify::restore::check_copies(tree, &check.plan, &mut check.report);
+            }),
+            OpenObjects(|restorer| restorer.create_each(Self.file_kinds(), events::restore::make)),
+            RestoreWatches(|tree, restore| {
+                fsnotify::restore::watch(tree, |index| restore.vessel(index))
+            }),
+        ]
     }
 }
 
 fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
     let kind = record.kind;
     match kind {
-        Kind::Inotify => push(&mut tree.inotifies, kind, MAX_FILES, *parse(record)?.0),
+        Kind::Inotify => push_record(&mut tree.inotifies, MAX_FILES, record),
         Kind::InotifyWatch => {
             let (watch, path) = parse::<InotifyWatch>(record)?;
             let one = Watch {
@@ -97,7 +74,7 @@ fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<()
             };
             push(&mut tree.watches, kind, MAX_WATCHES, one)
         }
-        Kind::Fanotify => push(&mut tree.fanotifies, kind, MAX_FILES, *parse(record)?.0),
+        Kind::Fanotify => push_record(&mut tree.fanotifies, MAX_FILES, record),
         Kind::FanotifyMark => {
             let (mark, path) = parse::<FanotifyMark>(record)?;
             let one = Mark {

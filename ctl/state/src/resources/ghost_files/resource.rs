@@ -3,8 +3,7 @@
 
 use crate::engine::prelude::*;
 use crate::image::limits::MAX_FILES;
-use crate::image::records::parse;
-use crate::image::records::push;
+use crate::image::records::push_record;
 use crate::resources::ghost_files;
 use crate::resources::ghost_files::pending_file::PendingFiles;
 use crate::resources::ghost_files::shmem;
@@ -16,7 +15,7 @@ impl Resource for GhostFilesResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::Contents],
-            decode,
+            decode: |tree, _, record| push_record(&mut tree.contents, MAX_FILES, record),
             sort: |tree| tree.contents.sort_by_key(|one| one.file.get()),
             encode: |tree, out| out.records(&tree.contents),
             validate: ghost_files::codec::validate,
@@ -33,58 +32,20 @@ impl Resource for GhostFilesResource {
         found.extend(foreign.filter_map(|one| Some(tree.file(one.file.get())?.display())));
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::FileList => ghost_files::capture::describe(tree, capture.mode),
-            CaptureStage::OpenFiles => xattr::describe(tree, capture.mode),
-            _ => Ok(()),
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Paths {
-            ghost_files::check::check(tree, &check.plan, &mut check.report);
-        }
-    }
-
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Objects => shmem::make(restorer),
-            OpenStage::Contents => ghost_files::restore::make(restorer),
-            _ => Ok(()),
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        _: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureFileList(|tree, capture| ghost_files::capture::describe(tree, capture.mode)),
+            CaptureOpenFiles(|tree, capture| xattr::describe(tree, capture.mode)),
+            CheckPaths(|tree, check| {
+                ghost_files::check::check(tree, &check.plan, &mut check.report)
+            }),
+            OpenObjects(shmem::make),
+            OpenContents(ghost_files::restore::make),
             // These seals had to wait for the mappings.
-            RestoreStage::Sessions => restore
-                .store
-                .states
-                .take::<PendingFiles>()
-                .0
-                .into_values()
-                .try_for_each(|file| file.seal()),
-            _ => Ok(()),
-        }
+            RestoreSessions(|_, restore| {
+                let PendingFiles(all) = restore.store.states.take();
+                all.into_values().try_for_each(|file| file.seal())
+            }),
+        ]
     }
-}
-
-fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
-    push(
-        &mut tree.contents,
-        record.kind,
-        MAX_FILES,
-        *parse(record)?.0,
-    )
 }

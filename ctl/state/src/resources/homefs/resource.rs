@@ -48,36 +48,21 @@ impl Resource for HomefsResource {
         found.add_if("the files of another user", image.view.is_some() && !is_own);
     }
 
-    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
-        if matches!(stage, AdmissionStage::Tree(tree, _) if has_only_served_locks(tree)) {
-            withdraw(found, &[&source::FILE_LOCK_LEAVES]);
-        }
-    }
-
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match (stage, capture.mode) {
-            (CaptureStage::Environment, CaptureMode::Frozen) => capture::locks(tree),
-            _ => Ok(()),
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::Spawned { options, .. } => {
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureEnvironment(|tree, capture| match capture.mode {
+                CaptureMode::Frozen => capture::locks(tree),
+                CaptureMode::Running => Ok(()),
+            }),
+            AdmitTree(|tree, _, found| {
+                if has_only_served_locks(tree) {
+                    withdraw(found, &[&source::FILE_LOCK_LEAVES]);
+                }
+            }),
+            RestoreSpawned(|tree, restore, options, _| {
                 intercept::install(restore.helper, tree, options)
-            }
-            _ => Ok(()),
-        }
+            }),
+        ]
     }
 }
 

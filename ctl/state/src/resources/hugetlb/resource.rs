@@ -24,11 +24,11 @@ impl Resource for HugetlbResource {
         // Needs no privileges.
     }
 
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
+    fn stages(&self) -> &'static [Stage] {
+        &[CheckHost(|tree, check| {
             if let Some(text) = hugetlb::check::missing(tree, check.mode) {
                 check.report.add(&destination::HUGEPAGES_MISSING, text);
             }
-        }
+        })]
     }
 }

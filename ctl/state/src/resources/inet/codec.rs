@@ -6,6 +6,8 @@ use crate::image::inet::address_of;
 use crate::image::inet::InetSocketImage;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_PIPE_BYTES;
+use crate::image::records::charge;
+use crate::image::records::push_record;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::references::resolve;
@@ -60,17 +62,9 @@ pub(crate) fn take(
     record: &Record<'_>,
 ) -> Result<(), ImageError> {
     let kind = record.kind;
-    *size = size.saturating_add(record.bytes.len());
-    if *size > MAX_PIPE_BYTES {
-        return Err(ImageError::TooMany(kind));
-    }
+    charge(size, MAX_PIPE_BYTES, record)?;
     if kind == Kind::MovedAddress {
-        let (address, _) = record.parse().map_err(ImageError::Decode)?;
-        if tree.addresses.len() >= MAX_ADDRESSES {
-            return Err(ImageError::TooMany(kind));
-        }
-        tree.addresses.push(*address);
-        return Ok(());
+        return push_record(&mut tree.addresses, MAX_ADDRESSES, record);
     }
     if kind == Kind::InetSocket {
         let (socket, _) = record.parse().map_err(ImageError::Decode)?;

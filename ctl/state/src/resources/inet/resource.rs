@@ -4,14 +4,19 @@
 use crate::compat::kernel_features;
 use crate::engine::obstacles::of_file;
 use crate::engine::prelude::*;
+use crate::engine::stage::CopyFd;
+use crate::engine::stage::PendingSocket;
+use crate::engine::stage::Sockets;
 use crate::image;
 use crate::image::inet::address_of;
 use crate::image::inet::InetSocketImage;
 use crate::resources::inet;
 use crate::resources::sockopt::capture::is_unprivileged_option;
+use crate::vessels::restore_plan::RestorePlan;
 use pmig_core::obstacle::destination::KERNEL_FEATURE;
 use pmig_core::obstacle::source;
 use pmig_wire::inet::property;
+use std::os::fd::AsRawFd;
 
 pub(crate) struct InetResource;
 
@@ -27,7 +32,10 @@ impl Resource for InetResource {
                 Kind::MovedAddress,
                 Kind::Translation,
             ],
-            decode,
+            // IP, netlink and packet sockets share one limit.
+            decode: |tree, counts, record| {
+                inet::codec::take(tree, counts.of(Kind::InetSocket), record)
+            },
             sort: |tree| {
                 tree.inet_sockets
                     .sort_by_key(image::inet::InetSocketImage::id)
@@ -56,65 +64,45 @@ impl Resource for InetResource {
         );
     }
 
-    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
-        let AdmissionStage::Plan(tree, _) = stage else {
-            return;
-        };
-        let stranded = inet::capture::stranded_sockets(tree).into_iter();
-        found.extend(stranded.map(|(id, why)| of_file(tree, id, why)));
-        let addresses = tree
-            .host_addresses()
-            .map(|one| address_of(one.family.get(), one.address));
-        found.extend(addresses.map(|address| Found::new(&source::ADDRESS_MOVES, address)));
-    }
-
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::OpenFiles => inet::capture::describe(tree, capture.mode),
-            CaptureStage::Environment => inet::capture::translate(tree),
-            _ => Ok(()),
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            inet::restore::check(tree, &mut check.report);
-            let options = tree.inet_sockets.iter().flat_map(|one| &one.options);
-            for (name, (level, number)) in kernel_features::SOCKET_OPTIONS {
-                let is_used = options.clone().any(|one| one.is(level, number as i32));
-                if is_used && !kernel_features::has_option(libc::AF_INET, (level, number)) {
-                    check.report.add(&KERNEL_FEATURE, name.to_owned());
-                }
-            }
-        }
-    }
-
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Channels => inet::restore::make(restorer),
-            _ => Ok(()),
-        }
-    }
-
-    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
-        match stage {
-            UndoStage::HandOver(tree, _, log) => {
-                log.arriving = inet::restore::arriving(tree)?;
-                log.translations = inet::restore::translations(tree);
-            }
-            UndoStage::Discard(log) => inet::undo::discard(log),
-            _ => {}
-        }
-        Ok(())
-    }
-
     fn needs(&self, tree: &Tree, needs: &mut Needs) {
         needs.fds += tree.inet_sockets.len();
+    }
+
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureOpenFiles(|tree, capture| inet::capture::describe(tree, capture.mode)),
+            CaptureEnvironment(|tree, _| inet::capture::translate(tree)),
+            AdmitPlan(obstacles),
+            CheckHost(|tree, check| inet::restore::check(tree, &mut check.report)),
+            CheckHost(check_options),
+            OpenChannels(inet::restore::make),
+            ModuleSockets(pending),
+            UndoHandOver(|tree, _, log| {
+                log.arriving = inet::restore::arriving(tree)?;
+                log.translations = inet::restore::translations(tree);
+                Ok(())
+            }),
+            UndoDiscard(inet::undo::discard),
+        ]
+    }
+}
+
+fn obstacles(tree: &Tree, _: &RestorePlan, found: &mut Vec<Found>) {
+    let stranded = inet::capture::stranded_sockets(tree).into_iter();
+    found.extend(stranded.map(|(id, why)| of_file(tree, id, why)));
+    let addresses = tree
+        .host_addresses()
+        .map(|one| address_of(one.family.get(), one.address));
+    found.extend(addresses.map(|address| Found::new(&source::ADDRESS_MOVES, address)));
+}
+
+fn check_options(tree: &Tree, check: &mut Check<'_>) {
+    let options = tree.inet_sockets.iter().flat_map(|one| &one.options);
+    for (name, (level, number)) in kernel_features::SOCKET_OPTIONS {
+        let is_used = options.clone().any(|one| one.is(level, number as i32));
+        if is_used && !kernel_features::has_option(libc::AF_INET, (level, number)) {
+            check.report.add(&KERNEL_FEATURE, name.to_owned());
+        }
     }
 }
 
@@ -133,7 +121,20 @@ fn is_unprivileged_inet(end: &InetSocketImage) -> bool {
         && end.options.iter().all(is_unprivileged_option)
 }
 
-fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
-    // IP, netlink and packet sockets share one limit.
-    inet::codec::take(tree, counts.of(Kind::InetSocket), record)
+fn pending<'a>(tree: &'a Tree, copy: CopyFd<'a>) -> Sockets<'a> {
+    let has_more = |end: &&InetSocketImage| {
+        let is_shut = tree.socket_states.shutdowns.contains_key(&end.id());
+        end.connection.is_some() || !end.datagrams.is_empty() || is_shut
+    };
+    let ends = tree.inet_sockets.iter().filter(has_more);
+    Box::new(ends.map(move |end| {
+        let listener = Some(end.socket.listener.get()).filter(|id| *id != 0);
+        let listener = listener.map(&copy).transpose()?;
+        let number = listener.as_ref().map_or(0, |fd| fd.as_raw_fd() as u32);
+        Ok(PendingSocket {
+            socket: copy(end.id())?,
+            records: [end.state_records(number), tree.shutdown_records(end)].concat(),
+            _listener: listener,
+        })
+    }))
 }

@@ -41,96 +41,8 @@ impl Resource for IoUringResource {
         );
     }
 
-    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
-        if let AdmissionStage::Plan(tree, plan) = stage {
-            let rings = plan.early_rings(tree).into_iter();
-            found.extend(rings.map(|id| of_file(tree, id, &source::IO_URING_SHARED)));
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            io_uring::restore::check(tree, &mut check.report);
-        }
-    }
-
     fn file_kinds(&self) -> &'static [FileKind] {
         &[FileKind::IoUring]
-    }
-
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Objects => restorer.create_each(self.file_kinds(), io_uring::restore::make),
-            _ => Ok(()),
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::Unmapped(index) => io_uring::restore::make_bound(
-                (restore.vessel(index)?, index),
-                restore.helper,
-                tree,
-                restore.store,
-                false,
-            ),
-            RestoreStage::LateFiles => {
-                for index in 0..tree.processes.len() {
-                    let process = (restore.vessel(index)?, index);
-                    io_uring::restore::make_bound(
-                        process,
-                        restore.helper,
-                        tree,
-                        restore.store,
-                        true,
-                    )?;
-                }
-                io_uring::restore::register_files(restore.helper, tree, restore.store)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn restore_process(
-        &self,
-        stage: ProcessStage<'_>,
-        vessel: &Vessel,
-        tree: &Tree,
-        index: usize,
-    ) -> Result<(), VesselError> {
-        if !matches!(stage, ProcessStage::Complete) || tree.rings.is_empty() {
-            return Ok(());
-        }
-        let image = tree
-            .processes
-            .get(index)
-            .ok_or(VesselError::Incomplete(Kind::Process))?;
-        io_uring::restore::register_buffers(vessel, tree, image)?;
-        for thread in &image.threads {
-            let mut list = List::new();
-            io_uring::restore::of_thread(&mut list, tree, image, thread.tid());
-            if !list.is_empty() {
-                vessel.through(thread.tid())?.run(&list)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn module_records(
-        &self,
-        stage: RecordStage,
-        tree: &Tree,
-        process: &ModuleRecords<'_>,
-        out: &mut Buffer,
-    ) {
-        if stage == RecordStage::Objects {
-            io_uring::codec::objects(tree, process.index, out);
-        }
     }
 
     fn needs(&self, tree: &Tree, needs: &mut Needs) {
@@ -142,6 +54,55 @@ impl Resource for IoUringResource {
         needs.fd_limit = tables.fold(needs.fd_limit, u64::max);
         needs.is_sequential |= !tree.rings.is_empty();
     }
+
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            AdmitPlan(|tree, plan, found| {
+                let rings = plan.early_rings(tree).into_iter();
+                found.extend(rings.map(|id| of_file(tree, id, &source::IO_URING_SHARED)));
+            }),
+            CheckHost(|tree, check| io_uring::restore::check(tree, &mut check.report)),
+            OpenObjects(|restorer| {
+                restorer.create_each(Self.file_kinds(), io_uring::restore::make)
+            }),
+            RestoreUnmapped(|tree, restore, index| make_bound(tree, restore, index, false)),
+            RestoreLateFiles(|tree, restore| {
+                for index in 0..tree.processes.len() {
+                    make_bound(tree, restore, index, true)?;
+                }
+                io_uring::restore::register_files(restore.helper, tree, restore.store)
+            }),
+            RestoreComplete(register),
+            ModuleObjects(|tree, process, out| io_uring::codec::objects(tree, process.index, out)),
+        ]
+    }
+}
+
+fn make_bound(
+    tree: &Tree,
+    restore: &mut Restore<'_>,
+    index: usize,
+    is_late: bool,
+) -> Result<(), VesselError> {
+    let process = (restore.vessel(index)?, index);
+    io_uring::restore::make_bound(process, restore.helper, tree, restore.store, is_late)
+}
+
+/// Registers the buffers of a process, and the ring fds of its threads.
+fn register(vessel: &Vessel, tree: &Tree, index: usize) -> Result<(), VesselError> {
+    if tree.rings.is_empty() {
+        return Ok(());
+    }
+    let image = &tree.processes[index];
+    io_uring::restore::register_buffers(vessel, tree, image)?;
+    for thread in &image.threads {
+        let mut list = List::new();
+        io_uring::restore::of_thread(&mut list, tree, image, thread.tid());
+        if !list.is_empty() {
+            vessel.through(thread.tid())?.run(&list)?;
+        }
+    }
+    Ok(())
 }
 
 /// An SQPOLL thread has root's credentials until the image gives it others.

@@ -4,8 +4,7 @@
 use crate::engine::prelude::*;
 use crate::image;
 use crate::image::limits::MAX_FILES;
-use crate::image::records::parse;
-use crate::image::records::push;
+use crate::image::records::push_record;
 use crate::image::references::require_records;
 use crate::image::tree::Uses;
 use crate::resources::files;
@@ -17,7 +16,7 @@ impl Resource for KernelFilesResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::KernelFile],
-            decode,
+            decode: |tree, _, record| push_record(&mut tree.kernel_files, MAX_FILES, record),
             sort: |tree| tree.kernel_files.sort_by_key(|one| one.file.get()),
             encode: |tree, out| out.records(&tree.kernel_files),
             validate: kernel_files::validate::validate,
@@ -29,52 +28,19 @@ impl Resource for KernelFilesResource {
         // `authz::file_access` checks the paths.
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::OpenFiles => kernel_files::capture::describe(tree, capture.mode),
-            _ => Ok(()),
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            kernel_files::restore::check(tree, &mut check.report);
-        }
-    }
-
     fn file_kinds(&self) -> &'static [FileKind] {
         &[FileKind::Kernel]
     }
 
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::LateFiles => {
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureOpenFiles(|tree, capture| kernel_files::capture::describe(tree, capture.mode)),
+            CheckHost(|tree, check| kernel_files::restore::check(tree, &mut check.report)),
+            RestoreLateFiles(|tree, restore| {
                 kernel_files::restore::open(restore.helper, tree, restore.store)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn module_records(
-        &self,
-        stage: RecordStage,
-        tree: &Tree,
-        process: &ModuleRecords<'_>,
-        out: &mut Buffer,
-    ) {
-        if stage == RecordStage::Objects {
-            first_held(tree, process.uses, process.index, out);
-        }
+            }),
+            ModuleObjects(|tree, process, out| first_held(tree, process.uses, process.index, out)),
+        ]
     }
 }
 
@@ -94,15 +60,6 @@ fn first_held(tree: &Tree, uses: &Uses<'_>, index: usize, buffer: &mut Buffer) {
             files::codec::encode_text(tree, one.file.get(), (first.tid, first.fd()), buffer);
         }
     }
-}
-
-fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
-    push(
-        &mut tree.kernel_files,
-        record.kind,
-        MAX_FILES,
-        *parse(record)?.0,
-    )
 }
 
 fn require_complete(tree: &Tree) -> Result<(), ImageError> {

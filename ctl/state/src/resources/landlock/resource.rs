@@ -44,72 +44,37 @@ impl Resource for LandlockResource {
         );
     }
 
-    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
-        if let AdmissionStage::Records(records, name) = stage {
-            found.extend(landlock::obstacles::obstacles(records, name));
-        }
-    }
-
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        if stage == CaptureStage::Environment {
-            landlock::capture::describe(tree, &mut capture.states.get_mut());
-        }
-        Ok(())
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            landlock::restore::check(tree, &check.plan, &mut check.report);
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::Installed => {
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureEnvironment(|tree, capture| {
+                landlock::capture::describe(tree, &mut capture.states.get_mut());
+                Ok(())
+            }),
+            AdmitRecords(|records, name, found| {
+                found.extend(landlock::obstacles::obstacles(records, name))
+            }),
+            CheckHost(|tree, check| landlock::restore::check(tree, &check.plan, &mut check.report)),
+            RestoreInstalled(|tree, restore| {
                 *restore.store.states.get_mut() =
                     Domains::prepare(restore.helper, tree, restore.store)?;
                 Ok(())
-            }
-            RestoreStage::Limits => restore.store.states.get_mut::<Domains>().create(tree),
-            _ => Ok(()),
-        }
-    }
-
-    fn module_records(
-        &self,
-        stage: RecordStage,
-        tree: &Tree,
-        process: &ModuleRecords<'_>,
-        out: &mut Buffer,
-    ) {
-        let domains = process.states.get::<Domains>();
-        if stage == RecordStage::Credentials {
-            for one in process
-                .tasks
-                .iter()
-                .filter_map(|task| domains.of_task(*task))
-            {
-                out.record(&one, &[]);
-            }
-        }
-        // Open files come last, when no other record replaces their credentials.
-        if stage == RecordStage::Objects
-            && !process.tasks.is_empty()
-            && process.index + 1 == tree.processes.len()
-        {
-            for one in &tree.landlock.files {
-                out.record(&domains.of_file(one), &[]);
-            }
-        }
+            }),
+            RestoreLimits(|tree, restore| restore.store.states.get_mut::<Domains>().create(tree)),
+            ModuleCredentials(|_, process, out| {
+                let (domains, tasks) = (process.states.get::<Domains>(), process.tasks.iter());
+                for one in tasks.filter_map(|task| domains.of_task(*task)) {
+                    out.record(&one, &[]);
+                }
+            }),
+            // Open files come last, when no other record replaces their credentials.
+            ModuleObjects(|tree, process, out| {
+                if !process.tasks.is_empty() && process.index + 1 == tree.processes.len() {
+                    let domains = process.states.get::<Domains>();
+                    for one in &tree.landlock.files {
+                        out.record(&domains.of_file(one), &[]);
+                    }
+                }
+            }),
+        ]
     }
 }

@@ -22,16 +22,10 @@ impl Resource for LocksResource {
         // `ProcessResource` checks leases. Other locks need no privileges.
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::Environment => locks::capture::describe(tree, capture.mode),
-            _ => Ok(()),
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[CaptureEnvironment(|tree, capture| {
+            locks::capture::describe(tree, capture.mode)
+        })]
     }
 }
 

@@ -24,68 +24,31 @@ impl Resource for MembershipResource {
         // They are restored with the user's permissions and login UID, whatever the image says.
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        _: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::Environment => membership::capture::describe(tree),
-            _ => Ok(()),
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            cgroup_v1::check(tree, &mut check.report);
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        let (states, vessels) = (&restore.store.states, restore.vessels);
-        match stage {
-            RestoreStage::Inherited { .. } => {
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureEnvironment(|tree, _| membership::capture::describe(tree)),
+            CheckHost(|tree, check| cgroup_v1::check(tree, &mut check.report)),
+            RestoreInherited(|tree, restore, _| {
                 let of_namespace = |tid| (tid == 0).then(|| restore.helper.pid());
-                restore
-                    .notes
-                    .extend(states.get_mut::<CgroupsV1>().join(tree, of_namespace));
-            }
-            RestoreStage::Limits => {
+                let mut groups = restore.store.states.get_mut::<CgroupsV1>();
+                restore.notes.extend(groups.join(tree, of_namespace));
+                Ok(())
+            }),
+            RestoreLimits(|tree, restore| {
+                let (states, vessels) = (&restore.store.states, restore.vessels);
                 let host_tid = |tid| vessels.values().find_map(|vessel| vessel.host_tid(tid));
-                restore
-                    .notes
-                    .extend(states.get_mut::<CgroupsV1>().join(tree, host_tid));
-                let notes = membership::restore::set(tree, |index| restore.pid(index));
+                let mut notes = states.get_mut::<CgroupsV1>().join(tree, host_tid);
+                notes.extend(membership::restore::set(tree, |index| restore.pid(index)));
                 restore.notes.extend(notes);
                 *states.get_mut() = Logins::open(tree, restore.notes);
-            }
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn module_records(
-        &self,
-        stage: RecordStage,
-        _: &Tree,
-        process: &ModuleRecords<'_>,
-        out: &mut Buffer,
-    ) {
-        if stage == RecordStage::Credentials {
-            let logins = process.states.get::<Logins>();
-            for one in process
-                .tasks
-                .iter()
-                .filter_map(|task| logins.of_task(*task))
-            {
-                out.record(&one, &[]);
-            }
-        }
+                Ok(())
+            }),
+            ModuleCredentials(|_, process, out| {
+                let (logins, tasks) = (process.states.get::<Logins>(), process.tasks.iter());
+                for one in tasks.filter_map(|task| logins.of_task(*task)) {
+                    out.record(&one, &[]);
+                }
+            }),
+        ]
     }
 }

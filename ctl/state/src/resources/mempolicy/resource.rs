@@ -22,16 +22,14 @@ impl Resource for MempolicyResource {
         // Needs no privileges.
     }
 
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
+    fn stages(&self) -> &'static [Stage] {
+        &[CheckHost(|tree, check| {
             let of_files = mempolicy::restore::missing_of_files(tree);
-            let of_processes = tree
-                .processes
-                .iter()
-                .filter_map(mempolicy::restore::missing);
+            let processes = tree.processes.iter();
+            let of_processes = processes.filter_map(mempolicy::restore::missing);
             for text in of_files.into_iter().chain(of_processes) {
                 check.report.add(&destination::NUMA_NODE_MISSING, text);
             }
-        }
+        })]
     }
 }

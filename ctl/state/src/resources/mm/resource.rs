@@ -25,18 +25,6 @@ impl Resource for MmResource {
         }
     }
 
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            check_memory(tree, check);
-            let any = |has: fn(&Image) -> bool| tree.processes.iter().any(has);
-            let has_guards = any(|image| !image.guards.is_empty());
-            kernel_features::GUARD_REGIONS.require(has_guards, &mut check.report);
-            let advises =
-                any(|image| image.memory.settings.get() & setting::HUGE_PAGES_IF_ADVISED != 0);
-            kernel_features::THP_IF_ADVISED.require(advises, &mut check.report);
-        }
-    }
-
     fn needs(&self, tree: &Tree, needs: &mut Needs) {
         needs.held_files.extend(
             tree.processes
@@ -44,6 +32,18 @@ impl Resource for MmResource {
                 .map(|image| image.process.executable.get()),
         );
     }
+
+    fn stages(&self) -> &'static [Stage] {
+        &[CheckHost(check_memory), CheckHost(check_features)]
+    }
+}
+
+fn check_features(tree: &Tree, check: &mut Check<'_>) {
+    let any = |has: fn(&Image) -> bool| tree.processes.iter().any(has);
+    let has_guards = any(|image| !image.guards.is_empty());
+    kernel_features::GUARD_REGIONS.require(has_guards, &mut check.report);
+    let advises = any(|image| image.memory.settings.get() & setting::HUGE_PAGES_IF_ADVISED != 0);
+    kernel_features::THP_IF_ADVISED.require(advises, &mut check.report);
 }
 
 /// Extra mappings of a vessel during restore, such as the stub's code, the control memory and a temporary one.

@@ -23,57 +23,36 @@ impl Resource for MountsResource {
         found.add_if("a mount", !tree.mounts.is_empty());
     }
 
-    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
-        match stage {
-            AdmissionStage::Tree(tree, _) => found.extend(tree.unsupported_mounts().map(|one| {
-                let [path, what] =
-                    [&one.path, &one.from].map(|bytes| String::from_utf8_lossy(bytes));
-                Found::new(&source::MOUNT_KIND, format!("{path} ({what})"))
-            })),
-            AdmissionStage::Plan(tree, _) => found.extend(overlays(tree)),
-            AdmissionStage::Records(..) => {}
-        }
-    }
-
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::Mounts => {
-                mounts::capture::describe(tree, capture.container);
-                Ok(())
-            }
-            CaptureStage::View if tree.copied.is_unprivileged => {
-                mounts::capture::leave_inherited(tree);
-                Ok(())
-            }
-            CaptureStage::FileList => {
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureMounts(mounts::capture::describe),
+            CaptureView(|tree| {
+                if tree.copied.is_unprivileged {
+                    mounts::capture::leave_inherited(tree);
+                }
+            }),
+            CaptureFileList(|tree, _| {
                 mounts::contents::contents(tree);
                 Ok(())
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::Spawned {
-                has_pid_namespace: true,
-                ..
-            } => mounts::restore::renew_proc(tree, restore.helper.pid()),
-            RestoreStage::Limits => {
+            }),
+            AdmitTree(|tree, _, found| {
+                for one in tree.unsupported_mounts() {
+                    let [path, what] =
+                        [&one.path, &one.from].map(|bytes| String::from_utf8_lossy(bytes));
+                    found.push(Found::new(&source::MOUNT_KIND, format!("{path} ({what})")));
+                }
+            }),
+            AdmitPlan(|tree, _, found| found.extend(overlays(tree))),
+            RestoreSpawned(
+                |tree, restore, _, has_pid_namespace| match has_pid_namespace {
+                    true => mounts::restore::renew_proc(tree, restore.helper.pid()),
+                    false => Ok(()),
+                },
+            ),
+            RestoreLimits(|tree, restore| {
                 mounts::restore::mount_nested_procfs(tree, |index| restore.pid(index))
-            }
-            _ => Ok(()),
-        }
+            }),
+        ]
     }
 }
 

@@ -6,6 +6,7 @@ use crate::image::file::OpenFile;
 use crate::image::limits;
 use crate::image::mqueue::PosixMessage;
 use crate::image::mqueue::PosixQueue;
+use crate::image::records::charge;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::references::resolve;
@@ -92,10 +93,7 @@ pub(crate) fn take(
         };
     }
     let (message, bytes) = parse::<MqueueMessage>(record)?;
-    *size = size.saturating_add(record.bytes.len());
-    if *size > MAX_BYTES {
-        return Err(ImageError::TooMany(kind));
-    }
+    charge(size, MAX_BYTES, record)?;
     let (id, priority) = (message.file.get(), message.priority.get());
     let Some(queue) = last.filter(|queue| queue.id() == id) else {
         return invalid(kind, id.into(), "it does not follow its queue");

@@ -5,7 +5,6 @@ use crate::engine::prelude::*;
 use crate::engine::resource::Leftover;
 use crate::resources::mqueue;
 use crate::vessels::cleanup_list;
-use crate::vessels::vessel::Vessel;
 
 pub(crate) struct MqueueResource;
 
@@ -38,21 +37,8 @@ impl Resource for MqueueResource {
             .sysctl("fs/mqueue/msgsize_max", queues().map(|one| one.size.get()));
     }
 
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            mqueue::restore::check(tree, &mut check.report);
-        }
-    }
-
     fn file_kinds(&self) -> &'static [FileKind] {
         &[FileKind::MessageQueue]
-    }
-
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Objects => mqueue::restore::make(restorer),
-            _ => Ok(()),
-        }
     }
 
     fn leftovers(&self, tree: &Tree) -> Option<Box<dyn Leftover>> {
@@ -63,23 +49,12 @@ impl Resource for MqueueResource {
         }
     }
 
-    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
-        if matches!(stage, UndoStage::Recover) {
-            cleanup_list::clean_up::<mqueue::restore::Name>();
-        }
-        Ok(())
-    }
-
-    fn restore_process(
-        &self,
-        stage: ProcessStage<'_>,
-        vessel: &Vessel,
-        tree: &Tree,
-        index: usize,
-    ) -> Result<(), VesselError> {
-        match stage {
-            ProcessStage::Complete => mqueue::restore::notify(vessel, tree, index),
-            _ => Ok(()),
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CheckHost(|tree, check| mqueue::restore::check(tree, &mut check.report)),
+            OpenObjects(mqueue::restore::make),
+            RestoreComplete(mqueue::restore::notify),
+            UndoRecover(cleanup_list::clean_up::<mqueue::restore::Name>),
+        ]
     }
 }

@@ -33,27 +33,13 @@ impl Resource for NamespacesResource {
         );
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        _: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        if stage == CaptureStage::Environment {
-            namespaces::capture::describe(tree);
-        }
-        Ok(())
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::Inherited { .. } => namespaces::restore::unshare(restore.helper, tree),
-            _ => Ok(()),
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureEnvironment(|tree, _| {
+                namespaces::capture::describe(tree);
+                Ok(())
+            }),
+            RestoreInherited(|tree, restore, _| namespaces::restore::unshare(restore.helper, tree)),
+        ]
     }
 }

@@ -22,41 +22,18 @@ impl Resource for NestedNamespacesResource {
         found.add_if("a mount", !tree.spaces.is_empty());
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        _: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        if stage == CaptureStage::Mounts {
-            nested_namespaces::capture::describe(tree);
-        }
-        Ok(())
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        let RestoreStage::Forked {
-            vessel,
-            image,
-            creator,
-            by_temporary_helper,
-        } = stage
-        else {
-            return Ok(());
-        };
-        let (mut all, from) = (
-            restore.store.states.get_mut::<NestedNamespaces>(),
-            (restore.helper, &*restore.store),
-        );
-        // A helper has the namespaces of whichever process forked it.
-        if by_temporary_helper {
-            all.leave(vessel, from)?;
-        }
-        all.enter(tree, (vessel, image), creator, from)
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureMounts(|tree, _| nested_namespaces::capture::describe(tree)),
+            RestoreForked(|tree, restore, new| {
+                let mut all = restore.store.states.get_mut::<NestedNamespaces>();
+                let from = (restore.helper, &*restore.store);
+                // A helper has the namespaces of whichever process forked it.
+                if new.by_temporary_helper {
+                    all.leave(new.vessel, from)?;
+                }
+                all.enter(tree, (new.vessel, new.image), new.creator, from)
+            }),
+        ]
     }
 }

@@ -5,6 +5,7 @@ use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_PIPE_BYTES;
 use crate::image::netlink::NetlinkSocketImage;
+use crate::image::records::charge;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::references::resolve;
@@ -23,10 +24,7 @@ pub(crate) fn take(
     size: &mut usize,
     record: &Record<'_>,
 ) -> Result<(), ImageError> {
-    *size = size.saturating_add(record.bytes.len());
-    if *size > MAX_PIPE_BYTES {
-        return Err(ImageError::TooMany(record.kind));
-    }
+    charge(size, MAX_PIPE_BYTES, record)?;
     if record.kind == Kind::SocketOption {
         let Some(last) = tree.netlink_sockets.last_mut() else {
             return Err(ImageError::Missing(Kind::NetlinkSocket));

@@ -7,6 +7,7 @@ use crate::image::netns::Lifetime;
 use crate::image::netns::NetlinkConfigImage;
 use crate::image::netns::NFTABLES_MESSAGES;
 use crate::image::netns::RTNETLINK_MESSAGES;
+use crate::image::records::push_record;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::tree::Tree;
@@ -33,12 +34,7 @@ pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
         return invalid(kind, 0, "it does not follow a network namespace");
     };
     if kind == Kind::NetworkDevice {
-        let (device, _) = record.parse().map_err(ImageError::Decode)?;
-        if network.devices.len() >= MAX_DEVICES {
-            return Err(ImageError::TooMany(kind));
-        }
-        network.devices.push(*device);
-        return Ok(());
+        return push_record(&mut network.devices, MAX_DEVICES, record);
     }
     take_setup(&mut network.setup, record)
 }

@@ -23,14 +23,13 @@ impl Resource for NetnsResource {
         found.add_if("a network namespace or device", tree.network.is_some());
     }
 
-    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
-        match stage {
-            UndoStage::HandOver(tree, _, log) if tree.container.is_none() => {
-                log.plugs = namespaces::prepare::plugs(tree)?
+    fn stages(&self) -> &'static [Stage] {
+        &[UndoHandOver(|tree, _, log| {
+            if tree.container.is_none() {
+                log.plugs = namespaces::prepare::plugs(tree)?;
             }
-            _ => {}
-        }
-        Ok(())
+            Ok(())
+        })]
     }
 }
 

@@ -5,6 +5,7 @@ use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_PIPE_BYTES;
 use crate::image::packet::PacketSocketImage;
+use crate::image::records::charge;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::references::resolve;
@@ -26,10 +27,7 @@ pub(crate) fn take(
     size: &mut usize,
     record: &Record<'_>,
 ) -> Result<(), ImageError> {
-    *size = size.saturating_add(record.bytes.len());
-    if *size > MAX_PIPE_BYTES {
-        return Err(ImageError::TooMany(record.kind));
-    }
+    charge(size, MAX_PIPE_BYTES, record)?;
     let last = tree.packet_sockets.last_mut();
     let missing = ImageError::Missing(Kind::PacketSocket);
     match record.kind {

@@ -4,8 +4,7 @@
 use crate::compat::kernel_features;
 use crate::engine::prelude::*;
 use crate::image::limits::MAX_FILES;
-use crate::image::records::parse;
-use crate::image::records::push;
+use crate::image::records::push_record;
 use crate::image::references::require_records;
 use crate::image::tree::Uses;
 use crate::resources::pidfd;
@@ -19,9 +18,7 @@ impl Resource for PidfdResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::Pidfd],
-            decode: |tree, _, record| {
-                push(&mut tree.pidfds, record.kind, MAX_FILES, *parse(record)?.0)
-            },
+            decode: |tree, _, record| push_record(&mut tree.pidfds, MAX_FILES, record),
             sort: |tree| tree.pidfds.sort_by_key(|one| one.file.get()),
             encode: |tree, out| out.records(&tree.pidfds),
             validate: pidfd::validate::validate,
@@ -33,62 +30,29 @@ impl Resource for PidfdResource {
         // Needs no privileges.
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::OpenFiles => pidfd::capture::describe(tree, capture.mode),
-            _ => Ok(()),
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        let has_failed =
-            |one: &Pidfd| one.target.get() == Target::Gone as u32 && one.number.get() != 0;
-        let is_needed = stage == CheckStage::Host && tree.pidfds.iter().any(has_failed);
-        kernel_features::PIDFD_STATUS.require(is_needed, &mut check.report);
-    }
-
     fn file_kinds(&self) -> &'static [FileKind] {
         &[FileKind::Pidfd]
     }
 
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Channels => pidfd::restore::gone(restorer),
-            _ => Ok(()),
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::LateFiles => pidfd::restore::open(restore.helper, tree, restore.store),
-            _ => Ok(()),
-        }
-    }
-
-    fn module_records(
-        &self,
-        stage: RecordStage,
-        tree: &Tree,
-        process: &ModuleRecords<'_>,
-        out: &mut Buffer,
-    ) {
-        if stage == RecordStage::Objects {
-            first_held(tree, process.uses, process.index, out);
-        }
-    }
-
     fn needs(&self, tree: &Tree, needs: &mut Needs) {
         needs.helpers += pidfd::restore::helpers(tree);
+    }
+
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureOpenFiles(|tree, capture| pidfd::capture::describe(tree, capture.mode)),
+            CheckHost(|tree, check| {
+                let has_failed =
+                    |one: &Pidfd| one.target.get() == Target::Gone as u32 && one.number.get() != 0;
+                let is_needed = tree.pidfds.iter().any(has_failed);
+                kernel_features::PIDFD_STATUS.require(is_needed, &mut check.report);
+            }),
+            OpenChannels(pidfd::restore::gone),
+            RestoreLateFiles(|tree, restore| {
+                pidfd::restore::open(restore.helper, tree, restore.store)
+            }),
+            ModuleObjects(|tree, process, out| first_held(tree, process.uses, process.index, out)),
+        ]
     }
 }
 

@@ -21,17 +21,9 @@ impl Resource for PidnsResource {
         // Needs no privileges.
     }
 
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::Privileged => {
-                pidns::restore::of_children(tree, |index| restore.vessel(index))
-            }
-            _ => Ok(()),
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[RestorePrivileged(|tree, restore| {
+            pidns::restore::of_children(tree, |index| restore.vessel(index))
+        })]
     }
 }

@@ -42,19 +42,12 @@ impl Resource for PipeResource {
         &[FileKind::Pipe]
     }
 
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Contents => fifo::make(restorer),
-            OpenStage::Channels => pipe::restore::make(restorer),
-            _ => Ok(()),
-        }
-    }
-
-    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
-        match stage {
-            UndoStage::HandOver(_, states, log) => states.get_mut::<CreatedFifos>().hand_over(log),
-            _ => Ok(()),
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            OpenContents(fifo::make),
+            OpenChannels(pipe::restore::make),
+            UndoHandOver(|_, states, log| states.get_mut::<CreatedFifos>().hand_over(log)),
+        ]
     }
 }
 

@@ -3,8 +3,7 @@
 
 use crate::engine::prelude::*;
 use crate::image::limits::MAX_FILES;
-use crate::image::records::parse;
-use crate::image::records::push;
+use crate::image::records::push_record;
 use crate::image::references::invalid;
 use crate::image::references::resolve;
 use crate::resources::private_copies::capture;
@@ -22,7 +21,7 @@ impl Resource for PrivateCopiesResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::Installed],
-            decode,
+            decode: |tree, _, record| push_record(&mut tree.installed.marked, MAX_FILES, record),
             sort: |tree| tree.installed.marked.sort_by_key(|one| one.file.get()),
             encode: |tree, out| out.records(&tree.installed.marked),
             validate,
@@ -34,55 +33,35 @@ impl Resource for PrivateCopiesResource {
         // The copies belong to the user, and no path leads to them.
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        _: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::FileList => capture::mark_deleted(tree),
-            CaptureStage::FileMetadata => capture::mark_named(tree),
-            _ => {}
-        }
-        Ok(())
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage != CheckStage::Host || tree.installed.selected.is_empty() {
-            return;
-        }
-        let selected = tree.installed.selected.keys();
-        let paths: BTreeSet<_> = selected
-            .filter_map(|id| Some(tree.file(*id)?.display()))
-            .collect();
-        let mut text = paths
-            .iter()
-            .take(NAMED)
-            .cloned()
-            .collect::<Vec<_>>()
-            .join(", ");
-        if paths.len() > NAMED {
-            text += &format!(" and {} more", paths.len() - NAMED);
-        }
-        check.report.add(&PRIVATE_COPY, text);
-    }
-
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Objects => restore::open(restorer),
-            _ => Ok(()),
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureFileList(|tree, _| {
+                capture::mark_deleted(tree);
+                Ok(())
+            }),
+            CaptureFileMetadata(|tree, _| {
+                capture::mark_named(tree);
+                Ok(())
+            }),
+            CheckHost(note),
+            OpenObjects(restore::open),
+        ]
     }
 }
 
-fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
-    push(
-        &mut tree.installed.marked,
-        record.kind,
-        MAX_FILES,
-        *parse(record)?.0,
-    )
+fn note(tree: &Tree, check: &mut Check<'_>) {
+    if tree.installed.selected.is_empty() {
+        return;
+    }
+    let selected = tree.installed.selected.keys();
+    let paths: BTreeSet<_> = selected
+        .filter_map(|id| Some(tree.file(*id)?.display()))
+        .collect();
+    let mut text = Vec::from_iter(paths.iter().take(NAMED).cloned()).join(", ");
+    if paths.len() > NAMED {
+        text += &format!(" and {} more", paths.len() - NAMED);
+    }
+    check.report.add(&PRIVATE_COPY, text);
 }
 
 fn validate(tree: &Tree) -> Result<(), ImageError> {

@@ -28,10 +28,8 @@ impl Resource for ProcessResource {
         found.extend(ended.map(|one| format!("process {}", one.pid)));
     }
 
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            check_pids(tree, check);
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[CheckHost(check_pids)]
     }
 }
 

@@ -14,34 +14,21 @@ impl Resource for PtraceResource {
         // Tracer and tracee are both in the tree. `ProcessResource` checks `PTRACE_O_SUSPEND_SECCOMP`.
     }
 
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage != CheckStage::Host {
-            return;
-        }
-        let needs_tracing =
-            ptrace::restore::is_needed(tree) || kernel_files::restore::needs_tracing(tree);
-        if needs_tracing
-            && system::sysctl(ptrace::restore::SCOPE)
-                .is_some_and(|scope| scope >= ptrace::restore::NOBODY)
-        {
-            check.report.add(
-                &destination::TRACE_FORBIDDEN,
-                "kernel.yama.ptrace_scope is 3".to_owned(),
-            );
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::Privileged => {
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CheckHost(check_yama),
+            RestorePrivileged(|tree, restore| {
                 ptrace::restore::attach(tree, |index| restore.vessel(index))
-            }
-            _ => Ok(()),
-        }
+            }),
+        ]
+    }
+}
+
+fn check_yama(tree: &Tree, check: &mut Check<'_>) {
+    let is_needed = ptrace::restore::is_needed(tree) || kernel_files::restore::needs_tracing(tree);
+    let forbids = |scope| scope >= ptrace::restore::NOBODY;
+    if is_needed && system::sysctl(ptrace::restore::SCOPE).is_some_and(forbids) {
+        let text = "kernel.yama.ptrace_scope is 3".to_owned();
+        check.report.add(&destination::TRACE_FORBIDDEN, text);
     }
 }

@@ -23,17 +23,16 @@ impl Resource for ServiceResource {
         found.extend(tree.services.iter().map(|one| one.name.clone()));
     }
 
-    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
-        let AdmissionStage::Plan(tree, _) = stage else {
-            return;
-        };
-        for one in &tree.services {
-            withdraw(found, &[&source::CGROUP_CHANGES]);
-            let what = match one.is_parted {
-                true => &source::SERVICE_PARTED,
-                false => &source::SERVICE_MOVES,
-            };
-            found.push(Found::new(what, &one.name));
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[AdmitPlan(|tree, _, found| {
+            for one in &tree.services {
+                withdraw(found, &[&source::CGROUP_CHANGES]);
+                let what = match one.is_parted {
+                    true => &source::SERVICE_PARTED,
+                    false => &source::SERVICE_MOVES,
+                };
+                found.push(Found::new(what, &one.name));
+            }
+        })]
     }
 }

@@ -33,17 +33,11 @@ impl Resource for SockoptResource {
             .socket_buffers(sizes(libc::SO_SNDBUF), sizes(libc::SO_RCVBUF));
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
+    fn stages(&self) -> &'static [Stage] {
+        &[
             // All sockets that can migrate have their records by now.
-            CaptureStage::Environment => sockopt::capture::name_unknown(tree, capture.mode),
-            _ => Ok(()),
-        }
+            CaptureEnvironment(|tree, capture| sockopt::capture::name_unknown(tree, capture.mode)),
+        ]
     }
 }
 

@@ -3,8 +3,7 @@
 
 use crate::engine::prelude::*;
 use crate::image::limits::MAX_FILES;
-use crate::image::records::parse;
-use crate::image::records::push;
+use crate::image::records::push_record;
 use crate::resources::syslog;
 
 pub(crate) struct SyslogResource;
@@ -13,9 +12,7 @@ impl Resource for SyslogResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::LogSocket],
-            decode: |tree, _, record| {
-                push(&mut tree.logs, record.kind, MAX_FILES, *parse(record)?.0)
-            },
+            decode: |tree, _, record| push_record(&mut tree.logs, MAX_FILES, record),
             encode: |tree, out| out.records(&tree.logs),
             validate: syslog::codec::validate,
             ..Codec::NONE
@@ -26,21 +23,13 @@ impl Resource for SyslogResource {
         // Needs no privileges.
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        _: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        if stage == CaptureStage::OpenFiles {
-            syslog::capture::describe(tree);
-        }
-        Ok(())
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Paths {
-            syslog::restore::check(tree, &mut check.report);
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureOpenFiles(|tree, _| {
+                syslog::capture::describe(tree);
+                Ok(())
+            }),
+            CheckPaths(|tree, check| syslog::restore::check(tree, &mut check.report)),
+        ]
     }
 }

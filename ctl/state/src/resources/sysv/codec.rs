@@ -4,6 +4,8 @@
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
+use crate::image::records::charge;
+use crate::image::records::push_record;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::sysv::is_attached;
@@ -16,7 +18,6 @@ use pmig_wire::mm::vma;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use pmig_wire::sysv::Ipc;
-use pmig_wire::sysv::MessageQueue;
 use pmig_wire::sysv::QueuedMessage;
 use pmig_wire::sysv::Semaphore;
 use pmig_wire::sysv::SemaphoreSet;
@@ -73,12 +74,7 @@ pub(crate) fn take(
 ) -> Result<(), ImageError> {
     let kind = record.kind;
     match kind {
-        Kind::SharedMemory => push(
-            &mut sysv.segments,
-            kind,
-            MAX_OBJECTS,
-            *parse::<SharedMemory>(record)?.0,
-        ),
+        Kind::SharedMemory => push_record(&mut sysv.segments, MAX_OBJECTS, record),
         Kind::SemaphoreSet => {
             let (set, tail) = parse::<SemaphoreSet>(record)?;
             let all = <[Semaphore]>::ref_from_bytes(tail);
@@ -106,12 +102,7 @@ pub(crate) fn take(
             };
             push(&mut sysv.undos, kind, MAX_UNDOS, one)
         }
-        Kind::MessageQueue => push(
-            &mut sysv.queues,
-            kind,
-            MAX_OBJECTS,
-            *parse::<MessageQueue>(record)?.0,
-        ),
+        Kind::MessageQueue => push_record(&mut sysv.queues, MAX_OBJECTS, record),
         _ => message(sysv, size, record),
     }
 }
@@ -119,10 +110,7 @@ pub(crate) fn take(
 /// Decodes a `QueuedMessage` record. One with `goes_on` set continues the previous message.
 fn message(sysv: &mut Sysv, size: &mut usize, record: &Record<'_>) -> Result<(), ImageError> {
     let (message, bytes) = parse::<QueuedMessage>(record)?;
-    *size = size.saturating_add(record.bytes.len());
-    if *size > MAX_BYTES {
-        return Err(ImageError::TooMany(Kind::QueuedMessage));
-    }
+    charge(size, MAX_BYTES, record)?;
     let queue = message.queue.get();
     let last = sysv.messages.last_mut();
     match (message.goes_on.get(), last) {
@@ -325,6 +313,7 @@ mod tests {
     use pmig_wire::file::File;
     use pmig_wire::file::FileKind;
     use pmig_wire::mm::Vma;
+    use pmig_wire::sysv::MessageQueue;
     use zerocopy::FromZeros;
 
     fn ipc(id: u32) -> Ipc {

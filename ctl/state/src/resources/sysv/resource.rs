@@ -48,59 +48,6 @@ impl Resource for SysvResource {
         found.quotas.lock(locked.map(|one| one.size.get()));
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::Environment | CaptureStage::Leftovers => {
-                sysv::capture::describe(tree, capture.mode)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            sysv::restore::check(tree, &mut check.report);
-        }
-    }
-
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Objects => sysv::restore::make(restorer),
-            _ => Ok(()),
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::Queues => {
-                sysv::restore::settle(restore.helper, tree, |index| restore.vessel(index))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    fn module_records(
-        &self,
-        stage: RecordStage,
-        tree: &Tree,
-        process: &ModuleRecords<'_>,
-        out: &mut Buffer,
-    ) {
-        if stage == RecordStage::Objects && process.index == 0 {
-            sysv::codec::objects(&tree.sysv, out);
-        }
-    }
-
     fn leftovers(&self, tree: &Tree) -> Option<Box<dyn Leftover>> {
         // A private IPC namespace disappears with the processes.
         match tree.ipc_namespace {
@@ -109,10 +56,21 @@ impl Resource for SysvResource {
         }
     }
 
-    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
-        if matches!(stage, UndoStage::Recover) {
-            cleanup_list::clean_up::<sysv::restore::CreatedObject>();
-        }
-        Ok(())
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureEnvironment(|tree, capture| sysv::capture::describe(tree, capture.mode)),
+            CaptureLeftovers(|tree, capture| sysv::capture::describe(tree, capture.mode)),
+            CheckHost(|tree, check| sysv::restore::check(tree, &mut check.report)),
+            OpenObjects(sysv::restore::make),
+            RestoreQueues(|tree, restore| {
+                sysv::restore::settle(restore.helper, tree, |index| restore.vessel(index))
+            }),
+            ModuleObjects(|tree, process, out| {
+                if process.index == 0 {
+                    sysv::codec::objects(&tree.sysv, out);
+                }
+            }),
+            UndoRecover(cleanup_list::clean_up::<sysv::restore::CreatedObject>),
+        ]
     }
 }

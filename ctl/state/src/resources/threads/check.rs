@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Admission checks for threads: their number, scheduling, capabilities and CPU affinity.
 
-use crate::engine::resource::Check;
+use crate::engine::stage::Check;
 use crate::image::bitmap::list_of;
 use crate::image::process::Image;
 use crate::image::thread::ThreadImage;

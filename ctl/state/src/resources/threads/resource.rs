@@ -3,8 +3,7 @@
 
 use crate::engine::prelude::*;
 use crate::image::limits::MAX_THREADS;
-use crate::image::records::parse;
-use crate::image::records::push;
+use crate::image::records::push_record;
 use crate::resources::threads;
 
 pub(crate) struct ThreadsResource;
@@ -13,7 +12,7 @@ impl Resource for ThreadsResource {
     fn codec(&self) -> Codec {
         Codec {
             kinds: &[Kind::IoContext],
-            decode,
+            decode: |tree, _, record| push_record(&mut tree.io_contexts, MAX_THREADS, record),
             encode: |tree, out| out.records(&tree.io_contexts),
             validate: threads::validate::io_contexts,
             ..Codec::NONE
@@ -24,18 +23,7 @@ impl Resource for ThreadsResource {
         // `ProcessResource` checks credentials, priorities and seccomp filters.
     }
 
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            threads::check::check(tree, check);
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[CheckHost(threads::check::check)]
     }
-}
-
-fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
-    push(
-        &mut tree.io_contexts,
-        record.kind,
-        MAX_THREADS,
-        *parse(record)?.0,
-    )
 }

@@ -39,87 +39,75 @@ impl Resource for TiesResource {
         // The proxy acts only on the processes and their new files. `endpoints` gives those the user's credentials.
     }
 
-    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
-        let AdmissionStage::Tree(tree, CaptureMode::Running) = stage else {
-            return;
-        };
-        let Some(image) = &tree.ties.image else {
-            return;
-        };
-        // The proxy stands for the parent, the session and the process group.
-        if image.has_parent {
-            withdraw(
-                found,
-                &[
-                    &source::PARENT_CHANGES,
-                    &source::SESSION_CHANGES,
-                    &source::GROUP_CHANGES,
-                ],
-            );
-        }
-        found.extend(ties::notes::of(tree, image));
-        if tree.homefs.view().is_some() {
-            withdraw(found, &[&source::LOCAL_SERVICES]);
-        }
-        if ties::deputy::check_host().is_err() || ties::deputy::lacks_libraries(tree) {
-            found.push(Found::process(&source::RELAY_MISSING));
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        let is_due = stage == CheckStage::Host && check.mode == CaptureMode::Running;
-        let Some(image) = tree.ties.image.as_ref().filter(|_| is_due) else {
-            return;
-        };
-        if let Err(error) = ties::deputy::check_host() {
-            check
-                .report
-                .add(&destination::RELAY_MISSING, error.to_string());
-        }
-        if image.channels().any(|spec| spec.endpoint.is_inet()) {
-            ties::endpoints::prepare_scratch_network();
-        }
-    }
-
     fn file_kinds(&self) -> &'static [FileKind] {
         &[FileKind::Relayed]
-    }
-
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match (stage, &restorer.tree.ties.image) {
-            (OpenStage::Channels, Some(image)) => match &restorer.tree.ties.place {
-                Some(place) => ties::restore::inherit(restorer, image, place),
-                None => ties::restore::make(restorer, image),
-            },
-            _ => Ok(()),
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match (stage, &tree.ties.image) {
-            (RestoreStage::Prebuild, _) => ties::restore::open_proxy_terminal(restore, tree),
-            (RestoreStage::SessionLeader(index), _) => ties::restore::control(
-                restore.vessel(index)?,
-                tree,
-                tree.processes[index].pid(),
-                restore.store,
-            ),
-            (RestoreStage::Sessions, Some(image)) => {
-                ties::restore::give_terminal(restore, tree, image)
-            }
-            _ => Ok(()),
-        }
     }
 
     fn needs(&self, tree: &Tree, needs: &mut Needs) {
         needs.fds += ties::restore::limit(tree);
         needs.helper_pid = ties::restore::proxy_pid(tree);
         needs.helper_terminal = ties::restore::has_proxy_terminal(tree);
+    }
+
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            AdmitTree(obstacles),
+            CheckHost(check_host),
+            RestorePrebuild(|tree, restore| ties::restore::open_proxy_terminal(restore, tree)),
+            OpenChannels(
+                |restorer| match (&restorer.tree.ties.image, &restorer.tree.ties.place) {
+                    (Some(image), Some(place)) => ties::restore::inherit(restorer, image, place),
+                    (Some(image), None) => ties::restore::make(restorer, image),
+                    (None, _) => Ok(()),
+                },
+            ),
+            RestoreSessionLeader(|tree, restore, index| {
+                let pid = tree.processes[index].pid();
+                ties::restore::control(restore.vessel(index)?, tree, pid, restore.store)
+            }),
+            RestoreSessions(|tree, restore| match &tree.ties.image {
+                Some(image) => ties::restore::give_terminal(restore, tree, image),
+                None => Ok(()),
+            }),
+        ]
+    }
+}
+
+fn obstacles(tree: &Tree, mode: CaptureMode, found: &mut Vec<Found>) {
+    let (Some(image), CaptureMode::Running) = (&tree.ties.image, mode) else {
+        return;
+    };
+    // The proxy stands for the parent, the session and the process group.
+    if image.has_parent {
+        withdraw(
+            found,
+            &[
+                &source::PARENT_CHANGES,
+                &source::SESSION_CHANGES,
+                &source::GROUP_CHANGES,
+            ],
+        );
+    }
+    found.extend(ties::notes::of(tree, image));
+    if tree.homefs.view().is_some() {
+        withdraw(found, &[&source::LOCAL_SERVICES]);
+    }
+    if ties::deputy::check_host().is_err() || ties::deputy::lacks_libraries(tree) {
+        found.push(Found::process(&source::RELAY_MISSING));
+    }
+}
+
+fn check_host(tree: &Tree, check: &mut Check<'_>) {
+    let (Some(image), CaptureMode::Running) = (&tree.ties.image, check.mode) else {
+        return;
+    };
+    if let Err(error) = ties::deputy::check_host() {
+        check
+            .report
+            .add(&destination::RELAY_MISSING, error.to_string());
+    }
+    if image.channels().any(|spec| spec.endpoint.is_inet()) {
+        ties::endpoints::prepare_scratch_network();
     }
 }
 

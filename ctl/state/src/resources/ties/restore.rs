@@ -6,7 +6,7 @@ use crate::engine::fd_passing::make_mailbox;
 use crate::engine::fdstore::FdStore;
 use crate::engine::fdstore::FileRestorer;
 use crate::engine::proxy::PendingProxy;
-use crate::engine::resource::Restore;
+use crate::engine::stage::Restore;
 use crate::image::ties::DeputyPlace;
 use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;

@@ -7,7 +7,7 @@ use crate::image::limits::MAX_PROCESSES;
 use crate::image::limits::MAX_TERMINALS;
 use crate::image::limits::MAX_TERMINAL_BYTES;
 use crate::image::records::parse;
-use crate::image::records::push;
+use crate::image::records::push_record;
 use crate::image::tty::TerminalBytes;
 use crate::resources::tty;
 use pmig_core::obstacle::destination;
@@ -39,50 +39,8 @@ impl Resource for TtyResource {
         );
     }
 
-    fn check(&self, stage: CheckStage, _: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host && check.mode == CaptureMode::Running {
-            if let Some(index) = check.needs.taken_pty() {
-                check
-                    .report
-                    .add(&destination::TERMINAL_TAKEN, index.to_string());
-            }
-        }
-    }
-
     fn file_kinds(&self) -> &'static [FileKind] {
         &[FileKind::Terminal]
-    }
-
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Channels => tty::restore::make(restorer),
-            _ => Ok(()),
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::SessionLeader(index) => tty::restore::control(
-                restore.vessel(index)?,
-                tree,
-                &tree.processes[index],
-                restore.store,
-            ),
-            RestoreStage::Sessions => {
-                tree.processes
-                    .iter()
-                    .enumerate()
-                    .try_for_each(|(index, image)| {
-                        tty::restore::settle(restore.vessel(index)?, tree, image, restore.store)
-                    })
-            }
-            _ => Ok(()),
-        }
     }
 
     fn needs(&self, tree: &Tree, needs: &mut Needs) {
@@ -92,19 +50,41 @@ impl Resource for TtyResource {
         // All lower indices are opened on the way to the highest.
         needs.fds += needs.ptys.iter().max().map_or(0, |last| *last as usize + 2);
     }
+
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CheckHost(|_, check| {
+                if check.mode == CaptureMode::Running {
+                    if let Some(index) = check.needs.taken_pty() {
+                        check
+                            .report
+                            .add(&destination::TERMINAL_TAKEN, index.to_string());
+                    }
+                }
+            }),
+            OpenChannels(tty::restore::make),
+            RestoreSessionLeader(|tree, restore, index| {
+                let image = &tree.processes[index];
+                tty::restore::control(restore.vessel(index)?, tree, image, restore.store)
+            }),
+            RestoreSessions(|tree, restore| {
+                for (index, image) in tree.processes.iter().enumerate() {
+                    tty::restore::settle(restore.vessel(index)?, tree, image, restore.store)?;
+                }
+                Ok(())
+            }),
+        ]
+    }
 }
 
 fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
     let kind = record.kind;
     match kind {
-        Kind::Terminal => push(&mut tree.terminals, kind, MAX_TERMINALS, *parse(record)?.0),
-        Kind::TerminalFile => push(&mut tree.terminal_files, kind, MAX_FILES, *parse(record)?.0),
-        Kind::ControllingTerminal => push(
-            &mut tree.controlling_terminals,
-            kind,
-            MAX_PROCESSES,
-            *parse(record)?.0,
-        ),
+        Kind::Terminal => push_record(&mut tree.terminals, MAX_TERMINALS, record),
+        Kind::TerminalFile => push_record(&mut tree.terminal_files, MAX_FILES, record),
+        Kind::ControllingTerminal => {
+            push_record(&mut tree.controlling_terminals, MAX_PROCESSES, record)
+        }
         Kind::TerminalData => {
             let (data, bytes) = parse::<TerminalData>(record)?;
             // An empty line counts against the limit too.

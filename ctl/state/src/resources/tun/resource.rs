@@ -24,34 +24,17 @@ impl Resource for TunResource {
         found.add_if("a network namespace or device", !tree.tuns.is_empty());
     }
 
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        capture: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        match stage {
-            CaptureStage::Environment => tun::capture::describe(tree, capture.mode),
-            _ => Ok(()),
-        }
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        if stage == CheckStage::Host {
-            tun::restore::check_flags(tree, &mut check.report);
-            tun::restore::check(tree, &mut check.report);
-        }
-    }
-
     fn file_kinds(&self) -> &'static [FileKind] {
         &[FileKind::Tun]
     }
 
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Channels => tun::restore::make(restorer),
-            _ => Ok(()),
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureEnvironment(|tree, capture| tun::capture::describe(tree, capture.mode)),
+            CheckHost(|tree, check| tun::restore::check_flags(tree, &mut check.report)),
+            CheckHost(|tree, check| tun::restore::check(tree, &mut check.report)),
+            OpenChannels(tun::restore::make),
+        ]
     }
 }
 

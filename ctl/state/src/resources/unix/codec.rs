@@ -4,6 +4,7 @@
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_PIPE_BYTES;
+use crate::image::records::charge;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::references::resolve;
@@ -81,10 +82,7 @@ pub(crate) fn take_message(
     let (message, tail) = record.parse::<UnixMessage>().map_err(ImageError::Decode)?;
     let id = u64::from(message.file.get());
     let wrong = |reason| invalid(Kind::UnixMessage, id, reason);
-    *size = size.saturating_add(record.bytes.len());
-    if *size > MAX_PIPE_BYTES {
-        return Err(ImageError::TooMany(Kind::UnixMessage));
-    }
+    charge(size, MAX_PIPE_BYTES, record)?;
     let count = message.rights.get() as usize;
     if count > MAX_RIGHTS {
         return wrong("too many SCM_RIGHTS files");

@@ -49,80 +49,9 @@ impl Resource for UnixResource {
         );
     }
 
-    fn obstacles(&self, stage: AdmissionStage<'_>, found: &mut Vec<Found>) {
-        if let AdmissionStage::Plan(tree, _) = stage {
-            let sockets = unix::restore::one_sided(tree).into_iter();
-            found.extend(sockets.map(|id| of_file(tree, id, &source::UNIX_STATE)));
-        }
-    }
-
-    fn capture(
-        &self,
-        stage: CaptureStage,
-        tree: &mut Tree,
-        _: &mut Capture<'_>,
-    ) -> Result<(), CaptureError> {
-        if stage == CaptureStage::Mounts {
-            unix::capture::describe(tree);
-        }
-        Ok(())
-    }
-
-    fn check(&self, stage: CheckStage, tree: &Tree, check: &mut Check<'_>) {
-        match stage {
-            CheckStage::Host => {
-                abstract_names::check(tree, &mut check.report);
-                let refuses_rights = tree
-                    .unix_sockets
-                    .iter()
-                    .any(|end| !end.has(property::PASS_RIGHTS));
-                kernel_features::PASS_RIGHTS.require(refuses_rights, &mut check.report);
-            }
-            CheckStage::Paths => socket_paths::check(tree, &mut check.report),
-        }
-    }
-
     // Stands for all address families, which `FileKind` does not tell apart.
     fn file_kinds(&self) -> &'static [FileKind] {
         &[FileKind::Socket]
-    }
-
-    fn open(&self, stage: OpenStage, restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
-        match stage {
-            OpenStage::Channels => unix::restore::make(restorer),
-            _ => Ok(()),
-        }
-    }
-
-    fn restore(
-        &self,
-        stage: RestoreStage<'_>,
-        tree: &Tree,
-        restore: &mut Restore<'_>,
-    ) -> Result<(), VesselError> {
-        match stage {
-            RestoreStage::Queues => unix::queues::fill(restore.helper, tree, restore.store),
-            _ => Ok(()),
-        }
-    }
-
-    fn module_records(
-        &self,
-        stage: RecordStage,
-        tree: &Tree,
-        process: &ModuleRecords<'_>,
-        out: &mut Buffer,
-    ) {
-        if stage == RecordStage::Peers {
-            out.records(&unix::codec::makers(tree, process.uses, process.index));
-        }
-    }
-
-    fn undo(&self, stage: &mut UndoStage<'_>) -> Result<(), VesselError> {
-        match stage {
-            UndoStage::HandOver(_, states, log) => states.get_mut::<SocketPaths>().hand_over(log),
-            _ => Ok(()),
-        }
     }
 
     fn needs(&self, tree: &Tree, needs: &mut Needs) {
@@ -131,6 +60,29 @@ impl Resource for UnixResource {
         needs
             .held_files
             .extend(tree.unix_messages.iter().flat_map(|one| &one.rights));
+    }
+
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureMounts(|tree, _| unix::capture::describe(tree)),
+            AdmitPlan(|tree, _, found| {
+                let sockets = unix::restore::one_sided(tree).into_iter();
+                found.extend(sockets.map(|id| of_file(tree, id, &source::UNIX_STATE)));
+            }),
+            CheckHost(|tree, check| {
+                abstract_names::check(tree, &mut check.report);
+                let mut sockets = tree.unix_sockets.iter();
+                let refuses_rights = sockets.any(|end| !end.has(property::PASS_RIGHTS));
+                kernel_features::PASS_RIGHTS.require(refuses_rights, &mut check.report);
+            }),
+            CheckPaths(|tree, check| socket_paths::check(tree, &mut check.report)),
+            OpenChannels(unix::restore::make),
+            RestoreQueues(|tree, restore| unix::queues::fill(restore.helper, tree, restore.store)),
+            ModulePeers(|tree, process, out| {
+                out.records(&unix::codec::makers(tree, process.uses, process.index))
+            }),
+            UndoHandOver(|_, states, log| states.get_mut::<SocketPaths>().hand_over(log)),
+        ]
     }
 }
 

@@ -4,9 +4,8 @@
 use crate::engine::prelude::*;
 use crate::image::records::once;
 use crate::image::records::parse;
-use crate::image::records::push;
+use crate::image::records::push_record;
 use crate::resources::vdso::restore;
-use crate::vessels::vessel::Vessel;
 use pmig_wire::vdso::Vdso;
 
 const MAX_RECORDS: usize = 1 << 16;
@@ -27,25 +26,18 @@ impl Resource for VdsoResource {
         // Only the process executes that code.
     }
 
-    fn restore_process(
-        &self,
-        stage: ProcessStage<'_>,
-        vessel: &Vessel,
-        tree: &Tree,
-        index: usize,
-    ) -> Result<(), VesselError> {
-        match stage {
-            ProcessStage::Complete => restore::redirect(vessel, tree, &tree.processes[index]),
-            _ => Ok(()),
-        }
+    fn stages(&self) -> &'static [Stage] {
+        &[RestoreComplete(|vessel, tree, index| {
+            restore::redirect(vessel, tree, &tree.processes[index])
+        })]
     }
 }
 
 fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
     let (own, kind) = (&mut tree.vdso, record.kind);
     match kind {
-        Kind::VvarWord => push(&mut own.vvar, kind, MAX_RECORDS, *parse(record)?.0),
-        Kind::VdsoCall => push(&mut own.calls, kind, MAX_RECORDS, *parse(record)?.0),
+        Kind::VvarWord => push_record(&mut own.vvar, MAX_RECORDS, record),
+        Kind::VdsoCall => push_record(&mut own.calls, MAX_RECORDS, record),
         _ => {
             let (header, bytes) = parse::<Vdso>(record)?;
             once(

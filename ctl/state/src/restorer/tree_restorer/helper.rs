@@ -3,9 +3,9 @@
 
 use crate::engine::fdstore::FdStore;
 use crate::engine::needs::Needs;
-use crate::engine::resource::RestoreStage;
 use crate::image::tree::Tree;
 use crate::registry;
+use crate::registry::stage;
 use crate::resources::namespaces::restore::PreparedUserNamespace;
 use crate::resources::threads;
 use crate::restorer::tree_restorer::index_of_init;
@@ -108,13 +108,9 @@ impl TreeRestorer {
             match spawn::spawn(slots, *address, own, needs.helper_pid, options) {
                 Ok(spawned) => {
                     let mut restorer = Self::from_spawned(spawned, own, options);
-                    restorer.restore(
-                        RestoreStage::Spawned {
-                            options,
-                            has_pid_namespace: inside,
-                        },
-                        tree,
-                    )?;
+                    for run in stage!(RestoreSpawned) {
+                        run(tree, &mut restorer.context(), options, inside)?;
+                    }
                     restorer.users = PreparedUserNamespace::of(None, tree)?;
                     return Ok(restorer);
                 }

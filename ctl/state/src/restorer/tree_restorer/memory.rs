@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The steps of the fork plan in which processes get their mappings.
 
-use crate::engine::resource::RestoreStage;
 use crate::image::tree::Tree;
+use crate::registry::stage;
 use crate::resources::mm;
 use crate::restorer::prebuild::mappings;
 use crate::restorer::tree_restorer::are_independent;
@@ -20,7 +20,7 @@ impl TreeRestorer {
             return Ok(None);
         };
         if !self.mapped.remove(&index) {
-            self.restore(RestoreStage::Unmapped(index), tree)?;
+            stage!(RestoreUnmapped).try_for_each(|run| run(tree, &mut self.context(), index))?;
             self.map(tree, &[index])?;
         }
         Ok(Some(index))

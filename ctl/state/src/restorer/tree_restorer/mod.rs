@@ -14,21 +14,18 @@ use crate::engine::fdstore::FdStore;
 use crate::engine::fdstore::FileRestorer;
 use crate::engine::needs::Needs;
 use crate::engine::proxy::StartedProxy;
-use crate::engine::resource::ModuleRecords;
-use crate::engine::resource::Resource;
-use crate::engine::resource::Restore;
-use crate::engine::resource::RestoreStage;
-use crate::engine::resource::UndoStage;
+use crate::engine::stage::ModuleRecords;
+use crate::engine::stage::PendingSocket;
+use crate::engine::stage::Restore;
 use crate::engine::task::Task;
 use crate::files::staging::StagedFiles;
-use crate::image::inet::InetSocketImage;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::memory::contents;
 use crate::parallel;
 use crate::registry;
-use crate::registry::RESOURCES;
+use crate::registry::stage;
 use crate::resources::mempolicy;
 use crate::resources::namespaces;
 use crate::resources::namespaces::restore::PreparedUserNamespace;
@@ -61,23 +58,11 @@ use std::collections::VecDeque;
 use std::io::Read;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
-use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
-
-/// A socket whose state the module still has to restore.
-#[derive(Debug)]
-pub struct PendingSocket {
-    /// The socket. A TCP connection is in `TCP_REPAIR` mode.
-    pub socket: OwnedFd,
-    /// The state records, in chunks that the module accepts in one command.
-    pub records: Vec<Vec<u8>>,
-    /// The listener whose accept queue the socket belongs in. Kept open because the records name its fd.
-    _listener: Option<OwnedFd>,
-}
 
 /// A process that is not yet registered with the module.
 #[derive(Debug, Clone, Copy)]
@@ -224,12 +209,9 @@ impl TreeRestorer {
         self.note(tree);
         self.restore_helper.relax_limits(self.needs.limit())?;
         let cgroup = self.group.clone();
-        self.restore(
-            RestoreStage::Inherited {
-                cgroup: cgroup.as_deref(),
-            },
-            tree,
-        )?;
+        for run in stage!(RestoreInherited).rev() {
+            run(tree, &mut self.context(), cgroup.as_deref())?;
+        }
         if self.own.is_init {
             // Tasks created without `set_tid` must not take a PID that the tree needs.
             let last = plan::numbers(tree).last().copied();
@@ -272,26 +254,12 @@ impl TreeRestorer {
         &'a self,
         tree: &'a Tree,
     ) -> impl Iterator<Item = Result<PendingSocket, VesselError>> + 'a {
-        let copy = |id: u32| {
+        let copy = move |id: u32| {
             let name = (self.restore_helper.pid(), self.store.fd_of(id)?);
             let what = VesselError::agent("get a file descriptor of the restore helper");
             process::copy_descriptor(name).map_err(what)
         };
-        let has_more = |end: &&InetSocketImage| {
-            let is_shut = tree.socket_states.shutdowns.contains_key(&end.id());
-            end.connection.is_some() || !end.datagrams.is_empty() || is_shut
-        };
-        let ends = tree.inet_sockets.iter().filter(has_more);
-        ends.map(move |end| {
-            let listener = Some(end.socket.listener.get()).filter(|id| *id != 0);
-            let listener = listener.map(copy).transpose()?;
-            let number = listener.as_ref().map_or(0, |fd| fd.as_raw_fd() as u32);
-            Ok(PendingSocket {
-                socket: copy(end.id())?,
-                records: [end.state_records(number), tree.shutdown_records(end)].concat(),
-                _listener: listener,
-            })
-        })
+        stage!(ModuleSockets).flat_map(move |run| run(tree, Box::new(copy)))
     }
 
     /// Runs the plan up to the next [`Step::Fill`].
@@ -375,19 +343,19 @@ impl TreeRestorer {
             self.vessel(by)?.reap(vessel)?;
         }
         self.helpers.clear();
-        self.restore(RestoreStage::Sessions, tree)?;
+        stage!(RestoreSessions).try_for_each(|run| run(tree, &mut self.context()))?;
         self.for_each(tree, 0..alive, |vessel, index| {
             vessel.change_directories(tree, index, &self.store)
         })?;
-        self.restore(RestoreStage::LateFiles, tree)?;
+        stage!(RestoreLateFiles).try_for_each(|run| run(tree, &mut self.context()))?;
         for index in alive..alive + tree.zombies.len() {
             self.node(index)?.exit()?;
         }
-        self.restore(RestoreStage::Queues, tree)?;
+        stage!(RestoreQueues).try_for_each(|run| run(tree, &mut self.context()))?;
         self.for_each(tree, 0..alive, |vessel, index| {
             vessel.install_fds(&self.restore_helper, tree, index, &self.store)
         })?;
-        self.restore(RestoreStage::Installed, tree)?;
+        stage!(RestoreInstalled).try_for_each(|run| run(tree, &mut self.context()))?;
         match &self.store.proxy {
             Some(proxy) => proxy.start(&self.restore_helper, self.proxy_cgroup()?.as_deref())?,
             None => self.restore_helper.exit()?,
@@ -415,7 +383,7 @@ impl TreeRestorer {
         if has_locks {
             self.wait_for_proxy()?;
         }
-        self.restore(RestoreStage::Privileged, tree)?;
+        stage!(RestorePrivileged).try_for_each(|run| run(tree, &mut self.context()))?;
         // Closing its copy of the fdstore in one process may decide whether another gets a lease.
         if are_independent(tree, &self.needs) && !has_locks {
             self.for_each(tree, 0..tree.processes.len(), |vessel, index| {
@@ -430,11 +398,11 @@ impl TreeRestorer {
                 }
             }
         }
-        self.restore(RestoreStage::Limits, tree)?;
+        stage!(RestoreLimits).try_for_each(|run| run(tree, &mut self.context()))?;
         if !has_locks {
             self.wait_for_proxy()?;
         }
-        self.restore(RestoreStage::Watches, tree)
+        stage!(RestoreWatches).try_for_each(|run| run(tree, &mut self.context()))
     }
 
     fn wait_for_proxy(&self) -> Result<(), VesselError> {
@@ -462,28 +430,20 @@ impl TreeRestorer {
         pending.map(|proxy| proxy.started(&self.restore_helper))
     }
 
-    /// Makes one pass over the resources.
-    fn restore(&mut self, stage: RestoreStage<'_>, tree: &Tree) -> Result<(), VesselError> {
-        let mut restore = Restore {
+    /// Returns what the resources are given at a stage of the restore.
+    fn context(&mut self) -> Restore<'_> {
+        Restore {
             helper: &self.restore_helper,
             vessels: &self.nodes,
             store: &mut self.store,
             notes: &mut self.notes,
-        };
-        let run = |resource: &&dyn Resource| resource.restore(stage, tree, &mut restore);
-        match stage {
-            RestoreStage::Inherited { .. } => RESOURCES.iter().rev().try_for_each(run),
-            _ => RESOURCES.iter().try_for_each(run),
         }
     }
 
     /// Transfers the cleanup of created objects: from here on they are undone together with the frozen processes.
     /// `undo_log` moves the files into place.
     pub fn hand_over(&mut self, tree: &Tree, undo_log: &mut UndoLog) -> Result<(), VesselError> {
-        let mut stage = UndoStage::HandOver(tree, &self.store.states, undo_log);
-        RESOURCES
-            .iter()
-            .try_for_each(|resource| resource.undo(&mut stage))?;
+        stage!(UndoHandOver).try_for_each(|run| run(tree, &self.store.states, undo_log))?;
         self.store.created.hand_over();
         let is_noted =
             undo_log.arriving.is_empty() && undo_log.plugs.is_empty() && undo_log.scope.is_none();

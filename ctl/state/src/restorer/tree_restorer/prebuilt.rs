@@ -2,11 +2,11 @@
 //! [Prebuilds](crate::restorer::prebuild) vessels, and reconciles them with the frozen tree.
 
 use crate::engine::late_files;
-use crate::engine::resource::RestoreStage;
 use crate::files::staging::StagedFiles;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::registry;
+use crate::registry::stage;
 use crate::restorer::prebuild::files::PreopenedFiles;
 use crate::restorer::prebuild::forks;
 use crate::restorer::prebuild::forks::Fork;
@@ -140,7 +140,7 @@ impl TreeRestorer {
             return Ok(());
         }
         grow_fd_table(&self.restore_helper, self.needs.limit())?;
-        self.restore(RestoreStage::Prebuild, survey)?;
+        stage!(RestorePrebuild).try_for_each(|run| run(survey, &mut self.context()))?;
         self.prebuilt.has_terminal = self.needs.helper_terminal;
         forks
             .into_iter()

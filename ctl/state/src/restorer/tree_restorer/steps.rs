@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Executes the steps of the fork plan.
 
-use crate::engine::resource::RestoreStage;
+use crate::engine::stage::Forked;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::memory::staging::mappings;
+use crate::registry::stage;
 use crate::resources::fdtable;
 use crate::resources::pidns;
 use crate::restorer::tree_restorer::prebuilt::NewVessel;
@@ -35,7 +36,8 @@ impl TreeRestorer {
                 }
                 match who {
                     PlanProcess::Node(index) if index < tree.processes.len() => {
-                        self.restore(RestoreStage::SessionLeader(index), tree)
+                        stage!(RestoreSessionLeader)
+                            .try_for_each(|run| run(tree, &mut self.context(), index))
                     }
                     _ => Ok(()),
                 }
@@ -127,16 +129,13 @@ impl TreeRestorer {
                 PlanProcess::Node(creator) => tree.processes.get(creator),
                 _ => None,
             };
-            let by_temporary_helper = matches!(by, PlanProcess::Helper(_));
-            self.restore(
-                RestoreStage::Forked {
-                    vessel: &vessel,
-                    image,
-                    creator,
-                    by_temporary_helper,
-                },
-                tree,
-            )?;
+            let new = Forked {
+                vessel: &vessel,
+                image,
+                creator,
+                by_temporary_helper: matches!(by, PlanProcess::Helper(_)),
+            };
+            stage!(RestoreForked).try_for_each(|run| run(tree, &mut self.context(), &new))?;
         }
         match image {
             Some(image) => vessel.make_threads(tree, image)?,
