@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The list of all resources, in the one order in which every driver calls them.
 //!
-//! A new resource is a folder with a `resource.rs`, a line in [`RESOURCES`], its wire kinds and its field of [`Tree`].
-//! If it must precede another resource in one pass and follow it in another, add a stage in [`crate::engine::resource`].
+//! A new resource is a folder with a `resource.rs`, a line in [`RESOURCES`] and its wire kinds.
+//! If it must precede another resource in one pass and follow it in another, add a stage in [`crate::engine::stage`].
 //!
 //! The core of a process (threads, address space, AIO contexts, file descriptor tables with their locks, signals and
 //! timers) has a section of its own in the record stream and is restored one process at a time. That part is not driven

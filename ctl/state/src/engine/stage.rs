@@ -109,7 +109,8 @@ pub(crate) enum Stage {
     RestorePrivileged(RestoreFn),
     /// For each process, in parallel: it has closed its last temporary fd, and is about to drop its privileges.
     RestoreComplete(fn(&Vessel, &Tree, usize) -> Restored),
-    /// The agent applies what would have limited the restore, and creates what the module assigns to the processes.
+    /// The agent applies what would have limited the restore, and creates what the module assigns to the processes. A
+    /// thread group leader may have exited.
     RestoreLimits(RestoreFn),
     /// Last, so that the restore itself causes no inotify or fanotify events.
     RestoreWatches(RestoreFn),
