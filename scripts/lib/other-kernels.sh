@@ -58,7 +58,7 @@ other_kernel_module() {
 	found=$PMIG_CACHE/kernels/$release@$(kernel_key)
 	local PMIG_CACHE=$found
 	step "building pmig.ko for $release"
-	with_lock build module_build "kbuild-$release"
+	with_lock build module_build "kbuild-$release" KRUSTFLAGS=-Cdebuginfo=0
 	mkdir -p "$to"
 	module_install "kbuild-$release" "$to"
 	ln -sfnT "$PMIG_CACHE" "$to/boot"
