@@ -30,6 +30,8 @@ release_build() {
 		sed -n '/^\[profile\./,$p' "$PMIG_REPO/Cargo.toml" >>"$tree/Cargo.toml"
 		libraries_pack - debug | tar -x -C "$tree/target"
 		(cd "$tree" && CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build -p pmig-ctl -p pmig-features --bins) >&2
+		# The prepared kernel tree has no tools for the BTF of a module.
+		sed -i 's|M=/pmig/repo |&CONFIG_DEBUG_INFO_BTF_MODULES= |' "$tree/scripts/lib/kernel.sh"
 		"$tree/scripts/build" module
 		cp "$tree/target/pmig/pmig.ko" "$tree/built/"
 		for program in "$tree"/target/debug/{pmigctl,pmig-relay}; do
