@@ -99,10 +99,17 @@ pub(crate) fn has_option(family: i32, (level, name): (i32, u32)) -> bool {
     !read.is_err_and(|error| error.raw_os_error() == Some(libc::ENOPROTOOPT))
 }
 
+/// Only `setsockopt` knows this option (`unix_setsockopt()`, net/unix/af_unix.c).
+fn has_rights_notrunc() -> bool {
+    const SO_RIGHTS_NOTRUNC: (i32, i32) = (libc::SOL_SOCKET, 85);
+    let set = net::socket(libc::AF_UNIX, libc::SOCK_STREAM, 0)
+        .and_then(|socket| net::set_option(socket.as_fd(), SO_RIGHTS_NOTRUNC, &[0; 4]));
+    !set.is_err_and(|error| error.raw_os_error() == Some(libc::ENOPROTOOPT))
+}
+
 /// Returns the names of the features that hosts compare, which are part of the protocol.
 /// A further one would count as lacking on a host of an earlier release.
 pub(crate) fn probe() -> BTreeSet<String> {
-    const SO_RIGHTS_NOTRUNC: u32 = 85;
     let all = [
         AIO,
         Feature::new("AppArmor", || Path::new("/sys/module/apparmor").exists()),
@@ -111,9 +118,7 @@ pub(crate) fn probe() -> BTreeSet<String> {
             Path::new("/sys/kernel/mm/transparent_hugepage").exists()
         }),
         Feature::new("fchroot", process::has_fchroot),
-        Feature::new("SO_RIGHTS_NOTRUNC", || {
-            has_option(libc::AF_UNIX, (libc::SOL_SOCKET, SO_RIGHTS_NOTRUNC))
-        }),
+        Feature::new("SO_RIGHTS_NOTRUNC", has_rights_notrunc),
     ];
     let here = all.into_iter().filter(|one| (one.is_here)());
     here.map(|one| one.name.to_owned()).collect()
