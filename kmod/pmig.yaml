@@ -642,7 +642,9 @@ operations:
     -
       name: recall
       value: 29
-      doc: Makes a deputy the first vessel of a destination session. It is the deputy again if the session kills its vessels.
+      doc: |
+        Makes a deputy the first vessel of a destination session. It is the deputy again if the session kills its vessels.
+        Without a program, the process is the placeholder init of a container, and is killed like any vessel.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:

@@ -195,6 +195,8 @@ pub mod host {
     }
 
     pub mod podman {
+        pub use pmig_runtime::container::image::Container;
+        pub use pmig_runtime::container::wrapper::RUNTIME_VERB;
         pub use pmig_runtime::podman::container::abandon;
         pub use pmig_runtime::podman::container::adopt;
         pub use pmig_runtime::podman::container::check_health;
@@ -204,8 +206,6 @@ pub mod host {
         pub use pmig_runtime::podman::container::resume_monitor as let_go;
         pub use pmig_runtime::podman::container::set_restart;
         pub use pmig_runtime::podman::container::watches;
-        pub use pmig_runtime::podman::container::Container;
-        pub use pmig_runtime::podman::container::RUNTIME_VERB;
         pub use pmig_runtime::podman::runtime_override::export;
         pub use pmig_runtime::podman::runtime_override::RuntimeShim as Kit;
 
@@ -315,7 +315,7 @@ pub mod host {
 #[deprecated(since = "0.3.0", note = "run `pmigctl --json` instead")]
 pub mod image {
     pub use pmig_host::paths::is_below;
-    pub use pmig_runtime::podman::image::ContainerImage;
+    pub use pmig_runtime::container::image::ContainerImage;
     pub use pmig_runtime::systemd::image::ServiceImage;
     pub use pmig_state::image::aio::AioImage;
     pub use pmig_state::image::apparmor::Labels;
@@ -529,8 +529,8 @@ pub mod proto {
 pub mod restore {
     pub use pmig_host::error::VesselError;
     pub use pmig_host::report::Finding;
-    pub use pmig_runtime::podman::created_container::clean_up as clean_up_containers;
-    pub use pmig_runtime::podman::created_container::CreatedContainer as Hull;
+    pub use pmig_runtime::container::created::CreatedContainer as Hull;
+    pub use pmig_runtime::container::workspace::clean_up as clean_up_containers;
     pub use pmig_runtime::systemd::restore::clean_up as clean_up_services;
     pub use pmig_runtime::systemd::restore::directories as directories_of_service;
     pub use pmig_runtime::systemd::restore::StandbyService as Standby;

@@ -315,7 +315,11 @@ fn recall(request: &Request<'_>) -> Result<(), Failure> {
         let (program, socket) = (request.u32(program)?, request.u32(socket)?);
         Ok(Deputy::new(leader.clone(), program, socket, arguments)?)
     };
-    let vessel = program(Attribute::VesselProgram, Attribute::Control)?.into_vessel()?;
+    let vessel = program(Attribute::VesselProgram, Attribute::Control)?;
+    if request.bytes(Attribute::Program).is_none() {
+        return session.convert(leader.clone(), stub, vessel.with_callers_identity()?);
+    }
+    let vessel = vessel.into_vessel()?;
     let fallback = program(Attribute::Program, Attribute::Socket)?.with_present_identity()?;
     session.recall(leader, stub, vessel, fallback)
 }

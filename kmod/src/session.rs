@@ -8,6 +8,7 @@
 mod deputy;
 mod homecoming;
 mod member;
+mod placeholder;
 mod registry;
 
 use crate::capture;

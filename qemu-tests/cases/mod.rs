@@ -19,6 +19,7 @@ mod cpus;
 mod datagrams;
 mod destination;
 mod directories;
+mod docker;
 mod drain;
 mod endurance;
 mod everyday;
@@ -108,6 +109,7 @@ pub(crate) fn all() -> Result<Vec<Case>> {
     cases.extend(networks::cases());
     cases.extend(containers::cases());
     cases.extend(podman::cases());
+    cases.extend(docker::cases());
     cases.extend(memory::cases());
     cases.extend(strategies::cases());
     cases.extend(transfer_size::cases());

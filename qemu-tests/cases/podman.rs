@@ -2,6 +2,7 @@
 
 //! Containers that `podman run` has started: they are podman's wherever they are.
 
+use crate::cases::workload::PROGRAMS;
 use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
@@ -118,14 +119,7 @@ fn give_image(cluster: &Cluster, name: &str, programs: &str, more: &str) -> Resu
     cluster.guest(0).run_ok_within(
         300,
         &format!(
-            r#"root=/tmp/{name}; rm -rf $root; mkdir -p $root/{{etc,usr/bin,usr/lib64,usr/lib,tmp,run,var/log,data,proc,sys,dev}}
-            cd $root; ln -s usr/bin usr/lib usr/lib64 .; ln -s bash usr/bin/sh; cp /etc/passwd /etc/group etc/
-            for program in {programs}; do
-                file=$(command -v $program); file=$(readlink -f "$(dirname "$file")")/$(basename "$file")
-                mkdir -p ".$(dirname "$file")"; cp -L "$file" ".$file"; ldd "$file"
-            done | grep -o '/[^ ]*' | sort -u | while read -r file; do
-                mkdir -p ".$(dirname "$file")"; cp -L "$file" ".$file"
-            done
+            r#"root=/tmp/{name}; {PROGRAMS}/make_root.sh $root {programs}; cd $root
             {more}
             tar -C $root -c . | podman import --quiet - {image}
             podman save --quiet --output /shared/{name}.tar {image}; rm -rf $root"#
@@ -318,7 +312,7 @@ fn refused(cluster: &Cluster) -> Result<()> {
         Ok(pid.trim().parse()?)
     };
     let remove = || node1.run_ok_within(60, "podman rm --force --time 0 some");
-    let pid = run("--tty localhost/box")?;
+    let pid = run("--health-cmd true --health-on-failure kill localhost/box")?;
     refuses(&agents, pid, "container-kind")?;
     refuses_to(&agents, "explain --json container:some", "container-kind")?;
     refuses_to(
@@ -341,9 +335,9 @@ fn refused(cluster: &Cluster) -> Result<()> {
     refuses_to(&agents, &command, "container-network")?;
     node2.run_ok("podman container create --name some localhost/box")?;
     refuses(&agents, pid, "container-taken")?;
-    node2.run_ok("podman rm some; mv /usr/sbin/criu /usr/sbin/criu.away")?;
+    node2.run_ok("podman rm some; mv /usr/bin/podman /usr/bin/podman.away")?;
     refuses(&agents, pid, "container-tool")?;
-    node2.run_ok("mv /usr/sbin/criu.away /usr/sbin/criu")?;
+    node2.run_ok("mv /usr/bin/podman.away /usr/bin/podman")?;
     // It has gone on all the time.
     node1.run_ok(&format!("podman exec some true; [ -d /proc/{pid} ]"))?;
     remove()?;

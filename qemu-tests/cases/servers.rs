@@ -104,6 +104,17 @@ pub(crate) fn move_server(
     clients: &str,
     moves: u32,
 ) -> Result<()> {
+    move_server_with(cluster, server, clients, moves, "")
+}
+
+/// The same with more options of `pmigctl migrate`.
+pub(crate) fn move_server_with(
+    cluster: &Cluster,
+    server: &str,
+    clients: &str,
+    moves: u32,
+    options: &str,
+) -> Result<()> {
     let node1 = cluster.guest(0);
     let agents = agents(cluster)?;
     let pid = node1.run_ok_within(120, server)?;
@@ -113,7 +124,7 @@ pub(crate) fn move_server(
     for turn in 0..moves as usize {
         let (from, to) = (turn % 2, (turn + 1) % 2);
         let report = agents
-            .migrate(from, pid, to)
+            .migrate_with(from, &format!("{options} {pid}"), to)
             .with_context(|| clients.text(host).unwrap_or_default())?;
         let report: serde_json::Value = serde_json::from_str(&report).context("the report")?;
         pid = serde_json::from_value(report["destination_pid"].clone())?;

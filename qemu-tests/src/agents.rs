@@ -281,8 +281,13 @@ impl Agents<'_> {
 
     /// Migrates a process from one guest to another; gives what `pmigctl migrate --json` prints.
     pub fn migrate(&self, from: usize, pid: u32, to: usize) -> Result<String> {
+        self.migrate_with(from, &pid.to_string(), to)
+    }
+
+    /// The same for options and any target.
+    pub fn migrate_with(&self, from: usize, arguments: &str, to: usize) -> Result<String> {
         let command = format!(
-            "{TOOL} migrate --json --strategy {} {pid} {}",
+            "{TOOL} migrate --json --strategy {} {arguments} {}",
             self.strategy,
             self.guest(to).name()
         );

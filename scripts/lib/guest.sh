@@ -20,6 +20,7 @@ GUEST_PACKAGES=(
 	python3-yaml redis-server redis-tools runc sqlite3 strace sudo systemd systemd-sysv tmux util-linux vim-tiny x11-apps
 	x11-utils xdotool xterm xvfb xz-utils zstd
 	age munge nfs-kernel-server r-base-core slurm-client slurmctld slurmd
+	apparmor catatonit containerd docker-cli docker.io incus-base incus-client iptables lxc lxcfs passt uidmap
 )
 
 # Drivers that the initramfs loads, where they are not built in.
@@ -36,6 +37,7 @@ GUEST_MASKED_UNITS=(
 	kmod-static-nodes.service proc-sys-fs-binfmt_misc.automount systemd-sysext.socket
 	systemd-ask-password-console.path systemd-ask-password-wall.path
 	podman-auto-update.timer podman-clean-transient.service podman-restart.service podman.socket
+	apparmor.service
 )
 
 # Compiled here, where that takes a second: guests whose processors are emulated would need minutes.
@@ -96,6 +98,7 @@ guest_programs() {
 
 	for unit in "$root"/etc/systemd/system/*.wants/*; do
 		case ${unit##*/} in
+		containerd* | docker* | incus* | lxc*) rm -f "$unit" ;;
 		caddy* | iperf3* | memcached* | munge* | nfs* | nginx* | postgresql* | redis* | remote-fs* | rpc* | slurm* | ssh*) rm -f "$unit" ;;
 		esac
 	done

@@ -158,6 +158,9 @@ pub trait Source: Send + fmt::Debug {
     }
     /// Sets the options with which the processes were surveyed.
     fn use_options(&mut self, _options: &MigrateOptions) {}
+    /// Sets the destination's agent.
+    fn goes_to(&mut self, _destination: &PeerAddress) {}
+
     /// Directs pre-copy by orders, which the destination understands.
     fn use_orders(&mut self) {}
     /// Waits for the preparations that have run beside those of the destination.

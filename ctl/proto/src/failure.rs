@@ -172,6 +172,8 @@ codes! {
     Deadline = "deadline" => StillHere,
     /// No host of the cluster can take the process.
     NoDestination = "no-destination" => StillHere,
+    /// Several container engines have a container of that name.
+    AmbiguousName = "ambiguous-name" => Usage,
 }
 
 impl fmt::Display for FailureCode {

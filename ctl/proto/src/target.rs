@@ -17,7 +17,7 @@ pub enum Target {
     Cgroup(String),
     /// All processes of a systemd unit.
     Unit(String),
-    /// The processes of a podman container.
+    /// The processes of a container, by `NAME` or `ENGINE/NAME`.
     Container(String),
 }
 

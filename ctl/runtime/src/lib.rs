@@ -2,6 +2,8 @@
 //! The programs that supervise processes. Each is an adapter of [`runtime::Runtime`].
 #![forbid(unsafe_code)]
 
+pub mod container;
+pub mod docker;
 pub mod podman;
 pub mod runtime;
 pub mod systemd;

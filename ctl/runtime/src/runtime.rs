@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The interface between a migration and the programs that supervise its processes.
 
-use crate::podman::adapter::Podman;
-use crate::podman::container::Container;
-use crate::podman::created_container::CreatedContainer;
-use crate::podman::image::ContainerImage;
+use crate::container::created::CreatedContainer;
+use crate::container::image::Container;
+use crate::container::image::ContainerImage;
+use crate::container::workspace;
+use crate::docker::engine::Docker;
+use crate::podman::engine::Podman;
 use crate::systemd::adapter::Systemd;
 use crate::systemd::image::ServiceImage;
 use crate::systemd::service::Service;
@@ -18,15 +20,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// All adapters. Each ignores the processes that it does not supervise.
-pub static RUNTIMES: &[&dyn Runtime] = &[&Systemd, &Podman];
+pub static RUNTIMES: &[&dyn Runtime] = &[&Systemd, &Podman, &Docker];
 
 /// A program that supervises processes.
 pub trait Runtime: Sync {
-    /// Returns the PID of the init process of its container `name`, if that runs.
-    fn find_init(&self, _name: &str) -> io::Result<Option<u32>> {
-        Ok(None)
-    }
-
     /// Returns the host ports that its containers publish, except the container `id`.
     fn published_ports(&self, _id: &str) -> io::Result<Vec<SocketAddr>> {
         Ok(Vec::new())
@@ -62,8 +59,17 @@ pub trait Runtime: Sync {
     fn notify(&self, event: Event, entries: &mut Entries);
 
     /// Removes what a dead agent has left. `logs` are its undo logs, each with whether its processes are still parked.
-    /// `directory` is the parent of each [`Job::directory`].
-    fn recover(&self, logs: &[(Entries, bool)], directory: Option<&Path>);
+    fn recover(&self, _logs: &[(Entries, bool)]) {}
+}
+
+/// Has all adapters [recover](Runtime::recover). `directory` is the parent of each [`Job::directory`].
+pub fn recover(logs: &[(Entries, bool)], directory: Option<&Path>) {
+    RUNTIMES.iter().for_each(|runtime| runtime.recover(logs));
+    let claimed: Vec<String> = logs
+        .iter()
+        .filter_map(|(log, _)| log.container_id())
+        .collect();
+    directory.inspect(|directory| workspace::clean_up(directory, &claimed));
 }
 
 /// Returns the host ports that containers other than `id` publish.
@@ -130,7 +136,7 @@ pub struct Departure {
 pub struct Arrival {
     /// The directory of the cgroup that the processes belong in.
     pub cgroup: Option<PathBuf>,
-    /// Why they do without their supervisor.
+    /// Why they do without their supervisor, or what that has changed.
     pub note: Option<String>,
     /// Their changes.
     pub guards: Vec<Box<dyn Guard>>,
@@ -147,8 +153,12 @@ pub struct Entries {
     pub departs: Option<(String, u32)>,
     /// The container of the arriving processes, and the host PID of its init.
     pub container: Option<(String, u32)>,
-    /// Its restart policy.
+    /// The restart policy of that container, or of the one that leaves.
     pub restart: String,
+    /// Its named volumes.
+    pub volumes: Vec<String>,
+    /// The destination of a leaving container whose client stays attached.
+    pub attached_to: Option<String>,
     /// The container that leaves this host, and the PID of its monitor.
     pub left_container: Option<(String, u32)>,
     /// The service whose hooks [`Event::Thawing`] has enabled. It is not stored.
@@ -156,7 +166,7 @@ pub struct Entries {
 }
 
 impl Entries {
-    /// Returns the ID of the arriving or leaving container.
+    /// Returns the ID of the arriving or leaving container, with its engine.
     pub fn container_id(&self) -> Option<String> {
         let own = self.container.as_ref().or(self.left_container.as_ref());
         own.map(|(id, _)| id.clone())

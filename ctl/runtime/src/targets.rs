@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Resolves the target of a command to the PIDs at the roots of its process trees.
 
-use crate::runtime::RUNTIMES;
+use crate::container::image::EngineKind;
 use pmig_host::process;
 use pmig_proto::Target;
 use std::io;
@@ -27,8 +27,37 @@ pub fn roots(target: &Target) -> io::Result<Vec<u32>> {
 }
 
 fn find_init(name: &str) -> io::Result<Option<u32>> {
-    let mut found = RUNTIMES
+    match &containers(name)?[..] {
+        [] => Ok(None),
+        [(_, pid)] => Ok(Some(*pid)),
+        several => Err(io::Error::other(ambiguity(name, several))),
+    }
+}
+
+/// Returns each engine that runs a container `name`, with the PID of its init. `ENGINE/NAME` asks only that engine.
+pub fn containers(name: &str) -> io::Result<Vec<(EngineKind, u32)>> {
+    let qualified = name
+        .split_once('/')
+        .and_then(|(engine, name)| Some((EngineKind::named(engine)?, name)));
+    let (kinds, name) = qualified.map_or((EngineKind::ALL.to_vec(), name), |(kind, name)| {
+        (vec![kind], name)
+    });
+    let find = |kind: EngineKind| Ok(kind.engine().init_of(name)?.map(|pid| (kind, pid)));
+    kinds
+        .into_iter()
+        .map(find)
+        .filter_map(Result::transpose)
+        .collect()
+}
+
+/// Asks which of `several` [`containers`] is meant.
+pub fn ambiguity(name: &str, several: &[(EngineKind, u32)]) -> String {
+    let all: Vec<_> = several
         .iter()
-        .filter_map(|runtime| runtime.find_init(name).transpose());
-    found.next().transpose()
+        .map(|(kind, _)| format!("container:{}/{name}", kind.name()))
+        .collect();
+    format!(
+        "several engines run a container {name}: do you mean {}?",
+        all.join(" or ")
+    )
 }

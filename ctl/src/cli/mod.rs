@@ -46,7 +46,8 @@ use pmig_proto::CopyMode;
 use pmig_proto::HomeMode;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
-use pmig_runtime::podman::container;
+use pmig_runtime::container::wrapper;
+use pmig_runtime::docker::attach;
 use pmig_state::memory::strategy::MAX_STREAMS;
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -322,8 +323,8 @@ pub enum Command {
         /// Its name
         name: String,
     },
-    /// Act as podman's OCI runtime
-    #[command(hide = true, name = container::RUNTIME_VERB)]
+    /// Act as the OCI runtime of a container engine
+    #[command(hide = true, name = wrapper::RUNTIME_VERB)]
     ContainerRuntime {
         /// The real OCI runtime
         runtime: OsString,
@@ -332,6 +333,15 @@ pub enum Command {
         /// Arguments for the runtime
         #[arg(last = true)]
         words: Vec<OsString>,
+    },
+    /// Keep the client of a container attached
+    #[command(hide = true, name = attach::VERB)]
+    ContainerAttach {
+        /// The host that it has left for [default: it has come here]
+        #[arg(long, value_name = "HOST")]
+        on: Option<String>,
+        /// Its ID on the host that it has left
+        id: String,
     },
 }
 
@@ -354,7 +364,7 @@ pub enum WaitCall {
 #[derive(Args, Clone, Debug)]
 pub struct MigrateArgs {
     /// What to migrate, with all descendants: a PID, the name of one running unit or program, `session:SID`,
-    /// `cgroup:PATH`, `unit:NAME`, `NAME.service` or `container:NAME` (podman)
+    /// `cgroup:PATH`, `unit:NAME`, `NAME.service` or `container:[ENGINE/]NAME`
     #[arg(value_parser = parse_target)]
     pub target: Target,
     /// Destination: `HOST[:PORT]` (name or address), or `USER@HOST` to connect over ssh
@@ -453,7 +463,7 @@ pub struct HistoryArgs {
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
     /// What to check, with all descendants: a PID, the name of one running unit or program, `session:SID`,
-    /// `cgroup:PATH`, `unit:NAME`, `NAME.service` or `container:NAME` (podman)
+    /// `cgroup:PATH`, `unit:NAME`, `NAME.service` or `container:[ENGINE/]NAME`
     #[arg(value_parser = parse_target)]
     pub target: Target,
     /// Also check for obstacles on this destination

@@ -23,7 +23,6 @@ use pmig_agent::checkpoint::api::Settings;
 use pmig_agent::client::Client;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_runtime::targets;
 use pmig_sys::file;
 use std::fs::DirBuilder;
 use std::fs::File;
@@ -57,7 +56,7 @@ pub(super) fn run(
         _ => (Place::Series, path),
     };
     let request = CheckpointRequest {
-        target: targets::settled(&arguments.target),
+        target: crate::cmd::target::settle(&arguments.target)?,
         place,
         settings: Settings {
             copies: copy_mode(arguments.copy_files, &arguments.copy_dirs),

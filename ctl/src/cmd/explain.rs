@@ -51,7 +51,7 @@ struct Explanation {
 
 /// Lists the obstacles to migrating the target.
 pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<ExitStatus> {
-    let target = &targets::settled(&arguments.target);
+    let target = &crate::cmd::target::settle(&arguments.target)?;
     let first = process_tree::below(&targets::roots(target)?)?
         .first()
         .copied();

@@ -19,7 +19,6 @@ use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
 use pmig_proto::PhaseTime;
 use pmig_proto::StrategyName;
-use pmig_runtime::targets;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
@@ -37,7 +36,7 @@ pub(super) fn run(
         other => other,
     };
     let request = MigrateRequest {
-        target: targets::settled(&arguments.target),
+        target: crate::cmd::target::settle(&arguments.target)?,
         host: arguments.host.clone(),
         port: arguments.to_port,
         dry_run: arguments.dry_run,

@@ -7,6 +7,7 @@ mod balance;
 mod cancel;
 mod checkpoint;
 mod completions;
+mod container_attach;
 mod context;
 mod doctor;
 mod drain;
@@ -35,6 +36,7 @@ mod slurm;
 mod squashed;
 mod status;
 mod table;
+mod target;
 mod ties;
 mod top;
 mod top_view;
@@ -55,7 +57,7 @@ use pmig_net::transport::ssh::RELAY_VERB;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_runtime::podman::container;
+use pmig_runtime::container::wrapper;
 use std::io;
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -134,8 +136,12 @@ pub fn main() -> ExitCode {
             socket,
             words,
         } => (
-            container::RUNTIME_VERB,
+            wrapper::RUNTIME_VERB,
             runtime::run(&runtime, &socket, &words),
+        ),
+        Command::ContainerAttach { on, id } => (
+            pmig_runtime::docker::attach::VERB,
+            container_attach::run(on.as_deref(), &id),
         ),
         Command::WaitInCall { call } => ("wait-in-call", wait_in_call::run(call)),
     };

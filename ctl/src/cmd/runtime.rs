@@ -1,29 +1,23 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The hidden subcommand that podman runs in place of its OCI runtime during a container migration: see
-//! [`pmig_runtime::podman::container`].
+//! The hidden subcommand that an engine runs in place of its OCI runtime while it creates a container for a migration. The
+//! container is created and never started: see [`pmig_runtime::container`].
 
 use anyhow::Context as _;
-use nix::fcntl::fcntl;
-use nix::fcntl::FcntlArg;
-use nix::sched::setns;
-use nix::sched::CloneFlags;
 use pmig_proto::ExitStatus;
-use pmig_runtime::podman::created_container::receive;
-use pmig_runtime::podman::created_container::send;
-use pmig_runtime::podman::created_container::Order;
+use pmig_runtime::container::oci::State;
+use pmig_runtime::container::wrapper::BLOCKER;
+use pmig_sys::process;
 use std::ffi::OsStr;
 use std::ffi::OsString;
 use std::fs;
 use std::fs::File;
-use std::fs::OpenOptions;
-use std::io;
-use std::os::fd::AsFd;
+use std::io::Read;
+use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
-use std::process::Stdio;
 
 /// Options of `restore` that `create` lacks, and whether each takes a value.
 const RESTORE_ONLY: [(&str, bool); 5] = [
@@ -33,19 +27,31 @@ const RESTORE_ONLY: [(&str, bool); 5] = [
     ("--tcp-established", false),
     ("--file-locks", false),
 ];
+/// A `criu_resp` (images/rpc.proto of CRIU): the request `VERSION` has succeeded, and that is 4.0.
+const CRIU_VERSION: [u8; 10] = [0x08, 10, 0x10, 1, 0x52, 4, 0x08, 4, 0x10, 0];
 
-/// Handles a call from podman to the runtime `name`. The agent listens at `socket`.
+/// Handles a call to the program `name`. The agent listens at `socket` until the processes are restored.
 pub(super) fn run(name: &OsStr, socket: &Path, words: &[OsString]) -> anyhow::Result<ExitStatus> {
     let is = |word: &str| words.iter().any(|own| own == word);
-    if is("--help") && (is("checkpoint") || is("restore")) {
-        // podman is probing for checkpoint and restore support.
+    if name == "criu" {
+        return tell_version(words);
+    }
+    // podman probes for checkpoint and restore with `--help`.
+    if is("start") || is("--help") && (is("checkpoint") || is("restore")) {
         return Ok(ExitStatus::Success);
     }
     if is("checkpoint") {
         return checkpoint(words);
     }
-    if is("restore") {
-        return restore(name, socket, words);
+    if is("create") {
+        unblock(words)?;
+    }
+    if is("create") || is("restore") {
+        return create(name, &create_arguments(words));
+    }
+    if is("exec") {
+        // A health check would take PIDs that the processes need. Either call fails once the agent has closed the socket.
+        let _ = UnixStream::connect(socket).and_then(|mut agent| agent.read(&mut [0]));
     }
     Err(Command::new(name).args(words).exec().into())
 }
@@ -57,6 +63,18 @@ fn value(words: &[OsString], option: &str) -> anyhow::Result<PathBuf> {
         .nth(1)
         .with_context(|| format!("{option} is missing"))?;
     Ok(value.into())
+}
+
+/// Answers the one request that podman makes of `criu swrk FD`.
+fn tell_version(words: &[OsString]) -> anyhow::Result<ExitStatus> {
+    let fd = value(words, "swrk")?.to_string_lossy().parse()?;
+    let mut podman = File::from(process::copy_descriptor((std::process::id(), fd))?);
+    anyhow::ensure!(
+        podman.read(&mut [0; 4096])? != 0,
+        "podman has made no request"
+    );
+    podman.write_all(&CRIU_VERSION)?;
+    Ok(ExitStatus::Success)
 }
 
 /// Fakes a checkpoint and leaves the processes running: podman only checks that the image exists.
@@ -82,69 +100,27 @@ fn create_arguments(words: &[OsString]) -> Vec<OsString> {
     made
 }
 
-/// Creates the container without starting it, then spawns the agent's vessels in place of its init process.
-fn restore(name: &OsStr, socket: &Path, words: &[OsString]) -> anyhow::Result<ExitStatus> {
-    let made = Command::new(name).args(create_arguments(words)).status()?;
-    if !made.success() {
+/// Removes the [`BLOCKER`]. Without it, this is a second start, which would leave a placeholder for ever.
+fn unblock(words: &[OsString]) -> anyhow::Result<()> {
+    let bundle = value(words, "--bundle")?;
+    let config: serde_json::Value = serde_json::from_slice(&fs::read(bundle.join("config.json"))?)?;
+    let root = config["root"]["path"]
+        .as_str()
+        .context("the container has no root")?;
+    fs::remove_file(bundle.join(root).join(BLOCKER)).context("the container is being migrated")
+}
+
+/// Creates the container, and has it count as running.
+fn create(name: &OsStr, words: &[OsString]) -> anyhow::Result<ExitStatus> {
+    if !Command::new(name).args(words).status()?.success() {
         return Ok(ExitStatus::Failure);
     }
-    let done = serve(socket, words);
-    if done.is_err() {
-        // podman's own cleanup would go through the agent, which may be dead.
-        let common = words.iter().take_while(|word| *word != "restore");
-        let mut removal = Command::new(name);
-        removal.args(common).args(["delete", "--force"]);
-        let _ = removal.args(words.last()).status();
-    }
-    done
-}
-
-/// Executes the agent's orders until it names the container's init process.
-fn serve(socket: &Path, words: &[OsString]) -> anyhow::Result<ExitStatus> {
-    let notes = value(words, "--pid-file")?;
-    let waiting: u32 = fs::read_to_string(&notes)?.trim().parse()?;
-    // Stdout and stderr are the container's. Every process spawned from here on inherits them as fds 3 and 4.
-    for (file, wanted) in [(io::stdout().as_fd(), 3), (io::stderr().as_fd(), 4)] {
-        let number = fcntl(file, FcntlArg::F_DUPFD(wanted))?;
-        anyhow::ensure!(number == wanted, "descriptor {wanted} is in use");
-    }
-    let agent = UnixStream::connect(socket)?;
-    send(&agent, &waiting)?;
-    loop {
-        match receive(&agent)? {
-            Order::Start {
-                program,
-                files,
-                namespaces,
-            } => {
-                let started = start(&program, &files, &namespaces);
-                let answer = started.map_err(|error| error.raw_os_error().unwrap_or(libc::EIO));
-                send(&agent, &answer)?;
-            }
-            Order::End { pid } => {
-                fs::write(&notes, pid.to_string())?;
-                return Ok(ExitStatus::Success);
-            }
-        }
-    }
-}
-
-/// Spawns the agent's `program` in `namespaces` and returns its PID.
-fn start(program: &Path, files: &[PathBuf; 3], namespaces: &[PathBuf]) -> io::Result<u32> {
-    for one in namespaces {
-        setns(File::open(one)?, CloneFlags::empty())?;
-    }
-    let [input, output, errors] = files;
-    let input = OpenOptions::new().read(true).write(true).open(input)?;
-    let started = Command::new(program)
-        .arg0("pmig-vessel")
-        .env_clear()
-        .current_dir("/")
-        .stdin(Stdio::from(input))
-        .stdout(File::open(output)?)
-        .stderr(File::open(errors)?)
-        .spawn()?;
-    Ok(started.id())
+    let id = words
+        .last()
+        .context("the container has no ID")?
+        .to_string_lossy();
+    State::find(value(words, "--root").ok().as_deref(), &id)?.skip_start()?;
+    Ok(ExitStatus::Success)
 }
 
 #[cfg(test)]

@@ -31,16 +31,10 @@ pub const TERMINALS: u32 = 8;
 pub const MOUNTS: u32 = 16;
 /// [`Header::flags`]: with [`PID_NAMESPACE`], the vessel is its init.
 pub const IS_INIT: u32 = 32;
-/// [`Header::flags`]: the vessel is a container's init process. It keeps the descriptors [`OUTPUTS`], and is reaped by
-/// whoever started the spawner.
-pub const CONTAINER: u32 = 64;
 
-/// [`Header::flags`]: the process is a recalled deputy, and becomes the vessel itself. It keeps its session, and never
-/// exits.
+/// [`Header::flags`]: the process is a recalled deputy or a container's placeholder, and becomes the vessel itself. It
+/// keeps its session, and never exits.
 pub const RECALLED: u32 = 128;
-
-/// The descriptors of a container's stdout and stderr.
-pub const OUTPUTS: [u32; 2] = [3, 4];
 
 /// [`Header::state`]: not yet ready.
 pub const STARTING: u32 = 0;
@@ -58,6 +52,9 @@ pub const DISCARD: u32 = 2;
 
 /// Name of the init process of a PID namespace created for a migrated process.
 pub const INIT_NAME: &str = "pmig-init";
+
+/// Name of the init process of a deputy container.
+pub const DEPUTY_NAME: &core::ffi::CStr = c"pmig-deputy";
 
 /// The steps of creating a vessel, for error reports.
 pub mod step {
@@ -112,7 +109,7 @@ pub struct Header {
     /// [`MAGIC`].
     pub magic: u32,
     /// [`TIME_NAMESPACE`], [`PID_NAMESPACE`], [`INTO_CGROUP`], [`TERMINALS`], [`MOUNTS`], [`IS_INIT`],
-    /// [`CONTAINER`], [`RECALLED`].
+    ///  [`RECALLED`].
     pub flags: u32,
     /// Address of the stub in the vessel.
     pub stub_start: u64,

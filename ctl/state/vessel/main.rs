@@ -15,6 +15,7 @@
 
 #[allow(dead_code, reason = "the agent uses the rest")]
 mod abi;
+mod deputy;
 mod server;
 mod spawn;
 mod sys;

@@ -3,21 +3,22 @@
 //!
 //! | process | role | exits |
 //! |---|---|---|
-//! | spawner | the agent's child, or that of an OCI runtime | when the agent tells it to, or kills its child when the agent is gone |
+//! | spawner | the agent's child | when the agent tells it to, or kills its child when the agent is gone |
 //! | init | PID 1 of a new PID namespace, unless the vessel is; named `pmig-init` | when its last child has exited |
 //! | vessel | becomes the migrated process | - |
 
+use crate::deputy;
 use crate::abi::step;
 use crate::abi::Header;
 use crate::abi::Slot;
-use crate::abi::CONTAINER;
+
 use crate::abi::FAILED;
 use crate::abi::INTO_CGROUP;
 use crate::abi::IS_INIT;
 use crate::abi::KEEP;
 use crate::abi::MAGIC;
 use crate::abi::MOUNTS;
-use crate::abi::OUTPUTS;
+
 use crate::abi::PAGE;
 use crate::abi::PID_NAMESPACE;
 use crate::abi::READY;
@@ -112,7 +113,7 @@ fn give_up(is_recalled: bool, status: u64) -> ! {
     }
 }
 
-/// Maps the first `size` bytes of the shared memory.
+/// Maps the first `size` bytes of the shared memory. The init of a deputy container has a socket instead.
 ///
 /// # Safety
 ///
@@ -121,6 +122,9 @@ unsafe fn map_control(size: u64, file: Option<u64>) -> *mut Header {
     let arguments = [0, size, sys::PROT_RW, sys::MAP_SHARED, file.unwrap_or(0), 0];
     // SAFETY: a new mapping.
     let address = unsafe { syscall(sys::MMAP, arguments) };
+    if let Some(socket) = file.filter(|_| address == -sys::ENODEV) {
+        deputy::serve(socket);
+    }
     if (-4095..0).contains(&address) {
         give_up(file.is_some(), 2);
     }
@@ -285,9 +289,7 @@ fn spawner(header: &Header, child: i64) -> ! {
             // SAFETY: the child has not been reaped, so its PID is still ours. Reaping it frees the PID.
             _ => unsafe {
                 syscall(sys::KILL, [child as u64, SIGKILL, 0, 0, 0, 0]);
-                if header.flags & CONTAINER == 0 {
-                    syscall(sys::WAIT4, [child as u64, 0, WALL, 0, 0, 0]);
-                }
+                syscall(sys::WAIT4, [child as u64, 0, WALL, 0, 0, 0]);
                 sys::exit(0);
             },
         }
@@ -380,7 +382,7 @@ unsafe fn init(raw: *mut Header) -> ! {
 /// # Safety
 ///
 /// No requirements beyond those of the system call.
-unsafe fn name(name: &core::ffi::CStr) {
+pub unsafe fn name(name: &core::ffi::CStr) {
     const PR_SET_NAME: u64 = 15;
     // SAFETY: the name is NUL-terminated.
     unsafe { syscall(sys::PRCTL, [PR_SET_NAME, name.as_ptr() as u64, 0, 0, 0, 0]) };
@@ -444,11 +446,7 @@ unsafe fn vessel(raw: *mut Header) -> ! {
         ptr::copy_nonoverlapping(base as *const u8, stub as *mut u8, code_size as usize);
         let result = syscall(sys::MPROTECT, [stub, code_size, sys::PROT_RX, 0, 0, 0]);
         check(header, step::STUB, result);
-        let [first, last] = OUTPUTS.map(u64::from);
-        let kept = header.flags & CONTAINER != 0;
-        let rest = if kept { last.wrapping_add(1) } else { first };
-        syscall(sys::CLOSE_RANGE, [0, first.wrapping_sub(1), 0, 0, 0, 0]);
-        syscall(sys::CLOSE_RANGE, [rest, u32::MAX.into(), 0, 0, 0, 0]);
+        syscall(sys::CLOSE_RANGE, [0, u32::MAX.into(), 0, 0, 0, 0]);
         let place = stub.wrapping_add(code_size);
         let arguments = [
             raw as u64,

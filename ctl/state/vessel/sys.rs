@@ -10,6 +10,7 @@ pub const MPROTECT: u64 = 10;
 pub const MUNMAP: u64 = 11;
 pub const RT_SIGACTION: u64 = 13;
 pub const RT_SIGPROCMASK: u64 = 14;
+pub const READ: u64 = 0;
 pub const WRITE: u64 = 1;
 pub const OPEN: u64 = 2;
 pub const CLOSE: u64 = 3;
@@ -25,6 +26,8 @@ pub const MOUNT: u64 = 165;
 pub const FUTEX: u64 = 202;
 pub const EXIT_GROUP: u64 = 231;
 pub const UNSHARE: u64 = 272;
+pub const SIGNALFD4: u64 = 289;
+pub const DUP2: u64 = 33;
 pub const SETNS: u64 = 308;
 pub const PIDFD_OPEN: u64 = 434;
 pub const CLONE3: u64 = 435;
@@ -40,6 +43,7 @@ pub const MAP_NORESERVE: u64 = 0x4000;
 pub const MAP_FIXED_NOREPLACE: u64 = 0x10_0000;
 
 pub const ECHILD: i64 = 10;
+pub const ENODEV: i64 = 19;
 
 /// Makes a system call and returns its raw result.
 ///

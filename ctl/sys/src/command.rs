@@ -20,18 +20,26 @@ use std::time::Instant;
 
 /// Timeout of one command.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of a command that creates a container.
+pub const LONG: Duration = Duration::from_secs(300);
 /// Time between `SIGTERM` and `SIGKILL` for a command that has timed out.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// Runs a command with a timeout and returns its stdout.
 pub fn run(words: &[&str]) -> io::Result<String> {
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
-    let mut command = Command::new(program);
-    command.args(arguments);
-    let name = words.join(" ");
-    let output = setns::outside(|| output_within(&mut command, TIMEOUT));
+    run_within(
+        Command::new(program).args(arguments),
+        &words.join(" "),
+        TIMEOUT,
+    )
+}
+
+/// Like [`run`], for any command and timeout. Errors begin with `name`.
+pub fn run_within(command: &mut Command, name: &str, timeout: Duration) -> io::Result<String> {
+    let output = setns::outside(|| output_within(command, timeout));
     let output = output.map_err(|error| io::Error::other(format!("{name}: {error}")))?;
-    printed(&output, &name)
+    printed(&output, name)
 }
 
 /// Like [`Command::output`], but terminates the command's process group after `timeout`.

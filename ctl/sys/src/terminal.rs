@@ -143,3 +143,8 @@ pub fn open_slave(master: BorrowedFd<'_>, how: i32) -> io::Result<OwnedFd> {
 pub fn signal(master: BorrowedFd<'_>, signal: i32) -> io::Result<()> {
     command(master, ioctl::TIOCSIG, signal).map(drop)
 }
+
+/// Makes a terminal the controlling one of the caller, which leads a session. Root takes it from any other session.
+pub fn take_control(terminal: BorrowedFd<'_>) -> io::Result<()> {
+    command(terminal, ioctl::TIOCSCTTY, 1).map(drop)
+}

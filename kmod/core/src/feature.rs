@@ -141,7 +141,7 @@ pub const FEATURES: &[Feature] = &[
     ),
     feature(
         "T20",
-        "cgroup placement and limits: systemd services and podman containers stay what they are, other trees get a scope with their limits, and all keep their child cgroups",
+        "cgroup placement and limits: systemd services and containers stay what they are, other trees get a scope with their limits, and all keep their child cgroups",
         Coverage::Part,
     ),
     feature(

@@ -98,6 +98,12 @@ impl Deputy {
         })
     }
 
+    /// Makes the thread, which must be a leader, get all of the caller's credentials first.
+    pub(crate) fn with_callers_identity(self) -> Result<Self> {
+        let identity = Some(Identity::of_caller(&self.task)?);
+        Ok(Self { identity, ..self })
+    }
+
     /// Returns the contents of the mapping at `base`. The environment vector comes first, at [`VECTORS`].
     fn image(&self, base: usize, socket: u32) -> Result<KVVec<u8>> {
         let digits = (0..=socket.checked_ilog10().unwrap_or(0)).rev();

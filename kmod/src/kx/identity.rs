@@ -50,6 +50,13 @@ impl Identity {
         Ok(Self { cred, limits })
     }
 
+    /// Returns the caller's credentials, in the caller's user namespace, with the limits of a process.
+    pub(crate) fn of_caller(leader: &Task) -> Result<Self> {
+        let cred = cred::copy(&cred::of_current())?;
+        let limits = Self::of(leader)?.limits;
+        Ok(Self { cred, limits })
+    }
+
     /// Gives it to `leader`, which is the current task, and kills its children.
     pub(super) fn assume(&self, leader: &Task) -> Result {
         if cred::is_overridden(leader) {

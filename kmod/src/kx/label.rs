@@ -170,6 +170,15 @@ pub(crate) fn is_peer_seen(file: &FileRef) -> bool {
         })
 }
 
+/// Keeps the next `execve()` of a frozen task from changing to another label than the caller's.
+pub(crate) fn cancel_transition(held: &FrozenTask<'_>) -> Result {
+    let Some(blobs) = Blobs::get() else {
+        return Ok(());
+    };
+    let cred = cred::of_current();
+    Label { cred, blobs }.give_task(held, OfTask::Next)
+}
+
 /// A label of this host, held as credentials that have it.
 pub(crate) struct Label {
     cred: ARef<Credential>,

@@ -109,7 +109,8 @@ pub enum Command {
     /// Makes the deputy `Pid` the first vessel of the new destination `Session`. It executes `VesselProgram` with the
     /// caller's credentials but its own real UID, and with `Control` where `Deputy` has `Socket`. Request: also
     /// `StubStart` and `StubEnd`. If the session kills its vessels, this one gets its credentials back, and executes
-    /// `Program` with `Arguments` and `Socket` as after `Deputy`.
+    /// `Program` with `Arguments` and `Socket` as after `Deputy`. Without `Program`, `Pid` is the placeholder init of a
+    /// container instead. It gets all of the caller's credentials, and is killed like any vessel.
     Recall = 29,
     /// After `Recall`: has the thaw of `Session` put the bytes in `Records` before what is queued in `Socket`, a pipe or a
     /// connected unix or TCP socket. With `Last` they go behind the contents of a pipe. Consecutive requests for one

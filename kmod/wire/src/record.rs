@@ -333,11 +333,15 @@ pub enum Kind {
     VdsoCall = 235,
     /// [`crate::filesync::Installed`]
     Installed = 236,
+    /// [`crate::container::Console`]
+    Console = 237,
+    /// [`crate::container::ContainerOutput`]
+    ContainerOutput = 238,
 }
 
 impl Kind {
     /// Every kind, in numerical order.
-    pub const ALL: [Kind; 143] = [
+    pub const ALL: [Kind; 145] = [
         Kind::Process,
         Kind::Limits,
         Kind::Clocks,
@@ -481,6 +485,8 @@ impl Kind {
         Kind::VvarWord,
         Kind::VdsoCall,
         Kind::Installed,
+        Kind::Console,
+        Kind::ContainerOutput,
     ];
 
     /// Returns the kind with this wire value.

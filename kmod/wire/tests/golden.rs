@@ -13,7 +13,9 @@ use pmig_wire::bpf::BpfData;
 use pmig_wire::bpf::BpfMap;
 use pmig_wire::cgroup::ControlGroup;
 use pmig_wire::cgroup::OwnGroup;
+use pmig_wire::container::Console;
 use pmig_wire::container::Container;
+use pmig_wire::container::ContainerOutput;
 use pmig_wire::cred::Credentials;
 use pmig_wire::event::EpollEntry;
 use pmig_wire::event::EpollPolling;
@@ -354,6 +356,25 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                 },
                 b"",
             ),
+        ),
+        (
+            "console",
+            record(
+                &Console {
+                    session: half(1).into(),
+                    foreground: half(2).into(),
+                    modes: [3, 4, 5, 6].map(|n| half(n).into()),
+                    speeds: [7, 8].map(|n| half(n).into()),
+                    window: [24, 80, 9, 10].map(Into::into),
+                    discipline: 11,
+                    characters: *b"control characters!",
+                },
+                b"/dev/console",
+            ),
+        ),
+        (
+            "container-output",
+            record(&ContainerOutput { stream: 2.into() }, b"line\n"),
         ),
         (
             "ties",

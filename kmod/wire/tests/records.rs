@@ -11,7 +11,9 @@ use pmig_wire::bpf::BpfData;
 use pmig_wire::bpf::BpfMap;
 use pmig_wire::cgroup::ControlGroup;
 use pmig_wire::cgroup::OwnGroup;
+use pmig_wire::container::Console;
 use pmig_wire::container::Container;
+use pmig_wire::container::ContainerOutput;
 use pmig_wire::cred::Credentials;
 use pmig_wire::event::EpollEntry;
 use pmig_wire::event::EpollPolling;
@@ -217,6 +219,8 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::Vdso => record.parse::<Vdso>().map(drop),
         Kind::VvarWord => record.parse::<VvarWord>().map(drop),
         Kind::VdsoCall => record.parse::<VdsoCall>().map(drop),
+        Kind::Console => record.parse::<Console>().map(drop),
+        Kind::ContainerOutput => record.parse::<ContainerOutput>().map(drop),
         Kind::Installed => record.parse::<Installed>().map(drop),
         Kind::ProcessUsage => record.parse::<ProcessUsage>().map(drop),
         Kind::Memory => record.parse::<Memory>().map(drop),
@@ -370,6 +374,8 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::Vdso => of::<Vdso>(),
         Kind::VvarWord => of::<VvarWord>(),
         Kind::VdsoCall => of::<VdsoCall>(),
+        Kind::Console => of::<Console>(),
+        Kind::ContainerOutput => of::<ContainerOutput>(),
         Kind::Installed => of::<Installed>(),
         Kind::ProcessUsage => of::<ProcessUsage>(),
         Kind::Memory => of::<Memory>(),

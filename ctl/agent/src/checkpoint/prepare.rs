@@ -118,6 +118,13 @@ fn admit(
     if !all.iter().any(ObstacleReport::refuses) {
         all.extend(agent.machine.receive(&survey)?);
     }
+    // A checkpoint does not hold the image.
+    for one in all
+        .iter_mut()
+        .filter(|one| one.code == destination::IMAGE_SENT.code)
+    {
+        *one = Found::new(&destination::IMAGE_MISSING, &one.object).report();
+    }
     Ok((survey.records, allowance, all))
 }
 

@@ -130,8 +130,8 @@ fn choose(process: &ProcessFacts, criteria: &Criteria, own: &OwnProcess) -> Choi
         None if !by_cgroup && !criteria.system && is_system_daemon(&process.cgroup) => {
             Choice::Left(process, LeftAlone::SystemDaemon)
         }
-        // podman starts its own helpers on the destination.
-        None if PODMAN_HELPERS.contains(&process.comm.as_str()) => {
+        // An engine starts its own helpers on the destination.
+        None if ENGINE_HELPERS.contains(&process.comm.as_str()) => {
             Choice::Left(process, LeftAlone::SystemDaemon)
         }
         None => Choice::Selected(process),
@@ -166,7 +166,7 @@ impl Criteria {
 }
 
 /// Returns whether a process in `cgroup` is part of the system: of the system's or a user's service manager, of a
-/// user's session, or of a non-transient service. Units created by `systemd-run` hold user workloads, and the agent's
+/// user's session, or of a non-transient service. Units created by `systemd-run` or Docker hold user workloads, and the agent's
 /// unit holds the processes that arrived under an earlier release.
 pub fn is_system_daemon(cgroup: &str) -> bool {
     let mut parts = cgroup.split('/').filter(|part| !part.is_empty());
@@ -181,14 +181,15 @@ pub fn is_system_daemon(cgroup: &str) -> bool {
 fn holds_work(unit: &str) -> bool {
     let transient =
         unit.starts_with("run-") && (unit.ends_with(".service") || unit.ends_with(".scope"));
-    transient || unit == AGENT_UNIT
+    let is_container = unit.starts_with("docker-") && unit.ends_with(".scope");
+    transient || is_container || unit == AGENT_UNIT
 }
 
 /// Where a user manager runs what its session cannot do without, such as the session bus (systemd.special(7)).
 pub(super) const SESSION_SLICE: &str = "session.slice";
 
-/// The helpers that podman runs outside its containers.
-const PODMAN_HELPERS: [&str; 2] = ["conmon", "aardvark-dns"];
+/// The helpers that podman runs outside its containers, and the init of a deputy container.
+const ENGINE_HELPERS: [&str; 3] = ["conmon", "aardvark-dns", "pmig-deputy"];
 
 #[cfg(test)]
 mod tests {
@@ -361,6 +362,8 @@ mod tests {
         assert!(!is_system_daemon("/system.slice/pmig-agent.service"));
         assert!(!is_system_daemon("/pmig.slice/run-pmig-12ab.scope"));
         assert!(!is_system_daemon("/system.slice/run-r12ab.scope"));
+        assert!(!is_system_daemon("/system.slice/docker-12ab.scope"));
+        assert!(is_system_daemon("/system.slice/docker.service"));
         assert!(is_system_daemon("/system.slice/run-parts.timer"));
         assert!(is_system_daemon("/system.slice/pmig-drain.service"));
         assert!(!is_system_daemon("/"));

@@ -12,8 +12,8 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_runtime::runtime;
 use pmig_runtime::runtime::Job;
-use pmig_runtime::runtime::RUNTIMES;
 use pmig_state::compat::facts::HostFacts;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::page_cache::PageCache;
@@ -99,9 +99,7 @@ impl HostMachine {
                 undo_log.discard_outside();
             }
         }
-        for runtime in RUNTIMES {
-            runtime.recover(&logs, self.work_root().as_deref());
-        }
+        runtime::recover(&logs, self.work_root().as_deref());
         Ok(())
     }
 

@@ -21,6 +21,7 @@ use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
+use pmig_state::resources::container;
 use pmig_state::undo_log::UndoLog;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::process;
@@ -101,6 +102,31 @@ pub(crate) struct HostParked {
     pub(crate) spent: Option<Box<dyn Debug + Send>>,
 }
 
+impl HostParked {
+    /// Ends the session with a deputy container, if a client stays attached. Returns whether it has.
+    fn leave_deputy_container(&mut self) -> Result<bool, Failure> {
+        let deputy = match container::deputy::execute(
+            &self.supervisor,
+            self.kernel.as_mut(),
+            self.session,
+            self.pid,
+        ) {
+            // Its client has seen it end already.
+            Err(_) if process_tree::is_ending(self.pid) => None,
+            deputy => deputy.map_err(pmig_proto::system_error("the deputy of the container"))?,
+        };
+        let Some(deputy) = deputy else {
+            return Ok(false);
+        };
+        match deputy.start() {
+            // Its relay removes it.
+            Ok(()) => self.supervisor.left_container = None,
+            Err(error) => tracing::error!(%error, "the client of a container cannot stay attached"),
+        }
+        Ok(true)
+    }
+}
+
 impl Parked for HostParked {
     fn pid(&self) -> u32 {
         self.pid
@@ -158,6 +184,7 @@ impl Parked for HostParked {
             Ok(_view) if self.arrives => {
                 self.undo_log.discard();
                 if let Some(id) = self.supervisor.container_id() {
+                    self.undo_log.volumes.clone_from(&self.supervisor.volumes);
                     self.undo_log.doom(id);
                 }
             }
@@ -171,7 +198,10 @@ impl Parked for HostParked {
         let open = |pid: &u32| Some((*pid, process::pidfd_open(*pid).ok()?));
         let mut killed: Vec<(u32, OwnedFd)> = self.pids.iter().filter_map(open).collect();
         let recalled = self.ties.before_kill();
-        let deputy = self.ties.leave_deputy(self.kernel.as_mut(), self.session)?;
+        let deputy = match self.leave_deputy_container()? {
+            true => Some(self.pid),
+            false => self.ties.leave_deputy(self.kernel.as_mut(), self.session)?,
+        };
         killed.retain(|(pid, _)| Some(*pid) != deputy.or(recalled));
         match deputy.map_or_else(|| self.kernel.kill(self.session), |_| Ok(())) {
             Err(error) if is_gone(self.kernel.as_mut(), self.session) => {

@@ -9,6 +9,7 @@ use crate::history::HistoryRecord;
 use crate::journal::Entry;
 use crate::machine::Captured;
 use crate::machine::Destination;
+use crate::migrate::container_image;
 use crate::migrate::page_link::PageLink;
 use crate::migrate::phases::Phases;
 use crate::migrate::private_copies;
@@ -103,6 +104,7 @@ pub(crate) fn receive_migration(
         policy,
         phases,
         has_private_copies: false,
+        lacks_image: false,
     }
     .run()
     .map_err(|failure| failure.on(Side::Destination));
@@ -228,6 +230,7 @@ struct DestinationRun<'a> {
     policy: &'a PeerPolicy,
     phases: Phases<'a>,
     has_private_copies: bool,
+    lacks_image: bool,
 }
 
 impl DestinationRun<'_> {
@@ -303,6 +306,7 @@ impl DestinationRun<'_> {
             obstacles.dedup();
             let obstacles = listed(obstacles);
             self.has_private_copies = private_copies::are_needed(&obstacles);
+            self.lacks_image = container_image::is_needed(&obstacles);
             link.send(&Obstacles(obstacles.clone()))?;
             let frame = link.receive_frame(STEP_LIMIT)?;
             match frame.kind {
@@ -331,6 +335,9 @@ impl DestinationRun<'_> {
             }
             let container =
                 link.receive_records(prepare.container, max_records(self.policy), STEP_LIMIT)?;
+            if self.lacks_image {
+                container_image::fetch(agent, link)?;
+            }
             // Open the store while this thread is still in the host's mount namespace.
             let page_store = prepare.store.as_deref().map(|store| {
                 let found = PageStore::find(store, migration);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The phases of one migration, as its source and its destination run them.
 
+mod container_image;
 pub mod destination;
 pub(crate) mod driver;
 pub mod page_link;

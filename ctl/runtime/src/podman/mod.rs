@@ -1,17 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! podman containers.
 //!
-//! podman recreates the container with the same ID, addresses and settings; `CONTAINERS_CONF_OVERRIDE` makes it leave
-//! the processes to pmig. The writable overlayfs layer with its whiteouts, the volumes and `/dev/shm` are copied. The
-//! vessels write to conmon's pipes. At the end the placeholder init that the OCI runtime started exits, and the
-//! runtime's state refers to the restored init.
+//! `podman container checkpoint` and `restore` recreate the container with the same ID, addresses and settings. During
+//! both, pmig's wrapper is the OCI runtime and `criu`. The writable overlayfs layer with its whiteouts, the volumes and
+//! `/dev/shm` migrate with the processes.
 //!
-//! On the source conmon is killed before the frozen copy, so that nothing restarts the container. podman then removes
-//! it.
+//! On the source conmon is killed before the frozen copy, so that nothing restarts the container.
 
-pub(crate) mod adapter;
 mod archive;
 pub mod container;
-pub mod created_container;
-pub mod image;
+pub(crate) mod engine;
 pub mod runtime_override;

@@ -1,83 +1,72 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Runs podman with pmigctl in place of its OCI runtimes.
+//! Runs podman with pmigctl in place of its OCI runtimes and of `criu`.
 
+use crate::container::oci;
+use crate::container::workspace::Workspace;
+use crate::container::wrapper;
 use crate::podman::archive;
 use crate::podman::archive::SHARED_MEMORY;
 use crate::podman::container;
-use crate::podman::container::OCI_RUNTIMES;
-use crate::podman::container::RUNTIME_VERB;
 use pmig_host::view;
 use pmig_sys::command;
-use pmig_sys::setns;
 use std::fs;
-use std::fs::DirBuilder;
 use std::fs::File;
-use std::fs::OpenOptions;
 use std::io;
-use std::io::Write;
-use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
 use std::process::Stdio;
 
-/// Writes an executable script.
-fn write_script(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new();
-    let mut file = file.write(true).create_new(true).mode(0o700).open(path)?;
-    file.write_all(text.as_bytes())
-}
-
-/// A temporary directory with a `containers.conf` override and the wrapper scripts that it names.
+/// A directory with a `containers.conf` override and the wrapper scripts that it names.
 #[derive(Debug)]
 pub struct RuntimeShim {
     directory: PathBuf,
+    /// Set if the directory is its own.
+    _workspace: Option<Workspace>,
 }
 
 impl RuntimeShim {
-    /// Creates the files in a new `directory`. The runtime wrappers reach the agent at [`RuntimeShim::socket`]. `has_ports`
-    /// lets podman reserve the container's ports, which it cannot do for an address that only arrives with the
-    /// container.
+    /// Creates the files in a new `directory`, which is removed on drop. `has_ports` lets podman reserve the container's
+    /// ports, which it cannot do for an address that only arrives with the container.
     pub fn new(directory: &Path, has_ports: bool) -> io::Result<Self> {
-        let _ = fs::remove_dir_all(directory);
-        DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(directory)?;
-        let shim = Self {
-            directory: directory.to_owned(),
-        };
+        let workspace = Workspace::new(directory)?;
+        let directory = Self::within(&workspace, has_ports)?.directory;
+        Ok(Self {
+            directory,
+            _workspace: Some(workspace),
+        })
+    }
+
+    pub(super) fn within(workspace: &Workspace, has_ports: bool) -> io::Result<Self> {
+        let directory = workspace.path();
         let mut settings = String::from("[engine.runtimes]\n");
-        for (name, _) in OCI_RUNTIMES {
-            // podman passes none of our options to a runtime, and almost no environment.
-            let script = format!(
-                "#!/bin/sh\nexec /proc/{}/exe {RUNTIME_VERB} {name} '{}' -- \"$@\"\n",
-                std::process::id(),
-                shim.socket().display()
-            );
-            let path = shim.directory.join(name);
-            write_script(&path, &script)?;
-            settings += &format!("{name} = [{:?}]\n", path.display().to_string());
+        for (name, ..) in oci::RUNTIMES {
+            settings += &format!("{name} = [{:?}]\n", wrapper::write(&directory, name)?);
         }
+        // podman asks for its version.
+        wrapper::write(&directory, "criu")?;
         // The podman that conmon starts when the container exits must use the normal configuration.
-        let monitor = shim.directory.join("conmon");
-        let script = "#!/bin/sh\nunset CONTAINERS_CONF_OVERRIDE\nexec conmon \"$@\"\n";
-        write_script(&monitor, script)?;
+        let monitor = wrapper::write_script(
+            &directory,
+            "conmon",
+            "unset CONTAINERS_CONF_OVERRIDE\nexec conmon \"$@\"",
+        )?;
         settings += &format!(
-            "[engine]\nconmon_path = [{:?}]\nenable_port_reservation = {has_ports}\n",
-            monitor.display().to_string()
+            "[engine]\nconmon_path = [{monitor:?}]\nenable_port_reservation = {has_ports}\n"
         );
-        fs::write(shim.directory.join("containers.conf"), settings)?;
-        Ok(shim)
+        fs::write(directory.join("containers.conf"), settings)?;
+        Ok(Self {
+            directory,
+            _workspace: None,
+        })
     }
 
     /// Returns the path of the agent's socket.
     pub fn socket(&self) -> PathBuf {
-        self.directory.join("socket")
+        wrapper::socket(&self.directory)
     }
 
-    /// Returns the path of podman's log.
+    /// Returns a path for podman's log.
     pub fn log(&self) -> PathBuf {
         self.directory.join("log")
     }
@@ -90,10 +79,13 @@ impl RuntimeShim {
     /// Returns a podman command that uses these runtimes.
     pub fn podman(&self, words: &[&str]) -> Command {
         let mut command = Command::new("podman");
-        let settings = self.directory.join("containers.conf");
         command
             .args(words)
-            .env("CONTAINERS_CONF_OVERRIDE", settings)
+            .env(
+                "CONTAINERS_CONF_OVERRIDE",
+                self.directory.join("containers.conf"),
+            )
+            .env("PATH", wrapper::search_path(&self.directory))
             // With it, podman leaves conmon in the caller's cgroup (`moveConmonToCgroupAndSignal()`, libpod/oci_conmon_linux.go).
             .env_remove("INVOCATION_ID")
             .stdin(Stdio::null());
@@ -101,18 +93,10 @@ impl RuntimeShim {
     }
 }
 
-impl Drop for RuntimeShim {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.directory);
-    }
-}
-
 /// Returns the checkpoint archive from which podman can re-create a container, which keeps running. `directory` is
 /// scratch space.
 pub fn export(id: &str, directory: &Path) -> io::Result<Vec<u8>> {
     let shim = RuntimeShim::new(directory, true)?;
-    let archive = shim.archive();
-    let path = archive.to_string_lossy();
     let words = [
         "container",
         "checkpoint",
@@ -120,15 +104,13 @@ pub fn export(id: &str, directory: &Path) -> io::Result<Vec<u8>> {
         "--ignore-rootfs",
         "--ignore-volumes",
         "--compress=none",
-        "--export",
-        &path,
-        "--",
-        id,
     ];
-    let output = setns::outside(|| shim.podman(&words).output())?;
+    let mut podman = shim.podman(&words);
+    podman.arg("--export").arg(shim.archive()).args(["--", id]);
+    let exported = command::run_within(&mut podman, "podman container checkpoint", command::LONG);
     remove_leftovers(id);
-    command::printed(&output, "podman container checkpoint")?;
-    archive::for_destination(&File::open(&archive)?)
+    exported?;
+    archive::for_destination(&File::open(shim.archive())?)
 }
 
 /// Removes podman's leftovers of a checkpoint: the copy of `/dev/shm` may be large.

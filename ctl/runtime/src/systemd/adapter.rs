@@ -21,7 +21,6 @@ use pmig_host::found::Found;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use std::io;
-use std::path::Path;
 use std::path::PathBuf;
 
 pub(crate) struct Systemd;
@@ -104,7 +103,7 @@ impl Runtime for Systemd {
         }
     }
 
-    fn recover(&self, logs: &[(Entries, bool)], _: Option<&Path>) {
+    fn recover(&self, logs: &[(Entries, bool)]) {
         let parked = logs.iter().filter(|(_, is_parked)| *is_parked);
         let services = parked.flat_map(|(log, _)| log.service.iter().chain(&log.departs));
         restore::clean_up(&services.map(|(name, _)| name.clone()).collect::<Vec<_>>());

@@ -26,7 +26,7 @@ use crate::resources::threads;
 use crate::vessels::restore_plan::RestorePlan;
 use pmig_host::error::VesselError;
 use pmig_proto::CopyMode;
-use pmig_runtime::podman::container::Container;
+use pmig_runtime::container::image::Container;
 use pmig_wire::pages::PageRange;
 use std::collections::HashMap;
 
@@ -79,7 +79,7 @@ pub fn scan_precopied(
     Ok(all)
 }
 
-/// Captures the mounts that differ from the host's, or between processes of the tree. `container` is the Podman
+/// Captures the mounts that differ from the host's, or between processes of the tree. `container` is the
 /// container that the tree runs as.
 pub fn describe_mounts(tree: &mut Tree, container: Option<&Container>) {
     stage!(CaptureMounts).for_each(|run| run(tree, container));

@@ -21,7 +21,7 @@ use pmig_host::error::VesselError;
 use pmig_host::found::Found;
 use pmig_host::report::Report;
 use pmig_proto::CopyMode;
-use pmig_runtime::podman::container::Container;
+use pmig_runtime::container::image::Container;
 use pmig_sys::procfs::system;
 use pmig_wire::record::Kind;
 use std::collections::HashMap;

@@ -46,7 +46,7 @@ use crate::image::unix::UnixSocketImage;
 use crate::image::vdso::VdsoImage;
 use crate::user::User;
 use pmig_host::paths::is_below;
-use pmig_runtime::podman::image::ContainerImage;
+use pmig_runtime::container::image::ContainerImage;
 use pmig_runtime::systemd::image::ServiceImage;
 use pmig_wire::event::EpollEntry;
 use pmig_wire::event::EpollPolling;
@@ -207,7 +207,7 @@ pub struct Tree {
     pub user_namespace: Option<UserNamespaceImage>,
     /// Systemd services whose main processes are in the tree.
     pub services: Vec<ServiceImage>,
-    /// The Podman container that the tree runs as.
+    /// The container that the tree runs as.
     pub container: Option<ContainerImage>,
     /// The tree's own cgroups, the top one first; empty if a service or container has only that one.
     pub groups: Vec<CgroupImage>,

@@ -90,15 +90,21 @@ pub struct UndoLog {
     /// The systemd scope that was created for the processes, and its limits.
     #[serde(default)]
     pub scope: Option<(String, Vec<(String, String)>)>,
-    /// The podman container of the arriving processes, and the host PID of its init.
+    /// The container of the arriving processes, as `ENGINE/ID` unless it is podman's, and the host PID of its init.
     #[serde(default)]
     pub container: Option<(String, u32)>,
     /// The container's restart policy.
     #[serde(default)]
     pub restart: String,
-    /// The container that leaves this host, and the PID of its conmon.
+    /// The container that leaves this host, and the PID of its monitor.
     #[serde(default)]
     pub left_container: Option<(String, u32)>,
+    /// The named volumes of either container.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<String>,
+    /// The destination of the container that leaves, if its client stays attached.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attached_to: Option<String>,
     /// Who renames and removes the files, unless root does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) user: Option<FileCredentials>,
@@ -234,6 +240,8 @@ impl UndoLog {
             container: self.container.clone(),
             restart: self.restart.clone(),
             left_container: self.left_container.clone(),
+            volumes: self.volumes.clone(),
+            attached_to: self.attached_to.clone(),
             ..Entries::default()
         }
     }
@@ -246,6 +254,8 @@ impl UndoLog {
             container: self.container,
             restart: self.restart,
             left_container: self.left_container,
+            volumes: self.volumes,
+            attached_to: self.attached_to,
             ..
         } = entries;
     }

@@ -9,13 +9,11 @@ use crate::vessels::host_pids::namespace_pids;
 use crate::vessels::spawn_options::SpawnOptions;
 use pmig_host::error::VesselError;
 use pmig_host::view;
-use pmig_runtime::podman::created_container::CreatedContainer;
-use pmig_runtime::podman::created_container::Order;
+
 use pmig_runtime::systemd::scope::is_for_arrival;
 use pmig_sys::memory;
 use pmig_sys::process;
 use pmig_sys::procfs;
-use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_sys::procfs::tasks;
 use std::fs;
 use std::fs::File;
@@ -27,7 +25,6 @@ use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::Child;
 use std::process::Command;
 use std::process::Stdio;
@@ -54,33 +51,26 @@ pub(crate) struct Spawned {
     pub(crate) spawner: Option<Spawner>,
 }
 
-/// The process that forks the restore helper.
+/// The process that forks the restore helper, a child of the agent.
 #[derive(Debug)]
-pub(crate) enum Spawner {
-    /// A child of the agent.
-    Own(Child),
-    /// A child of a container's conmon.
-    Foreign(OwnedFd),
-}
+pub(crate) struct Spawner(Child);
 
 impl Spawner {
     /// Joins the vessels in the scope of an arrival. Killed together with the agent, it would leave them there for good.
     fn leave_agent(&self, options: &SpawnOptions) -> Result<(), VesselError> {
-        match (self, &options.cgroup) {
-            (Self::Own(child), Some(scope)) if is_for_arrival(scope) => {
-                let members = view::on_host(&scope.join("cgroup.procs"));
-                fs::write(members, child.id().to_string())
-                    .map_err(VesselError::agent("move the spawner"))
-            }
-            _ => Ok(()),
-        }
+        let Some(scope) = options
+            .cgroup
+            .as_ref()
+            .filter(|scope| is_for_arrival(scope))
+        else {
+            return Ok(());
+        };
+        let members = view::on_host(&scope.join("cgroup.procs"));
+        fs::write(members, self.0.id().to_string()).map_err(VesselError::agent("move the spawner"))
     }
 
     fn has_ended(&mut self) -> bool {
-        match self {
-            Self::Own(child) => !matches!(child.try_wait(), Ok(None)),
-            Self::Foreign(pidfd) => process::pidfd_wait(pidfd.as_fd(), Duration::ZERO),
-        }
+        !matches!(self.0.try_wait(), Ok(None))
     }
 
     /// Waits for the released spawner to exit, and kills it after a second.
@@ -92,15 +82,8 @@ impl Spawner {
             }
             std::thread::sleep(Duration::from_micros(200));
         }
-        match self {
-            Self::Own(mut child) => {
-                let _ = child.kill();
-                let _ = child.wait();
-            }
-            Self::Foreign(pidfd) => {
-                drop(process::pidfd_send_signal(pidfd.as_fd(), libc::SIGKILL));
-            }
-        }
+        let _ = self.0.kill();
+        let _ = self.0.wait();
     }
 }
 
@@ -154,7 +137,7 @@ pub(crate) fn recall(
     let control = Control::new(slots, &orders)?;
     let launched = process::pidfd_open(pid)
         .and_then(|pidfd| launch([program()?, control.file()], control.stub()).map(|()| pidfd));
-    let pidfd = launched.map_err(VesselError::agent("recall the deputy"))?;
+    let pidfd = launched.map_err(VesselError::agent("turn a process into a vessel"))?;
     let has_ended = || process::pidfd_wait(pidfd.as_fd(), Duration::ZERO);
     wait_for_start(&control, Instant::now() + options.timeout, has_ended)?;
     Ok(Spawned {
@@ -190,9 +173,7 @@ pub(crate) fn spawn(
     if mounts(options).is_some() {
         flags |= abi::MOUNTS;
     }
-    if options.hull.is_some() {
-        flags |= abi::CONTAINER;
-    }
+
     let orders = SpawnParams {
         stub_start,
         flags,
@@ -219,7 +200,7 @@ pub(crate) fn spawn(
 }
 
 /// Returns the vessel executable as a read-only memfd.
-fn program() -> io::Result<BorrowedFd<'static>> {
+pub(crate) fn program() -> io::Result<BorrowedFd<'static>> {
     static PROGRAM: OnceLock<OwnedFd> = OnceLock::new();
     if let Some(program) = PROGRAM.get() {
         return Ok(program.as_fd());
@@ -251,10 +232,7 @@ fn start(control: &Control, options: &SpawnOptions) -> Result<Spawner, VesselErr
     ];
     let mut attempt = 0;
     loop {
-        let result = match &options.hull {
-            Some(created) => start_in(created, program, files).map(Spawner::Foreign),
-            None => start_here(program, files).map(Spawner::Own),
-        };
+        let result = start_here(program, files).map(Spawner);
         attempt += 1;
         match result {
             // Another thread of the agent forked while the memfd was open for writing, and its child has not called
@@ -280,23 +258,6 @@ fn start_here(program: BorrowedFd<'_>, files: [Option<BorrowedFd<'_>>; 3]) -> io
         .stdout(output?)
         .stderr(errors?)
         .spawn()
-}
-
-/// Starts the spawner in a container, with the IPC and network namespaces of the calling thread.
-fn start_in(
-    created: &CreatedContainer,
-    program: BorrowedFd<'_>,
-    files: [Option<BorrowedFd<'_>>; 3],
-) -> io::Result<OwnedFd> {
-    let own = std::process::id();
-    let path = |file: BorrowedFd<'_>| procfs::path::fd(own, file.as_raw_fd()).into();
-    let thread = fs::read_link(procfs::path::task(THREAD_SELF))?;
-    let namespaces = Path::new(procfs::path::PROC).join(thread).join("ns");
-    created.start(&Order::Start {
-        program: path(program),
-        files: files.map(|file| file.map_or_else(|| "/dev/null".into(), path)),
-        namespaces: ["ipc", "net"].map(|kind| namespaces.join(kind)).into(),
-    })
 }
 
 /// Waits until the vessel serves its first slot.

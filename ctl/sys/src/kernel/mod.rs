@@ -110,6 +110,17 @@ pub trait Kernel: Send + fmt::Debug {
     fn recall(&mut self, _session: u32, _recall: Recall<'_>) -> Result<(), KernelError> {
         Err(io::Error::from(io::ErrorKind::Unsupported).into())
     }
+    /// Makes the placeholder init `pid` of a container execute the vessel program with its control memory, as the first
+    /// vessel of a destination session. See [`Command::Recall`].
+    fn convert(
+        &mut self,
+        _session: u32,
+        _pid: u32,
+        _vessel: [BorrowedFd<'_>; 2],
+        _stub: Range<u64>,
+    ) -> Result<(), KernelError> {
+        Err(io::Error::from(io::ErrorKind::Unsupported).into())
+    }
     /// Has the thaw put `bytes` back into a pipe or socket. See [`Command::Requeue`].
     fn requeue(
         &mut self,

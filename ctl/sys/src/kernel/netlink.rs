@@ -410,6 +410,23 @@ impl Kernel for NetlinkKernel {
         self.execute(request)
     }
 
+    fn convert(
+        &mut self,
+        session: u32,
+        pid: u32,
+        [program, control]: [BorrowedFd<'_>; 2],
+        stub: Range<u64>,
+    ) -> Result<(), KernelError> {
+        let request = Request::session(Command::Recall, session)
+            .u32(Attribute::Pid, pid)
+            .u64(Attribute::StubStart, stub.start)
+            .u64(Attribute::StubEnd, stub.end)
+            .u32(Attribute::VesselProgram, descriptor_number(program))
+            .u32(Attribute::Control, descriptor_number(control))
+            .attribute(Attribute::Arguments, b"pmig-vessel\0".to_vec());
+        self.execute(request)
+    }
+
     fn requeue(
         &mut self,
         session: u32,

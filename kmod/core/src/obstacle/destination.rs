@@ -206,17 +206,20 @@ obstacles! {
         "systemd on the destination cannot take over {object}, so its hooks (OnSuccess=, ExecStopPost= …) never run",
         "install the same service on the destination, and leave it stopped";
     CONTAINER_TOOL, Refusal, Destination, "O19", "container-tool",
-        "podman on the destination cannot take over a container: {object}",
-        "install podman and criu on the destination; pmig does not use criu, but podman requires it";
+        "the container's engine on the destination cannot take it over: {object}",
+        "install and start the same engine on the destination";
     IMAGE_MISSING, Refusal, Destination, "O19", "image-missing",
-        "podman on the destination does not have the container's image {object}",
-        "get it there with podman image scp or podman pull; the image ID must be the same";
+        "the engine on the destination does not have the container's image {object}",
+        "pull or load it there; the image ID must be the same";
+    IMAGE_SENT, Note, Destination, "O19", "image-sent",
+        "Docker on the destination does not have the container's image {object}, which is sent before the freeze",
+        "pull it there first, if that is faster";
     CONTAINER_TAKEN, Refusal, Destination, "O19", "container-taken",
-        "podman on the destination already has a container or volume {object}",
+        "the engine on the destination already has a container or volume {object}",
         "remove or rename it on the destination";
     CONTAINER_NETWORK, Refusal, Destination, "O19", "container-network",
-        "podman on the destination cannot give {object} the same network as on this host",
-        "create a network with the same name and subnet on the destination; see podman network inspect";
+        "the engine on the destination cannot give {object} the same network as on this host",
+        "create a network with the same name and subnet on the destination";
     RELAY_MISSING, Refusal, Destination, "F5", "relay-missing-there",
         "the destination cannot relay ties: {object}",
         "install pmig-relay there, beside pmigctl or in /usr/libexec/pmig, and reload the module";

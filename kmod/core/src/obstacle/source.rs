@@ -93,10 +93,10 @@ obstacles! {
         "{object} is a systemd user service, which systemd would restart or run hooks for after the migration",
         "remove that setting (systemctl --user edit --full NAME), or run it as a system service with User=";
     CONTAINER_MOVES, Note, Source, "O19", "container-moves",
-        "{object} is migrated: it and its volumes are removed from podman here and added on the destination",
+        "{object} is migrated: it and its volumes are removed from its engine here and added on the destination",
         "nothing to do; logs that are in the journal stay on this host";
     CONTAINER_KIND, Refusal, Source, "O19", "container-kind",
-        "podman cannot recreate the container {object} on another host",
+        "its engine cannot recreate the container {object} on another host",
         "run the container without the feature in parentheses";
     TERMINAL, Refusal, Source, "F16", "controlling-terminal",
         "{object} has a controlling terminal whose other end stays on this host",

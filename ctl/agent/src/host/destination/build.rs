@@ -19,6 +19,7 @@ use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::namespaces::NamespaceImage;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::cgroup;
+use pmig_state::resources::container::renumber;
 use pmig_state::resources::mounts::nodes;
 use pmig_state::resources::netns::nftables;
 use pmig_state::resources::private_copies::transfer::Ask;
@@ -36,6 +37,9 @@ impl HostDestination {
         let mut tree = allowed_tree(&captured.records, &self.allowance, self.migration)?;
         self.yielded
             .extend(self.machine.yield_to_homecoming(&tree, &Order::Yield)?);
+        if let Some(created) = &self.arrival.container {
+            renumber::apply(&mut tree, created.addresses());
+        }
         // What is mounted was decided from the survey.
         tree.homefs = self.tree.homefs.clone();
         self.machine.return_listeners(&mut tree)?;
@@ -112,9 +116,9 @@ impl HostDestination {
             Err(error) if !self.vessels.restorer.staged().is_intact() => {
                 return Err(build_error(error))
             }
-            Err(reason @ VesselError::Outgrown { .. }) if self.arrival.container.is_some() => {
-                // The container's init process cannot be replaced any more.
-                return Err(failed(reason));
+            Err(reason) if self.arrival.container.is_some() => {
+                // The container's init process cannot be replaced.
+                return Err(build_error(reason));
             }
             Err(
                 reason @ (VesselError::Outgrown { .. }

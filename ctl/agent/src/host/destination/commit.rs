@@ -66,6 +66,7 @@ impl HostDestination {
                 self.ahead,
                 self.spare,
                 self.scope,
+                self.arrival.container,
             ))),
         })
     }

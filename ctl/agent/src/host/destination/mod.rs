@@ -111,8 +111,15 @@ impl VesselSession {
     ) -> Result<Self, Failure> {
         let mut kernel = machine.open_outside()?;
         let session = kernel.session_new(Role::Destination.into(), migration)?;
-        let restorer =
-            TreeRestorer::spawn(tree, options).map_err(failure(FailureCode::RestoreFailed))?;
+        let restorer = match options.hull.as_ref().map(|created| created.pid()) {
+            Some(pid) => TreeRestorer::convert(tree, pid, options, |vessel, stub| {
+                kernel
+                    .convert(session, pid, vessel, stub)
+                    .map_err(io::Error::other)
+            }),
+            None => TreeRestorer::spawn(tree, options),
+        };
+        let restorer = restorer.map_err(failure(FailureCode::RestoreFailed))?;
         Ok(Self {
             kernel,
             session,

@@ -26,6 +26,7 @@ use pmig_runtime::runtime::RUNTIMES;
 use pmig_state::files::staging::StagedFiles;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::tree::Tree;
+use pmig_state::resources::container::renumber;
 use pmig_state::resources::homefs;
 use pmig_state::resources::namespaces::prepare;
 use pmig_state::resources::namespaces::prepare::HostVethMode;
@@ -73,6 +74,9 @@ impl HostDestination {
             )?;
         }
         options.hull = arrival.container.clone();
+        if let Some(created) = &arrival.container {
+            renumber::apply(&mut tree, created.addresses());
+        }
         let (group, missed) = cgroups::prepare_group(&tree, allowance)?;
         let note = arrival.note.take().or(missed);
         let own_group = group
@@ -95,10 +99,7 @@ impl HostDestination {
             check_container(&tree, created.pid())?;
         }
         let vessels = VesselSession::new(machine, migration, &tree, &options)?;
-        if let Some(created) = &options.hull {
-            let adopted = created.man(vessels.restorer.first());
-            adopted.map_err(failure(FailureCode::RestoreFailed))?;
-        }
+
         let copies = StagedFiles::new(machine.copies.as_deref(), migration);
         Ok(Self {
             machine: machine.clone(),
@@ -169,9 +170,10 @@ fn check_container(tree: &Tree, pid: u32) -> Result<(), Failure> {
 /// How long the kernel may take to autoconfigure the addresses of a new network namespace.
 const AUTOCONF_LIMIT: Duration = Duration::from_secs(5);
 
-/// Returns an obstacle if the network namespace that podman created for `pid` differs from the container's original
+/// Returns an obstacle if the network namespace that the engine created for `pid` differs from the container's original
 /// one.
 fn network_mismatch(tree: &Tree, pid: u32) -> Option<Found> {
+    tree.container.as_ref().filter(|own| !own.is_renumbered())?;
     let wanted = tree.network.as_ref()?;
     let end = Instant::now() + AUTOCONF_LIMIT;
     loop {
@@ -183,7 +185,7 @@ fn network_mismatch(tree: &Tree, pid: u32) -> Option<Found> {
             tracing::debug!(
                 ?found,
                 ?wanted,
-                "podman created a different network namespace"
+                "the engine created a different network namespace"
             );
             return Some(Found::process(&obstacle::destination::CONTAINER_NETWORK));
         }

@@ -32,6 +32,14 @@ impl HostSource {
                 .commit(&job, &mut supervisor)
                 .map_err(failure(FailureCode::SystemError))?;
         }
+        if self
+            .survey
+            .container
+            .as_ref()
+            .is_some_and(|own| own.is_attached)
+        {
+            supervisor.attached_to = self.destination.take();
+        }
         self.undo_log.set_runtime_entries(supervisor.clone());
         let ties = self.machine.transition(self.frozen.migration, Role::Source);
         let recorded = self.record(&ties);

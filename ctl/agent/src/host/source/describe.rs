@@ -10,7 +10,7 @@ use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrateOptions;
-use pmig_runtime::podman::container::Container;
+use pmig_runtime::container::image::Container;
 use pmig_state::capture;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::tree::Tree;

@@ -33,6 +33,7 @@ use pmig_checkpoint::format::Description;
 use pmig_checkpoint::writer::Writer;
 use pmig_host::process_tree;
 use pmig_host::view::NamespaceView;
+use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
@@ -85,6 +86,8 @@ pub(crate) struct HostSource {
     view: Option<NamespaceView>,
     /// What their supervisor has prepared.
     departure: Departure,
+    /// The host that they go to.
+    destination: Option<String>,
     /// What they leave on this host.
     ties: Option<SourceTies>,
     /// The file server, if this host becomes their home node.
@@ -137,6 +140,10 @@ impl Source for HostSource {
         if let Some(ties) = &mut self.ties {
             ties.mode = options.home;
         }
+    }
+
+    fn goes_to(&mut self, destination: &PeerAddress) {
+        self.destination = Some(destination.to_string());
     }
 
     fn use_orders(&mut self) {

@@ -89,6 +89,7 @@ impl HostSource {
             },
             undo_log: undo_log.unwrap_or_default(),
             departure,
+            destination: None,
             saver: None,
             reader: None,
         })

@@ -13,9 +13,10 @@ use pmig_host::found::Found;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::HomeMode;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
-use pmig_runtime::podman::container::Container;
+use pmig_runtime::container::image::Container;
 use pmig_runtime::runtime::Supervised;
 use pmig_runtime::runtime::RUNTIMES;
 use pmig_runtime::systemd::image::ServiceImage;
@@ -120,7 +121,10 @@ impl HostMachine {
         if let Some(Ok(mut tree)) = tree {
             vforked.mark(&mut tree);
             tree.copied.is_checkpoint = options.is_checkpoint;
-            let container = find_supervisors(&mut tree, pids)?;
+            let mut container = find_supervisors(&mut tree, pids)?;
+            if let Some(own) = &mut container {
+                own.image.is_attached &= !options.is_checkpoint && options.home != HomeMode::Never;
+            }
             let mode = copies.unwrap_or(CopyMode::Memory);
             let description = Description {
                 mode: CaptureMode::Running,

@@ -4,6 +4,7 @@
 use crate::agent::Agent;
 use crate::api::MigrateRequest;
 use crate::cluster::unattended;
+use crate::migrate::container_image;
 use crate::migrate::private_copies;
 use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
@@ -121,6 +122,7 @@ impl SourceRun<'_> {
                 peer::send_offer(link, &survey)?;
                 let theirs = link.receive::<Obstacles>(peer::REPLY_LIMIT)?.0;
                 self.has_private_copies = private_copies::are_needed(&theirs);
+                self.sends_image = container_image::is_needed(&theirs);
                 let mut all = both_sides(own, theirs);
                 if options.is_unattended {
                     unattended::tighten(&mut all);

@@ -13,6 +13,7 @@ use crate::commit::resolution;
 use crate::host::common::first_pid;
 use crate::machine::Captured;
 use crate::machine::Source;
+use crate::migrate::container_image;
 use crate::migrate::driver::Held;
 use crate::migrate::phases::Observer;
 use crate::migrate::phases::Phases;
@@ -160,6 +161,7 @@ fn migrate_once(
         page_wait_us: None,
         server: None,
         has_private_copies: false,
+        sends_image: false,
     }
     .run()
 }
@@ -183,6 +185,8 @@ struct SourceRun<'a> {
     page_wait_us: Option<u64>,
     /// Whether the destination asks for private copies.
     has_private_copies: bool,
+    /// Whether it asks for the image of their container.
+    sends_image: bool,
     /// PID of the first process.
     pid: u32,
     /// The post-copy page server. Kept here because both starting and stopping it take time.
@@ -446,6 +450,7 @@ impl SourceRun<'_> {
             let machine = &agent.machine;
             let mut source = machine.source(migration, &request.target, survey)?;
             source.use_options(options);
+            source.goes_to(&self.address);
             if ahead != 0 && peer::stages_memory(&peer.welcome.facts) {
                 source.use_orders();
             }
@@ -463,11 +468,14 @@ impl SourceRun<'_> {
                 streams: self.streams,
             })?;
             peer.link.send_records(source.container())?;
+            let mut copied = 0;
+            if self.sends_image {
+                copied = container_image::serve(agent, &peer.link, &survey.records)?;
+            }
             source.finish_preparing()?;
             let prepared: Prepared = peer.link.receive(agent.options.step_limit)?;
-            let mut copied = 0;
             if self.has_private_copies {
-                copied = private_copies::serve(agent, &peer.link, &survey.records)?;
+                copied += private_copies::serve(agent, &peer.link, &survey.records)?;
             }
             if copies.is_none() {
                 return Ok((source, copied, prepared.ahead));

@@ -65,7 +65,7 @@ const OF_THE_HOST: [&str; 6] = [
     "/etc/pmig",
 ];
 /// These are never copied whole, and their subdirectories only if they are named.
-const SYSTEM: [&str; 16] = [
+const SYSTEM: [&str; 17] = [
     "/bin",
     "/boot",
     "/etc",
@@ -78,6 +78,7 @@ const SYSTEM: [&str; 16] = [
     "/var/cache",
     "/var/lib/apt",
     "/var/lib/containers",
+    "/var/lib/docker",
     "/var/lib/dpkg",
     "/var/lib/systemd",
     "/var/log",

@@ -1,20 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Decodes, encodes and validates the records of the Podman container that a tree runs as.
+//! Decodes, encodes and validates the records of the container that a tree runs as.
 
 use crate::image::error::ImageError;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::tree::Tree;
-use pmig_runtime::podman::image::ContainerImage;
+use pmig_runtime::container::image::ContainerImage;
+use pmig_runtime::container::image::EngineKind;
+use pmig_sys::procfs::names;
 use pmig_wire::container::Container;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
-use std::path::PathBuf;
 
 /// Maximum length of a container or volume name.
 const MAX_NAME: usize = 255;
 
-/// Returns whether `name` is a valid Podman name (`NameRegex`, libpod/define/config.go).
+/// Returns whether `name` is valid for every engine (`NameRegex`, libpod/define/config.go).
 fn is_name(name: &str) -> bool {
     let is_good = |letter: char| letter.is_ascii_alphanumeric() || "_.-".contains(letter);
     name.starts_with(|letter: char| letter.is_ascii_alphanumeric())
@@ -36,33 +37,59 @@ pub(crate) fn take<'a>(tree: &mut Tree, record: &Record<'a>) -> Result<(), Image
     let (odd, rest) = part(rest, own.odd.get());
     let rest = text(rest);
     let mut lines = rest.lines();
-    let restart = lines.next().unwrap_or_default().to_owned();
-    let (mut volumes, mut ports) = (Vec::new(), Vec::new());
-    for line in lines {
-        match line.split_once(' ') {
-            Some(("volume", name)) => volumes.push(name.to_owned()),
-            Some(("port", port)) => match port.parse() {
-                Ok(port) => ports.push(port),
-                Err(_) => return invalid(record.kind, 0, "invalid port"),
-            },
-            _ => return invalid(record.kind, 0, "unknown container attribute"),
-        }
-    }
-    let image = ContainerImage {
+    let mut image = ContainerImage {
         id: text(&own.id),
         image: text(&own.image),
         name: text(name),
         odd: (!odd.is_empty()).then(|| text(odd)),
-        restart,
-        volumes,
-        ports,
+        restart: lines.next().unwrap_or_default().to_owned(),
         outputs: own.outputs.map(|inode| inode.get()),
-        changes: PathBuf::new(),
+        ..ContainerImage::default()
     };
+    if lines.any(|line| take_attribute(&mut image, line).is_none()) {
+        return invalid(record.kind, 0, "unknown or invalid container attribute");
+    }
     match tree.container.replace(image) {
         Some(_) => Err(ImageError::TooMany(record.kind)),
         None => Ok(()),
     }
+}
+
+fn take_attribute(image: &mut ContainerImage, line: &str) -> Option<()> {
+    let unescaped = |text| String::from_utf8(names::unescape(text)).ok();
+    match line.split_once(' ')? {
+        ("engine", name) => image.engine = EngineKind::named(name)?,
+        ("volume", name) => image.volumes.push(name.to_owned()),
+        ("port", port) => image.ports.push(port.parse().ok()?),
+        ("network", name) => image.networks.push(unescaped(name)?),
+        ("bind", path) => image.binds.push(unescaped(path)?),
+        ("input", inode) => image.input = inode.parse().ok()?,
+        ("client", "attached") => image.is_attached = true,
+        _ => return None,
+    }
+    Some(())
+}
+
+/// Leaves out what has its default, since an earlier release refuses an attribute that it does not know.
+fn attributes(one: &ContainerImage) -> Vec<String> {
+    let escaped = |text: &String| names::escape(text.as_bytes());
+    let mut all = Vec::new();
+    all.extend((one.engine != EngineKind::Podman).then(|| format!("engine {}", one.engine.name())));
+    all.extend(one.volumes.iter().map(|name| format!("volume {name}")));
+    all.extend(one.ports.iter().map(|port| format!("port {port}")));
+    all.extend(
+        one.networks
+            .iter()
+            .map(|name| format!("network {}", escaped(name))),
+    );
+    all.extend(
+        one.binds
+            .iter()
+            .map(|path| format!("bind {}", escaped(path))),
+    );
+    all.extend((one.input != 0).then(|| format!("input {}", one.input)));
+    all.extend(one.is_attached.then(|| "client attached".to_owned()));
+    all
 }
 
 pub(crate) fn encode(tree: &Tree, buffer: &mut Buffer) {
@@ -76,9 +103,10 @@ pub(crate) fn encode(tree: &Tree, buffer: &mut Buffer) {
         name: (one.name.len() as u32).into(),
         odd: (odd.len() as u32).into(),
     };
-    let volumes = one.volumes.iter().map(|name| format!("\nvolume {name}"));
-    let ports = one.ports.iter().map(|port| format!("\nport {port}"));
-    let rest: String = volumes.chain(ports).collect();
+    let rest: String = attributes(one)
+        .iter()
+        .flat_map(|line| ["\n", line])
+        .collect();
     let tail = [&one.name, odd, &one.restart, &rest].concat();
     buffer.record(&own, tail.as_bytes());
 }
@@ -136,7 +164,12 @@ mod tests {
                 volumes,
                 ports: vec!["[::]:80".parse().expect("a port")],
                 outputs: [7, 8],
-                changes: PathBuf::new(),
+                engine: EngineKind::Docker,
+                networks: vec!["a b".to_owned()],
+                binds: vec!["/srv/\nvolume ü".to_owned()],
+                input: 6,
+                is_attached: true,
+                changes: Default::default(),
             });
             assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree.clone()));
         }

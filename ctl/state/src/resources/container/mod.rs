@@ -2,4 +2,7 @@
 //! The record of the container that a tree runs as. Its engine recreates it, see [`pmig_runtime`].
 
 pub mod codec;
+pub mod deputy;
+pub mod renumber;
 pub mod resource;
+mod streams;

@@ -1,26 +1,38 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The [`Resource`] implementation for Podman containers.
+//! The [`Resource`] implementation for containers.
 
 use crate::engine::obstacles::withdraw;
 use crate::engine::prelude::*;
+use crate::error;
 use crate::image;
 use crate::image::namespaces::NamespaceImage;
 use crate::resources::container;
+use crate::resources::container::streams;
 use pmig_core::obstacle::source;
-use pmig_runtime::podman::image::ContainerImage;
+use pmig_runtime::container::created::CreatedContainer;
+use pmig_runtime::container::image::ContainerImage;
 use pmig_wire::inet::MovedAddress;
 use pmig_wire::namespace::DEVICE_CLOSED;
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 pub(crate) struct ContainerResource;
 
 impl Resource for ContainerResource {
     fn codec(&self) -> Codec {
         Codec {
-            kinds: &[Kind::Container],
-            decode: |tree, _, record| container::codec::take(tree, record),
-            encode: container::codec::encode,
-            validate: container::codec::validate,
+            kinds: &[Kind::Container, Kind::Console, Kind::ContainerOutput],
+            decode: |tree, _, record| match record.kind {
+                Kind::Container => container::codec::take(tree, record),
+                _ => streams::decode(tree, record),
+            },
+            encode: |tree, out| {
+                container::codec::encode(tree, out);
+                streams::encode(tree, out)
+            },
+            validate: |tree| {
+                container::codec::validate(tree).and_then(|()| streams::validate(tree))
+            },
             ..Codec::NONE
         }
     }
@@ -30,18 +42,39 @@ impl Resource for ContainerResource {
     }
 
     fn stages(&self) -> &'static [Stage] {
-        &[AdmitTree(|tree, _, found| {
-            if let Some(one) = &tree.container {
-                withdraw(found, &[&source::CGROUP_CHANGES, &source::PARENT_CHANGES]);
-                found.push(of_container(tree, one));
-            }
-        })]
+        &[
+            CaptureMounts(|tree, own| {
+                tree.container = own.map(|own| own.image.clone());
+                streams::watch(tree, own);
+            }),
+            CaptureFileList(|tree, capture| {
+                streams::capture(tree, capture.mode)
+                    .map_err(error::io("read the terminal or the log of the container"))
+            }),
+            RestoreSpawned(|_, restore, options, _| {
+                restore
+                    .store
+                    .states
+                    .get_mut::<Option<Arc<CreatedContainer>>>()
+                    .clone_from(&options.hull);
+                Ok(())
+            }),
+            RestoreInherited(|tree, restore, _| streams::restore(tree, restore)),
+            RestoreSessionLeader(streams::control),
+            RestoreSessions(streams::set_foreground),
+            AdmitTree(|tree, _, found| {
+                if let Some(one) = &tree.container {
+                    withdraw(found, &[&source::CGROUP_CHANGES, &source::PARENT_CHANGES]);
+                    found.push(of_container(tree, one));
+                }
+            }),
+        ]
     }
 }
 
-/// Returns the note that a podman container moves, or the reason why it cannot.
+/// Returns the note that a container moves, or the reason why it cannot.
 fn of_container(tree: &Tree, one: &ContainerImage) -> Found {
-    // podman connects it to the network at once, and both hosts would answer for its address.
+    // The engine connects it to the network at once, and both hosts would answer for its address.
     let mut devices = tree.network.iter().flat_map(NamespaceImage::plugged);
     let leads_out = devices.any(|own| own.flags.get() & DEVICE_CLOSED == 0);
     let odd = leads_out.then(|| "other hosts reach its network directly".to_owned());

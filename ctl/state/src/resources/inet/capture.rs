@@ -163,7 +163,7 @@ pub fn migrating_addresses(
     let id = tree.container.as_ref().map(|own| own.id.as_str());
     let outside = setns::outside(|| {
         let here = addresses::all()?;
-        // Podman may hold these ports bound to reserve them.
+        // The engine may hold these ports bound to reserve them.
         let others = listed()?.into_iter().map(|one| one.end);
         let others = others.filter(|end| !ports.contains(end));
         let others = others.chain(id.map_or(Ok(Vec::new()), runtime::published_by_others)?);

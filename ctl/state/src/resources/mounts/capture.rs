@@ -15,7 +15,7 @@ use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
 use pmig_host::process::cgroup_directory;
 use pmig_host::view;
-use pmig_runtime::podman::container::Container;
+use pmig_runtime::container::image::Container;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
@@ -65,11 +65,14 @@ const MEMORY_OPTIONS: [&str; 10] = [
 const PROC_OPTIONS: [&str; 3] = ["hidepid", "subset", "gid"];
 const TERMINAL_OPTIONS: [&str; 4] = ["gid", "mode", "ptmxmode", "max"];
 
-/// Records the mounts that differ from the host's. `container` is the Podman container that the tree runs as.
+/// Describes a bind mount of a pty, which only a container's engine can recreate.
+const TERMINAL: &str = "a terminal";
+
+/// Records the mounts that differ from the host's. `container` is the container that the tree runs as.
 pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
     tree.mounts.clear();
     tree.boot = None;
-    tree.container = container.map(|own| own.image.clone());
+
     let tid = tree.first().map_or(0, Image::host_tid);
     if !view::has_own_mount_namespace(tid) || !namespaces::capture::is_of_host(tid, "mnt") {
         return;
@@ -316,8 +319,11 @@ fn options(one: &MountInfo, known: &[&str]) -> Vec<u8> {
     all.join(",").into_bytes()
 }
 
-/// Marks the mounts that Podman recreates on the destination, so that their files migrate with the tree.
+/// Marks the mounts that the engine recreates on the destination, so that their files migrate with the tree.
 fn mark_container_mount(one: &mut MountPoint, container: &Container) {
+    if one.source == MountSource::Other && one.from == TERMINAL.as_bytes() {
+        (one.source, one.from) = (MountSource::Own, one.path.clone());
+    }
     let is_its = || String::from_utf8_lossy(&one.from).contains(&container.image.id);
     if one.path == b"/"
         || container.volumes.contains(&one.path)
@@ -504,7 +510,7 @@ fn source(one: &MountInfo, own: &[MountInfo], theirs: &[MountInfo]) -> (MountSou
     let is_of_host = own.first().is_some_and(|root| root.device == one.device);
     let odd = match one.kind.as_str() {
         // On the destination it would be somebody else's terminal.
-        "devpts" if one.root != b"/" => Some("a terminal"),
+        "devpts" if one.root != b"/" => Some(TERMINAL),
         // Unless `take_layers` can record it by its layers.
         "overlay" if !is_of_host => Some("overlay"),
         _ => None,

@@ -10,7 +10,6 @@ use crate::image::tree::Tree;
 use crate::resources::mounts::nodes::make_nodes;
 use crate::resources::mounts::overlay;
 use nix::dir::Dir;
-use nix::fcntl::openat;
 use nix::fcntl::OFlag;
 use nix::mount::mount as mount_new;
 use nix::mount::umount2;
@@ -358,8 +357,7 @@ pub(crate) fn renew_proc(tree: &Tree, pid: u32) -> Result<(), VesselError> {
         _ => Ok(None),
     };
     let copies = pmig_sys::setns::outside(|| all.iter().map(copy).collect::<io::Result<Vec<_>>>());
-    let boot = tree.boot.as_ref();
-    let boot = boot.map(|boot| pmig_sys::setns::outside(|| file_with(&boot.number)));
+
     let renew = |(one, copy): (&MountPoint, Option<OwnedFd>)| -> io::Result<()> {
         let path = c_path(&one.path);
         match one.source {
@@ -385,10 +383,7 @@ pub(crate) fn renew_proc(tree: &Tree, pid: u32) -> Result<(), VesselError> {
         let copies = copies?;
         pmig_sys::setns::aside(|| {
             setns(&namespace, CloneFlags::CLONE_NEWNS)?;
-            all.iter().copied().zip(copies).try_for_each(renew)?;
-            boot.map_or(Ok(()), |boot| {
-                mount::attach(boot?.as_fd(), &c_path(BOOT_ID_PATH))
-            })
+            all.iter().copied().zip(copies).try_for_each(renew)
         })
     };
     work().map_err(failed())
@@ -458,26 +453,25 @@ fn is_whole(tree: &Tree, one: &MountPoint) -> bool {
         && !tree.mounts.iter().any(is_inside)
 }
 
-/// Removes what podman has copied into a mount from the image.
+/// Removes what the engine has copied into a mount from the image.
 fn clear(one: &MountPoint) -> io::Result<()> {
     let how = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let mut inside = Dir::open(one.path.as_slice(), how, Mode::empty())?;
     Ok(empty(&mut inside)?)
 }
 
-/// Copies the mount namespace of the process `pid`, which podman created for a container, and restores the tree's files
-/// in it.
+/// Restores the tree's files in the mount namespace of the process `pid`, which an engine has created for a container.
 pub(crate) fn of_container(tree: &Tree, pid: u32) -> Result<OwnedFd, VesselError> {
     let made = pmig_sys::setns::aside(|| {
-        // The host's procfs is unreachable inside the container.
-        let own = File::open(procfs::path::of(THREAD_SELF, "ns"))?;
-        setns(
-            pmig_sys::setns::file(&pid.to_string(), CloneFlags::CLONE_NEWNS)?,
-            CloneFlags::CLONE_NEWNS,
-        )?;
-        unshare(CloneFlags::CLONE_NEWNS)?;
-        let none = None::<&str>;
-        mount_new(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)?;
+        let namespace = pmig_sys::setns::file(&pid.to_string(), CloneFlags::CLONE_NEWNS)?;
+        let boot = tree
+            .boot
+            .as_ref()
+            .map(|boot| pmig_sys::setns::outside(|| file_with(&boot.number)));
+        setns(&namespace, CloneFlags::CLONE_NEWNS)?;
+        if let Some(boot) = boot {
+            mount::attach(boot?.as_fd(), &c_path(BOOT_ID_PATH))?;
+        }
         let is_closed = |one: &&MountPoint| {
             let is_here = one.source == MountSource::Memory && !is_covered(&one.path);
             is_here && one.flags & property::READ_ONLY != 0
@@ -499,7 +493,7 @@ pub(crate) fn of_container(tree: &Tree, pid: u32) -> Result<OwnedFd, VesselError
         for path in &closed {
             mount::set_attributes(path, libc::MOUNT_ATTR_RDONLY, 0, 0)?;
         }
-        Ok(openat(&own, "mnt", OFlag::O_CLOEXEC, Mode::empty())?)
+        Ok(namespace.into())
     });
     made.map_err(VesselError::agent("take over the mounts of a container"))
 }

@@ -18,6 +18,7 @@ use pmig_host::namespaces::HostNamespaces;
 use pmig_host::process_tree::first_alive;
 use pmig_host::view::namespace;
 use pmig_host::view::namespace_of;
+use pmig_runtime::container::image::ContainerImage;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::namespace;
 use pmig_sys::procfs;
@@ -151,10 +152,15 @@ pub(crate) fn describe(tree: &mut Tree) {
         false => None,
     };
     tree.network = match theirs.net != own.net && is_own("net") {
-        true => netns::capture::describe(tid)
-            .map_err(unknown)
-            .ok()
-            .flatten(),
+        true => netns::capture::describe(
+            tid,
+            tree.container
+                .as_ref()
+                .is_some_and(ContainerImage::is_renumbered),
+        )
+        .map_err(unknown)
+        .ok()
+        .flatten(),
         false => None,
     };
     tree.cgroup_namespace = match theirs.cgroup != own.cgroup && is_of_host(tid, "cgroup") {

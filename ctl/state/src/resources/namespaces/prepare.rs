@@ -78,7 +78,7 @@ pub fn of_container(tree: &Tree, pid: u32) -> Result<PreparedNamespaces, VesselE
         pmig_sys::setns::aside(|| {
             setns(&own, kind)?;
             let _tuns = make_tuns(image)?;
-            // podman has configured most of it. If something fails here, the namespace differs from the source's and is
+            // The engine has configured most of it. If something fails here, the namespace differs from the source's and is
             // refused later.
             if let Err(error) = configuration::complete(&image.setup) {
                 tracing::debug!(%error, "the network namespace of a container is incomplete");

@@ -26,6 +26,13 @@ use std::process::Stdio;
 /// Gives the restore helper, and so its descendants, the tree's cgroup and UTS namespaces.
 pub(crate) fn unshare(restore_helper: &Vessel, tree: &Tree) -> Result<(), VesselError> {
     let mut list = List::new();
+    // A container's engine has created both.
+    if tree.container.is_some() {
+        tree.host_names
+            .iter()
+            .for_each(|names| set_names(&mut list, names));
+        return restore_helper.run(&list).map(drop);
+    }
     if tree.cgroup_namespace.is_some() {
         let what = "create a cgroup namespace";
         list.call(what, libc::SYS_unshare, args![libc::CLONE_NEWCGROUP as u64]);
@@ -40,6 +47,10 @@ pub(crate) fn unshare(restore_helper: &Vessel, tree: &Tree) -> Result<(), Vessel
 pub(crate) fn unshare_uts(list: &mut List, names: &UtsImage) {
     let what = "create a UTS namespace";
     list.call(what, libc::SYS_unshare, args![libc::CLONE_NEWUTS as u64]);
+    set_names(list, names);
+}
+
+fn set_names(list: &mut List, names: &UtsImage) {
     let (host, domain) = (list.data(&names.host), list.data(&names.domain));
     let arguments = args![host, names.host.len()];
     list.call("set the hostname", libc::SYS_sethostname, arguments);

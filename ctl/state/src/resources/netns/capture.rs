@@ -35,7 +35,7 @@ struct NetnsState {
 }
 
 impl NetnsState {
-    fn of(network: BorrowedFd<'_>) -> io::Result<Self> {
+    fn of(network: BorrowedFd<'_>, is_engines: bool) -> io::Result<Self> {
         setns::within(network, || {
             let devices = devices::all()?;
             let paths = NETWORK_SYSCTLS.into_iter().map(str::to_owned);
@@ -43,11 +43,26 @@ impl NetnsState {
             let of_devices = of_devices.flat_map(|one| device_sysctls(&one.name));
             let paths: Vec<String> = paths.chain(of_devices).collect();
             Ok(Self {
-                setup: configuration::all()?,
+                setup: if is_engines {
+                    NetnsConfig::default()
+                } else {
+                    configuration::all()?
+                },
                 settings: settings(&paths)?,
                 devices,
             })
         })
+    }
+
+    fn image(&self, devices: Vec<NetworkDevice>) -> NamespaceImage {
+        let is_up = self.devices.iter().any(Device::is_loopback_up);
+        // Record all sysctls: a new network namespace inherits some from its host.
+        NamespaceImage {
+            flags: if is_up { LOOPBACK_UP } else { 0 },
+            devices,
+            settings: self.settings.clone(),
+            setup: self.setup.images.clone(),
+        }
     }
 
     /// Returns whether both network namespaces look the same to programs.
@@ -58,19 +73,23 @@ impl NetnsState {
     }
 }
 
-/// Captures the network namespace of a thread. Returns `None` if it cannot be recreated faithfully.
-pub(crate) fn describe(tid: u32) -> io::Result<Option<NamespaceImage>> {
+/// Captures the network namespace of a thread. Returns `None` if it cannot be recreated faithfully. If it
+/// `is_engines`, a container's engine configures it, and only its devices and sysctls are captured.
+pub(crate) fn describe(tid: u32, is_engines: bool) -> io::Result<Option<NamespaceImage>> {
     /// The last state and image of each network namespace, by inode number. The state is usually unchanged at the
     /// freeze, so the cache shortens the downtime.
     static CACHE: Mutex<BTreeMap<u64, (NetnsState, NamespaceImage)>> = Mutex::new(BTreeMap::new());
     let last = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
     let network = setns::file(&tid.to_string(), CloneFlags::CLONE_NEWNET)?;
     let inode = network.metadata()?.ino();
-    let inside = NetnsState::of(network.as_fd())?;
+    let inside = NetnsState::of(network.as_fd(), is_engines)?;
     let devices = setns::outside(|| devices::describe(&inside.devices, network.as_fd()))?;
     let Some(devices) = devices else {
         return Ok(None);
     };
+    if is_engines {
+        return Ok(Some(inside.image(devices)));
+    }
     let known = last().get(&inode).cloned();
     let is_same = |(found, image): &(NetnsState, NamespaceImage)| {
         *found == inside && image.devices == devices
@@ -92,16 +111,9 @@ pub(crate) fn describe(tid: u32) -> io::Result<Option<NamespaceImage>> {
 /// Builds the image of a network namespace, then restores a trial copy and compares it, so that no uncaptured state is
 /// lost silently.
 fn image(inside: &NetnsState, devices: Vec<NetworkDevice>) -> io::Result<Option<NamespaceImage>> {
-    let is_up = inside.devices.iter().any(Device::is_loopback_up);
-    // Record all sysctls: a new network namespace inherits some from its host.
-    let image = NamespaceImage {
-        flags: if is_up { LOOPBACK_UP } else { 0 },
-        devices,
-        settings: inside.settings.clone(),
-        setup: inside.setup.images.clone(),
-    };
+    let image = inside.image(devices);
     let (_, copy) = namespaces::prepare::network(&image, HostVethMode::Trial)?;
-    let copy = NetnsState::of(copy.as_fd())?;
+    let copy = NetnsState::of(copy.as_fd(), false)?;
     let is_same = copy.looks_like(inside);
     if !is_same {
         tracing::debug!(
@@ -115,5 +127,5 @@ fn image(inside: &NetnsState, devices: Vec<NetworkDevice>) -> io::Result<Option<
 
 /// Captures the network namespace of a process. Returns `None` if that is not possible.
 pub fn network(pid: u32) -> Option<NamespaceImage> {
-    describe(pid).ok().flatten()
+    describe(pid, false).ok().flatten()
 }

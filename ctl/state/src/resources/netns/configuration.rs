@@ -125,7 +125,7 @@ const USER_HZ: u32 = 100;
 const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The configuration of a network namespace.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NetnsConfig {
     /// Objects that can be restored.
     pub images: Vec<NetlinkConfigImage>,

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Restores pipes with both ends inside the tree, and their queued data.
 
+use crate::engine::fd_passing;
 use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
 use crate::image::pipe::PipeBytes;
-use crate::vessels::abi::OUTPUTS;
 use crate::vessels::batch::BATCH;
 use crate::vessels::opener::access;
 use crate::vessels::opener::status_flags;
@@ -12,10 +12,19 @@ use crate::vessels::syscall_list;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
 use pmig_host::error::VesselError;
+use pmig_runtime::container::created::CreatedContainer;
+use pmig_sys::file;
 use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Write;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::sync::Arc;
 
 /// Bytes of data written by one list.
 const BYTES: usize = 1 << 20;
@@ -39,16 +48,6 @@ impl Pipe<'_> {
     }
 }
 
-/// Returns a list that closes the container's output pipes at the fds where the first vessel received them.
-fn close_outputs() -> List {
-    let mut list = List::new();
-    for number in OUTPUTS {
-        // It may already have been moved.
-        list.attempt("close a pipe", libc::SYS_close, args![number]);
-    }
-    list
-}
-
 /// Creates all pipes.
 pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
     let mut pipes: BTreeMap<u64, Pipe<'_>> = BTreeMap::new();
@@ -61,19 +60,19 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
             pipe.data.push(data);
         }
     }
-    if let Some(container) = &restorer.tree.container {
-        // The restore helper was started with these pipes.
-        for (inode, number) in container.outputs.iter().zip(OUTPUTS) {
-            let Some(pipe) = pipes.remove(inode) else {
-                continue;
-            };
-            let mut list = List::new();
-            let call = restorer.lift(&mut list, number);
-            let number = restorer.restore_helper.run(&list)?.of(call) as u32;
-            settle(restorer, &pipe, [None, Some(number)])?;
+    let created = restorer
+        .states
+        .get::<Option<Arc<CreatedContainer>>>()
+        .clone();
+    if let Some((own, created)) = restorer.tree.container.as_ref().zip(created) {
+        for (inode, end) in [own.input, own.outputs[0], own.outputs[1]]
+            .iter()
+            .zip(created.streams())
+        {
+            if let Some(pipe) = pipes.remove(inode) {
+                adopt(restorer, &pipe, end, *inode == own.input)?;
+            }
         }
-        restorer.flush()?;
-        restorer.restore_helper.run(&close_outputs())?;
     }
     let pipes: Vec<Pipe<'_>> = pipes.into_values().collect();
     for some in pipes.chunks(BATCH) {
@@ -86,6 +85,39 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         restorer.flush()?;
     }
     Ok(())
+}
+
+/// Restores a standard stream of a container with the `end` that its engine has made.
+fn adopt(
+    restorer: &FileRestorer<'_>,
+    pipe: &Pipe<'_>,
+    end: BorrowedFd<'_>,
+    is_input: bool,
+) -> Result<(), VesselError> {
+    let fill = || {
+        let mut writer = File::options();
+        let writer = writer.write(true).custom_flags(libc::O_NONBLOCK);
+        let mut writer = writer.open(procfs::path::own_fd(end.as_raw_fd()))?;
+        file::set_pipe_size(writer.as_fd(), pipe.capacity())?;
+        pipe.data
+            .iter()
+            .try_for_each(|data| writer.write_all(&data.bytes))
+    };
+    if is_input {
+        fill().map_err(VesselError::agent("fill the stdin of a container"))?;
+    }
+    let (own_end, mailbox) = fd_passing::make_mailbox(restorer)?;
+    let number = fd_passing::give(restorer, (mailbox.as_fd(), own_end), &[end])?.pop();
+    settle(
+        restorer,
+        pipe,
+        if is_input {
+            [number, None]
+        } else {
+            [None, number]
+        },
+    )?;
+    restorer.flush()
 }
 
 /// Creates pipes. Returns the fds of both ends of each, in the fdstore range.

@@ -143,6 +143,7 @@ impl TreeRestorer {
             own,
             init: None,
             recalled: None,
+            converted: None,
             steps: VecDeque::new(),
             nodes: HashMap::new(),
             helpers: HashMap::new(),

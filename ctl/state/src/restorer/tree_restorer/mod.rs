@@ -88,6 +88,8 @@ pub struct TreeRestorer {
     init: Option<Vessel>,
     /// The PID of the recalled deputy, which only the module may end.
     recalled: Option<u32>,
+    /// The PID of a container's placeholder, which the module knows already.
+    converted: Option<u32>,
     steps: VecDeque<Step>,
     /// The processes, then the future zombies, by index in the tree.
     nodes: HashMap<usize, Vessel>,

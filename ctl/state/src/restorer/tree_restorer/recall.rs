@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Begins a restore whose first vessel is the deputy of the arriving process.
+//! Begins a restore whose first vessel exists already: the deputy of the arriving process, or the placeholder of its container.
 
 use crate::image::tree::Tree;
 use crate::registry;
+use crate::registry::stage;
 use crate::resources::namespaces::restore::PreparedUserNamespace;
 use crate::restorer::tree_restorer::helper::slots;
 use crate::restorer::tree_restorer::TreeRestorer;
@@ -10,6 +11,7 @@ use crate::vessels::control;
 use crate::vessels::layout;
 use crate::vessels::spawn;
 use crate::vessels::spawn::HelperNamespaces;
+use crate::vessels::spawn::Spawned;
 use crate::vessels::spawn_options::SpawnOptions;
 use pmig_host::error::VesselError;
 use std::io;
@@ -32,14 +34,54 @@ impl TreeRestorer {
         if let Some(index) = needs.taken_pty() {
             return Err(VesselError::TerminalTaken { index });
         }
-        let slots = slots(tree, &needs);
-        let size = control::stub_size(slots);
-        let address = layout::places(tree, size).first().copied();
-        let address = address.ok_or(VesselError::NoGap { size })?;
-        let spawned = spawn::recall(slots, address, pid, options, launch)?;
+        let spawned = launch_in(tree, pid, options, launch)?;
         let mut restorer = Self::from_spawned(spawned, HelperNamespaces::default(), options);
         (restorer.recalled, restorer.group) = (Some(pid), None);
         restorer.users = PreparedUserNamespace::of(None, tree)?;
         Ok(restorer)
     }
+
+    /// Like [`Self::recall`] for the placeholder init `pid` of a container, which has all the namespaces of `tree`. That
+    /// may be a survey.
+    pub fn convert(
+        tree: &Tree,
+        pid: u32,
+        options: &SpawnOptions,
+        launch: impl FnOnce([BorrowedFd<'_>; 2], Range<u64>) -> io::Result<()>,
+    ) -> Result<Self, VesselError> {
+        let spawned = Spawned {
+            own_pid: 1,
+            ..launch_in(tree, pid, options, launch)?
+        };
+        let own = HelperNamespaces {
+            pid_namespace: true,
+            devpts: true,
+            is_init: true,
+        };
+        let mut restorer = Self::from_spawned(spawned, own, options);
+        restorer.converted = Some(pid);
+        for run in stage!(RestoreSpawned) {
+            run(tree, &mut restorer.context(), options, false)?;
+        }
+        restorer.users = PreparedUserNamespace::of(None, tree)?;
+        Ok(restorer)
+    }
+}
+
+fn launch_in(
+    tree: &Tree,
+    pid: u32,
+    options: &SpawnOptions,
+    launch: impl FnOnce([BorrowedFd<'_>; 2], Range<u64>) -> io::Result<()>,
+) -> Result<Spawned, VesselError> {
+    let slots = slots(tree, &registry::needs(tree));
+    let size = control::stub_size(slots);
+    let address = layout::places(tree, size).first().copied();
+    spawn::recall(
+        slots,
+        address.ok_or(VesselError::NoGap { size })?,
+        pid,
+        options,
+        launch,
+    )
 }

@@ -20,6 +20,7 @@ use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
+use pmig_sys::procfs::stat::Stat;
 use pmig_wire::process::Zombie;
 use pmig_wire::record::Kind;
 
@@ -29,7 +30,10 @@ impl TreeRestorer {
             Step::Make { who, by, pid } => self.make(tree, who, by, pid),
             Step::Lead(who) => {
                 let vessel = self.vessel(who)?;
-                let leads = Some(vessel.pid()) == self.recalled
+                let pid = Some(vessel.pid());
+                let session = || Stat::read(vessel.pid()).ok()?.session();
+                let leads = pid == self.recalled
+                    || (pid == self.converted && pid == session())
                     || self.prebuilt.leaders.contains(&vessel.own_pid());
                 if !leads {
                     vessel.call("create a session", libc::SYS_setsid, args![])?;
@@ -118,7 +122,7 @@ impl TreeRestorer {
         if tree.is_init(pid) && !vessel.inner().is_empty() {
             pidns::restore::begin(&vessel, tree)?;
         }
-        let is_new = Some(vessel.pid()) != self.recalled;
+        let is_new = ![self.recalled, self.converted].contains(&Some(vessel.pid()));
         self.unlisted
             .extend(image.filter(|_| is_new).map(|_| Unregistered {
                 pid: vessel.pid(),

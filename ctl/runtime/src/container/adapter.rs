@@ -1,0 +1,196 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Runtime`] implementation for all container engines.
+
+use crate::container::created::CreatedContainer;
+use crate::container::engine;
+use crate::container::engine::Engine;
+use crate::container::engine::MonitorAction;
+use crate::container::image::Container;
+use crate::container::workspace::Workspace;
+use crate::docker::attach;
+use crate::runtime::Arrival;
+use crate::runtime::Departure;
+use crate::runtime::Entries;
+use crate::runtime::Event;
+use crate::runtime::Guard;
+use crate::runtime::Job;
+use crate::runtime::Runtime;
+use crate::runtime::Supervised;
+use pmig_host::found::Found;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+fn failed(code: FailureCode) -> impl Fn(io::Error) -> Failure {
+    move |error| Failure::new(code, error.to_string())
+}
+
+fn directory<'a>(job: &'a Job<'_>) -> Result<&'a Path, Failure> {
+    let missing = || {
+        Failure::new(
+            FailureCode::SystemError,
+            "this agent has no state directory",
+        )
+    };
+    job.directory.as_deref().ok_or_else(missing)
+}
+
+impl<E: Engine> Runtime for E {
+    fn published_ports(&self, id: &str) -> io::Result<Vec<SocketAddr>> {
+        self.ports_of_others(id)
+    }
+
+    fn survey(&self, pids: &[u32], found: &mut Supervised) -> Result<(), Failure> {
+        if let (None, Some(pid)) = (&found.container, pids.first()) {
+            found.container = self
+                .find(*pid)
+                .map_err(failed(FailureCode::CaptureFailed))?;
+        }
+        Ok(())
+    }
+
+    fn check(&self, job: &Job<'_>, _: &mut Option<Vec<PathBuf>>) -> Result<Option<Found>, Failure> {
+        let own = job.container.filter(|one| one.engine == self.kind());
+        Ok(own.and_then(|one| self.obstacle(one)))
+    }
+
+    fn depart(
+        &self,
+        job: &Job<'_>,
+        is_leaving: bool,
+        departure: &mut Departure,
+    ) -> Result<(), Failure> {
+        let Some(surveyed) = job.container.filter(|one| one.engine == self.kind()) else {
+            return Ok(());
+        };
+        let directory = directory(job)?;
+        let mut prepare = || {
+            let ended = || io::Error::other("the container has ended");
+            let mut own = self.find(job.root)?.ok_or_else(ended)?;
+            own.image.is_attached = surveyed.is_attached;
+            departure.archive = self.export(&mut own, directory)?;
+            if is_leaving {
+                departure
+                    .guards
+                    .push(Box::new(Leaving::new(self, &own, directory)?));
+            }
+            departure.container = Some(own);
+            Ok(())
+        };
+        prepare().map_err(failed(FailureCode::CaptureFailed))
+    }
+
+    fn arrive(&self, job: &Job<'_>, archive: &[u8], arrival: &mut Arrival) -> Result<(), Failure> {
+        let Some(image) = job.container.filter(|one| one.engine == self.kind()) else {
+            return Ok(());
+        };
+        let failed = failed(FailureCode::RestoreFailed);
+        let created =
+            Arc::new(CreatedContainer::make(image, archive, directory(job)?).map_err(&failed)?);
+        arrival.cgroup = Some(created.cgroup().map_err(&failed)?);
+        arrival.note = created.note(image);
+        arrival.guards.push(Box::new(created.clone()));
+        arrival.container = Some(created);
+        Ok(())
+    }
+
+    fn notify(&self, event: Event, entries: &mut Entries) {
+        let [arriving, leaving] = [&entries.container, &entries.left_container].map(|entry| {
+            let (qualified, pid) = entry.as_ref()?;
+            Some((self.kind().id_in(qualified)?, *pid))
+        });
+        match (event, arriving, leaving) {
+            (Event::Committing, _, Some((id, monitor))) => {
+                self.control(id, monitor, MonitorAction::Hold)
+            }
+            (Event::Killing, _, Some((id, monitor))) => {
+                self.control(id, monitor, MonitorAction::Abandon)
+            }
+            // The agent that held it may be dead.
+            (Event::Forgotten, doomed, Some((id, monitor))) => {
+                self.control(id, monitor, MonitorAction::Resume);
+                if doomed.is_none() && self.restarts_at_boot() && engine::restarts(&entries.restart)
+                {
+                    match self.watches(monitor, id) {
+                        true => engine::restore_restart(self, id, &entries.restart),
+                        false => tracing::warn!(id, "a container that may run elsewhere is left stopped, without its restart policy"),
+                    }
+                }
+            }
+            // Only after the kill, because engines wait for the container's processes to exit.
+            (Event::Killed, Some((id, _)), _)
+            | (Event::Killed, _, Some((id, _)))
+            | (Event::Orphaned, Some((id, _)), _) => engine::remove(self, id, &entries.volumes),
+            (Event::Settled, Some((id, _)), _) => {
+                if let Err(error) = self.take_over(id, &entries.restart) {
+                    tracing::error!(%error, id, "a container lacks its restart policy or its health check");
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+/// A container that is about to leave.
+#[derive(Debug)]
+struct Leaving {
+    container: Container,
+    /// Set while its restart policy is off.
+    workspace: Option<Workspace>,
+    is_committed: bool,
+}
+
+impl Leaving {
+    fn new(engine: &dyn Engine, container: &Container, directory: &Path) -> io::Result<Self> {
+        let mut leaving = Self {
+            container: container.clone(),
+            workspace: None,
+            is_committed: false,
+        };
+        let own = &container.image;
+        if engine.restarts_at_boot() && engine::restarts(&own.restart) {
+            let workspace = leaving.workspace.insert(Workspace::new(directory)?);
+            workspace.will_suspend(own.engine, &own.id, &own.restart)?;
+            engine.set_restart(&own.id, "no")?;
+        }
+        Ok(leaving)
+    }
+}
+
+impl Guard for Leaving {
+    fn commit(&mut self, _: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
+        let own = &self.container.image;
+        entries.left_container = Some((own.engine.qualify(&own.id), self.container.monitor));
+        entries.restart.clone_from(&own.restart);
+        entries.volumes.clone_from(&own.volumes);
+        self.is_committed = true;
+        Ok(())
+    }
+}
+
+impl Drop for Leaving {
+    fn drop(&mut self) {
+        self.workspace
+            .as_ref()
+            .filter(|_| !self.is_committed)
+            .inspect(|own| own.undo());
+    }
+}
+
+impl Guard for Arc<CreatedContainer> {
+    fn commit(&mut self, job: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
+        let own = job.container.ok_or(io::ErrorKind::NotFound)?;
+        entries.container = Some((own.engine.qualify(self.id()), job.root));
+        entries.restart.clone_from(&own.restart);
+        entries.volumes.clone_from(&own.volumes);
+        self.man(job.root).map_err(io::Error::other)?;
+        match own.is_attached {
+            true => attach::reserve(self.id(), &own.id),
+            false => Ok(()),
+        }
+    }
+}

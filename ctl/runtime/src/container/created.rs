@@ -1,0 +1,125 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A container that its engine has created, and that does not have its processes yet.
+
+use crate::container::engine::Placeholder;
+use crate::container::image::ContainerImage;
+use crate::container::image::EngineKind;
+use crate::container::json::SHORT_ID;
+use crate::container::workspace::Workspace;
+use crate::container::wrapper;
+use pmig_host::error::VesselError;
+use pmig_host::process::cgroup_directory;
+use pmig_sys::process;
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixListener;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
+
+/// A created container that awaits its processes. It is removed on drop.
+#[derive(Debug)]
+pub struct CreatedContainer {
+    engine: EngineKind,
+    placeholder: Placeholder,
+    /// The placeholder's stdin, stdout and stderr.
+    streams: Vec<OwnedFd>,
+    /// The runtime wrapper enters the container only once this is closed.
+    gate: Option<UnixListener>,
+    workspace: Workspace,
+    /// Set when the caller has taken over its removal.
+    is_released: AtomicBool,
+}
+
+impl CreatedContainer {
+    /// Has its engine create the container that `archive` describes. Working files are kept in `directory`.
+    pub fn make(one: &ContainerImage, archive: &[u8], directory: &Path) -> io::Result<Self> {
+        let workspace = Workspace::new(directory)?;
+        let mut created = Self {
+            engine: one.engine,
+            placeholder: Placeholder::default(),
+            streams: Vec::new(),
+            gate: Some(UnixListener::bind(wrapper::socket(&workspace.path()))?),
+            workspace,
+            is_released: AtomicBool::new(false),
+        };
+        created.placeholder = one
+            .engine
+            .engine()
+            .create(one, archive, &created.workspace)?;
+        for fd in 0..3 {
+            created
+                .streams
+                .push(process::copy_descriptor((created.pid(), fd))?);
+        }
+        Ok(created)
+    }
+
+    /// Returns the PID of its init process.
+    pub fn pid(&self) -> u32 {
+        self.placeholder.pid
+    }
+
+    /// Returns the container ID.
+    pub fn id(&self) -> &str {
+        &self.placeholder.id
+    }
+
+    /// Returns the directory of the container's cgroup.
+    pub fn cgroup(&self) -> io::Result<PathBuf> {
+        cgroup_directory(self.pid())
+    }
+
+    /// Returns its stdin, stdout and stderr: pipes to its monitor, its terminal, or `/dev/null`.
+    pub fn streams(&self) -> Vec<BorrowedFd<'_>> {
+        self.streams.iter().map(AsFd::as_fd).collect()
+    }
+
+    /// Returns its IP addresses that differ: on the source, and here.
+    pub fn addresses(&self) -> &[(IpAddr, IpAddr)] {
+        &self.placeholder.addresses
+    }
+
+    /// Tells the user how it differs from the container `one` of the source.
+    pub(crate) fn note(&self, one: &ContainerImage) -> Option<String> {
+        let id = (self.id() != one.id).then(|| format!("the ID {:.SHORT_ID$}", self.id()));
+        let addresses = self
+            .addresses()
+            .iter()
+            .map(|(old, new)| format!("the address {new} instead of {old}"));
+        let all: Vec<String> = id.into_iter().chain(addresses).collect();
+        (!all.is_empty()).then(|| {
+            format!(
+                "{} has given the container {}",
+                self.engine.name(),
+                all.join(" and ")
+            )
+        })
+    }
+
+    /// Tells the engine that `pid` is the container's restored init process.
+    pub fn man(&self, pid: u32) -> Result<(), VesselError> {
+        let adopted = self.engine.engine().adopt(self.id(), pid);
+        adopted.map_err(VesselError::agent("register a container with its engine"))
+    }
+
+    /// Leaves the removal of the container to the caller.
+    pub fn release(&self) {
+        self.is_released.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for CreatedContainer {
+    fn drop(&mut self) {
+        // The engine waits for the end of the output, and for commands that are entering the container.
+        self.streams.clear();
+        self.gate = None;
+        if !*self.is_released.get_mut() {
+            self.workspace.undo();
+        }
+    }
+}

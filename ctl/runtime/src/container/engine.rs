@@ -1,0 +1,115 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What differs between container engines.
+
+use crate::container::image::Container;
+use crate::container::image::ContainerImage;
+use crate::container::image::EngineKind;
+use crate::container::workspace::Workspace;
+use crate::docker::engine::Docker;
+use crate::podman::engine::Podman;
+use pmig_host::found::Found;
+use std::io;
+use std::net::IpAddr;
+use std::net::SocketAddr;
+use std::path::Path;
+
+/// A container engine. Each is a [`Runtime`](crate::runtime::Runtime).
+pub(crate) trait Engine: Sync {
+    fn kind(&self) -> EngineKind;
+
+    /// Returns the PID of the init process of the container `name`, if that runs.
+    fn init_of(&self, name: &str) -> io::Result<Option<u32>>;
+
+    /// Returns the container whose init process is `pid`.
+    fn find(&self, pid: u32) -> io::Result<Option<Container>>;
+
+    /// Returns the host ports published by containers other than `id`, whether or not they are bound.
+    fn ports_of_others(&self, id: &str) -> io::Result<Vec<SocketAddr>>;
+
+    /// Returns the first obstacle to creating a container on this host.
+    fn obstacle(&self, one: &ContainerImage) -> Option<Found>;
+
+    /// Returns what [`Engine::create`] needs. The container keeps running. `directory` is scratch space.
+    fn export(&self, own: &mut Container, directory: &Path) -> io::Result<Vec<u8>>;
+
+    /// Creates a container with a placeholder and without a restart policy. It tells `workspace` first what to remove.
+    fn create(
+        &self,
+        one: &ContainerImage,
+        archive: &[u8],
+        workspace: &Workspace,
+    ) -> io::Result<Placeholder>;
+
+    /// Tells the engine that `init` has the program's start time by now. It is frozen.
+    fn adopt(&self, id: &str, init: u32) -> io::Result<()>;
+
+    /// Completes the engine's supervision of a container that runs.
+    fn take_over(&self, id: &str, restart: &str) -> io::Result<()> {
+        self.set_restart(id, restart)
+    }
+
+    fn set_restart(&self, id: &str, policy: &str) -> io::Result<()>;
+
+    /// Returns whether the restart policy must be off before the commit, because the engine would start the container
+    /// after a reboot even if its monitor had not seen it exit.
+    fn restarts_at_boot(&self) -> bool;
+
+    /// Returns whether the process `monitor` waits for the init of this container.
+    fn watches(&self, monitor: u32, id: &str) -> bool;
+
+    /// Acts on the monitor of a container that leaves.
+    fn control(&self, _id: &str, _monitor: u32, _action: MonitorAction) {}
+
+    /// Removes a container, and those of its `volumes` that no other container uses. Either may be gone already.
+    fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()>;
+}
+
+/// What the monitor of a leaving container has to do.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum MonitorAction {
+    /// Take no notice of an exit, while the outcome of the migration is in doubt.
+    Hold,
+    /// Go on as before.
+    Resume,
+    /// Never take notice: the processes are about to be killed.
+    Abandon,
+}
+
+/// What an engine has created.
+#[derive(Debug, Default)]
+pub(crate) struct Placeholder {
+    /// The container's ID on this host.
+    pub(crate) id: String,
+    /// PID of its init process.
+    pub(crate) pid: u32,
+    /// Its IP addresses that differ: on the source, and here.
+    pub(crate) addresses: Vec<(IpAddr, IpAddr)>,
+}
+
+impl EngineKind {
+    pub(crate) fn engine(self) -> &'static dyn Engine {
+        match self {
+            Self::Podman => &Podman,
+            Self::Docker => &Docker,
+        }
+    }
+}
+
+/// Returns whether `policy` ever restarts a container.
+pub(crate) fn restarts(policy: &str) -> bool {
+    !["", "no"].contains(&policy)
+}
+
+/// Removes a container where that cannot fail any more.
+pub(crate) fn remove(engine: &dyn Engine, id: &str, volumes: &[String]) {
+    if let Err(error) = engine.remove(id, volumes) {
+        tracing::error!(%error, id, engine = engine.kind().name(), "cannot remove a stale container");
+    }
+}
+
+/// Gives a container that stays its restart policy back.
+pub(crate) fn restore_restart(engine: &dyn Engine, id: &str, policy: &str) {
+    if let Err(error) = engine.set_restart(id, policy) {
+        tracing::error!(%error, id, policy, "cannot give a container its restart policy back");
+    }
+}

@@ -1,0 +1,116 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The container that a tree runs as.
+
+use crate::docker::log::LogCursor;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+/// A container engine.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum EngineKind {
+    /// podman, run by root.
+    #[default]
+    Podman,
+    /// Docker.
+    Docker,
+}
+
+impl EngineKind {
+    /// All of them.
+    pub const ALL: [Self; 2] = [Self::Podman, Self::Docker];
+
+    /// Returns the name that users and records know it by.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Podman => "podman",
+            Self::Docker => "docker",
+        }
+    }
+
+    /// Returns the engine with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|one| one.name() == name)
+    }
+
+    /// Returns `ENGINE/ID` for an undo log. Its first version knew only podman, which therefore has no prefix.
+    pub(crate) fn qualify(self, id: &str) -> String {
+        match self {
+            Self::Podman => id.to_owned(),
+            _ => format!("{}/{id}", self.name()),
+        }
+    }
+
+    /// The inverse of [`Self::qualify`]; `None` for another engine's container.
+    pub(crate) fn id_in(self, qualified: &str) -> Option<&str> {
+        let podmans = (Self::Podman.name(), qualified);
+        let (engine, id) = qualified.split_once('/').unwrap_or(podmans);
+        (engine == self.name()).then_some(id)
+    }
+}
+
+/// What the destination is told about a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ContainerImage {
+    /// Its engine.
+    pub engine: EngineKind,
+    /// Container ID: 64 hexadecimal digits.
+    pub id: String,
+    /// ID of the container image.
+    pub image: String,
+    /// Its name.
+    pub name: String,
+    /// Why its engine cannot recreate the container, if it cannot.
+    pub odd: Option<String>,
+    /// Restart policy (`--restart`).
+    pub restart: String,
+    /// The names of its volumes.
+    pub volumes: Vec<String>,
+    /// Published host ports.
+    pub ports: Vec<SocketAddr>,
+    /// The engine's networks that the destination must have.
+    pub networks: Vec<String>,
+    /// Host paths that the destination must have, where its engine would create empty directories.
+    pub binds: Vec<String>,
+    /// Inode number, on the source, of its stdin pipe; 0 if there is none.
+    pub input: u64,
+    /// Likewise of its stdout and stderr pipes.
+    pub outputs: [u64; 2],
+    /// Whether a client waits for it in the foreground, and is to stay attached.
+    pub is_attached: bool,
+    /// Upper layer of its root overlay on the source. Not encoded.
+    pub changes: PathBuf,
+}
+
+impl ContainerImage {
+    /// Returns whether its engine assigns new addresses on each host. Such a container cannot configure its network.
+    pub fn is_renumbered(&self) -> bool {
+        self.engine == EngineKind::Docker
+    }
+}
+
+/// A container whose init process runs on this host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Container {
+    /// The description that is sent to the destination.
+    pub image: ContainerImage,
+    /// PID of the process that waits for its init: `conmon`, or containerd's shim.
+    pub monitor: u32,
+    /// Mount points of its volumes.
+    pub volumes: Vec<Vec<u8>>,
+    /// How much of its log the destination has been sent.
+    pub log: Option<LogCursor>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_without_an_engine_is_podmans() {
+        let [podman, docker] = [EngineKind::Podman, EngineKind::Docker];
+        assert_eq!(podman.qualify("0f"), "0f");
+        assert_eq!((podman.id_in("0f"), docker.id_in("0f")), (Some("0f"), None));
+        let own = docker.qualify("0f");
+        assert_eq!((podman.id_in(&own), docker.id_in(&own)), (None, Some("0f")));
+    }
+}

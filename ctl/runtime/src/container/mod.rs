@@ -1,0 +1,17 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What all container engines share. Each implements [`engine::Engine`].
+//!
+//! On the destination the engine creates the container as it always does: namespaces, mounts, cgroup, network, standard
+//! streams and monitor. Only its init process is a *placeholder*, which runs no instruction of the program. The module
+//! turns that very process into the first vessel, so the engine supervises the restored init without being told.
+//!
+//! On the source the engine is kept from restarting the container before the commit, and removes it afterwards.
+
+pub(crate) mod adapter;
+pub mod created;
+pub(crate) mod engine;
+pub mod image;
+pub(crate) mod json;
+pub mod oci;
+pub mod workspace;
+pub mod wrapper;

@@ -1,0 +1,266 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Describes a container for another host's Docker, and creates it there.
+
+use crate::container::engine::Placeholder;
+use crate::container::image::Container;
+use crate::container::image::ContainerImage;
+use crate::container::image::EngineKind;
+use crate::container::json;
+use crate::container::json::text;
+use crate::container::workspace::Workspace;
+use crate::container::wrapper::BLOCKER;
+use crate::docker::api;
+use crate::docker::image;
+use crate::docker::inspect::NETWORKS;
+use crate::docker::log;
+use crate::docker::shim;
+use pmig_sys::procfs;
+use serde::Deserialize;
+use serde::Serialize;
+use serde_json::json;
+use serde_json::Value;
+use std::fs;
+use std::io;
+use std::net::IpAddr;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::PoisonError;
+
+/// The label with the ID that a container had on its last host.
+pub(super) const PREVIOUS_ID: &str = "pmig.previous-id";
+
+/// What the source sends, in postcard. Checkpoints store it.
+#[derive(Serialize, Deserialize)]
+struct Archive {
+    /// `docker container inspect`
+    container: String,
+    /// `docker volume inspect` of each named volume.
+    volumes: Vec<String>,
+    log: log::Files,
+}
+
+fn data_root() -> io::Result<PathBuf> {
+    Ok(text(&api::call("GET /info", None)?, "/DockerRootDir").into())
+}
+
+pub(super) fn export(own: &mut Container) -> io::Result<Vec<u8>> {
+    let container = api::container(&own.image.id)?;
+    let volume = |name: &String| Ok(api::call(&format!("GET /volumes/{name}"), None)?.to_string());
+    let volumes = own
+        .image
+        .volumes
+        .iter()
+        .map(volume)
+        .collect::<io::Result<_>>()?;
+    let (log, cursor) = log::read(&container, &data_root()?)?;
+    // An attached client has had the rest, and must not get it twice.
+    own.log = cursor.filter(|_| !own.image.is_attached);
+    postcard::to_stdvec(&Archive {
+        container: container.to_string(),
+        volumes,
+        log,
+    })
+    .map_err(io::Error::other)
+}
+
+/// Returns the body of the request that creates the container `old` again.
+fn request(old: &Value, image: &str, is_attached: bool) -> io::Result<Value> {
+    let (mut new, mut host) = (old["Config"].clone(), old["HostConfig"].clone());
+    let is_map = |value: &Value| value.is_object() || value.is_null();
+    if !new.is_object()
+        || !host.is_object()
+        || !is_map(&new["Labels"])
+        || !is_map(&host["PortBindings"])
+    {
+        return Err(io::Error::other(
+            "the description of the container is damaged",
+        ));
+    }
+    new["Image"] = image.into();
+    new["Labels"][PREVIOUS_ID] = old["Id"].clone();
+    for name in ["AttachStdin", "AttachStdout", "AttachStderr", "StdinOnce"]
+        .iter()
+        .filter(|_| !is_attached)
+    {
+        new[name] = false.into();
+    }
+    host["RestartPolicy"] = json!({ "Name": "no" });
+    host["ContainerIDFile"] = "".into();
+    // Clients know the ports that Docker has chosen.
+    for (port, bound) in
+        json::members(old, "/NetworkSettings/Ports").filter(|(_, bound)| bound.is_array())
+    {
+        let asked = json::list(&host["PortBindings"][port], "");
+        if asked.is_empty()
+            || asked.iter().any(|one| {
+                !text(one, "/HostPort")
+                    .parse()
+                    .is_ok_and(|port: u16| port != 0)
+            })
+        {
+            host["PortBindings"][port] = bound.clone();
+        }
+    }
+    let endpoint = |own: &Value| json!({ "IPAMConfig": own["IPAMConfig"], "Aliases": own["Aliases"], "DriverOpts": own["DriverOpts"] });
+    let endpoints: serde_json::Map<_, _> = json::members(old, NETWORKS)
+        .map(|(name, own)| (name.clone(), endpoint(own)))
+        .collect();
+    new["NetworkingConfig"] = json!({ "EndpointsConfig": endpoints });
+    new["HostConfig"] = host;
+    Ok(new)
+}
+
+/// Pairs the addresses that differ between the containers `old` and `new`.
+fn changed_addresses(old: &Value, new: &Value) -> io::Result<Vec<(IpAddr, IpAddr)>> {
+    let mut changed = Vec::new();
+    for (name, before) in json::members(old, NETWORKS) {
+        let after = &new["NetworkSettings"]["Networks"][name];
+        for key in ["/IPAddress", "/GlobalIPv6Address"] {
+            match [before, after].map(|own| text(own, key).parse::<IpAddr>().ok()) {
+                [Some(before), Some(after)] if before != after => changed.push((before, after)),
+                [Some(before), None] => {
+                    return Err(io::Error::other(format!(
+                        "the network {name} has no address like {before} here"
+                    )))
+                }
+                _ => {}
+            }
+        }
+    }
+    Ok(changed)
+}
+
+/// Runs `work` while any address can be bound, if one of `ports` needs that. docker-proxy binds a published port at the
+/// start, and its address arrives only with the commit.
+fn with_nonlocal_bind<T>(
+    ports: &[SocketAddr],
+    work: impl FnOnce() -> io::Result<T>,
+) -> io::Result<T> {
+    static LOCK: Mutex<()> = Mutex::new(());
+    let comes = |port: &&SocketAddr| !port.ip().is_unspecified() && !port.ip().is_loopback();
+    let family = |port: &SocketAddr| if port.is_ipv4() { "ipv4" } else { "ipv6" };
+    let sysctl = |port| procfs::path::sysctl(&format!("net/{}/ip_nonlocal_bind", family(port)));
+    let paths: std::collections::BTreeSet<String> =
+        ports.iter().filter(comes).map(sysctl).collect();
+    let _lock = (!paths.is_empty()).then(|| LOCK.lock().unwrap_or_else(PoisonError::into_inner));
+    let before = paths
+        .iter()
+        .map(procfs::read)
+        .collect::<io::Result<Vec<_>>>()?;
+    let done = paths
+        .iter()
+        .try_for_each(|path| fs::write(path, "1"))
+        .and_then(|()| work());
+    paths
+        .iter()
+        .zip(before)
+        .try_for_each(|(path, value)| fs::write(path, value))?;
+    done
+}
+
+pub(super) fn create(
+    one: &ContainerImage,
+    archive: &[u8],
+    workspace: &Workspace,
+) -> io::Result<Placeholder> {
+    let archive: Archive = postcard::from_bytes(archive).map_err(io::Error::other)?;
+    let old: Value = serde_json::from_str(&archive.container)?;
+    let image = image::reference(&one.image, text(&old, "/Config/Image"))?;
+    // Until its ID is recorded, only a name that no other container has says what to remove.
+    let temporary = format!(
+        "pmig-{}",
+        workspace
+            .path()
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+    );
+    workspace.will_create(EngineKind::Docker, &temporary, &one.volumes)?;
+    for (name, volume) in one.volumes.iter().zip(&archive.volumes) {
+        let volume: Value = serde_json::from_str(volume)?;
+        api::call(
+            "POST /volumes/create",
+            Some(&json!({ "Name": name, "Labels": volume["Labels"] })),
+        )?;
+    }
+    let created = api::call(
+        &format!("POST /containers/create?name={temporary}"),
+        Some(&request(&old, &image, one.is_attached)?),
+    )?;
+    let id = text(&created, "/Id");
+    workspace.will_create(EngineKind::Docker, id, &one.volumes)?;
+    let new = api::container(id)?;
+    let upper = Path::new(text(&new, "/GraphDriver/Data/UpperDir"));
+    if !upper.is_absolute() || text(&new, "/Image").trim_start_matches(image::DIGEST) != one.image {
+        return Err(io::Error::other(
+            "Docker has created the container from another image, or without an upper layer",
+        ));
+    }
+    fs::write(upper.join(BLOCKER), "")?;
+    log::write(&new, &data_root()?, &archive.log)?;
+    api::rename(id, &one.name)?;
+    shim::start(id, &workspace.path())?;
+    with_nonlocal_bind(&one.ports, || {
+        api::call(&format!("POST /containers/{id}/start"), None)
+    })?;
+    let new = api::container(id)?;
+    Ok(Placeholder {
+        id: id.to_owned(),
+        pid: json::number(&new, "/State/Pid") as u32,
+        addresses: changed_addresses(&old, &new)?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn on_bridge(address: &str) -> Value {
+        json!({
+            "Id": "old",
+            "Config": { "Image": "redis", "Labels": null, "AttachStdout": true },
+            "HostConfig": {
+                "Memory": 7,
+                "RestartPolicy": { "Name": "always" },
+                "PortBindings": { "1/tcp": [{ "HostIp": "", "HostPort": "1" }], "2/tcp": [{ "HostPort": "" }] },
+            },
+            "NetworkSettings": {
+                "Ports": { "1/tcp": [{ "HostIp": "::", "HostPort": "1" }], "2/tcp": [{ "HostPort": "32768" }], "3/tcp": null },
+                "Networks": { "bridge": { "IPAddress": address, "MacAddress": "02:42:ac:11:00:02" } },
+            },
+        })
+    }
+
+    #[test]
+    fn a_container_keeps_its_limits_and_the_ports_that_docker_chose() -> io::Result<()> {
+        let new = request(&on_bridge("172.17.0.2"), "sha256:0f", false)?;
+        let host = json!({
+            "Memory": 7,
+            "RestartPolicy": { "Name": "no" },
+            "ContainerIDFile": "",
+            "PortBindings": { "1/tcp": [{ "HostIp": "", "HostPort": "1" }], "2/tcp": [{ "HostPort": "32768" }] },
+        });
+        assert_eq!(new["HostConfig"], host);
+        assert_eq!(
+            (text(&new, "/Image"), &new["Labels"][PREVIOUS_ID]),
+            ("sha256:0f", &json!("old"))
+        );
+        assert_eq!(new["AttachStdout"], false);
+        assert!(!new.to_string().contains("02:42"));
+        assert!(request(&json!({ "Config": 1 }), "", false).is_err());
+        Ok(())
+    }
+
+    #[test]
+    fn every_address_needs_a_counterpart() {
+        let changed = |new| changed_addresses(&on_bridge("172.17.0.2"), &on_bridge(new)).ok();
+        assert_eq!(changed("172.17.0.2"), Some(Vec::new()));
+        assert_eq!(
+            changed("10.1.0.3"),
+            Some(vec![([172, 17, 0, 2].into(), [10, 1, 0, 3].into())])
+        );
+        assert_eq!(changed(""), None);
+    }
+}

@@ -1,0 +1,147 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Engine`] implementation for Docker.
+
+use crate::container::engine;
+use crate::container::engine::Engine;
+use crate::container::engine::Placeholder;
+use crate::container::image::Container;
+use crate::container::image::ContainerImage;
+use crate::container::image::EngineKind;
+use crate::container::json;
+use crate::container::json::text;
+use crate::container::oci::State;
+use crate::container::workspace::Workspace;
+use crate::docker::api;
+use crate::docker::create;
+use crate::docker::inspect;
+use crate::docker::shim;
+use pmig_core::obstacle::destination;
+use pmig_host::found::Found;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs::stat::Stat;
+use serde_json::Value;
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+
+pub(crate) struct Docker;
+
+fn init_in(own: &Value) -> u32 {
+    json::number(own, "/State/Pid") as u32
+}
+
+impl Engine for Docker {
+    fn kind(&self) -> EngineKind {
+        EngineKind::Docker
+    }
+
+    fn init_of(&self, name: &str) -> io::Result<Option<u32>> {
+        if !api::is_running()? {
+            return Ok(None);
+        }
+        let is_it = |own: &Value| {
+            json::is_named(
+                text(own, "/Id"),
+                text(own, "/Name").trim_start_matches('/'),
+                name,
+            )
+        };
+        Ok(api::inspect(name)?
+            .filter(is_it)
+            .map(|own| init_in(&own))
+            .filter(|pid| *pid != 0))
+    }
+
+    fn find(&self, pid: u32) -> io::Result<Option<Container>> {
+        let Some(monitor) = Stat::read(pid).unless_gone()?.and_then(|stat| stat.ppid()) else {
+            return Ok(None);
+        };
+        let Some(id) = shim::watched_id(monitor)? else {
+            return Ok(None);
+        };
+        let own = api::inspect(&id)?.filter(|own| init_in(own) == pid);
+        own.map(|own| inspect::describe(&own, monitor)).transpose()
+    }
+
+    fn ports_of_others(&self, id: &str) -> io::Result<Vec<SocketAddr>> {
+        if !api::is_running()? {
+            return Ok(Vec::new());
+        }
+        let all = api::containers("status", "running")?;
+        let ports = all
+            .iter()
+            .filter(|own| text(own, "/Id") != id)
+            .flat_map(|own| json::list(own, "/Ports"));
+        let port = |one| {
+            Some(SocketAddr::new(
+                text(one, "/IP").parse().ok()?,
+                json::number(one, "/PublicPort") as u16,
+            ))
+        };
+        Ok(ports.filter_map(port).collect())
+    }
+
+    fn obstacle(&self, one: &ContainerImage) -> Option<Found> {
+        inspect::obstacle(one)
+            .unwrap_or_else(|error| Some(Found::new(&destination::CONTAINER_TOOL, error)))
+    }
+
+    fn export(&self, own: &mut Container, _: &Path) -> io::Result<Vec<u8>> {
+        create::export(own)
+    }
+
+    fn create(
+        &self,
+        one: &ContainerImage,
+        archive: &[u8],
+        workspace: &Workspace,
+    ) -> io::Result<Placeholder> {
+        create::create(one, archive, workspace)
+    }
+
+    fn adopt(&self, id: &str, init: u32) -> io::Result<()> {
+        State::find(Some(Path::new(shim::RUNC_ROOT)), id)?.set_init(init)
+    }
+
+    fn take_over(&self, id: &str, restart: &str) -> io::Result<()> {
+        match engine::restarts(restart) {
+            true => self.set_restart(id, restart),
+            false => Ok(()),
+        }
+    }
+
+    fn set_restart(&self, id: &str, policy: &str) -> io::Result<()> {
+        let (name, count) = policy.split_once(':').unwrap_or((policy, "0"));
+        let count: u32 = count.parse().map_err(io::Error::other)?;
+        let body =
+            serde_json::json!({ "RestartPolicy": { "Name": name, "MaximumRetryCount": count } });
+        api::call(&format!("POST /containers/{id}/update"), Some(&body)).map(drop)
+    }
+
+    fn restarts_at_boot(&self) -> bool {
+        true
+    }
+
+    fn watches(&self, monitor: u32, id: &str) -> bool {
+        shim::watched_id(monitor).is_ok_and(|own| own.as_deref() == Some(id))
+    }
+
+    fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()> {
+        match api::call_if_known(&format!("DELETE /containers/{id}?force=1&v=1")) {
+            // Docker is removing it by itself, for `--rm`.
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                api::call_if_known(&format!("POST /containers/{id}/wait?condition=removed"))?
+            }
+            removed => removed?,
+        };
+        shim::end(id)?;
+        for name in volumes {
+            match api::call_if_known(&format!("DELETE /volumes/{name}")) {
+                // Another container has started to use it.
+                Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
+                removed => drop(removed?),
+            }
+        }
+        Ok(())
+    }
+}

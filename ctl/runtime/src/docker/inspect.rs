@@ -1,0 +1,176 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Describes a running container, and what a destination lacks for it.
+
+use crate::container::image::Container;
+use crate::container::image::ContainerImage;
+use crate::container::image::EngineKind;
+use crate::container::json;
+use crate::container::json::list;
+use crate::container::json::text;
+use crate::container::oci::State;
+use crate::docker::api;
+use crate::docker::attach;
+use crate::docker::image;
+use crate::docker::shim;
+use pmig_core::obstacle::destination;
+use pmig_host::found::Found;
+use serde_json::Value;
+use std::io;
+use std::path::Path;
+
+/// The storage driver whose upper layer is known.
+const DRIVER: &str = "overlay2";
+pub(super) const NETWORKS: &str = "/NetworkSettings/Networks";
+
+/// Returns the names of the volumes that the user has named. The others go with their container.
+pub(super) fn named_volumes(own: &Value) -> Vec<&str> {
+    let binds = list(own, "/HostConfig/Binds")
+        .iter()
+        .filter_map(|one| one.as_str()?.split(':').next());
+    let mounts = list(own, "/HostConfig/Mounts")
+        .iter()
+        .map(|one| text(one, "/Source"));
+    let named: Vec<&str> = binds.chain(mounts).collect();
+    let all = json::mounts(own, "volume").map(|one| text(one, "/Name"));
+    all.filter(|name| named.contains(name)).collect()
+}
+
+/// Returns why Docker cannot recreate the container on another host.
+fn unsupported(own: &Value) -> io::Result<Option<String>> {
+    let setting = |name: &str| text(own, &format!("/HostConfig/{name}"));
+    let has = |name: &str| !list(own, &format!("/HostConfig/{name}")).is_empty();
+    let mut added = list(own, "/HostConfig/CapAdd")
+        .iter()
+        .filter_map(Value::as_str);
+    let is_admin = json::is_set(own, "/HostConfig/Privileged")
+        || added.any(|name| {
+            ["ALL", "NET_ADMIN"].contains(&name.to_uppercase().trim_start_matches("CAP_"))
+        });
+    let joins = ["NetworkMode", "IpcMode", "PidMode"]
+        .iter()
+        .any(|name| setting(name).starts_with("container:"));
+    let reasons = [
+        (
+            text(own, "/Name").contains(attach::DEPUTY_MARK),
+            "it is the deputy of a container that has left",
+        ),
+        (json::is_set(own, "/State/Paused"), "it is paused"),
+        (
+            text(own, "/Driver") != DRIVER,
+            "its storage driver is not overlay2",
+        ),
+        (setting("Runtime") != "runc", "its runtime is not runc"),
+        (
+            !text(own, "/Config/Labels/com.docker.swarm.task.id").is_empty(),
+            "it is a task of a swarm",
+        ),
+        (
+            joins || has("Links") || has("VolumesFrom"),
+            "it depends on another container",
+        ),
+        (
+            setting("PidMode") == "host",
+            "it is in the host's PID namespace",
+        ),
+        (
+            is_admin && setting("NetworkMode") != "host",
+            "it may configure its network: CAP_NET_ADMIN",
+        ),
+    ];
+    if let Some((_, reason)) = reasons.iter().find(|(holds, _)| *holds) {
+        return Ok(Some((*reason).to_owned()));
+    }
+    for name in json::mounts(own, "volume").map(|one| text(one, "/Name")) {
+        if api::containers("volume", name)?.len() != 1 {
+            return Ok(Some(format!("its volume {name} is shared")));
+        }
+        let volume = api::call(&format!("GET /volumes/{}", api::encoded(name)), None)?;
+        if text(&volume, "/Driver") != "local"
+            || json::members(&volume, "/Options").next().is_some()
+        {
+            return Ok(Some(format!(
+                "its volume {name} has a custom driver or options"
+            )));
+        }
+    }
+    Ok(None)
+}
+
+pub(super) fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
+    let (id, odd) = (text(own, "/Id"), unsupported(own)?);
+    let [input, output, errors] = match odd {
+        None => State::find(Some(Path::new(shim::RUNC_ROOT)), id)?.pipes(),
+        Some(_) => [0; 3],
+    };
+    Ok(Container {
+        image: ContainerImage {
+            engine: EngineKind::Docker,
+            id: id.to_owned(),
+            image: text(own, "/Image")
+                .trim_start_matches(image::DIGEST)
+                .to_owned(),
+            name: text(own, "/Name").trim_start_matches('/').to_owned(),
+            odd,
+            restart: json::restart_policy(own),
+            volumes: named_volumes(own).into_iter().map(str::to_owned).collect(),
+            ports: json::ports(own, "/NetworkSettings/Ports"),
+            networks: json::members(own, NETWORKS)
+                .map(|(name, _)| name.clone())
+                .collect(),
+            binds: json::mounts(own, "bind")
+                .map(|one| text(one, "/Source").to_owned())
+                .collect(),
+            input,
+            outputs: [output, errors],
+            is_attached: ["Stdin", "Stdout", "Stderr"]
+                .iter()
+                .any(|name| json::is_set(own, &format!("/Config/Attach{name}"))),
+            changes: text(own, "/GraphDriver/Data/UpperDir").into(),
+        },
+        monitor,
+        volumes: json::mounts(own, "volume")
+            .map(|one| text(one, "/Destination").into())
+            .collect(),
+        log: None,
+    })
+}
+
+/// Returns the first refusal of this host's Docker, or else the note that the image has to be sent.
+pub(super) fn obstacle(one: &ContainerImage) -> io::Result<Option<Found>> {
+    let found = |obstacle, object: &str| Ok(Some(Found::new(obstacle, object)));
+    if text(&api::call("GET /info", None)?, "/Driver") != DRIVER {
+        return found(
+            &destination::CONTAINER_TOOL,
+            "the storage driver of Docker is not overlay2",
+        );
+    }
+    if api::inspect(&one.name)?
+        .is_some_and(|own| text(&own, "/Name").trim_start_matches('/') == one.name)
+    {
+        return found(&destination::CONTAINER_TAKEN, &one.name);
+    }
+    // An existing volume holds foreign or stale data.
+    for name in &one.volumes {
+        if api::call_if_known(&format!("GET /volumes/{name}"))?.is_some() {
+            return found(&destination::CONTAINER_TAKEN, name);
+        }
+    }
+    for name in &one.networks {
+        let network = api::call_if_known(&format!("GET /networks/{}", api::encoded(name)))?;
+        if network.is_none_or(|own| text(&own, "/Name") != name) {
+            return found(
+                &destination::CONTAINER_NETWORK,
+                &format!("{} (network {name})", one.name),
+            );
+        }
+    }
+    for path in &one.binds {
+        if !pmig_sys::setns::outside(|| Path::new(path).try_exists())? {
+            return found(&destination::MOUNT_MISSING, path);
+        }
+    }
+    match image::exists(&one.image)? {
+        true => Ok(None),
+        false => found(&destination::IMAGE_SENT, &format!("{:.12}", one.image)),
+    }
+}

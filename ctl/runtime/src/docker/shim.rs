@@ -1,0 +1,135 @@
+// SPDX-License-Identifier: GPL-2.0
+//! containerd's shim, the monitor of a Docker container.
+//!
+//! containerd starts none for a container whose shim listens already (`Start()`, runtime/v2/runc/manager). So pmig starts
+//! it, with the wrapper first in its `PATH`. The shim looks `runc` up for each call, and finds the real one once the wrapper
+//! is gone.
+
+use crate::container::wrapper;
+use crate::docker::api;
+use nix::sys::signal::kill;
+use nix::sys::signal::Signal;
+use nix::sys::socket::getsockopt;
+use nix::sys::socket::sockopt::PeerCredentials;
+use nix::unistd::Pid;
+use pmig_host::process::cgroup_directory;
+use pmig_host::view;
+use pmig_sys::command;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
+use pmig_sys::procfs::tasks;
+use std::fs;
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::process::Command;
+
+const PROGRAM: &str = "containerd-shim-runc-v2";
+/// containerd's namespace for Docker.
+const NAMESPACE: &str = "moby";
+/// Where dockerd has runc keep its state.
+pub(super) const RUNC_ROOT: &str = "/run/docker/runtime-runc/moby";
+/// The sockets of a containerd that dockerd has started, and of the host's.
+const CONTAINERD: [&str; 2] = [
+    "/var/run/docker/containerd/containerd.sock",
+    "/run/containerd/containerd.sock",
+];
+
+fn arguments(pid: u32) -> io::Result<Vec<String>> {
+    let words = procfs::read(procfs::path::of(pid, "cmdline"))
+        .unless_gone()?
+        .unwrap_or_default();
+    Ok(String::from_utf8_lossy(&words)
+        .split(['\0', '='])
+        .map(str::to_owned)
+        .collect())
+}
+
+fn value<'a>(words: &'a [String], option: &str) -> Option<&'a str> {
+    words
+        .iter()
+        .skip_while(|word| *word != option)
+        .nth(1)
+        .map(String::as_str)
+}
+
+/// Returns the ID of the Docker container whose shim is `pid`.
+pub(super) fn watched_id(pid: u32) -> io::Result<Option<String>> {
+    let words = arguments(pid)?;
+    let is_shim = words.first().is_some_and(|name| name.ends_with(PROGRAM))
+        && value(&words, "-namespace") == Some(NAMESPACE);
+    Ok(value(&words, "-id").filter(|_| is_shim).map(str::to_owned))
+}
+
+fn find(id: &str) -> io::Result<Option<u32>> {
+    for pid in tasks::processes()? {
+        let pid = pid?;
+        if watched_id(pid).is_ok_and(|own| own.as_deref() == Some(id)) {
+            return Ok(Some(pid));
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the address of dockerd's containerd, which names the socket of a shim, and its PID.
+fn containerd() -> io::Result<(String, u32)> {
+    let dockerd = fs::read_to_string(api::PID_FILE)?
+        .trim()
+        .parse()
+        .map_err(io::Error::other)?;
+    let words = arguments(dockerd)?;
+    let connect = |address: &str| Some((address.to_owned(), UnixStream::connect(address).ok()?));
+    let found = value(&words, "--containerd")
+        .into_iter()
+        .chain(CONTAINERD)
+        .find_map(connect);
+    let (address, stream) =
+        found.ok_or_else(|| io::Error::other("cannot find the containerd of dockerd"))?;
+    Ok((address, getsockopt(&stream, PeerCredentials)?.pid() as u32))
+}
+
+/// Starts the shim of the container `id`, with its files in `directory`.
+pub(super) fn start(id: &str, directory: &Path) -> io::Result<()> {
+    let (address, containerd) = containerd()?;
+    wrapper::write(directory, "runc")?;
+    // It takes its working directory for the bundle until it is told the real one.
+    fs::write(directory.join("config.json"), "{}")?;
+    fs::write(directory.join("log"), "")?;
+    let mut shim = Command::new(PROGRAM);
+    shim.args([
+        "-namespace",
+        NAMESPACE,
+        "-address",
+        &address,
+        "-id",
+        id,
+        "start",
+    ])
+    .current_dir(directory);
+    shim.env_clear()
+        .env("PATH", wrapper::search_path(directory));
+    shim.env("TTRPC_ADDRESS", format!("{address}.ttrpc"))
+        .env("GRPC_ADDRESS", &address)
+        .env("NAMESPACE", NAMESPACE);
+    command::run_within(&mut shim, PROGRAM, command::LONG)?;
+    // Whoever ends the agent's cgroup must not end it.
+    let pid = find(id)?.ok_or_else(|| io::Error::other(format!("{PROGRAM} has exited")))?;
+    fs::write(
+        view::on_host(&cgroup_directory(containerd)?.join("cgroup.procs")),
+        pid.to_string(),
+    )
+}
+
+/// Ends the shim of a removed container, which containerd has never heard of if the container was not started.
+pub(super) fn end(id: &str) -> io::Result<()> {
+    if let Some(pid) =
+        find(id)?.filter(|pid| fs::read_link(procfs::path::of(pid, "cwd")).is_ok_and(is_pmigs))
+    {
+        let _ = kill(Pid::from_raw(pid as i32), Signal::SIGKILL);
+    }
+    Ok(())
+}
+
+fn is_pmigs(directory: std::path::PathBuf) -> bool {
+    view::on_host(&wrapper::socket(&directory)).exists()
+}

@@ -1,0 +1,169 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The hidden subcommand that keeps the client of a container attached: see [`pmig_runtime::docker::attach`].
+
+use nix::sys::signal::kill;
+use nix::sys::signal::SigSet;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use pmig_proto::ExitStatus;
+use pmig_runtime::docker::attach;
+use pmig_runtime::docker::attach::Attachment;
+use pmig_sys::net::rights;
+use pmig_sys::terminal;
+use std::fs::File;
+use std::io;
+use std::io::IsTerminal;
+use std::io::Read;
+use std::io::Write;
+use std::net::Shutdown;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::ExitStatusExt;
+use std::process;
+use std::process::Command;
+use std::sync::Arc;
+use std::thread;
+
+/// The signals that reach the container, unless one is its stop signal. Any other signal that would end a process only ends
+/// the deputy: its host stops containers when it shuts down.
+const FORWARDED: [Signal; 4] = [
+    Signal::SIGINT,
+    Signal::SIGQUIT,
+    Signal::SIGUSR1,
+    Signal::SIGUSR2,
+];
+
+pub(super) fn run(host: Option<&str>, id: &str) -> anyhow::Result<ExitStatus> {
+    match host {
+        Some(host) => attach::remove_after(id, |stop| at_home(host, id, stop))?,
+        None => process::exit(as_client(id)?.into()),
+    }
+    Ok(ExitStatus::Success)
+}
+
+/// Runs the client on `host` with the streams of the deputy container. Stdin is the socket of its init.
+fn at_home(host: &str, id: &str, stop: Option<Signal>) -> io::Result<()> {
+    let mut init = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    let (_, streams) = rights::receive(init.as_fd(), &mut [0])?;
+    let [input, output, errors] =
+        <[OwnedFd; 3]>::try_from(streams).map_err(|_| io::ErrorKind::UnexpectedEof)?;
+    nix::unistd::setsid()?;
+    if let Ok(termios) = terminal::termios(input.as_fd()) {
+        terminal::take_control(input.as_fd())?;
+        // The container's terminal on the destination does the editing.
+        terminal::set_termios(input.as_fd(), termios.raw())?;
+    }
+    // pmigctl itself is never migrated.
+    let (program, script) = (
+        std::env::current_exe()?,
+        r#"PATH=$PATH:${0%/*} exec pmigctl "$@""#,
+    );
+    let mut run = Command::new(&program);
+    run.args(["run", "--on", host, "--", "/bin/sh", "-c", script])
+        .arg(&program)
+        .args([attach::VERB, id]);
+    let mut client = run.stdin(input).stdout(output).stderr(errors).spawn()?;
+    drop(run);
+    let (pid, signals) = (Pid::from_raw(client.id() as i32), init.try_clone()?);
+    thread::spawn(move || {
+        let numbers = io::BufReader::new(signals).bytes().map_while(Result::ok);
+        for signal in numbers.filter_map(|number| Signal::try_from(i32::from(number)).ok()) {
+            let _ = match signal {
+                _ if Some(signal) == stop || signal == Signal::SIGTERM => {
+                    kill(pid, Signal::SIGTERM)
+                }
+                _ if FORWARDED.contains(&signal) => kill(pid, signal),
+                _ => Ok(()),
+            };
+        }
+    });
+    let status = client.wait()?;
+    let status = status.code().or(status.signal().map(|signal| 128 + signal));
+    // The init may have been killed.
+    let _ = init.write_all(&[status.unwrap_or(255) as u8]);
+    Ok(())
+}
+
+/// Connects the standard streams to the container that had the ID `id` on its last host. Returns its exit status.
+fn as_client(id: &str) -> io::Result<u8> {
+    let own = Arc::new(match Attachment::reserved(id)? {
+        Some(own) => own,
+        None => {
+            eprintln!("pmigctl: attached late; `docker logs` on the container's host has what it has written meanwhile");
+            Attachment::late(id)?
+        }
+    });
+    let signals: SigSet = FORWARDED.into_iter().chain([Signal::SIGWINCH]).collect();
+    signals.thread_block()?;
+    let [for_signals, for_input] = [own.clone(), own.clone()];
+    // Errors of either thread mean that the container has ended.
+    thread::spawn(move || {
+        let mut signal = Signal::SIGWINCH;
+        loop {
+            let _ = match signal {
+                Signal::SIGWINCH => {
+                    terminal::window(io::stdin().as_fd()).and_then(|size| for_signals.resize(size))
+                }
+                _ => for_signals.kill(signal as i32),
+            };
+            signal = signals.wait().unwrap_or(Signal::SIGWINCH);
+        }
+    });
+    thread::spawn(move || {
+        let _ = pass(io::stdin(), &for_input.streams);
+
+        let _ = for_input.streams.shutdown(Shutdown::Write);
+    });
+    let [output, errors] = [io::stdout().as_fd(), io::stderr().as_fd()]
+        .map(|fd| fd.try_clone_to_owned().map(File::from));
+    match io::stdout().is_terminal() {
+        true => pass(&own.streams, output?)?,
+        false => demultiplex(&own.streams, output?, errors?)?,
+    }
+    own.wait()
+}
+
+/// Unlike [`io::copy`] it never splices, which would hold the lock of a pipe while it waits.
+fn pass(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
+    let mut buffer = [0; 32 << 10];
+    loop {
+        match from.read(&mut buffer) {
+            Ok(0) => return Ok(()),
+            Ok(count) => to.write_all(&buffer[..count])?,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+/// Splits Docker's stream of a container without a terminal (pkg/stdcopy).
+fn demultiplex(
+    mut from: impl Read,
+    mut output: impl Write,
+    mut errors: impl Write,
+) -> io::Result<()> {
+    let mut header = [0; 8];
+    loop {
+        match from.read_exact(&mut header) {
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
+            read => read?,
+        }
+        let [fd, _, _, _, length @ ..] = header;
+        let to: &mut dyn Write = if fd == 1 { &mut output } else { &mut errors };
+        pass(from.by_ref().take(u32::from_be_bytes(length).into()), to)?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stdout_and_stderr_stay_apart() {
+        let stream = b"\x01\0\0\0\0\0\0\x02ab\x02\0\0\0\0\0\0\x01E\x01\0\0\0\0\0\0\x01c";
+        let (mut output, mut errors) = (Vec::new(), Vec::new());
+        demultiplex(&stream[..], &mut output, &mut errors).expect("written");
+        assert_eq!((&output[..], &errors[..]), (&b"abc"[..], &b"E"[..]));
+    }
+}

@@ -1,0 +1,39 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The init of a deputy container. It needs no file of the container, and the module has blocked all its signals.
+
+use crate::abi::DEPUTY_NAME;
+use crate::spawn::name;
+use crate::sys;
+use crate::sys::syscall;
+use core::ptr;
+
+/// The exit status if nobody tells another.
+const LOST: u64 = 255;
+
+/// Writes the number of each signal to `socket`, and exits with the first byte that comes from it.
+pub fn serve(socket: u64) -> ! {
+    const READABLE: u64 = 1 << 32;
+    let all = u64::MAX;
+    let mut info = core::mem::MaybeUninit::<[u8; 128]>::uninit();
+    let info = info.as_mut_ptr() as u64;
+    // SAFETY: the calls change only this process. `info` has room for a `signalfd_siginfo`, and is read only after a byte
+    // was stored in it.
+    unsafe {
+        name(DEPUTY_NAME);
+        syscall(sys::DUP2, [socket, 0, 0, 0, 0, 0]);
+        syscall(sys::CLOSE_RANGE, [1, u32::MAX.into(), 0, 0, 0, 0]);
+        let signals = syscall(sys::SIGNALFD4, [-1i64 as u64, ptr::addr_of!(all) as u64, 8, 0, 0, 0]) as u32;
+        loop {
+            // Each is a `struct pollfd`.
+            let mut files = [READABLE, READABLE | u64::from(signals)];
+            syscall(sys::POLL, [files.as_mut_ptr() as u64, 2, -1i64 as u64, 0, 0, 0]);
+            if files[0] >> 48 != 0 {
+                let count = syscall(sys::READ, [0, info, 1, 0, 0, 0]);
+                sys::exit(if count == 1 { (info as *const u8).read_volatile().into() } else { LOST });
+            }
+            if files[1] >> 48 != 0 && syscall(sys::READ, [signals.into(), info, 128, 0, 0, 0]) > 0 {
+                syscall(sys::WRITE, [0, info, 1, 0, 0, 0]);
+            }
+        }
+    }
+}

@@ -1,0 +1,230 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""A user of Docker or podman, whose containers are migrated."""
+
+import functools
+import json
+import re
+import shlex
+import subprocess
+
+from home_harness import HERE, PATIENCE, TOOL, Terminal, ask, main, run, shell, until
+
+PROGRAMS = "bash cat chmod chown ln ls mkdir mv rm sleep stat stty"
+# Counts into its log and a file, until it gets SIGTERM.
+COUNT = """trap 'exit 42' TERM; n=0; while :; do n=$((n + 1)); echo $n; echo $n >>/counted; sleep 0.5; done"""
+FAULTS = [
+    "source:prepare:end:kill",
+    "destination:prepare:end:kill",
+    "source:capture:end:kill",
+    "source:transfer:error",
+    "destination:rebuild:error",
+    "destination:rebuild:end:kill",
+    "source:rebuild:end:error",
+    "source:commit:begin:kill",
+    "source:commit:end:kill",
+    "destination:commit:end:kill",
+    "destination:thaw:kill",
+    "source:thaw:kill",
+]
+
+
+def prepare(engine):
+    """Makes the image `box` on the first host. podman does not send images."""
+    if engine == "docker":
+        for host in (0, 1):
+            run(host, "systemctl start --no-block docker")
+    run(0, f"{HERE}/make_root.sh /tmp/box {PROGRAMS} && echo old | tee /tmp/box/etc/changed >/tmp/box/etc/removed")
+    if engine == "docker":
+        for host in (0, 1):
+            until(host, "systemctl --quiet is-active docker")
+    run(0, f"tar -C /tmp/box -c . | {engine} import - box")
+    if engine == "podman":
+        run(0, "podman save --quiet box >/shared/box.tar")
+        run(1, "podman load --quiet --input /shared/box.tar")
+
+
+def count(engine, options=""):
+    run(0, f"{engine} run --detach --name box {options} box bash -c {shlex.quote(COUNT)}")
+
+
+def move(source, options=""):
+    return json.loads(run(source, f"{TOOL} migrate --json {options} container:box node{2 - source}"))
+
+
+def is_refused(arguments, *texts):
+    code, text = ask("run", 0, f"{TOOL} migrate --json {arguments} node2")
+    assert code != 0 and all(one in text for one in texts), text
+
+
+def has_nothing(engine, host):
+    until(host, f'test -z "$({engine} ps --all --quiet; {engine} volume ls --quiet)" && ! pgrep "conmon|containerd-shim"')
+
+
+def counts_on(engine, host):
+    """Waits for another number. Each is in the container's file once."""
+    before = len(run(host, f"{engine} exec box cat /counted").split())
+    run(host, f"{engine} exec box bash -c 'until [[ $(cat /counted) = *{before + 1}* ]]; do sleep 0.1; done'")
+    is_gapless(run(host, f"{engine} exec box cat /counted"))
+
+
+def is_gapless(text):
+    numbers = [int(word) for word in text.split()]
+    assert numbers and numbers == list(range(1, len(numbers) + 1)), numbers
+
+
+def commands(engine):
+    prepare(engine)
+    count(engine, "--restart always --memory 200m --pids-limit 50 --volume data:/data --publish 8080:80 --publish 81")
+    run(0, f"{engine} exec box bash -c 'echo new >/etc/changed; rm /etc/removed; echo a >/data/file; echo b >/dev/shm/file'")
+    settings = "{{.Name}} {{.State.Status}} {{.Config.Image}} {{.HostConfig.RestartPolicy.Name}} {{.HostConfig.Memory}}"
+    files = "cat /etc/changed /data/file /dev/shm/file /etc/hostname /sys/fs/cgroup/{memory,pids}.max; ls /etc /dev"
+    look = f"{engine} inspect --format '{settings}' box; {engine} port box | sort; {engine} exec box bash -c '{files}'"
+    before = run(0, look)
+    for source in (0, 1):
+        move(source)
+        until(1 - source, f"{engine} inspect box | grep -q always")
+        assert (after := run(1 - source, look)) == before, (before, after)
+        has_nothing(engine, source)
+        counts_on(engine, 1 - source)
+    assert run(0, f"{engine} stop box >/dev/null; {engine} wait box") == "42"
+    is_gapless(run(0, f"{engine} logs box"))
+    # It is an ordinary container by now.
+    run(0, f"{engine} start box && {engine} exec box cat /data/file && {engine} rm --force box && {engine} volume rm data")
+    has_nothing(engine, 0)
+
+
+def terminal(engine):
+    prepare(engine)
+    user = shell()
+    user.type(f"{engine} run -it --rm --name box --env 'PS1=inside> ' box bash --norc; echo status=$?.\n")
+    user.expect(r"\ninside> |2004hinside> ")
+    user.type("kept=7; cat\nbefore\n")
+    user.expect(r"before\r*\n.*before")
+    move(0)
+    user.type("after\n")
+    user.expect(r"after\r*\nafter\r*\n")
+    user.type("\x03")
+    user.expect("inside> ")
+    user.resize(31, 150)
+    user.type('until [ "$(stty size)" = "31 150" ]; do sleep 0.1; done; echo "kept=$kept."\n')
+    user.expect(r"kept=7\.")
+    assert run(1, f"{engine} ps --format '{{{{.Names}}}}'") == "box"
+    user.type("exit 9\n")
+    assert user.expect(r"status=(\d+)\.")[1] == b"9", user.seen
+    user.close()
+    for host in (0, 1):
+        has_nothing(engine, host)
+
+
+def pipes(engine):
+    prepare(engine)
+    script = 'while read -r line; do echo "out $line"; echo "err $line" >&2; done; exit 9'
+    pipe = subprocess.PIPE
+    words = [engine, "run", "-i", "--rm", "--name", "box", "box", "bash", "-c", script]
+    client = subprocess.Popen(words, stdin=pipe, stdout=pipe, stderr=pipe, bufsize=0)
+    client.stdin.write(b"1\n")
+    assert client.stdout.readline() == b"out 1\n"
+    move(0)
+    output, errors = client.communicate(b"2\n3\n", timeout=PATIENCE)
+    assert (client.returncode, output, errors) == (9, b"out 2\nout 3\n", b"err 1\nerr 2\nerr 3\n"), (client.returncode, output, errors)
+    for host in (0, 1):
+        has_nothing(engine, host)
+
+
+def detached_terminal(engine):
+    """Nobody is attached while it moves."""
+    prepare(engine)
+    run(0, f"{engine} run -dit --name box --env 'PS1=inside> ' box bash --norc")
+    for source in (0, 1):
+        move(source)
+    user = Terminal(engine, "attach", "box")
+    user.type("sleep 1000 & jobs; fg\n")
+    user.expect(r"Running[^\n]*\n[^\n]*sleep 1000")
+    user.type("\x03")
+    user.expect("inside> ")
+    user.type("exit 9\n")
+    assert run(0, f"{engine} wait box; {engine} rm box >/dev/null") == "9"
+    user.close()
+
+
+def docker_refusals():
+    prepare("docker")
+    run(0, "docker network create lan; mkdir /srv/only; docker volume create shared; docker create --volume shared:/a box true")
+    run(1, "docker volume create taken")
+    for options, *texts in [
+        ("--cap-add NET_ADMIN", "container-kind", "CAP_NET_ADMIN"),
+        ("--volume shared:/data", "container-kind", "is shared"),
+        ("--volume taken:/data", "container-taken"),
+        ("--volume /srv/only:/data", "mount-missing"),
+        ("--network lan", "container-network"),
+    ]:
+        count("docker", f"--restart always {options}")
+        is_refused("container:box", *texts)
+        counts_on("docker", 0)
+        assert run(0, "docker inspect --format '{{.HostConfig.RestartPolicy.Name}}' box; docker rm --force box") == "always\nbox"
+    assert run(1, "docker ps --all --quiet; [ ! -e /srv/only ]") == ""
+    is_refused("container:box", "box")
+    prepare("podman")
+    for engine in ("docker", "podman"):
+        count(engine, "--network none")
+    is_refused("container:box", "ambiguous-name", "container:docker/box")
+    user = Terminal(TOOL, "migrate", "container:box", "node2")
+    user.expect(r"\[podman/docker\] ")
+    user.type("podman\n")
+    until(1, "podman exec box cat /counted")
+    user.expect("node2")
+    user.close()
+    run(0, f"{TOOL} migrate container:docker/box node2")
+    counts_on("docker", 1)
+
+
+def one_copy(engine):
+    prepare(engine)
+    count(engine, "--restart always --volume data:/data")
+    here = 0
+    for fault in FAULTS:
+        struck = 1 - here if fault.startswith("destination") else here
+        ask("stop", struck)
+        ask("start", struck, f"--fault {fault}")
+        run(here, f"{TOOL} migrate --timeout 60 container:box node{2 - here} >/shared/told 2>&1 </dev/null &")
+        if fault.endswith(":kill"):
+            ask("await-death", struck)
+        else:
+            until(here, '! pgrep -f "pmigctl [m]igrate"')
+            ask("stop", struck)
+        ask("start", struck)
+        until(here, '! pgrep -f "pmigctl [m]igrate"')
+        print(f"RESULT {fault}: {run(here, 'tail -n 1 /shared/told')}")
+        if re.search("commit:end|thaw", fault):
+            here = 1 - here
+        has_nothing(engine, 1 - here)
+        until(here, f"{engine} inspect box | grep -q always")
+        counts_on(engine, here)
+    run(here, f"{engine} rm --force box")
+
+
+def checkpoint(engine):
+    prepare(engine)
+    count(engine, "--restart always --volume data:/data")
+    run(0, f"{engine} exec box bash -c 'echo a >/data/file'")
+    run(0, f"{TOOL} checkpoint --stop container:box /shared/box.pmig")
+    has_nothing(engine, 0)
+    run(0, f"{TOOL} restore --detach /shared/box.pmig")
+    counts_on(engine, 0)
+    report = json.loads(run(0, f"{TOOL} drain --json --to node2"))
+    assert report["moved"] == 1, report
+    has_nothing(engine, 0)
+    counts_on(engine, 1)
+    assert run(1, f"{engine} exec box cat /data/file; {engine} stop box >/dev/null; {engine} wait box") == "a\n42"
+    is_gapless(run(1, f"{engine} logs box"))
+
+
+main(
+    {"docker_refusals": docker_refusals}
+    | {
+        f"{engine}_{scenario.__name__}": functools.partial(scenario, engine)
+        for engine in ("docker", "podman")
+        for scenario in (commands, terminal, pipes, detached_terminal, one_copy, checkpoint)
+    }
+)
