@@ -97,10 +97,10 @@ def commands(engine):
 def terminal(engine):
     prepare(engine)
     user = shell()
-    user.type(f"{engine} run -it --rm --name box --env 'PS1=inside> ' box bash --norc; echo status=$?.\n")
-    user.expect(r"\ninside> |2004hinside> ")
-    user.type("kept=7; cat\nbefore\n")
-    user.expect(r"before\r*\n.*before")
+    user.type(f"{engine} run -it --rm --name box --env PS1='in'side'> ' box bash --norc; echo status=$?.\n")
+    user.expect("inside> ")
+    user.type("kept=7; echo kept=$kept.; cat\n")
+    user.expect(r"kept=7\.")
     move(0)
     user.type("after\n")
     user.expect(r"after\r*\nafter\r*\n")
@@ -135,7 +135,7 @@ def pipes(engine):
 def detached_terminal(engine):
     """Nobody is attached while it moves."""
     prepare(engine)
-    run(0, f"{engine} run -dit --name box --env 'PS1=inside> ' box bash --norc")
+    run(0, f"{engine} run -dit --name box --env PS1='in'side'> ' box bash --norc")
     for source in (0, 1):
         move(source)
     user = Terminal(engine, "attach", "box")

@@ -74,6 +74,8 @@ pub enum Request {
     RelayFailures,
     /// Bring home the jobs that `drain --temporary` has sent away.
     Recall,
+    /// [`Request::Migrate`] for a process that keeps its ties, but uses the destination's files and sockets.
+    MigrateWithoutView(MigrateRequest),
 }
 
 impl Body for Request {

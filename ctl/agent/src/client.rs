@@ -120,6 +120,17 @@ impl Client {
             .ok_or_else(|| unexpected(Reply::Stayed))
     }
 
+    /// [`Client::migrate`] for a process that keeps its ties, but uses the destination's files and sockets.
+    pub fn migrate_without_view(
+        mut self,
+        request: MigrateRequest,
+    ) -> Result<MigrationReport, Failure> {
+        match self.follow(&Request::MigrateWithoutView(request), &[], drop)? {
+            Reply::Migrated(report) => Ok(report),
+            other => Err(unexpected(other)),
+        }
+    }
+
     /// Lets the agent choose the host. Returns `None` if that is this one.
     pub fn place(
         mut self,

@@ -183,6 +183,10 @@ removed.and_then(list).map(Reply::Schedules)
         (_, Some(_)) => Err(denied(
             "only root may make requests other than migrate, run, nodes, ps, checkpoint, restore, schedules and attach",
         )),
+        (Request::MigrateWithoutView(request), None) => {
+            let options = MigrateOptions { without_view: true, without_homefs: true, ..MigrateOptions::default() };
+            migrate_for(agent, None, request, &options, &stream)
+        }
         (Request::Ties, None) => Ok(Reply::Ties(ties::requests::list(agent))),
         (Request::RelayFailures, None) => Ok(Reply::RelayFailures(ties::requests::failures(agent))),
         (Request::Sever(pid), None) => ties::requests::sever(agent, pid).map(|()| Reply::Severed),

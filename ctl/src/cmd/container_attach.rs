@@ -1,14 +1,20 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The hidden subcommand that keeps the client of a container attached: see [`pmig_runtime::docker::attach`].
 
+use super::context::Context;
 use nix::sys::signal::kill;
 use nix::sys::signal::SigSet;
 use nix::sys::signal::Signal;
-use nix::unistd::Pid;
+use nix::sys::wait::waitpid;
+use nix::sys::wait::WaitStatus;
+use pmig_agent::api::MigrateRequest;
+use pmig_agent::client::Client;
 use pmig_proto::ExitStatus;
+use pmig_proto::Target;
 use pmig_runtime::docker::attach;
 use pmig_runtime::docker::attach::Attachment;
 use pmig_sys::net::rights;
+use pmig_sys::spawn_stopped::spawn_stopped;
 use pmig_sys::terminal;
 use std::fs::File;
 use std::io;
@@ -19,7 +25,6 @@ use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::os::unix::process::ExitStatusExt;
 use std::process;
 use std::process::Command;
 use std::sync::Arc;
@@ -34,16 +39,16 @@ const FORWARDED: [Signal; 4] = [
     Signal::SIGUSR2,
 ];
 
-pub(super) fn run(host: Option<&str>, id: &str) -> anyhow::Result<ExitStatus> {
+pub(super) fn run(context: &Context, host: Option<&str>, id: &str) -> anyhow::Result<ExitStatus> {
     match host {
-        Some(host) => attach::remove_after(id, |stop| at_home(host, id, stop))?,
+        Some(host) => attach::remove_after(id, |stop| at_home(context, host, id, stop))?,
         None => process::exit(as_client(id)?.into()),
     }
     Ok(ExitStatus::Success)
 }
 
 /// Runs the client on `host` with the streams of the deputy container. Stdin is the socket of its init.
-fn at_home(host: &str, id: &str, stop: Option<Signal>) -> io::Result<()> {
+fn at_home(context: &Context, host: &str, id: &str, stop: Option<Signal>) -> io::Result<()> {
     let mut init = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let (_, streams) = rights::receive(init.as_fd(), &mut [0])?;
     let [input, output, errors] =
@@ -59,13 +64,29 @@ fn at_home(host: &str, id: &str, stop: Option<Signal>) -> io::Result<()> {
         std::env::current_exe()?,
         r#"PATH=$PATH:${0%/*} exec pmigctl "$@""#,
     );
-    let mut run = Command::new(&program);
-    run.args(["run", "--on", host, "--", "/bin/sh", "-c", script])
-        .arg(&program)
+    let (mut client, mut user) = (Command::new("/bin/sh"), File::from(errors.try_clone()?));
+    client
+        .args(["-c", script])
+        .arg(program)
         .args([attach::VERB, id]);
-    let mut client = run.stdin(input).stdout(output).stderr(errors).spawn()?;
-    drop(run);
-    let (pid, signals) = (Pid::from_raw(client.id() as i32), init.try_clone()?);
+    client.stdin(input).stdout(output).stderr(errors);
+    let (pid, signals) = (spawn_stopped(client, SigSet::empty())?, init.try_clone()?);
+    let request = MigrateRequest {
+        host: host.to_owned(),
+        ..MigrateRequest::of(Target::Process(pid.as_raw() as u32))
+    };
+    match Client::connect(&context.socket).and_then(|agent| agent.migrate_without_view(request)) {
+        Ok(_) => kill(pid, Signal::SIGCONT)?,
+        Err(failure) => {
+            let _ = writeln!(
+                user,
+                "pmigctl: the container runs on {host}, and this client cannot stay attached: {}\r",
+                failure.message
+            );
+            kill(pid, Signal::SIGKILL)?;
+        }
+    }
+    drop(user);
     thread::spawn(move || {
         let numbers = io::BufReader::new(signals).bytes().map_while(Result::ok);
         for signal in numbers.filter_map(|number| Signal::try_from(i32::from(number)).ok()) {
@@ -78,10 +99,13 @@ fn at_home(host: &str, id: &str, stop: Option<Signal>) -> io::Result<()> {
             };
         }
     });
-    let status = client.wait()?;
-    let status = status.code().or(status.signal().map(|signal| 128 + signal));
+    let status = match waitpid(pid, None)? {
+        WaitStatus::Exited(_, code) => code,
+        WaitStatus::Signaled(_, signal, _) => 128 + signal as i32,
+        _ => 255,
+    };
     // The init may have been killed.
-    let _ = init.write_all(&[status.unwrap_or(255) as u8]);
+    let _ = init.write_all(&[status as u8]);
     Ok(())
 }
 

@@ -141,7 +141,7 @@ pub fn main() -> ExitCode {
         ),
         Command::ContainerAttach { on, id } => (
             pmig_runtime::docker::attach::VERB,
-            container_attach::run(on.as_deref(), &id),
+            container_attach::run(&context, on.as_deref(), &id),
         ),
         Command::WaitInCall { call } => ("wait-in-call", wait_in_call::run(call)),
     };
