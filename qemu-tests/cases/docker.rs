@@ -14,7 +14,7 @@ use crate::cases::servers::SERVICE;
 use crate::cases::workload::PROGRAMS;
 
 /// Each scenario, what it shows, and its time limit in seconds.
-const SCENARIOS: [(&str, &str, u64); 11] = [
+const SCENARIOS: [(&str, &str, u64); 12] = [
     (
         "docker_commands",
         "limits, files, ports and the log of a container, there and back",
@@ -56,6 +56,11 @@ const SCENARIOS: [(&str, &str, u64); 11] = [
         "podman_detached_terminal",
         "`podman attach` finds a shell with job control",
         400,
+    ),
+    (
+        "podman_quadlet",
+        "a quadlet stays a service and a container, there and back",
+        900,
     ),
     (
         "podman_checkpoint",

@@ -40,6 +40,8 @@ def prepare(engine):
             until(host, "systemctl --quiet is-active docker")
     run(0, f"tar -C /tmp/box -c . | {engine} import - box")
     if engine == "podman":
+        for host in (0, 1):
+            run(host, "rm -f /usr/sbin/criu")
         run(0, "podman save --quiet box >/shared/box.tar")
         run(1, "podman load --quiet --input /shared/box.tar")
 
@@ -148,6 +150,31 @@ def detached_terminal(engine):
     user.close()
 
 
+def podman_quadlet():
+    prepare("podman")
+    unit = "[Container]\\nImage=localhost/box\\nContainerName=box\\nVolume=/shared:/shared\\nExec=bash /shared/count\\n"
+    unit += "[Service]\\nRestart=always\\nMemoryMax=300M"
+    run(0, f"echo {shlex.quote(COUNT)} >/shared/count")
+    install = f"mkdir -p /etc/containers/systemd; printf '{unit}' >/etc/containers/systemd/box.container; "
+    install += "rm -f /etc/systemd/system-generators/podman-system-generator; systemctl daemon-reload"
+    run(0, f"{install}; systemctl start box")
+    is_refused("box.service", "container-tool", "box.service")
+    run(1, install)
+    look = "systemctl show box --property ActiveState,Restart,NRestarts,MemoryMax,DropInPaths; cat /proc/$(systemctl show box -P MainPID)/comm"
+    before = run(0, look)
+    for source, command in enumerate(("migrate box.service node2", "drain --to node1")):
+        run(source, f"{TOOL} {command}" + source * " --cgroup /system.slice/box.service")
+        until(1 - source, 'test -z "$(systemctl show box -P DropInPaths)"')
+        assert (after := run(1 - source, look)) == before, (before, after)
+        counts_on("podman", 1 - source)
+        has_nothing("podman", source)
+        assert run(source, "systemctl show box -P ActiveState") == "inactive"
+    run(0, "podman kill box")
+    until(0, "systemctl show box -P NRestarts | grep -q 1 && systemctl --quiet is-active box")
+    run(0, "systemctl stop box")
+    has_nothing("podman", 0)
+
+
 def docker_refusals():
     prepare("docker")
     run(0, "docker network create lan; mkdir /srv/only; docker volume create shared; docker create --volume shared:/a box true")
@@ -221,7 +248,7 @@ def checkpoint(engine):
 
 
 main(
-    {"docker_refusals": docker_refusals}
+    {"docker_refusals": docker_refusals, "podman_quadlet": podman_quadlet}
     | {
         f"{engine}_{scenario.__name__}": functools.partial(scenario, engine)
         for engine in ("docker", "podman")

@@ -16,7 +16,8 @@ ln -s usr/bin usr/lib usr/lib64 .
 ln -s bash usr/bin/sh
 cp /etc/passwd /etc/group etc/
 for program; do
-	file=$(type -P "$program")
+	file=$program
+	[ -f "$file" ] || file=$(type -P "$program") || { echo "$program is missing" >&2; exit 1; }
 	file=$(readlink -f "${file%/*}")/${file##*/}
 	echo "$file"
 	ldd "$file"

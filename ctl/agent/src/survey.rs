@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The result of the admission scan of running processes.
 
+use pmig_core::obstacle::destination::CONTAINER_TOOL;
 use pmig_core::obstacle::source::DIRECTORY_LOST;
 use pmig_core::obstacle::source::PARENT_WAITS;
 use pmig_core::obstacle::source::VISIT_IMPOSSIBLE;
 use pmig_core::obstacle::Obstacle;
+use pmig_host::found::Found;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::CopyMode;
 use pmig_proto::HomeMode;
@@ -15,6 +17,7 @@ use pmig_state::files::trees::select;
 use pmig_state::image::homefs::HomefsImage;
 use pmig_state::image::private_copies::InstalledFiles;
 use pmig_state::image::ties::TiesImage;
+use pmig_state::resources::container;
 
 /// The result of surveying running processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +45,15 @@ impl Survey {
             || select::has_selected(&self.obstacles)
             || TiesImage::among(&self.records).is_some()
             || HomefsImage::among(&self.records).is_some()
+            || container::codec::among(&self.records).is_some_and(|own| own.is_attached)
             || self.has(&[&DIRECTORY_LOST, &VISIT_IMPOSSIBLE])
+    }
+
+    /// Returns the refusal of a container whose records a destination with these `facts` could not parse.
+    pub(crate) fn unknown_container(&self, facts: &[u8]) -> Option<ObstacleReport> {
+        container::codec::among(&self.records).filter(|own| !own.is_plain_podman())?;
+        let knows = HostFacts::from_bytes(facts).is_ok_and(|facts| facts.knows_engines);
+        (!knows).then(|| Found::new(&CONTAINER_TOOL, "its pmig is an earlier release").report())
     }
 
     fn has(&self, wanted: &[&Obstacle]) -> bool {
@@ -69,7 +80,10 @@ impl Survey {
             .is_some_and(|(there, here)| !here.has_vdso_of(there));
         // Behind ssh it could not connect back.
         let facts = facts.filter(|_| !address.is_by_ssh());
-        let relays = facts.as_ref().is_some_and(|facts| facts.relay != 0);
+        let container = container::codec::among(&self.records);
+        let relays = facts
+            .as_ref()
+            .is_some_and(|facts| facts.relay != 0 && (facts.knows_engines || container.is_none()));
         options.without_view |= !facts.as_ref().is_some_and(|facts| facts.has_view);
         options.without_homefs |= !facts.is_some_and(|facts| facts.has_homefs);
         if !relays {
@@ -82,6 +96,7 @@ impl Survey {
         (options.without_directories && select::has_selected(&self.obstacles))
             || (!relays && TiesImage::among(&self.records).is_some())
             || (!relays && self.has(&[&PARENT_WAITS]))
+            || (!relays && container.is_some_and(|own| own.is_attached))
             || (options.without_private_copies && InstalledFiles::has_deleted(&self.records))
             || (options.without_homefs && has_view == Some(false))
             || (options.without_view

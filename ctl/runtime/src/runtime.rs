@@ -62,14 +62,16 @@ pub trait Runtime: Sync {
     fn recover(&self, _logs: &[(Entries, bool)]) {}
 }
 
-/// Has all adapters [recover](Runtime::recover). `directory` is the parent of each [`Job::directory`].
-pub fn recover(logs: &[(Entries, bool)], directory: Option<&Path>) {
+/// Undoes what a dead agent had done before it had an undo log, below `directory`, the parent of each [`Job::directory`].
+/// This must precede the replay of its `logs`, which alone tell that a container has been handed over.
+pub fn clean_up(logs: &[Entries], directory: &Path) {
+    let claimed: Vec<String> = logs.iter().filter_map(Entries::container_id).collect();
+    workspace::clean_up(directory, &claimed);
+}
+
+/// Has all adapters [recover](Runtime::recover).
+pub fn recover(logs: &[(Entries, bool)]) {
     RUNTIMES.iter().for_each(|runtime| runtime.recover(logs));
-    let claimed: Vec<String> = logs
-        .iter()
-        .filter_map(|(log, _)| log.container_id())
-        .collect();
-    directory.inspect(|directory| workspace::clean_up(directory, &claimed));
 }
 
 /// Returns the host ports that containers other than `id` publish.

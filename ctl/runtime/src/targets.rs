@@ -2,16 +2,21 @@
 //! Resolves the target of a command to the PIDs at the roots of its process trees.
 
 use crate::container::image::EngineKind;
+use crate::podman::unit;
+use crate::systemd::service;
 use pmig_host::process;
 use pmig_proto::Target;
 use std::io;
 
-/// Resolves a container name to the PID of its init process, so that its engine need not be queried again. Other targets
+/// Resolves the name of a container, or of the service that it is, to the PID of its init process, so that its engine need not be queried again. Other targets
 /// are unchanged.
 pub fn settled(target: &Target) -> Target {
     let found = match target {
         // An error comes again when the roots are looked up.
         Target::Container(name) => find_init(name).ok().flatten(),
+        Target::Unit(name) if name.ends_with(".service") && service::is_managed() => {
+            unit::init_of(name).ok().flatten()
+        }
         _ => None,
     };
     found.map_or_else(|| target.clone(), Target::Process)

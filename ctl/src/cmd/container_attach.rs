@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The hidden subcommand that keeps the client of a container attached: see [`pmig_runtime::docker::attach`].
+//! The hidden subcommand that keeps the client of a container attached: see [`pmig_runtime::container::attach`].
 
 use super::context::Context;
 use nix::sys::signal::kill;
@@ -11,8 +11,8 @@ use pmig_agent::api::MigrateRequest;
 use pmig_agent::client::Client;
 use pmig_proto::ExitStatus;
 use pmig_proto::Target;
-use pmig_runtime::docker::attach;
-use pmig_runtime::docker::attach::Attachment;
+use pmig_runtime::container::attach;
+use pmig_runtime::container::attach::Attachment;
 use pmig_sys::net::rights;
 use pmig_sys::spawn_stopped::spawn_stopped;
 use pmig_sys::terminal;
@@ -21,7 +21,6 @@ use std::io;
 use std::io::IsTerminal;
 use std::io::Read;
 use std::io::Write;
-use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -114,7 +113,7 @@ fn as_client(id: &str) -> io::Result<u8> {
     let own = Arc::new(match Attachment::reserved(id)? {
         Some(own) => own,
         None => {
-            eprintln!("pmigctl: attached late; `docker logs` on the container's host has what it has written meanwhile");
+            eprintln!("pmigctl: attached late; the log on the container's host has what it has written meanwhile");
             Attachment::late(id)?
         }
     });
@@ -134,60 +133,9 @@ fn as_client(id: &str) -> io::Result<u8> {
             signal = signals.wait().unwrap_or(Signal::SIGWINCH);
         }
     });
-    thread::spawn(move || {
-        let _ = pass(io::stdin(), &for_input.streams);
-
-        let _ = for_input.streams.shutdown(Shutdown::Write);
-    });
+    thread::spawn(move || for_input.write(io::stdin()));
     let [output, errors] = [io::stdout().as_fd(), io::stderr().as_fd()]
         .map(|fd| fd.try_clone_to_owned().map(File::from));
-    match io::stdout().is_terminal() {
-        true => pass(&own.streams, output?)?,
-        false => demultiplex(&own.streams, output?, errors?)?,
-    }
+    own.read(io::stdout().is_terminal(), [&mut output?, &mut errors?])?;
     own.wait()
-}
-
-/// Unlike [`io::copy`] it never splices, which would hold the lock of a pipe while it waits.
-fn pass(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
-    let mut buffer = [0; 32 << 10];
-    loop {
-        match from.read(&mut buffer) {
-            Ok(0) => return Ok(()),
-            Ok(count) => to.write_all(&buffer[..count])?,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
-}
-
-/// Splits Docker's stream of a container without a terminal (pkg/stdcopy).
-fn demultiplex(
-    mut from: impl Read,
-    mut output: impl Write,
-    mut errors: impl Write,
-) -> io::Result<()> {
-    let mut header = [0; 8];
-    loop {
-        match from.read_exact(&mut header) {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-            read => read?,
-        }
-        let [fd, _, _, _, length @ ..] = header;
-        let to: &mut dyn Write = if fd == 1 { &mut output } else { &mut errors };
-        pass(from.by_ref().take(u32::from_be_bytes(length).into()), to)?;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stdout_and_stderr_stay_apart() {
-        let stream = b"\x01\0\0\0\0\0\0\x02ab\x02\0\0\0\0\0\0\x01E\x01\0\0\0\0\0\0\x01c";
-        let (mut output, mut errors) = (Vec::new(), Vec::new());
-        demultiplex(&stream[..], &mut output, &mut errors).expect("written");
-        assert_eq!((&output[..], &errors[..]), (&b"abc"[..], &b"E"[..]));
-    }
 }

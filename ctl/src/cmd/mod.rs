@@ -140,7 +140,7 @@ pub fn main() -> ExitCode {
             runtime::run(&runtime, &socket, &words),
         ),
         Command::ContainerAttach { on, id } => (
-            pmig_runtime::docker::attach::VERB,
+            pmig_runtime::container::attach::VERB,
             container_attach::run(&context, on.as_deref(), &id),
         ),
         Command::WaitInCall { call } => ("wait-in-call", wait_in_call::run(call)),

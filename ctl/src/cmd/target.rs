@@ -11,7 +11,7 @@ use std::io::IsTerminal;
 /// Like [`targets::settled`]. If several engines have the name, it asks on a terminal, and fails elsewhere.
 pub(super) fn settle(target: &Target) -> anyhow::Result<Target> {
     let Target::Container(name) = target else {
-        return Ok(target.clone());
+        return Ok(targets::settled(target));
     };
     // An error comes again when the agent looks the name up.
     let all = targets::containers(name).unwrap_or_default();

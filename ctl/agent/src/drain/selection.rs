@@ -172,7 +172,10 @@ pub fn is_system_daemon(cgroup: &str) -> bool {
     let mut parts = cgroup.split('/').filter(|part| !part.is_empty());
     match parts.next() {
         Some("init.scope") => true,
-        Some("system.slice") => !parts.next().is_some_and(holds_work),
+        // A quadlet is a container like any other.
+        Some("system.slice") => {
+            !parts.next().is_some_and(holds_work) && !cgroup.contains("/libpod-payload-")
+        }
         Some("user.slice") => parts.any(|part| part == "init.scope" || part == SESSION_SLICE),
         _ => false,
     }

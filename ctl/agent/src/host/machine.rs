@@ -23,6 +23,7 @@ use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::SessionInfo;
 use pmig_sys::setns;
 use pmig_wire::netlink::SessionState;
+use std::io;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -80,11 +81,17 @@ impl HostMachine {
         let failed = pmig_proto::system_error("the undo log");
         let sessions = self.sessions()?;
         let mut logs = Vec::new();
-        for migration in UndoLog::all(directory).map_err(&failed)? {
+        let load = |migration| Ok((migration, UndoLog::load(directory, migration)?));
+        let all: io::Result<Vec<_>> =
+            UndoLog::all(directory).and_then(|all| all.into_iter().map(load).collect());
+        let all = all.map_err(&failed)?;
+        let entries: Vec<_> = all.iter().map(|(_, log)| log.runtime_entries()).collect();
+        self.work_root()
+            .inspect(|root| runtime::clean_up(&entries, root));
+        for (migration, mut undo_log) in all {
             let is_alive = |one: &SessionInfo| {
                 one.migration == migration && one.state == SessionState::Committed
             };
-            let mut undo_log = UndoLog::load(directory, migration).map_err(&failed)?;
             let is_parked = sessions.iter().any(is_alive);
             logs.push((undo_log.runtime_entries(), is_parked));
             if is_parked {
@@ -99,7 +106,7 @@ impl HostMachine {
                 undo_log.discard_outside();
             }
         }
-        runtime::recover(&logs, self.work_root().as_deref());
+        runtime::recover(&logs);
         Ok(())
     }
 

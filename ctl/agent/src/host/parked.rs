@@ -104,26 +104,29 @@ pub(crate) struct HostParked {
 
 impl HostParked {
     /// Ends the session with a deputy container, if a client stays attached. Returns whether it has.
-    fn leave_deputy_container(&mut self) -> Result<bool, Failure> {
+    fn leave_deputy_container(&mut self) -> bool {
         let deputy = match container::deputy::execute(
             &self.supervisor,
             self.kernel.as_mut(),
             self.session,
             self.pid,
         ) {
-            // Its client has seen it end already.
-            Err(_) if process_tree::is_ending(self.pid) => None,
-            deputy => deputy.map_err(pmig_proto::system_error("the deputy of the container"))?,
-        };
-        let Some(deputy) = deputy else {
-            return Ok(false);
+            Ok(Some(deputy)) => deputy,
+            Ok(None) => return false,
+            // The frozen copy must go in any case.
+            Err(error) => {
+                tracing::error!(%error, "the client of a container cannot stay attached");
+                self.supervisor.attached_to = None;
+                runtime::notify(Event::Killing, &mut self.supervisor);
+                return false;
+            }
         };
         match deputy.start() {
             // Its relay removes it.
             Ok(()) => self.supervisor.left_container = None,
             Err(error) => tracing::error!(%error, "the client of a container cannot stay attached"),
         }
-        Ok(true)
+        true
     }
 }
 
@@ -198,7 +201,7 @@ impl Parked for HostParked {
         let open = |pid: &u32| Some((*pid, process::pidfd_open(*pid).ok()?));
         let mut killed: Vec<(u32, OwnedFd)> = self.pids.iter().filter_map(open).collect();
         let recalled = self.ties.before_kill();
-        let deputy = match self.leave_deputy_container()? {
+        let deputy = match self.leave_deputy_container() {
             true => Some(self.pid),
             false => self.ties.leave_deputy(self.kernel.as_mut(), self.session)?,
         };

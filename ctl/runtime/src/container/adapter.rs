@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Runtime`] implementation for all container engines.
 
+use crate::container::attach;
 use crate::container::created::CreatedContainer;
 use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::image::Container;
 use crate::container::workspace::Workspace;
-use crate::docker::attach;
 use crate::runtime::Arrival;
 use crate::runtime::Departure;
 use crate::runtime::Entries;
@@ -16,7 +16,12 @@ use crate::runtime::Guard;
 use crate::runtime::Job;
 use crate::runtime::Runtime;
 use crate::runtime::Supervised;
+use crate::systemd::restore;
+use crate::systemd::restore::StandbyService;
+use crate::systemd::service::ServiceDeparture;
+use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
+use pmig_host::process_tree;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use std::io;
@@ -55,6 +60,17 @@ impl<E: Engine> Runtime for E {
 
     fn check(&self, job: &Job<'_>, _: &mut Option<Vec<PathBuf>>) -> Result<Option<Found>, Failure> {
         let own = job.container.filter(|one| one.engine == self.kind());
+        if let Some(name) = own.and_then(|one| one.unit.as_ref()) {
+            if restore::directories(name)
+                .map_err(failed(FailureCode::SystemError))?
+                .is_none()
+            {
+                return Ok(Some(Found::new(
+                    &destination::CONTAINER_TOOL,
+                    format!("the service {name} is missing or active"),
+                )));
+            }
+        }
         Ok(own.and_then(|one| self.obstacle(one)))
     }
 
@@ -74,9 +90,17 @@ impl<E: Engine> Runtime for E {
             own.image.is_attached = surveyed.is_attached;
             departure.archive = self.export(&mut own, directory)?;
             if is_leaving {
+                departure.guards.push(Box::new(Leaving {
+                    container: own.clone(),
+                    directory: directory.to_owned(),
+                    workspace: None,
+                    is_committed: false,
+                }));
+            }
+            if let Some(name) = own.image.unit.as_ref().filter(|_| is_leaving) {
                 departure
                     .guards
-                    .push(Box::new(Leaving::new(self, &own, directory)?));
+                    .push(Box::new(ServiceDeparture::announce(name, own.monitor)?));
             }
             departure.container = Some(own);
             Ok(())
@@ -89,11 +113,21 @@ impl<E: Engine> Runtime for E {
             return Ok(());
         };
         let failed = failed(FailureCode::RestoreFailed);
+        let standby = image
+            .unit
+            .as_deref()
+            .map(StandbyService::start)
+            .transpose()
+            .map_err(&failed)?;
         let created =
             Arc::new(CreatedContainer::make(image, archive, directory(job)?).map_err(&failed)?);
         arrival.cgroup = Some(created.cgroup().map_err(&failed)?);
         arrival.note = created.note(image);
         arrival.guards.push(Box::new(created.clone()));
+        arrival.guards.push(Box::new(Unit {
+            standby,
+            init: created.pid(),
+        }));
         arrival.container = Some(created);
         Ok(())
     }
@@ -107,7 +141,7 @@ impl<E: Engine> Runtime for E {
             (Event::Committing, _, Some((id, monitor))) => {
                 self.control(id, monitor, MonitorAction::Hold)
             }
-            (Event::Killing, _, Some((id, monitor))) => {
+            (Event::Killing, _, Some((id, monitor))) if entries.attached_to.is_none() => {
                 self.control(id, monitor, MonitorAction::Abandon)
             }
             // The agent that held it may be dead.
@@ -125,8 +159,14 @@ impl<E: Engine> Runtime for E {
             (Event::Killed, Some((id, _)), _)
             | (Event::Killed, _, Some((id, _)))
             | (Event::Orphaned, Some((id, _)), _) => engine::remove(self, id, &entries.volumes),
-            (Event::Settled, Some((id, _)), _) => {
-                if let Err(error) = self.take_over(id, &entries.restart) {
+            (Event::Settled, Some((id, init)), _) => {
+                // An earlier release, which may have parked it, has not done this at the commit.
+                let adopted = if process_tree::is_ending(init) {
+                    Ok(())
+                } else {
+                    self.adopt(id, init)
+                };
+                if let Err(error) = adopted.and(self.take_over(id, &entries.restart)) {
                     tracing::error!(%error, id, "a container lacks its restart policy or its health check");
                 }
             }
@@ -139,30 +179,26 @@ impl<E: Engine> Runtime for E {
 #[derive(Debug)]
 struct Leaving {
     container: Container,
+    directory: PathBuf,
     /// Set while its restart policy is off.
     workspace: Option<Workspace>,
     is_committed: bool,
 }
 
-impl Leaving {
-    fn new(engine: &dyn Engine, container: &Container, directory: &Path) -> io::Result<Self> {
-        let mut leaving = Self {
-            container: container.clone(),
-            workspace: None,
-            is_committed: false,
-        };
-        let own = &container.image;
-        if engine.restarts_at_boot() && engine::restarts(&own.restart) {
-            let workspace = leaving.workspace.insert(Workspace::new(directory)?);
+impl Guard for Leaving {
+    /// As late as possible: until the commit, a container that crashes is to be restarted.
+    fn wait(&mut self) -> io::Result<()> {
+        let (own, engine) = (&self.container.image, self.container.image.engine.engine());
+        if self.workspace.is_none() && engine.restarts_at_boot() && engine::restarts(&own.restart) {
+            let workspace = self.workspace.insert(Workspace::new(&self.directory)?);
             workspace.will_suspend(own.engine, &own.id, &own.restart)?;
             engine.set_restart(&own.id, "no")?;
         }
-        Ok(leaving)
+        Ok(())
     }
-}
 
-impl Guard for Leaving {
     fn commit(&mut self, _: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
+        self.wait()?;
         let own = &self.container.image;
         entries.left_container = Some((own.engine.qualify(&own.id), self.container.monitor));
         entries.restart.clone_from(&own.restart);
@@ -189,8 +225,29 @@ impl Guard for Arc<CreatedContainer> {
         entries.volumes.clone_from(&own.volumes);
         self.man(job.root).map_err(io::Error::other)?;
         match own.is_attached {
-            true => attach::reserve(self.id(), &own.id),
+            true => attach::reserve(own.engine, self.id(), &own.id),
             false => Ok(()),
         }
+    }
+}
+
+/// The service that an arriving container is, if any.
+#[derive(Debug)]
+struct Unit {
+    standby: Option<StandbyService>,
+    init: u32,
+}
+
+impl Guard for Unit {
+    fn commit(&mut self, _: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
+        if self.standby.is_some() {
+            let monitor = process_tree::parent(self.init)
+                .ok_or_else(|| io::Error::other("the container has ended"))?;
+            entries.service = self
+                .standby
+                .take()
+                .map(|standby| (standby.release(), monitor));
+        }
+        Ok(())
     }
 }

@@ -20,6 +20,8 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
+use std::sync::Mutex;
+use std::sync::PoisonError;
 
 /// A created container that awaits its processes. It is removed on drop.
 #[derive(Debug)]
@@ -47,6 +49,16 @@ impl CreatedContainer {
             workspace,
             is_released: AtomicBool::new(false),
         };
+        // An engine takes an existing volume for a new one, and another container may have arrived since the admission.
+        static VOLUMES: Mutex<()> = Mutex::new(());
+        let lock = (!one.volumes.is_empty())
+            .then(|| VOLUMES.lock().unwrap_or_else(PoisonError::into_inner));
+        if let Some(found) = lock
+            .as_ref()
+            .and_then(|_| one.engine.engine().obstacle(one))
+        {
+            return Err(io::Error::other(found.report().message));
+        }
         created.placeholder = one
             .engine
             .engine()

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What differs between container engines.
 
+use crate::container::attach::Foreground;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
@@ -54,6 +55,11 @@ pub(crate) trait Engine: Sync {
     /// after a reboot even if its monitor had not seen it exit.
     fn restarts_at_boot(&self) -> bool;
 
+    /// Starts a container that a reboot has left stopped because `policy` was off.
+    fn revive(&self, _id: &str, _policy: &str) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Returns whether the process `monitor` waits for the init of this container.
     fn watches(&self, monitor: u32, id: &str) -> bool;
 
@@ -87,6 +93,13 @@ pub(crate) struct Placeholder {
 }
 
 impl EngineKind {
+    pub(crate) fn foreground(self) -> &'static dyn Foreground {
+        match self {
+            Self::Podman => &Podman,
+            Self::Docker => &Docker,
+        }
+    }
+
     pub(crate) fn engine(self) -> &'static dyn Engine {
         match self {
             Self::Podman => &Podman,

@@ -2,6 +2,7 @@
 //! The container that a tree runs as.
 
 use crate::docker::log::LogCursor;
+use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -40,6 +41,14 @@ impl EngineKind {
         }
     }
 
+    /// Splits what [`Self::qualify`] has returned.
+    pub(crate) fn split(qualified: &str) -> io::Result<(Self, &str)> {
+        let found = Self::ALL
+            .into_iter()
+            .find_map(|kind| Some((kind, kind.id_in(qualified)?)));
+        found.ok_or_else(|| io::Error::other(format!("{qualified} names no container engine")))
+    }
+
     /// The inverse of [`Self::qualify`]; `None` for another engine's container.
     pub(crate) fn id_in(self, qualified: &str) -> Option<&str> {
         let podmans = (Self::Podman.name(), qualified);
@@ -71,6 +80,8 @@ pub struct ContainerImage {
     pub networks: Vec<String>,
     /// Host paths that the destination must have, where its engine would create empty directories.
     pub binds: Vec<String>,
+    /// The systemd service whose main process is its monitor.
+    pub unit: Option<String>,
     /// Inode number, on the source, of its stdin pipe; 0 if there is none.
     pub input: u64,
     /// Likewise of its stdout and stderr pipes.
@@ -82,6 +93,14 @@ pub struct ContainerImage {
 }
 
 impl ContainerImage {
+    /// Returns whether it is podman's, and has no unit, stdin or terminal. Earlier releases take no other.
+    pub fn is_plain_podman(&self) -> bool {
+        self.engine == EngineKind::Podman
+            && self.unit.is_none()
+            && self.input == 0
+            && self.outputs != [0, 0]
+    }
+
     /// Returns whether its engine assigns new addresses on each host. Such a container cannot configure its network.
     pub fn is_renumbered(&self) -> bool {
         self.engine == EngineKind::Docker

@@ -8,6 +8,8 @@ use std::net::SocketAddr;
 /// Length of the IDs that `ps` prints.
 pub(crate) const SHORT_ID: usize = 12;
 
+pub(crate) const NETWORKS: &str = "/NetworkSettings/Networks";
+
 pub(crate) fn text<'a>(of: &'a Value, path: &str) -> &'a str {
     of.pointer(path).and_then(Value::as_str).unwrap_or_default()
 }

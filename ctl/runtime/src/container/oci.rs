@@ -71,6 +71,14 @@ impl State {
         })
     }
 
+    /// Returns the directory of its bundle.
+    pub(crate) fn bundle(&self) -> io::Result<&str> {
+        let mut labels = json::list(&self.value, "/config/labels").iter();
+        let of_runc = labels.find_map(|one| one.as_str()?.strip_prefix("bundle="));
+        let found = self.value["bundle"].as_str().or(of_runc);
+        found.ok_or_else(|| io::Error::other("the OCI runtime names no bundle"))
+    }
+
     /// Returns the PID of the init process.
     pub(crate) fn init(&self) -> io::Result<u32> {
         let pid = self.value[self.keys[0]]

@@ -15,15 +15,22 @@ use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 
 /// Lines: the qualified ID of the container that is being created, then its volumes.
 const CREATED: &str = "container";
 /// Lines: the qualified ID of a container whose restart policy is off, then that policy.
 const SUSPENDED: &str = "restart";
+/// Lines: the path of a sysctl, a space and its value.
+const SYSCTLS: &str = "sysctls";
 
 /// A directory that is removed on drop.
 #[derive(Debug)]
-pub(crate) struct Workspace(PathBuf);
+pub(crate) struct Workspace {
+    directory: PathBuf,
+    is_kept: AtomicBool,
+}
 
 impl Workspace {
     pub(crate) fn new(directory: &Path) -> io::Result<Self> {
@@ -32,13 +39,16 @@ impl Workspace {
             .recursive(true)
             .mode(0o700)
             .create(directory)?;
-        Ok(Self(directory.to_owned()))
+        Ok(Self {
+            directory: directory.to_owned(),
+            is_kept: AtomicBool::new(false),
+        })
     }
 
     /// Returns its path for the engine's programs, which cannot follow that of [`view::on_host`].
     pub(crate) fn path(&self) -> PathBuf {
-        let inside = self.0.strip_prefix(view::on_host(Path::new("/")));
-        inside.map_or_else(|_| self.0.clone(), |path| Path::new("/").join(path))
+        let inside = self.directory.strip_prefix(view::on_host(Path::new("/")));
+        inside.map_or_else(|_| self.directory.clone(), |path| Path::new("/").join(path))
     }
 
     /// Records a container and its volumes, before they are created.
@@ -62,54 +72,80 @@ impl Workspace {
     }
 
     fn write(&self, name: &str, lines: &[String]) -> io::Result<()> {
-        let new = self.0.join(name).with_extension("new");
+        let new = self.directory.join(name).with_extension("new");
         let mut file = File::create(&new)?;
         file.write_all(lines.join("\n").as_bytes())?;
         file.sync_all()?;
-        fs::rename(new, self.0.join(name))?;
-        File::open(&self.0)?.sync_all()
+        fs::rename(new, self.directory.join(name))?;
+        File::open(&self.directory)?.sync_all()
     }
 
-    /// Undoes what was recorded.
+    /// Records sysctls and their values, before they are changed; none, once they have them again.
+    pub(crate) fn will_change(&self, sysctls: &[(String, String)]) -> io::Result<()> {
+        let lines = sysctls
+            .iter()
+            .map(|(path, value)| format!("{path} {}", value.trim()));
+        self.write(SYSCTLS, &lines.collect::<Vec<_>>())
+    }
+
+    /// Undoes what was recorded. If that fails, the directory stays for the next agent.
     pub(crate) fn undo(&self) {
-        undo(&self.0, &[]);
+        self.is_kept
+            .store(!undo(&self.directory, &[], false), Ordering::Relaxed);
     }
 }
 
 impl Drop for Workspace {
     fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
+        if !*self.is_kept.get_mut() {
+            let _ = fs::remove_dir_all(&self.directory);
+        }
     }
 }
 
-/// Undoes what `directory` records, except for the containers in `claimed`. Returns false if that cannot be read.
-fn undo(directory: &Path, claimed: &[String]) -> bool {
-    type Undo = fn(&dyn Engine, &str, &[String]);
-    let steps: [(&str, Undo); 2] = [
-        (CREATED, engine::remove),
-        (SUSPENDED, |engine, id, policy| {
-            engine::restore_restart(engine, id, &policy.concat())
-        }),
-    ];
-    for (name, step) in steps {
-        let Ok(text) = fs::read_to_string(directory.join(name)).unless_gone() else {
-            return false;
+/// Undoes what `directory` records, except for the containers in `claimed`. Returns whether that has worked. If it
+/// `is_recovery`, the host may have booted since.
+fn undo(directory: &Path, claimed: &[String], is_recovery: bool) -> bool {
+    let lines = |name: &str| {
+        let text = fs::read_to_string(directory.join(name))
+            .unless_gone()?
+            .unwrap_or_default();
+        io::Result::Ok(text.lines().map(str::to_owned).collect::<Vec<_>>())
+    };
+    let with =
+        |name, step: &dyn Fn(&dyn Engine, &str, &[String]) -> io::Result<()>| match lines(name)?
+            .split_first()
+        {
+            Some((qualified, rest)) if !claimed.contains(qualified) => {
+                let (kind, id) = EngineKind::split(qualified)?;
+                step(kind.engine(), id, rest)
+            }
+            _ => Ok(()),
         };
-        let lines: Vec<String> = text
+    let work = || {
+        for (path, value) in lines(SYSCTLS)?
             .iter()
-            .flat_map(|text| text.lines())
-            .map(str::to_owned)
-            .collect();
-        let Some((qualified, rest)) = lines.split_first().filter(|(id, _)| !claimed.contains(id))
-        else {
-            continue;
-        };
-        for kind in EngineKind::ALL {
-            kind.id_in(qualified)
-                .inspect(|id| step(kind.engine(), id, rest));
+            .filter_map(|line| line.split_once(' '))
+        {
+            fs::write(path, value)?;
         }
-    }
-    true
+        // Never retried: by then these names may be those of a container that has arrived.
+        with(CREATED, &|own, id, volumes| {
+            engine::remove(own, id, volumes);
+            Ok(())
+        })?;
+        fs::remove_file(directory.join(CREATED)).unless_gone()?;
+        with(SUSPENDED, &|engine, id, policy| {
+            engine.set_restart(id, &policy.concat())?;
+            if is_recovery {
+                engine.revive(id, &policy.concat())
+            } else {
+                Ok(())
+            }
+        })
+    };
+    let done = work().inspect_err(|error| tracing::error!(%error, ?directory, "cannot undo a change to a container; the next agent tries again"));
+    done.is_ok()
 }
 
 /// Undoes and removes the directories that a dead agent left below `place`. Undo logs take care of the containers in
@@ -119,7 +155,7 @@ pub fn clean_up(place: &Path, claimed: &[String]) {
     // The next agent tries the others again.
     for directory in all
         .map(|entry| entry.path())
-        .filter(|one| undo(one, claimed))
+        .filter(|one| undo(one, claimed, true))
     {
         let _ = fs::remove_dir_all(directory);
     }

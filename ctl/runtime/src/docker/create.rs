@@ -7,11 +7,11 @@ use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
+use crate::container::json::NETWORKS;
 use crate::container::workspace::Workspace;
 use crate::container::wrapper::BLOCKER;
 use crate::docker::api;
 use crate::docker::image;
-use crate::docker::inspect::NETWORKS;
 use crate::docker::log;
 use crate::docker::shim;
 use pmig_sys::procfs;
@@ -136,6 +136,7 @@ fn changed_addresses(old: &Value, new: &Value) -> io::Result<Vec<(IpAddr, IpAddr
 /// start, and its address arrives only with the commit.
 fn with_nonlocal_bind<T>(
     ports: &[SocketAddr],
+    workspace: &Workspace,
     work: impl FnOnce() -> io::Result<T>,
 ) -> io::Result<T> {
     static LOCK: Mutex<()> = Mutex::new(());
@@ -145,18 +146,17 @@ fn with_nonlocal_bind<T>(
     let paths: std::collections::BTreeSet<String> =
         ports.iter().filter(comes).map(sysctl).collect();
     let _lock = (!paths.is_empty()).then(|| LOCK.lock().unwrap_or_else(PoisonError::into_inner));
-    let before = paths
-        .iter()
-        .map(procfs::read)
-        .collect::<io::Result<Vec<_>>>()?;
+    let read = |path: &String| Ok((path.clone(), procfs::read_to_string(path)?));
+    let before = paths.iter().map(read).collect::<io::Result<Vec<_>>>()?;
+    workspace.will_change(&before)?;
     let done = paths
         .iter()
         .try_for_each(|path| fs::write(path, "1"))
         .and_then(|()| work());
-    paths
+    before
         .iter()
-        .zip(before)
         .try_for_each(|(path, value)| fs::write(path, value))?;
+    workspace.will_change(&[])?;
     done
 }
 
@@ -202,7 +202,7 @@ pub(super) fn create(
     log::write(&new, &data_root()?, &archive.log)?;
     api::rename(id, &one.name)?;
     shim::start(id, &workspace.path())?;
-    with_nonlocal_bind(&one.ports, || {
+    with_nonlocal_bind(&one.ports, workspace, || {
         api::call(&format!("POST /containers/{id}/start"), None)
     })?;
     let new = api::container(id)?;

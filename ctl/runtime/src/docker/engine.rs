@@ -59,6 +59,10 @@ impl Engine for Docker {
         let Some(id) = shim::watched_id(monitor)? else {
             return Ok(None);
         };
+        // containerd has other clients. With live-restore, dockerd's own containers outlast it.
+        if !shim::has_default_namespace(monitor)? && !api::is_running()? {
+            return Ok(None);
+        }
         let own = api::inspect(&id)?.filter(|own| init_in(own) == pid);
         own.map(|own| inspect::describe(&own, monitor)).transpose()
     }
@@ -115,11 +119,22 @@ impl Engine for Docker {
         let count: u32 = count.parse().map_err(io::Error::other)?;
         let body =
             serde_json::json!({ "RestartPolicy": { "Name": name, "MaximumRetryCount": count } });
-        api::call(&format!("POST /containers/{id}/update"), Some(&body)).map(drop)
+        match api::call(&format!("POST /containers/{id}/update"), Some(&body)) {
+            // Its user has removed it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            updated => updated.map(drop),
+        }
     }
 
     fn restarts_at_boot(&self) -> bool {
         true
+    }
+
+    fn revive(&self, id: &str, policy: &str) -> io::Result<()> {
+        match ["always", "unless-stopped"].contains(&policy) {
+            true => api::call_if_known(&format!("POST /containers/{id}/start")).map(drop),
+            false => Ok(()),
+        }
     }
 
     fn watches(&self, monitor: u32, id: &str) -> bool {

@@ -1,26 +1,29 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Describes a running container, and what a destination lacks for it.
 
+use crate::container::attach;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::list;
 use crate::container::json::text;
+use crate::container::json::NETWORKS;
 use crate::container::oci::State;
 use crate::docker::api;
-use crate::docker::attach;
+use crate::docker::create::PREVIOUS_ID;
 use crate::docker::image;
 use crate::docker::shim;
 use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
+use pmig_host::process_tree;
+use pmig_sys::procfs::tasks;
 use serde_json::Value;
 use std::io;
 use std::path::Path;
 
 /// The storage driver whose upper layer is known.
 const DRIVER: &str = "overlay2";
-pub(super) const NETWORKS: &str = "/NetworkSettings/Networks";
 
 /// Returns the names of the volumes that the user has named. The others go with their container.
 pub(super) fn named_volumes(own: &Value) -> Vec<&str> {
@@ -36,7 +39,7 @@ pub(super) fn named_volumes(own: &Value) -> Vec<&str> {
 }
 
 /// Returns why Docker cannot recreate the container on another host.
-fn unsupported(own: &Value) -> io::Result<Option<String>> {
+fn unsupported(own: &Value, monitor: u32) -> io::Result<Option<String>> {
     let setting = |name: &str| text(own, &format!("/HostConfig/{name}"));
     let has = |name: &str| !list(own, &format!("/HostConfig/{name}")).is_empty();
     let mut added = list(own, "/HostConfig/CapAdd")
@@ -55,6 +58,16 @@ fn unsupported(own: &Value) -> io::Result<Option<String>> {
             "it is the deputy of a container that has left",
         ),
         (json::is_set(own, "/State/Paused"), "it is paused"),
+        (
+            !shim::has_default_namespace(monitor)?,
+            "dockerd has userns-remap or its own containerd namespace",
+        ),
+        (
+            list(own, "/HostConfig/Mounts")
+                .iter()
+                .any(|one| !text(one, "/VolumeOptions/Subpath").is_empty()),
+            "it mounts a part of a volume",
+        ),
         (
             text(own, "/Driver") != DRIVER,
             "its storage driver is not overlay2",
@@ -96,8 +109,44 @@ fn unsupported(own: &Value) -> io::Result<Option<String>> {
     Ok(None)
 }
 
+/// Returns whether a `docker` command waits for the container. The API only tells that it was created for one.
+fn has_client(own: &Value, monitor: u32) -> io::Result<bool> {
+    let asks = |name: &&str| json::is_set(own, &format!("/Config/Attach{name}"));
+    // Compose always asks.
+    if !["Stdin", "Stdout", "Stderr"].iter().any(asks)
+        || text(own, "/Config/Labels/com.docker.compose.oneoff") == "False"
+    {
+        return Ok(false);
+    }
+    let (started, previous) = (
+        process_tree::start_time(monitor),
+        text(own, &format!("/Config/Labels/{PREVIOUS_ID}")),
+    );
+    let relayed = [
+        attach::VERB.to_owned(),
+        EngineKind::Docker.qualify(previous),
+    ];
+    for pid in tasks::processes()? {
+        let pid = pid?;
+        let words = shim::arguments(pid)?;
+        let is_docker = words
+            .first()
+            .is_some_and(|name| name.ends_with("docker") || name.ends_with("docker-compose"));
+        let has_started = is_docker
+            && words
+                .iter()
+                .any(|word| ["run", "start"].contains(&word.as_str()));
+        if (has_started && process_tree::start_time(pid) <= started)
+            || words.windows(2).any(|pair| pair == relayed)
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 pub(super) fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
-    let (id, odd) = (text(own, "/Id"), unsupported(own)?);
+    let (id, odd) = (text(own, "/Id"), unsupported(own, monitor)?);
     let [input, output, errors] = match odd {
         None => State::find(Some(Path::new(shim::RUNC_ROOT)), id)?.pipes(),
         Some(_) => [0; 3],
@@ -122,9 +171,8 @@ pub(super) fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
                 .collect(),
             input,
             outputs: [output, errors],
-            is_attached: ["Stdin", "Stdout", "Stderr"]
-                .iter()
-                .any(|name| json::is_set(own, &format!("/Config/Attach{name}"))),
+            unit: None,
+            is_attached: has_client(own, monitor)?,
             changes: text(own, "/GraphDriver/Data/UpperDir").into(),
         },
         monitor,

@@ -4,12 +4,13 @@
 //! Docker has no call that restores a container from another host, and none that chooses an ID or an address on the
 //! default bridge. So the destination [creates](create) one with the same name and configuration, and starts it through a
 //! [shim](shim) whose `runc` is pmig's wrapper. The [log](log) is copied, and so is an [image](image) that it lacks. A
-//! client in the foreground [stays attached](attach).
+//! client in the foreground [stays attached](crate::container::attach).
 
 mod api;
-pub mod attach;
+
 mod create;
 pub(crate) mod engine;
+mod foreground;
 pub mod image;
 mod inspect;
 pub mod log;

@@ -35,7 +35,7 @@ const CONTAINERD: [&str; 2] = [
     "/run/containerd/containerd.sock",
 ];
 
-fn arguments(pid: u32) -> io::Result<Vec<String>> {
+pub(super) fn arguments(pid: u32) -> io::Result<Vec<String>> {
     let words = procfs::read(procfs::path::of(pid, "cmdline"))
         .unless_gone()?
         .unwrap_or_default();
@@ -53,12 +53,15 @@ fn value<'a>(words: &'a [String], option: &str) -> Option<&'a str> {
         .map(String::as_str)
 }
 
-/// Returns the ID of the Docker container whose shim is `pid`.
+/// Returns the ID of the container whose shim is `pid`.
 pub(super) fn watched_id(pid: u32) -> io::Result<Option<String>> {
     let words = arguments(pid)?;
-    let is_shim = words.first().is_some_and(|name| name.ends_with(PROGRAM))
-        && value(&words, "-namespace") == Some(NAMESPACE);
+    let is_shim = words.first().is_some_and(|name| name.ends_with(PROGRAM));
     Ok(value(&words, "-id").filter(|_| is_shim).map(str::to_owned))
+}
+
+pub(super) fn has_default_namespace(shim: u32) -> io::Result<bool> {
+    Ok(value(&arguments(shim)?, "-namespace") == Some(NAMESPACE))
 }
 
 fn find(id: &str) -> io::Result<Option<u32>> {

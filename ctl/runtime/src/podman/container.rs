@@ -1,9 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Inspects and manages podman containers through the podman CLI.
 
+use crate::container::attach;
 use crate::container::image::EngineKind;
 use crate::container::oci;
 use crate::container::oci::State;
+use crate::podman::foreground;
+use crate::podman::unit;
+use std::fs;
+use std::path::Path;
 
 use crate::container::engine;
 use crate::container::image::Container;
@@ -24,6 +29,8 @@ use pmig_sys::procfs::stat::Stat;
 use serde_json::Value;
 use std::io;
 use std::net::SocketAddr;
+
+const APPARMOR_PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
 
 /// Inspects a container with this format template (podman-container-inspect(1)).
 pub fn inspect(name: &str, format: &str) -> io::Result<String> {
@@ -140,10 +147,14 @@ fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
         !["", "none"].contains(&action),
         "podman stops or restarts it when it is unhealthy: --health-on-failure",
     );
-    // systemd would see conmon exit and restart the container.
+    let unit = unit::of(own, monitor)?;
     note(
-        !text(own, "/Config/Labels/PODMAN_SYSTEMD_UNIT").is_empty(),
-        "it is a systemd service",
+        unit.is_none() && !text(own, "/Config/Labels/PODMAN_SYSTEMD_UNIT").is_empty(),
+        "it belongs to a systemd service that is no quadlet",
+    );
+    note(
+        text(own, "/Name").contains(attach::DEPUTY_MARK),
+        "it is the deputy of a container that has left",
     );
     for one in volumes() {
         let name = text(one, "/Name");
@@ -172,7 +183,9 @@ fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
             name: text(own, "/Name").to_owned(),
             odd,
             restart: json::restart_policy(own),
-            volumes: volumes().map(|one| text(one, "/Name").to_owned()).collect(),
+            volumes: self::volumes(own),
+            is_attached: unit.is_none() && foreground::has_client(monitor)?,
+            unit,
             ports: ports(own),
             input,
             outputs: [output, errors],
@@ -185,6 +198,18 @@ fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
             .collect(),
         log: None,
     })
+}
+
+pub(super) fn volumes(own: &Value) -> Vec<String> {
+    json::mounts(own, "volume")
+        .map(|one| text(one, "/Name").to_owned())
+        .collect()
+}
+
+/// Returns whether a process is a `conmon`.
+pub(super) fn is_monitor(pid: u32) -> io::Result<bool> {
+    let words = procfs::read(procfs::path::of(pid, "cmdline")).unless_gone()?;
+    Ok(words.as_deref().and_then(watched_id).is_some())
 }
 
 fn ports(own: &Value) -> Vec<SocketAddr> {
@@ -245,6 +270,26 @@ fn is_listed(list: &str, name: &str) -> bool {
     list.split_whitespace().any(|word| word == name)
 }
 
+/// Has podman load its default AppArmor profile, if `archive` names that. It does so for a start, but not for a restore.
+pub(super) fn load_profile(image: &str, archive: &[u8]) -> io::Result<()> {
+    let names_it = |text: &[u8]| memchr::memmem::find(text, b"containers-default-").is_some();
+    let loaded = fs::read(view::on_host(Path::new(APPARMOR_PROFILES))).unless_gone()?;
+    if names_it(archive) && loaded.is_some_and(|all| !names_it(&all)) {
+        // It fails, since nothing is to run. The restore reports a profile that is still missing.
+        let _ = command::run(&[
+            "podman",
+            "run",
+            "--rm",
+            "--network=none",
+            "--no-healthcheck",
+            "--entrypoint=/proc/none",
+            "--",
+            image,
+        ]);
+    }
+    Ok(())
+}
+
 /// Sets the restart policy of a container.
 pub fn set_restart(id: &str, when: &str) -> io::Result<()> {
     if !engine::restarts(when) {
@@ -303,13 +348,14 @@ pub fn remove(id: &str) {
     engine::remove(EngineKind::Podman.engine(), id, &[]);
 }
 
-pub(super) fn try_remove(id: &str) -> io::Result<()> {
+/// `known` are its volumes, in case it has removed itself.
+pub(super) fn try_remove(id: &str, known: &[String]) -> io::Result<()> {
     let volumes = "{{range .Mounts}}{{if eq .Type \"volume\"}}{{println .Name}}{{end}}{{end}}";
     let volumes = inspect(id, volumes);
     let words = ["podman", "rm", "--force", "--ignore", "--time=0", "--", id];
     // podman fails once when it notices that conmon is gone.
     command::run(&words).or_else(|_| command::run(&words))?;
-    let volumes = volumes.unwrap_or_default();
+    let volumes = volumes.unwrap_or_else(|_| known.join("\n"));
     for name in volumes.lines().filter(|name| !name.trim().is_empty()) {
         // podman refuses to remove a volume that another container has started to use.
         let _ = command::run(&["podman", "volume", "rm", "--", name]);

@@ -12,6 +12,7 @@ use crate::container::workspace::Workspace;
 use crate::podman::container;
 use crate::podman::runtime_override;
 use crate::podman::runtime_override::RuntimeShim;
+use crate::podman::unit;
 use pmig_host::found::Found;
 use pmig_sys::command;
 use std::fs;
@@ -55,6 +56,7 @@ impl Engine for Podman {
         let comes = |port: &SocketAddr| !port.ip().is_unspecified() && !port.ip().is_loopback();
         let shim = RuntimeShim::within(workspace, !one.ports.iter().any(comes))?;
         fs::write(shim.archive(), archive)?;
+        container::load_profile(&one.image, archive)?;
         workspace.will_create(self.kind(), &one.id, &one.volumes)?;
         let mut podman = shim.podman(&[
             "container",
@@ -63,11 +65,14 @@ impl Engine for Podman {
             "--ignore-volumes",
             "--import",
         ]);
-        command::run_within(
-            podman.arg(shim.archive()),
-            "podman container restore",
-            command::LONG,
-        )?;
+        podman.arg(shim.archive());
+        if let Some(name) = &one.unit {
+            podman = unit::within(name, &podman)?;
+        }
+        command::run_within(&mut podman, "podman container restore", command::LONG)?;
+        one.unit
+            .as_ref()
+            .map_or(Ok(()), |_| unit::write_id(&one.id))?;
         let pid = State::find(None, &one.id)?.init()?;
         Ok(Placeholder {
             id: one.id.clone(),
@@ -105,7 +110,7 @@ impl Engine for Podman {
         }
     }
 
-    fn remove(&self, id: &str, _: &[String]) -> io::Result<()> {
-        container::try_remove(id)
+    fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()> {
+        container::try_remove(id, volumes)
     }
 }

@@ -10,4 +10,6 @@
 mod archive;
 pub mod container;
 pub(crate) mod engine;
+mod foreground;
 pub mod runtime_override;
+pub(crate) mod unit;

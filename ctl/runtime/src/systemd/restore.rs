@@ -111,7 +111,7 @@ fn directories_of(found: &Properties) -> Vec<PathBuf> {
 }
 
 /// Returns the cgroup directory of a service, if it runs.
-fn cgroup(name: &str) -> io::Result<Option<PathBuf>> {
+pub(crate) fn cgroup(name: &str) -> io::Result<Option<PathBuf>> {
     let found = properties(Some(name), "ControlGroup")?;
     let path = found.get("ControlGroup").filter(|path| !path.is_empty());
     Ok(path.map(|path| Path::new(CGROUPS).join(path.trim_start_matches('/'))))

@@ -108,6 +108,8 @@ pub struct HostFacts {
     pub redirects_vdso: bool,
     /// Whether it takes private copies of installed files.
     pub takes_private_copies: bool,
+    /// Whether it takes [more than plain podman containers](pmig_runtime::container::image::ContainerImage::is_plain_podman).
+    pub knows_engines: bool,
     /// The optional features of the kernel; `None` if the agent only migrates within one series.
     pub kernel_features: Option<BTreeSet<String>>,
 }
@@ -157,6 +159,7 @@ impl HostFacts {
             stages_memory: true,
             redirects_vdso: Code::own().is_some(),
             takes_private_copies: true,
+            knows_engines: true,
             kernel_features: Some(kernel_features::probe()),
             ..Self::default()
         };

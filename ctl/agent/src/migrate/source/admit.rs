@@ -92,6 +92,9 @@ impl SourceRun<'_> {
                 survey = survey_target(agent, request, options)?;
                 own.clone_from(&survey.obstacles);
             }
+            if let Some(unknown) = survey.unknown_container(&welcome.facts) {
+                return Err(refusal([own, vec![unknown]].concat()));
+            }
             own.extend(differences);
             own.extend(local.and_then(|address| agent_address_obstacle(&own, address)));
             let clock_offset_ns = peer::clock_offset_ns(&link)?;

@@ -10,6 +10,7 @@ use pmig_runtime::container::image::EngineKind;
 use pmig_sys::procfs::names;
 use pmig_wire::container::Container;
 use pmig_wire::record::Kind;
+use pmig_wire::record::Reader;
 use pmig_wire::record::Record;
 
 /// Maximum length of a container or volume name.
@@ -26,6 +27,17 @@ fn is_name(name: &str) -> bool {
 fn is_hex_id(text: &str) -> bool {
     let is_digit = |byte: u8| byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte);
     text.len() == 64 && text.bytes().all(is_digit)
+}
+
+/// Returns the container among the records of a tree.
+pub fn among(records: &[u8]) -> Option<ContainerImage> {
+    let (mut all, mut tree) = (Reader::new(records).map_while(Result::ok), Tree::default());
+    take(
+        &mut tree,
+        &all.find(|record| record.kind == Kind::Container)?,
+    )
+    .ok()?;
+    tree.container
 }
 
 /// Decodes a `Container` record.
@@ -64,6 +76,11 @@ fn take_attribute(image: &mut ContainerImage, line: &str) -> Option<()> {
         ("network", name) => image.networks.push(unescaped(name)?),
         ("bind", path) => image.binds.push(unescaped(path)?),
         ("input", inode) => image.input = inode.parse().ok()?,
+        ("unit", name) => {
+            image.unit = Some(
+                unescaped(name).filter(|name| name.ends_with(".service") && !name.contains('/'))?,
+            )
+        }
         ("client", "attached") => image.is_attached = true,
         _ => return None,
     }
@@ -86,6 +103,11 @@ fn attributes(one: &ContainerImage) -> Vec<String> {
         one.binds
             .iter()
             .map(|path| format!("bind {}", escaped(path))),
+    );
+    all.extend(
+        one.unit
+            .iter()
+            .map(|name| format!("unit {}", escaped(name))),
     );
     all.extend((one.input != 0).then(|| format!("input {}", one.input)));
     all.extend(one.is_attached.then(|| "client attached".to_owned()));

@@ -203,11 +203,22 @@ pub(crate) fn stranger(tid: u32, kind: &str, own: &[u32]) -> io::Result<Option<u
     };
     for pid in tasks::processes()? {
         let pid = pid?;
-        if namespace(pid, kind)? == Some(number) && !is_below(pid, own) && !is_keeper(pid) {
+        if namespace(pid, kind)? == Some(number)
+            && !is_below(pid, own)
+            && !is_keeper(pid)
+            && !is_creator(pid, kind)
+        {
             return Ok(Some(pid));
         }
     }
     Ok(None)
+}
+
+/// Returns whether a process is the `podman run` that has created a network namespace. Go ends the thread that did so,
+/// unless that is the leader, which then sleeps in the namespace for good (`mexit()`, runtime/proc.go).
+fn is_creator(pid: u32, kind: &str) -> bool {
+    kind == "net"
+        && procfs::read(procfs::path::of(pid, "comm")).is_ok_and(|name| name == b"podman\n")
 }
 
 /// Returns whether a process is known to be in `all`, to descend from one of them (such as a child forked during the

@@ -1,20 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Keeps the client of `docker run` attached after its container has left.
+//! Keeps the client of `docker run` or `podman run` attached after its container has left.
 //!
 //! The client waits for the container on the source, so that stays as a *deputy container*: renamed, without networks, and
 //! with a tiny program as its init. `pmigctl container-attach` takes over its streams, and starts itself on the destination
 //! as a job with a home node. There it is a client of the container, whose exit status finally ends the deputy.
 
 use crate::container::engine;
+use crate::container::engine::MonitorAction;
 use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
 use crate::container::oci::State;
 use crate::container::wrapper;
-use crate::docker::api;
-use crate::docker::create::PREVIOUS_ID;
-use crate::docker::inspect;
-use crate::docker::shim;
 use crate::runtime::Entries;
 use crate::systemd::scope;
 use nix::poll::poll;
@@ -33,6 +30,9 @@ use serde_json::Value;
 use std::fs;
 use std::fs::File;
 use std::io;
+use std::io::Read;
+use std::io::Write;
+use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
@@ -47,12 +47,60 @@ use std::thread;
 /// The pmigctl subcommand for both ends.
 pub const VERB: &str = "container-attach";
 /// Part of the name of a deputy container.
-pub(super) const DEPUTY_MARK: &str = "-pmig-deputy-";
+pub(crate) const DEPUTY_MARK: &str = "-pmig-deputy-";
 /// How long the destination keeps the output of a container for its client, in milliseconds.
 const RESERVE_MS: u16 = 60_000;
 
+/// What an engine does for a client in the foreground.
+pub(crate) trait Foreground: Sync {
+    /// Returns what `inspect` prints.
+    fn inspect(&self, id: &str) -> io::Result<Value>;
+
+    fn state(&self, id: &str) -> io::Result<State>;
+
+    /// Renames a deputy container, disconnects it from its networks, and keeps it from being restarted.
+    fn retire(&self, id: &str, name: &str, networks: &[&str]) -> io::Result<()>;
+
+    /// Returns the volumes that [`Engine::remove`](engine::Engine::remove) must be told of.
+    fn volumes(&self, own: &Value) -> Vec<String>;
+
+    /// Returns the ID of the container that had `previous_id` on its last host.
+    fn successor(&self, previous_id: &str) -> io::Result<String>;
+
+    /// Returns a socket that [`Self::read`] gets the container's output from.
+    fn attach(&self, id: &str) -> io::Result<OwnedFd>;
+
+    /// Returns a socket for its input, whose end closes its stdin. `output` is that of [`Self::attach`].
+    fn input(&self, id: &str, output: &UnixStream) -> io::Result<UnixStream>;
+
+    /// Copies the output to stdout and stderr, until it ends.
+    fn read(
+        &self,
+        socket: &mut dyn Read,
+        is_terminal: bool,
+        to: [&mut dyn Write; 2],
+    ) -> io::Result<()>;
+
+    /// Returns a file that yields JSON for [`Self::status`] when the container has exited.
+    fn watch(&self, id: &str) -> io::Result<OwnedFd>;
+
+    fn status(&self, told: &Value) -> Option<i64>;
+
+    fn resize(&self, id: &str, rows: u16, columns: u16) -> io::Result<()>;
+
+    fn kill(&self, id: &str, signal: i32) -> io::Result<()>;
+}
+
+fn exit_status(engine: &dyn Foreground, exit: &File) -> io::Result<u8> {
+    let told = serde_json::from_str(&io::read_to_string(exit)?).ok();
+    let status = told.and_then(|told| engine.status(&told));
+    status
+        .map(|status| status as u8)
+        .ok_or_else(|| io::Error::other("the engine has not told the exit status"))
+}
+
 /// Returns the stdin, stdout and stderr of the container `id` of this host.
-fn streams(id: &str, init: u32, monitor: u32) -> io::Result<Vec<File>> {
+fn streams(engine: &dyn Foreground, id: &str, init: u32, monitor: u32) -> io::Result<Vec<File>> {
     let open = |path: &Path, reads, writes| {
         File::options()
             .read(reads)
@@ -60,7 +108,7 @@ fn streams(id: &str, init: u32, monitor: u32) -> io::Result<Vec<File>> {
             .custom_flags(libc::O_NOCTTY)
             .open(path)
     };
-    if json::is_set(&api::container(id)?, "/Config/Tty") {
+    if json::is_set(&engine.inspect(id)?, "/Config/Tty") {
         let console = open(
             Path::new(&procfs::path::of(init, "root/dev/console")),
             true,
@@ -71,7 +119,7 @@ fn streams(id: &str, init: u32, monitor: u32) -> io::Result<Vec<File>> {
     // The program may have closed its ends. A link in procfs opens either.
     let links = fs::read_dir(procfs::path::fds(monitor))?.map(|entry| Ok(entry?.path()));
     let links = links.collect::<io::Result<Vec<PathBuf>>>()?;
-    let pipes = State::find(Some(Path::new(shim::RUNC_ROOT)), id)?.pipes();
+    let pipes = engine.state(id)?.pipes();
     let end = |(fd, inode)| {
         let wanted = PathBuf::from(format!("pipe:[{inode}]"));
         let own = (0..3).map(|fd| PathBuf::from(procfs::path::fd(init, fd)));
@@ -92,7 +140,9 @@ fn streams(id: &str, init: u32, monitor: u32) -> io::Result<Vec<File>> {
 /// A container on the source whose frozen init is about to become its deputy.
 #[derive(Debug)]
 pub struct Deputy {
+    /// Qualified.
     id: String,
+    monitor: u32,
     host: String,
     relay_end: UnixStream,
     /// For the init, which reads its exit status from it and writes the signals that it gets.
@@ -102,22 +152,24 @@ pub struct Deputy {
 impl Deputy {
     /// Returns that of the leaving container in `entries`, if its client stays attached.
     pub fn of(entries: &Entries, init: u32) -> io::Result<Option<Self>> {
-        let leaving = entries
+        let Some(((id, monitor), host)) = entries
             .left_container
-            .as_ref()
-            .and_then(|(id, monitor)| Some((EngineKind::Docker.id_in(id)?, *monitor)));
-        let Some(((id, monitor), host)) = leaving.zip(entries.attached_to.clone()) else {
+            .clone()
+            .zip(entries.attached_to.clone())
+        else {
             return Ok(None);
         };
+        let (kind, own) = EngineKind::split(&id)?;
         let (socket, relay_end) = UnixStream::pair()?;
-        let streams = streams(id, init, monitor)?;
+        let streams = streams(kind.foreground(), own, init, monitor)?;
         rights::send(
             socket.as_fd(),
             &[0],
             &streams.iter().map(AsFd::as_fd).collect::<Vec<_>>(),
         )?;
         Ok(Some(Self {
-            id: id.to_owned(),
+            id,
+            monitor,
             host,
             relay_end,
             socket,
@@ -136,42 +188,35 @@ impl Deputy {
             tracing::warn!(%error, "the relay of a container stays in the agent's cgroup");
         }
         thread::Builder::new().spawn(move || child.wait())?;
-        let own = api::container(id)?;
-        api::rename(
-            id,
-            &format!(
-                "{}{DEPUTY_MARK}{id:.12}",
-                text(&own, "/Name").trim_start_matches('/')
-            ),
-        )?;
-        let body = serde_json::json!({ "Container": id, "Force": true });
-        for (name, _) in json::members(&own, inspect::NETWORKS)
-            .filter(|(name, _)| !["host", "none"].contains(&name.as_str()))
-        {
-            api::call(
-                &format!("POST /networks/{}/disconnect", api::encoded(name)),
-                Some(&body),
-            )?;
-        }
+        let (kind, id) = EngineKind::split(id)?;
+        let own = kind.foreground().inspect(id)?;
+        let name = format!(
+            "{}{DEPUTY_MARK}{id:.12}",
+            text(&own, "/Name").trim_start_matches('/')
+        );
+        let networks = json::members(&own, json::NETWORKS).map(|(name, _)| name.as_str());
+        let networks: Vec<&str> = networks
+            .filter(|name| !["host", "none"].contains(name))
+            .collect();
+        kind.foreground().retire(id, &name, &networks)?;
+        kind.engine()
+            .control(id, self.monitor, MonitorAction::Resume);
         Ok(())
     }
 }
 
-/// Runs `work`, which ends the deputy container `id`, and then removes that with its volumes.
+/// Runs `work`, which ends the deputy container `qualified`, and then removes that with its volumes.
 pub fn remove_after(
-    id: &str,
+    qualified: &str,
     work: impl FnOnce(Option<Signal>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let own = api::container(id)?;
-    let exit = api::open(&format!("POST /containers/{id}/wait"), None)?;
+    let (kind, id) = EngineKind::split(qualified)?;
+    let own = kind.foreground().inspect(id)?;
+    let exit = File::from(kind.foreground().watch(id)?);
     let done = work(stop_signal(&own));
     // A kill would replace the exit status.
-    let exited = api::read_body(exit);
-    let volumes: Vec<String> = inspect::named_volumes(&own)
-        .into_iter()
-        .map(str::to_owned)
-        .collect();
-    engine::remove(EngineKind::Docker.engine(), id, &volumes);
+    let exited = exit_status(kind.foreground(), &exit);
+    engine::remove(kind.engine(), id, &kind.foreground().volumes(&own));
     done.and(exited.map(drop))
 }
 
@@ -192,83 +237,103 @@ fn reservation(previous_id: &str) -> PathBuf {
 /// The connections of a client to a container.
 #[derive(Debug)]
 pub struct Attachment {
+    kind: EngineKind,
     id: String,
-    /// Its input and output. Without a terminal, each piece of output has a header with its fd and its length.
-    pub streams: UnixStream,
-    exit: UnixStream,
+    streams: UnixStream,
+    exit: File,
 }
 
 impl Attachment {
-    fn new(id: &str) -> io::Result<Self> {
-        let open = |request: &str| {
-            let stream = api::open(&format!("POST /containers/{id}/{request}"), None)?;
-            stream.set_read_timeout(None).map(|()| stream)
-        };
+    fn new(kind: EngineKind, id: &str) -> io::Result<Self> {
+        let (streams, exit) = (
+            kind.foreground().attach(id)?.into(),
+            kind.foreground().watch(id)?.into(),
+        );
         Ok(Self {
+            kind,
             id: id.to_owned(),
-            streams: open("attach?stream=1&stdin=1&stdout=1&stderr=1")?,
-            exit: open("wait")?,
+            streams,
+            exit,
         })
     }
 
-    /// Takes what was reserved for the container that had this ID on its last host; `None` if that has expired.
-    pub fn reserved(previous_id: &str) -> io::Result<Option<Self>> {
-        let Some(agent) = UnixStream::connect(reservation(previous_id)).unless_gone()? else {
-            return Ok(None);
+    /// Takes what was reserved for the container that had this qualified ID on its last host; `None` if that has expired.
+    pub fn reserved(previous: &str) -> io::Result<Option<Self>> {
+        let (kind, previous_id) = EngineKind::split(previous)?;
+        let agent = match UnixStream::connect(reservation(previous_id)) {
+            Err(error)
+                if matches!(
+                    error.raw_os_error(),
+                    Some(libc::ENOENT | libc::ECONNREFUSED)
+                ) =>
+            {
+                return Ok(None)
+            }
+            agent => agent?,
         };
         let mut id = [0; 64];
         let (_, files) = rights::receive(agent.as_fd(), &mut id)?;
-        let [streams, exit] = <[OwnedFd; 2]>::try_from(files)
-            .map_err(|_| io::ErrorKind::UnexpectedEof)?
-            .map(UnixStream::from);
+        let [streams, exit] =
+            <[OwnedFd; 2]>::try_from(files).map_err(|_| io::ErrorKind::UnexpectedEof)?;
         Ok(Some(Self {
+            kind,
             id: String::from_utf8_lossy(&id).into_owned(),
-            streams,
-            exit,
+            streams: streams.into(),
+            exit: exit.into(),
         }))
     }
 
     /// Attaches to that container from now on.
-    pub fn late(previous_id: &str) -> io::Result<Self> {
-        let found = api::containers("label", &format!("{PREVIOUS_ID}={previous_id}"))?;
-        Self::new(text(
-            found
-                .first()
-                .ok_or_else(|| io::Error::other("the container is gone"))?,
-            "/Id",
-        ))
+    pub fn late(previous: &str) -> io::Result<Self> {
+        let (kind, previous_id) = EngineKind::split(previous)?;
+        Self::new(kind, &kind.foreground().successor(previous_id)?)
+    }
+
+    /// Copies `from` to its stdin, and then closes that.
+    pub fn write(&self, from: impl Read) -> io::Result<()> {
+        let input = self.kind.foreground().input(&self.id, &self.streams)?;
+        pass(from, &input).and(input.shutdown(Shutdown::Write))
+    }
+
+    /// Copies its output to stdout and stderr, until that ends.
+    pub fn read(&self, is_terminal: bool, to: [&mut dyn Write; 2]) -> io::Result<()> {
+        self.kind
+            .foreground()
+            .read(&mut &self.streams, is_terminal, to)
     }
 
     /// Sets the size of the container's terminal.
     pub fn resize(&self, [rows, columns, ..]: Window) -> io::Result<()> {
-        api::call(
-            &format!("POST /containers/{}/resize?h={rows}&w={columns}", self.id),
-            None,
-        )
-        .map(drop)
+        self.kind.foreground().resize(&self.id, rows, columns)
     }
 
     /// Sends a signal to its init.
     pub fn kill(&self, signal: i32) -> io::Result<()> {
-        api::call(
-            &format!("POST /containers/{}/kill?signal={signal}", self.id),
-            None,
-        )
-        .map(drop)
+        self.kind.foreground().kill(&self.id, signal)
     }
 
     /// Waits for its exit status.
     pub fn wait(&self) -> io::Result<u8> {
-        let status = api::read_body(self.exit.try_clone()?)?["StatusCode"].as_i64();
-        status
-            .map(|status| status as u8)
-            .ok_or_else(|| io::Error::other("dockerd has ended"))
+        exit_status(self.kind.foreground(), &self.exit)
+    }
+}
+
+/// Unlike [`io::copy`] it never splices, which would hold the lock of a pipe while it waits. conmon takes no larger packets.
+pub(crate) fn pass(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
+    let mut buffer = [0; 8 << 10];
+    loop {
+        match from.read(&mut buffer) {
+            Ok(0) => return Ok(()),
+            Ok(count) => to.write_all(&buffer[..count])?,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
     }
 }
 
 /// Attaches to the frozen container `id`, so that its client, which comes after the thaw, misses nothing.
-pub(crate) fn reserve(id: &str, previous_id: &str) -> io::Result<()> {
-    let (own, path) = (Attachment::new(id)?, reservation(previous_id));
+pub(crate) fn reserve(kind: EngineKind, id: &str, previous_id: &str) -> io::Result<()> {
+    let (own, path) = (Attachment::new(kind, id)?, reservation(previous_id));
     fs::remove_file(&path).unless_gone()?;
     let listener = UnixListener::bind(&path)?;
     let serve = move || {

@@ -1,0 +1,189 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Foreground`] implementation for podman. Its clients talk to conmon (src/conn_sock.c, src/ctrl.c).
+
+use crate::container::attach::Foreground;
+use crate::container::oci::State;
+use crate::podman::container;
+use crate::podman::engine::Podman;
+use nix::sys::socket::connect;
+use nix::sys::socket::socket;
+use nix::sys::socket::AddressFamily;
+use nix::sys::socket::SockFlag;
+use nix::sys::socket::SockType;
+use nix::sys::socket::UnixAddr;
+use pmig_host::view;
+use pmig_sys::command;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
+use pmig_sys::setns;
+use serde_json::Value;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::io::Read;
+use std::io::Write;
+use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::path::PathBuf;
+use std::process::Command;
+use std::process::Stdio;
+use std::thread;
+
+/// The first byte of a packet of stderr.
+const STDERR: u8 = 3;
+/// The largest packet: that byte and `STDIO_BUF_SIZE`, and room to spare.
+const PACKET: usize = 64 << 10;
+
+/// Returns whether a client is connected to this conmon.
+pub(super) fn has_client(monitor: u32) -> io::Result<bool> {
+    let table = procfs::read(procfs::path::of(monitor, "net/unix"))?;
+    let sockets = accepted(&String::from_utf8_lossy(&table));
+    for entry in fs::read_dir(procfs::path::fds(monitor))? {
+        if fs::read_link(entry?.path())
+            .unless_gone()?
+            .is_some_and(|link| sockets.contains(&link))
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the connected sockets named `attach` in `/proc/net/unix`, as links of fds show them.
+fn accepted(table: &str) -> Vec<PathBuf> {
+    let each = table.lines().filter_map(|line| {
+        match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+            [_, _, _, _, _, "03", inode, path] if path.ends_with("/attach") => {
+                Some(format!("socket:[{inode}]").into())
+            }
+            _ => None,
+        }
+    });
+    each.collect()
+}
+
+/// Returns a file of conmon's in the container's bundle.
+fn in_bundle(id: &str, name: &str) -> io::Result<PathBuf> {
+    Ok(view::on_host(
+        &Path::new(State::find(None, id)?.bundle()?).join(name),
+    ))
+}
+
+impl Foreground for Podman {
+    fn inspect(&self, id: &str) -> io::Result<Value> {
+        let all: Value = serde_json::from_str(&container::inspect(id, "json")?)?;
+        Ok(all[0].clone())
+    }
+
+    fn state(&self, id: &str) -> io::Result<State> {
+        State::find(None, id)
+    }
+
+    fn retire(&self, id: &str, name: &str, networks: &[&str]) -> io::Result<()> {
+        command::run(&[
+            "podman",
+            "container",
+            "update",
+            "--restart=no",
+            "--no-healthcheck",
+            id,
+        ])?;
+        command::run(&["podman", "container", "rename", id, name])?;
+        networks.iter().try_for_each(|name| {
+            command::run(&["podman", "network", "disconnect", "--", name, id]).map(drop)
+        })
+    }
+
+    fn volumes(&self, own: &Value) -> Vec<String> {
+        container::volumes(own)
+    }
+
+    fn successor(&self, previous_id: &str) -> io::Result<String> {
+        Ok(previous_id.to_owned())
+    }
+
+    fn attach(&self, id: &str) -> io::Result<OwnedFd> {
+        // The path is too long for a `sockaddr_un`.
+        let bundle = File::open(in_bundle(id, "")?)?;
+        let address =
+            UnixAddr::new(&Path::new(&procfs::path::own_fd(bundle.as_raw_fd())).join("attach"))?;
+        let own = socket(
+            AddressFamily::Unix,
+            SockType::SeqPacket,
+            SockFlag::SOCK_CLOEXEC,
+            None,
+        )?;
+        connect(own.as_raw_fd(), &address)?;
+        Ok(own)
+    }
+
+    fn input(&self, _: &str, output: &UnixStream) -> io::Result<UnixStream> {
+        output.try_clone()
+    }
+
+    fn read(&self, socket: &mut dyn Read, _: bool, to: [&mut dyn Write; 2]) -> io::Result<()> {
+        let mut packet = vec![0; PACKET];
+        loop {
+            match socket.read(&mut packet) {
+                Ok(0) => return Ok(()),
+                Ok(count) => to[usize::from(packet[0] == STDERR)].write_all(&packet[1..count])?,
+                // conmon has left input unread. The rest of the output follows.
+                Err(error)
+                    if matches!(error.raw_os_error(), Some(libc::EINTR | libc::ECONNRESET)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    fn watch(&self, id: &str) -> io::Result<OwnedFd> {
+        let mut wait = Command::new("podman");
+        wait.args(["container", "wait", id])
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped());
+        let mut child = setns::outside(|| wait.spawn())?;
+        let output = child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        thread::Builder::new().spawn(move || child.wait())?;
+        Ok(output.into())
+    }
+
+    fn status(&self, told: &Value) -> Option<i64> {
+        told.as_i64()
+    }
+
+    fn resize(&self, id: &str, rows: u16, columns: u16) -> io::Result<()> {
+        // For reading too, so that it does not wait for a conmon that has exited.
+        let mut fifo = File::options()
+            .read(true)
+            .write(true)
+            .open(in_bundle(id, "ctl")?)?;
+        fifo.write_all(format!("1 {rows} {columns}\n").as_bytes())
+    }
+
+    fn kill(&self, id: &str, signal: i32) -> io::Result<()> {
+        command::run(&[
+            "podman",
+            "container",
+            "kill",
+            &format!("--signal={signal}"),
+            id,
+        ])
+        .map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_connection_to_the_attach_socket_is_a_client() {
+        let table = "Num RefCount Protocol Flags Type St Inode Path
+            0: 00000002 00000000 00010000 0005 01 71 /proc/self/fd/12/attach
+            0: 00000003 00000000 00000000 0005 03 72 /proc/self/fd/12/attach
+            0: 00000003 00000000 00000000 0001 03 73 /run/systemd/journal/stdout
+            0: 00000003 00000000 00000000 0005 03 74";
+        assert_eq!(accepted(table), [PathBuf::from("socket:[72]")]);
+    }
+}
