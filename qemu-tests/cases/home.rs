@@ -263,7 +263,11 @@ fn serve(cluster: &Cluster, agents: &Agents<'_>, request: &str) -> Result<String
     let (index, rest): (usize, &str) = (index.parse()?, words.next().unwrap_or_default());
     match verb {
         "run" => {
-            let output = cluster.guest(index).run(rest)?;
+            let output = cluster
+                .guest(index)
+                .command(["/bin/bash", "-c", rest])
+                .timeout(PATIENCE)
+                .output()?;
             let code = output.code.unwrap_or(-1);
             return Ok(format!("{code} {}{}", output.text(), output.errors()));
         }

@@ -291,7 +291,9 @@ impl Agents<'_> {
             self.strategy,
             self.guest(to).name()
         );
-        let output = self.guest(from).run(&command)?;
+        // Container engines take a minute under TCG.
+        let migrate = self.guest(from).command(["/bin/bash", "-c", &command]);
+        let output = migrate.timeout(Duration::from_secs(240)).output()?;
         if !output.success() {
             let mut message = format!("{}: {command}\n{output}", self.guest(from).name());
             for index in [from, to] {

@@ -54,6 +54,10 @@ def move(source, options=""):
     return json.loads(run(source, f"{TOOL} migrate --json {options} container:box node{2 - source}"))
 
 
+def wait_for_migration(host):
+    run(host, 'while pgrep -f "pmigctl [m]igrate" >/dev/null; do sleep 0.5; done')
+
+
 def is_refused(arguments, *texts):
     code, text = ask("run", 0, f"{TOOL} migrate --json {arguments} node2")
     assert code != 0 and all(one in text for one in texts), text
@@ -188,8 +192,8 @@ def docker_refusals():
     ]:
         count("docker", f"--restart always {options}")
         is_refused("container:box", *texts)
-        counts_on("docker", 0)
-        assert run(0, "docker inspect --format '{{.HostConfig.RestartPolicy.Name}}' box; docker rm --force box") == "always\nbox"
+        assert run(0, "docker inspect --format '{{.HostConfig.RestartPolicy.Name}} {{.State.Status}}' box") == "always running"
+        run(0, "docker rm --force box")
     assert run(1, "docker ps --all --quiet; [ ! -e /srv/only ]") == ""
     is_refused("container:box", "box")
     prepare("podman")
@@ -199,8 +203,9 @@ def docker_refusals():
     user = Terminal(TOOL, "migrate", "container:box", "node2")
     user.expect(r"\[podman/docker\] ")
     user.type("podman\n")
-    until(1, "podman exec box cat /counted")
-    user.expect("node2")
+    wait_for_migration(0)
+    user.expect("runs on node2")
+    counts_on("podman", 1)
     user.close()
     run(0, f"{TOOL} migrate container:docker/box node2")
     counts_on("docker", 1)
@@ -214,14 +219,14 @@ def one_copy(engine):
         struck = 1 - here if fault.startswith("destination") else here
         ask("stop", struck)
         ask("start", struck, f"--fault {fault}")
-        run(here, f"{TOOL} migrate --timeout 60 container:box node{2 - here} >/shared/told 2>&1 </dev/null &")
+        run(here, f"setsid --fork {TOOL} migrate container:box node{2 - here} >/shared/told 2>&1 </dev/null")
         if fault.endswith(":kill"):
             ask("await-death", struck)
         else:
-            until(here, '! pgrep -f "pmigctl [m]igrate"')
+            wait_for_migration(here)
             ask("stop", struck)
         ask("start", struck)
-        until(here, '! pgrep -f "pmigctl [m]igrate"')
+        wait_for_migration(here)
         print(f"RESULT {fault}: {run(here, 'tail -n 1 /shared/told')}")
         if re.search("commit:end|thaw", fault):
             here = 1 - here
