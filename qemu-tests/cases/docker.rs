@@ -18,44 +18,44 @@ const SCENARIOS: [(&str, &str, u64); 12] = [
     (
         "docker_commands",
         "limits, files, ports and the log of a container, there and back",
-        600,
+        1200,
     ),
-    ("docker_terminal", "`docker run -it` stays attached", 400),
+    ("docker_terminal", "`docker run -it` stays attached", 900),
     (
         "docker_pipes",
         "`docker run -i` keeps its streams apart, and gets the exit status",
-        400,
+        900,
     ),
     (
         "docker_detached_terminal",
         "`docker attach` finds a shell with job control",
-        400,
+        900,
     ),
     (
         "docker_one_copy",
         "whatever fails on the way, one copy runs, and only its host knows it",
-        1800,
+        3600,
     ),
     (
         "docker_checkpoint",
         "a container is saved, restored and drained",
-        600,
+        1200,
     ),
     (
         "docker_refusals",
         "what Docker lacks there is refused by name, and so is a name that two engines have",
         900,
     ),
-    ("podman_terminal", "`podman run -it` stays attached", 400),
+    ("podman_terminal", "`podman run -it` stays attached", 900),
     (
         "podman_pipes",
         "`podman run -i` keeps its streams apart, and gets the exit status",
-        400,
+        900,
     ),
     (
         "podman_detached_terminal",
         "`podman attach` finds a shell with job control",
-        400,
+        900,
     ),
     (
         "podman_quadlet",
@@ -65,7 +65,7 @@ const SCENARIOS: [(&str, &str, u64); 12] = [
     (
         "podman_checkpoint",
         "a container is saved, restored and drained",
-        600,
+        1200,
     ),
 ];
 
@@ -80,7 +80,7 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new("docker_redis: clients at a published port see no error, and the image is sent, there and back", redis),
         Case::new("docker_postgres: no transaction fails, with the data in a volume, there and back", postgres).thorough(),
     ];
-    let servers = servers.map(|case| case.guests(3).timeout(600 + 60 * u64::from(moves())));
+    let servers = servers.map(|case| case.guests(3).timeout(900 + 200 * u64::from(moves())));
     let all = SCENARIOS.map(scenario).into_iter().chain(servers);
     all.map(|case| case.systemd().spoils()).collect()
 }

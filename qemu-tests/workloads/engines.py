@@ -37,7 +37,7 @@ def prepare(engine):
     run(0, f"{HERE}/make_root.sh /tmp/box {PROGRAMS} && echo old | tee /tmp/box/etc/changed >/tmp/box/etc/removed")
     if engine == "docker":
         for host in (0, 1):
-            until(host, "systemctl --quiet is-active docker")
+            run(host, "systemctl start docker")
     run(0, f"tar -C /tmp/box -c . | {engine} import - box")
     if engine == "podman":
         for host in (0, 1):

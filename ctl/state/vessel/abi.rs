@@ -109,7 +109,7 @@ pub struct Header {
     /// [`MAGIC`].
     pub magic: u32,
     /// [`TIME_NAMESPACE`], [`PID_NAMESPACE`], [`INTO_CGROUP`], [`TERMINALS`], [`MOUNTS`], [`IS_INIT`],
-    ///  [`RECALLED`].
+    /// [`RECALLED`].
     pub flags: u32,
     /// Address of the stub in the vessel.
     pub stub_start: u64,

@@ -22,14 +22,24 @@ pub fn serve(socket: u64) -> ! {
         name(DEPUTY_NAME);
         syscall(sys::DUP2, [socket, 0, 0, 0, 0, 0]);
         syscall(sys::CLOSE_RANGE, [1, u32::MAX.into(), 0, 0, 0, 0]);
-        let signals = syscall(sys::SIGNALFD4, [-1i64 as u64, ptr::addr_of!(all) as u64, 8, 0, 0, 0]) as u32;
+        let signals = syscall(
+            sys::SIGNALFD4,
+            [-1i64 as u64, ptr::addr_of!(all) as u64, 8, 0, 0, 0],
+        ) as u32;
         loop {
             // Each is a `struct pollfd`.
             let mut files = [READABLE, READABLE | u64::from(signals)];
-            syscall(sys::POLL, [files.as_mut_ptr() as u64, 2, -1i64 as u64, 0, 0, 0]);
+            syscall(
+                sys::POLL,
+                [files.as_mut_ptr() as u64, 2, -1i64 as u64, 0, 0, 0],
+            );
             if files[0] >> 48 != 0 {
                 let count = syscall(sys::READ, [0, info, 1, 0, 0, 0]);
-                sys::exit(if count == 1 { (info as *const u8).read_volatile().into() } else { LOST });
+                sys::exit(if count == 1 {
+                    (info as *const u8).read_volatile().into()
+                } else {
+                    LOST
+                });
             }
             if files[1] >> 48 != 0 && syscall(sys::READ, [signals.into(), info, 128, 0, 0, 0]) > 0 {
                 syscall(sys::WRITE, [0, info, 1, 0, 0, 0]);

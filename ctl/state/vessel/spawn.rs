@@ -7,10 +7,10 @@
 //! | init | PID 1 of a new PID namespace, unless the vessel is; named `pmig-init` | when its last child has exited |
 //! | vessel | becomes the migrated process | - |
 
-use crate::deputy;
 use crate::abi::step;
 use crate::abi::Header;
 use crate::abi::Slot;
+use crate::deputy;
 
 use crate::abi::FAILED;
 use crate::abi::INTO_CGROUP;

@@ -103,6 +103,9 @@ impl Drop for Workspace {
     }
 }
 
+/// Undoes a record, given the ID of its container and its other lines.
+type Step<'a> = dyn Fn(&dyn Engine, &str, &[String]) -> io::Result<()> + 'a;
+
 /// Undoes what `directory` records, except for the containers in `claimed`. Returns whether that has worked. If it
 /// `is_recovery`, the host may have booted since.
 fn undo(directory: &Path, claimed: &[String], is_recovery: bool) -> bool {
@@ -112,16 +115,13 @@ fn undo(directory: &Path, claimed: &[String], is_recovery: bool) -> bool {
             .unwrap_or_default();
         io::Result::Ok(text.lines().map(str::to_owned).collect::<Vec<_>>())
     };
-    let with =
-        |name, step: &dyn Fn(&dyn Engine, &str, &[String]) -> io::Result<()>| match lines(name)?
-            .split_first()
-        {
-            Some((qualified, rest)) if !claimed.contains(qualified) => {
-                let (kind, id) = EngineKind::split(qualified)?;
-                step(kind.engine(), id, rest)
-            }
-            _ => Ok(()),
-        };
+    let with = |name, step: &Step<'_>| match lines(name)?.split_first() {
+        Some((qualified, rest)) if !claimed.contains(qualified) => {
+            let (kind, id) = EngineKind::split(qualified)?;
+            step(kind.engine(), id, rest)
+        }
+        _ => Ok(()),
+    };
     let work = || {
         for (path, value) in lines(SYSCTLS)?
             .iter()

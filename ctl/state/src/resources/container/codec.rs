@@ -178,6 +178,7 @@ mod tests {
         for volumes in [Vec::new(), vec!["data".to_owned(), "b".repeat(64)]] {
             tree.mounts = vec![root.clone()];
             tree.container = Some(ContainerImage {
+                unit: Some("web@1.service".into()),
                 id: "0f".repeat(32),
                 image: "1e".repeat(32),
                 name: "web".to_owned(),
