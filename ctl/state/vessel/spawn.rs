@@ -10,15 +10,12 @@
 use crate::abi::step;
 use crate::abi::Header;
 use crate::abi::Slot;
-use crate::deputy;
-
 use crate::abi::FAILED;
 use crate::abi::INTO_CGROUP;
 use crate::abi::IS_INIT;
 use crate::abi::KEEP;
 use crate::abi::MAGIC;
 use crate::abi::MOUNTS;
-
 use crate::abi::PAGE;
 use crate::abi::PID_NAMESPACE;
 use crate::abi::READY;
@@ -26,6 +23,7 @@ use crate::abi::RECALLED;
 use crate::abi::RELEASE;
 use crate::abi::TERMINALS;
 use crate::abi::TIME_NAMESPACE;
+use crate::deputy;
 use crate::server;
 use crate::sys;
 use crate::sys::syscall;

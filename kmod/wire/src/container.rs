@@ -13,7 +13,8 @@ use zerocopy_derive::Unaligned;
 
 /// A container. The tail is its name, then the reason why its engine cannot recreate it, if any, then lines: the restart
 /// policy (`--restart`), and attributes. Those are a key, a space and a value: `engine` unless that is podman, each `volume`,
-/// `port`, `network` and `bind`, its systemd `unit`, the inode of its `input` pipe, and `client attached`.
+/// `port`, `network` and `bind`, its systemd `unit`, the inode of its `input` pipe, and `client attached`. Networks, binds and the
+/// unit are JSON strings.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]

@@ -2,20 +2,17 @@
 //! Inspects and manages podman containers through the podman CLI.
 
 use crate::container::attach;
+use crate::container::engine;
+use crate::container::image::Container;
+use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
+use crate::container::json;
+use crate::container::json::list;
+use crate::container::json::text;
 use crate::container::oci;
 use crate::container::oci::State;
 use crate::podman::foreground;
 use crate::podman::unit;
-use std::fs;
-use std::path::Path;
-
-use crate::container::engine;
-use crate::container::image::Container;
-use crate::container::image::ContainerImage;
-use crate::container::json;
-use crate::container::json::list;
-use crate::container::json::text;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
@@ -27,8 +24,10 @@ use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
 use serde_json::Value;
+use std::fs;
 use std::io;
 use std::net::SocketAddr;
+use std::path::Path;
 
 const APPARMOR_PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
 

@@ -9,7 +9,6 @@ use crate::vessels::host_pids::namespace_pids;
 use crate::vessels::spawn_options::SpawnOptions;
 use pmig_host::error::VesselError;
 use pmig_host::view;
-
 use pmig_runtime::systemd::scope::is_for_arrival;
 use pmig_sys::memory;
 use pmig_sys::process;

@@ -7,7 +7,6 @@ use crate::image::references::invalid;
 use crate::image::tree::Tree;
 use pmig_runtime::container::image::ContainerImage;
 use pmig_runtime::container::image::EngineKind;
-use pmig_sys::procfs::names;
 use pmig_wire::container::Container;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
@@ -68,7 +67,7 @@ pub(crate) fn take<'a>(tree: &mut Tree, record: &Record<'a>) -> Result<(), Image
 }
 
 fn take_attribute(image: &mut ContainerImage, line: &str) -> Option<()> {
-    let unescaped = |text| String::from_utf8(names::unescape(text)).ok();
+    let unescaped = |text| serde_json::from_str::<String>(text).ok();
     match line.split_once(' ')? {
         ("engine", name) => image.engine = EngineKind::named(name)?,
         ("volume", name) => image.volumes.push(name.to_owned()),
@@ -89,7 +88,7 @@ fn take_attribute(image: &mut ContainerImage, line: &str) -> Option<()> {
 
 /// Leaves out what has its default, since an earlier release refuses an attribute that it does not know.
 fn attributes(one: &ContainerImage) -> Vec<String> {
-    let escaped = |text: &String| names::escape(text.as_bytes());
+    let escaped = |text: &String| serde_json::Value::from(text.as_str());
     let mut all = Vec::new();
     all.extend((one.engine != EngineKind::Podman).then(|| format!("engine {}", one.engine.name())));
     all.extend(one.volumes.iter().map(|name| format!("volume {name}")));
