@@ -7,7 +7,7 @@ use crate::sys;
 use crate::sys::syscall;
 use core::ptr;
 
-/// The exit status if nobody tells another.
+/// The exit status if the relay closes the socket without sending one.
 const LOST: u64 = 255;
 
 /// Writes the number of each signal to `socket`, and exits with the first byte that comes from it.

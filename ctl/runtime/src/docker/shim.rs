@@ -115,7 +115,7 @@ pub(super) fn start(id: &str, directory: &Path) -> io::Result<()> {
         .env("GRPC_ADDRESS", &address)
         .env("NAMESPACE", NAMESPACE);
     command::run_within(&mut shim, PROGRAM, command::LONG)?;
-    // Whoever ends the agent's cgroup must not end it.
+    // In containerd's cgroup it survives `systemctl kill pmig-agent`.
     let pid = find(id)?.ok_or_else(|| io::Error::other(format!("{PROGRAM} has exited")))?;
     fs::write(
         view::on_host(&cgroup_directory(containerd)?.join("cgroup.procs")),
