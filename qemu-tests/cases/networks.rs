@@ -227,8 +227,12 @@ fn failures(cluster: &Cluster) -> Result<()> {
 fn changed(cluster: &Cluster) -> Result<()> {
     let node2 = cluster.guest(1);
     serve_inside(cluster, BOX, &|agents, workload| {
-        let filter =
-            |on: u8| node2.run_ok(&format!("ip link set br0 type bridge vlan_filtering {on}"));
+        let filter = |on: u8| {
+            node2.run_ok(&format!(
+                "ip link set br0 type bridge vlan_filtering {on}; bridge vlan {} dev eth0 vid 7",
+                if on == 1 { "add" } else { "del" }
+            ))
+        };
         fail_at_the_thaw(cluster, agents, workload, || filter(1))?;
         filter(0)?;
         migrate(cluster, agents, workload, 0, 1)?;

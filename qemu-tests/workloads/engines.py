@@ -252,11 +252,12 @@ def checkpoint(engine):
     is_gapless(run(1, f"{engine} logs box"))
 
 
-main(
-    {"docker_refusals": docker_refusals, "podman_quadlet": podman_quadlet}
-    | {
-        f"{engine}_{scenario.__name__}": functools.partial(scenario, engine)
-        for engine in ("docker", "podman")
-        for scenario in (commands, terminal, pipes, detached_terminal, one_copy, checkpoint)
-    }
-)
+if __name__ == "__main__":
+    main(
+        {"docker_refusals": docker_refusals, "podman_quadlet": podman_quadlet}
+        | {
+            f"{engine}_{scenario.__name__}": functools.partial(scenario, engine)
+            for engine in ("docker", "podman")
+            for scenario in (commands, terminal, pipes, detached_terminal, one_copy, checkpoint)
+        }
+    )

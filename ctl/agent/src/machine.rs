@@ -24,6 +24,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_proto::Target;
+use pmig_runtime::container::transfer::Parts;
 use pmig_state::compat::facts::HostFacts;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
@@ -112,6 +113,23 @@ pub trait Machine: Send + Sync + fmt::Debug {
         container: &[u8],
         allowance: &Allowance,
     ) -> Result<Box<dyn Destination>, Failure>;
+    /// Like [`Machine::destination`], for a container whose image the source may send.
+    fn destination_from(
+        &self,
+        migration: MigrationId,
+        survey: &[u8],
+        clock_offset_ns: i64,
+        container: Parts<'_>,
+        allowance: &Allowance,
+    ) -> Result<Box<dyn Destination>, Failure> {
+        self.destination(
+            migration,
+            survey,
+            clock_offset_ns,
+            container.archive,
+            allowance,
+        )
+    }
     /// Returns this host's relays, if it can have any.
     fn ties(&self) -> Option<Arc<TieTable>> {
         None
@@ -155,6 +173,13 @@ pub trait Source: Send + fmt::Debug {
     /// container.
     fn container(&self) -> &[u8] {
         &[]
+    }
+    /// Returns the next bytes of the container's image or root file system; none at their end.
+    fn read_image(&mut self) -> Result<Vec<u8>, Failure> {
+        Err(Failure::new(
+            FailureCode::ProtocolError,
+            "the peer asks for the image of what is no container",
+        ))
     }
     /// Sets the options with which the processes were surveyed.
     fn use_options(&mut self, _options: &MigrateOptions) {}

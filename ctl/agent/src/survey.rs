@@ -51,8 +51,14 @@ impl Survey {
 
     /// Returns the refusal of a container whose records a destination with these `facts` could not parse.
     pub(crate) fn unknown_container(&self, facts: &[u8]) -> Option<ObstacleReport> {
-        container::codec::among(&self.records).filter(|own| !own.is_plain_podman())?;
-        let knows = HostFacts::from_bytes(facts).is_ok_and(|facts| facts.knows_engines);
+        let own = container::codec::among(&self.records).filter(|own| !own.is_plain_podman())?;
+        let knows = HostFacts::from_bytes(facts).is_ok_and(|facts| {
+            if own.engine.is_system() {
+                facts.knows_system_containers
+            } else {
+                facts.knows_engines
+            }
+        });
         (!knows).then(|| Found::new(&CONTAINER_TOOL, "its pmig is an earlier release").report())
     }
 

@@ -3,7 +3,9 @@
 #![forbid(unsafe_code)]
 
 pub mod addresses;
+pub mod bridges;
 pub mod error;
+pub mod file_systems;
 pub mod found;
 pub mod modules;
 pub mod namespaces;

@@ -145,6 +145,13 @@ impl NamespaceView {
         aside(|| {
             let copies = HOST.map(|path| pmig_sys::mount::copy(path, true));
             setns(namespace, CloneFlags::CLONE_NEWNS)?;
+            // If another user namespace owns it, `unshare` locks the read-only flag (`lock_mnt_tree()`, fs/namespace.c).
+            let mut unlocked = Vec::new();
+            for path in writable.iter().filter(|path| !is_covered(path.to_bytes())) {
+                if pmig_sys::file::mount_flags(path).is_ok_and(|flags| flags.read_only) {
+                    unlocked.push((path, pmig_sys::mount::copy(path, true)?));
+                }
+            }
             unshare(CloneFlags::CLONE_NEWNS)?;
             let none = None::<&str>;
             // Mounts made here must not propagate, and this copy must not pin what the host unmounts.
@@ -156,8 +163,18 @@ impl NamespaceView {
                     attached => attached?,
                 }
             }
-            for path in writable.iter().filter(|path| !is_covered(path.to_bytes())) {
-                pmig_sys::mount::set_attributes(path, 0, libc::MOUNT_ATTR_RDONLY, 0)?;
+            for (path, copy) in unlocked {
+                match pmig_sys::mount::set_attributes(path, 0, libc::MOUNT_ATTR_RDONLY, 0) {
+                    Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+                        pmig_sys::mount::set_detached_attributes(
+                            copy.as_fd(),
+                            0,
+                            libc::MOUNT_ATTR_RDONLY,
+                        )?;
+                        pmig_sys::mount::attach(copy.as_fd(), path)?;
+                    }
+                    cleared => cleared?,
+                }
             }
             Ok(File::open(HERE)?.into())
         })

@@ -4,6 +4,8 @@
 
 pub mod container;
 pub mod docker;
+mod incus;
+pub mod lxc;
 pub mod podman;
 pub mod runtime;
 pub mod systemd;

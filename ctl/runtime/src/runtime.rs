@@ -4,8 +4,12 @@
 use crate::container::created::CreatedContainer;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
+use crate::container::transfer::Parts;
+use crate::container::transfer::Sender;
 use crate::container::workspace;
 use crate::docker::engine::Docker;
+use crate::incus::engine::Incus;
+use crate::lxc::engine::Lxc;
 use crate::podman::engine::Podman;
 use crate::systemd::adapter::Systemd;
 use crate::systemd::image::ServiceImage;
@@ -20,7 +24,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// All adapters. Each ignores the processes that it does not supervise.
-pub static RUNTIMES: &[&dyn Runtime] = &[&Systemd, &Podman, &Docker];
+pub static RUNTIMES: &[&dyn Runtime] = &[&Systemd, &Podman, &Docker, &Lxc, &Incus];
 
 /// A program that supervises processes.
 pub trait Runtime: Sync {
@@ -52,8 +56,13 @@ pub trait Runtime: Sync {
         departure: &mut Departure,
     ) -> Result<(), Failure>;
 
-    /// Prepares the destination, with [`Departure::archive`] of the source.
-    fn arrive(&self, job: &Job<'_>, archive: &[u8], arrival: &mut Arrival) -> Result<(), Failure>;
+    /// Prepares the destination.
+    fn arrive(
+        &self,
+        job: &Job<'_>,
+        parts: &mut Parts<'_>,
+        arrival: &mut Arrival,
+    ) -> Result<(), Failure>;
 
     /// Acts on its entries of an undo log. It is too late to fail.
     fn notify(&self, event: Event, entries: &mut Entries);
@@ -131,6 +140,26 @@ pub struct Departure {
     pub archive: Vec<u8>,
     /// Their changes.
     pub guards: Vec<Box<dyn Guard>>,
+
+    sender: Option<Sender>,
+}
+
+impl Departure {
+    /// Returns the next bytes of the container's image or root file system; none at their end.
+    pub fn read(&mut self) -> io::Result<Vec<u8>> {
+        let own = self
+            .container
+            .as_mut()
+            .ok_or_else(|| io::Error::other("this is no container"))?;
+        let start = || own.image.engine.engine().send(own);
+        let mut sender = self.sender.take().map_or_else(start, Ok)?;
+        let bytes = sender.read()?;
+        match bytes.is_empty() {
+            true => own.image.baseline = sender.finish()?.map(Arc::new),
+            false => self.sender = Some(sender),
+        }
+        Ok(bytes)
+    }
 }
 
 /// What the adapters have prepared on the destination.
@@ -157,7 +186,7 @@ pub struct Entries {
     pub container: Option<(String, u32)>,
     /// The restart policy of that container, or of the one that leaves.
     pub restart: String,
-    /// Its named volumes.
+    /// Its named volumes, or the storage of a system container.
     pub volumes: Vec<String>,
     /// The destination of a leaving container whose client stays attached.
     pub attached_to: Option<String>,

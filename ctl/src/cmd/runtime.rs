@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use pmig_proto::ExitStatus;
 use pmig_runtime::container::oci::State;
 use pmig_runtime::container::wrapper::BLOCKER;
+use pmig_runtime::lxc::hooks;
 use pmig_sys::process;
 use std::ffi::OsStr;
 use std::ffi::OsString;
@@ -33,6 +34,10 @@ const CRIU_VERSION: [u8; 10] = [0x08, 10, 0x10, 1, 0x52, 4, 0x08, 4, 0x10, 0];
 /// Handles a call to the program `name`. The agent listens at `socket` until the processes are restored.
 pub(super) fn run(name: &OsStr, socket: &Path, words: &[OsString]) -> anyhow::Result<ExitStatus> {
     let is = |word: &str| words.iter().any(|own| own == word);
+    if name == hooks::NAME {
+        hooks::ask(socket, words).context("the container is being migrated")?;
+        return Ok(ExitStatus::Success);
+    }
     if name == "criu" {
         return tell_version(words);
     }

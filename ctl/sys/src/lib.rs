@@ -19,6 +19,7 @@ pub mod mqueue;
 pub mod namespace;
 pub mod net;
 pub mod pagemap;
+pub mod park;
 pub mod process;
 pub mod procfs;
 pub mod rtnetlink;

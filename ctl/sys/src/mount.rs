@@ -84,6 +84,38 @@ impl FileSystem {
         Ok(Self(unsafe { OwnedFd::from_raw_fd(fd as i32) }))
     }
 
+    /// Like [`Self::new`], for a file system that the user namespace `owner` is to own. That must own the calling
+    /// thread's mount namespace.
+    pub fn owned_by(kind: &CStr, owner: BorrowedFd<'_>) -> io::Result<Self> {
+        const STACK: usize = 64 << 10;
+        let system = Self::new(kind)?;
+        // Only a process with one thread can enter a user namespace.
+        let reopen = || {
+            // SAFETY: the name is NUL-terminated and outlives the call. The descriptor that is replaced is `system`'s.
+            unsafe {
+                let is_inside = libc::setns(owner.as_raw_fd(), libc::CLONE_NEWUSER) == 0;
+                let fd = if is_inside {
+                    libc::syscall(libc::SYS_fsopen, kind.as_ptr(), 1) as i32
+                } else {
+                    -1
+                };
+                let is_done = fd >= 0 && libc::dup3(fd, system.0.as_raw_fd(), libc::O_CLOEXEC) >= 0;
+                let code = if is_done { 0 } else { Errno::last_raw() };
+                libc::close(fd);
+                code as isize
+            }
+        };
+        crate::setns::aside(|| {
+            SigSet::all().thread_block()?;
+            let flags = CloneFlags::CLONE_VM | CloneFlags::CLONE_VFORK | CloneFlags::CLONE_FILES;
+            // SAFETY: the child makes only system calls, on its own stack, and this thread is suspended until it has exited.
+            wait_for_helper(unsafe {
+                nix::sched::clone(Box::new(reopen), &mut vec![0; STACK], flags, None)
+            }?)
+        })?;
+        Ok(system)
+    }
+
     /// Frees the unused dentries of the overlayfs without an upper layer that is mounted at `path` (`reconfigure_super()`).
     /// Fails with `EINVAL` for anything else.
     pub fn drop_dentries(path: &CStr) -> io::Result<()> {
@@ -142,6 +174,17 @@ impl FileSystem {
     }
 }
 
+/// Reaps a child whose exit status is an errno.
+fn wait_for_helper(child: Pid) -> io::Result<()> {
+    match waitpid(child, Some(WaitPidFlag::__WALL))? {
+        WaitStatus::Exited(_, 0) => Ok(()),
+        WaitStatus::Exited(_, code) => Err(io::Error::from_raw_os_error(code)),
+        _ => Err(io::Error::other(
+            "the helper that opens a file system was killed",
+        )),
+    }
+}
+
 /// Replaces a procfs context by one that a child has opened in a PID namespace. Linux 6.12 has no option for that.
 fn reopen_within(system: &FileSystem, namespace: BorrowedFd<'_>) -> io::Result<()> {
     // With a chosen PID, the namespace goes on counting where it was.
@@ -163,11 +206,7 @@ fn reopen_within(system: &FileSystem, namespace: BorrowedFd<'_>) -> io::Result<(
             }
             child
         })?;
-        match waitpid(Pid::from_raw(child as i32), Some(WaitPidFlag::__WALL))? {
-            WaitStatus::Exited(_, 0) => Ok(()),
-            WaitStatus::Exited(_, code) => Err(io::Error::from_raw_os_error(code)),
-            _ => Err(io::Error::other("the helper that opens procfs was killed")),
-        }
+        wait_for_helper(Pid::from_raw(child as i32))
     };
     crate::setns::aside(|| {
         SigSet::all().thread_block()?;

@@ -370,7 +370,9 @@ pub fn file(
             | FileKind::MemoryDevice
             | FileKind::Path
     );
-    if has(open::OTHER_PRIVILEGES) && (has(open::WRITE) || checks_opener(path)) {
+    // A file takes only one PSI trigger, so nothing more can be written to it.
+    let can_write = has(open::WRITE) && !(file.special.get() != 0 && path.ends_with(b".pressure"));
+    if has(open::OTHER_PRIVILEGES) && (can_write || checks_opener(path)) {
         report(&found::KERNEL_FILE_PRIVILEGES, object);
     }
     let can_be_ghost = matches!(

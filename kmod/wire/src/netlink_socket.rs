@@ -23,6 +23,9 @@ pub const FILTERS: u32 = 12;
 pub const MOVABLE: [u32; 4] = [0, 4, FILTERS, 15];
 /// `NETLINK_AUDIT`, which moves too unless the socket is that of the audit daemon. PAM and sudo have one.
 pub const AUDIT: u32 = 9;
+/// `NETLINK_GENERIC`, which systemd-networkd has. It moves in a container unless it is in a multicast group, whose number is
+/// each host's own.
+pub const GENERIC: u32 = 16;
 
 /// [`NetlinkSocket::flags`]: replies or notifications are queued, or a dump is in progress.
 pub const UNREAD: u32 = 1;
@@ -35,7 +38,7 @@ pub const UNREAD: u32 = 1;
 pub struct NetlinkSocket {
     /// ID of its [`crate::file::File`].
     pub socket: U32,
-    /// `NETLINK_*`; one of [`MOVABLE`] or [`AUDIT`], or it cannot be moved.
+    /// `NETLINK_*`; one of [`MOVABLE`], [`AUDIT`] or [`GENERIC`], or it cannot be moved.
     pub protocol: U32,
     /// [`UNREAD`] or 0.
     pub flags: U32,

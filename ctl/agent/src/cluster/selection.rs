@@ -3,6 +3,7 @@
 
 use crate::config::cluster::Balance;
 use crate::drain::logins::SERVERS;
+use crate::drain::selection::is_lxc_monitor;
 use crate::drain::selection::is_system_daemon;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
@@ -31,10 +32,11 @@ pub(super) fn is_launcher(process: &ProcessFacts) -> bool {
     let names = [program.trim_end_matches(" (deleted)"), &process.comm];
     // The init of a container is its root.
     process.namespace_pids.last() != Some(&1)
-        && LAUNCHERS
+        && (LAUNCHERS
             .iter()
             .chain(&SERVERS)
             .any(|one| names.contains(one))
+            || is_lxc_monitor(&process.cgroup))
 }
 
 /// Returns whether Slurm accounts for a process. Not every `ProctrackType` uses cgroups, and a job may daemonize.

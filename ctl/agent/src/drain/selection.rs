@@ -131,7 +131,9 @@ fn choose(process: &ProcessFacts, criteria: &Criteria, own: &OwnProcess) -> Choi
             Choice::Left(process, LeftAlone::SystemDaemon)
         }
         // An engine starts its own helpers on the destination.
-        None if ENGINE_HELPERS.contains(&process.comm.as_str()) => {
+        None if ENGINE_HELPERS.contains(&process.comm.as_str())
+            || is_lxc_monitor(&process.cgroup) =>
+        {
             Choice::Left(process, LeftAlone::SystemDaemon)
         }
         None => Choice::Selected(process),
@@ -179,6 +181,11 @@ pub fn is_system_daemon(cgroup: &str) -> bool {
         Some("user.slice") => parts.any(|part| part == "init.scope" || part == SESSION_SLICE),
         _ => false,
     }
+}
+
+/// Returns whether `cgroup` is that of the monitor of an LXC or Incus container.
+pub(crate) fn is_lxc_monitor(cgroup: &str) -> bool {
+    cgroup.starts_with("/lxc.monitor.") || cgroup == "/lxc.pivot"
 }
 
 fn holds_work(unit: &str) -> bool {

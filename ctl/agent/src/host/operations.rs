@@ -27,6 +27,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_proto::Target;
+use pmig_runtime::container::transfer::Parts;
 use pmig_runtime::targets;
 use pmig_state::compat::compare;
 use pmig_state::compat::cpu_use;
@@ -137,6 +138,21 @@ impl Machine for HostMachine {
         survey: &[u8],
         clock_offset_ns: i64,
         container: &[u8],
+        allowance: &Allowance,
+    ) -> Result<Box<dyn Destination>, Failure> {
+        let parts = Parts {
+            archive: container,
+            stream: None,
+        };
+        self.destination_from(migration, survey, clock_offset_ns, parts, allowance)
+    }
+
+    fn destination_from(
+        &self,
+        migration: MigrationId,
+        survey: &[u8],
+        clock_offset_ns: i64,
+        container: Parts<'_>,
         allowance: &Allowance,
     ) -> Result<Box<dyn Destination>, Failure> {
         Ok(Box::new(HostDestination::new(

@@ -54,6 +54,8 @@ use pmig_proto::Supplied;
 use pmig_proto::SuppliedAfter;
 use pmig_proto::TimeReply;
 use pmig_proto::TimeRequest;
+use pmig_runtime::container::transfer::Parts;
+use pmig_runtime::container::transfer::Stream;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
 use pmig_state::memory::strategy::MAX_STREAMS;
@@ -335,22 +337,26 @@ impl DestinationRun<'_> {
             }
             let container =
                 link.receive_records(prepare.container, max_records(self.policy), STEP_LIMIT)?;
-            if self.lacks_image {
-                container_image::fetch(agent, link)?;
-            }
+
             // Open the store while this thread is still in the host's mount namespace.
             let page_store = prepare.store.as_deref().map(|store| {
                 let found = PageStore::find(store, migration);
                 found.map_err(no_store(store))
             });
             let page_store = page_store.transpose()?;
-            let mut vessel = agent.machine.destination(
-                migration,
-                &survey.records,
-                prepare.clock_offset_ns,
-                &container,
-                allowance,
-            )?;
+            let mut vessel = container_image::fetch(agent, link, self.lacks_image, |stream| {
+                let parts = Parts {
+                    archive: &container,
+                    stream: stream.map(|own| own as Stream<'_>),
+                };
+                agent.machine.destination_from(
+                    migration,
+                    &survey.records,
+                    prepare.clock_offset_ns,
+                    parts,
+                    allowance,
+                )
+            })?;
             vessel.comes_from(&self.peer);
             vessel.reach_home()?;
             if let Some(page_store) = page_store {

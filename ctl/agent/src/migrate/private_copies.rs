@@ -38,17 +38,18 @@ pub(super) fn serve(agent: &Agent, link: &Link, records: &[u8]) -> Result<u64, F
 }
 
 /// Runs `work`, which makes the requests.
-pub(super) fn fetch(
+pub(super) fn fetch<T>(
     agent: &Agent,
     link: &Link,
-    work: impl FnOnce(Ask<'_>) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    work: impl FnOnce(Ask<'_>) -> Result<T, Failure>,
+) -> Result<T, Failure> {
     let mut lost = None;
     let result = work(&mut |request| {
         let reply =
             peer::send_wanted(link, request).and_then(|()| peer::receive_wanted(agent, link));
         reply.map_err(|failure| io::Error::other(lost.insert(failure).to_string()))
     });
-    lost.map_or(result, Err)?;
-    peer::send_wanted(link, &[])
+    let done = lost.map_or(result, Err)?;
+    peer::send_wanted(link, &[])?;
+    Ok(done)
 }

@@ -7,6 +7,7 @@ use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::image::Container;
+use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
 use crate::runtime::Arrival;
 use crate::runtime::Departure;
@@ -87,7 +88,7 @@ impl<E: Engine> Runtime for E {
         let mut prepare = || {
             let ended = || io::Error::other("the container has ended");
             let mut own = self.find(job.root)?.ok_or_else(ended)?;
-            own.image.is_attached = surveyed.is_attached;
+            (own.image.is_attached, own.image.storage) = (surveyed.is_attached, surveyed.storage);
             departure.archive = self.export(&mut own, directory)?;
             if is_leaving {
                 departure.guards.push(Box::new(Leaving {
@@ -103,12 +104,18 @@ impl<E: Engine> Runtime for E {
                     .push(Box::new(ServiceDeparture::announce(name, own.monitor)?));
             }
             departure.container = Some(own);
+
             Ok(())
         };
         prepare().map_err(failed(FailureCode::CaptureFailed))
     }
 
-    fn arrive(&self, job: &Job<'_>, archive: &[u8], arrival: &mut Arrival) -> Result<(), Failure> {
+    fn arrive(
+        &self,
+        job: &Job<'_>,
+        parts: &mut Parts<'_>,
+        arrival: &mut Arrival,
+    ) -> Result<(), Failure> {
         let Some(image) = job.container.filter(|one| one.engine == self.kind()) else {
             return Ok(());
         };
@@ -119,8 +126,10 @@ impl<E: Engine> Runtime for E {
             .map(StandbyService::start)
             .transpose()
             .map_err(&failed)?;
-        let created =
-            Arc::new(CreatedContainer::make(image, archive, directory(job)?).map_err(&failed)?);
+        let created = Arc::new(
+            CreatedContainer::from_parts(image, parts.reborrow(), directory(job)?)
+                .map_err(&failed)?,
+        );
         arrival.cgroup = Some(created.cgroup().map_err(&failed)?);
         arrival.note = created.note(image);
         arrival.guards.push(Box::new(created.clone()));
@@ -150,8 +159,9 @@ impl<E: Engine> Runtime for E {
                 if doomed.is_none() && self.restarts_at_boot() && engine::restarts(&entries.restart)
                 {
                     match self.watches(monitor, id) {
-                        true => engine::restore_restart(self, id, &entries.restart),
-                        false => tracing::warn!(id, "a container that may run elsewhere is left stopped, without its restart policy"),
+                        Ok(true) => engine::restore_restart(self, id, &entries.restart),
+                        Err(error) => tracing::error!(%error, id, "cannot tell whether a container runs, which is left without its restart policy"),
+                        Ok(false) => tracing::warn!(id, "a container that may run elsewhere is left stopped, without its restart policy"),
                     }
                 }
             }
@@ -202,7 +212,7 @@ impl Guard for Leaving {
         let own = &self.container.image;
         entries.left_container = Some((own.engine.qualify(&own.id), self.container.monitor));
         entries.restart.clone_from(&own.restart);
-        entries.volumes.clone_from(&own.volumes);
+        entries.volumes = own.owned();
         self.is_committed = true;
         Ok(())
     }
@@ -222,7 +232,7 @@ impl Guard for Arc<CreatedContainer> {
         let own = job.container.ok_or(io::ErrorKind::NotFound)?;
         entries.container = Some((own.engine.qualify(self.id()), job.root));
         entries.restart.clone_from(&own.restart);
-        entries.volumes.clone_from(&own.volumes);
+        entries.volumes = own.owned();
         self.man(job.root).map_err(io::Error::other)?;
         match own.is_attached {
             true => attach::reserve(own.engine, self.id(), &own.id),

@@ -161,7 +161,7 @@ impl Deputy {
         };
         let (kind, own) = EngineKind::split(&id)?;
         let (socket, relay_end) = UnixStream::pair()?;
-        let streams = streams(kind.foreground(), own, init, monitor)?;
+        let streams = streams(kind.foreground()?, own, init, monitor)?;
         rights::send(
             socket.as_fd(),
             &[0],
@@ -189,7 +189,7 @@ impl Deputy {
         }
         thread::Builder::new().spawn(move || child.wait())?;
         let (kind, id) = EngineKind::split(id)?;
-        let own = kind.foreground().inspect(id)?;
+        let own = kind.foreground()?.inspect(id)?;
         let name = format!(
             "{}{DEPUTY_MARK}{id:.12}",
             text(&own, "/Name").trim_start_matches('/')
@@ -198,7 +198,7 @@ impl Deputy {
         let networks: Vec<&str> = networks
             .filter(|name| !["host", "none"].contains(name))
             .collect();
-        kind.foreground().retire(id, &name, &networks)?;
+        kind.foreground()?.retire(id, &name, &networks)?;
         kind.engine()
             .control(id, self.monitor, MonitorAction::Resume);
         Ok(())
@@ -211,12 +211,12 @@ pub fn remove_after(
     work: impl FnOnce(Option<Signal>) -> io::Result<()>,
 ) -> io::Result<()> {
     let (kind, id) = EngineKind::split(qualified)?;
-    let own = kind.foreground().inspect(id)?;
-    let exit = File::from(kind.foreground().watch(id)?);
+    let own = kind.foreground()?.inspect(id)?;
+    let exit = File::from(kind.foreground()?.watch(id)?);
     let done = work(stop_signal(&own));
     // A kill would replace the exit status.
-    let exited = exit_status(kind.foreground(), &exit);
-    engine::remove(kind.engine(), id, &kind.foreground().volumes(&own));
+    let exited = exit_status(kind.foreground()?, &exit);
+    engine::remove(kind.engine(), id, &kind.foreground()?.volumes(&own));
     done.and(exited.map(drop))
 }
 
@@ -246,8 +246,8 @@ pub struct Attachment {
 impl Attachment {
     fn new(kind: EngineKind, id: &str) -> io::Result<Self> {
         let (streams, exit) = (
-            kind.foreground().attach(id)?.into(),
-            kind.foreground().watch(id)?.into(),
+            kind.foreground()?.attach(id)?.into(),
+            kind.foreground()?.watch(id)?.into(),
         );
         Ok(Self {
             kind,
@@ -286,35 +286,35 @@ impl Attachment {
     /// Attaches to that container from now on.
     pub fn late(previous: &str) -> io::Result<Self> {
         let (kind, previous_id) = EngineKind::split(previous)?;
-        Self::new(kind, &kind.foreground().successor(previous_id)?)
+        Self::new(kind, &kind.foreground()?.successor(previous_id)?)
     }
 
     /// Copies `from` to its stdin, and then closes that.
     pub fn write(&self, from: impl Read) -> io::Result<()> {
-        let input = self.kind.foreground().input(&self.id, &self.streams)?;
+        let input = self.kind.foreground()?.input(&self.id, &self.streams)?;
         pass(from, &input).and(input.shutdown(Shutdown::Write))
     }
 
     /// Copies its output to stdout and stderr, until that ends.
     pub fn read(&self, is_terminal: bool, to: [&mut dyn Write; 2]) -> io::Result<()> {
         self.kind
-            .foreground()
+            .foreground()?
             .read(&mut &self.streams, is_terminal, to)
     }
 
     /// Sets the size of the container's terminal.
     pub fn resize(&self, [rows, columns, ..]: Window) -> io::Result<()> {
-        self.kind.foreground().resize(&self.id, rows, columns)
+        self.kind.foreground()?.resize(&self.id, rows, columns)
     }
 
     /// Sends a signal to its init.
     pub fn kill(&self, signal: i32) -> io::Result<()> {
-        self.kind.foreground().kill(&self.id, signal)
+        self.kind.foreground()?.kill(&self.id, signal)
     }
 
     /// Waits for its exit status.
     pub fn wait(&self) -> io::Result<u8> {
-        exit_status(self.kind.foreground(), &self.exit)
+        exit_status(self.kind.foreground()?, &self.exit)
     }
 }
 

@@ -5,9 +5,11 @@ use crate::container::engine::Placeholder;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::json::SHORT_ID;
+use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
 use crate::container::wrapper;
 use pmig_host::error::VesselError;
+use pmig_host::found::Found;
 use pmig_host::process::cgroup_directory;
 use pmig_sys::process;
 use std::io;
@@ -40,6 +42,21 @@ pub struct CreatedContainer {
 impl CreatedContainer {
     /// Has its engine create the container that `archive` describes. Working files are kept in `directory`.
     pub fn make(one: &ContainerImage, archive: &[u8], directory: &Path) -> io::Result<Self> {
+        Self::from_parts(
+            one,
+            Parts {
+                archive,
+                stream: None,
+            },
+            directory,
+        )
+    }
+
+    pub(crate) fn from_parts(
+        one: &ContainerImage,
+        parts: Parts<'_>,
+        directory: &Path,
+    ) -> io::Result<Self> {
         let workspace = Workspace::new(directory)?;
         let mut created = Self {
             engine: one.engine,
@@ -53,16 +70,15 @@ impl CreatedContainer {
         static VOLUMES: Mutex<()> = Mutex::new(());
         let lock = (!one.volumes.is_empty())
             .then(|| VOLUMES.lock().unwrap_or_else(PoisonError::into_inner));
-        if let Some(found) = lock
-            .as_ref()
-            .and_then(|_| one.engine.engine().obstacle(one))
+        let must_check = lock.is_some() || one.engine.is_system();
+        if let Some(found) = must_check
+            .then(|| one.engine.engine().obstacle(one))
+            .flatten()
+            .filter(Found::refuses)
         {
             return Err(io::Error::other(found.report().message));
         }
-        created.placeholder = one
-            .engine
-            .engine()
-            .create(one, archive, &created.workspace)?;
+        created.placeholder = one.engine.engine().create(one, parts, &created.workspace)?;
         for fd in 0..3 {
             created
                 .streams

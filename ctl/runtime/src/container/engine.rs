@@ -5,8 +5,12 @@ use crate::container::attach::Foreground;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
+use crate::container::transfer::Parts;
+use crate::container::transfer::Sender;
 use crate::container::workspace::Workspace;
 use crate::docker::engine::Docker;
+use crate::incus::engine::Incus;
+use crate::lxc::engine::Lxc;
 use crate::podman::engine::Podman;
 use pmig_host::found::Found;
 use std::io;
@@ -18,6 +22,11 @@ use std::path::Path;
 pub(crate) trait Engine: Sync {
     fn kind(&self) -> EngineKind;
 
+    /// Returns how its clients stay attached, if they do.
+    fn foreground(&self) -> Option<&'static dyn Foreground> {
+        None
+    }
+
     /// Returns the PID of the init process of the container `name`, if that runs.
     fn init_of(&self, name: &str) -> io::Result<Option<u32>>;
 
@@ -25,7 +34,9 @@ pub(crate) trait Engine: Sync {
     fn find(&self, pid: u32) -> io::Result<Option<Container>>;
 
     /// Returns the host ports published by containers other than `id`, whether or not they are bound.
-    fn ports_of_others(&self, id: &str) -> io::Result<Vec<SocketAddr>>;
+    fn ports_of_others(&self, _id: &str) -> io::Result<Vec<SocketAddr>> {
+        Ok(Vec::new())
+    }
 
     /// Returns the first obstacle to creating a container on this host.
     fn obstacle(&self, one: &ContainerImage) -> Option<Found>;
@@ -33,16 +44,23 @@ pub(crate) trait Engine: Sync {
     /// Returns what [`Engine::create`] needs. The container keeps running. `directory` is scratch space.
     fn export(&self, own: &mut Container, directory: &Path) -> io::Result<Vec<u8>>;
 
+    /// Begins to send what the destination lacks: its image, or its root file system.
+    fn send(&self, _own: &Container) -> io::Result<Sender> {
+        Err(io::Error::other("this engine sends no image"))
+    }
+
     /// Creates a container with a placeholder and without a restart policy. It tells `workspace` first what to remove.
     fn create(
         &self,
         one: &ContainerImage,
-        archive: &[u8],
+        parts: Parts<'_>,
         workspace: &Workspace,
     ) -> io::Result<Placeholder>;
 
     /// Tells the engine that `init` has the program's start time by now. It is frozen.
-    fn adopt(&self, id: &str, init: u32) -> io::Result<()>;
+    fn adopt(&self, _id: &str, _init: u32) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Completes the engine's supervision of a container that runs.
     fn take_over(&self, id: &str, restart: &str) -> io::Result<()> {
@@ -61,12 +79,12 @@ pub(crate) trait Engine: Sync {
     }
 
     /// Returns whether the process `monitor` waits for the init of this container.
-    fn watches(&self, monitor: u32, id: &str) -> bool;
+    fn watches(&self, monitor: u32, id: &str) -> io::Result<bool>;
 
     /// Acts on the monitor of a container that leaves.
     fn control(&self, _id: &str, _monitor: u32, _action: MonitorAction) {}
 
-    /// Removes a container, and those of its `volumes` that no other container uses. Either may be gone already.
+    /// Removes a container, and what it [owns](ContainerImage::owned) and no other container uses. Either may be gone already.
     fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()>;
 }
 
@@ -93,17 +111,17 @@ pub(crate) struct Placeholder {
 }
 
 impl EngineKind {
-    pub(crate) fn foreground(self) -> &'static dyn Foreground {
-        match self {
-            Self::Podman => &Podman,
-            Self::Docker => &Docker,
-        }
+    pub(crate) fn foreground(self) -> io::Result<&'static dyn Foreground> {
+        let none = || io::Error::other(format!("no client of {} stays attached", self.name()));
+        self.engine().foreground().ok_or_else(none)
     }
 
     pub(crate) fn engine(self) -> &'static dyn Engine {
         match self {
             Self::Podman => &Podman,
             Self::Docker => &Docker,
+            Self::Lxc => &Lxc,
+            Self::Incus => &Incus,
         }
     }
 }

@@ -2,9 +2,11 @@
 //! The container that a tree runs as.
 
 use crate::docker::log::LogCursor;
+use crate::lxc::baseline::Baseline;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 /// A container engine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -14,17 +16,28 @@ pub enum EngineKind {
     Podman,
     /// Docker.
     Docker,
+    /// LXC, run by root.
+    Lxc,
+    /// Incus.
+    Incus,
 }
 
 impl EngineKind {
     /// All of them.
-    pub const ALL: [Self; 2] = [Self::Podman, Self::Docker];
+    pub const ALL: [Self; 4] = [Self::Podman, Self::Docker, Self::Lxc, Self::Incus];
+
+    /// Returns whether it runs system containers, which configure their own mounts and network, and have no image.
+    pub fn is_system(self) -> bool {
+        matches!(self, Self::Lxc | Self::Incus)
+    }
 
     /// Returns the name that users and records know it by.
     pub fn name(self) -> &'static str {
         match self {
             Self::Podman => "podman",
             Self::Docker => "docker",
+            Self::Lxc => "lxc",
+            Self::Incus => "incus",
         }
     }
 
@@ -57,14 +70,60 @@ impl EngineKind {
     }
 }
 
+/// How a container gets its root file system and its configuration on the destination.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Storage {
+    /// It is created from an image, with a copy of its writable layer.
+    #[default]
+    Layers,
+    /// Both are copied.
+    Copied,
+    /// Both hosts have mounted the root file system.
+    SharedRoot,
+    /// Both hosts have mounted both.
+    Shared,
+    /// Both stay with the stopped container, outside its checkpoint.
+    Kept,
+}
+
+impl Storage {
+    /// Returns the name that records know it by.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Layers => "layers",
+            Self::Copied => "copied",
+            Self::SharedRoot => "shared-root",
+            Self::Shared => "shared",
+            Self::Kept => "kept",
+        }
+    }
+
+    /// The inverse of [`Self::name`].
+    pub fn named(name: &str) -> Option<Self> {
+        let all = [
+            Self::Layers,
+            Self::Copied,
+            Self::SharedRoot,
+            Self::Shared,
+            Self::Kept,
+        ];
+        all.into_iter().find(|one| one.name() == name)
+    }
+
+    /// Returns whether the destination has the stopped container already.
+    pub(crate) fn is_in_place(self) -> bool {
+        matches!(self, Self::Shared | Self::Kept)
+    }
+}
+
 /// What the destination is told about a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ContainerImage {
     /// Its engine.
     pub engine: EngineKind,
-    /// Container ID: 64 hexadecimal digits.
+    /// Container ID: 64 hexadecimal digits; the directory of a system container.
     pub id: String,
-    /// ID of the container image.
+    /// ID of the container image, if it has one.
     pub image: String,
     /// Its name.
     pub name: String,
@@ -90,6 +149,10 @@ pub struct ContainerImage {
     pub is_attached: bool,
     /// Upper layer of its root overlay on the source. Not encoded.
     pub changes: PathBuf,
+    /// Where its files are.
+    pub storage: Storage,
+    /// What the destination has been sent of a [copied](Storage::Copied) root file system. Not encoded.
+    pub baseline: Option<Arc<Baseline>>,
 }
 
 impl ContainerImage {
@@ -99,6 +162,23 @@ impl ContainerImage {
             && self.unit.is_none()
             && self.input == 0
             && self.outputs != [0, 0]
+    }
+
+    /// Returns what [`Engine::remove`](crate::container::engine::Engine::remove) deletes with it: its volumes, or for a
+    /// system container the name of its storage.
+    pub(crate) fn owned(&self) -> Vec<String> {
+        match self.storage {
+            Storage::Layers => self.volumes.clone(),
+            storage => vec![storage.name().to_owned()],
+        }
+    }
+
+    /// Has it go into a checkpoint.
+    pub fn stay(&mut self) {
+        self.is_attached = false;
+        if self.engine.is_system() {
+            self.storage = Storage::Kept;
+        }
     }
 
     /// Returns whether its engine assigns new addresses on each host. Such a container cannot configure its network.
@@ -112,7 +192,7 @@ impl ContainerImage {
 pub struct Container {
     /// The description that is sent to the destination.
     pub image: ContainerImage,
-    /// PID of the process that waits for its init: `conmon`, or containerd's shim.
+    /// PID of the process that waits for its init: `conmon`, containerd's shim, or LXC's monitor.
     pub monitor: u32,
     /// Mount points of its volumes.
     pub volumes: Vec<Vec<u8>>,

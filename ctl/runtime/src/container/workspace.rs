@@ -34,7 +34,7 @@ pub(crate) struct Workspace {
 
 impl Workspace {
     pub(crate) fn new(directory: &Path) -> io::Result<Self> {
-        let _ = fs::remove_dir_all(directory);
+        fs::remove_dir_all(directory).unless_gone()?;
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -59,6 +59,11 @@ impl Workspace {
         volumes: &[String],
     ) -> io::Result<()> {
         self.write(CREATED, &[&[engine.qualify(id)], volumes].concat())
+    }
+
+    /// Withdraws [`Self::will_create`], because that container is another's.
+    pub(crate) fn has_not_created(&self) -> io::Result<()> {
+        self.write(CREATED, &[])
     }
 
     /// Records a restart policy, before it is switched off.

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
-//! A client of the Docker Engine API. It speaks HTTP/1.0, so that a response ends with its connection.
+//! A client of the Docker Engine API.
 
+use crate::container::http;
+use crate::container::http::encoded;
+use crate::container::http::read_body;
 use crate::container::json;
 use pmig_host::view;
-use pmig_sys::command;
 use serde_json::Value;
 use std::io;
-use std::io::Read;
-use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
@@ -20,65 +20,11 @@ pub(super) fn is_running() -> io::Result<bool> {
     view::on_host(Path::new(PID_FILE)).try_exists()
 }
 
-/// Percent-encodes a part of a URL.
-pub(super) fn encoded(text: &str) -> String {
-    let each =
-        text.bytes().map(
-            |byte| match byte.is_ascii_alphanumeric() || b"_.-".contains(&byte) {
-                true => char::from(byte).to_string(),
-                false => format!("%{byte:02X}"),
-            },
-        );
-    each.collect()
-}
-
-/// Sends `request`, which is a method and a path, and returns the connection after the head of the response. A missing
-/// object is `NotFound`, and a conflict `ResourceBusy`.
+/// Like [`http::open`], with Docker's message in an error.
 pub(super) fn open(request: &str, body: Option<&Value>) -> io::Result<UnixStream> {
-    let failed = |error: io::Error| io::Error::other(format!("dockerd at {SOCKET}: {error}"));
-    let mut stream = UnixStream::connect(view::on_host(Path::new(SOCKET))).map_err(failed)?;
-    stream.set_read_timeout(Some(command::LONG))?;
-    let body = body.map(Value::to_string).unwrap_or_default();
-    let headers = format!(
-        "Host: docker\r\nContent-Type: application/json\r\nContent-Length: {}",
-        body.len()
-    );
-    stream
-        .write_all(format!("{request} HTTP/1.0\r\n{headers}\r\n\r\n{body}").as_bytes())
-        .map_err(failed)?;
-    let kind = match read_status(&mut stream).map_err(failed)? {
-        ..400 => return Ok(stream),
-        404 => io::ErrorKind::NotFound,
-        409 => io::ErrorKind::ResourceBusy,
-        _ => io::ErrorKind::Other,
-    };
-    Err(io::Error::new(
-        kind,
-        format!("Docker: {}", json::text(&read_body(stream)?, "/message")),
-    ))
-}
-
-/// Reads no byte beyond the head, since the connection may be passed on.
-fn read_status(stream: &mut UnixStream) -> io::Result<u16> {
-    let (mut head, mut byte) = (Vec::new(), [0]);
-    while !head.ends_with(b"\r\n\r\n") {
-        stream.read_exact(&mut byte)?;
-        head.extend(byte);
-    }
-    let mut headers = [httparse::EMPTY_HEADER; 32];
-    let mut response = httparse::Response::new(&mut headers);
-    response.parse(&head).map_err(io::Error::other)?;
-    response.code.ok_or(io::ErrorKind::InvalidData.into())
-}
-
-/// Reads the JSON of a response; null if it has none.
-pub(super) fn read_body(mut stream: UnixStream) -> io::Result<Value> {
-    let mut body = Vec::new();
-    stream.read_to_end(&mut body)?;
-    match body.is_empty() {
-        true => Ok(Value::Null),
-        false => Ok(serde_json::from_slice(&body)?),
-    }
+    http::open(Path::new(SOCKET), request, body, |error| {
+        format!("Docker: {}", json::text(error, "/message"))
+    })
 }
 
 pub(super) fn call(request: &str, body: Option<&Value>) -> io::Result<Value> {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Engine`] implementation for Docker.
 
+use crate::container::attach::Foreground;
 use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;
@@ -10,9 +11,12 @@ use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
 use crate::container::oci::State;
+use crate::container::transfer::Parts;
+use crate::container::transfer::Sender;
 use crate::container::workspace::Workspace;
 use crate::docker::api;
 use crate::docker::create;
+use crate::docker::image;
 use crate::docker::inspect;
 use crate::docker::shim;
 use pmig_core::obstacle::destination;
@@ -33,6 +37,10 @@ fn init_in(own: &Value) -> u32 {
 impl Engine for Docker {
     fn kind(&self) -> EngineKind {
         EngineKind::Docker
+    }
+
+    fn foreground(&self) -> Option<&'static dyn Foreground> {
+        Some(&Docker)
     }
 
     fn init_of(&self, name: &str) -> io::Result<Option<u32>> {
@@ -94,13 +102,18 @@ impl Engine for Docker {
         create::export(own)
     }
 
+    fn send(&self, own: &Container) -> io::Result<Sender> {
+        image::send(&own.image.image)
+    }
+
     fn create(
         &self,
         one: &ContainerImage,
-        archive: &[u8],
+        parts: Parts<'_>,
         workspace: &Workspace,
     ) -> io::Result<Placeholder> {
-        create::create(one, archive, workspace)
+        parts.stream.map_or(Ok(()), image::receive)?;
+        create::create(one, parts.archive, workspace)
     }
 
     fn adopt(&self, id: &str, init: u32) -> io::Result<()> {
@@ -137,8 +150,8 @@ impl Engine for Docker {
         }
     }
 
-    fn watches(&self, monitor: u32, id: &str) -> bool {
-        shim::watched_id(monitor).is_ok_and(|own| own.as_deref() == Some(id))
+    fn watches(&self, monitor: u32, id: &str) -> io::Result<bool> {
+        Ok(shim::watched_id(monitor)?.as_deref() == Some(id))
     }
 
     fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()> {

@@ -3,6 +3,7 @@
 
 use crate::container::attach::pass;
 use crate::container::attach::Foreground;
+use crate::container::http;
 use crate::container::json::text;
 use crate::container::oci::State;
 use crate::docker::api;
@@ -38,7 +39,7 @@ impl Foreground for Docker {
         let body = serde_json::json!({ "Container": id, "Force": true });
         for name in networks {
             api::call(
-                &format!("POST /networks/{}/disconnect", api::encoded(name)),
+                &format!("POST /networks/{}/disconnect", http::encoded(name)),
                 Some(&body),
             )?;
         }

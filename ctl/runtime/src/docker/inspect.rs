@@ -2,6 +2,7 @@
 //! Describes a running container, and what a destination lacks for it.
 
 use crate::container::attach;
+use crate::container::http;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
@@ -97,7 +98,7 @@ fn unsupported(own: &Value, monitor: u32) -> io::Result<Option<String>> {
         if api::containers("volume", name)?.len() != 1 {
             return Ok(Some(format!("its volume {name} is shared")));
         }
-        let volume = api::call(&format!("GET /volumes/{}", api::encoded(name)), None)?;
+        let volume = api::call(&format!("GET /volumes/{}", http::encoded(name)), None)?;
         if text(&volume, "/Driver") != "local"
             || json::members(&volume, "/Options").next().is_some()
         {
@@ -174,6 +175,7 @@ pub(super) fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
             unit: None,
             is_attached: has_client(own, monitor)?,
             changes: text(own, "/GraphDriver/Data/UpperDir").into(),
+            ..ContainerImage::default()
         },
         monitor,
         volumes: json::mounts(own, "volume")
@@ -204,7 +206,7 @@ pub(super) fn obstacle(one: &ContainerImage) -> io::Result<Option<Found>> {
         }
     }
     for name in &one.networks {
-        let network = api::call_if_known(&format!("GET /networks/{}", api::encoded(name)))?;
+        let network = api::call_if_known(&format!("GET /networks/{}", http::encoded(name)))?;
         if network.is_none_or(|own| text(&own, "/Name") != name) {
             return found(
                 &destination::CONTAINER_NETWORK,

@@ -207,8 +207,13 @@ pub(super) fn volumes(own: &Value) -> Vec<String> {
 
 /// Returns whether a process is a `conmon`.
 pub(super) fn is_monitor(pid: u32) -> io::Result<bool> {
+    Ok(container_of(pid)?.is_some())
+}
+
+/// Returns the ID of the container whose `conmon` is `pid`.
+pub(super) fn container_of(pid: u32) -> io::Result<Option<String>> {
     let words = procfs::read(procfs::path::of(pid, "cmdline")).unless_gone()?;
-    Ok(words.as_deref().and_then(watched_id).is_some())
+    Ok(words.as_deref().and_then(watched_id).map(str::to_owned))
 }
 
 fn ports(own: &Value) -> Vec<SocketAddr> {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Engine`] implementation for podman.
 
+use crate::container::attach::Foreground;
 use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::engine::Placeholder;
@@ -8,6 +9,7 @@ use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::oci::State;
+use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
 use crate::podman::container;
 use crate::podman::runtime_override;
@@ -25,6 +27,10 @@ pub(crate) struct Podman;
 impl Engine for Podman {
     fn kind(&self) -> EngineKind {
         EngineKind::Podman
+    }
+
+    fn foreground(&self) -> Option<&'static dyn Foreground> {
+        Some(&Podman)
     }
 
     fn init_of(&self, name: &str) -> io::Result<Option<u32>> {
@@ -50,9 +56,10 @@ impl Engine for Podman {
     fn create(
         &self,
         one: &ContainerImage,
-        archive: &[u8],
+        parts: Parts<'_>,
         workspace: &Workspace,
     ) -> io::Result<Placeholder> {
+        let archive = parts.archive;
         let comes = |port: &SocketAddr| !port.ip().is_unspecified() && !port.ip().is_loopback();
         let shim = RuntimeShim::within(workspace, !one.ports.iter().any(comes))?;
         fs::write(shim.archive(), archive)?;
@@ -98,8 +105,8 @@ impl Engine for Podman {
         false
     }
 
-    fn watches(&self, monitor: u32, id: &str) -> bool {
-        container::watches(monitor, id)
+    fn watches(&self, monitor: u32, id: &str) -> io::Result<bool> {
+        Ok(container::container_of(monitor)?.as_deref() == Some(id))
     }
 
     fn control(&self, id: &str, monitor: u32, action: MonitorAction) {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Runtime`] implementation for systemd.
 
+use crate::container::transfer::Parts;
 use crate::runtime::Arrival;
 use crate::runtime::Departure;
 use crate::runtime::Entries;
@@ -67,7 +68,12 @@ impl Runtime for Systemd {
         Ok(())
     }
 
-    fn arrive(&self, job: &Job<'_>, _: &[u8], arrival: &mut Arrival) -> Result<(), Failure> {
+    fn arrive(
+        &self,
+        job: &Job<'_>,
+        _: &mut Parts<'_>,
+        arrival: &mut Arrival,
+    ) -> Result<(), Failure> {
         let Some(own) = job.service else {
             return Ok(());
         };

@@ -110,6 +110,8 @@ pub struct HostFacts {
     pub takes_private_copies: bool,
     /// Whether it takes [more than plain podman containers](pmig_runtime::container::image::ContainerImage::is_plain_podman).
     pub knows_engines: bool,
+    /// Whether it takes containers of LXC and Incus.
+    pub knows_system_containers: bool,
     /// The optional features of the kernel; `None` if the agent only migrates within one series.
     pub kernel_features: Option<BTreeSet<String>>,
 }
@@ -160,6 +162,7 @@ impl HostFacts {
             redirects_vdso: Code::own().is_some(),
             takes_private_copies: true,
             knows_engines: true,
+            knows_system_containers: true,
             kernel_features: Some(kernel_features::probe()),
             ..Self::default()
         };

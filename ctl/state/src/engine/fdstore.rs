@@ -232,9 +232,9 @@ impl<'a> FileRestorer<'a> {
 
     /// Returns the identity that creates a file's directory entry.
     pub(crate) fn creator_of(&self, id: u32) -> Result<Opener, VesselError> {
-        match self.tree.guest {
-            Some(_) => self.opener_of(id),
-            None => self.remote_user_of(id),
+        match self.tree.guest.is_some() || self.tree.shifted_root().is_some() {
+            true => self.opener_of(id),
+            false => self.remote_user_of(id),
         }
     }
 

@@ -11,12 +11,27 @@ use pmig_sys::credentials::Privileges;
 use std::io;
 
 impl Tree {
-    /// Returns the credentials of the first process that is not root's, with root's privileges.
+    /// Returns the credentials of root in its user namespace, if that has no ID for the host's root. The host's cannot
+    /// create a file on that namespace's file systems or on an idmapped mount (`fsuidgid_has_mapping()`).
+    pub(crate) fn shifted_root(&self) -> Option<FileCredentials> {
+        let (uid, gid) = self
+            .user_namespace
+            .as_ref()?
+            .root()
+            .filter(|(uid, _)| *uid != 0)?;
+        Some(FileCredentials {
+            uid,
+            gid,
+            ..FileCredentials::default()
+        })
+    }
+
+    /// Returns those, or else the credentials of the first process that is not root's, with root's privileges.
     pub fn file_credentials(&self) -> Option<FileCredentials> {
-        let all = self
-            .processes
-            .iter()
-            .filter(|_| self.user_namespace.is_none());
+        if self.user_namespace.is_some() {
+            return self.shifted_root();
+        }
+        let all = self.processes.iter();
         let mut all = all.filter_map(|image| image.threads.first()?.credentials.as_ref());
         let own = all.find(|own| own.credentials.fsuid.get() != 0)?;
         Some(FileCredentials {

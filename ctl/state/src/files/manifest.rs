@@ -11,6 +11,7 @@ use crate::image::file::OpenFile;
 use crate::image::filesync::AncestorDirectory;
 use crate::image::tree::Tree;
 use nix::sys::statfs;
+use pmig_host::file_systems::SHARED;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::path_of;
 use pmig_proto::CopyMode;
@@ -29,29 +30,6 @@ use std::collections::HashMap;
 use std::collections::HashSet;
 use std::ffi::CString;
 use zerocopy::FromZeros;
-
-/// `statfs(2)` magic numbers of file systems that other hosts may have mounted too. A file missing there is a mistake
-/// that a copy would only hide. NFS, SMB and CIFS, 9P, FUSE (and so virtiofs), Ceph, AFS, Lustre, GFS2, OCFS2, GPFS,
-/// Coda, kAFS, BeeGFS, WekaFS, PanFS.
-const SHARED: [u64; 17] = [
-    0x6969,
-    0x517b,
-    0xfe53_4d42,
-    0xff53_4d42,
-    0x0102_1997,
-    0x6573_5546,
-    0x00c3_6400,
-    0x5346_414f,
-    0x0bd0_0bd0,
-    0x0116_1970,
-    0x7461_636f,
-    0x4750_4653,
-    0x7375_7245,
-    0x6b41_4653,
-    0x1983_0326,
-    0x1803_1977,
-    0xaad7_aaea,
-];
 
 /// `TMPFS_MAGIC`. Only the first write to a mapped page updates the timestamps: tmpfs has no writeback that would
 /// write-protect the page again (`fault_dirty_shared_page()`, mm/memory.c).
@@ -209,6 +187,7 @@ pub(crate) fn is_elsewhere(path: &CString) -> bool {
     may_be_shared(file_system(path))
 }
 
+/// A file that is missing on a shared file system is a mistake that a copy would only hide.
 fn may_be_shared(file_system: Option<u64>) -> bool {
     file_system.is_none_or(|kind| SHARED.contains(&kind))
 }

@@ -320,9 +320,34 @@ impl StagedFiles {
         self.copies.get(self.paths.get(&id)?)
     }
 
+    /// Returns the temporary path of each copy, by its final path.
+    pub(crate) fn temporary_paths(&self) -> HashMap<Vec<u8>, Vec<u8>> {
+        self.copies
+            .iter()
+            .map(|(path, copy)| (path.clone(), copy.temporary.clone()))
+            .collect()
+    }
+
     /// Returns whether this directory was created here and is removed again before the thaw.
     pub(crate) fn is_transient(&self, path: &[u8]) -> bool {
         self.undo_log.transient.iter().any(|own| own == path)
+    }
+
+    /// Gives the copies in the tree's private mounts their names now. Nobody else sees them, and the watches of the processes,
+    /// which come next, must find them and must not report this.
+    pub fn place_private(&mut self, tree: &Tree) -> Result<(), VesselError> {
+        let entries = self.undo_log.entries.iter_mut();
+        for one in entries.filter(|one| tree.is_private(&one.path)) {
+            let failed = VesselError::agent(format!(
+                "rename the copy of {}",
+                path_of(&one.path).display()
+            ));
+            let placed = act(tree, || {
+                undo_log::files::place(one).and_then(|()| Stamp::of_path(&one.path))
+            });
+            one.before = placed.map_err(failed)?;
+        }
+        Ok(())
     }
 
     /// Closes the files. Whatever still writes to them has its own file descriptor.

@@ -101,7 +101,7 @@ pub(crate) fn remove_directory(path: &[u8]) {
     let _ = Parent::of(path).and_then(|parent| fs::remove_dir(parent.reach(path)));
 }
 
-pub(super) fn place(one: &Entry) -> io::Result<()> {
+pub(crate) fn place(one: &Entry) -> io::Result<()> {
     // Already in place, perhaps renamed by the previous agent.
     if one.temporary == one.path || Stamp::of_path(&one.temporary)?.is_none() {
         return Ok(());

@@ -21,6 +21,7 @@ use pmig_state::compat::limits;
 use pmig_state::compat::limits::HostLimits;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::tree::Tree;
+use pmig_state::resources::container;
 use pmig_state::resources::homefs;
 use pmig_state::resources::mounts;
 use pmig_state::resources::namespaces::prepare;
@@ -42,6 +43,10 @@ impl HostMachine {
         }
         // The other checks have to wait until its engine has created the container.
         if tree.container.is_some() {
+            all.extend(
+                container::network::obstacles(&tree)
+                    .map_err(pmig_proto::system_error("the bridges"))?,
+            );
             return Ok(reports(&all));
         }
         if let Some(directories) = directories {

@@ -370,6 +370,7 @@ impl Destination for HostDestination {
         }
         kernel.share(*session, &restorer.shares(&self.tree).map_err(&failed)?)?;
         restorer.settle(&self.tree).map_err(&failed)?;
+        self.copies.place_private(&self.tree).map_err(&failed)?;
         restorer.finish(&self.tree).map_err(&failed)?;
         let pids = restorer.pids(&self.tree);
         kernel.freeze(*session, &pids, VESSEL_DEADLINE)?;

@@ -21,6 +21,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_relay::mailbox::Order;
+use pmig_runtime::container::transfer::Parts;
 use pmig_runtime::runtime::Arrival;
 use pmig_runtime::runtime::RUNTIMES;
 use pmig_state::files::staging::StagedFiles;
@@ -46,7 +47,7 @@ impl HostDestination {
         migration: MigrationId,
         survey: &[u8],
         clock_offset_ns: i64,
-        container: &[u8],
+        mut container: Parts<'_>,
         allowance: &Allowance,
     ) -> Result<Self, Failure> {
         let mut tree = allowed_tree(survey, allowance, migration)?;
@@ -69,7 +70,7 @@ impl HostDestination {
         for runtime in RUNTIMES {
             runtime.arrive(
                 &machine.job(Some(migration), &tree, |_| None),
-                container,
+                &mut container,
                 &mut arrival,
             )?;
         }
@@ -173,7 +174,9 @@ const AUTOCONF_LIMIT: Duration = Duration::from_secs(5);
 /// Returns an obstacle if the network namespace that the engine created for `pid` differs from the container's original
 /// one.
 fn network_mismatch(tree: &Tree, pid: u32) -> Option<Found> {
-    tree.container.as_ref().filter(|own| !own.is_renumbered())?;
+    tree.container
+        .as_ref()
+        .filter(|own| !own.is_renumbered() && !own.engine.is_system())?;
     let wanted = tree.network.as_ref()?;
     let end = Instant::now() + AUTOCONF_LIMIT;
     loop {

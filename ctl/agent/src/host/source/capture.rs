@@ -96,10 +96,9 @@ impl HostSource {
         let (memory_bytes, later_bytes) = self.select_pages(&mut tree, clean, least)?;
         self.leftovers = Leftovers::of(&tree);
         self.memory.departing.of(&tree);
-        self.undo_log.unplugged = match self.departure.container {
-            // Its engine removes the veth devices that it created.
-            Some(_) => Vec::new(),
-            None => HostVeth::of(&tree),
+        self.undo_log.unplugged = match tree.has_engines_network() {
+            true => Vec::new(),
+            false => HostVeth::of(&tree),
         };
         let records = tree.to_records();
         if self.files.copies.is_some() {

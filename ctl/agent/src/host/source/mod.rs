@@ -135,6 +135,12 @@ impl Source for HostSource {
         &self.departure.archive
     }
 
+    fn read_image(&mut self) -> Result<Vec<u8>, Failure> {
+        self.departure
+            .read()
+            .map_err(pmig_proto::system_error("the files of the container"))
+    }
+
     fn use_options(&mut self, options: &MigrateOptions) {
         self.options = options.clone();
         if let Some(ties) = &mut self.ties {

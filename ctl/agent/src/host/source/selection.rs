@@ -123,7 +123,10 @@ impl HostMachine {
             tree.copied.is_checkpoint = options.is_checkpoint;
             let mut container = find_supervisors(&mut tree, pids)?;
             if let Some(own) = &mut container {
-                own.image.is_attached &= !options.is_checkpoint && options.home != HomeMode::Never;
+                own.image.is_attached &= options.home != HomeMode::Never;
+                if options.is_checkpoint {
+                    own.image.stay();
+                }
             }
             let mode = copies.unwrap_or(CopyMode::Memory);
             let description = Description {

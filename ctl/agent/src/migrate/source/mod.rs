@@ -86,6 +86,14 @@ pub(crate) fn migrate(
     loop {
         let wanted = (request, options, info);
         match migrate_once(agent, wanted, &address, &cancel.attempt()?, observer) {
+            // Only a container is refused this late for its survey, and each attempt copies its files.
+            Err(failure)
+                if attempt > 1
+                    && failure.phase == Phase::Prepare.name()
+                    && failure.code == FailureCode::NotMovable =>
+            {
+                return Err(failure)
+            }
             Err(failure) if attempt < ATTEMPTS && is_transient(&failure) => attempt += 1,
             Err(failure) => return Err(failure),
             Ok(report) => {
@@ -470,7 +478,7 @@ impl SourceRun<'_> {
             peer.link.send_records(source.container())?;
             let mut copied = 0;
             if self.sends_image {
-                copied = container_image::serve(agent, &peer.link, &survey.records)?;
+                copied = container_image::serve(agent, &peer.link, source.as_mut())?;
             }
             source.finish_preparing()?;
             let prepared: Prepared = peer.link.receive(agent.options.step_limit)?;

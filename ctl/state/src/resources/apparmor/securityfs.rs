@@ -21,7 +21,10 @@ pub(crate) fn profiles_of(labels: &[Vec<u8>]) -> BTreeSet<String> {
     let names = labels.iter().map(|name| String::from_utf8_lossy(name));
     let parts = |name: &str| name.split(STACKED).map(str::to_owned).collect::<Vec<_>>();
     let mut all: BTreeSet<String> = names.flat_map(|name| parts(&name)).collect();
-    all.remove("unconfined");
+    // Each policy namespace has its own, `:NAME:unconfined`.
+    all.retain(|name| {
+        name != "unconfined" && !(name.starts_with(':') && name.ends_with(":unconfined"))
+    });
     all
 }
 
@@ -98,7 +101,7 @@ mod tests {
         let labels = [
             b"a//hat//&b".to_vec(),
             b"unconfined".to_vec(),
-            b"b".to_vec(),
+            b"b//&:inner:unconfined".to_vec(),
         ];
         let parts: Vec<String> = profiles_of(&labels).into_iter().collect();
         assert_eq!(parts, ["a//hat", "b"]);

@@ -38,7 +38,9 @@ pub(crate) fn root(tree: &Tree, tid: u32) -> io::Result<Option<PathBuf>> {
     if let Some(container) = &tree.container {
         // A container that shares the host's cgroup namespace sees its ID.
         let inside = own_cgroup(tid).unless_unreadable()?;
-        let Some(inside) = inside.filter(|path| !path.contains(&container.id)) else {
+        let Some(inside) =
+            inside.filter(|path| container.engine.is_system() || !path.contains(&container.id))
+        else {
             return Ok(None);
         };
         let depth = Path::new(inside.trim_start_matches('/')).iter().count();

@@ -111,7 +111,7 @@ impl PreparedCgroup {
     }
 
     fn start_scope(directory: PathBuf, purpose: Purpose) -> io::Result<Self> {
-        let placeholder = namespaces::restore::start(|_| ())?;
+        let placeholder = namespaces::users::start(|_| ())?;
         let pid = placeholder.id();
         let group = Self {
             directory,

@@ -5,8 +5,10 @@ use crate::image::error::ImageError;
 use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::tree::Tree;
+use pmig_host::paths::is_plain;
 use pmig_runtime::container::image::ContainerImage;
 use pmig_runtime::container::image::EngineKind;
+use pmig_runtime::container::image::Storage;
 use pmig_wire::container::Container;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
@@ -80,6 +82,8 @@ fn take_attribute(image: &mut ContainerImage, line: &str) -> Option<()> {
                 unescaped(name).filter(|name| name.ends_with(".service") && !name.contains('/'))?,
             )
         }
+        ("storage", name) => image.storage = Storage::named(name)?,
+        ("directory", path) => (image.id, image.image) = (unescaped(path)?, String::new()),
         ("client", "attached") => image.is_attached = true,
         _ => return None,
     }
@@ -91,6 +95,12 @@ fn attributes(one: &ContainerImage) -> Vec<String> {
     let escaped = |text: &String| serde_json::Value::from(text.as_str());
     let mut all = Vec::new();
     all.extend((one.engine != EngineKind::Podman).then(|| format!("engine {}", one.engine.name())));
+    if one.engine.is_system() {
+        all.extend([
+            format!("directory {}", escaped(&one.id)),
+            format!("storage {}", one.storage.name()),
+        ]);
+    }
     all.extend(one.volumes.iter().map(|name| format!("volume {name}")));
     all.extend(one.ports.iter().map(|port| format!("port {port}")));
     all.extend(
@@ -141,7 +151,16 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
         text.chars()
             .all(|letter| letter.is_ascii_alphanumeric() || "-:".contains(letter))
     };
-    let is_known = is_hex_id(&one.id) && is_hex_id(&one.image) && is_name(&one.name);
+    let is_known = is_name(&one.name)
+        && match one.engine.is_system() {
+            true => {
+                is_plain(one.id.as_bytes())
+                    && one.id.ends_with(&one.name)
+                    && !one.id.contains('\n')
+                    && one.storage != Storage::Layers
+            }
+            false => is_hex_id(&one.id) && is_hex_id(&one.image) && one.storage == Storage::Layers,
+        };
     if !is_known || !is_policy(&one.restart) || !one.volumes.iter().all(|name| is_name(name)) {
         return invalid(
             Kind::Container,
@@ -157,6 +176,18 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
         );
     }
     Ok(())
+}
+
+impl Tree {
+    /// Returns its container, if that is one of LXC or Incus.
+    pub fn system_container(&self) -> Option<&ContainerImage> {
+        self.container.as_ref().filter(|own| own.engine.is_system())
+    }
+
+    /// Returns whether a container engine connects its network namespace to the host, and disconnects it.
+    pub fn has_engines_network(&self) -> bool {
+        self.container.is_some() && self.system_container().is_none()
+    }
 }
 
 #[cfg(test)]
@@ -191,10 +222,24 @@ mod tests {
                 binds: vec!["/srv/\nvolume ü".to_owned()],
                 input: 6,
                 is_attached: true,
-                changes: Default::default(),
+                ..ContainerImage::default()
             });
             assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree.clone()));
         }
+        let system = ContainerImage {
+            engine: EngineKind::Incus,
+            id: "/var/lib/incus/containers/a_web".into(),
+            name: "web".into(),
+            storage: Storage::Copied,
+            ..ContainerImage::default()
+        };
+        tree.container = Some(ContainerImage {
+            id: "/var/lib/../web".into(),
+            ..system.clone()
+        });
+        assert!(Tree::from_records(&tree.to_records()).is_err());
+        tree.container = Some(system);
+        assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree.clone()));
         root.source = pmig_wire::mount::MountSource::Host;
         tree.mounts = vec![root];
         assert!(Tree::from_records(&tree.to_records()).is_err());

@@ -3,6 +3,7 @@
 
 pub mod codec;
 pub mod deputy;
+pub mod network;
 pub mod renumber;
 pub mod resource;
 mod streams;

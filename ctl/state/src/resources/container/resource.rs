@@ -76,7 +76,8 @@ impl Resource for ContainerResource {
 fn of_container(tree: &Tree, one: &ContainerImage) -> Found {
     // The engine connects it to the network at once, and both hosts would answer for its address.
     let mut devices = tree.network.iter().flat_map(NamespaceImage::plugged);
-    let leads_out = devices.any(|own| own.flags.get() & DEVICE_CLOSED == 0);
+    let leads_out =
+        tree.has_engines_network() && devices.any(|own| own.flags.get() & DEVICE_CLOSED == 0);
     let odd = leads_out.then(|| "other hosts reach its network directly".to_owned());
     let comes = |port: &SocketAddr| {
         let mut moved = tree.host_addresses();

@@ -44,9 +44,11 @@ fn watched(tree: &Tree) -> impl Iterator<Item = (&[u8], u32)> {
 
 /// Checks that the watched files exist with the same type.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
-    for (path, mode) in
-        watched(tree).filter(|(path, _)| !cgroup::restore::is_in_own_cgroups(tree, path))
-    {
+    let is_restored = |path| {
+        cgroup::restore::is_in_own_cgroups(tree, path)
+            || tree.is_private(path) && tree.files.iter().any(|of| of.path == path)
+    };
+    for (path, mode) in watched(tree).filter(|(path, _)| !is_restored(path)) {
         let object = display(path);
         let path = CString::new(path).ok();
         let status = path.and_then(|path| file::status_of_path(&path, false).ok());
@@ -60,12 +62,12 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     }
 }
 
-/// Reports watched files that would be copied: a staged file gets its name only when the processes run.
+/// Reports watched files that would be copied: outside private mounts, a staged file gets its name only when the processes run.
 pub(crate) fn check_copies(tree: &Tree, plan: &Plan, report: &mut Report) {
     let copied = tree
         .files
         .iter()
-        .filter(|of| plan.judged.contains(&of.id()));
+        .filter(|of| plan.judged.contains(&of.id()) && !tree.is_private(&of.path));
     let copied: HashSet<&[u8]> = copied.map(|of| of.path.as_slice()).collect();
     for (path, _) in watched(tree).filter(|(path, _)| copied.contains(path)) {
         let object = String::from_utf8_lossy(path);

@@ -212,7 +212,11 @@ fn creating_identity(
     contents: &Contents,
 ) -> Result<Opener, VesselError> {
     Ok(match restorer.opener_of(first.id())? {
-        Opener::User { uid, gid } if uid == contents.uid.get() => Opener::User { uid, gid },
+        Opener::User { uid, gid }
+            if uid == contents.uid.get() || restorer.tree.shifted_root().is_some() =>
+        {
+            Opener::User { uid, gid }
+        }
         _ => Opener::Root,
     })
 }

@@ -2,12 +2,14 @@
 //! Captures how the tree's mount namespace differs from the host's, as for services with `PrivateTmp=`.
 
 use crate::image::mounts::MountPoint;
+use crate::image::mounts::RAMFS;
 use crate::image::namespaces::BOOT_ID_PATH;
 use crate::image::nested_namespaces::numbers;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::cgroup;
 use crate::resources::homefs;
+use crate::resources::mounts;
 use crate::resources::mounts::overlay::Layers;
 use crate::resources::namespaces;
 use pmig_host::namespaces::HostNamespaces;
@@ -66,7 +68,7 @@ const PROC_OPTIONS: [&str; 3] = ["hidepid", "subset", "gid"];
 const TERMINAL_OPTIONS: [&str; 4] = ["gid", "mode", "ptmxmode", "max"];
 
 /// Describes a bind mount of a pty, which only a container's engine can recreate.
-const TERMINAL: &str = "a terminal";
+pub(super) const TERMINAL: &str = "a terminal";
 
 /// Records the mounts that differ from the host's. `container` is the container that the tree runs as.
 pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
@@ -74,7 +76,7 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
     tree.boot = None;
 
     let tid = tree.first().map_or(0, Image::host_tid);
-    if !view::has_own_mount_namespace(tid) || !namespaces::capture::is_of_host(tid, "mnt") {
+    if !view::has_own_mount_namespace(tid) || !namespaces::capture::keeps_owner(tree, tid, "mnt") {
         return;
     }
     // A running process may exit meanwhile. Admission refuses a mount namespace without records.
@@ -133,9 +135,7 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
         }
     }
     if let Some(own) = container {
-        tree.mounts
-            .iter_mut()
-            .for_each(|one| mark_container_mount(one, own));
+        mounts::container::mark(&mut tree.mounts, own);
     }
     for one in tree.mounts.iter_mut() {
         take_layers(one, tid, (&theirs, &own));
@@ -319,21 +319,6 @@ fn options(one: &MountInfo, known: &[&str]) -> Vec<u8> {
     all.join(",").into_bytes()
 }
 
-/// Marks the mounts that the engine recreates on the destination, so that their files migrate with the tree.
-fn mark_container_mount(one: &mut MountPoint, container: &Container) {
-    if one.source == MountSource::Other && one.from == TERMINAL.as_bytes() {
-        (one.source, one.from) = (MountSource::Own, one.path.clone());
-    }
-    let is_its = || String::from_utf8_lossy(&one.from).contains(&container.image.id);
-    if one.path == b"/"
-        || container.volumes.contains(&one.path)
-        || one.path == b"/dev/shm" && is_its()
-    {
-        one.source = MountSource::Memory;
-        one.from.clear();
-    }
-}
-
 /// Records an overlay by its layers if it belongs to the thread: it is its root directory, or the host has not mounted
 /// it.
 fn take_layers(one: &mut MountPoint, tid: u32, (theirs, own): (&[MountInfo], &[MountInfo])) {
@@ -510,7 +495,9 @@ fn source(one: &MountInfo, own: &[MountInfo], theirs: &[MountInfo]) -> (MountSou
     let is_of_host = own.first().is_some_and(|root| root.device == one.device);
     let odd = match one.kind.as_str() {
         // On the destination it would be somebody else's terminal.
-        "devpts" if one.root != b"/" => Some(TERMINAL),
+        "devpts" if one.root != b"/" && (one.root != b"/ptmx" || host_path(one, own).is_none()) => {
+            Some(TERMINAL)
+        }
         // Unless `take_layers` can record it by its layers.
         "overlay" if !is_of_host => Some("overlay"),
         _ => None,
@@ -529,6 +516,10 @@ fn source(one: &MountInfo, own: &[MountInfo], theirs: &[MountInfo]) -> (MountSou
             ("tmpfs", root) if root == b"/" || one.point == b"/" => {
                 (MountSource::Memory, options(&MEMORY_OPTIONS))
             }
+            ("ramfs", b"/") => (
+                MountSource::Memory,
+                [RAMFS.as_bytes(), &options(&["mode"])].concat(),
+            ),
             ("proc", b"/") => (MountSource::Proc, options(&PROC_OPTIONS)),
             ("mqueue", b"/") => (MountSource::Queues, Vec::new()),
             ("sysfs", b"/") => (MountSource::Sys, Vec::new()),

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the contents of private mounts, whose files migrate with the tree.
 
+use crate::error::CaptureError;
 use crate::files::stale_copies::capture::follower;
+use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::mounts::is_harmless_device;
 use crate::image::mounts::MountPoint;
@@ -10,7 +12,11 @@ use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::mounts::overlay::Layers;
 use pmig_host::paths::path_of;
+use pmig_host::paths::split;
 use pmig_host::view;
+use pmig_runtime::container::image::Storage;
+use pmig_runtime::lxc::baseline::Baseline;
+use pmig_runtime::lxc::baseline::Change;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::procfs;
@@ -33,7 +39,7 @@ use zerocopy::FromZeros;
 
 /// Walks the private mounts, which the calling thread must see. Their regular files migrate whether or not they are
 /// open.
-pub(crate) fn contents(tree: &mut Tree) {
+pub(crate) fn contents(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> {
     tree.nodes.clear();
     // Admission refuses an unsupported mount, and no agent thread enters such a mount namespace.
     if tree
@@ -41,7 +47,7 @@ pub(crate) fn contents(tree: &mut Tree) {
         .iter()
         .any(|one| one.source == MountSource::Other)
     {
-        return;
+        return Ok(());
     }
     let points = points(&tree.mounts);
     let open = tree.files.iter().filter(|of| of.can_be_offered());
@@ -64,6 +70,18 @@ pub(crate) fn contents(tree: &mut Tree) {
         };
         let changes = tree.container.as_ref().filter(|_| mount.path == b"/");
         let walked = match changes {
+            Some(own) if own.storage == Storage::Copied => {
+                let since = match (&own.baseline, mode) {
+                    (Some(baseline), _) => walk.since(baseline),
+                    (None, CaptureMode::Running) => Ok(()),
+                    (None, CaptureMode::Frozen) => {
+                        Err("the destination has not asked for it".to_owned())
+                    }
+                };
+                let failed =
+                    |odd| CaptureError::Lost(format!("cannot copy the root file system: {odd}"));
+                Ok(since.map_err(failed)?)
+            }
             Some(own) => walk.changes(Path::new("/"), &view::on_host(&own.changes)),
             None if mount.source == MountSource::Overlay => walk.overlay(tid, &mount.path),
             None => walk.all(&mount.path),
@@ -77,6 +95,7 @@ pub(crate) fn contents(tree: &mut Tree) {
         }
     }
     tree.mounts = mounts;
+    Ok(())
 }
 
 fn points(mounts: &[MountPoint]) -> HashSet<Vec<u8>> {
@@ -118,15 +137,20 @@ struct Walk<'a> {
 impl Walk<'_> {
     /// Walks a whole mount, parents first. The error says what cannot be recreated.
     fn all(&mut self, root: &[u8]) -> Result<(), String> {
-        let mut paths = vec![root.to_vec()];
+        let (mut paths, mut owner) = (vec![root.to_vec()], None);
         while let Some(path) = paths.pop() {
             let name = CString::new(path.clone()).unwrap_or_default();
             let odd = |error: &Error| format!("{error}: {}", String::from_utf8_lossy(&path));
-            let status = match file::status_of_path(&name, false) {
+            let mut status = match file::status_of_path(&name, false) {
                 Err(error) if is_gone(&error) => continue,
                 status => status.map_err(|error| odd(&error))?,
             };
             let is_point = path != root && self.points.contains(&path);
+            // The owner of what is mounted there may have no ID on this file system.
+            let owner = *owner.get_or_insert((status.uid, status.gid));
+            if is_point {
+                (status.uid, status.gid) = owner;
+            }
             self.one(&path, &status, is_point)?;
             let is_covered = path != root && view::is_covered(&path);
             if status.kind() == libc::S_IFDIR && !is_point && !is_covered {
@@ -188,9 +212,7 @@ impl Walk<'_> {
                 _ => true,
             };
             if is_new && !is_point {
-                let mut node = MountNode::new_zeroed();
-                node.flags.set(NODE_GONE);
-                self.add(node, name, Vec::new());
+                self.whiteout(name);
             }
             if is_gone_below || view::is_covered(name) {
                 continue;
@@ -209,6 +231,52 @@ impl Walk<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Walks the root file system for what has changed since the destination was sent its `baseline`.
+    fn since(&mut self, baseline: &Baseline) -> Result<(), String> {
+        let (mut paths, mut seen, mut listed) =
+            (vec![b"/".to_vec()], HashSet::new(), HashSet::new());
+        while let Some(path) = paths.pop() {
+            seen.insert(path.clone());
+            if path != b"/" && (self.points.contains(&path) || view::is_covered(&path)) {
+                continue;
+            }
+            let odd = |error: Error| format!("{error}: {}", String::from_utf8_lossy(&path));
+            let found = fs::symlink_metadata(path_of(&path)).map_err(odd)?;
+            let change = baseline.change(&path, &found);
+            if change == Change::Replaced {
+                self.whiteout(&path);
+            }
+            if change != Change::None {
+                let name = CString::new(path.clone()).unwrap_or_default();
+                self.one(
+                    &path,
+                    &file::status_of_path(&name, false).map_err(odd)?,
+                    false,
+                )?;
+            }
+            if found.is_dir() {
+                for entry in fs::read_dir(path_of(&path)).map_err(odd)? {
+                    paths.push(entry.map_err(odd)?.path().into_os_string().into_vec());
+                }
+                listed.insert(path);
+            }
+        }
+        let is_removed = |path: &&[u8]| {
+            !seen.contains(*path) && split(path).is_some_and(|(parent, _)| listed.contains(parent))
+        };
+        baseline
+            .paths()
+            .filter(is_removed)
+            .for_each(|path| self.whiteout(path));
+        Ok(())
+    }
+
+    fn whiteout(&mut self, path: &[u8]) {
+        let mut node = MountNode::new_zeroed();
+        node.flags.set(NODE_GONE);
+        self.add(node, path, Vec::new());
     }
 
     fn add(&mut self, mut node: MountNode, path: &[u8], target: Vec<u8>) {

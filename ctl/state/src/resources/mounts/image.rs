@@ -18,6 +18,9 @@ const DEVICES: [(u32, u32); 8] = [
     (5, 2),
 ];
 
+/// Precedes the options of a [`MountSource::Memory`] mount that is a ramfs, as for systemd's credentials.
+pub(crate) const RAMFS: &str = "ramfs,";
+
 /// A mount.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MountPoint {

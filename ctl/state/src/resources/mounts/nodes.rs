@@ -9,6 +9,7 @@ use crate::image::tree::Tree;
 use pmig_host::error::VesselError;
 use pmig_host::paths::path_of;
 use pmig_host::symlinks::Parent;
+use pmig_sys::credentials;
 use std::collections::HashMap;
 use std::io;
 
@@ -50,6 +51,7 @@ fn name_of(one: &Node) -> (&[u8], bool) {
 
 /// Creates or updates all nodes, except those for which `is_done` holds.
 pub(crate) fn make_nodes(tree: &Tree, is_done: impl Fn(&Node) -> bool) -> io::Result<()> {
+    let _root = credentials::assume(tree.shifted_root().as_ref())?;
     // Skip nodes that another mount covers.
     let is_hidden = |node: &&Node| {
         let mut at = tree.mounts.iter().filter(|one| one.path == node.path);

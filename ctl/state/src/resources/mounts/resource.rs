@@ -31,10 +31,7 @@ impl Resource for MountsResource {
                     mounts::capture::leave_inherited(tree);
                 }
             }),
-            CaptureFileList(|tree, _| {
-                mounts::contents::contents(tree);
-                Ok(())
-            }),
+            CaptureFileList(|tree, capture| mounts::contents::contents(tree, capture.mode)),
             AdmitTree(|tree, _, found| {
                 for one in tree.unsupported_mounts() {
                     let [path, what] =

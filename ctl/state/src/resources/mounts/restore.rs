@@ -1,16 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Recreates the mount namespaces of a tree from this host's file systems.
 
-use crate::files::nodes::empty;
 use crate::files::nodes::make_node;
 use crate::image::mounts::MountPoint;
-use crate::image::namespaces::BOOT_ID_PATH;
-use crate::image::nested_namespaces::SubNamespaceImage;
+use crate::image::mounts::RAMFS;
 use crate::image::tree::Tree;
-use crate::resources::mounts::nodes::make_nodes;
 use crate::resources::mounts::overlay;
-use nix::dir::Dir;
-use nix::fcntl::OFlag;
+use crate::resources::namespaces::users;
 use nix::mount::mount as mount_new;
 use nix::mount::umount2;
 use nix::mount::MntFlags;
@@ -18,7 +14,6 @@ use nix::mount::MsFlags;
 use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
-use nix::sys::stat::Mode;
 use nix::unistd::chdir;
 use nix::unistd::chroot;
 use nix::unistd::fchdir;
@@ -33,7 +28,10 @@ use pmig_host::report::Report;
 use pmig_host::symlinks;
 use pmig_host::view::is_covered;
 use pmig_host::view::Namespace;
+use pmig_sys::credentials;
+use pmig_sys::credentials::FileCredentials;
 use pmig_sys::mount;
+use pmig_sys::mount::FileSystem;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_wire::mount::property;
@@ -65,7 +63,7 @@ const PSEUDO_FS_FLAGS: MsFlags = MsFlags::MS_NOSUID
     .union(MsFlags::MS_NODEV)
     .union(MsFlags::MS_NOEXEC);
 
-fn c_path(bytes: &[u8]) -> CString {
+pub(super) fn c_path(bytes: &[u8]) -> CString {
     CString::new(bytes).unwrap_or_default()
 }
 
@@ -172,7 +170,10 @@ fn copies(tree: &Tree, group: &Path) -> io::Result<Vec<Option<OwnedFd>>> {
         }
         _ => Ok(None),
     };
-    tree.mounts.iter().map(copy).collect()
+    tree.mounts
+        .iter()
+        .map(|one| copy(one).map_err(at(one)))
+        .collect()
 }
 
 fn namespace(tree: &Tree, group: &Path) -> io::Result<OwnedFd> {
@@ -183,30 +184,46 @@ fn namespace(tree: &Tree, group: &Path) -> io::Result<OwnedFd> {
     Ok(namespace.into())
 }
 
-/// Sets up the mount namespace of the process `pid`, which starts as a copy of the first process's.
-pub(crate) fn make_nested(space: &SubNamespaceImage, pid: u32) -> Result<(), VesselError> {
+/// Creates the mounts of `tree`, which is only a space, in the mount namespace of the process `pid`. That starts as a copy
+/// of the first process's. `root` creates the nodes.
+pub(crate) fn make_nested(
+    tree: &Tree,
+    pid: u32,
+    root: Option<&FileCredentials>,
+) -> Result<(), VesselError> {
     let file = |kind| pmig_sys::setns::file(&pid.to_string(), kind);
     let made = || {
-        let (own, numbers) = (
+        let (own, pids) = (
             file(CloneFlags::CLONE_NEWNS)?,
             file(CloneFlags::CLONE_NEWPID)?,
         );
-        let tree = space.as_tree();
+        let owner = users::owner_of(own.as_fd())?;
         pmig_sys::setns::aside(|| {
             setns(&own, CloneFlags::CLONE_NEWNS)?;
-            let mut copies = copies(&tree, Path::new("/"))?;
-            for (one, copy) in tree.mounts.iter().zip(&mut copies) {
-                // This thread is in a different PID namespace.
-                if one.source == MountSource::Proc {
-                    let options = String::from_utf8_lossy(&one.from);
-                    *copy = Some(mount::processes(numbers.as_fd(), &options)?);
-                }
+            let _root = credentials::assume(root)?;
+            let mut copies = copies(tree, Path::new("/"))?;
+            for (one, copy) in tree
+                .mounts
+                .iter()
+                .zip(&mut copies)
+                .filter(|(_, copy)| copy.is_none())
+            {
+                *copy = create_for(one, (&pids, owner.as_ref())).map_err(at(one))?;
             }
-            mount_all(&tree, copies)
+            mount_all(tree, copies)
         })
     };
-    let made = made();
-    made.map_err(VesselError::agent("restore an additional mount namespace"))
+    made().map_err(VesselError::agent("restore an additional mount namespace"))
+}
+
+/// Adds the mount point to an error.
+pub(super) fn at(one: &MountPoint) -> impl Fn(io::Error) -> io::Error + '_ {
+    |error| {
+        io::Error::new(
+            error.kind(),
+            format!("{}: {error}", path_of(&one.path).display()),
+        )
+    }
 }
 
 /// Creates all mounts in the calling thread's own mount namespace.
@@ -232,11 +249,7 @@ fn mount_all(tree: &Tree, mut copies: Vec<Option<OwnedFd>>) -> io::Result<()> {
         if one.path != b"/" {
             match attach(one, copy) {
                 Err(error) if is_missing_mask_target(one, &error) => continue,
-                Err(error) => {
-                    let text = format!("{}: {error}", path_of(&one.path).display());
-                    return Err(io::Error::new(error.kind(), text));
-                }
-                Ok(()) => {}
+                attached => attached.map_err(at(one))?,
             }
         }
         made.push(one);
@@ -263,7 +276,7 @@ fn mount_all(tree: &Tree, mut copies: Vec<Option<OwnedFd>>) -> io::Result<()> {
                     set_properties(one, propagation)?;
                 }
             }
-            result => result?,
+            result => result.map_err(at(one))?,
         }
     }
     Ok(())
@@ -293,11 +306,48 @@ fn enter_root(root: &MountPoint, copy: Option<OwnedFd>) -> io::Result<()> {
     Ok(chroot(".")?)
 }
 
-fn attach(one: &MountPoint, copy: Option<OwnedFd>) -> io::Result<()> {
+/// Returns the file system type of a [`MountSource::Memory`] mount, and the options of any.
+fn memory_kind(one: &MountPoint) -> (&'static str, &[u8]) {
+    one.from
+        .strip_prefix(RAMFS.as_bytes())
+        .map_or(("tmpfs", &one.from), |options| ("ramfs", options))
+}
+
+/// Returns a new file system for a mount in a PID namespace and a user namespace, if mount(2) in an agent's thread would
+/// give it another PID namespace or owner. That must own the thread's mount namespace.
+pub(super) fn create_for(
+    one: &MountPoint,
+    (pids, owner): (&File, Option<&File>),
+) -> io::Result<Option<OwnedFd>> {
+    let (memory, options) = memory_kind(one);
+    let options = String::from_utf8_lossy(options);
+    let (kind, owner) = match (one.source, owner) {
+        (MountSource::Proc, _) => return mount::processes(pids.as_fd(), &options).map(Some),
+        (MountSource::Memory, Some(owner)) => (memory, owner),
+        (MountSource::Terminals, Some(owner)) => ("devpts", owner),
+        _ => return Ok(None),
+    };
+    let system = FileSystem::owned_by(&c_path(kind.as_bytes()), owner.as_fd())?;
+    system.set(&format!("source={kind}"))?;
+    options
+        .split(',')
+        .filter(|option| !option.is_empty())
+        .try_for_each(|option| system.set(option))?;
+    system.mount(0).map(Some)
+}
+
+pub(super) fn attach(one: &MountPoint, copy: Option<OwnedFd>) -> io::Result<()> {
     let path = path_of(&one.path);
-    let options = OsStr::from_bytes(&one.from);
+    let (memory, options) = memory_kind(one);
     let fresh = |kind: &str, flags| {
-        mount_new(Some(kind), path, Some(kind), flags, Some(options)).map_err(io::Error::from)
+        mount_new(
+            Some(kind),
+            path,
+            Some(kind),
+            flags,
+            Some(OsStr::from_bytes(options)),
+        )
+        .map_err(io::Error::from)
     };
     if let Some(copy) = copy {
         return mount::attach(copy.as_fd(), &c_path(&one.path));
@@ -310,7 +360,7 @@ fn attach(one: &MountPoint, copy: Option<OwnedFd>) -> io::Result<()> {
             let copy = mount::copy(&c_path(&one.from), false)?;
             mount::attach(copy.as_fd(), &c_path(&one.path))
         }
-        MountSource::Memory => fresh("tmpfs", MsFlags::empty()),
+        MountSource::Memory => fresh(memory, MsFlags::empty()),
         MountSource::Proc => fresh("proc", PSEUDO_FS_FLAGS),
         MountSource::Queues => fresh("mqueue", PSEUDO_FS_FLAGS),
         MountSource::Sys => fresh("sysfs", PSEUDO_FS_FLAGS),
@@ -325,19 +375,6 @@ fn attach(one: &MountPoint, copy: Option<OwnedFd>) -> io::Result<()> {
         // See [`mount_nested_procfs`].
         MountSource::Processes => Ok(()),
     }
-}
-
-/// Returns a detached read-only mount of a tmpfs file that contains `text`. The calling thread must be disposable.
-fn file_with(text: &[u8]) -> io::Result<OwnedFd> {
-    unshare(CloneFlags::CLONE_NEWNS)?;
-    let none = None::<&str>;
-    mount_new(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
-    // Any directory will do: the namespace is private.
-    let options = Some("size=4k,nr_inodes=2");
-    mount_new(none, "/proc", Some("tmpfs"), MsFlags::empty(), options)?;
-    std::fs::write("/proc/file", [text, b"\n"].concat())?;
-    mount::set_attributes(c"/proc", libc::MOUNT_ATTR_RDONLY, 0, 0)?;
-    mount::copy(c"/proc/file", false)
 }
 
 /// Repeats the mounts below `/proc` in the mount namespace of the process `pid`, where the procfs of the new PID
@@ -429,7 +466,7 @@ pub(crate) fn mount_nested_procfs(
         ))
 }
 
-fn set_properties(one: &MountPoint, propagation: u64) -> io::Result<()> {
+pub(super) fn set_properties(one: &MountPoint, propagation: u64) -> io::Result<()> {
     if one.source == MountSource::Nothing {
         return Ok(());
     }
@@ -442,60 +479,6 @@ fn set_properties(one: &MountPoint, propagation: u64) -> io::Result<()> {
     let all = ATTRIBUTES.iter().fold(0, |sum, (_, bit)| sum | bit);
     let clear = (all & !set) | libc::MOUNT_ATTR__ATIME;
     mount::set_attributes(&c_path(&one.path), set, clear, propagation)
-}
-
-/// Returns whether the entire contents of a container mount migrate with the processes.
-fn is_whole(tree: &Tree, one: &MountPoint) -> bool {
-    let is_inside = |other: &MountPoint| other.path != one.path && is_below(&other.path, &one.path);
-    one.source == MountSource::Memory
-        && one.path != b"/"
-        && !is_covered(&one.path)
-        && !tree.mounts.iter().any(is_inside)
-}
-
-/// Removes what the engine has copied into a mount from the image.
-fn clear(one: &MountPoint) -> io::Result<()> {
-    let how = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let mut inside = Dir::open(one.path.as_slice(), how, Mode::empty())?;
-    Ok(empty(&mut inside)?)
-}
-
-/// Restores the tree's files in the mount namespace of the process `pid`, which an engine has created for a container.
-pub(crate) fn of_container(tree: &Tree, pid: u32) -> Result<OwnedFd, VesselError> {
-    let made = pmig_sys::setns::aside(|| {
-        let namespace = pmig_sys::setns::file(&pid.to_string(), CloneFlags::CLONE_NEWNS)?;
-        let boot = tree
-            .boot
-            .as_ref()
-            .map(|boot| pmig_sys::setns::outside(|| file_with(&boot.number)));
-        setns(&namespace, CloneFlags::CLONE_NEWNS)?;
-        if let Some(boot) = boot {
-            mount::attach(boot?.as_fd(), &c_path(BOOT_ID_PATH))?;
-        }
-        let is_closed = |one: &&MountPoint| {
-            let is_here = one.source == MountSource::Memory && !is_covered(&one.path);
-            is_here && one.flags & property::READ_ONLY != 0
-        };
-        let closed: Vec<CString> = tree
-            .mounts
-            .iter()
-            .filter(is_closed)
-            .map(|one| c_path(&one.path))
-            .collect();
-        for path in &closed {
-            mount::set_attributes(path, 0, libc::MOUNT_ATTR_RDONLY, 0)?;
-        }
-        tree.mounts
-            .iter()
-            .filter(|one| is_whole(tree, one))
-            .try_for_each(clear)?;
-        make_nodes(tree, |_| false)?;
-        for path in &closed {
-            mount::set_attributes(path, libc::MOUNT_ATTR_RDONLY, 0, 0)?;
-        }
-        Ok(namespace.into())
-    });
-    made.map_err(VesselError::agent("take over the mounts of a container"))
 }
 
 /// Lists what this host lacks to recreate the tree's mounts. The files in them are checked separately.

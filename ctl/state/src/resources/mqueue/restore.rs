@@ -8,6 +8,7 @@ use crate::image::tree::Tree;
 use crate::vessels::cleanup_list::HostObject;
 use crate::vessels::opener::access;
 use crate::vessels::opener::status_flags;
+use crate::vessels::opener::Opener;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;
@@ -109,7 +110,16 @@ fn queue(restorer: &FileRestorer<'_>, one: &PosixQueue) -> Result<(), VesselErro
         pays(&mut list, payer);
     }
     let arguments = args![place, how, 0o600, attributes];
+    let creator = restorer
+        .tree
+        .shifted_root()
+        .map_or(Opener::Root, |own| Opener::User {
+            uid: own.uid,
+            gid: own.gid,
+        });
+    creator.begin(&mut list);
     let made = list.attempt(what("create"), libc::SYS_mq_open, arguments);
+    creator.end(&mut list);
     if payer != 0 {
         pays(&mut list, 0);
     }

@@ -3,12 +3,12 @@
 //! PID namespace when a PID is taken, and a time namespace when clocks differ.
 
 use crate::image::namespaces::NamespaceImage;
-use crate::image::namespaces::UserNamespaceImage;
 use crate::image::namespaces::UtsImage;
 use crate::image::namespaces::IPC_SYSCTLS;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::namespaces::sysctls::settings;
+use crate::resources::namespaces::users;
 use crate::resources::netns;
 use nix::sched::setns;
 use nix::sched::unshare;
@@ -25,7 +25,6 @@ use pmig_sys::procfs;
 use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_sys::procfs::status::Status;
 use pmig_sys::procfs::tasks;
-use pmig_wire::namespace::IdRange;
 use pmig_wire::process::InnerNumber;
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -86,7 +85,8 @@ pub(crate) fn is_pmig(pid: u32) -> bool {
 pub(crate) fn is_whole(pid: u32) -> bool {
     let numbers = numbers(pid);
     let is_init = numbers.len() > 1 && numbers.last() == Some(&1);
-    if !is_init || !is_of_host(pid, "pid") {
+    // Another owner is refused with the user namespace.
+    if !is_init {
         return false;
     }
     matches!(is_entered(pid), Ok(false))
@@ -119,13 +119,23 @@ fn has_own_time_namespace(pid: u32) -> bool {
 /// Returns whether a namespace is owned by the host's user namespace, so that root of another one has no capabilities
 /// over it.
 pub(crate) fn is_of_host(pid: u32, kind: &str) -> bool {
-    let users = || -> io::Result<u64> {
-        let file = File::open(procfs::path::ns(first_alive(pid), kind))?;
-        Ok(File::from(namespace::users(file.as_fd())?)
-            .metadata()?
-            .ino())
-    };
-    users().ok() == Some(HostNamespaces::own().user.into())
+    owner(pid, kind).ok() == Some(HostNamespaces::own().user.into())
+}
+
+fn owner(pid: u32, kind: &str) -> io::Result<u64> {
+    let file = File::open(procfs::path::ns(first_alive(pid), kind))?;
+    Ok(File::from(namespace::users(file.as_fd())?)
+        .metadata()?
+        .ino())
+}
+
+/// Returns whether a namespace of a process has the owner that it would have on the destination: the host's user
+/// namespace, or that of a system container.
+pub(crate) fn keeps_owner(tree: &Tree, pid: u32, kind: &str) -> bool {
+    match tree.system_container().and(tree.first()) {
+        Some(init) => owner(pid, kind).ok() == Some(init.namespaces.user.get().into()),
+        None => is_of_host(pid, kind),
+    }
 }
 
 /// Captures the tree's UTS, IPC, network, cgroup and user namespaces where they differ from the host's. One that cannot
@@ -139,19 +149,20 @@ pub(crate) fn describe(tree: &mut Tree) {
     };
     let own = HostNamespaces::own();
     let unknown = |error: io::Error| tracing::debug!(%error, tid, "cannot capture a namespace");
-    tree.host_names = match theirs.uts != own.uts && is_of_host(tid, "uts") {
+    tree.host_names = match theirs.uts != own.uts && keeps_owner(tree, tid, "uts") {
         true => host_names(tid).map_err(unknown).ok(),
         false => None,
     };
     let pids: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
     refuse_entered(tree, &pids);
-    let is_own =
-        |kind: &str| is_of_host(tid, kind) && matches!(stranger(tid, kind, &pids), Ok(None));
-    tree.ipc_namespace = match theirs.ipc != own.ipc && is_own("ipc") {
+    let is_own = |tree: &Tree, kind: &str| {
+        keeps_owner(tree, tid, kind) && matches!(stranger(tid, kind, &pids), Ok(None))
+    };
+    tree.ipc_namespace = match theirs.ipc != own.ipc && is_own(tree, "ipc") {
         true => ipc(tid).map_err(unknown).ok(),
         false => None,
     };
-    tree.network = match theirs.net != own.net && is_own("net") {
+    tree.network = match theirs.net != own.net && is_own(tree, "net") {
         true => netns::capture::describe(
             tid,
             tree.container
@@ -163,13 +174,13 @@ pub(crate) fn describe(tree: &mut Tree) {
         .flatten(),
         false => None,
     };
-    tree.cgroup_namespace = match theirs.cgroup != own.cgroup && is_of_host(tid, "cgroup") {
+    tree.cgroup_namespace = match theirs.cgroup != own.cgroup && keeps_owner(tree, tid, "cgroup") {
         true if !tree.groups.is_empty() => shows_groups(tree, tid).then(NamespaceImage::default),
         true => cgroup(tid).map_err(unknown).ok().flatten(),
         false => None,
     };
     tree.user_namespace = match theirs.user != own.user {
-        true => users(tid).map_err(unknown).ok().flatten(),
+        true => users::describe(tree, tid).map_err(unknown).ok().flatten(),
         false => None,
     };
 }
@@ -206,7 +217,7 @@ pub(crate) fn stranger(tid: u32, kind: &str, own: &[u32]) -> io::Result<Option<u
         if namespace(pid, kind)? == Some(number)
             && !is_below(pid, own)
             && !is_keeper(pid)
-            && !is_creator(pid, kind)
+            && !is_creator(pid, kind)?
         {
             return Ok(Some(pid));
         }
@@ -214,11 +225,20 @@ pub(crate) fn stranger(tid: u32, kind: &str, own: &[u32]) -> io::Result<Option<u
     Ok(None)
 }
 
-/// Returns whether a process is the `podman run` that has created a network namespace. Go ends the thread that did so,
-/// unless that is the leader, which then sleeps in the namespace for good (`mexit()`, runtime/proc.go).
-fn is_creator(pid: u32, kind: &str) -> bool {
-    kind == "net"
-        && procfs::read(procfs::path::of(pid, "comm")).is_ok_and(|name| name == b"podman\n")
+/// Returns whether only the leader of a process is in its network namespace. Go ends a thread that has created one, as in
+/// `podman run`, unless that is the leader, which then sleeps in it for good (`mexit()`, runtime/proc.go).
+fn is_creator(pid: u32, kind: &str) -> io::Result<bool> {
+    if kind != "net" {
+        return Ok(false);
+    }
+    let (own, mut others) = (namespace_of(pid, kind)?, Vec::new());
+    for tid in tasks::threads_unless_gone(pid)?
+        .into_iter()
+        .filter(|tid| *tid != pid)
+    {
+        others.extend(namespace_of(tid, kind)?);
+    }
+    Ok(own.is_some_and(|own| !others.is_empty() && !others.contains(&own)))
 }
 
 /// Returns whether a process is known to be in `all`, to descend from one of them (such as a child forked during the
@@ -295,39 +315,6 @@ pub(crate) fn host_names(tid: u32) -> io::Result<UtsImage> {
     })
 }
 
-/// Captures a user namespace. Returns `None` if its owner is not root, because that user has capabilities in it and it
-/// cannot be recreated so, or if it maps root to another user.
-fn users(tid: u32) -> io::Result<Option<UserNamespaceImage>> {
-    let file = File::open(procfs::path::ns(tid, "user"))?;
-    if namespace::owner(file.as_fd())? != 0 {
-        return Ok(None);
-    }
-    let text = |name: &str| procfs::read_to_string(procfs::path::of(tid, name));
-    let users = ranges(&text("uid_map")?);
-    let mut roots = users.iter().filter(|one| one.inside.get() == 0);
-    if !roots.any(|one| one.outside.get() == 0) {
-        return Ok(None);
-    }
-    Ok(Some(UserNamespaceImage {
-        users,
-        groups: ranges(&text("gid_map")?),
-        no_groups: text("setgroups")?.trim() == "deny",
-    }))
-}
-
-fn ranges(text: &str) -> Vec<IdRange> {
-    let range = |line: &str| {
-        let mut numbers = line.split_ascii_whitespace();
-        let mut next = || numbers.next()?.parse::<u32>().ok();
-        Some(IdRange {
-            inside: next()?.into(),
-            outside: next()?.into(),
-            count: next()?.into(),
-        })
-    };
-    text.lines().filter_map(range).collect()
-}
-
 /// Returns whether a process is the placeholder init of a PID namespace that pmig created.
 pub(crate) fn is_keeper(pid: u32) -> bool {
     numbers(pid).last() == Some(&1) && is_init(pid)
@@ -360,17 +347,4 @@ pub(crate) fn shares_ipc_namespace(tree: &Tree) -> bool {
 /// pmig created, or in one that contains only them.
 pub fn has_movable_pids(pid: u32) -> bool {
     is_pmig(pid) || is_whole(pid)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn maps_of_ids_are_read() {
-        let found = ranges("         0          0          1\n       102        103          4\n");
-        let numbers = found.iter().map(|one| [one.inside, one.outside, one.count]);
-        let numbers: Vec<[u32; 3]> = numbers.map(|one| one.map(|number| number.get())).collect();
-        assert_eq!(numbers, [[0, 0, 1], [102, 103, 4]]);
-    }
 }

@@ -143,6 +143,15 @@ pub struct UserNamespaceImage {
     pub no_groups: bool,
 }
 
+impl UserNamespaceImage {
+    /// Returns the host's UID and GID for its root, if both are mapped.
+    pub fn root(&self) -> Option<(u32, u32)> {
+        let of =
+            |all: &[IdRange]| Some(all.iter().find(|one| one.inside.get() == 0)?.outside.get());
+        of(&self.users).zip(of(&self.groups))
+    }
+}
+
 impl NamespaceImage {
     /// Returns the nftables messages. The ruleset changes while the namespace is in use.
     pub fn filters(&self) -> Vec<&NetlinkConfigImage> {

@@ -16,3 +16,4 @@ pub mod prepare;
 pub mod resource;
 pub mod restore;
 pub mod sysctls;
+pub(crate) mod users;

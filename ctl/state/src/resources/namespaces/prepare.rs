@@ -5,6 +5,7 @@ use crate::image::namespaces::NamespaceImage;
 use crate::image::netns::device_name;
 use crate::image::tree::Tree;
 use crate::resources::mounts;
+use crate::resources::namespaces::users;
 use crate::resources::netns::configuration;
 use crate::resources::netns::devices;
 use crate::undo_log::network::HostVeth;
@@ -73,10 +74,16 @@ pub fn make(
 
 /// Like [`make`], for a container that its engine has created. The process `pid` is in it.
 pub fn of_container(tree: &Tree, pid: u32) -> Result<PreparedNamespaces, VesselError> {
+    users::require_same_maps(tree, pid).map_err(VesselError::agent(
+        "take over the user namespace of a container",
+    ))?;
     let of = |kind, image: &NamespaceImage| -> io::Result<Namespace> {
         let own = pmig_sys::setns::file(&pid.to_string(), kind)?;
         pmig_sys::setns::aside(|| {
             setns(&own, kind)?;
+            if kind == CloneFlags::CLONE_NEWNET && !tree.has_engines_network() {
+                return populate_with_engines_veths(image).and_then(|()| settle(&image.settings));
+            }
             let _tuns = make_tuns(image)?;
             // The engine has configured most of it. If something fails here, the namespace differs from the source's and is
             // refused later.
@@ -96,7 +103,7 @@ pub fn of_container(tree: &Tree, pid: u32) -> Result<PreparedNamespaces, VesselE
     let found = wanted.filter_map(|(kind, image)| Some(of(kind, image.as_ref()?)));
     let others: io::Result<Vec<Namespace>> = found.collect();
     let others = others.map_err(VesselError::agent("enter the namespaces of a container"))?;
-    let mounts = mounts::restore::of_container(tree, pid)?;
+    let mounts = mounts::container::take_over(tree, pid, &others)?;
     let memory = mounts::restore::in_memory(tree);
     let view = NamespaceView::new(Some((&mounts, &memory[..])), others);
     Ok(PreparedNamespaces {
@@ -124,35 +131,57 @@ fn scratch_network() -> io::Result<File> {
 /// Creates a network namespace from its image.
 pub(crate) fn network(image: &NamespaceImage, plugs: HostVethMode) -> io::Result<Namespace> {
     let kind = CloneFlags::CLONE_NEWNET;
-    fresh(kind, image, || {
-        if image.flags & LOOPBACK_UP != 0 {
-            devices::loopback_up()?;
+    let make = |one: &NetworkDevice| {
+        let ends = match plugs {
+            HostVethMode::Trial => scratch_network()?,
+            HostVethMode::Made => pmig_sys::setns::file("self", kind)?,
+        };
+        let is_trial_macvlan =
+            one.flags.get() & DEVICE_MACVLAN != 0 && plugs == HostVethMode::Trial;
+        if is_trial_macvlan {
+            devices::create_dummy(&one.bridge, ends.as_fd())?;
         }
-        let _tuns = make_tuns(image)?;
-        let is_bridge = |one: &&NetworkDevice| one.flags.get() & DEVICE_BRIDGE != 0;
-        let bridges = image.devices.iter().filter(is_bridge);
-        bridges.clone().try_for_each(devices::create_bridge)?;
-        for one in image.plugged() {
-            let ends = match plugs {
-                HostVethMode::Trial => scratch_network()?,
-                HostVethMode::Made => pmig_sys::setns::file("self", kind)?,
-            };
-            let is_macvlan = one.flags.get() & DEVICE_MACVLAN != 0;
-            if is_macvlan && plugs == HostVethMode::Trial {
-                devices::create_dummy(&one.bridge, ends.as_fd())?;
-            }
-            devices::make(one, ends.as_fd())?;
-            if is_macvlan && plugs == HostVethMode::Trial {
-                devices::activate_macvlan(one.index.get(), one.mode.get())?;
-            }
-            start(one, &image.settings)?;
+        devices::make(one, ends.as_fd())?;
+        match is_trial_macvlan {
+            true => devices::activate_macvlan(one.index.get(), one.mode.get()),
+            false => Ok(()),
         }
-        // Bridges come last: they forward only once their ports are up.
-        for one in bridges {
-            start(one, &image.settings)?;
-        }
-        configuration::complete(&image.setup)
-    })
+    };
+    fresh(kind, image, || populate(image, make))
+}
+
+/// Configures the calling thread's network namespace, which has only `lo`. `make` provides a device that leads to the host.
+fn populate(
+    image: &NamespaceImage,
+    make: impl Fn(&NetworkDevice) -> io::Result<()>,
+) -> io::Result<()> {
+    if image.flags & LOOPBACK_UP != 0 {
+        devices::loopback_up()?;
+    }
+    let _tuns = make_tuns(image)?;
+    let is_bridge = |one: &&NetworkDevice| one.flags.get() & DEVICE_BRIDGE != 0;
+    let bridges = image.devices.iter().filter(is_bridge);
+    bridges.clone().try_for_each(devices::create_bridge)?;
+    for one in image.plugged() {
+        make(one)?;
+        start(one, &image.settings)?;
+    }
+    // Bridges come last: they forward only once their ports are up.
+    for one in bridges {
+        start(one, &image.settings)?;
+    }
+    configuration::complete(&image.setup)
+}
+
+/// Like [`populate`], with the veth pairs that the engine of a system container has created and will remove.
+fn populate_with_engines_veths(image: &NamespaceImage) -> io::Result<()> {
+    let (_, scratch) = fresh(CloneFlags::CLONE_NEWNET, &NamespaceImage::default(), || {
+        Ok(())
+    })?;
+    image
+        .plugged()
+        .try_for_each(|one| devices::move_out(one, scratch.as_fd()))?;
+    populate(image, |one| devices::move_in(one, scratch.as_fd()))
 }
 
 /// Creates the TUN/TAP devices in the calling thread's network namespace. They have carrier as long as the returned

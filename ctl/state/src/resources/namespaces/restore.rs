@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Restores UTS, cgroup and user namespaces, and `ns_last_pid`.
+//! Restores UTS and cgroup namespaces, and `ns_last_pid`.
 
-use crate::image::namespaces::UserNamespaceImage;
 use crate::image::namespaces::UtsImage;
 use crate::image::tree::Tree;
 use crate::vessels::syscall_list::args;
@@ -9,23 +8,18 @@ use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;
 use linux_raw_sys::general;
 use pmig_host::error::VesselError;
-use pmig_sys::namespace;
-use pmig_sys::procfs;
-use pmig_sys::setns;
-use pmig_wire::namespace::IdRange;
-use std::collections::BTreeSet;
-use std::fs;
-use std::fs::File;
-use std::io;
-use std::io::Read;
-use std::io::Write;
-use std::process::Child;
-use std::process::Command;
-use std::process::Stdio;
 
 /// Gives the restore helper, and so its descendants, the tree's cgroup and UTS namespaces.
 pub(crate) fn unshare(restore_helper: &Vessel, tree: &Tree) -> Result<(), VesselError> {
     let mut list = List::new();
+    if tree.shifted_root().is_some() {
+        // A file can only be created with a mapped fsuid, which must not cost the helper its capabilities.
+        list.call(
+            "keep capabilities",
+            libc::SYS_prctl,
+            args![libc::PR_SET_SECUREBITS, libc::SECBIT_NO_SETUID_FIXUP],
+        );
+    }
     // A container's engine has created both.
     if tree.container.is_some() {
         tree.host_names
@@ -50,7 +44,7 @@ pub(crate) fn unshare_uts(list: &mut List, names: &UtsImage) {
     set_names(list, names);
 }
 
-fn set_names(list: &mut List, names: &UtsImage) {
+pub(crate) fn set_names(list: &mut List, names: &UtsImage) {
     let (host, domain) = (list.data(&names.host), list.data(&names.domain));
     let arguments = args![host, names.host.len()];
     list.call("set the hostname", libc::SYS_sethostname, arguments);
@@ -83,127 +77,4 @@ pub(crate) fn set_last_pid(vessel: &Vessel, last: u32) -> Result<(), VesselError
         list.call("close a file", libc::SYS_close, args![descriptor]);
     }
     vessel.run(&list).map(drop)
-}
-
-fn lines(ranges: &[IdRange]) -> String {
-    let line = |range: &IdRange| format!("{} {} {}\n", range.inside, range.outside, range.count);
-    ranges.iter().map(line).collect()
-}
-
-/// A user namespace with one donor process for each real UID of the vessels.
-///
-/// The module moves the vessels into it once they are complete: `setns` refuses multi-threaded processes, and restoring
-/// needs the host's privileges.
-#[derive(Debug)]
-pub(crate) struct PreparedUserNamespace {
-    image: UserNamespaceImage,
-    uids: BTreeSet<u32>,
-    /// The first one created the namespace.
-    donors: Vec<Child>,
-}
-
-/// Returns the real UIDs of all threads.
-fn real_users(tree: &Tree) -> BTreeSet<u32> {
-    let threads = tree.processes.iter().flat_map(|image| &image.threads);
-    let credentials = threads.filter_map(|one| one.credentials.as_ref());
-    credentials.map(|own| own.credentials.uid.get()).collect()
-}
-
-/// Maps a host UID into the namespace.
-fn inside(image: &UserNamespaceImage, uid: u32) -> Option<u32> {
-    image.users.iter().find_map(|range| {
-        let place = uid.checked_sub(range.outside.get())?;
-        let is_here = place < range.count.get();
-        is_here.then(|| range.inside.get().saturating_add(place))
-    })
-}
-
-/// Starts `cat`, after `configure` has seen the command, and waits until it runs. It exits at the end of its input.
-pub(crate) fn start(configure: impl FnOnce(&mut Command)) -> io::Result<Child> {
-    let mut command = Command::new("cat");
-    configure(&mut command);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut child = setns::outside(|| command.spawn())?;
-    if let (Some(input), Some(output)) = (&mut child.stdin, &mut child.stdout) {
-        input.write_all(b"?")?;
-        output.read_exact(&mut [0])?;
-    }
-    Ok(child)
-}
-
-impl PreparedUserNamespace {
-    /// Returns the tree's user namespace, if it has one. Reuses `before`, created for a survey, if it still matches.
-    pub(crate) fn of(before: Option<Self>, tree: &Tree) -> Result<Option<Self>, VesselError> {
-        let uids = real_users(tree);
-        let Some(image) = &tree.user_namespace else {
-            return Ok(None);
-        };
-        match before.filter(|one| (&one.image, &one.uids) == (image, &uids)) {
-            Some(same) => Ok(Some(same)),
-            None => Self::make(image, uids)
-                .map(Some)
-                .map_err(VesselError::agent("create a user namespace")),
-        }
-    }
-
-    fn make(image: &UserNamespaceImage, uids: BTreeSet<u32>) -> io::Result<Self> {
-        let first = start(namespace::unshare_user)?;
-        let place = procfs::path::task(first.id());
-        let mut users = Self {
-            image: image.clone(),
-            uids,
-            donors: vec![first],
-        };
-        if image.no_groups {
-            fs::write(format!("{place}/setgroups"), "deny")?;
-        }
-        fs::write(format!("{place}/uid_map"), lines(&image.users))?;
-        fs::write(format!("{place}/gid_map"), lines(&image.groups))?;
-        for uid in users.uids.clone() {
-            let own = inside(image, uid);
-            let own = own.ok_or_else(|| io::Error::other(format!("UID {uid} is not mapped")))?;
-            let file = File::open(format!("{place}/ns/user"))?;
-            let donor = start(|command| namespace::enter_user(command, file.into(), own))?;
-            users.donors.push(donor);
-        }
-        Ok(users)
-    }
-
-    /// Returns the host PIDs of the donors, for the module.
-    pub(crate) fn donors(&self) -> Vec<u32> {
-        self.donors.iter().skip(1).map(Child::id).collect()
-    }
-}
-
-impl Drop for PreparedUserNamespace {
-    fn drop(&mut self) {
-        for mut donor in self.donors.drain(..) {
-            drop(donor.stdin.take());
-            if let Err(error) = donor.wait() {
-                tracing::warn!(%error, "cannot reap a user namespace donor");
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ranges_are_written_as_the_kernel_reads_them() {
-        let range = |inside: u32, outside: u32| IdRange {
-            inside: inside.into(),
-            outside: outside.into(),
-            count: 1.into(),
-        };
-        assert_eq!(lines(&[range(0, 0), range(7, 8)]), "0 0 1\n7 8 1\n");
-        let image = UserNamespaceImage {
-            users: vec![range(0, 0), range(7, 8)],
-            groups: Vec::new(),
-            no_groups: false,
-        };
-        let names = [0, 7, 8, 9].map(|uid| inside(&image, uid));
-        assert_eq!(names, [Some(0), None, Some(7), None]);
-    }
 }

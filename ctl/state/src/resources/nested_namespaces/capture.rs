@@ -67,7 +67,7 @@ fn space(
     let foreign = || io::Error::other("it belongs to another user namespace");
     let mut space = SubNamespaceImage::new(numbers);
     if has_names {
-        namespaces::capture::is_of_host(tid, "uts")
+        namespaces::capture::keeps_owner(tree, tid, "uts")
             .then_some(())
             .ok_or_else(foreign)?;
         space.host_names = Some(namespaces::capture::host_names(tid)?);
@@ -75,7 +75,7 @@ fn space(
     if !has_mounts {
         return Ok(space);
     }
-    namespaces::capture::is_of_host(tid, "mnt")
+    namespaces::capture::keeps_owner(tree, tid, "mnt")
         .then_some(())
         .ok_or_else(foreign)?;
     let viewers = [(first, None), (tid, Some(numbers))];

@@ -25,6 +25,13 @@ impl Resource for NestedNamespacesResource {
     fn stages(&self) -> &'static [Stage] {
         &[
             CaptureMounts(|tree, _| nested_namespaces::capture::describe(tree)),
+            OpenContents(|files| {
+                if !files.tree.spaces.is_empty() {
+                    files.states.get_mut::<NestedNamespaces>().staged =
+                        files.copies.temporary_paths();
+                }
+                Ok(())
+            }),
             RestoreForked(|tree, restore, new| {
                 let mut all = restore.store.states.get_mut::<NestedNamespaces>();
                 let from = (restore.helper, &*restore.store);

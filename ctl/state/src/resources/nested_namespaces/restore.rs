@@ -9,6 +9,7 @@ use crate::image::tree::Tree;
 use crate::resources::mounts;
 use crate::resources::namespaces;
 use crate::vessels::batch::BATCH;
+use crate::vessels::clone::CloneParams;
 use crate::vessels::opener;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::Call;
@@ -18,14 +19,20 @@ use pmig_host::error::VesselError;
 use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use pmig_wire::mount::MountSource;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 
-/// Maps each index of the tree's `spaces` to the PID of the first process in those namespaces.
+/// The state of their restore.
 #[derive(Debug, Default)]
-pub(crate) struct NestedNamespaces(HashMap<usize, u32>);
+pub(crate) struct NestedNamespaces {
+    /// Maps each index of the tree's `spaces` to the PID of the first process in those namespaces.
+    members: HashMap<usize, u32>,
+    /// The temporary path of each staged file. A bind mount of it follows the rename.
+    pub(super) staged: HashMap<Vec<u8>, Vec<u8>>,
+}
 
 impl NestedNamespaces {
     /// Moves a new process into its namespaces. It starts in those of `restorer`, or else in the restore helper's, which
@@ -43,7 +50,7 @@ impl NestedNamespaces {
             return Ok(());
         }
         let known = match wanted {
-            Some(place) => self.0.get(&place).copied(),
+            Some(place) => self.members.get(&place).copied(),
             None => Some(restore_helper.own_pid()),
         };
         if let Some(pid) = known {
@@ -72,14 +79,27 @@ impl NestedNamespaces {
         if let Some(names) = &space.host_names {
             namespaces::restore::unshare_uts(&mut list, names);
         }
-        vessel.run(&list)?;
+        match tree.system_container().and(tree.user_namespace.as_ref()) {
+            Some(_) => run_in_user_namespace(&list, vessel, (restore_helper, store))?,
+            None => drop(vessel.run(&list)?),
+        }
         if !space.mounts.is_empty() {
-            mounts::restore::make_nested(space, vessel.pid())?;
+            let mut own = space.as_tree();
+            for one in own
+                .mounts
+                .iter_mut()
+                .filter(|one| one.source == MountSource::Bind)
+            {
+                self.staged
+                    .get(&one.from)
+                    .inspect(|temporary| one.from.clone_from(temporary));
+            }
+            mounts::restore::make_nested(&own, vessel.pid(), tree.shifted_root().as_ref())?;
             for some in apart(tree, place).chunks(BATCH) {
                 reopen((vessel, image), tree, some, (restore_helper, store))?;
             }
         }
-        self.0.insert(place, vessel.own_pid());
+        self.members.insert(place, vessel.own_pid());
         Ok(())
     }
 
@@ -89,7 +109,7 @@ impl NestedNamespaces {
         vessel: &Vessel,
         (restore_helper, store): (&Vessel, &FdStore),
     ) -> Result<(), VesselError> {
-        match self.0.is_empty() {
+        match self.members.is_empty() {
             true => Ok(()),
             false => join(vessel, restore_helper.own_pid(), (restore_helper, store)),
         }
@@ -165,4 +185,28 @@ fn join(vessel: &Vessel, pid: u32, by: (&Vessel, &FdStore)) -> Result<(), Vessel
         let what = "join the namespaces of another process";
         list.call(what, libc::SYS_setns, args![process, kinds as u64]);
     })
+}
+
+/// Has a temporary helper in the container's user namespace run `unshare`, so that this owns the new namespaces, and moves
+/// `vessel` into them.
+fn run_in_user_namespace(
+    unshare: &List,
+    vessel: &Vessel,
+    by: (&Vessel, &FdStore),
+) -> Result<(), VesselError> {
+    const WHAT: &str = "enter the user namespace of the container";
+    let (helper, mut list) = (by.0.spawn(CloneParams::default())?, List::new());
+    let path = list.path(b"/proc/self/ns/pid");
+    let pids = list.call(
+        WHAT,
+        libc::SYS_openat,
+        args![libc::AT_FDCWD, path, libc::O_RDONLY, 0],
+    );
+    let owner = list.call(WHAT, libc::SYS_ioctl, args![pids, libc::NS_GET_USERNS, 0]);
+    list.call(WHAT, libc::SYS_setns, args![owner, libc::CLONE_NEWUSER]);
+    helper.run(&list)?;
+    helper.run(unshare)?;
+    join(vessel, helper.own_pid(), by)?;
+    helper.exit()?;
+    by.0.reap(&helper)
 }

@@ -17,6 +17,7 @@ use pmig_sys::procfs;
 use pmig_wire::netlink_socket::NetlinkSocket;
 use pmig_wire::netlink_socket::AUDIT;
 use pmig_wire::netlink_socket::FILTERS;
+use pmig_wire::netlink_socket::GENERIC;
 use pmig_wire::netlink_socket::MOVABLE;
 use pmig_wire::netlink_socket::NETLINK;
 use pmig_wire::netlink_socket::UNREAD;
@@ -62,7 +63,12 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
         };
         let mut options: Vec<OptionValue> = filter.into_iter().collect();
         options.extend(defaults.changed(&copy, kind)?);
-        found.push(NetlinkSocketImage { socket, options });
+        let one = NetlinkSocketImage { socket, options };
+        if one.socket.protocol.get() != GENERIC
+            || tree.container.is_some() && one.groups().is_empty()
+        {
+            found.push(one);
+        }
     }
     drop(uses);
     tree.netlink_sockets = found;
@@ -73,7 +79,9 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
 fn read(socket: BorrowedFd<'_>, id: u32, pid: u32) -> std::io::Result<Option<NetlinkSocket>> {
     let number = |name| sockopt::capture::number(socket, name);
     let protocol = number(libc::SO_PROTOCOL)?;
-    if number(libc::SO_DOMAIN)? != NETLINK || !(MOVABLE.contains(&protocol) || protocol == AUDIT) {
+    if number(libc::SO_DOMAIN)? != NETLINK
+        || !(MOVABLE.contains(&protocol) || [AUDIT, GENERIC].contains(&protocol))
+    {
         return Ok(None);
     }
     // `struct sockaddr_nl`: family, padding, port, groups.

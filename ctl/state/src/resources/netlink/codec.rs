@@ -13,6 +13,7 @@ use crate::image::tree::Tree;
 use crate::resources::sockopt;
 use pmig_wire::file::FileKind;
 use pmig_wire::netlink_socket::AUDIT;
+use pmig_wire::netlink_socket::GENERIC;
 use pmig_wire::netlink_socket::MOVABLE;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -64,7 +65,9 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
         }
         let kinds = [libc::SOCK_RAW, libc::SOCK_DGRAM].map(|kind| kind as u32);
         let protocol = one.socket.protocol.get();
-        if !(MOVABLE.contains(&protocol) || protocol == AUDIT)
+        if !(MOVABLE.contains(&protocol)
+            || protocol == AUDIT
+            || protocol == GENERIC && tree.container.is_some())
             || !kinds.contains(&one.socket.kind.get())
         {
             return wrong("unsupported netlink protocol or socket type");

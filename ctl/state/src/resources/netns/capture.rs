@@ -65,10 +65,12 @@ impl NetnsState {
         }
     }
 
-    /// Returns whether both network namespaces look the same to programs.
+    /// Returns whether this copy looks like the network namespace `other` to programs.
     fn looks_like(&self, other: &Self) -> bool {
         let looks = |one: &Self| one.devices.iter().map(Device::looks).collect::<Vec<_>>();
-        (looks(self), &self.settings) == (looks(other), &other.settings)
+        looks(self) == looks(other)
+            // A namespace that another user namespace owns lacks some sysctls.
+            && other.settings.iter().all(|one| self.settings.contains(one))
             && self.setup.is_like(&other.setup)
     }
 }

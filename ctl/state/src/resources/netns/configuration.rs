@@ -18,6 +18,7 @@ use libc::RTPROT_KERNEL;
 use linux_raw_sys::netlink;
 use neli::consts::nl::NlmF;
 use neli::consts::socket::NlFamily;
+use pmig_host::addresses::parse_address;
 use pmig_host::modules::is_loaded;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
@@ -197,13 +198,21 @@ fn ifindex_range(one: &NetlinkConfigImage) -> Option<Range<usize>> {
 /// Returns the addresses, routes and neighbours configured on a device in the calling thread's network namespace,
 /// except the routes that the kernel adds.
 pub fn of_device(index: u32) -> io::Result<Vec<NetlinkConfigImage>> {
-    let (mut images, _) = dump_images(&[ADDRESSES, ROUTES, NEIGHBOURS])?;
+    Ok(on_device(
+        &dump_images(&[ADDRESSES, ROUTES, NEIGHBOURS])?.0,
+        index,
+    ))
+}
+
+/// Selects those among `all`.
+pub(crate) fn on_device(all: &[NetlinkConfigImage], index: u32) -> Vec<NetlinkConfigImage> {
+    let mut images = all.to_vec();
     let number = index.to_ne_bytes();
     images.retain(|one| {
         let offset = ifindex_range(one).filter(|_| !is_kernel_route(one));
         offset.and_then(|offset| one.content.get(offset)) == Some(&number[..])
     });
-    Ok(images)
+    images
 }
 
 /// Applies the configuration of another device to the device `index`, and waits until it is in place.
@@ -219,7 +228,7 @@ pub fn of_tuns(all: &[TunImage]) -> impl Iterator<Item = IpAddr> + '_ {
 }
 
 /// Returns the IP addresses among these objects.
-fn addresses(all: &[NetlinkConfigImage]) -> impl Iterator<Item = IpAddr> + '_ {
+pub(crate) fn addresses(all: &[NetlinkConfigImage]) -> impl Iterator<Item = IpAddr> + '_ {
     /// `IFA_ADDRESS`, which is the peer's if there is an `IFA_LOCAL`.
     const OWN: [u16; 2] = [libc::IFA_ADDRESS, libc::IFA_LOCAL];
     let all = all.iter().filter(|one| one.message == ADDRESSES.message);
@@ -227,10 +236,18 @@ fn addresses(all: &[NetlinkConfigImage]) -> impl Iterator<Item = IpAddr> + '_ {
         let rest = attributes(one.content.get(ADDRESSES.header..)?).into_iter();
         let own = rest.filter(|(name, _)| OWN.contains(name));
         let (_, own) = own.max_by_key(|(name, _)| *name)?;
-        let ipv4 = <[u8; 4]>::try_from(own).map(IpAddr::from);
-        ipv4.or_else(|_| <[u8; 16]>::try_from(own).map(IpAddr::from))
-            .ok()
+        parse_address(own)
     })
+}
+
+/// Returns the gateways of the default routes among these objects.
+pub(crate) fn gateways(all: &[NetlinkConfigImage]) -> impl Iterator<Item = IpAddr> + '_ {
+    let routes = all.iter().filter(|one| is_default_route(one));
+    let parts =
+        routes.flat_map(|one| attributes(one.content.get(ROUTES.header..).unwrap_or_default()));
+    parts
+        .filter(|(name, _)| *name == libc::RTA_GATEWAY)
+        .filter_map(|(_, own)| parse_address(own))
 }
 
 /// Returns whether this is a default route or covers half of the address space (prefix length at most 1).

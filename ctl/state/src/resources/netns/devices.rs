@@ -8,6 +8,7 @@ use linux_raw_sys::netlink;
 use neli::consts::nl::NlmF;
 use neli::consts::socket::NlFamily;
 use nix::sched::CloneFlags;
+use pmig_host::bridges;
 use pmig_host::view;
 use pmig_sys::procfs;
 use pmig_sys::rtnetlink::attribute;
@@ -60,12 +61,13 @@ const TC_H_ROOT: u32 = u32::MAX;
 const HIGH_MAC_BYTE: u8 = 0xfe;
 /// Device kinds that reach only programs on this host.
 const LOCAL: [&[u8]; 3] = [b"veth", b"tun", b"dummy"];
-/// Defaults of the bridge options that would have to be reproduced on the destination: STP and VLAN filtering
+/// Defaults of the bridge options that would have to be reproduced on the destination: STP and the VLAN of a new port
 /// (`IFLA_BR_*`).
 const BRIDGE_DEFAULTS: [(u16, u8); 2] = [
     (netlink::IFLA_BR_STP_STATE as u16, 0),
-    (netlink::IFLA_BR_VLAN_FILTERING as u16, 0),
+    (netlink::IFLA_BR_VLAN_DEFAULT_PVID as u16, 1),
 ];
+const NO_VLAN_FILTERING: [(u16, u8); 1] = [(netlink::IFLA_BR_VLAN_FILTERING as u16, 0)];
 /// The other bridge options: timers, priority and multicast.
 const BRIDGE_SETTINGS: [u16; 9] = [
     netlink::IFLA_BR_FORWARD_DELAY as u16,
@@ -122,6 +124,7 @@ pub struct Device {
     qdisc: Vec<u8>,
     /// Its bridge or bridge port options have their default values.
     is_plain: bool,
+    filters_vlans: bool,
     /// The values of [`BRIDGE_SETTINGS`].
     settings: Vec<u8>,
 }
@@ -197,7 +200,11 @@ impl Device {
                                 found.kind = payload.strip_suffix(b"\0").unwrap_or(payload).into();
                             }
                             libc::IFLA_INFO_DATA if found.kind == b"bridge" => {
-                                found.is_plain &= has_defaults(payload, &BRIDGE_DEFAULTS);
+                                found.filters_vlans = !has_defaults(payload, &NO_VLAN_FILTERING);
+                                found.is_plain &= has_defaults(
+                                    payload,
+                                    &BRIDGE_DEFAULTS[..1 + usize::from(found.filters_vlans)],
+                                );
                                 let own = attributes(payload).into_iter();
                                 let own = own.filter(|(kind, _)| BRIDGE_SETTINGS.contains(kind));
                                 found.settings.extend(own.flat_map(|(_, value)| value));
@@ -273,7 +280,7 @@ impl Device {
             mtu: self.mtu,
             queue: self.queue,
             master: self.master,
-            is_plain: self.is_plain,
+            is_plain: self.is_plain && !self.filters_vlans,
             settings: self.settings.clone(),
         }
     }
@@ -321,6 +328,7 @@ pub fn describe(
     let (here, number) = (all()?, nsid_of(network)?);
     let host = setns::file("thread-self", CloneFlags::CLONE_NEWNET)?;
     let host = setns::within(network, || nsid_of(host.as_fd()))?;
+    let switches = switches(&here)?;
     let of = |one: &&Device| {
         if one.kind == b"tun" {
             let own = one.as_own()?;
@@ -346,7 +354,8 @@ pub fn describe(
             other.master == Some(bridge.index) && !LOCAL.contains(&other.kind.as_slice())
         };
         let is_open = here.iter().any(is_uplink);
-        let is_plain = peer.is_plain && peer.qdisc == b"noqueue" && bridge.is_plain;
+        let is_plain =
+            peer.is_plain && peer.qdisc == b"noqueue" && switches.contains(&bridge.index);
         if !is_plain || one.kind != b"veth" || one.address.len() != 6 {
             return None;
         }
@@ -521,6 +530,39 @@ pub fn make(one: &NetworkDevice, ends: BorrowedFd<'_>) -> io::Result<()> {
     })
 }
 
+/// Moves the device with the name of `one` from the calling thread's network namespace to `to`. It loses its addresses.
+pub fn move_out(one: &NetworkDevice, to: BorrowedFd<'_>) -> io::Result<()> {
+    let to = attribute(libc::IFLA_NET_NS_FD, &to.as_raw_fd().to_ne_bytes());
+    let moved = new_link(
+        [header(0, 0, 0), name(&one.name), to].concat(),
+        NlmF::empty(),
+    );
+    moved.map_err(|error| {
+        io::Error::other(format!(
+            "{}: {error}",
+            String::from_utf8_lossy(device_name(&one.name))
+        ))
+    })
+}
+
+/// Moves it back from `from`, with the properties of `one`. Only such a move changes an interface index.
+pub fn move_in(one: &NetworkDevice, from: BorrowedFd<'_>) -> io::Result<()> {
+    let network = setns::file("thread-self", CloneFlags::CLONE_NEWNET)?;
+    let mut device = request(&NetworkDevice {
+        index: 0.into(),
+        ..*one
+    });
+    device.extend(attribute(
+        libc::IFLA_NET_NS_FD,
+        &network.as_raw_fd().to_ne_bytes(),
+    ));
+    device.extend(attribute(
+        libc::IFLA_NEW_IFINDEX,
+        &one.index.get().to_ne_bytes(),
+    ));
+    setns::within(from, || new_link(device, NlmF::empty()))
+}
+
 /// Creates a tun or tap device in the calling thread's network namespace. It has a carrier until the returned file is
 /// closed.
 pub fn create_tun(one: &NetworkDevice) -> io::Result<File> {
@@ -592,20 +634,41 @@ pub fn end(there: &[Device], network: BorrowedFd<'_>, index: u32) -> io::Result<
     end.cloned().ok_or_else(missing)
 }
 
+/// Returns the indices of the bridges among `all` that have default options and only one VLAN, as those of Incus do.
+fn switches(all: &[Device]) -> io::Result<Vec<u32>> {
+    let bridges = all
+        .iter()
+        .filter(|one| one.kind == b"bridge" && one.is_plain);
+    let in_vlans = match bridges.clone().any(|one| one.filters_vlans) {
+        true => bridges::ports_in_other_vlans()?,
+        false => Vec::new(),
+    };
+    let has_vlans = |bridge: &Device| {
+        all.iter()
+            .any(|port| port.master == Some(bridge.index) && in_vlans.contains(&port.index))
+    };
+    Ok(bridges
+        .filter(|one| !one.filters_vlans || !has_vlans(one))
+        .map(|one| one.index)
+        .collect())
+}
+
 /// Returns the index of the bridge with this name, if it is up and has default options.
 pub fn bridge(name: &[u8]) -> io::Result<Option<u32>> {
-    let fits =
-        |one: &&Device| one.name == name && one.kind == b"bridge" && one.is_plain && one.is_up();
-    Ok(all()?.iter().find(fits).map(|one| one.index))
+    let all = all()?;
+    let switches = switches(&all)?;
+    Ok(all
+        .iter()
+        .filter(|one| one.name == name && one.is_up())
+        .map(|one| one.index)
+        .find(|index| switches.contains(index)))
 }
 
 /// Attaches a device of this host to a bridge.
 pub fn plug(name: &[u8], to: &[u8]) -> io::Result<()> {
     let index = index_of(name)?.ok_or_else(|| missing(name))?;
     let bridge = bridge(to)?.ok_or_else(|| missing(to))?;
-    let mut device = header(index, 0, 0);
-    device.extend(attribute(libc::IFLA_MASTER, &bridge.to_ne_bytes()));
-    new_link(device, NlmF::empty())
+    bridges::set_master(index, bridge)
 }
 
 /// Deletes a device of this host, and with it its veth peer.

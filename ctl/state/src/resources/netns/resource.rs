@@ -25,7 +25,7 @@ impl Resource for NetnsResource {
 
     fn stages(&self) -> &'static [Stage] {
         &[UndoHandOver(|tree, _, log| {
-            if tree.container.is_none() {
+            if !tree.has_engines_network() {
                 log.plugs = namespaces::prepare::plugs(tree)?;
             }
             Ok(())

@@ -6,7 +6,7 @@ use crate::engine::needs::Needs;
 use crate::image::tree::Tree;
 use crate::registry;
 use crate::registry::stage;
-use crate::resources::namespaces::restore::PreparedUserNamespace;
+use crate::resources::namespaces::users::PreparedUserNamespace;
 use crate::resources::threads;
 use crate::restorer::tree_restorer::index_of_init;
 use crate::restorer::tree_restorer::prebuilt::Prebuilt;
@@ -111,7 +111,7 @@ impl TreeRestorer {
                     for run in stage!(RestoreSpawned) {
                         run(tree, &mut restorer.context(), options, inside)?;
                     }
-                    restorer.users = PreparedUserNamespace::of(None, tree)?;
+                    restorer.users = PreparedUserNamespace::of(None, tree, restorer.first())?;
                     return Ok(restorer);
                 }
                 // The new process has a mapping of its own at this address.

@@ -28,7 +28,7 @@ use crate::registry;
 use crate::registry::stage;
 use crate::resources::mempolicy;
 use crate::resources::namespaces;
-use crate::resources::namespaces::restore::PreparedUserNamespace;
+use crate::resources::namespaces::users::PreparedUserNamespace;
 use crate::resources::threads;
 use crate::restorer::open_files;
 use crate::restorer::prebuild::forks;
@@ -227,7 +227,7 @@ impl TreeRestorer {
             })?;
             self.init = Some(std::mem::replace(&mut self.restore_helper, restore_helper));
         }
-        self.users = PreparedUserNamespace::of(self.users.take(), tree)?;
+        self.users = PreparedUserNamespace::of(self.users.take(), tree, self.first())?;
         let states = self.store.states.clone();
         self.staged.shmem.unclaim();
         std::mem::swap(&mut self.staged.shmem, &mut states.get_mut());

@@ -4,7 +4,7 @@
 use crate::image::tree::Tree;
 use crate::registry;
 use crate::registry::stage;
-use crate::resources::namespaces::restore::PreparedUserNamespace;
+use crate::resources::namespaces::users::PreparedUserNamespace;
 use crate::restorer::tree_restorer::helper::slots;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::vessels::control;
@@ -37,7 +37,7 @@ impl TreeRestorer {
         let spawned = launch_in(tree, pid, options, launch)?;
         let mut restorer = Self::from_spawned(spawned, HelperNamespaces::default(), options);
         (restorer.recalled, restorer.group) = (Some(pid), None);
-        restorer.users = PreparedUserNamespace::of(None, tree)?;
+        restorer.users = PreparedUserNamespace::of(None, tree, restorer.first())?;
         Ok(restorer)
     }
 
@@ -63,7 +63,7 @@ impl TreeRestorer {
         for run in stage!(RestoreSpawned) {
             run(tree, &mut restorer.context(), options, false)?;
         }
-        restorer.users = PreparedUserNamespace::of(None, tree)?;
+        restorer.users = PreparedUserNamespace::of(None, tree, restorer.first())?;
         Ok(restorer)
     }
 }

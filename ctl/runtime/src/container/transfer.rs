@@ -1,0 +1,153 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Streams an image or a root file system from a command on the source to a command on the destination.
+
+use crate::lxc::baseline::Baseline;
+use crate::lxc::baseline::PendingBaseline;
+use pmig_sys::memory;
+use pmig_sys::setns;
+use std::fs::File;
+use std::io;
+use std::io::Read;
+use std::io::Seek;
+use std::io::Write;
+use std::process::Child;
+use std::process::Command;
+use std::process::Stdio;
+
+/// Bytes per reply.
+const CHUNK: u64 = 4 << 20;
+/// How much of a command's stderr is reported.
+const MAX_ERRORS: u64 = 2 << 10;
+
+/// Returns the next bytes that the source sends; none at their end.
+pub type Stream<'a> = &'a mut dyn FnMut() -> io::Result<Vec<u8>>;
+
+/// What the destination creates a container from.
+pub struct Parts<'a> {
+    /// [`Departure::archive`](crate::runtime::Departure::archive) of the source.
+    pub archive: &'a [u8],
+    /// Its image or root file system, if this host has asked for that.
+    pub stream: Option<Stream<'a>>,
+}
+
+impl std::fmt::Debug for Parts<'_> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Parts").finish_non_exhaustive()
+    }
+}
+
+impl Parts<'_> {
+    pub(crate) fn reborrow(&mut self) -> Parts<'_> {
+        let stream = self.stream.as_mut().map(|own| &mut **own as Stream<'_>);
+        Parts {
+            archive: self.archive,
+            stream,
+        }
+    }
+}
+
+/// A command that is killed on drop.
+#[derive(Debug)]
+struct Piped {
+    child: Child,
+    name: &'static str,
+    /// A file, since nobody reads it until the command has ended.
+    errors: File,
+}
+
+impl Piped {
+    fn start(command: &mut Command, name: &'static str) -> io::Result<Self> {
+        let errors = File::from(memory::memfd(c"stderr", false)?);
+        command.stderr(errors.try_clone()?);
+        let child = setns::outside(|| command.spawn())
+            .map_err(|error| io::Error::other(format!("{name}: {error}")))?;
+        Ok(Self {
+            child,
+            name,
+            errors,
+        })
+    }
+
+    /// Waits for it, and returns its warnings. Exit codes up to `tolerated` are no failure.
+    fn finish(&mut self, tolerated: i32) -> io::Result<String> {
+        let status = self.child.wait()?;
+        let mut text = Vec::new();
+        self.errors.rewind()?;
+        (&self.errors).take(MAX_ERRORS).read_to_end(&mut text)?;
+        let text = String::from_utf8_lossy(&text).trim().to_owned();
+        match status.code().is_some_and(|code| code <= tolerated) {
+            true => Ok(text),
+            false => Err(io::Error::other(format!(
+                "{} ({status}): {text}",
+                self.name
+            ))),
+        }
+    }
+}
+
+impl Drop for Piped {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// The command on the source.
+#[derive(Debug)]
+pub struct Sender {
+    command: Piped,
+    /// Set if it is tar(1) with a root file system.
+    pub(crate) baseline: Option<PendingBaseline>,
+}
+
+impl Sender {
+    pub(crate) fn start(command: &mut Command, name: &'static str) -> io::Result<Self> {
+        let command = Piped::start(command.stdin(Stdio::null()).stdout(Stdio::piped()), name)?;
+        Ok(Self {
+            command,
+            baseline: None,
+        })
+    }
+
+    /// Returns its next bytes; none at their end.
+    pub(crate) fn read(&mut self) -> io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        if let Some(output) = &mut self.command.child.stdout {
+            output.take(CHUNK).read_to_end(&mut bytes)?;
+        }
+        Ok(bytes)
+    }
+
+    /// Fails unless all was sent. Returns what that was, for a root file system.
+    pub(crate) fn finish(mut self) -> io::Result<Option<Baseline>> {
+        // tar exits with 1 if files have changed meanwhile.
+        self.command.finish(self.baseline.is_some().into())?;
+        self.baseline.map(PendingBaseline::complete).transpose()
+    }
+}
+
+/// Writes all of `stream` to the stdin of `command`. Returns its warnings.
+pub(crate) fn receive(
+    command: &mut Command,
+    name: &'static str,
+    stream: Stream<'_>,
+) -> io::Result<String> {
+    let mut command = Piped::start(command.stdin(Stdio::piped()).stdout(Stdio::null()), name)?;
+    let mut input = command
+        .child
+        .stdin
+        .take()
+        .ok_or(io::ErrorKind::BrokenPipe)?;
+    let mut written = Ok(());
+    while written.is_ok() {
+        let bytes = stream()?;
+        if bytes.is_empty() {
+            break;
+        }
+        written = input.write_all(&bytes);
+    }
+    drop(input);
+    command
+        .finish(0)
+        .and_then(|warnings| written.map(|()| warnings))
+}

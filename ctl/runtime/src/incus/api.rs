@@ -1,0 +1,55 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A client of the REST API of Incus.
+
+use crate::container::http;
+use crate::container::json::text;
+use pmig_host::view;
+use serde_json::Value;
+use std::io;
+use std::path::Path;
+
+/// incusd takes the first if that exists.
+const SOCKETS: [&str; 2] = ["/run/incus/unix.socket", "/var/lib/incus/unix.socket"];
+
+fn send(request: &str, body: Option<&Value>) -> io::Result<Value> {
+    let [new, old] = SOCKETS.map(Path::new);
+    let socket = if view::on_host(new).exists() {
+        new
+    } else {
+        old
+    };
+    http::read_body(http::open(socket, request, body, |error| {
+        format!("Incus: {}", text(error, "/error"))
+    })?)
+}
+
+/// Sends `request`, which is a method and a path, and waits for its operation. Returns the `metadata` of the response.
+pub(super) fn call(request: &str, body: Option<&Value>) -> io::Result<Value> {
+    let mut response = send(request, body)?;
+    let Some(operation) = response["operation"].as_str().filter(|own| !own.is_empty()) else {
+        return Ok(response["metadata"].take());
+    };
+    let operation = operation.split('?').next().unwrap_or(operation);
+    loop {
+        // A start lasts as long as the copy of the root file system.
+        let mut state = send(&format!("GET {operation}/wait?timeout=60"), None)?;
+        match text(&state, "/metadata/status") {
+            "Success" => return Ok(state["metadata"].take()),
+            "Running" | "Pending" => {}
+            _ => {
+                return Err(io::Error::other(format!(
+                    "Incus: {}",
+                    text(&state, "/metadata/err")
+                )))
+            }
+        }
+    }
+}
+
+/// Returns the object at `path`, unless that is missing.
+pub(super) fn get(path: &str) -> io::Result<Option<Value>> {
+    match call(&format!("GET {path}"), None) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        found => found.map(Some),
+    }
+}

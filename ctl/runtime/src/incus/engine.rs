@@ -1,0 +1,190 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Engine`] implementation for Incus. The ID of a container is its directory.
+
+use crate::container::engine::Engine;
+use crate::container::engine::Placeholder;
+use crate::container::image::Container;
+use crate::container::image::ContainerImage;
+use crate::container::image::EngineKind;
+use crate::container::image::Storage;
+use crate::container::transfer::Parts;
+use crate::container::transfer::Sender;
+use crate::container::workspace::Workspace;
+use crate::incus::api;
+use crate::incus::create;
+use crate::incus::instance;
+use crate::incus::instance::Instance;
+use crate::lxc::directory;
+use crate::lxc::monitor;
+use pmig_core::obstacle::destination;
+use pmig_host::found::Found;
+use pmig_host::view;
+use pmig_sys::command;
+use serde_json::Map;
+use std::io;
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// Incus writes this file from its database.
+const BACKUP: &str = "backup.yaml";
+/// Time between two attempts to remove an instance that Incus is busy with.
+const RETRY: Duration = Duration::from_millis(200);
+
+pub(crate) struct Incus;
+
+fn obstacle(one: &ContainerImage) -> io::Result<Option<Found>> {
+    let is_kept = one.storage == Storage::Kept;
+    if let Some(path) = one
+        .binds
+        .iter()
+        .find(|path| !view::on_host(Path::new(path)).exists())
+    {
+        return Ok(Some(Found::new(&destination::MOUNT_MISSING, path)));
+    }
+    Ok(match Instance::of(&one.id)?.get()? {
+        Some(own) if is_kept && own["status"] == "Stopped" => None,
+        Some(_) => Some(Found::new(&destination::CONTAINER_TAKEN, &one.name)),
+        None if is_kept => Some(Found::new(&destination::MOUNT_MISSING, &one.id)),
+        None => Some(Found::new(&destination::IMAGE_SENT, &one.name)),
+    })
+}
+
+/// Takes the next step towards the removal of an instance. Returns whether that is complete.
+fn remove_step(instance: Instance<'_>, is_kept: bool) -> io::Result<bool> {
+    match instance.get()? {
+        None => Ok(true),
+        Some(own) if !is_kept && !instance::is_true(&own["config"][instance::MARK]) => {
+            Err(io::Error::new(
+                io::ErrorKind::AlreadyExists,
+                "it has been replaced meanwhile",
+            ))
+        }
+        Some(own) if own["status"] != "Stopped" => instance.set_state("stop").map(|()| false),
+        Some(own) if is_kept => create::without_hooks(&own)
+            .map_or(Ok(()), |key| instance.set(Map::from_iter([key])))
+            .map(|()| true),
+        Some(_) => api::call(&format!("DELETE {}", instance.url("")), None).map(|_| true),
+    }
+}
+
+impl Engine for Incus {
+    fn kind(&self) -> EngineKind {
+        EngineKind::Incus
+    }
+
+    /// `PROJECT_NAME` names the project too.
+    fn init_of(&self, name: &str) -> io::Result<Option<u32>> {
+        let name = name.strip_prefix("default_").map_or(Err(name), Ok);
+        monitor::find_init(|own| {
+            Instance::at(own).is_some_and(|instance| match name {
+                Ok(name) => own.ends_with(name),
+                Err(name) => instance.name == name || own.ends_with(name),
+            })
+        })
+    }
+
+    fn find(&self, pid: u32) -> io::Result<Option<Container>> {
+        let Some((monitor, directory)) = monitor::of_init(pid)? else {
+            return Ok(None);
+        };
+        let Some(instance) = Instance::at(&directory) else {
+            return Ok(None);
+        };
+        let image = instance
+            .get()?
+            .map(|own| instance.describe(&own, &directory, pid))
+            .transpose()?;
+        Ok(image.map(|image| Container {
+            image,
+            monitor,
+            volumes: Vec::new(),
+            log: None,
+        }))
+    }
+
+    fn obstacle(&self, one: &ContainerImage) -> Option<Found> {
+        obstacle(one).unwrap_or_else(|error| Some(Found::new(&destination::CONTAINER_TOOL, error)))
+    }
+
+    fn export(&self, own: &mut Container, _: &Path) -> io::Result<Vec<u8>> {
+        let instance = api::call(
+            &format!("GET {}", Instance::of(&own.image.id)?.url("")),
+            None,
+        )?;
+        match own.image.storage == Storage::Kept && instance["ephemeral"] == true {
+            true => Err(io::Error::other("Incus would delete the files of an ephemeral container, which its checkpoint needs")),
+            false => Ok(serde_json::to_vec(&instance)?),
+        }
+    }
+
+    fn send(&self, own: &Container) -> io::Result<Sender> {
+        directory::send(Path::new(&own.image.id), BACKUP)
+    }
+
+    fn create(
+        &self,
+        one: &ContainerImage,
+        parts: Parts<'_>,
+        workspace: &Workspace,
+    ) -> io::Result<Placeholder> {
+        Ok(Placeholder {
+            id: one.id.clone(),
+            pid: create::create(one, parts, workspace)?,
+            addresses: Vec::new(),
+        })
+    }
+
+    fn set_restart(&self, id: &str, policy: &str) -> io::Result<()> {
+        let instance = Instance::of(id)?;
+        // Its user may have deleted it.
+        let Some(own) = instance.get()? else {
+            return Ok(());
+        };
+        let mut config = instance::restart_config(policy);
+        config.extend(create::without_hooks(&own));
+        instance.set(config)
+    }
+
+    fn restarts_at_boot(&self) -> bool {
+        true
+    }
+
+    fn revive(&self, id: &str, _: &str) -> io::Result<()> {
+        let instance = Instance::of(id)?;
+        let Some(own) = instance.get()?.filter(|own| own["status"] == "Stopped") else {
+            return Ok(());
+        };
+        // As `instanceShouldAutoStart()`, cmd/incusd/instances.go.
+        let (autostart, power) = (
+            &own["expanded_config"]["boot.autostart"],
+            &own["config"]["volatile.last_state.power"],
+        );
+        match instance::is_true(autostart) || autostart.is_null() && power == "RUNNING" {
+            true => instance.set_state("start"),
+            false => Ok(()),
+        }
+    }
+
+    fn watches(&self, monitor: u32, id: &str) -> io::Result<bool> {
+        Ok(monitor::directory_of(monitor)?.as_deref() == Some(Path::new(id)))
+    }
+
+    fn remove(&self, id: &str, owned: &[String]) -> io::Result<()> {
+        let (instance, end) = (Instance::of(id)?, Instant::now() + command::LONG);
+        loop {
+            match remove_step(instance, owned != [Storage::Copied.name()]) {
+                Ok(true) => return Ok(()),
+                Err(error)
+                    if error.kind() == io::ErrorKind::AlreadyExists || Instant::now() > end =>
+                {
+                    return Err(error)
+                }
+                Ok(false) if Instant::now() > end => return Err(io::ErrorKind::TimedOut.into()),
+                // Incus refuses both while it cleans up after the container's exit, and it may be restarting.
+                _ => thread::sleep(RETRY),
+            }
+        }
+    }
+}

@@ -1,0 +1,206 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What the destination has been sent of a root file system, and so what the freeze must add.
+//!
+//! An entry is current there if tar has listed it, it is the inode that it was before, and neither its ctime nor its mtime
+//! is as late as the start of the copy. Later mtimes are clamped in the archive, so the destination cannot take a file that
+//! was written while tar read it for the same.
+
+use nix::dir::Dir;
+use nix::errno::Errno;
+use nix::fcntl::AtFlags;
+use nix::fcntl::OFlag;
+use nix::sys::stat::fstatat;
+use nix::sys::stat::Mode;
+use nix::time::clock_gettime;
+use nix::time::ClockId;
+use std::collections::HashMap;
+use std::ffi::CString;
+use std::fs::File;
+use std::fs::Metadata;
+use std::io;
+use std::io::BufRead;
+use std::io::BufReader;
+use std::io::Seek;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// Seconds before the start of the copy that count as after it: timestamps are coarse, and a write sets them first.
+const MARGIN: i64 = 2;
+const DIRECTORY: OFlag = OFlag::O_DIRECTORY.union(OFlag::O_CLOEXEC);
+
+/// The inode number and file type of each path, as the container sees it.
+type Inodes = HashMap<Vec<u8>, (u64, u32)>;
+
+/// How the destination's entry compares with the source's.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Change {
+    /// It is current.
+    None,
+    /// It is missing, or can be updated.
+    Updated,
+    /// It must be removed first: it has another type, or may have the same size and mtime.
+    Replaced,
+}
+
+/// The entries that the destination has.
+#[derive(PartialEq, Eq)]
+pub struct Baseline {
+    start: i64,
+    /// An entry that was created during the copy has the inode 0, and the type 0 unless it is a directory.
+    sent: Inodes,
+}
+
+impl std::fmt::Debug for Baseline {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(
+            formatter,
+            "{} entries since {}",
+            self.sent.len(),
+            self.start
+        )
+    }
+}
+
+impl Baseline {
+    /// Compares the entry at `path`, which has this `status` now.
+    pub fn change(&self, path: &[u8], status: &Metadata) -> Change {
+        let Some(&(inode, kind)) = self.sent.get(path) else {
+            return Change::Updated;
+        };
+        let is_written = status.mtime() >= self.start;
+        match status.mode() & libc::S_IFMT {
+            now if now != kind => Change::Replaced,
+            _ if inode == status.ino() && !is_written && status.ctime() < self.start => {
+                Change::None
+            }
+            libc::S_IFDIR => Change::Updated,
+            libc::S_IFREG if is_written => Change::Updated,
+            _ => Change::Replaced,
+        }
+    }
+
+    /// Returns the paths that the destination has.
+    pub fn paths(&self) -> impl Iterator<Item = &[u8]> {
+        self.sent.keys().map(Vec::as_slice)
+    }
+}
+
+/// A baseline whose archive is being written.
+#[derive(Debug)]
+pub(crate) struct PendingBaseline {
+    /// In seconds since the epoch.
+    pub(super) start: i64,
+    before: Inodes,
+    /// What precedes the container's paths in the archive.
+    prefix: Vec<u8>,
+    /// tar's `--index-file`.
+    index: File,
+}
+
+impl PendingBaseline {
+    /// Lists the root directory `root`, which is `prefix` in the archive.
+    pub(super) fn new(root: &Path, prefix: Vec<u8>, index: File) -> io::Result<Self> {
+        let start = clock_gettime(ClockId::CLOCK_REALTIME)?.tv_sec() - MARGIN;
+        let top = Dir::open(root, DIRECTORY, Mode::empty())?;
+        // Writeback write-protects mapped pages, so that the next write to each sets the mtime.
+        nix::unistd::syncfs(&top)?;
+        Ok(Self {
+            start,
+            before: list(top)?,
+            prefix,
+            index,
+        })
+    }
+
+    pub(crate) fn complete(mut self) -> io::Result<Baseline> {
+        let mut sent = Inodes::new();
+        self.index.rewind()?;
+        for line in BufReader::new(self.index).split(b'\n') {
+            let name = unescape(&line?);
+            let Some(path) = name
+                .strip_prefix(self.prefix.as_slice())
+                .filter(|path| path.starts_with(b"/"))
+            else {
+                continue;
+            };
+            let (path, kind) = match path.strip_suffix(b"/") {
+                Some(b"") => (path, libc::S_IFDIR),
+                Some(directory) => (directory, libc::S_IFDIR),
+                None => (path, 0),
+            };
+            let known = self
+                .before
+                .remove(path)
+                .filter(|(_, own)| (*own == libc::S_IFDIR) == (kind == libc::S_IFDIR));
+            sent.insert(path.to_vec(), known.unwrap_or((0, kind)));
+        }
+        match sent.contains_key(&b"/"[..]) {
+            true => Ok(Baseline {
+                start: self.start,
+                sent,
+            }),
+            false => Err(io::Error::other("tar has not listed the root directory")),
+        }
+    }
+}
+
+/// Lists a tree that changes meanwhile. What it misses is sent again.
+fn list(top: Dir) -> io::Result<Inodes> {
+    let enter = |path: Vec<u8>, mut directory: Dir| {
+        let names = directory
+            .iter()
+            .map(|entry| entry.map(|entry| entry.file_name().to_owned()));
+        let names: Vec<CString> = names.collect::<Result<_, _>>()?;
+        io::Result::Ok((path, directory, names))
+    };
+    let (mut all, mut stack) = (Inodes::new(), vec![enter(Vec::new(), top)?]);
+    while let Some((path, directory, names)) = stack.last_mut() {
+        let Some(name) = names.pop() else {
+            stack.pop();
+            continue;
+        };
+        let status = match fstatat(&*directory, &*name, AtFlags::AT_SYMLINK_NOFOLLOW) {
+            _ if matches!(name.to_bytes(), b"." | b"..") => continue,
+            Err(Errno::ENOENT) => continue,
+            status => status?,
+        };
+        let (path, kind) = (
+            [path, &b"/"[..], name.to_bytes()].concat(),
+            status.st_mode & libc::S_IFMT,
+        );
+        all.insert(path.clone(), (status.st_ino, kind));
+        if kind == libc::S_IFDIR {
+            match Dir::openat(
+                &*directory,
+                &*name,
+                DIRECTORY | OFlag::O_NOFOLLOW,
+                Mode::empty(),
+            ) {
+                Err(Errno::ENOENT | Errno::ENOTDIR | Errno::ELOOP) => {}
+                inside => stack.push(enter(path, inside?)?),
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Undoes `--quoting-style=escape` of tar(1).
+fn unescape(mut line: &[u8]) -> Vec<u8> {
+    let mut name = Vec::new();
+    loop {
+        let byte;
+        (byte, line) = match line {
+            [] => return name,
+            [b'\\', high @ b'0'..=b'3', middle, low, rest @ ..] => {
+                ((high & 7) << 6 | (middle & 7) << 3 | low & 7, rest)
+            }
+            [b'\\', letter, rest @ ..] => {
+                // The control characters from 7 on.
+                let control = b"abtnvfr".iter().position(|own| own == letter);
+                (control.map_or(*letter, |index| 7 + index as u8), rest)
+            }
+            [byte, rest @ ..] => (*byte, rest),
+        };
+        name.push(byte);
+    }
+}

@@ -1,0 +1,238 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The mounts of a container. Its engine creates them on the destination, except for those that a system container has
+//! made itself.
+
+use crate::files::nodes::empty;
+use crate::files::nodes::make_node;
+use crate::image::mounts::MountPoint;
+use crate::image::namespaces::BOOT_ID_PATH;
+use crate::image::tree::Tree;
+use crate::resources::mounts::capture::TERMINAL;
+use crate::resources::mounts::nodes::make_nodes;
+use crate::resources::mounts::restore::at;
+use crate::resources::mounts::restore::attach;
+use crate::resources::mounts::restore::c_path;
+use crate::resources::mounts::restore::create_for;
+use crate::resources::mounts::restore::set_properties;
+use crate::resources::namespaces::users;
+use nix::dir::Dir;
+use nix::fcntl::OFlag;
+use nix::mount::mount as mount_new;
+use nix::mount::umount2;
+use nix::mount::MntFlags;
+use nix::mount::MsFlags;
+use nix::sched::setns;
+use nix::sched::unshare;
+use nix::sched::CloneFlags;
+use nix::sys::stat::Mode;
+use pmig_host::error::VesselError;
+use pmig_host::paths::is_below;
+use pmig_host::view::is_covered;
+use pmig_host::view::Namespace;
+use pmig_runtime::container::image::Container;
+use pmig_runtime::container::image::Storage;
+use pmig_sys::credentials;
+use pmig_sys::mount;
+use pmig_sys::procfs::mountinfo;
+use pmig_wire::mount::property;
+use pmig_wire::mount::MountSource;
+use std::collections::HashSet;
+use std::ffi::CString;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+
+/// Marks the mounts whose files migrate with the container, and those whose source is in it.
+pub(super) fn mark(mounts: &mut [MountPoint], container: &Container) {
+    let (image, root) = (
+        &container.image,
+        mounts
+            .first()
+            .map(|root| root.from.clone())
+            .unwrap_or_default(),
+    );
+    for one in mounts {
+        let is_its = |one: &MountPoint| String::from_utf8_lossy(&one.from).contains(&image.id);
+        let migrates = match image.storage {
+            Storage::Layers => {
+                one.path == b"/"
+                    || container.volumes.contains(&one.path)
+                    || one.path == b"/dev/shm" && is_its(one)
+            }
+            storage => one.path == b"/" && storage == Storage::Copied,
+        };
+        let is_within_root = image.engine.is_system()
+            && one.source == MountSource::Bind
+            && one.path != b"/"
+            && root != b"/"
+            && is_below(&one.from, &root);
+        if migrates {
+            (one.source, one.from) = (MountSource::Memory, Vec::new());
+        } else if one.source == MountSource::Other && one.from == TERMINAL.as_bytes() {
+            (one.source, one.from) = (MountSource::Own, one.path.clone());
+        } else if is_within_root {
+            let rest = one.from.split_off(root.len());
+            (one.source, one.from) = (
+                MountSource::Own,
+                if rest.is_empty() { b"/".to_vec() } else { rest },
+            );
+        }
+    }
+}
+
+/// Returns a detached read-only mount of a tmpfs file that contains `text`. The calling thread must be disposable.
+fn file_with(text: &[u8]) -> io::Result<OwnedFd> {
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    let none = None::<&str>;
+    mount_new(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
+    // Any directory will do: the namespace is private.
+    let options = Some("size=4k,nr_inodes=2");
+    mount_new(none, "/proc", Some("tmpfs"), MsFlags::empty(), options)?;
+    std::fs::write("/proc/file", [text, b"\n"].concat())?;
+    mount::set_attributes(c"/proc", libc::MOUNT_ATTR_RDONLY, 0, 0)?;
+    mount::copy(c"/proc/file", false)
+}
+
+/// Returns whether the entire contents of a container mount migrate with the processes.
+fn is_whole(tree: &Tree, one: &MountPoint) -> bool {
+    let is_inside = |other: &MountPoint| other.path != one.path && is_below(&other.path, &one.path);
+    one.source == MountSource::Memory
+        && one.path != b"/"
+        && !is_covered(&one.path)
+        && !tree.mounts.iter().any(is_inside)
+}
+
+/// Removes what the engine has copied into a mount from the image.
+fn clear(one: &MountPoint) -> io::Result<()> {
+    let how = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+    let mut inside = Dir::open(one.path.as_slice(), how, Mode::empty())?;
+    Ok(empty(&mut inside)?)
+}
+
+/// Restores the tree's mounts and their files in the mount namespace of the placeholder `pid`. `others` are its other
+/// namespaces.
+pub(crate) fn take_over(
+    tree: &Tree,
+    pid: u32,
+    others: &[Namespace],
+) -> Result<OwnedFd, VesselError> {
+    let file = |kind| pmig_sys::setns::file(&pid.to_string(), kind);
+    let made = pmig_sys::setns::aside(|| {
+        let (namespace, pids) = (
+            file(CloneFlags::CLONE_NEWNS)?,
+            file(CloneFlags::CLONE_NEWPID)?,
+        );
+        let existing: HashSet<Vec<u8>> = mountinfo::of(&pid.to_string())?
+            .into_iter()
+            .map(|one| one.point)
+            .collect();
+        let boot = tree
+            .boot
+            .as_ref()
+            .map(|boot| pmig_sys::setns::outside(|| file_with(&boot.number)));
+        others
+            .iter()
+            .try_for_each(|(kind, other)| setns(other, *kind))?;
+        setns(&namespace, CloneFlags::CLONE_NEWNS)?;
+        if let Some(boot) = boot {
+            // LXC has its own there, whose file is about to be replaced.
+            if existing.contains(BOOT_ID_PATH) {
+                umount2(BOOT_ID_PATH, MntFlags::MNT_DETACH)?;
+            }
+            mount::attach(boot?.as_fd(), &c_path(BOOT_ID_PATH))?;
+        }
+        match tree.system_container() {
+            Some(_) => complete(
+                tree,
+                &existing,
+                (&pids, users::owner_of(namespace.as_fd())?.as_ref()),
+            )?,
+            None => refill(tree)?,
+        }
+        Ok(namespace.into())
+    });
+    made.map_err(VesselError::agent("take over the mounts of a container"))
+}
+
+/// Replaces the contents of the mounts, which all exist.
+fn refill(tree: &Tree) -> io::Result<()> {
+    let is_closed = |one: &&MountPoint| {
+        let is_here = one.source == MountSource::Memory && !is_covered(&one.path);
+        is_here && one.flags & property::READ_ONLY != 0
+    };
+    let closed: Vec<CString> = tree
+        .mounts
+        .iter()
+        .filter(is_closed)
+        .map(|one| c_path(&one.path))
+        .collect();
+    for path in &closed {
+        mount::set_attributes(path, 0, libc::MOUNT_ATTR_RDONLY, 0)?;
+    }
+    tree.mounts
+        .iter()
+        .filter(|one| is_whole(tree, one))
+        .try_for_each(clear)?;
+    make_nodes(tree, |_| false)?;
+    closed
+        .iter()
+        .try_for_each(|path| mount::set_attributes(path, libc::MOUNT_ATTR_RDONLY, 0, 0))
+}
+
+/// Creates the mounts that are not among the `existing` mount points, with their nodes. See [`create_for`] for
+/// `namespaces`.
+fn complete(
+    tree: &Tree,
+    existing: &HashSet<Vec<u8>>,
+    namespaces: (&File, Option<&File>),
+) -> io::Result<()> {
+    let _root = credentials::assume(tree.shifted_root().as_ref())?;
+    let mut all = Vec::new();
+    for one in &tree.mounts {
+        let is_new = !existing.contains(&one.path);
+        match one.source {
+            MountSource::Processes => continue,
+            // Engines bind what the host has of sysfs, such as efivars.
+            MountSource::Bind if is_new && is_below(&one.path, b"/sys") => continue,
+            MountSource::Bind | MountSource::Groups | MountSource::Overlay if is_new => {
+                return Err(at(one)(io::Error::other(
+                    "the engine has not mounted it here",
+                )));
+            }
+            _ if is_new => create_for(one, namespaces)
+                .and_then(|new| attach(one, new))
+                .map_err(at(one))?,
+            _ => {}
+        }
+        all.push((one, is_new));
+        if one.source.has_own_files() {
+            let nodes = tree
+                .nodes
+                .iter()
+                .filter(|node| tree.has_node(one, &node.path));
+            let mut nodes =
+                nodes.filter(|node| node.path == one.path || !existing.contains(&node.path));
+            nodes.try_for_each(make_node).map_err(at(one))?;
+        }
+    }
+    for (one, is_new) in all {
+        let propagation = if one.flags & property::SHARED != 0 {
+            MsFlags::MS_SHARED.bits()
+        } else {
+            0
+        };
+        let read_only = if one.flags & property::READ_ONLY != 0 {
+            libc::MOUNT_ATTR_RDONLY
+        } else {
+            0
+        };
+        let set = match is_new {
+            true => set_properties(one, propagation),
+            // Its other flags are this host's, and locked.
+            false => mount::set_attributes(&c_path(&one.path), read_only, 0, propagation),
+        };
+        set.map_err(at(one))?;
+    }
+    Ok(())
+}

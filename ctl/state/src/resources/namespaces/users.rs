@@ -1,0 +1,238 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The user namespace of the tree. A system container's is created by its engine, and owns its other namespaces.
+
+use crate::image::namespaces::UserNamespaceImage;
+use crate::image::tree::Tree;
+use crate::resources::namespaces::capture::is_of_host;
+use pmig_host::error::VesselError;
+use pmig_host::namespaces::HostNamespaces;
+use pmig_sys::namespace;
+use pmig_sys::procfs;
+use pmig_sys::setns;
+use pmig_wire::namespace::IdRange;
+use std::collections::BTreeSet;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::io::Read;
+use std::io::Write;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::os::unix::fs::MetadataExt;
+use std::process::Child;
+use std::process::Command;
+use std::process::Stdio;
+
+/// Captures the user namespace of the thread `tid`. Returns `None` if its owner is not root, because that user has
+/// capabilities in it and it cannot be recreated so. Unless it is a system container's, it must also map root to root, and
+/// own no PID namespace.
+pub(super) fn describe(tree: &Tree, tid: u32) -> io::Result<Option<UserNamespaceImage>> {
+    let file = File::open(procfs::path::ns(tid, "user"))?;
+    if namespace::owner(file.as_fd())? != 0 {
+        return Ok(None);
+    }
+    let image = maps(tid)?;
+    let is_supported = match tree.system_container() {
+        Some(_) => is_of_host(tid, "user") && image.root().is_some(),
+        None => is_of_host(tid, "pid") && inside(&image, 0) == Some(0),
+    };
+    Ok(is_supported.then_some(image))
+}
+
+fn maps(tid: u32) -> io::Result<UserNamespaceImage> {
+    let text = |name: &str| procfs::read_to_string(procfs::path::of(tid, name));
+    Ok(UserNamespaceImage {
+        users: ranges(&text("uid_map")?),
+        groups: ranges(&text("gid_map")?),
+        no_groups: text("setgroups")?.trim() == "deny",
+    })
+}
+
+/// Returns the user namespace that owns `of`, unless that is the host's.
+pub(crate) fn owner_of(of: BorrowedFd<'_>) -> io::Result<Option<File>> {
+    let owner = File::from(namespace::users(of)?);
+    Ok((owner.metadata()?.ino() != u64::from(HostNamespaces::own().user)).then_some(owner))
+}
+
+/// Returns the user namespace of the container of the process `pid`, which may have left that for the host's.
+fn of_container(pid: u32) -> io::Result<Option<File>> {
+    owner_of(File::open(procfs::path::ns(pid, "pid"))?.as_fd())
+}
+
+/// Fails unless the engine has given the placeholder `pid` the ID maps of the tree, whose IDs are the host's.
+pub(super) fn require_same_maps(tree: &Tree, pid: u32) -> io::Result<()> {
+    let here = of_container(pid)?.map(|_| maps(pid)).transpose()?;
+    if here == tree.user_namespace || here.is_none() && tree.system_container().is_none() {
+        return Ok(());
+    }
+    let text = |own: &Option<UserNamespaceImage>| {
+        own.as_ref().map_or("none".to_owned(), |own| {
+            lines(&own.users).trim().replace('\n', ", ")
+        })
+    };
+    Err(io::Error::other(format!(
+        "its ID map is {} here, and {} on the source: compare /etc/subuid and /etc/subgid",
+        text(&here),
+        text(&tree.user_namespace)
+    )))
+}
+
+fn ranges(text: &str) -> Vec<IdRange> {
+    let range = |line: &str| {
+        let mut numbers = line.split_ascii_whitespace();
+        let mut next = || numbers.next()?.parse::<u32>().ok();
+        Some(IdRange {
+            inside: next()?.into(),
+            outside: next()?.into(),
+            count: next()?.into(),
+        })
+    };
+    text.lines().filter_map(range).collect()
+}
+
+fn lines(ranges: &[IdRange]) -> String {
+    let line = |range: &IdRange| format!("{} {} {}\n", range.inside, range.outside, range.count);
+    ranges.iter().map(line).collect()
+}
+
+/// A user namespace with one donor process for each real UID of the vessels.
+///
+/// The module moves the vessels into it once they are complete: `setns` refuses multi-threaded processes, and restoring
+/// needs the host's privileges.
+#[derive(Debug)]
+pub(crate) struct PreparedUserNamespace {
+    image: UserNamespaceImage,
+    uids: BTreeSet<u32>,
+    /// The process that has created the namespace, unless a container's engine has.
+    creator: Option<Child>,
+    donors: Vec<Child>,
+}
+
+/// Returns the real UIDs of all threads.
+fn real_users(tree: &Tree) -> BTreeSet<u32> {
+    let threads = tree.processes.iter().flat_map(|image| &image.threads);
+    let credentials = threads.filter_map(|one| one.credentials.as_ref());
+    credentials.map(|own| own.credentials.uid.get()).collect()
+}
+
+/// Maps a host UID into the namespace.
+fn inside(image: &UserNamespaceImage, uid: u32) -> Option<u32> {
+    image.users.iter().find_map(|range| {
+        let place = uid.checked_sub(range.outside.get())?;
+        let is_here = place < range.count.get();
+        is_here.then(|| range.inside.get().saturating_add(place))
+    })
+}
+
+/// Starts `cat`, after `configure` has seen the command, and waits until it runs. It exits at the end of its input.
+pub(crate) fn start(configure: impl FnOnce(&mut Command)) -> io::Result<Child> {
+    let mut command = Command::new("cat");
+    configure(&mut command);
+    command.stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut child = setns::outside(|| command.spawn())?;
+    if let (Some(input), Some(output)) = (&mut child.stdin, &mut child.stdout) {
+        input.write_all(b"?")?;
+        output.read_exact(&mut [0])?;
+    }
+    Ok(child)
+}
+
+impl PreparedUserNamespace {
+    /// Returns the tree's user namespace, if it has one. Reuses `before`, created for a survey, if it still matches.
+    /// `helper` is the PID of the restore helper.
+    pub(crate) fn of(
+        before: Option<Self>,
+        tree: &Tree,
+        helper: u32,
+    ) -> Result<Option<Self>, VesselError> {
+        let uids = real_users(tree);
+        let Some(image) = &tree.user_namespace else {
+            return Ok(None);
+        };
+        match before.filter(|one| (&one.image, &one.uids) == (image, &uids)) {
+            Some(same) => Ok(Some(same)),
+            None => of_container(helper)
+                .and_then(|existing| Self::make(image, uids, existing))
+                .map(Some)
+                .map_err(VesselError::agent("create a user namespace")),
+        }
+    }
+
+    fn make(
+        image: &UserNamespaceImage,
+        uids: BTreeSet<u32>,
+        existing: Option<File>,
+    ) -> io::Result<Self> {
+        let mut users = Self {
+            image: image.clone(),
+            uids,
+            creator: None,
+            donors: Vec::new(),
+        };
+        let file = existing.map_or_else(|| users.create(), Ok)?;
+        for uid in users.uids.clone() {
+            let own = inside(image, uid);
+            let own = own.ok_or_else(|| io::Error::other(format!("UID {uid} is not mapped")))?;
+            let file = file.try_clone()?;
+            let donor = start(|command| namespace::enter_user(command, file.into(), own))?;
+            users.donors.push(donor);
+        }
+        Ok(users)
+    }
+
+    fn create(&mut self) -> io::Result<File> {
+        let place = procfs::path::task(self.creator.insert(start(namespace::unshare_user)?).id());
+        if self.image.no_groups {
+            fs::write(format!("{place}/setgroups"), "deny")?;
+        }
+        fs::write(format!("{place}/uid_map"), lines(&self.image.users))?;
+        fs::write(format!("{place}/gid_map"), lines(&self.image.groups))?;
+        File::open(format!("{place}/ns/user"))
+    }
+
+    /// Returns the host PIDs of the donors, for the module.
+    pub(crate) fn donors(&self) -> Vec<u32> {
+        self.donors.iter().map(Child::id).collect()
+    }
+}
+
+impl Drop for PreparedUserNamespace {
+    fn drop(&mut self) {
+        for mut donor in self.donors.drain(..).chain(self.creator.take()) {
+            drop(donor.stdin.take());
+            if let Err(error) = donor.wait() {
+                tracing::warn!(%error, "cannot reap a user namespace donor");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_are_written_as_the_kernel_reads_them() {
+        let range = |inside: u32, outside: u32| IdRange {
+            inside: inside.into(),
+            outside: outside.into(),
+            count: 1.into(),
+        };
+        assert_eq!(lines(&[range(0, 0), range(7, 8)]), "0 0 1\n7 8 1\n");
+        let image = UserNamespaceImage {
+            users: vec![range(0, 0), range(7, 8)],
+            groups: Vec::new(),
+            no_groups: false,
+        };
+        let names = [0, 7, 8, 9].map(|uid| inside(&image, uid));
+        assert_eq!(names, [Some(0), None, Some(7), None]);
+    }
+
+    #[test]
+    fn maps_of_ids_are_read() {
+        let found = ranges("         0          0          1\n       102        103          4\n");
+        let numbers = found.iter().map(|one| [one.inside, one.outside, one.count]);
+        let numbers: Vec<[u32; 3]> = numbers.map(|one| one.map(|number| number.get())).collect();
+        assert_eq!(numbers, [[0, 0, 1], [102, 103, 4]]);
+    }
+}
