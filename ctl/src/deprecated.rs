@@ -281,7 +281,10 @@ pub mod host {
         pub use pmig_host::process_tree::parent;
         pub use pmig_host::process_tree::start_time;
         pub use pmig_runtime::targets::roots;
-        pub use pmig_runtime::targets::settled;
+
+        pub fn settled(target: &pmig_proto::Target) -> pmig_proto::Target {
+            pmig_runtime::targets::try_settled(target).unwrap_or_else(|_| target.clone())
+        }
 
         pub fn below(roots: &[u32]) -> Vec<u32> {
             pmig_host::process_tree::below(roots).unwrap_or_else(|_| roots.to_vec())

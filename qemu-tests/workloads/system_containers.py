@@ -173,7 +173,7 @@ def serves(engine, **where):
     before, download = state(0), Download()
     for source in (0, 1):
         report = move(source)
-        print(f"RESULT {engine.name}: downtime {report['downtime_ms']:.0f} ms")
+        print(f"RESULT {engine.name}: downtime {report['downtime_us'] // 1000} ms")
         until(1 - source, engine.is_settled)
         user.type(f"echo kept=$((kept + {source})).\n")
         user.expect(rf"kept={7 + source}\.")

@@ -8,7 +8,7 @@
 set -euo pipefail
 
 "${0%/*}/make_root.sh" "$1" bash cat chmod cp grep hostname id ip ln ls mkdir mount mv ps rm sha256sum sleep stat touch umount \
-	agetty login journalctl systemctl nginx sshd dbus-daemon /usr/lib/openssh/sshd-{session,auth} /usr/lib/systemd/systemd{,-executor} \
+	agetty login unix_chkpwd journalctl systemctl nginx sshd dbus-daemon /usr/lib/openssh/sshd-{session,auth} /usr/lib/systemd/systemd{,-executor} \
 	/usr/lib/x86_64-linux-gnu/security/pam_{unix,systemd}.so
 cd "$1"
 # Their units and settings are as they come.

@@ -10,16 +10,16 @@ use std::io;
 
 /// Resolves the name of a container, or of the service that it is, to the PID of its init process, so that its engine need not be queried again. Other targets
 /// are unchanged.
-pub fn settled(target: &Target) -> Target {
+pub fn try_settled(target: &Target) -> io::Result<Target> {
     let found = match target {
         // An error comes again when the roots are looked up.
         Target::Container(name) => find_init(name).ok().flatten(),
         Target::Unit(name) if name.ends_with(".service") && service::is_managed() => {
-            unit::init_of(name).ok().flatten()
+            unit::init_of(name)?
         }
         _ => None,
     };
-    found.map_or_else(|| target.clone(), Target::Process)
+    Ok(found.map_or_else(|| target.clone(), Target::Process))
 }
 
 /// Returns the PIDs that `target` selects. A single PID is returned even if it does not exist.

@@ -8,10 +8,10 @@ use pmig_runtime::targets;
 use std::io;
 use std::io::IsTerminal;
 
-/// Like [`targets::settled`]. If several engines have the name, it asks on a terminal, and fails elsewhere.
+/// Like [`targets::try_settled`]. If several engines have the name, it asks on a terminal, and fails elsewhere.
 pub(super) fn settle(target: &Target) -> anyhow::Result<Target> {
     let Target::Container(name) = target else {
-        return Ok(targets::settled(target));
+        return Ok(targets::try_settled(target)?);
     };
     // An error comes again when the agent looks the name up.
     let all = targets::containers(name).unwrap_or_default();

@@ -7,6 +7,7 @@ use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::image::Container;
+use crate::container::image::Storage;
 use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
 use crate::runtime::Arrival;
@@ -93,6 +94,8 @@ impl<E: Engine> Runtime for E {
             if is_leaving {
                 departure.guards.push(Box::new(Leaving {
                     container: own.clone(),
+                    init: job.root,
+                    archive: departure.archive.clone(),
                     directory: directory.to_owned(),
                     workspace: None,
                     is_committed: false,
@@ -189,10 +192,33 @@ impl<E: Engine> Runtime for E {
 #[derive(Debug)]
 struct Leaving {
     container: Container,
+    init: u32,
+    /// What the destination was sent about it.
+    archive: Vec<u8>,
     directory: PathBuf,
     /// Set while its restart policy is off.
     workspace: Option<Workspace>,
     is_committed: bool,
+}
+
+impl Leaving {
+    /// Fails if its user has changed it during the copy of its root file system.
+    fn confirm(&self) -> io::Result<()> {
+        let engine = self.container.image.engine.engine();
+        if self.container.image.storage != Storage::Copied {
+            return Ok(());
+        }
+        let mut now = engine
+            .find(self.init)?
+            .ok_or_else(|| io::Error::other("the container has ended"))?;
+        match now.image.odd.take() {
+            None if engine.export(&mut now, &self.directory)? == self.archive => Ok(()),
+            odd => Err(io::Error::other(format!(
+                "the container has changed meanwhile: {}",
+                odd.as_deref().unwrap_or("it has another configuration")
+            ))),
+        }
+    }
 }
 
 impl Guard for Leaving {
@@ -200,6 +226,7 @@ impl Guard for Leaving {
     fn wait(&mut self) -> io::Result<()> {
         let (own, engine) = (&self.container.image, self.container.image.engine.engine());
         if self.workspace.is_none() && engine.restarts_at_boot() && engine::restarts(&own.restart) {
+            self.confirm()?;
             let workspace = self.workspace.insert(Workspace::new(&self.directory)?);
             workspace.will_suspend(own.engine, &own.id, &own.restart)?;
             engine.set_restart(&own.id, "no")?;

@@ -119,7 +119,7 @@ fn streams(engine: &dyn Foreground, id: &str, init: u32, monitor: u32) -> io::Re
     // The program may have closed its ends. A link in procfs opens either.
     let links = fs::read_dir(procfs::path::fds(monitor))?.map(|entry| Ok(entry?.path()));
     let links = links.collect::<io::Result<Vec<PathBuf>>>()?;
-    let pipes = engine.state(id)?.pipes();
+    let pipes = engine.state(id)?.pipes()?;
     let end = |(fd, inode)| {
         let wanted = PathBuf::from(format!("pipe:[{inode}]"));
         let own = (0..3).map(|fd| PathBuf::from(procfs::path::fd(init, fd)));
@@ -128,11 +128,14 @@ fn streams(engine: &dyn Foreground, id: &str, init: u32, monitor: u32) -> io::Re
             .cloned()
             .chain(own)
             .find(|link| fs::read_link(link).is_ok_and(|own| own == wanted));
-        open(
-            link.as_deref().unwrap_or(Path::new("/dev/null")),
-            fd == 0,
-            fd != 0,
-        )
+        match link {
+            Some(link) => open(&link, fd == 0, fd != 0),
+            // The engine closes the stdin pipe at the end of the client's input.
+            None if fd == 0 || inode == 0 => open(Path::new("/dev/null"), fd == 0, fd != 0),
+            None => Err(io::Error::other(format!(
+                "the container's monitor has closed its file descriptor {fd}"
+            ))),
+        }
     };
     pipes.into_iter().enumerate().map(end).collect()
 }

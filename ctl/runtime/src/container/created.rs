@@ -54,9 +54,10 @@ impl CreatedContainer {
 
     pub(crate) fn from_parts(
         one: &ContainerImage,
-        parts: Parts<'_>,
+        mut parts: Parts<'_>,
         directory: &Path,
     ) -> io::Result<Self> {
+        one.engine.engine().load_image(&mut parts)?;
         let workspace = Workspace::new(directory)?;
         let mut created = Self {
             engine: one.engine,

@@ -49,6 +49,11 @@ pub(crate) trait Engine: Sync {
         Err(io::Error::other("this engine sends no image"))
     }
 
+    /// Takes the stream of `parts`, if that is an image.
+    fn load_image(&self, _parts: &mut Parts<'_>) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Creates a container with a placeholder and without a restart policy. It tells `workspace` first what to remove.
     fn create(
         &self,

@@ -56,19 +56,24 @@ impl State {
     }
 
     /// Returns the inodes of the pipes that it was given as stdin, stdout and stderr; 0 for any other file.
-    pub(crate) fn pipes(&self) -> [u64; 3] {
+    pub(crate) fn pipes(&self) -> io::Result<[u64; 3]> {
         let own = &self.value["external_descriptors"];
         // crun stores the list as a string.
-        let parsed = own
+        let links = own
             .as_str()
-            .and_then(|text| serde_json::from_str(text).ok());
-        let links = parsed.as_ref().unwrap_or(own);
-        ["/0", "/1", "/2"].map(|fd| {
-            let inode = json::text(links, fd)
+            .map_or_else(|| serde_json::from_value(own.clone()), serde_json::from_str);
+        let links: [String; 3] = links.map_err(|error| {
+            io::Error::other(format!(
+                "{}: external_descriptors: {error}",
+                self.path.display()
+            ))
+        })?;
+        Ok(links.map(|link| {
+            let inode = link
                 .strip_prefix("pipe:[")
                 .and_then(|rest| rest.strip_suffix(']'));
             inode.and_then(|inode| inode.parse().ok()).unwrap_or(0)
-        })
+        }))
     }
 
     /// Returns the directory of its bundle.
@@ -115,7 +120,12 @@ mod tests {
             fs::create_dir(root.path().join(file))?;
             let state = serde_json::json!({ "external_descriptors": links });
             fs::write(root.path().join(file).join(file), state.to_string())?;
-            assert_eq!(State::find(Some(root.path()), file)?.pipes(), [0, 17, 18]);
+            assert_eq!(State::find(Some(root.path()), file)?.pipes()?, [0, 17, 18]);
+            fs::write(
+                root.path().join(file).join(file),
+                r#"{"external_descriptors": "["}"#,
+            )?;
+            assert!(State::find(Some(root.path()), file)?.pipes().is_err());
         }
         assert!(State::find(Some(root.path()), "missing").is_err());
         Ok(())

@@ -106,13 +106,16 @@ impl Engine for Docker {
         image::send(&own.image.image)
     }
 
+    fn load_image(&self, parts: &mut Parts<'_>) -> io::Result<()> {
+        parts.stream.take().map_or(Ok(()), image::receive)
+    }
+
     fn create(
         &self,
         one: &ContainerImage,
         parts: Parts<'_>,
         workspace: &Workspace,
     ) -> io::Result<Placeholder> {
-        parts.stream.map_or(Ok(()), image::receive)?;
         create::create(one, parts.archive, workspace)
     }
 

@@ -149,7 +149,7 @@ fn has_client(own: &Value, monitor: u32) -> io::Result<bool> {
 pub(super) fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
     let (id, odd) = (text(own, "/Id"), unsupported(own, monitor)?);
     let [input, output, errors] = match odd {
-        None => State::find(Some(Path::new(shim::RUNC_ROOT)), id)?.pipes(),
+        None => State::find(Some(Path::new(shim::RUNC_ROOT)), id)?.pipes()?,
         Some(_) => [0; 3],
     };
     Ok(Container {

@@ -11,6 +11,9 @@ use std::path::Path;
 /// incusd takes the first if that exists.
 const SOCKETS: [&str; 2] = ["/run/incus/unix.socket", "/var/lib/incus/unix.socket"];
 
+/// Seconds that one request waits for an operation.
+const WAIT: u32 = 10;
+
 fn send(request: &str, body: Option<&Value>) -> io::Result<Value> {
     let [new, old] = SOCKETS.map(Path::new);
     let socket = if view::on_host(new).exists() {
@@ -32,13 +35,14 @@ pub(super) fn call(request: &str, body: Option<&Value>) -> io::Result<Value> {
     let operation = operation.split('?').next().unwrap_or(operation);
     loop {
         // A start lasts as long as the copy of the root file system.
-        let mut state = send(&format!("GET {operation}/wait?timeout=60"), None)?;
-        match text(&state, "/metadata/status") {
-            "Success" => return Ok(state["metadata"].take()),
-            "Running" | "Pending" => {}
-            _ => {
+        let mut state = send(&format!("GET {operation}/wait?timeout={WAIT}"), None)?;
+        // The status of this response is always 200 (`operationWaitGet()`, cmd/incusd/operations.go).
+        match [text(&state, "/metadata/status"), text(&state, "/error")] {
+            ["Success", _] => return Ok(state["metadata"].take()),
+            ["Running" | "Pending", _] | [_, "context deadline exceeded"] => {}
+            [_, error] => {
                 return Err(io::Error::other(format!(
-                    "Incus: {}",
+                    "Incus: {error}{}",
                     text(&state, "/metadata/err")
                 )))
             }

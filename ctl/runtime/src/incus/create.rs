@@ -134,9 +134,8 @@ pub(super) fn create(
         serde_json::from_slice(parts.archive)?,
     );
     let is_copied = one.storage == Storage::Copied;
-    match is_copied {
-        true => define(one, &source, workspace)?,
-        false => workspace.will_create(EngineKind::Incus, &one.id, &one.owned())?,
+    if is_copied {
+        define(one, &source, workspace)?;
     }
     let get = || api::call(&format!("GET {}", instance.url("")), None);
     let (own, hooks) = (get()?, Hooks::new(workspace)?);
@@ -157,12 +156,12 @@ pub(super) fn create(
         "volatile.apply_template".to_owned(),
         text(&source, "/config/volatile.apply_template").into(),
     );
-    instance.set(config)?;
+    instance.set(&own, config)?;
     let fill = || match is_copied {
         true => directory::receive(Path::new(&one.id), parts.stream),
         false => Ok(()),
     };
-    let init = hooks.serve(|| instance.set_state("start"), fill)?;
+    let init = hooks.serve((one, workspace), || instance.set_state("start"), fill)?;
     // Incus has shifted the IDs of the root file system while that was empty.
     match !is_copied || get()?["config"][DISK_MAP] == source["config"][DISK_MAP] {
         true => Ok(init),

@@ -63,8 +63,12 @@ fn remove_step(instance: Instance<'_>, is_kept: bool) -> io::Result<bool> {
         }
         Some(own) if own["status"] != "Stopped" => instance.set_state("stop").map(|()| false),
         Some(own) if is_kept => create::without_hooks(&own)
-            .map_or(Ok(()), |key| instance.set(Map::from_iter([key])))
+            .map_or(Ok(()), |key| instance.set(&own, Map::from_iter([key])))
             .map(|()| true),
+        Some(_) if instance.has_snapshots()? => Err(io::Error::new(
+            io::ErrorKind::AlreadyExists,
+            "it has got a snapshot meanwhile",
+        )),
         Some(_) => api::call(&format!("DELETE {}", instance.url("")), None).map(|_| true),
     }
 }
@@ -144,7 +148,7 @@ impl Engine for Incus {
         };
         let mut config = instance::restart_config(policy);
         config.extend(create::without_hooks(&own));
-        instance.set(config)
+        instance.set(&own, config)
     }
 
     fn restarts_at_boot(&self) -> bool {
@@ -172,9 +176,15 @@ impl Engine for Incus {
     }
 
     fn remove(&self, id: &str, owned: &[String]) -> io::Result<()> {
+        let is_kept = owned
+            .first()
+            .is_none_or(|own| own != Storage::Copied.name());
+        if is_kept && monitor::runs_anew(Path::new(id), owned)? {
+            return Ok(());
+        }
         let (instance, end) = (Instance::of(id)?, Instant::now() + command::LONG);
         loop {
-            match remove_step(instance, owned != [Storage::Copied.name()]) {
+            match remove_step(instance, is_kept) {
                 Ok(true) => return Ok(()),
                 Err(error)
                     if error.kind() == io::ErrorKind::AlreadyExists || Instant::now() > end =>

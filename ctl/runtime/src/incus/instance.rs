@@ -62,13 +62,11 @@ impl<'a> Instance<'a> {
         api::get(&self.url(""))
     }
 
-    /// Sets these keys, and unsets those whose value is empty.
-    pub(super) fn set(self, config: Map<String, Value>) -> io::Result<()> {
-        api::call(
-            &format!("PATCH {}", self.url("")),
-            Some(&json!({ "config": config })),
-        )
-        .map(drop)
+    /// Sets these keys of the instance `own`, and unsets those whose value is empty.
+    pub(super) fn set(self, own: &Value, config: Map<String, Value>) -> io::Result<()> {
+        // A patch without the description erases that.
+        let body = json!({ "config": config, "description": own["description"] });
+        api::call(&format!("PATCH {}", self.url("")), Some(&body)).map(drop)
     }
 
     pub(super) fn set_state(self, action: &str) -> io::Result<()> {
@@ -109,12 +107,17 @@ impl<'a> Instance<'a> {
         })
     }
 
-    fn obstacle(self, own: &Value) -> io::Result<Option<String>> {
+    /// Returns whether it has snapshots or backups, which Incus deletes with it.
+    pub(super) fn has_snapshots(self) -> io::Result<bool> {
         let has = |kind: &str| {
             io::Result::Ok(
                 !json::list(&api::get(&self.url(kind))?.unwrap_or_default(), "").is_empty(),
             )
         };
+        Ok(has("/snapshots")? || has("/backups")?)
+    }
+
+    fn obstacle(self, own: &Value) -> io::Result<Option<String>> {
         let all = [
             (own["status"] != "Running", "it is frozen, or about to stop"),
             (
@@ -125,10 +128,7 @@ impl<'a> Instance<'a> {
                 is_true(&own["expanded_config"]["security.protection.delete"]),
                 "it has security.protection.delete",
             ),
-            (
-                has("/snapshots")? || has("/backups")?,
-                "it has snapshots or backups",
-            ),
+            (self.has_snapshots()?, "it has snapshots or backups"),
         ];
         if let Some((_, text)) = all.iter().find(|(is_so, _)| *is_so) {
             return Ok(Some((*text).to_owned()));

@@ -95,6 +95,12 @@ fn settings(directory: &Path) -> io::Result<Settings> {
     Settings::of(directory, &keys.map(str::to_owned))
 }
 
+fn has_snapshots(directory: &Path) -> bool {
+    ["snaps", "lxc_snapshots"]
+        .iter()
+        .any(|name| on_host(&directory.join(name)).exists())
+}
+
 fn describe(directory: &Path, init: u32) -> io::Result<ContainerImage> {
     let all = settings(directory)?;
     let root = all.get("lxc.rootfs.path");
@@ -118,9 +124,8 @@ fn describe(directory: &Path, init: u32) -> io::Result<ContainerImage> {
         !all.get("lxc.hook.start").is_empty(),
         "lxc.hook.start would run a second time",
     );
-    let snapshots = ["snaps", "lxc_snapshots"].map(|name| on_host(&directory.join(name)).exists());
     note(
-        storage != Storage::Shared && snapshots.contains(&true),
+        storage != Storage::Shared && has_snapshots(directory),
         "it has snapshots",
     );
     if storage == Storage::Copied {
@@ -179,9 +184,11 @@ fn obstacle(one: &ContainerImage) -> io::Result<Option<Found>> {
 }
 
 /// Starts the container. A daemonized LXC tells only its log why that has failed.
-fn start(directory: &Path, archive: &Archive, workspace: &Workspace) -> io::Result<u32> {
+fn start(one: &ContainerImage, archive: &Archive, workspace: &Workspace) -> io::Result<u32> {
     let (hooks, log) = (Hooks::new(workspace)?, workspace.path().join("log"));
-    let mut start = config::tool("lxc-start", directory);
+    let mut start = config::tool("lxc-start", Path::new(&one.id));
+    // lxc-ls asks the monitor, which would keep the value of the mark.
+    start.args((one.restart == AUTO).then_some("--define=lxc.start.auto=1"));
     start.arg(format!(
         "--define=lxc.hook.start-host={}",
         hooks.command(hooks::START)?
@@ -196,6 +203,7 @@ fn start(directory: &Path, archive: &Archive, workspace: &Workspace) -> io::Resu
         start.arg("--logfile").arg(&log);
     }
     let started = hooks.serve(
+        (one, workspace),
         || command::run_within(&mut start, "lxc-start", command::LONG).map(drop),
         || Ok(()),
     );
@@ -297,7 +305,7 @@ impl Engine for Lxc {
         }
         Ok(Placeholder {
             id: one.id.clone(),
-            pid: start(directory, &archive, workspace)?,
+            pid: start(one, &archive, workspace)?,
             addresses: Vec::new(),
         })
     }
@@ -341,15 +349,26 @@ impl Engine for Lxc {
             owned.first().and_then(|name| Storage::named(name)),
         );
         if storage.is_none_or(Storage::is_in_place) {
-            return stop(directory);
+            return if monitor::runs_anew(directory, owned)? {
+                Ok(())
+            } else {
+                stop(directory)
+            };
         }
         let is_marked = config::read(directory)?.map(|(_, is_marked)| is_marked);
         if is_marked == Some(false) {
             return Err(io::Error::other("it has been replaced meanwhile"));
         }
         stop(directory)?;
+        let has_files = storage == Some(Storage::Copied) && is_marked.is_some();
+        if has_files && (has_snapshots(directory) || directory::copy_obstacle(directory)?.is_some())
+        {
+            return Err(io::Error::other(
+                "it has got a snapshot or a mount meanwhile",
+            ));
+        }
         let directory = on_host(directory);
-        if storage == Some(Storage::Copied) && is_marked.is_some() {
+        if has_files {
             // The mark goes last, so that the next agent can go on.
             for entry in fs::read_dir(&directory)? {
                 match entry? {

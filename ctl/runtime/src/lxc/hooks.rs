@@ -4,8 +4,10 @@
 //! Each asks the agent, and fails the start if that is dead. Once the workspace is gone they do nothing, since the monitor
 //! keeps them for a reboot of the container.
 
+use crate::container::image::ContainerImage;
 use crate::container::workspace::Workspace;
 use crate::container::wrapper;
+use crate::lxc::monitor;
 use nix::poll::poll;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
@@ -79,12 +81,21 @@ impl Hooks {
     /// Serves the hooks while `start` runs, and returns the PID of the placeholder. `fill` runs at [`PRE_START`].
     pub(crate) fn serve(
         self,
+        (one, workspace): (&ContainerImage, &Workspace),
         start: impl FnOnce() -> io::Result<()> + Send,
         fill: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<u32> {
         thread::scope(|scope| {
             let start = thread::Builder::new().spawn_scoped(scope, start)?;
-            let served = self.until_parked(|| start.is_finished(), fill);
+            // A container that is in place has no mark, and somebody else may start it.
+            let record = |init| {
+                workspace.will_create(
+                    one.engine,
+                    &one.id,
+                    &[one.owned(), vec![monitor::run_of(init)?]].concat(),
+                )
+            };
+            let served = self.until_parked(|| start.is_finished(), fill, record);
             let started = start
                 .join()
                 .map_err(|_| io::Error::other("a thread panicked"))?;
@@ -99,6 +110,7 @@ impl Hooks {
         self,
         has_ended: impl Fn() -> bool,
         fill: impl FnOnce() -> io::Result<()>,
+        record: impl FnOnce(u32) -> io::Result<()>,
     ) -> io::Result<Option<u32>> {
         let mut fill = Some(fill);
         while !has_ended() {
@@ -124,6 +136,7 @@ impl Hooks {
                 }
                 _ => {
                     let pid = pid.parse().map_err(io::Error::other)?;
+                    record(pid)?;
                     let trap = ExecTrap::set(pid)?;
                     hook.write_all(&[0])?;
                     let parked = trap.park(command::LONG);

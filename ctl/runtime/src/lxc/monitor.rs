@@ -112,6 +112,24 @@ pub(crate) fn find_init(is_wanted: impl Fn(&Path) -> bool) -> io::Result<Option<
     Ok(None)
 }
 
+/// Returns what tells this run of a container from any other. The start time of its `init` changes with the restore.
+pub(crate) fn run_of(init: u32) -> io::Result<String> {
+    let monitor =
+        process_tree::parent(init).and_then(|pid| Some((pid, process_tree::start_time(pid)?)));
+    monitor
+        .map(|(pid, time)| format!("{pid} {time}"))
+        .ok_or_else(|| io::Error::other("the container has ended"))
+}
+
+/// Returns whether the container in `directory` runs, but not as one of the `known` [runs](run_of).
+pub(crate) fn runs_anew(directory: &Path, known: &[String]) -> io::Result<bool> {
+    let init = find_init(|own| own == directory)?.filter(|pid| !process_tree::is_ending(*pid));
+    Ok(init
+        .map(run_of)
+        .transpose()?
+        .is_some_and(|run| !known.contains(&run)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

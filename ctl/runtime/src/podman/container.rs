@@ -172,7 +172,7 @@ fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
         );
     }
     let [input, output, errors] = match odd {
-        None => State::find(None, text(own, "/Id"))?.pipes(),
+        None => State::find(None, text(own, "/Id"))?.pipes()?,
         Some(_) => [0; 3],
     };
     Ok(Container {

@@ -347,6 +347,26 @@ impl StagedFiles {
             });
             one.before = placed.map_err(failed)?;
         }
+        if tree.system_container().is_none() {
+            return Ok(());
+        }
+        // The source deletes its root file system once this host says that the container runs, whatever happens then.
+        let paths = tree
+            .nodes
+            .iter()
+            .map(|one| &one.path)
+            .chain(self.undo_log.entries.iter().map(|one| &one.path));
+        let parents: HashSet<&[u8]> = paths.filter_map(|path| Some(split(path)?.0)).collect();
+        for parent in parents
+            .into_iter()
+            .filter(|path| tree.is_in_root_mount(path))
+        {
+            let synced = File::open(path_of(parent)).and_then(|directory| directory.sync_all());
+            synced.map_err(VesselError::agent(format!(
+                "sync {}",
+                path_of(parent).display()
+            )))?;
+        }
         Ok(())
     }
 

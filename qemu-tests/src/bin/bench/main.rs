@@ -10,6 +10,7 @@ mod balancing;
 mod busy;
 mod checkpoints;
 mod comparison;
+mod containers;
 mod counted;
 mod files;
 mod goals;
@@ -92,6 +93,9 @@ struct Arguments {
     /// Only measure the total time of a systemd service
     #[arg(long, conflicts_with = "only")]
     services: bool,
+    /// Only measure what the clients of a container see
+    #[arg(long, conflicts_with = "only")]
+    containers: bool,
     /// Only measure checkpoints
     #[arg(long, conflicts_with = "only")]
     checkpoints: bool,
@@ -159,6 +163,7 @@ struct Results {
     /// The pause and the total time between two guests, out of so many pairs.
     pause: Vec<Comparison>,
     services: Vec<Comparison>,
+    containers: Vec<Comparison>,
     pause_runs: u32,
     checkpoints: Vec<Comparison>,
     checkpoint_runs: u32,
@@ -184,6 +189,7 @@ fn main() -> Result<ExitCode> {
         relays,
         pause,
         services,
+        containers,
         checkpoints,
         files,
         balancing,
@@ -195,6 +201,7 @@ fn main() -> Result<ExitCode> {
         || relays
         || pause
         || services
+        || containers
         || checkpoints
         || files
         || balancing
@@ -222,6 +229,10 @@ fn main() -> Result<ExitCode> {
     }
     if services || all {
         results.services = services::measure(&rig, runs)?;
+        save(&arguments, &mut results)?;
+    }
+    if containers || all {
+        results.containers = containers::measure(&rig, &arguments.criu, runs)?;
         save(&arguments, &mut results)?;
     }
     if checkpoints || all {

@@ -93,9 +93,10 @@ pub(crate) fn counted(results: &Results) -> String {
 
 /// The table of the page.
 pub(crate) fn table(results: &Results) -> String {
-    let groups: [(&str, &[Comparison]); 5] = [
+    let groups: [(&str, &[Comparison]); 6] = [
         ("migration", &results.pause),
         ("service", &results.services),
+        ("container", &results.containers),
         ("checkpoint", &results.checkpoints),
         ("ties", &results.relays),
         ("files ÷ NFS", &results.files),

@@ -77,6 +77,18 @@ pub(crate) fn freezing_time(guest: &Guest) -> Result<f64> {
     Ok(time as f64 / 1e6)
 }
 
+/// Has the destination drop the packets for `address`. Returns what precedes the dump, and what precedes and follows the restore.
+pub(crate) fn prepare_address(destination: &Guest, address: &str) -> Result<[String; 3]> {
+    let hold = format!("{HELD} {{ chain held {{ type filter hook input priority 0; ip daddr {address} drop; }}; }}");
+    destination.run_ok(&format!("nft '{hold}'"))?;
+    Ok([
+        format!("ip address del {address}/24 dev eth0; "),
+        format!("ip address add {address}/24 dev eth0; "),
+        // Whoever is asked for an address learns that of the one who asks.
+        format!("; nft delete {HELD}; ip neighbour flush dev eth0; ping -c 1 -I {address} node3 >/dev/null"),
+    ])
+}
+
 pub(crate) struct Criu;
 
 impl Criu {
@@ -115,12 +127,7 @@ impl Criu {
             "restore --restore-detached".to_owned(),
         );
         if let Some(address) = served {
-            let hold = format!("{HELD} {{ chain held {{ type filter hook input priority 0; ip daddr {address} drop; }}; }}");
-            node2.run_ok(&format!("nft '{hold}'"))?;
-            leave = format!("ip address del {address}/24 dev eth0; ");
-            arrive = format!("ip address add {address}/24 dev eth0; ");
-            // Whoever is asked for an address learns that of the one who asks.
-            answer = format!("; nft delete {HELD}; ip neighbour flush dev eth0; ping -c 1 -I {address} node3 >/dev/null");
+            [leave, arrive, answer] = prepare_address(node2, address)?;
             dump.push_str(" --tcp-established --network-lock skip");
             restore.push_str(" --tcp-established");
         }

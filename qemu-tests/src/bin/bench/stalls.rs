@@ -18,7 +18,7 @@ use crate::hosts;
 use crate::rival::Criu;
 
 /// The address that moves with the servers.
-const SERVICE: &str = "10.77.0.100";
+pub(crate) const SERVICE: &str = "10.77.0.100";
 
 /// Who moves them; CRIU's last one serves memory when the server runs already.
 pub(crate) const AUTO: &str = "auto";
@@ -66,10 +66,7 @@ pub(crate) fn measure(rig: &Rig, archive: &Path, server: &Server, runs: u32) -> 
     let cluster = cluster.logs(rig.fresh_logs("clients")?).boot()?;
     let criu = Criu::install(&cluster, archive)?;
     let _agents = cluster.with_insecure_agents()?;
-    // Otherwise clients would only ask again after as long a time as they have waited already, which would double the longer waits.
-    cluster
-        .guest(2)
-        .run_ok("cd /proc/sys/net/ipv4; echo 1000 >tcp_rto_max_ms; echo 255 >tcp_retries2")?;
+
     for guest in &cluster.guests()[..2] {
         guest.run_ok("mkdir -p /srv/server")?;
     }
@@ -97,15 +94,37 @@ fn command(text: &str) -> String {
 
 /// Starts a server and its clients, moves it, and gives the longest time that one of them has waited for an answer, seconds.
 fn stall(cluster: &Cluster, criu: Option<&Criu>, server: &Server, strategy: &str) -> Result<f64> {
-    const LOG: &str = "/shared/clients.log";
-    let (node1, node2, host) = (cluster.guest(0), cluster.guest(1), cluster.guest(2));
+    let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     node1.run_ok(&format!("ip address add {SERVICE}/24 dev eth0"))?;
     let pid = node1.run_ok_within(300, &command(server.start))?;
     let pid: u32 = pid.trim().parse().with_context(|| pid.clone())?;
-    let (program, options) = server
-        .clients
-        .split_once(' ')
-        .unwrap_or((server.clients, ""));
+    let wait = longest_wait(cluster, server.clients, || {
+        match criu {
+            Some(criu) => criu.migrate(cluster, pid, strategy, Some(SERVICE))?,
+            None => drop(hosts::migrate(
+                cluster,
+                &format!("--strategy {strategy} {pid}"),
+            )?),
+        }
+        Ok(())
+    })?;
+    node2.run_ok(&format!(
+        "kill {pid}; while [ -d /proc/{pid} ]; do sleep 0.1; done; ip address del {SERVICE}/24 dev eth0"
+    ))?;
+    Ok(wait)
+}
+
+/// Starts `clients` on the third guest, has `migrate` move their server, and returns their longest response time in seconds.
+pub(crate) fn longest_wait(
+    cluster: &Cluster,
+    clients: &str,
+    migrate: impl FnOnce() -> Result<()>,
+) -> Result<f64> {
+    const LOG: &str = "/shared/clients.log";
+    let (node2, host) = (cluster.guest(1), cluster.guest(2));
+    // Otherwise clients would only ask again after as long a time as they have waited already, which would double the longer waits.
+    host.run_ok("cd /proc/sys/net/ipv4; echo 1000 >tcp_rto_max_ms; echo 255 >tcp_retries2")?;
+    let (program, options) = clients.split_once(' ').unwrap_or((clients, ""));
     // Nobody has told the host that the address is in its first place again.
     host.run_ok_within(
         900,
@@ -119,13 +138,7 @@ fn stall(cluster: &Cluster, criu: Option<&Criu>, server: &Server, strategy: &str
         60,
         &format!("[ $(ss -Htn state established dst {SERVICE} | wc -l) -ge 4 ]"),
     )?;
-    match criu {
-        Some(criu) => criu.migrate(cluster, pid, strategy, Some(SERVICE))?,
-        None => drop(hosts::migrate(
-            cluster,
-            &format!("--strategy {strategy} {pid}"),
-        )?),
-    }
+    migrate()?;
     let told = host.run_ok_within(
         600,
         &format!(
@@ -143,8 +156,5 @@ fn stall(cluster: &Cluster, criu: Option<&Criu>, server: &Server, strategy: &str
             logs.unwrap_or_default()
         )
     })?;
-    node2.run_ok(&format!(
-        "kill {pid}; while [ -d /proc/{pid} ]; do sleep 0.1; done; ip address del {SERVICE}/24 dev eth0"
-    ))?;
     Ok(wait)
 }

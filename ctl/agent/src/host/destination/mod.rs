@@ -88,7 +88,9 @@ pub(super) fn build_error(error: VesselError) -> Failure {
 
 /// Keeps the user's logout from removing the IPC objects of `tree`.
 pub(super) fn hold_session(tree: &Tree) -> Result<(), Failure> {
+    // logind removes nothing in the namespaces of a system container.
     tree.ipc_user()
+        .filter(|_| tree.system_container().is_none())
         .map_or(Ok(()), login::hold_session)
         .map_err(pmig_proto::system_error("a logind session for the user"))
 }

@@ -129,6 +129,15 @@ impl Tree {
         })
     }
 
+    /// Returns whether `path` is in no other mount than that of the root directory.
+    pub(crate) fn is_in_root_mount(&self, path: &[u8]) -> bool {
+        !self
+            .mounts
+            .iter()
+            .skip(1)
+            .any(|one| is_below(path, &one.path))
+    }
+
     fn source_at(&self, path: &[u8]) -> Option<MountSource> {
         let around = self.mounts.iter().filter(|one| is_below(path, &one.path));
         Some(around.max_by_key(|one| one.path.len())?.source)

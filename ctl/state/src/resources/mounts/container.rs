@@ -27,6 +27,7 @@ use nix::sched::CloneFlags;
 use nix::sys::stat::Mode;
 use pmig_host::error::VesselError;
 use pmig_host::paths::is_below;
+use pmig_host::paths::split;
 use pmig_host::view::is_covered;
 use pmig_host::view::Namespace;
 use pmig_runtime::container::image::Container;
@@ -52,6 +53,18 @@ pub(super) fn mark(mounts: &mut [MountPoint], container: &Container) {
             .map(|root| root.from.clone())
             .unwrap_or_default(),
     );
+    let points: Vec<Vec<u8>> = mounts.iter().skip(1).map(|one| one.path.clone()).collect();
+    // The freeze finds only the changes that the root mount shows, and the source deletes the whole directory.
+    let is_copied = image.storage == Storage::Copied;
+    let directory = split(&root)
+        .map(|(directory, _)| directory)
+        .filter(|_| is_copied);
+    let hidden = || {
+        (
+            MountSource::Other,
+            b"a part of the container's directory that its root mount does not show".to_vec(),
+        )
+    };
     for one in mounts {
         let is_its = |one: &MountPoint| String::from_utf8_lossy(&one.from).contains(&image.id);
         let migrates = match image.storage {
@@ -73,10 +86,19 @@ pub(super) fn mark(mounts: &mut [MountPoint], container: &Container) {
             (one.source, one.from) = (MountSource::Own, one.path.clone());
         } else if is_within_root {
             let rest = one.from.split_off(root.len());
-            (one.source, one.from) = (
-                MountSource::Own,
-                if rest.is_empty() { b"/".to_vec() } else { rest },
-            );
+            (one.source, one.from) =
+                match is_copied && points.iter().any(|point| is_below(&rest, point)) {
+                    true => hidden(),
+                    false => (
+                        MountSource::Own,
+                        if rest.is_empty() { b"/".to_vec() } else { rest },
+                    ),
+                };
+        } else if one.source == MountSource::Bind
+            && one.flags & property::READ_ONLY == 0
+            && directory.is_some_and(|own| is_below(&one.from, own))
+        {
+            (one.source, one.from) = hidden();
         }
     }
 }
@@ -235,4 +257,44 @@ fn complete(
         set.map_err(at(one))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_runtime::container::image::ContainerImage;
+    use pmig_runtime::container::image::EngineKind;
+
+    #[test]
+    fn a_bind_mount_whose_changes_the_freeze_would_miss_is_refused() {
+        let all = [
+            ("/", "/lxc/web/rootfs", MountSource::Memory),
+            ("/alias", "/lxc/web/rootfs/srv", MountSource::Own),
+            ("/beside", "/lxc/web/data", MountSource::Other),
+            ("/host", "/lxc/web2", MountSource::Bind),
+            ("/var/self", "/lxc/web/rootfs/var/self", MountSource::Other),
+        ];
+        let mut mounts = all.map(|(path, from, _)| MountPoint {
+            source: MountSource::Bind,
+            flags: 0,
+            path: path.into(),
+            from: from.into(),
+        });
+        let image = ContainerImage {
+            engine: EngineKind::Lxc,
+            storage: Storage::Copied,
+            ..ContainerImage::default()
+        };
+        mark(
+            &mut mounts,
+            &Container {
+                image,
+                monitor: 0,
+                volumes: Vec::new(),
+                log: None,
+            },
+        );
+        assert_eq!(mounts[1].from, b"/srv");
+        assert_eq!(mounts.map(|one| one.source), all.map(|(.., source)| source));
+    }
 }
