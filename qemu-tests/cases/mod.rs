@@ -67,6 +67,7 @@ mod sockets;
 mod specification;
 mod ssh;
 mod strategies;
+mod system_containers;
 mod sysv;
 mod tcp_states;
 mod thp;
@@ -110,6 +111,7 @@ pub(crate) fn all() -> Result<Vec<Case>> {
     cases.extend(containers::cases());
     cases.extend(podman::cases());
     cases.extend(docker::cases());
+    cases.extend(system_containers::cases());
     cases.extend(memory::cases());
     cases.extend(strategies::cases());
     cases.extend(transfer_size::cases());

@@ -80,16 +80,18 @@ class Incus:
     remove = "incus delete --force box"
 
     @staticmethod
-    def prepare(host):
-        profile = {"root": {"type": "disk", "path": "/", "pool": "default"}, "eth0": {"type": "nic", "nictype": "bridged", "parent": "br0"}}
+    def prepare(host, nic=None):
+        nic = nic or {"type": "nic", "nictype": "bridged", "parent": "br0"}
+        profile = {"root": {"type": "disk", "path": "/", "pool": "default"}, "eth0": nic}
         preseed = {"storage_pools": [{"name": "default", "driver": "dir"}], "profiles": [{"name": "default", "devices": profile}]}
         run(host, f"echo '{json.dumps(preseed)}' | incus admin init --preseed")
 
     @staticmethod
-    def launch():
+    def launch(change="true"):
         # An import of an image would take a minute more.
-        run(0, "incus create --quiet --empty box --config limits.memory=400MiB --config boot.autorestart=true")
-        script(0, f"cd /var/lib/incus/containers/box; {ROOT}")
+        options = "--config limits.memory=400MiB --config boot.autorestart=true"
+        run(0, f"echo 'description: mine' | incus create --quiet --empty box {options}")
+        script(0, f"cd /var/lib/incus/containers/box; {ROOT}; {change}")
         run(0, "incus start box")
 
 
@@ -257,9 +259,30 @@ def incus_refusals():
     run(0, Incus.remove)
 
 
+def incus_private_bridge():
+    """As after `incus admin init --auto`: the bridge has no uplink, and each host has chosen a subnet."""
+    for host in (0, 1):
+        run(host, "systemctl start --no-block incus")
+    for host in (0, 1):
+        run(host, f"incus network create incusbr0 ipv4.address=10.{8 + host}.0.1/24 ipv4.nat=true ipv6.address=fd42::1/64")
+        Incus.prepare(host, {"type": "nic", "network": "incusbr0"})
+    Incus.launch("sed -i s/Address.*/DHCP=yes/ rootfs/etc/systemd/network/eth0.network")
+    until(0, "incus list --format csv --columns 4 | grep -q 10.8")
+    inside(Incus, 0, "systemctl is-system-running --wait; true")
+    look = "incus list --format csv --columns 46; incus exec box -- ip route; incus config show box | grep description"
+    before = run(0, look)
+    is_refused("container:box", "container-network", "10.8.0.1")
+    run(1, "incus network set incusbr0 ipv4.address=10.8.0.1/24")
+    move(0)
+    assert (after := run(1, look)) == before and "description: mine" in after, (before, after)
+    run(1, f"curl --silent --fail --head {before.split()[0]}/large")
+    run(1, Incus.remove)
+
+
 if __name__ == "__main__":
     main(
-        {"incus_refusals": incus_refusals, "lxc_shared_root": functools.partial(serves, Lxc, place="/shared/box")}
+        {"incus_refusals": incus_refusals, "incus_private_bridge": incus_private_bridge}
+        | {"lxc_shared_root": functools.partial(serves, Lxc, place="/shared/box")}
         | {
             f"{engine.name}_{scenario.__name__}": functools.partial(scenario, engine)
             for engine in (Lxc, Incus)

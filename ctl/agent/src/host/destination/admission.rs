@@ -43,6 +43,7 @@ impl HostMachine {
         }
         // The other checks have to wait until its engine has created the container.
         if tree.container.is_some() {
+            all.extend(mounts::container::missing_devices(&tree));
             all.extend(
                 container::network::obstacles(&tree)
                     .map_err(pmig_proto::system_error("the bridges"))?,

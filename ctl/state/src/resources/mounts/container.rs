@@ -25,8 +25,11 @@ use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
 use nix::sys::stat::Mode;
+use pmig_core::obstacle::destination;
 use pmig_host::error::VesselError;
+use pmig_host::found::Found;
 use pmig_host::paths::is_below;
+use pmig_host::paths::path_of;
 use pmig_host::paths::split;
 use pmig_host::view::is_covered;
 use pmig_host::view::Namespace;
@@ -101,6 +104,20 @@ pub(super) fn mark(mounts: &mut [MountPoint], container: &Container) {
             (one.source, one.from) = hidden();
         }
     }
+}
+
+/// Returns the devices that a system container has and this host lacks. Its engine would leave them out.
+pub fn missing_devices(tree: &Tree) -> impl Iterator<Item = Found> + '_ {
+    let all = tree
+        .mounts
+        .iter()
+        .filter(|one| tree.system_container().is_some() && one.source == MountSource::Bind);
+    let devices = all
+        .filter(|one| is_below(&one.from, b"/dev"))
+        .map(|one| path_of(&one.from));
+    devices
+        .filter(|path| !path.exists())
+        .map(|path| Found::new(&destination::MOUNT_MISSING, path.display()))
 }
 
 /// Returns a detached read-only mount of a tmpfs file that contains `text`. The calling thread must be disposable.

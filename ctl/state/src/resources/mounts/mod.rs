@@ -11,7 +11,7 @@
 
 pub mod capture;
 pub mod codec;
-pub(crate) mod container;
+pub mod container;
 pub mod contents;
 pub mod nodes;
 pub mod overlay;
