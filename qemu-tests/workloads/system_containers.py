@@ -54,9 +54,11 @@ class Lxc:
     name = "lxc"
     inside = "lxc-attach box --"
     settings = "cat /var/lib/lxc/box/config; lxc-ls --fancy --fancy-format name,state,autostart,unprivileged"
-    is_settled = "lxc-autostart --list --all --reboot | grep -q box && ! grep -q pmig /var/lib/lxc/box/config"
+    is_settled = "grep -qx lxc.start.auto.=.1 /var/lib/lxc/box/config && ! grep -q pmig /var/lib/lxc/box/config"
     is_absent = "[ ! -e /var/lib/lxc/box ]"
     restart = "lxc-stop --reboot --nowait box"
+    directory = "/var/lib/lxc/box"
+    kill = "lxc-stop --kill box"
     remove = "lxc-destroy --force box"
 
     @staticmethod
@@ -77,6 +79,8 @@ class Incus:
     is_settled = "! incus config show box | grep -q pmig"
     is_absent = 'test -z "$(incus list --format csv --columns n)"'
     restart = "incus restart box"
+    directory = "/var/lib/incus/containers/box"
+    kill = "incus stop --force box"
     remove = "incus delete --force box"
 
     @staticmethod
@@ -237,6 +241,12 @@ def checkpoint(engine):
     has_nothing(engine, 0)
     counts_on(engine, 1)
     assert inside(engine, 1, "cat /tmp/file") == "a"
+    # What it has written since a checkpoint is not thrown away.
+    run(1, f"{TOOL} checkpoint container:box /shared/later.pmig && curl --silent {ADDRESS}/later && {engine.kill}")
+    code, text = ask("run", 1, f"{TOOL} restore --detach /shared/later.pmig")
+    assert code != 0 and "/var/log/nginx/access.log" in text, text
+    until(1, f'{engine.is_settled} && ! pgrep -f "[l]xc monitor"')
+    run(1, f"grep /later {engine.directory}/rootfs/var/log/nginx/access.log")
     run(1, engine.remove)
 
 
