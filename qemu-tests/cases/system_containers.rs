@@ -25,7 +25,7 @@ pub(crate) fn cases() -> Vec<Case> {
         case("incus_serves", SERVES, 1200),
         case(
             "lxc_shared_root",
-            "the same with a root file system that both hosts have mounted",
+            "the same with a root file system on NFS",
             1200,
         )
         .thorough(),
@@ -33,6 +33,12 @@ pub(crate) fn cases() -> Vec<Case> {
         case("incus_one_copy", ONE_COPY, 3600).thorough(),
         case("lxc_checkpoint", CHECKPOINT, 1200).thorough(),
         case("incus_checkpoint", CHECKPOINT, 1200).thorough(),
+        case(
+            "incus_killed",
+            "one copy runs after incusd has died on either host",
+            1200,
+        )
+        .thorough(),
         case(
             "incus_refusals",
             "what cannot move or is missing there is refused by name",

@@ -23,8 +23,7 @@ install -D -m 600 /tmp/key.pub root/.ssh/authorized_keys; head -c 8M /dev/urando
 printf '[Match]\\nName=eth0\\n[Network]\\nAddress={ADDRESS}/24\\n' >etc/systemd/network/eth0.network
 printf '[Service]\\nExecStart=bash /count\\n' >etc/systemd/system/count.service; ln -s ../count.service etc/systemd/system/*r.target.wants
 echo 'for ((n = 1; ; n++)); do echo $n >>/counted; echo $n >/last/$n; rm -f /last/$((n - 3)); sleep 2; done' >count
-mkdir last; ln count count.link; python3 -c 'import os; os.setxattr("count", "user.note", b"kept")'
-cd .."""
+mkdir last; ln count count.link; cd .."""
 LXC_CONFIG = """lxc.include = /usr/share/lxc/config/common.conf
 lxc.include = /usr/share/lxc/config/userns.conf
 lxc.idmap = u 0 1000000 65536
@@ -66,8 +65,11 @@ class Lxc:
         run(host, "systemctl start lxcfs; chmod 755 /var/lib/lxc")
 
     @staticmethod
-    def launch(place="/var/lib/lxc/box"):
-        config = shlex.quote(f"{LXC_CONFIG}lxc.rootfs.path = dir:{place}/rootfs")
+    def launch(on_nfs=False):
+        place = "/srv/homes/box" if on_nfs else "/var/lib/lxc/box"
+        for host in (0, 1) if on_nfs else ():
+            run(host, f"{HERE}/nfs_homes.sh")
+        config = shlex.quote(f"{LXC_CONFIG}lxc.rootfs.path = dir:{place.removeprefix('/srv')}/rootfs")
         script(0, f"mkdir -p {place} /var/lib/lxc/box; cd {place}; {ROOT}; python3 -c '{SHIFT}'; echo {config} >/var/lib/lxc/box/config")
         run(0, "lxc-start box")
 
@@ -176,6 +178,11 @@ def serves(engine, **where):
         text = inside(engine, host, look.replace("\n", ";"))
         return sorted(text.splitlines() + run(host, engine.settings).splitlines())
 
+    def xattr(call, value=""):
+        return f"""python3 -c 'import os; print(os.{call}("{engine.directory}/rootfs/count", "user.note", {value}))'"""
+
+    if not where:
+        run(0, xattr("setxattr", 'b"kept"'))
     before, download = state(0), Download()
     for source in (0, 1):
         report = move(source)
@@ -188,8 +195,7 @@ def serves(engine, **where):
         counts_on(engine, 1 - source)
         has_nothing(engine, source)
     assert download.finish() == inside(engine, 0, "sha256sum /var/www/html/large").split()[0]
-    root = "/proc/$(pgrep -P $(pgrep -f '[l]xc monitor'))/root"
-    assert run(0, f"""python3 -c 'import os, sys; print(os.getxattr(sys.argv[1], "user.note"))' {root}/count""") == "b'kept'"
+    assert where or run(0, xattr("getxattr")) == "b'kept'"
     # It still owns its mounts, and its systemd still starts services in namespaces of their own.
     user.type("mount -o remount,size=9M /tmp && systemctl restart systemd-networkd nginx; echo status=$?.; exit\n")
     assert user.expect(r"status=(\d+)\.")[1] == b"0", user.seen
@@ -269,6 +275,22 @@ def incus_refusals():
     run(0, Incus.remove)
 
 
+def incus_killed():
+    """incusd dies on the destination during the copy, and on the source once it has marked the container."""
+    prepare(Incus)
+    start = f"setsid --fork {TOOL} migrate container:box node2 >/shared/told 2>&1 </dev/null"
+    for struck, sign, here in ((1, 'pgrep -f "^tar .*--extract"', 0), (0, "incus config get box user.pmig.migrating | grep -q true", 1)):
+        run(0, start)
+        until(struck, sign)
+        run(struck, "systemctl kill --kill-whom main --signal KILL incus")
+        wait_for_migration(0)
+        print(f"RESULT node{struck + 1}: {run(0, 'head -n 1 /shared/told')}")
+        has_nothing(Incus, 1 - here)
+        until(here, Incus.is_settled)
+        counts_on(Incus, here)
+    run(1, Incus.remove)
+
+
 def incus_private_bridge():
     """As after `incus admin init --auto`: the bridge has no uplink, and each host has chosen a subnet."""
     for host in (0, 1):
@@ -291,8 +313,8 @@ def incus_private_bridge():
 
 if __name__ == "__main__":
     main(
-        {"incus_refusals": incus_refusals, "incus_private_bridge": incus_private_bridge}
-        | {"lxc_shared_root": functools.partial(serves, Lxc, place="/shared/box")}
+        {one.__name__: one for one in (incus_refusals, incus_killed, incus_private_bridge)}
+        | {"lxc_shared_root": functools.partial(serves, Lxc, on_nfs=True)}
         | {
             f"{engine.name}_{scenario.__name__}": functools.partial(scenario, engine)
             for engine in (Lxc, Incus)

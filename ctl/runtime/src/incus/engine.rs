@@ -80,13 +80,9 @@ impl Engine for Incus {
 
     /// `PROJECT_NAME` names the project too.
     fn init_of(&self, name: &str) -> io::Result<Option<u32>> {
-        let name = name.strip_prefix("default_").map_or(Err(name), Ok);
-        monitor::find_init(|own| {
-            Instance::at(own).is_some_and(|instance| match name {
-                Ok(name) => own.ends_with(name),
-                Err(name) => instance.name == name || own.ends_with(name),
-            })
-        })
+        let is_it =
+            |own: Instance<'_>| own.name == name || format!("{}_{}", own.project, own.name) == name;
+        monitor::find_init(|own| Instance::at(own).is_some_and(is_it))
     }
 
     fn find(&self, pid: u32) -> io::Result<Option<Container>> {
