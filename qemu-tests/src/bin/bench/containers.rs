@@ -38,7 +38,8 @@ pub(crate) fn measure(rig: &Rig, archive: &Path, runs: u32) -> Result<Vec<Compar
     cluster.in_each_guest(|index, guest| {
         if index < 2 {
             rival::unpack(guest, archive)?;
-            let load = "podman load --quiet </shared/box.tar; docker load </shared/box.tar; docker tag localhost/box box";
+            // pmig sends the image of Docker, before the measurements count.
+            let load = ["docker load </shared/box.tar; docker tag localhost/box box", "podman load --quiet </shared/box.tar"][index];
             // A restore does not load podman's AppArmor profile.
             let script = format!("set -e; {INSTALL}; systemctl start docker; {load}; podman run --rm --network host box redis-server --version");
             guest.run_ok_within(PATIENCE, &script)?;
