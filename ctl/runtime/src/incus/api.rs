@@ -21,9 +21,14 @@ fn send(request: &str, body: Option<&Value>) -> io::Result<Value> {
     } else {
         old
     };
-    http::read_body(http::open(socket, request, body, |error| {
-        format!("Incus: {}", text(error, "/error"))
-    })?)
+    let message = |error: &Value| format!("Incus: {}", text(error, "/error"));
+    match http::read_body(http::open(socket, request, body, message)?)? {
+        // Each response has a body, but a wait sends its head at once.
+        Value::Null => Err(io::Error::other(format!(
+            "incusd has gone away during {request}"
+        ))),
+        response => Ok(response),
+    }
 }
 
 /// Sends `request`, which is a method and a path, and waits for its operation. Returns the `metadata` of the response.
