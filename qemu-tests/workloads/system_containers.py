@@ -23,6 +23,7 @@ install -D -m 600 /tmp/key.pub root/.ssh/authorized_keys; head -c 8M /dev/urando
 printf '[Match]\\nName=eth0\\n[Network]\\nAddress={ADDRESS}/24\\n' >etc/systemd/network/eth0.network
 printf '[Service]\\nExecStart=bash /count\\n' >etc/systemd/system/count.service; ln -s ../count.service etc/systemd/system/*r.target.wants
 echo 'for ((n = 1; ; n++)); do echo $n >>/counted; echo $n >/last/$n; rm -f /last/$((n - 3)); sleep 2; done' >count
+install -d -m 700 -o 33 var/lib/nginx/{{body,fastcgi,proxy,scgi,uwsgi}} # On NFS, the container's root cannot chown.
 mkdir last; ln count count.link; cd .."""
 LXC_CONFIG = """lxc.include = /usr/share/lxc/config/common.conf
 lxc.include = /usr/share/lxc/config/userns.conf
@@ -197,7 +198,9 @@ def serves(engine, **where):
     assert download.finish() == inside(engine, 0, "sha256sum /var/www/html/large").split()[0]
     assert where or run(0, xattr("getxattr")) == "b'kept'"
     # It still owns its mounts, and its systemd still starts services in namespaces of their own.
-    user.type("mount -o remount,size=9M /tmp && systemctl restart systemd-networkd nginx; echo status=$?.; exit\n")
+    # mount(8) would pass on the uid= of mountinfo, which is the host's.
+    remount = "mount --options-mode ignore -o remount,size=9M /tmp"
+    user.type(f"{remount} && systemctl restart systemd-networkd nginx; echo status=$?.; exit\n")
     assert user.expect(r"status=(\d+)\.")[1] == b"0", user.seen
     user.close()
     boot = "cat /proc/sys/kernel/random/boot_id"
@@ -205,7 +208,8 @@ def serves(engine, **where):
     run(0, engine.restart)
     wait_for(lambda: (new := ask("run", 0, f"{engine.inside} {boot}"))[0] == 0 and new[1] != old, "a reboot", PATIENCE)
     wait_until_booted()
-    run(0, engine.remove)
+    # lxc-destroy cannot delete files on NFS.
+    run(0, engine.kill if where else engine.remove)
 
 
 def one_copy(engine):
