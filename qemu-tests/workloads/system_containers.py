@@ -305,7 +305,7 @@ def incus_private_bridge():
     Incus.launch("sed -i s/Address.*/DHCP=yes/ rootfs/etc/systemd/network/eth0.network")
     until(0, "incus list --format csv --columns 4 | grep -q 10.8")
     inside(Incus, 0, "systemctl is-system-running --wait; true")
-    look = "incus list --format csv --columns 46; incus exec box -- ip route; incus config show box | grep description"
+    look = "incus list --format csv --columns 46; incus exec box -- sh -c 'ip route; ip nexthop'; incus config show box | grep description"
     before = run(0, look)
     is_refused("container:box", "container-network", "10.8.0.1")
     run(1, "incus network set incusbr0 ipv4.address=10.8.0.1/24")

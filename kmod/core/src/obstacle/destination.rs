@@ -212,7 +212,7 @@ obstacles! {
         "the engine on the destination does not have the container's image {object}",
         "pull or load it there; the image ID must be the same";
     IMAGE_SENT, Note, Destination, "O19", "image-sent",
-        "the destination does not have the container's image or root file system {object}, which is sent before the freeze",
+        "the destination lacks the container's image or root file system {object}, which is sent before the freeze",
         "pull an image there first, if that is faster";
     CONTAINER_TAKEN, Refusal, Destination, "O19", "container-taken",
         "the engine on the destination already has a container or volume {object}",

@@ -6,6 +6,7 @@ use crate::image::netns::is_name;
 use crate::image::netns::Lifetime;
 use crate::image::netns::NetlinkConfigImage;
 use crate::image::netns::NFTABLES_MESSAGES;
+use crate::image::netns::RTM_NEWNEXTHOP;
 use crate::image::netns::RTNETLINK_MESSAGES;
 use crate::image::records::push_record;
 use crate::image::records::Buffer;
@@ -104,7 +105,12 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
     }
     validate_setup(
         &network.setup,
-        &[&RTNETLINK_MESSAGES[..], &NFTABLES_MESSAGES].concat(),
+        &[
+            &RTNETLINK_MESSAGES[..],
+            &[RTM_NEWNEXTHOP],
+            &NFTABLES_MESSAGES,
+        ]
+        .concat(),
     )
 }
 

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Dumps and restores the configuration of a network namespace other than its devices: addresses, routes, neighbours,
-//! routing rules and nftables. Qdiscs, IPsec, ipsets and the like are dumped only for comparison.
+//! Dumps and restores the configuration of a network namespace other than its devices: addresses, nexthops, routes,
+//! neighbours, routing rules and nftables. Qdiscs, IPsec, ipsets and the like are dumped only for comparison.
 
 use crate::image::netns::Lifetime;
 use crate::image::netns::NetlinkConfigImage;
 use crate::image::netns::NFTABLES_MESSAGES;
+use crate::image::netns::RTM_NEWNEXTHOP;
 use crate::image::tun::TunImage;
 use crate::resources::netns::nftables;
 use libc::IFA_CACHEINFO;
@@ -76,6 +77,14 @@ const RULES: Kind = Kind {
     ..ROUTES
 };
 
+/// `RTM_GETNEXTHOP`, without `NHA_OP_FLAGS`.
+const NEXTHOPS: Kind = Kind {
+    request: 106,
+    message: RTM_NEWNEXTHOP,
+    statistics: &[14],
+    ..ADDRESSES
+};
+
 const QDISCS: Kind = Kind {
     request: libc::RTM_GETQDISC,
     message: 0,
@@ -120,6 +129,17 @@ const RTM_F_CLONED: u32 = libc::RTM_F_CLONED;
 const USER_ROUTE_FLAGS: u32 = netlink::RTNH_F_PERVASIVE | netlink::RTNH_F_ONLINK;
 /// Its third word is the remaining lifetime.
 const RTA_CACHEINFO: u16 = libc::RTA_CACHEINFO;
+/// The ID of a route's nexthop object.
+const RTA_NH_ID: u16 = 30;
+/// What a dump repeats of that object, and `RTM_NEWROUTE` rejects beside it.
+const NEXTHOP_ATTRIBUTES: [u16; 6] = [
+    RTA_OIF,
+    libc::RTA_GATEWAY,
+    libc::RTA_MULTIPATH,
+    libc::RTA_VIA,
+    libc::RTA_ENCAP_TYPE,
+    libc::RTA_ENCAP,
+];
 /// `USER_HZ`
 const USER_HZ: u32 = 100;
 /// How long to wait until all addresses are usable.
@@ -146,7 +166,8 @@ impl NetnsConfig {
 
 /// Dumps the configuration of the calling thread's network namespace.
 pub fn all() -> io::Result<NetnsConfig> {
-    let (mut images, is_tentative) = dump_images(&[ADDRESSES, ROUTES, NEIGHBOURS, RULES])?;
+    let (mut images, is_tentative) =
+        dump_images(&[ADDRESSES, NEXTHOPS, ROUTES, NEIGHBOURS, RULES])?;
     let mut others = others()?;
     if is_loaded("nf_tables") {
         let filters = nftables::all()?;
@@ -182,7 +203,7 @@ fn dump_images(kinds: &[Kind]) -> io::Result<(Vec<NetlinkConfigImage>, bool)> {
 fn ifindex_range(one: &NetlinkConfigImage) -> Option<Range<usize>> {
     const NUMBER: usize = size_of::<u32>();
     if one.message != libc::RTM_NEWROUTE {
-        return Some(NUMBER..2 * NUMBER);
+        return (one.message != RTM_NEWNEXTHOP).then_some(NUMBER..2 * NUMBER);
     }
     let mut offset = ROUTES.header;
     for (name, payload) in attributes(one.content.get(offset..)?) {
@@ -349,7 +370,7 @@ fn normalize(reply: &[u8], kind: &Kind) -> Option<Vec<u8>> {
     let mut kept = header.to_vec();
     match kind.message {
         libc::RTM_NEWADDR => *kept.get_mut(2)? &= !DAD_FLAGS,
-        libc::RTM_NEWROUTE => {
+        libc::RTM_NEWROUTE | RTM_NEWNEXTHOP => {
             let flags = kept.last_chunk_mut::<4>()?;
             let all = u32::from_ne_bytes(*flags);
             if all & RTM_F_CLONED != 0 {
@@ -378,7 +399,20 @@ fn is_kernel_route(one: &NetlinkConfigImage) -> bool {
     one.message == libc::RTM_NEWROUTE && one.content.get(5) == Some(&RTPROT_KERNEL)
 }
 
-fn make(one: &NetlinkConfigImage, kernel: &Rtnetlink) -> io::Result<()> {
+/// Returns the request for a dumped route. Only with `has_nexthops` does the ID of a nexthop mean the source's object.
+fn route_request(content: &[u8], has_nexthops: bool) -> Vec<u8> {
+    let (header, rest) = content.split_at(ROUTES.header.min(content.len()));
+    let mut kept = attributes(rest);
+    if has_nexthops && kept.iter().any(|(name, _)| *name == RTA_NH_ID) {
+        kept.retain(|(name, _)| !NEXTHOP_ATTRIBUTES.contains(name));
+    }
+    let kept = kept
+        .into_iter()
+        .flat_map(|(name, own)| attribute(name, own));
+    header.iter().copied().chain(kept).collect()
+}
+
+fn make(one: &NetlinkConfigImage, has_nexthops: bool, kernel: &Rtnetlink) -> io::Result<()> {
     let mut content = one.content.clone();
     let how = match one.message {
         libc::RTM_NEWADDR => {
@@ -398,11 +432,17 @@ fn make(one: &NetlinkConfigImage, kernel: &Rtnetlink) -> io::Result<()> {
             NlmF::REPLACE
         }
         libc::RTM_NEWROUTE => {
+            content = route_request(&content, has_nexthops);
             if one.lifetime.valid != u32::MAX {
                 let valid = one.lifetime.valid.to_ne_bytes();
                 content.extend(attribute(RTA_EXPIRES, &valid));
             }
             NlmF::APPEND
+        }
+        RTM_NEWNEXTHOP => {
+            // The kernel derives `nh_scope`, and rejects one that is given.
+            *content.get_mut(1).ok_or(io::ErrorKind::InvalidData)? = 0;
+            NlmF::EXCL
         }
         libc::RTM_NEWNEIGH => NlmF::REPLACE,
         _ => NlmF::EXCL,
@@ -434,6 +474,7 @@ fn make_all(
 ) -> io::Result<()> {
     let kernel = Rtnetlink::connect(NlFamily::Route)?;
     let end = Instant::now() + READY_TIMEOUT;
+    let has_nexthops = wanted.iter().any(|one| one.message == RTM_NEWNEXTHOP);
     loop {
         let (here, is_tentative) = look()?;
         let missing = wanted.iter().filter(|one| !here.contains(one));
@@ -442,7 +483,7 @@ fn make_all(
             return Ok(());
         }
         let others = missing.iter().filter(|one| !is_kernel_route(one));
-        let made = others.map(|one| make(one, &kernel));
+        let made = others.map(|one| make(one, has_nexthops, &kernel));
         let failed = made.filter_map(Result::err).last();
         if Instant::now() > end {
             let late = || io::Error::other("an address did not become usable in time");
@@ -501,6 +542,35 @@ mod tests {
         };
         let all = [route(7), address(7)];
         assert_eq!(renumbered(&all, 9), [route(9), address(9)]);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn nexthops_and_their_routes_are_restored() {
+        const LINK: &str = "ip link add a type veth peer b; ip link set a addrgenmode none up; ip link set b addrgenmode none up";
+        const ROUTING: &str = "ip address add 10.0.0.1/24 dev a
+            ip nexthop add id 7 via 10.0.0.2 dev a; ip nexthop add id 3 group 7; ip route add default nhid 3
+            ip nexthop add id 9 via fe80::1 dev a proto ra; ip -6 route add default nhid 9 expires 600";
+        let sh = |script: &str| {
+            let mut shell = std::process::Command::new("sh");
+            let output = shell.args(["-ec", script]).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8(output.stdout).unwrap()
+        };
+        let configured = |configure: &(dyn Fn() + Sync)| {
+            pmig_sys::setns::aside(|| {
+                nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)?;
+                sh(LINK);
+                configure();
+                Ok((all()?, sh("ip nexthop; ip route")))
+            })
+            .unwrap()
+        };
+        let (source, text) = configured(&|| drop(sh(ROUTING)));
+        let (copy, copied) = configured(&|| complete(&source.images).unwrap());
+        assert!(text.contains("default nhid 3"), "{text}");
+        assert_eq!(copied, text);
+        assert!(copy.is_like(&source));
     }
 
     #[test]

@@ -11,6 +11,9 @@ pub const RTNETLINK_MESSAGES: [u16; 4] = [
     libc::RTM_NEWRULE,
 ];
 
+/// The message that creates a nexthop object, as systemd-networkd does for an IPv6 router.
+pub(crate) const RTM_NEWNEXTHOP: u16 = 104;
+
 /// The rtnetlink messages that configure a single device.
 pub(crate) const SETUP_OF_DEVICE: [u16; 3] =
     [libc::RTM_NEWADDR, libc::RTM_NEWROUTE, libc::RTM_NEWNEIGH];
@@ -22,7 +25,7 @@ pub const NFTABLES_MESSAGES: [u16; 7] = [0xa00, 0xa09, 0xa12, 0xa03, 0xa0c, 0xa1
 /// A netlink message that configures a network namespace.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct NetlinkConfigImage {
-    /// The message type: one of [`RTNETLINK_MESSAGES`] or [`NFTABLES_MESSAGES`].
+    /// The message type: `RTM_NEWNEXTHOP`, or one of [`RTNETLINK_MESSAGES`] or [`NFTABLES_MESSAGES`].
     pub message: u16,
     /// The payload after the netlink header.
     pub content: Vec<u8>,
