@@ -547,10 +547,10 @@ mod tests {
     #[test]
     #[ignore = "needs root"]
     fn nexthops_and_their_routes_are_restored() {
-        const LINK: &str = "ip link add a type veth peer b; ip link set a addrgenmode none up; ip link set b addrgenmode none up";
-        const ROUTING: &str = "ip address add 10.0.0.1/24 dev a
-            ip nexthop add id 7 via 10.0.0.2 dev a; ip nexthop add id 3 group 7; ip route add default nhid 3
-            ip nexthop add id 9 via fe80::1 dev a proto ra; ip -6 route add default nhid 9 expires 600";
+        const LINK: &str = "ip link add v0 type veth peer name v1; ip link set v0 addrgenmode none up; ip link set v1 addrgenmode none up";
+        const ROUTING: &str = "ip address add 10.0.0.1/24 dev v0
+            ip nexthop add id 7 via 10.0.0.2 dev v0; ip nexthop add id 3 group 7; ip route add default nhid 3
+            ip nexthop add id 9 via fe80::1 dev v0 proto ra; ip -6 route add default nhid 9 expires 600";
         let sh = |script: &str| {
             let mut shell = std::process::Command::new("sh");
             let output = shell.args(["-ec", script]).output().unwrap();
@@ -562,15 +562,15 @@ mod tests {
                 nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)?;
                 sh(LINK);
                 configure();
-                Ok((all()?, sh("ip nexthop; ip route")))
+                let look = "ip nexthop; ip route; ip -6 route show default | grep -o '.* expires'";
+                Ok((all()?, sh(look)))
             })
             .unwrap()
         };
         let (source, text) = configured(&|| drop(sh(ROUTING)));
-        let (copy, copied) = configured(&|| complete(&source.images).unwrap());
+        let (_, copied) = configured(&|| complete(&source.images).unwrap());
         assert!(text.contains("default nhid 3"), "{text}");
         assert_eq!(copied, text);
-        assert!(copy.is_like(&source));
     }
 
     #[test]
