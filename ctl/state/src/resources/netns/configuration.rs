@@ -553,9 +553,9 @@ mod tests {
             ip nexthop add id 9 via fe80::1 dev v0 proto ra; ip -6 route add default nhid 9 expires 600";
         let sh = |script: &str| {
             let mut shell = std::process::Command::new("sh");
-            let output = shell.args(["-ec", script]).output().unwrap();
+            let output = shell.args(["-ec", script]).output().expect("sh runs");
             assert!(output.status.success(), "{output:?}");
-            String::from_utf8(output.stdout).unwrap()
+            String::from_utf8(output.stdout).expect("text")
         };
         let configured = |configure: &(dyn Fn() + Sync)| {
             pmig_sys::setns::aside(|| {
@@ -565,10 +565,10 @@ mod tests {
                 let look = "ip nexthop; ip route; ip -6 route show default | grep -o '.* expires'";
                 Ok((all()?, sh(look)))
             })
-            .unwrap()
+            .expect("a network namespace")
         };
         let (source, text) = configured(&|| drop(sh(ROUTING)));
-        let (_, copied) = configured(&|| complete(&source.images).unwrap());
+        let (_, copied) = configured(&|| complete(&source.images).expect("a restore"));
         assert!(text.contains("default nhid 3"), "{text}");
         assert_eq!(copied, text);
     }
