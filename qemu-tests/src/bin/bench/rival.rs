@@ -84,7 +84,7 @@ pub(crate) fn prepare_address(destination: &Guest, address: &str) -> Result<[Str
     Ok([
         format!("ip address del {address}/24 dev eth0; "),
         format!("ip address add {address}/24 dev eth0; "),
-        // Whoever is asked for an address learns that of the one who asks.
+        // The ARP request updates the neighbour entry of the client.
         format!("; nft delete {HELD}; ip neighbour flush dev eth0; ping -c 1 -I {address} node3 >/dev/null"),
     ])
 }
