@@ -716,6 +716,25 @@ operations:
           attributes:
             - pid
             - timer-id
+    -
+      name: convert
+      value: 35
+      doc: |
+        As recall without a program, for a placeholder that an unprivileged user controls. It first gets the mm of the
+        process tid, which is killed.
+      attribute-set: pmig
+      flags: [ admin-perm ]
+      do:
+        request:
+          attributes:
+            - session
+            - pid
+            - tid
+            - stub-start
+            - stub-end
+            - vessel-program
+            - control
+            - arguments
 
 mcast-groups:
   list:

@@ -198,25 +198,49 @@ pub mod host {
         pub use pmig_runtime::container::image::Container;
         pub use pmig_runtime::container::wrapper::RUNTIME_VERB;
         pub use pmig_runtime::podman::container::abandon;
-        pub use pmig_runtime::podman::container::adopt;
-        pub use pmig_runtime::podman::container::check_health;
         pub use pmig_runtime::podman::container::hold;
-        pub use pmig_runtime::podman::container::lacks;
-        pub use pmig_runtime::podman::container::remove;
         pub use pmig_runtime::podman::container::resume_monitor as let_go;
-        pub use pmig_runtime::podman::container::set_restart;
         pub use pmig_runtime::podman::container::watches;
-        pub use pmig_runtime::podman::runtime_override::export;
         pub use pmig_runtime::podman::runtime_override::RuntimeShim as Kit;
 
+        use pmig_core::obstacle::Obstacle;
+        use pmig_runtime::container::image::ContainerImage;
+        use pmig_runtime::podman::cli::Podman;
         use pmig_runtime::podman::container as podman;
+        use std::io;
+
+        pub fn adopt(id: &str, pid: u32) -> io::Result<()> {
+            Podman::ROOT.adopt(id, pid)
+        }
+
+        pub fn check_health(id: &str) -> io::Result<()> {
+            Podman::ROOT.check_health(id)
+        }
+
+        pub fn lacks(one: &ContainerImage) -> Option<(&'static Obstacle, String)> {
+            Podman::ROOT.lacks(one)
+        }
+
+        pub fn remove(id: &str) {
+            if let Err(error) = Podman::ROOT.try_remove(id, &[]) {
+                tracing::error!(%error, id, "cannot remove a stale container");
+            }
+        }
+
+        pub fn set_restart(id: &str, when: &str) -> io::Result<()> {
+            Podman::ROOT.set_restart(id, when)
+        }
+
+        pub fn export(id: &str, directory: &std::path::Path) -> io::Result<Vec<u8>> {
+            Podman::ROOT.export_archive(id, None, directory)
+        }
 
         pub fn container(pid: u32) -> Option<Container> {
-            podman::find(pid).ok().flatten()
+            Podman::find_any(pid).ok().flatten()
         }
 
         pub fn first_process(name: &str) -> Option<u32> {
-            podman::find_init(name).ok().flatten()
+            Podman::ROOT.find_init(name).ok().flatten()
         }
 
         pub fn ports_of_others(id: &str) -> Vec<std::net::SocketAddr> {

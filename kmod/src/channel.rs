@@ -317,11 +317,21 @@ fn recall(request: &Request<'_>) -> Result<(), Failure> {
     };
     let vessel = program(Attribute::VesselProgram, Attribute::Control)?;
     if request.bytes(Attribute::Program).is_none() {
-        return session.convert(leader.clone(), stub, vessel.with_callers_identity()?);
+        return session.convert(leader.clone(), stub, vessel.with_callers_identity()?, None);
     }
     let vessel = vessel.into_vessel()?;
     let fallback = program(Attribute::Program, Attribute::Socket)?.with_present_identity()?;
     session.recall(leader, stub, vessel, fallback)
+}
+
+fn convert(request: &Request<'_>) -> Result<(), Failure> {
+    let (session, leader, stub) = (session(request)?, task(request)?, stub(request)?);
+    let program = request.u32(Attribute::VesselProgram)?;
+    let control = request.u32(Attribute::Control)?;
+    let arguments = request.blob(Attribute::Arguments)?;
+    let vessel = Deputy::new(leader.clone(), program, control, arguments)?;
+    let donor = find(request.u32(Attribute::Tid)?)?;
+    session.convert(leader, stub, vessel, Some(donor))
 }
 
 fn requeue(request: &Request<'_>) -> Result<(), Failure> {
@@ -436,6 +446,7 @@ impl Handler for Channel {
             }
             Command::Demand => demand(request),
             Command::Recall => recall(request),
+            Command::Convert => convert(request),
             Command::Requeue => requeue(request),
             Command::Enqueue => enqueue(request),
             Command::GiveMm => {

@@ -14,7 +14,7 @@ use crate::cases::servers::SERVICE;
 use crate::cases::workload::PROGRAMS;
 
 /// Each scenario, what it shows, and its time limit in seconds.
-const SCENARIOS: [(&str, &str, u64); 12] = [
+const SCENARIOS: [(&str, &str, u64); 13] = [
     (
         "docker_commands",
         "limits, files, ports and the log of a container, there and back",
@@ -61,6 +61,11 @@ const SCENARIOS: [(&str, &str, u64); 12] = [
         "podman_quadlet",
         "a quadlet stays a service and a container, there and back",
         900,
+    ),
+    (
+        "podman_pod",
+        "a container takes its pod along, there and back",
+        1200,
     ),
     (
         "podman_checkpoint",

@@ -57,6 +57,7 @@ mod relations;
 mod releases;
 mod remapping;
 mod rings;
+mod rootless;
 mod scale;
 mod servers;
 mod services;
@@ -111,6 +112,7 @@ pub(crate) fn all() -> Result<Vec<Case>> {
     cases.extend(containers::cases());
     cases.extend(podman::cases());
     cases.extend(docker::cases());
+    cases.extend(rootless::cases());
     cases.extend(system_containers::cases());
     cases.extend(memory::cases());
     cases.extend(strategies::cases());

@@ -179,6 +179,30 @@ def podman_quadlet():
     has_nothing("podman", 0)
 
 
+def podman_pod():
+    prepare("podman")
+    run(0, "podman pod create --name lone --publish 8080:80 --memory 300m --label a=b --add-host far:10.1.2.3 --hostname inner")
+    count("podman", "--pod lone")
+    run(0, "podman create --pod lone --name other box true; podman exec box bash -c 'echo b >/dev/shm/file'")
+    is_refused("container:box", "container-kind", "other containers")
+    run(0, "podman rm other")
+    run(1, "podman pod create --name lone")
+    is_refused("container:box", "container-taken", "lone")
+    run(1, "podman pod rm lone")
+    look = "podman pod inspect --format '{{.State}} {{.Labels}} {{.MemoryLimit}} {{.InfraConfig.PortBindings}}' lone; "
+    look += "podman inspect --format '{{.Id}} {{.NetworkSettings.IPAddress}} {{.NetworkSettings.MacAddress}}' box; "
+    look += "podman exec box cat /dev/shm/file /proc/sys/kernel/hostname; podman exec box cat /etc/hosts | grep far"
+    before = run(0, look)
+    for source in (0, 1):
+        move(source)
+        assert (after := run(1 - source, look)) == before, (before, after)
+        has_nothing("podman", source)
+        assert run(source, "podman pod ps --quiet") == ""
+        counts_on("podman", 1 - source)
+    assert run(0, "podman pod stop lone >/dev/null; podman wait box") == "42"
+    run(0, "podman pod start lone && podman pod rm --force --time 0 lone")
+
+
 def docker_refusals():
     prepare("docker")
     run(0, "docker network create lan; mkdir /srv/only; docker volume create shared; docker create --volume shared:/a box true")
@@ -214,6 +238,10 @@ def docker_refusals():
 def one_copy(engine):
     prepare(engine)
     count(engine, "--restart always --volume data:/data")
+    survives_faults(engine)
+
+
+def survives_faults(engine):
     here = 0
     for fault in FAULTS:
         struck = 1 - here if fault.startswith("destination") else here
@@ -254,7 +282,7 @@ def checkpoint(engine):
 
 if __name__ == "__main__":
     main(
-        {"docker_refusals": docker_refusals, "podman_quadlet": podman_quadlet}
+        {"docker_refusals": docker_refusals, "podman_quadlet": podman_quadlet, "podman_pod": podman_pod}
         | {
             f"{engine}_{scenario.__name__}": functools.partial(scenario, engine)
             for engine in ("docker", "podman")

@@ -15,6 +15,7 @@ use pmig_state::authz::selection::tree_of;
 use pmig_state::authz::unprivileged_user::UnprivilegedUser;
 use pmig_state::image::file::OpenFile;
 use pmig_state::image::tree::Tree;
+use pmig_state::resources::container;
 use pmig_state::user::User;
 use pmig_state::vessels::spawn_options::PreparedNamespaces;
 use pmig_wire::file::FileKind;
@@ -137,13 +138,23 @@ impl Allowance {
             own.judge(&survey.records, survey.memory_bytes)
                 .map(|found| (own, found))
         };
-        let names = match (&policy.users, survey.user.is_empty()) {
+        // Its user chooses what a rootless container is made of, whoever moves it.
+        let owner = container::codec::among(&survey.records).and_then(|own| own.engine.user());
+        let user = match owner
+            .filter(|_| survey.user.is_empty())
+            .map(|uid| (uid, User::with_uid(uid)))
+        {
+            None => survey.user.clone(),
+            Some((_, Ok(user))) => user.name,
+            Some((uid, Err(_))) => {
+                return Ok((new(None), vec![Found::new(&USER_MISSING, uid).report()]))
+            }
+        };
+        let names = match (&policy.users, user.is_empty()) {
             (None, true) => return judged(new(None)),
             (Some(users), true) => users.as_slice(),
-            (Some(users), false) if !users.contains(&survey.user) => {
-                return Err(forbidden(&survey.user))
-            }
-            (_, false) => std::slice::from_ref(&survey.user),
+            (Some(users), false) if !users.contains(&user) => return Err(forbidden(&user)),
+            (_, false) => std::slice::from_ref(&user),
         };
         let mut all = Vec::new();
         for name in names {

@@ -55,6 +55,8 @@ impl Survey {
         let knows = HostFacts::from_bytes(facts).is_ok_and(|facts| {
             if own.engine.is_system() {
                 facts.knows_system_containers
+            } else if own.engine.user().is_some() || own.pod.is_some() {
+                facts.knows_rootless_containers
             } else {
                 facts.knows_engines
             }

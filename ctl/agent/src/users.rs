@@ -95,7 +95,7 @@ fn check_migration(user: User, request: &MigrateRequest) -> Result<User, Failure
         || matches!(request.target, Target::Container(_))
         || PeerAddress::parse(&request.host, request.port).is_ok_and(|peer| peer.is_by_ssh())
     {
-        return Err(denied("only root may copy files, move addresses, use a page store or ssh, or migrate containers"));
+        return Err(denied("only root may copy files, move addresses, use a page store or ssh, or have the agent look up a container"));
     }
     ensure_own(&user, &request.target).map(|()| user)
 }
@@ -107,7 +107,7 @@ pub(crate) fn for_checkpoint(
 ) -> Result<User, Failure> {
     let user = admit(agent, uid, PEER)?;
     if matches!(request.target, Target::Container(_)) {
-        return Err(denied("only root may checkpoint containers"));
+        return Err(denied("only root may have the agent look up a container"));
     }
     let yama = fs::read_to_string(procfs::path::sysctl("kernel/yama/ptrace_scope")).unless_gone();
     let yama = yama

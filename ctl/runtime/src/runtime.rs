@@ -1,16 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The interface between a migration and the programs that supervise its processes.
 
+use crate::container::adapter::Containers;
 use crate::container::created::CreatedContainer;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
 use crate::container::workspace;
-use crate::docker::engine::Docker;
-use crate::incus::engine::Incus;
-use crate::lxc::engine::Lxc;
-use crate::podman::engine::Podman;
 use crate::systemd::adapter::Systemd;
 use crate::systemd::image::ServiceImage;
 use crate::systemd::service::Service;
@@ -24,7 +21,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// All adapters. Each ignores the processes that it does not supervise.
-pub static RUNTIMES: &[&dyn Runtime] = &[&Systemd, &Podman, &Docker, &Lxc, &Incus];
+pub static RUNTIMES: &[&dyn Runtime] = &[&Systemd, &Containers];
 
 /// A program that supervises processes.
 pub trait Runtime: Sync {

@@ -2,8 +2,12 @@
 //! Resolves the target of a command to the PIDs at the roots of its process trees.
 
 use crate::container::image::EngineKind;
+use crate::podman::cli::Account;
+use crate::podman::cli::Podman;
+use crate::podman::rootless;
 use crate::podman::unit;
 use crate::systemd::service;
+use nix::unistd::geteuid;
 use pmig_host::process;
 use pmig_proto::Target;
 use std::io;
@@ -39,27 +43,52 @@ fn find_init(name: &str) -> io::Result<Option<u32>> {
     }
 }
 
-/// Returns each engine that runs a container `name`, with the PID of its init. `ENGINE/NAME` asks only that engine.
+/// Returns each engine that runs a container `name`, with the PID of its init. `ENGINE/NAME` asks only that engine. Root's engines
+/// come before those of the users, and a user has only his own.
 pub fn containers(name: &str) -> io::Result<Vec<(EngineKind, u32)>> {
-    let qualified = name
-        .split_once('/')
-        .and_then(|(engine, name)| Some((EngineKind::named(engine)?, name)));
-    let (kinds, name) = qualified.map_or((EngineKind::ALL.to_vec(), name), |(kind, name)| {
-        (vec![kind], name)
-    });
-    let find = |kind: EngineKind| Ok(kind.engine().init_of(name)?.map(|pid| (kind, pid)));
-    kinds
-        .into_iter()
-        .map(find)
-        .filter_map(Result::transpose)
-        .collect()
+    let find = |kinds: &mut dyn Iterator<Item = EngineKind>, name: &str| -> io::Result<Vec<_>> {
+        let each = kinds.map(|kind| Ok(kind.engine().init_of(name)?.map(|pid| (kind, pid))));
+        each.filter_map(Result::transpose).collect()
+    };
+    if let Some((engine, name)) = name.split_once('/') {
+        if let Some(kind) = engine_named(engine)? {
+            return find(&mut [kind].into_iter(), name);
+        }
+    }
+    if !geteuid().is_root() {
+        return find(
+            &mut [EngineKind::Rootless(geteuid().as_raw())].into_iter(),
+            name,
+        );
+    }
+    match find(&mut EngineKind::ALL.into_iter(), name)? {
+        none if none.is_empty() => find(
+            &mut rootless::users()?.into_iter().map(EngineKind::Rootless),
+            name,
+        ),
+        all => Ok(all),
+    }
+}
+
+/// Like [`EngineKind::named`], and also takes `podman@NAME`. A user's `podman` is his own.
+fn engine_named(label: &str) -> io::Result<Option<EngineKind>> {
+    let caller = geteuid().as_raw();
+    let uid = match label.strip_prefix("podman@") {
+        Some(user) => Account::of(user)?.uid,
+        None if label == EngineKind::Podman.name() => caller,
+        None => return Ok(EngineKind::named(label)),
+    };
+    match caller == 0 || caller == uid {
+        true => Ok(Some(Podman::of(uid).engine_kind())),
+        false => Err(io::Error::other("that is the podman of another user")),
+    }
 }
 
 /// Asks which of `several` [`containers`] is meant.
 pub fn ambiguity(name: &str, several: &[(EngineKind, u32)]) -> String {
     let all: Vec<_> = several
         .iter()
-        .map(|(kind, _)| format!("container:{}/{name}", kind.name()))
+        .map(|(kind, _)| format!("container:{}/{name}", kind.label()))
         .collect();
     format!(
         "several engines run a container {name}: do you mean {}?",

@@ -8,6 +8,7 @@ use pmig_runtime::container::oci::State;
 use pmig_runtime::container::wrapper::BLOCKER;
 use pmig_runtime::lxc::hooks;
 use pmig_sys::process;
+use std::env;
 use std::ffi::OsStr;
 use std::ffi::OsString;
 use std::fs;
@@ -44,6 +45,13 @@ pub(super) fn run(name: &OsStr, socket: &Path, words: &[OsString]) -> anyhow::Re
     // podman probes for checkpoint and restore with `--help`.
     if is("start") || is("--help") && (is("checkpoint") || is("restore")) {
         return Ok(ExitStatus::Success);
+    }
+    // That is how it probes for a restore into a pod.
+    if words
+        .last()
+        .is_some_and(|last| last == "--lsm-mount-context")
+    {
+        anyhow::bail!("the option requires an argument");
     }
     if is("checkpoint") {
         return checkpoint(words);
@@ -124,7 +132,14 @@ fn create(name: &OsStr, words: &[OsString]) -> anyhow::Result<ExitStatus> {
         .last()
         .context("the container has no ID")?
         .to_string_lossy();
-    State::find(value(words, "--root").ok().as_deref(), &id)?.skip_start()?;
+    // podman sets both for a user, and leaves the runtime its default.
+    let of_user = env::var_os("_CONTAINERS_ROOTLESS_UID")
+        .filter(|uid| uid != "0")
+        .and(env::var_os("XDG_RUNTIME_DIR"));
+    let root = value(words, "--root")
+        .ok()
+        .or(of_user.map(|own| Path::new(&own).join(name)));
+    State::find(root.as_deref(), &id)?.skip_start()?;
     Ok(ExitStatus::Success)
 }
 

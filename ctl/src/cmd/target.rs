@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Settles which container a command means.
 
+use nix::unistd::geteuid;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Target;
@@ -13,8 +14,15 @@ pub(super) fn settle(target: &Target) -> anyhow::Result<Target> {
     let Target::Container(name) = target else {
         return Ok(targets::try_settled(target)?);
     };
-    // An error comes again when the agent looks the name up.
-    let all = targets::containers(name).unwrap_or_default();
+    let all = match targets::containers(name) {
+        // The error comes again when the agent looks the name up, which it does only for root.
+        Err(_) if geteuid().is_root() => Vec::new(),
+        all => all?,
+    };
+    if all.is_empty() && !geteuid().is_root() {
+        let text = format!("your podman runs no container {name}");
+        return Err(Failure::new(FailureCode::NoSuchProcess, text).into());
+    }
     if all.len() < 2 {
         return Ok(all
             .first()
@@ -22,13 +30,13 @@ pub(super) fn settle(target: &Target) -> anyhow::Result<Target> {
     }
     let (question, mut answer) = (targets::ambiguity(name, &all), String::new());
     if io::stdin().is_terminal() && io::stderr().is_terminal() {
-        let engines: Vec<_> = all.iter().map(|(engine, _)| engine.name()).collect();
+        let engines: Vec<_> = all.iter().map(|(engine, _)| engine.label()).collect();
         eprint!("{question} [{}] ", engines.join("/"));
         io::stdin().read_line(&mut answer)?;
     }
     let chosen = all
         .iter()
-        .find(|(engine, _)| engine.name() == answer.trim());
+        .find(|(engine, _)| engine.label() == answer.trim());
     let (_, pid) = chosen.ok_or_else(|| Failure::new(FailureCode::AmbiguousName, question))?;
     Ok(Target::Process(*pid))
 }

@@ -2,10 +2,15 @@
 //! Unprivileged users and what they may migrate: processes that are entirely theirs on both hosts, and that need no
 //! root privileges.
 
+use crate::image::tree::Tree;
+use crate::resources::namespaces::users;
+use pmig_host::process_tree;
 use pmig_sys::command;
 use pmig_sys::credentials;
 use pmig_sys::credentials::FileCredentials;
 use pmig_sys::credentials::Privileges;
+use pmig_sys::id_ranges::IdRanges;
+use pmig_sys::namespace;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::setns;
@@ -13,6 +18,7 @@ use serde::Deserialize;
 use serde::Serialize;
 use std::fs;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 
 /// A user of a host.
@@ -24,6 +30,9 @@ pub struct User {
     pub uid: u32,
     /// All GIDs of the user, the primary group first.
     pub groups: Vec<u32>,
+    /// While his rootless container is judged: the IDs that its user namespace maps.
+    #[serde(skip)]
+    pub container_ids: Option<IdRanges>,
 }
 
 impl User {
@@ -53,12 +62,67 @@ impl User {
             name: name.to_owned(),
             uid: ask("-u")?.trim().parse().map_err(invalid)?,
             groups: groups.collect::<Result<_, _>>().map_err(invalid)?,
+            container_ids: None,
         })
     }
 
-    /// Returns whether the user owns `/proc/PID`, as its effective UID does.
+    /// Returns whether the user owns `/proc/PID`, as its effective UID does, or the process is in his user namespace.
     pub fn has(&self, pid: u32) -> bool {
         fs::metadata(procfs::path::task(pid)).is_ok_and(|status| status.uid() == self.uid)
+            || self.may_trace_as_owner(pid)
+    }
+
+    /// Returns whether a process is in a user namespace of his, and so is its memory (`task_dump_owner()`).
+    fn may_trace_as_owner(&self, pid: u32) -> bool {
+        let ask = || {
+            let pid = process_tree::first_alive(pid);
+            let own = fs::File::open(procfs::path::ns(pid, "pid"))?;
+            let (owner, ids) = (
+                fs::metadata(procfs::path::mem(pid))?.uid(),
+                users::maps(pid)?.ranges(),
+            );
+            // A zombie has no memory.
+            let is_mapped = ids.has_user(owner) || process_tree::is_ending(pid);
+            io::Result::Ok(
+                namespace::belongs_to(own.as_fd(), self.uid)? && !ids.has_user(0) && is_mapped,
+            )
+        };
+        ask().unwrap_or(false)
+    }
+
+    /// Returns the user with the IDs that he has in `tree`, if that is his rootless container. The destination verifies them
+    /// against the user namespace that his engine creates.
+    pub(crate) fn for_tree(&self, tree: &Tree) -> Self {
+        let own = tree
+            .user_namespace
+            .as_ref()
+            .filter(|_| tree.container_user() == Some(self.uid));
+        Self {
+            container_ids: own.map(|own| own.ranges()),
+            ..self.clone()
+        }
+    }
+
+    /// Returns whether the processes are in a user namespace of his. They have no privilege outside it.
+    pub(crate) fn is_in_container(&self) -> bool {
+        self.container_ids.is_some()
+    }
+
+    pub(crate) fn has_uid(&self, uid: impl Into<u32>) -> bool {
+        let uid = uid.into();
+        uid == self.uid
+            || self
+                .container_ids
+                .as_ref()
+                .is_some_and(|ids| ids.has_user(uid))
+    }
+
+    pub(crate) fn has_gid(&self, gid: u32) -> bool {
+        self.groups.contains(&gid)
+            || self
+                .container_ids
+                .as_ref()
+                .is_some_and(|ids| ids.has_group(gid))
     }
 
     /// Returns the user's own rights to files.
@@ -69,6 +133,7 @@ impl User {
             gid: self.groups.first().copied().unwrap_or(u32::MAX),
             groups: self.groups.clone(),
             privileges: Privileges::None,
+            ranges: None,
         }
     }
 
@@ -96,18 +161,23 @@ impl User {
     /// Returns whether the user may see the memory of a process: it is his, and dumpable (`task_dump_owner()`).
     pub fn may_dump(&self, pid: u32) -> bool {
         fs::metadata(procfs::path::mem(pid)).is_ok_and(|status| status.uid() == self.uid)
+            || self.may_trace_as_owner(pid)
     }
 
     /// Returns whether the user could create an object with this owner and group.
     pub(crate) fn is(&self, uid: impl Into<u32>, gid: impl Into<u32>) -> bool {
-        uid.into() == self.uid && self.groups.contains(&gid.into())
+        self.has_uid(uid) && self.has_gid(gid.into())
     }
 
     /// Returns the permission bits of `mode` that apply to the user: 4 read, 2 write, 1 execute or search.
     pub(super) fn rights(&self, mode: u32, uid: u32, gid: u32) -> u32 {
-        let shift = match uid == self.uid {
+        // `CAP_DAC_OVERRIDE`
+        if self.is_in_container() && self.is(uid, gid) {
+            return 7;
+        }
+        let shift = match self.has_uid(uid) {
             true => 6,
-            false if self.groups.contains(&gid) => 3,
+            false if self.has_gid(gid) => 3,
             false => 0,
         };
         mode >> shift & 7
@@ -123,6 +193,7 @@ mod tests {
             name: "alice".to_owned(),
             uid: 1500,
             groups: vec![1500, 2000],
+            container_ids: None,
         }
     }
 

@@ -36,6 +36,7 @@ const CLONE_NEWNS: u64 = 0x2_0000;
 const CLONE_NEWPID: u64 = 0x2000_0000;
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 const SIGKILL: u64 = 9;
+const O_WRONLY: u64 = 1;
 /// `__WALL`
 const WALL: u64 = 0x4000_0000;
 /// The end of the user address space with 4-level page tables.
@@ -163,7 +164,7 @@ unsafe fn run(raw: *mut Header) -> ! {
         if header.flags & TIME_NAMESPACE != 0 {
             let result = syscall(sys::UNSHARE, [CLONE_NEWTIME, 0, 0, 0, 0, 0]);
             check(header, step::TIME_NAMESPACE, result);
-            let file = open_offsets();
+            let file = open_in_procfs(is_recalled, c"self/timens_offsets", O_WRONLY);
             check(header, step::CLOCK_OFFSETS, file);
             let text = header.clock_offsets.as_ptr() as u64;
             let length = header.clock_offsets_length.into();
@@ -207,8 +208,7 @@ unsafe fn recalled(raw: *mut Header) -> ! {
     unsafe {
         let header = &*raw;
         if header.flags & TIME_NAMESPACE != 0 {
-            let path = c"/proc/self/ns/time_for_children".as_ptr() as u64;
-            let file = syscall(sys::OPEN, [path, 0, 0, 0, 0, 0]);
+            let file = open_in_procfs(true, c"self/ns/time_for_children", 0);
             let result = syscall(sys::SETNS, [file as u64, CLONE_NEWTIME, 0, 0, 0, 0]);
             check(header, step::TIME_NAMESPACE, result);
         }
@@ -220,15 +220,28 @@ unsafe fn recalled(raw: *mut Header) -> ! {
     }
 }
 
+/// Opens a path below `/proc`, or in a procfs that `is_new`: the mounts of a container may be its user's choice.
+///
 /// # Safety
 ///
-/// Opens a descriptor.
-unsafe fn open_offsets() -> i64 {
-    const O_WRONLY: u64 = 1;
-    // SAFETY: the path is NUL-terminated.
+/// Opens descriptors.
+unsafe fn open_in_procfs(is_new: bool, path: &core::ffi::CStr, flags: u64) -> i64 {
+    const FSCONFIG_CMD_CREATE: u64 = 6;
+    // SAFETY: the strings are NUL-terminated. A failure of one call makes the next one fail.
     unsafe {
-        let path = c"/proc/self/timens_offsets".as_ptr() as u64;
-        syscall(sys::OPEN, [path, O_WRONLY, 0, 0, 0, 0])
+        let root = if is_new {
+            let context = syscall(sys::FSOPEN, [c"proc".as_ptr() as u64, 0, 0, 0, 0, 0]) as u64;
+            syscall(sys::FSCONFIG, [context, FSCONFIG_CMD_CREATE, 0, 0, 0, 0]);
+            syscall(sys::FSMOUNT, [context, 0, 0, 0, 0, 0])
+        } else {
+            syscall(sys::OPEN, [c"/proc".as_ptr() as u64, 0, 0, 0, 0, 0])
+        };
+        if root < 0 {
+            return root;
+        }
+        let file = syscall(sys::OPENAT, [root as u64, path.as_ptr() as u64, flags, 0, 0, 0]);
+        syscall(sys::CLOSE, [root as u64, 0, 0, 0, 0, 0]);
+        file
     }
 }
 

@@ -19,7 +19,7 @@ use std::time::Duration;
 use std::time::Instant;
 
 /// Timeout of one command.
-const TIMEOUT: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// Timeout of a command that creates a container.
 pub const LONG: Duration = Duration::from_secs(300);
 /// Time between `SIGTERM` and `SIGKILL` for a command that has timed out.

@@ -5,6 +5,7 @@
 //! capabilities.
 
 use crate::check_errno;
+use crate::id_ranges::IdRanges;
 use crate::process::set_thread_groups;
 use linux_raw_sys::general as uapi;
 use nix::unistd;
@@ -16,7 +17,7 @@ use std::marker::PhantomData;
 /// Overrides disk quotas.
 const QUOTAS: u64 = 1 << uapi::CAP_SYS_RESOURCE;
 /// `CAP_FS_SET` (include/linux/capability.h).
-const PERMISSIONS: u64 = 1 << uapi::CAP_CHOWN
+pub const PERMISSIONS: u64 = 1 << uapi::CAP_CHOWN
     | 1 << uapi::CAP_DAC_OVERRIDE
     | 1 << uapi::CAP_DAC_READ_SEARCH
     | 1 << uapi::CAP_FOWNER
@@ -49,6 +50,9 @@ pub struct FileCredentials {
     pub groups: Vec<u32>,
     /// The capabilities.
     pub privileges: Privileges,
+    /// For root in a user's user namespace: the IDs of the files that [`act`] has capabilities over, in place of `privileges`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ranges: Option<IdRanges>,
 }
 
 /// Gives the thread its former credentials back when it is dropped.
@@ -77,7 +81,7 @@ impl FileCredentials {
             uid: unistd::setfsuid(u32::MAX.into()).as_raw(),
             gid: unistd::setfsgid(u32::MAX.into()).as_raw(),
             groups: unistd::getgroups()?.into_iter().map(u32::from).collect(),
-            privileges: Privileges::All,
+            ..Self::default()
         })
     }
 
@@ -127,8 +131,20 @@ pub fn act<T>(
     user: Option<&FileCredentials>,
     work: impl FnMut() -> io::Result<T>,
 ) -> io::Result<T> {
+    within(user, || or_as_root(work))
+}
+
+/// Runs `work` as `user`. With [`FileCredentials::ranges`] it has no other privilege, and must only access files.
+pub fn within<T>(
+    user: Option<&FileCredentials>,
+    work: impl FnOnce() -> io::Result<T>,
+) -> io::Result<T> {
+    let confined = user.and_then(|user| Some((user, user.ranges.as_ref()?)));
+    if let Some((user, ranges)) = confined.filter(|_| unistd::geteuid().is_root()) {
+        return ranges.run(user, work);
+    }
     let _guard = assume(user)?;
-    or_as_root(work)
+    work()
 }
 
 /// Runs `work`. If a thread with a user's IDs and root's privileges is denied, root tries: a file server may trust only root.
@@ -182,7 +198,7 @@ mod tests {
             uid: 1500,
             gid: 1501,
             groups: vec![7],
-            privileges: Privileges::All,
+            ..FileCredentials::default()
         };
         let before = FileCredentials::current().expect("read");
         let guard = assume(Some(&user)).expect("assumed");

@@ -10,6 +10,7 @@ pub mod credentials;
 pub mod exit_watch;
 pub mod file;
 pub mod gone;
+pub mod id_ranges;
 pub mod job;
 pub mod kernel;
 pub mod landlock;

@@ -6,6 +6,7 @@ use libc::NS_GET_OWNER_UID;
 use libc::NS_GET_USERNS;
 use nix::sched::CloneFlags;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::FromRawFd;
@@ -27,6 +28,22 @@ pub fn owner(of: BorrowedFd<'_>) -> io::Result<u32> {
     // SAFETY: the request writes a 32-bit integer.
     check_errno(unsafe { libc::ioctl(of.as_raw_fd(), NS_GET_OWNER_UID, &raw mut uid) }.into())?;
     Ok(uid)
+}
+
+/// Returns whether the user `uid` has created the user namespace that owns `of`, or an ancestor of that, in the initial one.
+/// Then he has all capabilities over it. The caller is in the initial one.
+pub fn belongs_to(of: BorrowedFd<'_>, uid: u32) -> io::Result<bool> {
+    let (mut below, mut current) = (None, users(of)?);
+    loop {
+        match users(current.as_fd()) {
+            Ok(parent) => below = Some(std::mem::replace(&mut current, parent)),
+            // It has no parent.
+            Err(error) if error.raw_os_error() == Some(libc::EPERM) => {
+                return below.map_or(Ok(false), |top| Ok(owner(top.as_fd())? == uid));
+            }
+            Err(error) => return Err(error),
+        }
+    }
 }
 
 /// Makes `command` run in a new user namespace, which has no ID mappings yet.

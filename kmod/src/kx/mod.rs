@@ -28,6 +28,7 @@ pub(crate) mod hugetlb;
 pub(crate) mod identity;
 pub(crate) mod inet;
 pub(crate) mod io_context;
+pub(crate) mod isolation;
 #[cfg_attr(not(CONFIG_SECURITY_APPARMOR), path = "compat/without/label.rs")]
 pub(crate) mod label;
 #[cfg_attr(not(MOVES_LANDLOCK), path = "compat/without/landlock.rs")]

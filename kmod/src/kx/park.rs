@@ -16,6 +16,7 @@
 //! A task that job control has stopped may not run for days. When it is released, the callback of its task work is
 //! replaced with `kfree`, and both references are dropped at once.
 
+use super::identity::Identity;
 use crate::kx::aio;
 use crate::kx::base::atomic::Acquire;
 use crate::kx::base::atomic::Atomic;
@@ -97,6 +98,8 @@ pub(crate) enum TaskRequest {
     Watch(Arc<Watch>),
     /// Makes the task execute another program when it is released.
     Deputy(Deputy),
+    /// Gives the task, which is named, other credentials.
+    Assume(Identity, Task),
 }
 
 impl TaskRequest {
@@ -108,6 +111,7 @@ impl TaskRequest {
             Self::Take(take) => take.run(),
             Self::Watch(watch) => watch.make(),
             Self::Deputy(deputy) => deputy.prepare(),
+            Self::Assume(identity, task) => identity.assume(task),
         }
     }
 

@@ -127,11 +127,14 @@ pub enum Command {
     /// Makes the next `timer_create` of the process `Pid` try `TimerId` first, for kernels without
     /// `PR_TIMER_CREATE_RESTORE_IDS`.
     NextTimerId = 34,
+    /// As `Recall` without `Program`, for a placeholder that an unprivileged user controls. It first gets the mm of the
+    /// process `Tid`, which is killed. Fails with `EPERM` if it is traced, has used io_uring, or shares anything.
+    Convert = 35,
 }
 
 impl Command {
     /// Every command, in numerical order.
-    pub const ALL: [Command; 34] = [
+    pub const ALL: [Command; 35] = [
         Command::Hello,
         Command::Survey,
         Command::SessionNew,
@@ -166,6 +169,7 @@ impl Command {
         Command::GiveMm,
         Command::TrackShmem,
         Command::NextTimerId,
+        Command::Convert,
     ];
 
     /// Returns the command with this wire value.

@@ -132,7 +132,8 @@ fn choose(process: &ProcessFacts, criteria: &Criteria, own: &OwnProcess) -> Choi
         }
         // An engine starts its own helpers on the destination.
         None if ENGINE_HELPERS.contains(&process.comm.as_str())
-            || is_lxc_monitor(&process.cgroup) =>
+            || is_lxc_monitor(&process.cgroup)
+            || is_podman_pause(&process) =>
         {
             Choice::Left(process, LeftAlone::SystemDaemon)
         }
@@ -188,6 +189,12 @@ pub(crate) fn is_lxc_monitor(cgroup: &str) -> bool {
     cgroup.starts_with("/lxc.monitor.") || cgroup == "/lxc.pivot"
 }
 
+/// Returns whether a process only holds namespaces for podman: those of a user, or those of a pod.
+fn is_podman_pause(process: &ProcessFacts) -> bool {
+    process.cgroup.contains("/podman-pause-")
+        || process.comm == "catatonit" && process.cgroup.contains("libpod_pod_")
+}
+
 fn holds_work(unit: &str) -> bool {
     let transient =
         unit.starts_with("run-") && (unit.ends_with(".service") || unit.ends_with(".scope"));
@@ -199,7 +206,15 @@ fn holds_work(unit: &str) -> bool {
 pub(super) const SESSION_SLICE: &str = "session.slice";
 
 /// The helpers that podman runs outside its containers, and the init of a deputy container.
-const ENGINE_HELPERS: [&str; 3] = ["conmon", "aardvark-dns", "pmig-deputy"];
+const ENGINE_HELPERS: [&str; 7] = [
+    "conmon",
+    "aardvark-dns",
+    "pasta",
+    "pasta.avx2",
+    "rootlessport",
+    "slirp4netns",
+    "pmig-deputy",
+];
 
 #[cfg(test)]
 mod tests {

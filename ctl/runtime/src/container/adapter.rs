@@ -4,9 +4,9 @@
 use crate::container::attach;
 use crate::container::created::CreatedContainer;
 use crate::container::engine;
-use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::image::Container;
+use crate::container::image::EngineKind;
 use crate::container::image::Storage;
 use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
@@ -46,22 +46,28 @@ fn directory<'a>(job: &'a Job<'_>) -> Result<&'a Path, Failure> {
     job.directory.as_deref().ok_or_else(missing)
 }
 
-impl<E: Engine> Runtime for E {
+pub(crate) struct Containers;
+
+impl Runtime for Containers {
     fn published_ports(&self, id: &str) -> io::Result<Vec<SocketAddr>> {
-        self.ports_of_others(id)
+        let each = EngineKind::ALL.map(|kind| kind.engine().ports_of_others(id));
+        Ok(each.into_iter().collect::<io::Result<Vec<_>>>()?.concat())
     }
 
     fn survey(&self, pids: &[u32], found: &mut Supervised) -> Result<(), Failure> {
-        if let (None, Some(pid)) = (&found.container, pids.first()) {
-            found.container = self
-                .find(*pid)
-                .map_err(failed(FailureCode::CaptureFailed))?;
-        }
+        let Some(pid) = pids.first() else {
+            return Ok(());
+        };
+        let mut each = EngineKind::ALL
+            .into_iter()
+            .map(|kind| kind.engine().find(*pid));
+        let first = each.find_map(Result::transpose).transpose();
+        found.container = first.map_err(failed(FailureCode::CaptureFailed))?;
         Ok(())
     }
 
     fn check(&self, job: &Job<'_>, _: &mut Option<Vec<PathBuf>>) -> Result<Option<Found>, Failure> {
-        let own = job.container.filter(|one| one.engine == self.kind());
+        let own = job.container;
         if let Some(name) = own.and_then(|one| one.unit.as_ref()) {
             if restore::directories(name)
                 .map_err(failed(FailureCode::SystemError))?
@@ -73,7 +79,7 @@ impl<E: Engine> Runtime for E {
                 )));
             }
         }
-        Ok(own.and_then(|one| self.obstacle(one)))
+        Ok(own.and_then(|one| one.engine.engine().obstacle(one)))
     }
 
     fn depart(
@@ -82,15 +88,16 @@ impl<E: Engine> Runtime for E {
         is_leaving: bool,
         departure: &mut Departure,
     ) -> Result<(), Failure> {
-        let Some(surveyed) = job.container.filter(|one| one.engine == self.kind()) else {
+        let Some(surveyed) = job.container else {
             return Ok(());
         };
         let directory = directory(job)?;
         let mut prepare = || {
             let ended = || io::Error::other("the container has ended");
-            let mut own = self.find(job.root)?.ok_or_else(ended)?;
+            let engine = surveyed.engine.engine();
+            let mut own = engine.find(job.root)?.ok_or_else(ended)?;
             (own.image.is_attached, own.image.storage) = (surveyed.is_attached, surveyed.storage);
-            departure.archive = self.export(&mut own, directory)?;
+            departure.archive = engine.export(&mut own, directory)?;
             if is_leaving {
                 departure.guards.push(Box::new(Leaving {
                     container: own.clone(),
@@ -119,7 +126,7 @@ impl<E: Engine> Runtime for E {
         parts: &mut Parts<'_>,
         arrival: &mut Arrival,
     ) -> Result<(), Failure> {
-        let Some(image) = job.container.filter(|one| one.engine == self.kind()) else {
+        let Some(image) = job.container else {
             return Ok(());
         };
         let failed = failed(FailureCode::RestoreFailed);
@@ -147,39 +154,46 @@ impl<E: Engine> Runtime for E {
     fn notify(&self, event: Event, entries: &mut Entries) {
         let [arriving, leaving] = [&entries.container, &entries.left_container].map(|entry| {
             let (qualified, pid) = entry.as_ref()?;
-            Some((self.kind().id_in(qualified)?, *pid))
+            let split = EngineKind::split(qualified)
+                .inspect_err(|error| tracing::error!(%error, "an undo log is ignored"));
+            let (kind, id) = split.ok()?;
+            Some((kind.engine(), id, *pid))
         });
         match (event, arriving, leaving) {
-            (Event::Committing, _, Some((id, monitor))) => {
-                self.control(id, monitor, MonitorAction::Hold)
+            (Event::Committing, _, Some((engine, id, monitor))) => {
+                engine.control(id, monitor, MonitorAction::Hold)
             }
-            (Event::Killing, _, Some((id, monitor))) if entries.attached_to.is_none() => {
-                self.control(id, monitor, MonitorAction::Abandon)
+            (Event::Killing, _, Some((engine, id, monitor))) if entries.attached_to.is_none() => {
+                engine.control(id, monitor, MonitorAction::Abandon)
             }
             // The agent that held it may be dead.
-            (Event::Forgotten, doomed, Some((id, monitor))) => {
-                self.control(id, monitor, MonitorAction::Resume);
-                if doomed.is_none() && self.restarts_at_boot() && engine::restarts(&entries.restart)
+            (Event::Forgotten, doomed, Some((engine, id, monitor))) => {
+                engine.control(id, monitor, MonitorAction::Resume);
+                if doomed.is_none()
+                    && engine.restarts_at_boot()
+                    && engine::restarts(&entries.restart)
                 {
-                    match self.watches(monitor, id) {
-                        Ok(true) => engine::restore_restart(self, id, &entries.restart),
+                    match engine.watches(monitor, id) {
+                        Ok(true) => engine::restore_restart(&*engine, id, &entries.restart),
                         Err(error) => tracing::error!(%error, id, "cannot tell whether a container runs, which is left without its restart policy"),
                         Ok(false) => tracing::warn!(id, "a container that may run elsewhere is left stopped, without its restart policy"),
                     }
                 }
             }
             // Only after the kill, because engines wait for the container's processes to exit.
-            (Event::Killed, Some((id, _)), _)
-            | (Event::Killed, _, Some((id, _)))
-            | (Event::Orphaned, Some((id, _)), _) => engine::remove(self, id, &entries.volumes),
-            (Event::Settled, Some((id, init)), _) => {
+            (Event::Killed, Some((engine, id, _)), _)
+            | (Event::Killed, _, Some((engine, id, _)))
+            | (Event::Orphaned, Some((engine, id, _)), _) => {
+                engine::remove(&*engine, id, &entries.volumes)
+            }
+            (Event::Settled, Some((engine, id, init)), _) => {
                 // An earlier release, which may have parked it, has not done this at the commit.
                 let adopted = if process_tree::is_ending(init) {
                     Ok(())
                 } else {
-                    self.adopt(id, init)
+                    engine.adopt(id, init)
                 };
-                if let Err(error) = adopted.and(self.take_over(id, &entries.restart)) {
+                if let Err(error) = adopted.and(engine.take_over(id, &entries.restart)) {
                     tracing::error!(%error, id, "a container lacks its restart policy or its health check");
                 }
             }

@@ -219,7 +219,7 @@ pub fn remove_after(
     let done = work(stop_signal(&own));
     // A kill would replace the exit status.
     let exited = exit_status(kind.foreground()?, &exit);
-    engine::remove(kind.engine(), id, &kind.foreground()?.volumes(&own));
+    engine::remove(&*kind.engine(), id, &kind.foreground()?.volumes(&own));
     done.and(exited.map(drop))
 }
 

@@ -67,9 +67,9 @@ impl CreatedContainer {
             workspace,
             is_released: AtomicBool::new(false),
         };
-        // An engine takes an existing volume for a new one, and another container may have arrived since the admission.
+        // An engine takes an existing volume for a new one, a failure removes the pod of that name, and another container may have arrived since the admission.
         static VOLUMES: Mutex<()> = Mutex::new(());
-        let lock = (!one.volumes.is_empty())
+        let lock = (!one.volumes.is_empty() || one.pod.is_some())
             .then(|| VOLUMES.lock().unwrap_or_else(PoisonError::into_inner));
         let must_check = lock.is_some() || one.engine.is_system();
         if let Some(found) = must_check

@@ -11,15 +11,15 @@ use crate::container::workspace::Workspace;
 use crate::docker::engine::Docker;
 use crate::incus::engine::Incus;
 use crate::lxc::engine::Lxc;
-use crate::podman::engine::Podman;
+use crate::podman::cli::Podman;
 use pmig_host::found::Found;
 use std::io;
 use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// A container engine. Each is a [`Runtime`](crate::runtime::Runtime).
-pub(crate) trait Engine: Sync {
+/// A container engine.
+pub(crate) trait Engine {
     fn kind(&self) -> EngineKind;
 
     /// Returns how its clients stay attached, if they do.
@@ -117,16 +117,16 @@ pub(crate) struct Placeholder {
 
 impl EngineKind {
     pub(crate) fn foreground(self) -> io::Result<&'static dyn Foreground> {
-        let none = || io::Error::other(format!("no client of {} stays attached", self.name()));
+        let none = || io::Error::other(format!("no client of {} stays attached", self.label()));
         self.engine().foreground().ok_or_else(none)
     }
 
-    pub(crate) fn engine(self) -> &'static dyn Engine {
+    pub(crate) fn engine(self) -> Box<dyn Engine> {
         match self {
-            Self::Podman => &Podman,
-            Self::Docker => &Docker,
-            Self::Lxc => &Lxc,
-            Self::Incus => &Incus,
+            Self::Podman | Self::Rootless(_) => Box::new(Podman { user: self.user() }),
+            Self::Docker => Box::new(Docker),
+            Self::Lxc => Box::new(Lxc),
+            Self::Incus => Box::new(Incus),
         }
     }
 }

@@ -30,16 +30,35 @@ pub(crate) fn open(
     body: Option<&Value>,
     message: fn(&Value) -> String,
 ) -> io::Result<UnixStream> {
-    let failed = |error: io::Error| io::Error::other(format!("{}: {error}", socket.display()));
-    let mut stream = UnixStream::connect(view::on_host(socket)).map_err(failed)?;
-    stream.set_read_timeout(Some(command::LONG))?;
+    let connected = UnixStream::connect(view::on_host(socket));
+    let stream =
+        connected.map_err(|error| io::Error::other(format!("{}: {error}", socket.display())))?;
     let body = body.map(Value::to_string).unwrap_or_default();
+    send(
+        stream,
+        request,
+        ("application/json", body.as_bytes()),
+        message,
+    )
+}
+
+/// Like [`open`] on a connection, with a body of any type.
+pub(crate) fn send(
+    mut stream: UnixStream,
+    request: &str,
+    (kind, body): (&str, &[u8]),
+    message: fn(&Value) -> String,
+) -> io::Result<UnixStream> {
+    let failed = |error: io::Error| io::Error::other(format!("{request}: {error}"));
+    stream.set_read_timeout(Some(command::LONG))?;
+    stream.set_write_timeout(Some(command::LONG))?;
     let headers = format!(
-        "Host: localhost\r\nContent-Type: application/json\r\nContent-Length: {}",
+        "Host: localhost\r\nContent-Type: {kind}\r\nContent-Length: {}",
         body.len()
     );
+    let head = format!("{request} HTTP/1.0\r\n{headers}\r\n\r\n");
     stream
-        .write_all(format!("{request} HTTP/1.0\r\n{headers}\r\n\r\n{body}").as_bytes())
+        .write_all(&[head.as_bytes(), body].concat())
         .map_err(failed)?;
     let kind = match read_status(&mut stream).map_err(failed)? {
         ..400 => return Ok(stream),

@@ -4,9 +4,13 @@
 use crate::docker::log::LogCursor;
 use crate::lxc::baseline::Baseline;
 use std::io;
+use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+
+/// Tells a pod from a volume in [`ContainerImage::owned`].
+pub(crate) const POD_PREFIX: &str = "pod/";
 
 /// A container engine.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -20,10 +24,12 @@ pub enum EngineKind {
     Lxc,
     /// Incus.
     Incus,
+    /// podman, run by the user with this UID.
+    Rootless(u32),
 }
 
 impl EngineKind {
-    /// All of them.
+    /// Those of root.
     pub const ALL: [Self; 4] = [Self::Podman, Self::Docker, Self::Lxc, Self::Incus];
 
     /// Returns whether it runs system containers, which configure their own mounts and network, and have no image.
@@ -31,42 +37,55 @@ impl EngineKind {
         matches!(self, Self::Lxc | Self::Incus)
     }
 
-    /// Returns the name that users and records know it by.
+    /// Returns the UID of the user who runs it, unless that is root.
+    pub fn user(self) -> Option<u32> {
+        match self {
+            Self::Rootless(uid) => Some(uid),
+            _ => None,
+        }
+    }
+
+    /// Returns the name that users and records know it by: `podman@UID` for a user's.
+    pub fn label(self) -> String {
+        match self.user() {
+            Some(uid) => format!("{}@{uid}", self.name()),
+            None => self.name().to_owned(),
+        }
+    }
+
+    /// Returns the name of the program.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Podman => "podman",
+            Self::Podman | Self::Rootless(_) => "podman",
             Self::Docker => "docker",
             Self::Lxc => "lxc",
             Self::Incus => "incus",
         }
     }
 
-    /// Returns the engine with this name.
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|one| one.name() == name)
+    /// The inverse of [`Self::label`].
+    pub fn named(label: &str) -> Option<Self> {
+        match label.strip_prefix("podman@") {
+            Some(uid) => uid.parse().ok().filter(|uid| *uid != 0).map(Self::Rootless),
+            None => Self::ALL.into_iter().find(|one| one.name() == label),
+        }
     }
 
     /// Returns `ENGINE/ID` for an undo log. Its first version knew only podman, which therefore has no prefix.
     pub(crate) fn qualify(self, id: &str) -> String {
         match self {
             Self::Podman => id.to_owned(),
-            _ => format!("{}/{id}", self.name()),
+            _ => format!("{}/{id}", self.label()),
         }
     }
 
     /// Splits what [`Self::qualify`] has returned.
     pub(crate) fn split(qualified: &str) -> io::Result<(Self, &str)> {
-        let found = Self::ALL
-            .into_iter()
-            .find_map(|kind| Some((kind, kind.id_in(qualified)?)));
+        let (engine, id) = qualified
+            .split_once('/')
+            .unwrap_or((Self::Podman.name(), qualified));
+        let found = Self::named(engine).map(|kind| (kind, id));
         found.ok_or_else(|| io::Error::other(format!("{qualified} names no container engine")))
-    }
-
-    /// The inverse of [`Self::qualify`]; `None` for another engine's container.
-    pub(crate) fn id_in(self, qualified: &str) -> Option<&str> {
-        let podmans = (Self::Podman.name(), qualified);
-        let (engine, id) = qualified.split_once('/').unwrap_or(podmans);
-        (engine == self.name()).then_some(id)
     }
 }
 
@@ -153,22 +172,32 @@ pub struct ContainerImage {
     pub storage: Storage,
     /// What the destination has been sent of a [copied](Storage::Copied) root file system. Not encoded.
     pub baseline: Option<Arc<Baseline>>,
+    /// The name of the pod whose only container it is.
+    pub pod: Option<String>,
+    /// The ID and the PID of that pod's infra container, on the source. Not encoded.
+    pub infra: Option<(String, u32)>,
+    /// The IP addresses of a rootless container. pasta(1) gives it those of its host.
+    pub addresses: Vec<IpAddr>,
 }
 
 impl ContainerImage {
-    /// Returns whether it is podman's, and has no unit, stdin or terminal. Earlier releases take no other.
+    /// Returns whether it is podman's, and has no unit, pod, stdin or terminal. Earlier releases take no other.
     pub fn is_plain_podman(&self) -> bool {
         self.engine == EngineKind::Podman
             && self.unit.is_none()
+            && self.pod.is_none()
             && self.input == 0
             && self.outputs != [0, 0]
     }
 
-    /// Returns what [`Engine::remove`](crate::container::engine::Engine::remove) deletes with it: its volumes, or for a
+    /// Returns what [`Engine::remove`](crate::container::engine::Engine::remove) deletes with it: its volumes and its pod, or for a
     /// system container the name of its storage.
     pub(crate) fn owned(&self) -> Vec<String> {
         match self.storage {
-            Storage::Layers => self.volumes.clone(),
+            Storage::Layers => {
+                let pod = self.pod.iter().map(|name| format!("{POD_PREFIX}{name}"));
+                self.volumes.iter().cloned().chain(pod).collect()
+            }
             storage => vec![storage.name().to_owned()],
         }
     }
@@ -183,7 +212,7 @@ impl ContainerImage {
 
     /// Returns whether its engine assigns new addresses on each host. Such a container cannot configure its network.
     pub fn is_renumbered(&self) -> bool {
-        self.engine == EngineKind::Docker
+        matches!(self.engine, EngineKind::Docker | EngineKind::Rootless(_))
     }
 }
 
@@ -206,10 +235,21 @@ mod tests {
 
     #[test]
     fn an_id_without_an_engine_is_podmans() {
-        let [podman, docker] = [EngineKind::Podman, EngineKind::Docker];
-        assert_eq!(podman.qualify("0f"), "0f");
-        assert_eq!((podman.id_in("0f"), docker.id_in("0f")), (Some("0f"), None));
-        let own = docker.qualify("0f");
-        assert_eq!((podman.id_in(&own), docker.id_in(&own)), (None, Some("0f")));
+        assert_eq!(EngineKind::Podman.qualify("0f"), "0f");
+        for kind in EngineKind::ALL
+            .into_iter()
+            .chain([EngineKind::Rootless(1000)])
+        {
+            assert_eq!(
+                EngineKind::split(&kind.qualify("0f")).ok(),
+                Some((kind, "0f"))
+            );
+        }
+        for engine in ["podman@0", "podman@", "docker@7"] {
+            assert!(
+                EngineKind::split(&format!("{engine}/0f")).is_err(),
+                "{engine}"
+            );
+        }
     }
 }

@@ -7,7 +7,11 @@ use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
 use serde_json::Value;
 use std::fs;
+use std::fs::File;
 use std::io;
+use std::io::Read;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 
@@ -22,6 +26,7 @@ pub(crate) const RUNTIMES: [(&str, &str, [&str; 2]); 2] = [
 ];
 /// The FIFO next to the state file that marks a container as created but not started.
 const EXEC_FIFO: &str = "exec.fifo";
+const MAX_SIZE: u64 = 16 << 20;
 
 /// The state file of a container.
 #[derive(Debug)]
@@ -37,11 +42,17 @@ impl State {
         for (name, file, keys) in RUNTIMES {
             let root = root.map_or_else(|| Path::new("/run").join(name), Path::to_owned);
             let path = view::on_host(&root.join(id).join(file));
-            if let Some(text) = fs::read(&path).unless_gone()? {
+            // That of a user may be a FIFO, or endless.
+            let file = File::options()
+                .read(true)
+                .custom_flags(libc::O_NONBLOCK)
+                .open(&path);
+            if let Some(file) = file.unless_gone()? {
+                let text = io::read_to_string(file.take(MAX_SIZE))?;
                 return Ok(Self {
                     path,
                     keys,
-                    value: serde_json::from_slice(&text)?,
+                    value: serde_json::from_str(&text)?,
                 });
             }
         }
@@ -100,7 +111,8 @@ impl State {
         self.value[number] = pid.into();
         self.value[time] = start.into();
         let new = self.path.with_extension("new");
-        fs::write(&new, serde_json::to_vec(&self.value)?)?;
+        fs::remove_file(&new).unless_gone()?;
+        File::create_new(&new)?.write_all(&serde_json::to_vec(&self.value)?)?;
         fs::rename(&new, &self.path)
     }
 }

@@ -10,9 +10,11 @@ use pmig_sys::gone::UnlessGone;
 use std::fs;
 use std::fs::DirBuilder;
 use std::fs::File;
+use std::fs::Permissions;
 use std::io;
 use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
@@ -49,6 +51,14 @@ impl Workspace {
     pub(crate) fn path(&self) -> PathBuf {
         let inside = self.directory.strip_prefix(view::on_host(Path::new("/")));
         inside.map_or_else(|_| self.directory.clone(), |path| Path::new("/").join(path))
+    }
+
+    /// Creates a directory for the programs of a user, who can read it. It is removed with this one.
+    pub(crate) fn public(&self) -> io::Result<PathBuf> {
+        let path = public_of(&self.directory);
+        fs::create_dir(view::on_host(&path))?;
+        fs::set_permissions(view::on_host(&path), Permissions::from_mode(0o755))?;
+        Ok(path)
     }
 
     /// Records a container and its volumes, before they are created.
@@ -103,9 +113,20 @@ impl Workspace {
 impl Drop for Workspace {
     fn drop(&mut self) {
         if !*self.is_kept.get_mut() {
-            let _ = fs::remove_dir_all(&self.directory);
+            remove(&self.directory);
         }
     }
+}
+
+/// Its name has only a part of the migration ID, which is a secret.
+fn public_of(directory: &Path) -> PathBuf {
+    let name = directory.file_name().unwrap_or_default().to_string_lossy();
+    format!("/run/pmig-engine-{name:.12}").into()
+}
+
+fn remove(directory: &Path) {
+    let _ = fs::remove_dir_all(view::on_host(&public_of(directory)));
+    let _ = fs::remove_dir_all(directory);
 }
 
 /// Undoes a record, given the ID of its container and its other lines.
@@ -123,7 +144,7 @@ fn undo(directory: &Path, claimed: &[String], is_recovery: bool) -> bool {
     let with = |name, step: &Step<'_>| match lines(name)?.split_first() {
         Some((qualified, rest)) if !claimed.contains(qualified) => {
             let (kind, id) = EngineKind::split(qualified)?;
-            step(kind.engine(), id, rest)
+            step(&*kind.engine(), id, rest)
         }
         _ => Ok(()),
     };
@@ -162,6 +183,6 @@ pub fn clean_up(place: &Path, claimed: &[String]) {
         .map(|entry| entry.path())
         .filter(|one| undo(one, claimed, true))
     {
-        let _ = fs::remove_dir_all(directory);
+        remove(&directory);
     }
 }

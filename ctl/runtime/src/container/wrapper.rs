@@ -5,10 +5,11 @@
 use pmig_sys::procfs;
 use std::ffi::OsStr;
 use std::fs;
-use std::fs::OpenOptions;
+use std::fs::File;
+use std::fs::Permissions;
 use std::io;
 use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 
@@ -39,22 +40,30 @@ pub(crate) fn quoted(text: impl AsRef<OsStr>) -> io::Result<String> {
         .into_owned())
 }
 
+pub(crate) fn own_search_path() -> String {
+    std::env::var("PATH").unwrap_or("/usr/sbin:/usr/bin".into())
+}
+
 /// Returns the `PATH` in which the scripts of `directory` come first.
 pub(crate) fn search_path(directory: &Path) -> String {
-    let rest = std::env::var("PATH").unwrap_or("/usr/sbin:/usr/bin".into());
-    format!("{}:{rest}", directory.display())
+    format!("{}:{}", directory.display(), own_search_path())
 }
 
 /// Writes the script `name` into `directory`. Its `commands` no longer have that in their `PATH`.
 pub(crate) fn write_script(directory: &Path, name: &str, commands: &str) -> io::Result<PathBuf> {
     let (path, own) = (directory.join(name), quoted(directory)?);
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o700)
-        .open(&path)?;
-    writeln!(file, "#!/bin/sh\nPATH=${{PATH#{own}:}}\n{commands}")?;
+    write_public(
+        &path,
+        &format!("#!/bin/sh\nPATH=${{PATH#{own}:}}\n{commands}\n"),
+    )?;
     Ok(path)
+}
+
+/// Creates a file that all may read and execute who can reach it, whatever the umask.
+pub(crate) fn write_public(path: &Path, text: &str) -> io::Result<()> {
+    let mut file = File::create_new(path)?;
+    file.set_permissions(Permissions::from_mode(0o755))?;
+    file.write_all(text.as_bytes())
 }
 
 /// Writes the wrapper of the program `name` into `directory`.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Edits podman's checkpoint archive, an uncompressed tar file, for the destination.
 
+use crate::podman::pod::Pod;
 use serde_json::Value;
 use std::fs::File;
 use std::io;
@@ -14,12 +15,16 @@ use tar::Builder;
 pub(super) const SHARED_MEMORY: &str = "devshm-checkpoint.tar";
 /// The member with the container's configuration, as JSON.
 const CONFIG: &str = "config.dump";
+/// The directory with the contents of the volumes.
+const VOLUMES: &str = "volumes";
+/// The member that describes the container's pod, as JSON. podman ignores it.
+const POD: &str = "pmig-pod.json";
 /// Members are padded to a multiple of this size.
 const BLOCK_SIZE: u64 = 512;
 
-/// Returns the archive in `file` without `/dev/shm`, which may be large and is migrated with the processes, and
+/// Returns the archive in `file` without `/dev/shm` and volumes, which may be large and are migrated with the processes, and
 /// without the restart policy, so that the destination cannot restart the container during the migration.
-pub(super) fn for_destination(file: &File) -> io::Result<Vec<u8>> {
+pub(super) fn for_destination(file: &File, pod: Option<&Pod>) -> io::Result<Vec<u8>> {
     let mut kept = Vec::new();
     let mut config = None;
     let mut start = 0;
@@ -31,7 +36,7 @@ pub(super) fn for_destination(file: &File) -> io::Result<Vec<u8>> {
             let header = entry.header().clone();
             let value: Value = serde_json::from_reader(BufReader::new(entry))?;
             config = Some((header, value));
-        } else if path != Path::new(SHARED_MEMORY) {
+        } else if path != Path::new(SHARED_MEMORY) && !path.starts_with(VOLUMES) {
             // Copying the blocks keeps the member's PAX and GNU extension headers.
             let length = kept.len();
             kept.resize(length + (end - start) as usize, 0);
@@ -49,7 +54,22 @@ pub(super) fn for_destination(file: &File) -> io::Result<Vec<u8>> {
     header.set_size(config.len() as u64);
     let mut builder = Builder::new(kept);
     builder.append_data(&mut header, CONFIG, config.as_slice())?;
+    if let Some(pod) = pod.map(serde_json::to_vec).transpose()? {
+        header.set_size(pod.len() as u64);
+        builder.append_data(&mut header, POD, pod.as_slice())?;
+    }
     builder.into_inner()
+}
+
+/// Returns the pod that [`for_destination`] has added.
+pub(super) fn pod(archive: &[u8]) -> io::Result<Pod> {
+    for entry in Archive::new(archive).entries()? {
+        let entry = entry?;
+        if entry.path()? == Path::new(POD) {
+            return Ok(serde_json::from_reader(entry)?);
+        }
+    }
+    Err(io::Error::other("the checkpoint archive describes no pod"))
 }
 
 #[cfg(test)]
@@ -67,7 +87,7 @@ mod tests {
         }
         let mut file = builder.into_inner()?;
         file.rewind()?;
-        let bytes = for_destination(&file)?;
+        let bytes = for_destination(&file, None)?;
         let mut found = Vec::new();
         for entry in Archive::new(bytes.as_slice()).entries()? {
             let entry = entry?;
@@ -78,13 +98,14 @@ mod tests {
     }
 
     #[test]
-    fn only_shared_memory_and_the_restart_policy_are_removed() {
+    fn only_shared_memory_volumes_and_the_restart_policy_are_removed() {
         let long = "n".repeat(200);
         let config = r#"{"id":"a","restart_policy":"always","restart_retries":3}"#;
         let members = [
             ("spec.dump", "{}"),
             (CONFIG, config),
             (SHARED_MEMORY, "pages"),
+            ("volumes/data.tar", "files"),
             (long.as_str(), "log"),
         ];
         let expected = [

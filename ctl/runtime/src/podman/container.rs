@@ -1,18 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Inspects and manages podman containers through the podman CLI.
 
-use crate::container::attach;
 use crate::container::engine;
-use crate::container::image::Container;
 use crate::container::image::ContainerImage;
-use crate::container::image::EngineKind;
+use crate::container::image::POD_PREFIX;
 use crate::container::json;
-use crate::container::json::list;
 use crate::container::json::text;
-use crate::container::oci;
-use crate::container::oci::State;
-use crate::podman::foreground;
-use crate::podman::unit;
+use crate::podman::cli::Podman;
+use crate::podman::rootless;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
@@ -22,7 +17,6 @@ use pmig_host::view;
 use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
-use pmig_sys::procfs::stat::Stat;
 use serde_json::Value;
 use std::fs;
 use std::io;
@@ -31,26 +25,125 @@ use std::path::Path;
 
 const APPARMOR_PROFILES: &str = "/sys/kernel/security/apparmor/profiles";
 
-/// Inspects a container with this format template (podman-container-inspect(1)).
-pub fn inspect(name: &str, format: &str) -> io::Result<String> {
-    let words = ["podman", "container", "inspect", "--format", format];
-    let found = command::run(&[&words[..], &["--", name]].concat())?;
-    Ok(found.trim().to_owned())
-}
+impl Podman {
+    /// Inspects a container with this format template (podman-container-inspect(1)).
+    pub(super) fn inspect_with(self, name: &str, format: &str) -> io::Result<String> {
+        let words = ["container", "inspect", "--format", format];
+        let found = self.run(&[&words[..], &["--", name]].concat())?;
+        Ok(found.trim().to_owned())
+    }
 
-/// Like [`inspect`], but returns `None` if podman is not installed or has no such container. Its exit status does not tell
-/// that from other failures.
-fn inspect_if_known(name: &str, format: &str) -> io::Result<Option<String>> {
-    match inspect(name, format) {
-        Ok(found) => Ok(Some(found)),
-        Err(_) if !is_installed()? => Ok(None),
-        Err(error) => match list_all()?
-            .split_whitespace()
-            .any(|word| json::is_named(word, word, name))
-        {
-            true => Err(error),
-            false => Ok(None),
-        },
+    /// Like [`Self::inspect_with`], but returns `None` if podman is not installed or has no such container. Its exit status does not tell
+    /// that from other failures.
+    pub(super) fn inspect_if_known(self, name: &str, format: &str) -> io::Result<Option<String>> {
+        match self.inspect_with(name, format) {
+            Ok(found) => Ok(Some(found)),
+            Err(_) if !is_installed()? => Ok(None),
+            Err(error) => match self
+                .list_all()?
+                .split_whitespace()
+                .any(|word| json::is_named(word, word, name))
+            {
+                true => Err(error),
+                false => Ok(None),
+            },
+        }
+    }
+
+    /// Returns the IDs and names of all containers.
+    fn list_all(self) -> io::Result<String> {
+        let format = "--format={{.ID}} {{.Names}}";
+        self.run(&["ps", "--all", "--no-trunc", format])
+    }
+
+    /// Returns the PID of the init process of a container, unless none of that name runs.
+    pub fn find_init(self, name: &str) -> io::Result<Option<u32>> {
+        let answer = self.inspect_if_known(name, "{{.State.Pid}} {{.Id}} {{.Name}}")?;
+        Ok(answer.and_then(|answer| pid_if_named(&answer, name)))
+    }
+
+    /// Returns the first obstacle to restoring a container on this host, and its object.
+    pub fn lacks(self, one: &ContainerImage) -> Option<(&'static Obstacle, String)> {
+        let is_ready = self.user.map_or(Ok(()), rootless::require_lingering);
+        if let Err(error) = is_ready.and_then(|()| self.run(&["--version"])) {
+            return Some((&destination::CONTAINER_TOOL, error.to_string()));
+        }
+        if self.run(&["image", "exists", "--", &one.image]).is_err() {
+            let short = one.image.get(..12).unwrap_or_default();
+            return Some((&destination::IMAGE_MISSING, short.to_owned()));
+        }
+        match self.conflicting_name(one) {
+            Ok(name) => name.map(|name| (&destination::CONTAINER_TAKEN, name.clone())),
+            Err(error) => Some((&destination::CONTAINER_TOOL, error.to_string())),
+        }
+    }
+
+    /// Returns the name of the container, of its pod or of one of its volumes, if it is in use on this host. `podman container exists`
+    /// and `podman volume exists` cannot be used: they also match prefixes of IDs and of volume names.
+    fn conflicting_name(self, one: &ContainerImage) -> io::Result<Option<&String>> {
+        let containers = self.list_all()?;
+        if is_listed(&containers, &one.name) || is_listed(&containers, &one.id) {
+            return Ok(Some(&one.name));
+        }
+        if let Some(pod) = &one.pod {
+            if is_listed(&self.run(&["pod", "ps", "--format={{.Name}}"])?, pod) {
+                return Ok(Some(pod));
+            }
+        }
+        if one.volumes.is_empty() {
+            return Ok(None);
+        }
+        // An existing volume holds foreign or stale data.
+        let volumes = self.run(&["volume", "ls", "--quiet"])?;
+        Ok(one.volumes.iter().find(|name| is_listed(&volumes, name)))
+    }
+
+    /// Sets the restart policy of a container.
+    pub fn set_restart(self, id: &str, when: &str) -> io::Result<()> {
+        if !engine::restarts(when) {
+            return Ok(());
+        }
+        let policy = format!("--restart={when}");
+        self.run(&["container", "update", &policy, id]).map(drop)
+    }
+
+    /// Restarts the periodic health check of a container. podman schedules it on start but not on restore, and reschedules
+    /// it when the interval changes.
+    pub fn check_health(self, id: &str) -> io::Result<()> {
+        let interval = self.inspect_with(id, "{{with .Config.Healthcheck}}{{.Interval}}{{end}}")?;
+        if ["", "0s"].contains(&interval.as_str()) {
+            return Ok(());
+        }
+        for time in ["1001s", &interval] {
+            let time = format!("--health-interval={time}");
+            self.run(&["container", "update", &time, id])?;
+        }
+        Ok(())
+    }
+
+    /// Removes a container and what it [owns](ContainerImage::owned). It may have removed itself.
+    pub fn try_remove(self, id: &str, owned: &[String]) -> io::Result<()> {
+        let (pods, known): (Vec<_>, Vec<_>) = owned
+            .iter()
+            .cloned()
+            .partition(|name| name.starts_with(POD_PREFIX));
+        let volumes = "{{range .Mounts}}{{if eq .Type \"volume\"}}{{println .Name}}{{end}}{{end}}";
+        let volumes = self.inspect_with(id, volumes);
+        let words = ["rm", "--force", "--ignore", "--time=0", "--", id];
+        // podman fails once when it notices that conmon is gone.
+        self.run(&words).or_else(|_| self.run(&words))?;
+        let volumes = volumes.unwrap_or_else(|_| known.join("\n"));
+        for name in volumes.lines().filter(|name| !name.trim().is_empty()) {
+            // podman refuses to remove a volume that another container has started to use.
+            let _ = self.run(&["volume", "rm", "--", name]);
+        }
+        pods.iter()
+            .try_for_each(|name| self.remove_empty_pod(&name[POD_PREFIX.len()..]))
+    }
+
+    /// Rewrites the runtime's state file so that `pid` is the container's init process.
+    pub fn adopt(self, id: &str, pid: u32) -> io::Result<()> {
+        self.with_state(id, |state| state.set_init(pid))
     }
 }
 
@@ -67,18 +160,6 @@ fn is_installed() -> io::Result<bool> {
     Ok(false)
 }
 
-/// Returns the IDs and names of all containers.
-fn list_all() -> io::Result<String> {
-    let format = "--format={{.ID}} {{.Names}}";
-    command::run(&["podman", "ps", "--all", "--no-trunc", format])
-}
-
-/// Returns the PID of the init process of a container, unless none of that name runs.
-pub fn find_init(name: &str) -> io::Result<Option<u32>> {
-    let answer = inspect_if_known(name, "{{.State.Pid}} {{.Id}} {{.Name}}")?;
-    Ok(answer.and_then(|answer| pid_if_named(&answer, name)))
-}
-
 /// Returns the PID in `PID ID NAME` if that is the container `wanted`.
 fn pid_if_named(answer: &str, wanted: &str) -> Option<u32> {
     let mut words = answer.split(' ');
@@ -87,116 +168,11 @@ fn pid_if_named(answer: &str, wanted: &str) -> Option<u32> {
     pid.parse().ok().filter(|pid| is_it && *pid != 0)
 }
 
-/// Returns the container whose init process is `pid`, or `None` if podman knows none or did not start it as root.
-pub fn find(pid: u32) -> io::Result<Option<Container>> {
-    let stat = Stat::read(pid).unless_gone()?;
-    let Some(monitor) = stat.and_then(|stat| stat.ppid()) else {
-        return Ok(None);
-    };
-    let words = procfs::read(procfs::path::of(monitor, "cmdline")).unless_gone()?;
-    let Some(id) = words.as_deref().and_then(watched_id) else {
-        return Ok(None);
-    };
-    let Some(known) = inspect_if_known(id, "json")? else {
-        return Ok(None);
-    };
-    let known: Value = serde_json::from_str(&known)?;
-    let is_it =
-        |own: &&Value| own.pointer("/State/Pid").and_then(Value::as_u64) == Some(pid.into());
-    known
-        .get(0)
-        .filter(is_it)
-        .map(|own| describe(own, monitor))
-        .transpose()
-}
-
 /// Returns the container ID in a command line of `conmon` (`sharedConmonArgs()`, libpod/oci_conmon_common.go).
 fn watched_id(words: &[u8]) -> Option<&str> {
     let mut words = words.split(|byte| *byte == 0);
     words.next().filter(|name| name.ends_with(b"conmon"))?;
     std::str::from_utf8(words.skip_while(|word| *word != b"-c").nth(1)?).ok()
-}
-
-fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
-    let volumes = || json::mounts(own, "volume");
-    let runtime = text(own, "/OCIRuntime");
-    let mut odd = None;
-    let mut note = |is_unsupported: bool, what: &str| {
-        if is_unsupported && odd.is_none() {
-            odd = Some(what.to_owned());
-        }
-    };
-    note(!text(own, "/Pod").is_empty(), "it is in a pod");
-    note(
-        !list(own, "/Dependencies").is_empty(),
-        "it depends on another container",
-    );
-
-    note(
-        text(own, "/GraphDriver/Name") != "overlay",
-        "its storage driver is not overlay",
-    );
-    note(
-        !oci::RUNTIMES.iter().any(|(name, ..)| *name == runtime),
-        "its runtime is neither crun nor runc",
-    );
-    // podman would also do that while the container is frozen.
-    let action = text(own, "/Config/HealthcheckOnFailureAction");
-    note(
-        !["", "none"].contains(&action),
-        "podman stops or restarts it when it is unhealthy: --health-on-failure",
-    );
-    let unit = unit::of(own, monitor)?;
-    note(
-        unit.is_none() && !text(own, "/Config/Labels/PODMAN_SYSTEMD_UNIT").is_empty(),
-        "it belongs to a systemd service that is no quadlet",
-    );
-    note(
-        text(own, "/Name").contains(attach::DEPUTY_MARK),
-        "it is the deputy of a container that has left",
-    );
-    for one in volumes() {
-        let name = text(one, "/Name");
-        let filter = format!("volume={name}");
-        let users = command::run(&["podman", "ps", "--all", "--quiet", "--filter", &filter]);
-        let is_shared = !users.is_ok_and(|users| users.lines().count() == 1);
-        note(is_shared, &format!("its volume {name} is shared"));
-        let format = "{{.Driver}} {{len .Options}}";
-        let kind = command::run(&[
-            "podman", "volume", "inspect", "--format", format, "--", name,
-        ]);
-        let is_usual = kind.is_ok_and(|kind| kind.trim() == "local 0");
-        note(
-            !is_usual,
-            &format!("its volume {name} has a custom driver or options"),
-        );
-    }
-    let [input, output, errors] = match odd {
-        None => State::find(None, text(own, "/Id"))?.pipes()?,
-        Some(_) => [0; 3],
-    };
-    Ok(Container {
-        image: ContainerImage {
-            id: text(own, "/Id").to_owned(),
-            image: text(own, "/Image").to_owned(),
-            name: text(own, "/Name").to_owned(),
-            odd,
-            restart: json::restart_policy(own),
-            volumes: self::volumes(own),
-            is_attached: unit.is_none() && foreground::has_client(monitor)?,
-            unit,
-            ports: ports(own),
-            input,
-            outputs: [output, errors],
-            changes: text(own, "/GraphDriver/Data/UpperDir").into(),
-            ..ContainerImage::default()
-        },
-        monitor,
-        volumes: volumes()
-            .map(|one| text(one, "/Destination").into())
-            .collect(),
-        log: None,
-    })
 }
 
 pub(super) fn volumes(own: &Value) -> Vec<String> {
@@ -216,7 +192,7 @@ pub(super) fn container_of(pid: u32) -> io::Result<Option<String>> {
     Ok(words.as_deref().and_then(watched_id).map(str::to_owned))
 }
 
-fn ports(own: &Value) -> Vec<SocketAddr> {
+pub(super) fn ports(own: &Value) -> Vec<SocketAddr> {
     json::ports(own, "/HostConfig/PortBindings")
 }
 
@@ -240,37 +216,7 @@ pub fn published_by_others(id: &str) -> io::Result<Vec<SocketAddr>> {
     ask().or_else(|_| ask()).or_else(|_| ask())
 }
 
-/// Returns the first obstacle to restoring a container on this host, and its object.
-pub fn lacks(one: &ContainerImage) -> Option<(&'static Obstacle, String)> {
-    if let Err(error) = command::run(&["podman", "--version"]) {
-        return Some((&destination::CONTAINER_TOOL, error.to_string()));
-    }
-    if command::run(&["podman", "image", "exists", "--", &one.image]).is_err() {
-        let short = one.image.get(..12).unwrap_or_default();
-        return Some((&destination::IMAGE_MISSING, short.to_owned()));
-    }
-    match conflicting_name(one) {
-        Ok(name) => name.map(|name| (&destination::CONTAINER_TAKEN, name.clone())),
-        Err(error) => Some((&destination::CONTAINER_TOOL, error.to_string())),
-    }
-}
-
-/// Returns the name of the container, or of one of its volumes, if it is in use on this host. `podman container exists`
-/// and `podman volume exists` cannot be used: they also match prefixes of IDs and of volume names.
-fn conflicting_name(one: &ContainerImage) -> io::Result<Option<&String>> {
-    let containers = list_all()?;
-    if is_listed(&containers, &one.name) || is_listed(&containers, &one.id) {
-        return Ok(Some(&one.name));
-    }
-    if one.volumes.is_empty() {
-        return Ok(None);
-    }
-    // An existing volume holds foreign or stale data.
-    let volumes = command::run(&["podman", "volume", "ls", "--quiet"])?;
-    Ok(one.volumes.iter().find(|name| is_listed(&volumes, name)))
-}
-
-fn is_listed(list: &str, name: &str) -> bool {
+pub(super) fn is_listed(list: &str, name: &str) -> bool {
     list.split_whitespace().any(|word| word == name)
 }
 
@@ -290,29 +236,6 @@ pub(super) fn load_profile(image: &str, archive: &[u8]) -> io::Result<()> {
             "--",
             image,
         ]);
-    }
-    Ok(())
-}
-
-/// Sets the restart policy of a container.
-pub fn set_restart(id: &str, when: &str) -> io::Result<()> {
-    if !engine::restarts(when) {
-        return Ok(());
-    }
-    let policy = format!("--restart={when}");
-    command::run(&["podman", "container", "update", &policy, id]).map(drop)
-}
-
-/// Restarts the periodic health check of a container. podman schedules it on start but not on restore, and reschedules
-/// it when the interval changes.
-pub fn check_health(id: &str) -> io::Result<()> {
-    let interval = inspect(id, "{{with .Config.Healthcheck}}{{.Interval}}{{end}}")?;
-    if ["", "0s"].contains(&interval.as_str()) {
-        return Ok(());
-    }
-    for time in ["1001s", &interval] {
-        let time = format!("--health-interval={time}");
-        command::run(&["podman", "container", "update", &time, id])?;
     }
     Ok(())
 }
@@ -345,31 +268,6 @@ fn signal_monitor(id: &str, monitor: u32, what: Signal) {
 /// Kills `conmon` before the processes of a migrated container are killed here, so that nothing restarts it.
 pub fn abandon(id: &str, monitor: u32) {
     signal_monitor(id, monitor, Signal::SIGKILL);
-}
-
-/// Removes a container and the volumes that no other container uses.
-pub fn remove(id: &str) {
-    engine::remove(EngineKind::Podman.engine(), id, &[]);
-}
-
-/// `known` are its volumes, in case it has removed itself.
-pub(super) fn try_remove(id: &str, known: &[String]) -> io::Result<()> {
-    let volumes = "{{range .Mounts}}{{if eq .Type \"volume\"}}{{println .Name}}{{end}}{{end}}";
-    let volumes = inspect(id, volumes);
-    let words = ["podman", "rm", "--force", "--ignore", "--time=0", "--", id];
-    // podman fails once when it notices that conmon is gone.
-    command::run(&words).or_else(|_| command::run(&words))?;
-    let volumes = volumes.unwrap_or_else(|_| known.join("\n"));
-    for name in volumes.lines().filter(|name| !name.trim().is_empty()) {
-        // podman refuses to remove a volume that another container has started to use.
-        let _ = command::run(&["podman", "volume", "rm", "--", name]);
-    }
-    Ok(())
-}
-
-/// Rewrites the runtime's state file so that `pid` is the container's init process.
-pub fn adopt(id: &str, pid: u32) -> io::Result<()> {
-    State::find(None, id)?.set_init(pid)
 }
 
 #[cfg(test)]

@@ -8,37 +8,32 @@ use crate::container::engine::Placeholder;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
-use crate::container::oci::State;
 use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
+use crate::podman::cli::Podman;
 use crate::podman::container;
-use crate::podman::runtime_override;
-use crate::podman::runtime_override::RuntimeShim;
+use crate::podman::rootless;
 use crate::podman::unit;
 use pmig_host::found::Found;
-use pmig_sys::command;
-use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 
-pub(crate) struct Podman;
-
 impl Engine for Podman {
     fn kind(&self) -> EngineKind {
-        EngineKind::Podman
+        self.engine_kind()
     }
 
     fn foreground(&self) -> Option<&'static dyn Foreground> {
-        Some(&Podman)
+        self.user.is_none().then_some(&Podman::ROOT)
     }
 
     fn init_of(&self, name: &str) -> io::Result<Option<u32>> {
-        container::find_init(name)
+        self.find_init(name)
     }
 
     fn find(&self, pid: u32) -> io::Result<Option<Container>> {
-        container::find(pid)
+        Self::find_any(pid)
     }
 
     fn ports_of_others(&self, id: &str) -> io::Result<Vec<SocketAddr>> {
@@ -46,11 +41,12 @@ impl Engine for Podman {
     }
 
     fn obstacle(&self, one: &ContainerImage) -> Option<Found> {
-        container::lacks(one).map(|(what, object)| Found::new(what, object))
+        self.lacks(one)
+            .map(|(what, object)| Found::new(what, object))
     }
 
     fn export(&self, own: &mut Container, directory: &Path) -> io::Result<Vec<u8>> {
-        runtime_override::export(&own.image.id, directory)
+        self.export_archive(&own.image.id, own.image.pod.as_deref(), directory)
     }
 
     fn create(
@@ -59,46 +55,37 @@ impl Engine for Podman {
         parts: Parts<'_>,
         workspace: &Workspace,
     ) -> io::Result<Placeholder> {
-        let archive = parts.archive;
-        let comes = |port: &SocketAddr| !port.ip().is_unspecified() && !port.ip().is_loopback();
-        let shim = RuntimeShim::within(workspace, !one.ports.iter().any(comes))?;
-        fs::write(shim.archive(), archive)?;
-        container::load_profile(&one.image, archive)?;
-        workspace.will_create(self.kind(), &one.id, &one.volumes)?;
-        let mut podman = shim.podman(&[
-            "container",
-            "restore",
-            "--ignore-rootfs",
-            "--ignore-volumes",
-            "--import",
-        ]);
-        podman.arg(shim.archive());
-        if let Some(name) = &one.unit {
-            podman = unit::within(name, &podman)?;
+        if self.user.is_none() {
+            container::load_profile(&one.image, parts.archive)?;
         }
-        command::run_within(&mut podman, "podman container restore", command::LONG)?;
+        workspace.will_create(self.kind(), &one.id, &one.owned())?;
+        self.import(one, parts.archive, workspace)?;
         one.unit
             .as_ref()
             .map_or(Ok(()), |_| unit::write_id(&one.id))?;
-        let pid = State::find(None, &one.id)?.init()?;
+        let pid = self.with_state(&one.id, |state| state.init())?;
+        let addresses = match self.user {
+            Some(_) => rootless::changed_addresses(&one.addresses, &rootless::addresses(pid)?),
+            None => Vec::new(),
+        };
         Ok(Placeholder {
             id: one.id.clone(),
             pid,
-            addresses: Vec::new(),
+            addresses,
         })
     }
 
     fn adopt(&self, id: &str, init: u32) -> io::Result<()> {
-        container::adopt(id, init)
+        Podman::adopt(*self, id, init)
     }
 
     fn take_over(&self, id: &str, restart: &str) -> io::Result<()> {
-        let restarts = container::set_restart(id, restart);
-        container::check_health(id).and(restarts)
+        let restarts = Podman::set_restart(*self, id, restart);
+        self.check_health(id).and(restarts)
     }
 
     fn set_restart(&self, id: &str, policy: &str) -> io::Result<()> {
-        container::set_restart(id, policy)
+        Podman::set_restart(*self, id, policy)
     }
 
     fn restarts_at_boot(&self) -> bool {
@@ -118,6 +105,6 @@ impl Engine for Podman {
     }
 
     fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()> {
-        container::try_remove(id, volumes)
+        self.try_remove(id, volumes)
     }
 }

@@ -3,8 +3,8 @@
 
 use crate::container::attach::Foreground;
 use crate::container::oci::State;
+use crate::podman::cli::Podman;
 use crate::podman::container;
-use crate::podman::engine::Podman;
 use nix::sys::socket::connect;
 use nix::sys::socket::socket;
 use nix::sys::socket::AddressFamily;
@@ -73,7 +73,7 @@ fn in_bundle(id: &str, name: &str) -> io::Result<PathBuf> {
 
 impl Foreground for Podman {
     fn inspect(&self, id: &str) -> io::Result<Value> {
-        let all: Value = serde_json::from_str(&container::inspect(id, "json")?)?;
+        let all: Value = serde_json::from_str(&self.inspect_with(id, "json")?)?;
         Ok(all[0].clone())
     }
 

@@ -8,8 +8,12 @@
 //! On the source conmon is killed before the frozen copy, so that nothing restarts the container.
 
 mod archive;
+pub mod cli;
 pub mod container;
+mod describe;
 pub(crate) mod engine;
 mod foreground;
+mod pod;
+pub(crate) mod rootless;
 pub mod runtime_override;
 pub(crate) mod unit;

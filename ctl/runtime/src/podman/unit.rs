@@ -4,6 +4,7 @@
 
 use crate::container::json::text;
 use crate::container::wrapper;
+use crate::podman::cli::Podman;
 use crate::podman::container;
 use crate::systemd::restore;
 use crate::systemd::service;
@@ -63,7 +64,10 @@ pub(super) fn within(name: &str, podman: &Command) -> io::Result<Command> {
 
 /// Writes the `--cidfile` of a container, by which its service stops it.
 pub(super) fn write_id(id: &str) -> io::Result<()> {
-    match container::inspect(id, "{{.HostConfig.ContainerIDFile}}")?.as_str() {
+    match Podman::ROOT
+        .inspect_with(id, "{{.HostConfig.ContainerIDFile}}")?
+        .as_str()
+    {
         "" => Ok(()),
         path => fs::write(view::on_host(Path::new(path)), id),
     }

@@ -25,6 +25,18 @@ use std::path::Path;
 
 /// Returns the paths that root would open, create, replace or remove for `tree`, and that `user` could not.
 pub(crate) fn violations(user: &User, tree: &Tree) -> io::Result<BTreeSet<String>> {
+    // Its paths exist only once it is created, and are then accessed with his rights alone.
+    if tree.container.is_some() {
+        let is_odd = |of: &&OpenFile| {
+            tree.kernel_file(of.id()).is_some() && (of.is_writable() || checks_opener(&of.path))
+        };
+        return Ok(tree
+            .files
+            .iter()
+            .filter(is_odd)
+            .map(OpenFile::display)
+            .collect());
+    }
     user.act(|| {
         let opened = tree
             .files

@@ -16,7 +16,7 @@ pub(crate) fn violations(user: &User, tree: &Tree) -> Vec<String> {
 
 /// Like [`violations`], with the sizes that have a quota.
 pub(crate) fn demands(user: &User, tree: &Tree) -> Demands {
-    let mut found = Demands::default();
+    let (user, mut found) = (&user.for_tree(tree), Demands::default());
     for resource in RESOURCES {
         resource.authorize(user, tree, &mut found);
     }
@@ -44,6 +44,7 @@ pub(crate) mod tests {
             name: "alice".to_owned(),
             uid: 1500,
             groups: vec![1500, 2000],
+            container_ids: None,
         }
     }
 

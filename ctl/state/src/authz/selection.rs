@@ -22,7 +22,8 @@ impl User {
     /// Returns the obstacles to migrating these local processes on behalf of this user.
     pub fn judge(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
         let tree = tree_of(records)?;
-        let files = tree.access.iter().filter(|one| !self.may_open(&tree, one));
+        let user = self.for_tree(&tree);
+        let files = tree.access.iter().filter(|one| !user.may_open(&tree, one));
         let files = files.filter_map(|one| Some(tree.file(one.file.get())?.display()));
         let violating = privileges::violations(self, &tree).into_iter().chain(files);
         let found = violating.map(|object| Found::new(&selection::NOT_OWN, object).report());

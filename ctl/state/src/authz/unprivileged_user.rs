@@ -92,23 +92,24 @@ impl UnprivilegedUser {
             }
         }
         // Paths may resolve differently than when they were checked.
-        tree.guest = Some(self.user.clone());
+        let user = self.user.for_tree(tree);
+        tree.guest = Some(user.clone());
         tree.access.clear();
         for way in tree.ways.iter_mut().map(|one| &mut one.directory) {
-            if let (false, Some(group)) = (self.user.is(way.uid, way.gid), self.user.groups.first())
-            {
+            if let (false, Some(group)) = (user.is(way.uid, way.gid), self.user.groups.first()) {
                 (way.uid, way.gid) = (self.user.uid.into(), (*group).into());
             }
         }
         tree.groups.clear();
-        tree.group_place = service::is_managed().then(|| CgroupLocation {
-            // Use only a prefix of the migration ID, which is a secret.
-            path: format!(
-                "user.slice/user-{}.slice/run-pmig-{:.8}.scope",
-                self.user.uid,
-                migration.to_string()
-            ),
-            is_scope: true,
-        });
+        tree.group_place =
+            (service::is_managed() && tree.container.is_none()).then(|| CgroupLocation {
+                // Use only a prefix of the migration ID, which is a secret.
+                path: format!(
+                    "user.slice/user-{}.slice/run-pmig-{:.8}.scope",
+                    self.user.uid,
+                    migration.to_string()
+                ),
+                is_scope: true,
+            });
     }
 }

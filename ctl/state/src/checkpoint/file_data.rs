@@ -118,7 +118,9 @@ impl FileSaver {
                     .is_ok()
         };
         let is_allowed = self.user.as_ref().is_none_or(|user| {
-            user.uid == status.uid || tree.files.iter().any(reads) || may_open(user)
+            user.for_tree(tree).has_uid(status.uid)
+                || tree.files.iter().any(reads)
+                || may_open(user)
         });
         match is_allowed {
             false => Err(io::Error::other(format!(

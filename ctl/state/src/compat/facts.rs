@@ -112,6 +112,8 @@ pub struct HostFacts {
     pub knows_engines: bool,
     /// Whether it takes containers of LXC and Incus.
     pub knows_system_containers: bool,
+    /// Whether it takes rootless containers and pods.
+    pub knows_rootless_containers: bool,
     /// The optional features of the kernel; `None` if the agent only migrates within one series.
     pub kernel_features: Option<BTreeSet<String>>,
 }
@@ -163,6 +165,7 @@ impl HostFacts {
             takes_private_copies: true,
             knows_engines: true,
             knows_system_containers: true,
+            knows_rootless_containers: true,
             kernel_features: Some(kernel_features::probe()),
             ..Self::default()
         };

@@ -26,7 +26,32 @@ impl Tree {
         })
     }
 
-    /// Returns those, or else the credentials of the first process that is not root's, with root's privileges.
+    /// Returns the credentials of root in a rootless container. Its user chooses where its paths lead, so nothing there is
+    /// opened or changed with more.
+    pub(crate) fn rootless_credentials(&self) -> Option<FileCredentials> {
+        self.container_user()?;
+        let first = self
+            .first()
+            .and_then(|image| image.threads.first()?.credentials.as_ref());
+        // Invalid IDs cannot be assumed.
+        let (uid, gid) = self
+            .shifted_root()
+            .map_or((u32::MAX, u32::MAX), |root| (root.uid, root.gid));
+        Some(FileCredentials {
+            uid,
+            gid,
+            groups: first.map(|own| own.groups.clone()).unwrap_or_default(),
+            privileges: Privileges::None,
+            ranges: self.user_namespace.as_ref().map(|own| own.ranges()),
+        })
+    }
+
+    /// Runs file operations with those, if it is a rootless container.
+    pub(crate) fn confined<T>(&self, work: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        pmig_sys::credentials::within(self.rootless_credentials().as_ref(), work)
+    }
+
+    /// Returns [`Self::shifted_root`], or else the credentials of the first process that is not root's, with root's privileges.
     pub fn file_credentials(&self) -> Option<FileCredentials> {
         if self.user_namespace.is_some() {
             return self.shifted_root();
@@ -38,7 +63,7 @@ impl Tree {
             uid: own.credentials.fsuid.get(),
             gid: own.credentials.fsgid.get(),
             groups: own.groups.clone(),
-            privileges: Privileges::All,
+            ..FileCredentials::default()
         })
     }
 
@@ -50,15 +75,18 @@ impl Tree {
     /// Returns the credentials with which files are changed: for an unprivileged user only his own.
     pub(crate) fn writer_credentials(&self) -> Option<FileCredentials> {
         let guest = self.guest.as_ref().map(User::file_credentials);
-        guest.or_else(|| self.file_credentials())
+        self.rootless_credentials()
+            .or(guest)
+            .or_else(|| self.file_credentials())
     }
 
     /// Has the calling thread fill files, within the disk quota of an unprivileged user.
     pub(crate) fn assume_filler(&self) -> io::Result<CredentialsGuard> {
+        let guest = self.guest.as_ref().map(User::file_credentials);
         let guest = self
-            .guest
-            .as_ref()
-            .map(|user| user.file_credentials().with(Privileges::WithinQuota));
+            .rootless_credentials()
+            .or(guest)
+            .map(|own| own.with(Privileges::WithinQuota));
         pmig_sys::credentials::assume(guest.or_else(|| self.file_credentials()).as_ref())
     }
 }

@@ -54,6 +54,8 @@ pub(crate) struct Copy {
     pub(crate) temporary: Vec<u8>,
     /// Device and inode.
     pub(crate) inode: (u64, u64),
+    /// Its owner and group, if it has them from the start.
+    pub(crate) owner: Option<(u32, u32)>,
     /// Open for writing until all contents have been received.
     file: Option<File>,
     has_first_copy: bool,
@@ -83,6 +85,7 @@ struct PendingCopy {
     size: u64,
     /// hugetlbfs does not support `write`, so such a file is not seeded and is sent whole.
     has_huge_pages: bool,
+    owner: Option<(u32, u32)>,
 }
 
 impl StagedFiles {
@@ -163,6 +166,9 @@ impl StagedFiles {
                 },
                 size: offer.first.file.size.get(),
                 has_huge_pages: offer.first.has(open::HUGE_PAGES),
+                owner: tree
+                    .container_user()
+                    .map(|_| (offer.contents.uid.get(), offer.contents.gid.get())),
             });
         }
         self.drop_others();
@@ -225,7 +231,11 @@ impl StagedFiles {
 
     /// Removes the copies of files that have left the manifest, since their directories may be gone too.
     pub fn retire(&mut self, tree: &Tree) {
-        let _user = self.undo_log.assume_user();
+        let user = self.undo_log.file_user();
+        undo_log::as_user(user.as_ref(), || self.remove_retired(tree));
+    }
+
+    fn remove_retired(&mut self, tree: &Tree) {
         let offers = tree.offered();
         let offered: HashSet<&Vec<u8>> = offers.iter().map(|one| &one.first.path).collect();
         self.keep(|path| offered.contains(path));
@@ -249,7 +259,8 @@ impl StagedFiles {
     /// Removes the copies that no open file needs.
     fn drop_others(&mut self) {
         let paths: HashSet<Vec<u8>> = self.paths.values().cloned().collect();
-        self.keep(|path| paths.contains(path));
+        let user = self.undo_log.file_user();
+        undo_log::as_user(user.as_ref(), || self.keep(|path| paths.contains(path)));
     }
 
     /// Removes the copies whose final path fails `is_needed`.
@@ -435,8 +446,12 @@ fn begin(one: &PendingCopy) -> io::Result<Copy> {
             io::copy(&mut Read::take(&old, length), &mut file)?;
         }
     }
+    if let Some((uid, gid)) = one.owner {
+        fchown(&file, Some(uid), Some(gid))?;
+    }
     let status = file::status_of(file.as_fd())?;
     Ok(Copy {
+        owner: one.owner,
         temporary: one.entry.temporary.clone(),
         inode: (status.device, status.inode),
         file: Some(file),

@@ -191,7 +191,12 @@ impl UndoLog {
         has_files || has_left || has_container || has_service
     }
 
-    /// For steps that cannot fail, and are then left to root.
+    /// Returns who changes its files, if it has any.
+    pub(crate) fn file_user(&self) -> Option<FileCredentials> {
+        self.user.clone().filter(|_| self.has_files())
+    }
+
+    /// For steps that change no file, and are left to root if this fails.
     pub(crate) fn assume_user(&self) -> Option<CredentialsGuard> {
         let user = self.user.as_ref().filter(|_| self.has_files());
         let guard = credentials::assume(user);
@@ -277,19 +282,23 @@ impl UndoLog {
 
     /// Removes the staged files and created directories, and clears the log.
     pub(crate) fn discard_files(&mut self) {
-        let user = self.assume_user();
-        self.entries.iter().for_each(Entry::remove);
-        self.directories
-            .iter()
-            .rev()
-            .for_each(|path| remove_directory(path));
-        drop(user);
+        as_user(self.file_user().as_ref(), || {
+            self.entries.iter().for_each(Entry::remove);
+            self.directories
+                .iter()
+                .rev()
+                .for_each(|path| remove_directory(path));
+        });
         self.forget();
     }
 
     /// Fails if a file that is to be replaced has changed since staging began.
     pub(crate) fn verify(&self) -> Result<(), VesselError> {
-        let _user = self.assume_user();
+        let verified = credentials::within(self.file_user().as_ref(), || Ok(self.verify_entries()));
+        verified.map_err(VesselError::agent("become the user"))?
+    }
+
+    fn verify_entries(&self) -> Result<(), VesselError> {
         for one in &self.entries {
             let what = || String::from_utf8_lossy(&one.path).into_owned();
             let now = Stamp::of_path(&one.path)
@@ -307,7 +316,10 @@ impl UndoLog {
     /// Renames the staged files into place and removes stale copies. The migration has committed, so this cannot fail:
     /// a file that cannot be renamed keeps its temporary name, and a conflicting file is renamed aside.
     pub fn place(&self) {
-        let _user = self.assume_user();
+        as_user(self.file_user().as_ref(), || self.place_entries());
+    }
+
+    fn place_entries(&self) {
         for (path, stamp) in &self.removed {
             // Keep it if it was modified meanwhile.
             if Stamp::of_path(path).is_ok_and(|now| now.as_ref() == Some(stamp)) {
@@ -327,5 +339,16 @@ impl UndoLog {
             .iter()
             .rev()
             .for_each(|path| remove_directory(path));
+    }
+}
+
+/// Runs a step that cannot fail.
+pub(crate) fn as_user(user: Option<&FileCredentials>, work: impl FnOnce()) {
+    let done = credentials::within(user, || {
+        work();
+        Ok(())
+    });
+    if let Err(error) = done {
+        tracing::error!(%error, "cannot become the user, whose staged files stay as they are");
     }
 }

@@ -7,6 +7,7 @@ use crate::vessels::abi;
 use crate::vessels::abi::Header;
 use crate::vessels::abi::Slot;
 use crate::vessels::abi::PAGE;
+use crate::vessels::confinement::Confinement;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::CallResults;
 use crate::vessels::syscall_list::List;
@@ -21,6 +22,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
+use std::sync::OnceLock;
 use std::sync::RwLock;
 use std::time::Duration;
 use std::time::Instant;
@@ -64,6 +66,8 @@ pub(crate) struct Control {
     next_slot: AtomicUsize,
     /// Held while lists run, and for writing if they reach into the next worker's area.
     overlap: RwLock<()>,
+    /// Set for a rootless container.
+    pub(super) confinement: OnceLock<Confinement>,
 }
 
 /// Returns the size in bytes of a stub with `slots` thread slots.
@@ -88,6 +92,7 @@ impl Control {
             // Slot 0 belongs to the restore helper.
             next_slot: AtomicUsize::new(1),
             overlap: RwLock::default(),
+            confinement: OnceLock::new(),
         };
         let number = |offset: usize, bytes: &[u8]| {
             // The header is one page, and the memory is longer than that.
@@ -209,7 +214,7 @@ impl Control {
     /// Submits `list` to the thread of `slot` without waiting.
     fn submit(&self, slot: usize, list: &List, offset: usize) -> Result<(), VesselError> {
         let size = list.size();
-        let bytes = list.encode(self.in_vessel(offset));
+        let bytes = list.encode(self.in_vessel(offset), self.confinement.get());
         let place = Self::slot_offset(slot);
         let address = self.in_vessel(offset).to_le_bytes();
         let written = offset + size <= self.arena().end

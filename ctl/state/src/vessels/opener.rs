@@ -99,11 +99,11 @@ impl Opener {
         }
     }
 
-    /// Returns the identity to retry with after `result`. There is no retry as root for an unprivileged user.
+    /// Returns the identity to retry with after `result`. There is no retry as root for an unprivileged user, but one as the root of his container.
     pub(crate) fn next(self, tree: &Tree, result: i64) -> Option<Self> {
         let refused = [libc::EACCES, libc::EPERM].map(|number| -i64::from(number));
-        (self != Self::Root && tree.guest.is_none() && refused.contains(&result))
-            .then_some(Self::Root)
+        let may_be_root = tree.guest.is_none() || tree.container_user().is_some();
+        (self != Self::Root && may_be_root && refused.contains(&result)).then_some(Self::Root)
     }
 }
 

@@ -16,6 +16,7 @@ use pmig_sys::procfs;
 use pmig_sys::procfs::tasks;
 use std::fs;
 use std::fs::File;
+use std::fs::Permissions;
 use std::io;
 use std::io::Write;
 use std::ops::Range;
@@ -23,6 +24,7 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::Child;
 use std::process::Command;
@@ -198,7 +200,7 @@ pub(crate) fn spawn(
     }
 }
 
-/// Returns the vessel executable as a read-only memfd.
+/// Returns the vessel executable as an execute-only memfd.
 pub(crate) fn program() -> io::Result<BorrowedFd<'static>> {
     static PROGRAM: OnceLock<OwnedFd> = OnceLock::new();
     if let Some(program) = PROGRAM.get() {
@@ -208,6 +210,7 @@ pub(crate) fn program() -> io::Result<BorrowedFd<'static>> {
     writable.write_all(VESSEL)?;
     // A file that is open for writing cannot be executed.
     let program = File::open(procfs::path::own_fd(writable.as_raw_fd()))?;
+    writable.set_permissions(Permissions::from_mode(0o111))?;
     drop(writable);
     Ok(PROGRAM.get_or_init(|| program.into()).as_fd())
 }
@@ -215,7 +218,6 @@ pub(crate) fn program() -> io::Result<BorrowedFd<'static>> {
 /// Starts the spawner with the shared memory as standard input, the cgroup directory as standard output and the mount
 /// namespace as standard error.
 fn start(control: &Control, options: &SpawnOptions) -> Result<Spawner, VesselError> {
-    const ATTEMPTS: u32 = 100;
     let error = || VesselError::agent("start the vessel's program");
     let program = program().map_err(error())?;
     let cgroup = options.cgroup.as_ref().map(|directory| {
@@ -229,19 +231,31 @@ fn start(control: &Control, options: &SpawnOptions) -> Result<Spawner, VesselErr
         cgroup,
         mounts(options).map(AsFd::as_fd),
     ];
-    let mut attempt = 0;
-    loop {
-        let result = start_here(program, files).map(Spawner);
-        attempt += 1;
-        match result {
+    unless_busy(|| start_here(program, files))
+        .map(Spawner)
+        .map_err(error())
+}
+
+/// Repeats `spawn` while it finds the vessel program busy.
+pub(super) fn unless_busy(mut spawn: impl FnMut() -> io::Result<Child>) -> io::Result<Child> {
+    const ATTEMPTS: u32 = 100;
+    for _ in 1..ATTEMPTS {
+        match spawn() {
             // Another thread of the agent forked while the memfd was open for writing, and its child has not called
             // `execve` yet.
-            Err(busy) if busy.raw_os_error() == Some(libc::ETXTBSY) && attempt < ATTEMPTS => {
-                std::thread::sleep(Duration::from_millis(1));
+            Err(busy) if busy.raw_os_error() == Some(libc::ETXTBSY) => {
+                std::thread::sleep(Duration::from_millis(1))
             }
-            result => return result.map_err(error()),
+            result => return result,
         }
     }
+    spawn()
+}
+
+pub(super) fn command(program: BorrowedFd<'_>) -> Command {
+    let mut command = Command::new(procfs::path::own_fd(program.as_raw_fd()));
+    command.arg0("pmig-vessel").env_clear().current_dir("/");
+    command
 }
 
 fn start_here(program: BorrowedFd<'_>, files: [Option<BorrowedFd<'_>>; 3]) -> io::Result<Child> {
@@ -249,10 +263,7 @@ fn start_here(program: BorrowedFd<'_>, files: [Option<BorrowedFd<'_>>; 3]) -> io
         Some(file) => file.try_clone_to_owned().map(Stdio::from),
         None => Ok(Stdio::null()),
     });
-    Command::new(procfs::path::own_fd(program.as_raw_fd()))
-        .arg0("pmig-vessel")
-        .env_clear()
-        .current_dir("/")
+    command(program)
         .stdin(input?)
         .stdout(output?)
         .stderr(errors?)

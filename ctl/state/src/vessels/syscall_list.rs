@@ -6,6 +6,7 @@ use crate::vessels::abi::CHECK_EQUAL;
 use crate::vessels::abi::CHECK_SUCCESS;
 use crate::vessels::abi::SPAWN_PROCESS;
 use crate::vessels::abi::SPAWN_THREAD;
+use crate::vessels::confinement::Confinement;
 use std::borrow::Cow;
 use zerocopy::IntoBytes;
 
@@ -281,7 +282,7 @@ impl List {
     }
 
     /// Encodes the list for the vessel address `address`: entries as in [`crate::vessels::abi::Entry`], then data.
-    pub(crate) fn encode(&self, address: u64) -> Vec<u8> {
+    pub(crate) fn encode(&self, address: u64, confinement: Option<&Confinement>) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.size());
         for entry in &self.entries {
             let (check, expected) = match entry.check {
@@ -293,7 +294,8 @@ impl List {
             let mut numbers = [0u64; 6];
             for (index, argument) in entry.arguments.iter().enumerate() {
                 let number = match *argument {
-                    Argument::Value(value) => value,
+                    Argument::Value(value) => confinement
+                        .map_or(value, |own| own.argument(entry.number.into(), index, value)),
                     Argument::Data(data) => self.address_of(data, address),
                     Argument::Result(call) => {
                         flags |= 1 << index;

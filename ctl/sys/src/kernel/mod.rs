@@ -111,11 +111,11 @@ pub trait Kernel: Send + fmt::Debug {
         Err(io::Error::from(io::ErrorKind::Unsupported).into())
     }
     /// Makes the placeholder init `pid` of a container execute the vessel program with its control memory, as the first
-    /// vessel of a destination session. See [`Command::Recall`].
+    /// vessel of a destination session. See [`Command::Recall`], and with a `donor` [`Command::Convert`].
     fn convert(
         &mut self,
         _session: u32,
-        _pid: u32,
+        (_pid, _donor): (u32, Option<u32>),
         _vessel: [BorrowedFd<'_>; 2],
         _stub: Range<u64>,
     ) -> Result<(), KernelError> {

@@ -413,11 +413,15 @@ impl Kernel for NetlinkKernel {
     fn convert(
         &mut self,
         session: u32,
-        pid: u32,
+        (pid, donor): (u32, Option<u32>),
         [program, control]: [BorrowedFd<'_>; 2],
         stub: Range<u64>,
     ) -> Result<(), KernelError> {
-        let request = Request::session(Command::Recall, session)
+        let request = match donor {
+            Some(donor) => Request::session(Command::Convert, session).u32(Attribute::Tid, donor),
+            None => Request::session(Command::Recall, session),
+        };
+        let request = request
             .u32(Attribute::Pid, pid)
             .u64(Attribute::StubStart, stub.start)
             .u64(Attribute::StubEnd, stub.end)

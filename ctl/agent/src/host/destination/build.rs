@@ -82,6 +82,17 @@ impl HostDestination {
             let text = "the mounts of the processes have changed since the survey";
             return Err(Failure::new(FailureCode::RestoreFailed, text));
         }
+        let rootless = |tree: &Tree| {
+            Some((
+                tree.container_user()?,
+                tree.user_namespace.clone(),
+                tree.host_names.is_some(),
+            ))
+        };
+        if rootless(tree) != rootless(&self.tree) {
+            let text = "the namespaces of the rootless container have changed since the survey";
+            return Err(Failure::new(FailureCode::RestoreFailed, text));
+        }
         let network = |tree: &Tree| tree.network.as_ref().map(NamespaceImage::without_filters);
         let own = |tree: &Tree| (tree.ipc_namespace.clone(), network(tree));
         if own(tree) != own(&self.tree) {

@@ -88,9 +88,9 @@ pub(super) fn build_error(error: VesselError) -> Failure {
 
 /// Keeps the user's logout from removing the IPC objects of `tree`.
 pub(super) fn hold_session(tree: &Tree) -> Result<(), Failure> {
-    // logind removes nothing in the namespaces of a system container.
+    // logind removes nothing in the namespaces of a system container, or of a user who lingers.
     tree.ipc_user()
-        .filter(|_| tree.system_container().is_none())
+        .filter(|_| tree.system_container().is_none() && tree.container_user().is_none())
         .map_or(Ok(()), login::hold_session)
         .map_err(pmig_proto::system_error("a logind session for the user"))
 }
@@ -114,9 +114,9 @@ impl VesselSession {
         let mut kernel = machine.open_outside()?;
         let session = kernel.session_new(Role::Destination.into(), migration)?;
         let restorer = match options.hull.as_ref().map(|created| created.pid()) {
-            Some(pid) => TreeRestorer::convert(tree, pid, options, |vessel, stub| {
+            Some(pid) => TreeRestorer::convert(tree, pid, options, |vessel, stub, donor| {
                 kernel
-                    .convert(session, pid, vessel, stub)
+                    .convert(session, (pid, donor), vessel, stub)
                     .map_err(io::Error::other)
             }),
             None => TreeRestorer::spawn(tree, options),

@@ -84,6 +84,8 @@ fn take_attribute(image: &mut ContainerImage, line: &str) -> Option<()> {
         }
         ("storage", name) => image.storage = Storage::named(name)?,
         ("directory", path) => (image.id, image.image) = (unescaped(path)?, String::new()),
+        ("pod", name) => image.pod = Some(name.to_owned()),
+        ("address", address) => image.addresses.push(address.parse().ok()?),
         ("client", "attached") => image.is_attached = true,
         _ => return None,
     }
@@ -94,7 +96,9 @@ fn take_attribute(image: &mut ContainerImage, line: &str) -> Option<()> {
 fn attributes(one: &ContainerImage) -> Vec<String> {
     let escaped = |text: &String| serde_json::Value::from(text.as_str());
     let mut all = Vec::new();
-    all.extend((one.engine != EngineKind::Podman).then(|| format!("engine {}", one.engine.name())));
+    all.extend(
+        (one.engine != EngineKind::Podman).then(|| format!("engine {}", one.engine.label())),
+    );
     if one.engine.is_system() {
         all.extend([
             format!("directory {}", escaped(&one.id)),
@@ -118,6 +122,8 @@ fn attributes(one: &ContainerImage) -> Vec<String> {
             .iter()
             .map(|name| format!("unit {}", escaped(name))),
     );
+    all.extend(one.pod.iter().map(|name| format!("pod {name}")));
+    all.extend(one.addresses.iter().map(|own| format!("address {own}")));
     all.extend((one.input != 0).then(|| format!("input {}", one.input)));
     all.extend(one.is_attached.then(|| "client attached".to_owned()));
     all
@@ -161,7 +167,10 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
             }
             false => is_hex_id(&one.id) && is_hex_id(&one.image) && one.storage == Storage::Layers,
         };
-    if !is_known || !is_policy(&one.restart) || !one.volumes.iter().all(|name| is_name(name)) {
+    if !is_known
+        || !is_policy(&one.restart)
+        || !one.volumes.iter().chain(&one.pod).all(|name| is_name(name))
+    {
         return invalid(
             Kind::Container,
             0,
@@ -182,6 +191,11 @@ impl Tree {
     /// Returns its container, if that is one of LXC or Incus.
     pub fn system_container(&self) -> Option<&ContainerImage> {
         self.container.as_ref().filter(|own| own.engine.is_system())
+    }
+
+    /// Returns the UID of the user whose rootless container it is.
+    pub fn container_user(&self) -> Option<u32> {
+        self.container.as_ref()?.engine.user()
     }
 
     /// Returns whether a container engine connects its network namespace to the host, and disconnects it.

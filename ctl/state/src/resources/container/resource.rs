@@ -13,6 +13,7 @@ use pmig_runtime::container::created::CreatedContainer;
 use pmig_runtime::container::image::ContainerImage;
 use pmig_wire::inet::MovedAddress;
 use pmig_wire::namespace::DEVICE_CLOSED;
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -37,8 +38,13 @@ impl Resource for ContainerResource {
         }
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
-        found.add_if("a container", tree.container.is_some());
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
+        let Some(one) = &tree.container else { return };
+        found.add_if(
+            "a container",
+            !user.is_in_container() || one.unit.is_some() || one.is_attached,
+        );
+        found.add_if("the cgroups of a container", !tree.groups.is_empty());
     }
 
     fn stages(&self) -> &'static [Stage] {
@@ -91,7 +97,7 @@ fn of_container(tree: &Tree, one: &ContainerImage) -> Found {
         let address = port.ip();
         format!("its port {port} needs the address {address}, which stays here without --address")
     });
-    let odd = odd.or(stays);
+    let odd = odd.or(stays).or_else(|| loses_peer(tree, one));
     match one.odd.clone().or(odd) {
         None => Found::new(&source::CONTAINER_MOVES, &one.name),
         Some(odd) => {
@@ -99,4 +105,33 @@ fn of_container(tree: &Tree, one: &ContainerImage) -> Found {
             Found::new(&source::CONTAINER_KIND, text)
         }
     }
+}
+
+/// Returns who would lose a rootless container or a pod, if anybody.
+fn loses_peer(tree: &Tree, one: &ContainerImage) -> Option<String> {
+    if one.is_attached && (one.engine.user().is_some() || one.pod.is_some()) {
+        return Some(
+            "its client would see it killed: detach that, or accept it with --home=never"
+                .to_owned(),
+        );
+    }
+    // A checkpoint keeps no connection to the outside anyway.
+    tree.container_user()
+        .filter(|_| tree.network.is_some() && !tree.copied.is_checkpoint)?;
+    let plain = |end: SocketAddr| (end.ip().to_canonical(), end.port());
+    let ends: HashSet<_> = tree
+        .inet_sockets
+        .iter()
+        .map(|end| plain(end.own()))
+        .collect();
+    let mut connections = tree
+        .inet_sockets
+        .iter()
+        .filter(|end| end.connection.is_some());
+    let peer = connections
+        .find(|end| !ends.contains(&plain(end.peer())))?
+        .peer();
+    Some(format!(
+        "its connection with {peer} passes through pasta or rootlessport, which stays here"
+    ))
 }

@@ -153,16 +153,18 @@ fn take_input(tree: &mut Tree) {
     }
 }
 
-fn open_console(path: &[u8]) -> io::Result<File> {
-    File::options()
-        .read(true)
-        .custom_flags(OPEN_FLAGS)
-        .open(path_of(path))
+fn open_console(tree: &Tree, path: &[u8]) -> io::Result<File> {
+    tree.confined(|| {
+        File::options()
+            .read(true)
+            .custom_flags(OPEN_FLAGS)
+            .open(path_of(path))
+    })
 }
 
 /// Describes the console at `path`. Its open files become devices that are opened by path.
 fn take_console(tree: &mut Tree, path: &[u8]) -> io::Result<Console> {
-    let file = open_console(path)?;
+    let file = open_console(tree, path)?;
     let (status, termios) = (file.metadata()?, terminal::termios(file.as_fd())?);
     let (device, mut members) = (terminal::device(file.as_fd())?, Vec::new());
     for (index, image) in tree.processes.iter().enumerate() {
@@ -253,7 +255,7 @@ pub(super) fn restore(tree: &Tree, restore: &Restore<'_>) -> Result<(), VesselEr
         }
         for (one, path) in consoles(tree) {
             let (file, [input, output, control, local]) =
-                (open_console(path)?, one.modes.map(|word| word.get()));
+                (open_console(tree, path)?, one.modes.map(|word| word.get()));
             let Console {
                 discipline,
                 characters,

@@ -43,7 +43,10 @@ pub(crate) fn open(restorer: &FileRestorer<'_>, files: &[&OpenFile]) -> Result<(
     for some in files.chunk_by(same).flat_map(|all| all.chunks(BATCH)) {
         let mut wanted = Vec::with_capacity(some.len());
         for of in some {
-            wanted.push((*of, restorer.opener_of(of.id())?));
+            wanted.push((
+                *of,
+                owner_of_copy(restorer, of).map_or_else(|| restorer.opener_of(of.id()), Ok)?,
+            ));
         }
         let mut is_first = true;
         while !wanted.is_empty() {
@@ -51,6 +54,12 @@ pub(crate) fn open(restorer: &FileRestorer<'_>, files: &[&OpenFile]) -> Result<(
         }
     }
     Ok(())
+}
+
+/// Returns the owner of a staged copy in a rootless container, whose vessels have no `CAP_DAC_OVERRIDE`.
+fn owner_of_copy(restorer: &FileRestorer<'_>, of: &OpenFile) -> Option<Opener> {
+    let (uid, gid) = restorer.copies.copy_of(of.id())?.owner?;
+    Some(Opener::User { uid, gid })
 }
 
 /// Opens files with one list. Returns those to retry, each with the next identity to use.
@@ -108,7 +117,10 @@ fn attempt<'a>(
             Some(next) => refused.push((of, next)),
             None => {
                 request.check(restorer, &list, of, &answers)?;
-                if opener == Opener::Root && !restorer.is_of_root(of.id()) {
+                if opener == Opener::Root
+                    && !restorer.is_of_root(of.id())
+                    && restorer.tree.container_user().is_none()
+                {
                     request.check_owner(restorer, of, &answers)?;
                 }
                 restorer.keep(of.id(), answers.of(request.lifted) as u32);

@@ -28,7 +28,7 @@ impl Resource for FownResource {
             .filter(|one| one.owner.get() != Owner::Nobody as u32);
         found.add_if(
             "a file that sends signals",
-            senders.any(|one| [one.uid.get(), one.euid.get()] != [user.uid; 2]),
+            senders.any(|one| !user.has_uid(one.uid) || !user.has_uid(one.euid)),
         );
     }
 

@@ -16,6 +16,7 @@ use crate::vessels::restore_plan::RestorePlan;
 use pmig_core::obstacle::destination::KERNEL_FEATURE;
 use pmig_core::obstacle::source;
 use pmig_wire::inet::property;
+use pmig_wire::inet::OUTSIDE;
 use std::os::fd::AsRawFd;
 
 pub(crate) struct InetResource;
@@ -46,15 +47,17 @@ impl Resource for InetResource {
         }
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
+        let is_admin = user.is_in_container() && tree.network.is_some();
         let ports = tree
             .inet_sockets
             .iter()
-            .filter(|end| !is_unprivileged_inet(end));
+            .filter(|end| !is_unprivileged_inet(end, is_admin));
         found.extend(ports.map(|end| format!("port {}", end.socket.port)));
         let addresses = tree
             .addresses
             .iter()
+            .filter(|one| !is_admin || one.flags.get() & OUTSIDE != 0)
             .map(|one| address_of(one.family.get(), one.address));
         found.extend(addresses.map(|address| format!("the address {address}")));
         let with = |flag| tree.inet_sockets.iter().filter(move |end| end.has(flag));
@@ -109,14 +112,16 @@ fn check_options(tree: &Tree, check: &mut Check<'_>) {
 /// The first unprivileged port.
 const FIRST_UNPRIVILEGED_PORT: u32 = 1024;
 
-fn is_unprivileged_inet(end: &InetSocketImage) -> bool {
+/// The user `is_admin` of a network namespace that he owns.
+fn is_unprivileged_inet(end: &InetSocketImage, is_admin: bool) -> bool {
     // Any other connection would need its IP address to move.
     let is_inside = [end.own(), end.peer()]
         .iter()
         .all(|one| one.ip().to_canonical().is_loopback());
-    !(1..FIRST_UNPRIVILEGED_PORT).contains(&end.socket.port.get())
+    let is_plain = !(1..FIRST_UNPRIVILEGED_PORT).contains(&end.socket.port.get())
         && !end.has(property::RAW)
-        && (end.connection.is_none() || is_inside)
+        && (end.connection.is_none() || is_inside);
+    (is_plain || is_admin)
         && end.translation.is_none()
         && end.options.iter().all(is_unprivileged_option)
 }

@@ -109,7 +109,7 @@ fn register(vessel: &Vessel, tree: &Tree, index: usize) -> Result<(), VesselErro
 fn is_unprivileged_ring(user: &User, one: &RingImage) -> bool {
     let own = &one.ring;
     let is_paid =
-        own.state.get() & pmig_wire::io_uring::state::CHARGED != 0 && own.payer == user.uid;
+        own.state.get() & pmig_wire::io_uring::state::CHARGED != 0 && user.has_uid(own.payer);
     is_paid
         && own.setup.get() & pmig_wire::io_uring::setup::SQPOLL == 0
         && one.credentials.is_empty()

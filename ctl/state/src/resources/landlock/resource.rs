@@ -26,7 +26,7 @@ impl Resource for LandlockResource {
         }
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
         // Like a seccomp filter, a Landlock domain can subvert a set-user-ID program.
         let confined: HashSet<u32> = tree
             .landlock
@@ -40,7 +40,7 @@ impl Resource for LandlockResource {
         let may_gain_privileges = |one: &ThreadImage| one.thread.flags.get() & NO_NEW_PRIVS == 0;
         found.add_if(
             "a Landlock domain without no_new_privs",
-            confined.any(may_gain_privileges),
+            !user.is_in_container() && confined.any(may_gain_privileges),
         );
     }
 

@@ -150,6 +150,7 @@ mod tests {
         });
         assert_eq!(wanted(&tree), HashMap::from([(5, (0, 9)), (6, UNSET)]));
         tree.guest = Some(User {
+            container_ids: None,
             name: "alice".to_owned(),
             uid: 1500,
             groups: vec![1500],

@@ -69,7 +69,17 @@ pub(super) fn mark(mounts: &mut [MountPoint], container: &Container) {
         )
     };
     for one in mounts {
-        let is_its = |one: &MountPoint| String::from_utf8_lossy(&one.from).contains(&image.id);
+        // That of a rootless container is mounted only in podman's namespace, and counts as private anyway.
+        let id = image
+            .infra
+            .as_ref()
+            .map(|(id, _)| id)
+            .into_iter()
+            .chain([&image.id]);
+        let is_its = |one: &MountPoint| {
+            id.clone()
+                .any(|id| String::from_utf8_lossy(&one.from).contains(id))
+        };
         let migrates = match image.storage {
             Storage::Layers => {
                 one.path == b"/"
@@ -162,10 +172,13 @@ pub(crate) fn take_over(
             file(CloneFlags::CLONE_NEWNS)?,
             file(CloneFlags::CLONE_NEWPID)?,
         );
+        users::require_owner(tree, namespace.as_fd())?;
         let existing: HashSet<Vec<u8>> = mountinfo::of(&pid.to_string())?
             .into_iter()
             .map(|one| one.point)
             .collect();
+        // The first call needs the host's procfs.
+        tree.confined(|| Ok(()))?;
         let boot = tree
             .boot
             .as_ref()
@@ -209,10 +222,12 @@ fn refill(tree: &Tree) -> io::Result<()> {
     for path in &closed {
         mount::set_attributes(path, 0, libc::MOUNT_ATTR_RDONLY, 0)?;
     }
-    tree.mounts
-        .iter()
-        .filter(|one| is_whole(tree, one))
-        .try_for_each(clear)?;
+    tree.confined(|| {
+        tree.mounts
+            .iter()
+            .filter(|one| is_whole(tree, one))
+            .try_for_each(clear)
+    })?;
     make_nodes(tree, |_| false)?;
     closed
         .iter()

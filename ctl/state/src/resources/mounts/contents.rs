@@ -19,6 +19,7 @@ use pmig_runtime::lxc::baseline::Baseline;
 use pmig_runtime::lxc::baseline::Change;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::id_ranges::IdRanges;
 use pmig_sys::procfs;
 use pmig_sys::xattr;
 use pmig_wire::mount::MountNode;
@@ -56,6 +57,7 @@ pub(crate) fn contents(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
         .collect();
     let mut next = tree.files.last().map_or(1, |of| of.id().saturating_add(1));
     let tid = tree.first().map_or(0, Image::host_tid);
+    let user = tree.rootless_credentials();
     let mut mounts = std::mem::take(&mut tree.mounts);
     for mount in &mut mounts {
         if !mount.source.has_own_files() || view::is_covered(&mount.path) {
@@ -67,6 +69,7 @@ pub(crate) fn contents(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
             next: &mut next,
             nodes: Vec::new(),
             files: &mut tree.files,
+            ids: user.as_ref().and_then(|own| own.ranges.as_ref()),
         };
         let changes = tree.container.as_ref().filter(|_| mount.path == b"/");
         let walked = match changes {
@@ -112,6 +115,7 @@ pub(crate) fn nodes(mounts: &[MountPoint], of: &MountPoint) -> Result<Vec<Node>,
         next: &mut 1,
         nodes: Vec::new(),
         files: &mut files,
+        ids: None,
     };
     walk.all(&of.path)?;
     let nodes = walk.nodes;
@@ -132,6 +136,8 @@ struct Walk<'a> {
     next: &'a mut u32,
     nodes: Vec<Node>,
     files: &'a mut Vec<OpenFile>,
+    /// The owners of what may be copied, in a rootless container. Its user can mount what he cannot read.
+    ids: Option<&'a IdRanges>,
 }
 
 impl Walk<'_> {
@@ -188,6 +194,7 @@ impl Walk<'_> {
                 found => found.map_err(|error| odd(&error))?,
             };
             let name = path.as_os_str().as_bytes();
+            self.require_own(name, found.uid(), found.gid())?;
             let kind = found.mode() & libc::S_IFMT;
             let is_gone_below = kind == libc::S_IFCHR && found.rdev() == 0;
             let c_above = CString::new(above.as_os_str().as_bytes()).unwrap_or_default();
@@ -208,6 +215,10 @@ impl Walk<'_> {
             let is_point = path != point && self.points.contains(name);
             // An upper entry replaces the lower one entirely; a directory does so only if it is opaque.
             let is_new = match kind {
+                // A user mounts it with `userxattr`.
+                libc::S_IFDIR if self.ids.is_some() => {
+                    value(c"user.overlay.opaque")?.as_deref() == Some(b"y")
+                }
                 libc::S_IFDIR => value(c"trusted.overlay.opaque")?.as_deref() == Some(b"y"),
                 _ => true,
             };
@@ -282,6 +293,19 @@ impl Walk<'_> {
         Ok(())
     }
 
+    fn require_own(&self, path: &[u8], uid: u32, gid: u32) -> Result<(), String> {
+        match self
+            .ids
+            .is_none_or(|ids| ids.has_user(uid) && ids.has_group(gid))
+        {
+            true => Ok(()),
+            false => Err(format!(
+                "a file of an owner or group that the container lacks: {}",
+                String::from_utf8_lossy(path)
+            )),
+        }
+    }
+
     fn whiteout(&mut self, path: &[u8]) {
         let mut node = MountNode::new_zeroed();
         node.flags.set(NODE_GONE);
@@ -299,6 +323,9 @@ impl Walk<'_> {
 
     fn one(&mut self, path: &[u8], status: &Status, is_point: bool) -> Result<(), String> {
         let odd = |what: &str| Err(format!("{what}: {}", String::from_utf8_lossy(path)));
+        if !is_point {
+            self.require_own(path, status.uid, status.gid)?;
+        }
         let mut target = Vec::new();
         let mut mode = status.mode;
         match status.kind() {

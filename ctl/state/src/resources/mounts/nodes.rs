@@ -38,7 +38,7 @@ pub fn refresh<'a>(before: &'a Tree, tree: &'a Tree) -> Result<(), VesselError> 
     let nodes = before.nodes.iter().filter(|one| !is_whiteout(&one.node));
     for one in nodes.filter(is_other).rev() {
         let what = VesselError::agent(format!("remove {}", path_of(&one.path).display()));
-        remove_node(one).map_err(what)?;
+        tree.confined(|| remove_node(one)).map_err(what)?;
     }
     // Whiteouts of the survey are already applied, and staged files may be in their place by now.
     let is_done = |one: &Node| is_whiteout(&one.node) && then.contains_key(&name_of(one));
@@ -51,7 +51,11 @@ fn name_of(one: &Node) -> (&[u8], bool) {
 
 /// Creates or updates all nodes, except those for which `is_done` holds.
 pub(crate) fn make_nodes(tree: &Tree, is_done: impl Fn(&Node) -> bool) -> io::Result<()> {
-    let _root = credentials::assume(tree.shifted_root().as_ref())?;
+    let root = tree.rootless_credentials().or_else(|| tree.shifted_root());
+    credentials::within(root.as_ref(), || make_visible_nodes(tree, is_done))
+}
+
+fn make_visible_nodes(tree: &Tree, is_done: impl Fn(&Node) -> bool) -> io::Result<()> {
     // Skip nodes that another mount covers.
     let is_hidden = |node: &&Node| {
         let mut at = tree.mounts.iter().filter(|one| one.path == node.path);

@@ -19,8 +19,12 @@ impl Resource for MountsResource {
         }
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
-        found.add_if("a mount", !tree.mounts.is_empty());
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
+        // His own engine makes those of a container.
+        found.add_if(
+            "a mount",
+            !tree.mounts.is_empty() && !user.is_in_container(),
+        );
     }
 
     fn stages(&self) -> &'static [Stage] {

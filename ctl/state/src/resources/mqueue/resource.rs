@@ -26,7 +26,7 @@ impl Resource for MqueueResource {
         let mut queues = tree.mqueues.iter().map(|one| &one.queue);
         found.add_if(
             "a message queue",
-            !queues.all(|one| user.is(one.uid, one.gid) && one.payer == user.uid),
+            !queues.all(|one| user.is(one.uid, one.gid) && user.has_uid(one.payer)),
         );
         let queues = || tree.mqueues.iter().map(|one| &one.queue);
         found

@@ -130,8 +130,15 @@ fn owner(pid: u32, kind: &str) -> io::Result<u64> {
 }
 
 /// Returns whether a namespace of a process has the owner that it would have on the destination: the host's user
-/// namespace, or that of a system container.
+/// namespace, that of a system container, or one of the user of a rootless container.
 pub(crate) fn keeps_owner(tree: &Tree, pid: u32, kind: &str) -> bool {
+    if let Some(uid) = tree.container_user() {
+        let file = File::open(procfs::path::ns(first_alive(pid), kind));
+        return matches!(
+            file.and_then(|own| namespace::belongs_to(own.as_fd(), uid)),
+            Ok(true)
+        );
+    }
     match tree.system_container().and(tree.first()) {
         Some(init) => owner(pid, kind).ok() == Some(init.namespaces.user.get().into()),
         None => is_of_host(pid, kind),
@@ -153,8 +160,14 @@ pub(crate) fn describe(tree: &mut Tree) {
         true => host_names(tid).map_err(unknown).ok(),
         false => None,
     };
-    let pids: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
+    let mut pids: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
     refuse_entered(tree, &pids);
+    // It only holds the namespaces of a pod, and the destination has another.
+    pids.extend(
+        tree.container
+            .iter()
+            .filter_map(|own| Some(own.infra.as_ref()?.1)),
+    );
     let is_own = |tree: &Tree, kind: &str| {
         keeps_owner(tree, tid, kind) && matches!(stranger(tid, kind, &pids), Ok(None))
     };
@@ -163,6 +176,9 @@ pub(crate) fn describe(tree: &mut Tree) {
         false => None,
     };
     tree.network = match theirs.net != own.net && is_own(tree, "net") {
+        true if tree.container_user().is_some() => {
+            netns::capture::of_rootless(tid).map_err(unknown).ok()
+        }
         true => netns::capture::describe(
             tid,
             tree.container

@@ -3,6 +3,7 @@
 
 use crate::image::netns::NetlinkConfigImage;
 use crate::image::netns::NFTABLES_MESSAGES;
+use pmig_sys::id_ranges::IdRanges;
 use pmig_sys::procfs::names;
 use pmig_wire::namespace::IdRange;
 use pmig_wire::namespace::NetworkDevice;
@@ -144,6 +145,19 @@ pub struct UserNamespaceImage {
 }
 
 impl UserNamespaceImage {
+    /// Returns the host's IDs that it maps.
+    pub(crate) fn ranges(&self) -> IdRanges {
+        let of = |all: &[IdRange]| {
+            all.iter()
+                .map(|one| (one.outside.get(), one.count.get()))
+                .collect()
+        };
+        IdRanges {
+            users: of(&self.users),
+            groups: of(&self.groups),
+        }
+    }
+
     /// Returns the host's UID and GID for its root, if both are mapped.
     pub fn root(&self) -> Option<(u32, u32)> {
         let of =

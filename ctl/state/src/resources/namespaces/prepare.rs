@@ -79,6 +79,7 @@ pub fn of_container(tree: &Tree, pid: u32) -> Result<PreparedNamespaces, VesselE
     ))?;
     let of = |kind, image: &NamespaceImage| -> io::Result<Namespace> {
         let own = pmig_sys::setns::file(&pid.to_string(), kind)?;
+        users::require_owner(tree, own.as_fd())?;
         pmig_sys::setns::aside(|| {
             setns(&own, kind)?;
             if kind == CloneFlags::CLONE_NEWNET && !tree.has_engines_network() {

@@ -22,7 +22,11 @@ impl Resource for NamespacesResource {
         }
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
+        // `users::require_owner` checks that they are his.
+        if user.is_in_container() {
+            return;
+        }
         found.add_if("a container", tree.boot.is_some());
         found.add_if("a user namespace", tree.user_namespace.is_some());
         found.add_if(

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The user namespace of the tree. A system container's is created by its engine, and owns its other namespaces.
+//! The user namespace of the tree. That of a system container or a rootless one is created by its engine, and owns its other namespaces.
 
 use crate::image::namespaces::UserNamespaceImage;
 use crate::image::tree::Tree;
 use crate::resources::namespaces::capture::is_of_host;
+use crate::vessels::idle::IdleProcess;
 use pmig_host::error::VesselError;
 use pmig_host::namespaces::HostNamespaces;
 use pmig_sys::namespace;
+use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_sys::setns;
 use pmig_wire::namespace::IdRange;
@@ -22,12 +24,18 @@ use std::os::unix::fs::MetadataExt;
 use std::process::Child;
 use std::process::Command;
 use std::process::Stdio;
+use std::time::Duration;
 
-/// Captures the user namespace of the thread `tid`. Returns `None` if its owner is not root, because that user has
+/// Captures the user namespace of the thread `tid`. Returns `None` if its owner is neither root nor the user of the container, because that user has
 /// capabilities in it and it cannot be recreated so. Unless it is a system container's, it must also map root to root, and
 /// own no PID namespace.
 pub(super) fn describe(tree: &Tree, tid: u32) -> io::Result<Option<UserNamespaceImage>> {
     let file = File::open(procfs::path::ns(tid, "user"))?;
+    if let Some(uid) = tree.container_user() {
+        let (image, pids) = (maps(tid)?, File::open(procfs::path::ns(tid, "pid"))?);
+        let is_his = namespace::belongs_to(pids.as_fd(), uid)? && image.root().is_some();
+        return Ok(is_his.then_some(image));
+    }
     if namespace::owner(file.as_fd())? != 0 {
         return Ok(None);
     }
@@ -39,7 +47,7 @@ pub(super) fn describe(tree: &Tree, tid: u32) -> io::Result<Option<UserNamespace
     Ok(is_supported.then_some(image))
 }
 
-fn maps(tid: u32) -> io::Result<UserNamespaceImage> {
+pub(crate) fn maps(tid: u32) -> io::Result<UserNamespaceImage> {
     let text = |name: &str| procfs::read_to_string(procfs::path::of(tid, name));
     Ok(UserNamespaceImage {
         users: ranges(&text("uid_map")?),
@@ -59,10 +67,46 @@ fn of_container(pid: u32) -> io::Result<Option<File>> {
     owner_of(File::open(procfs::path::ns(pid, "pid"))?.as_fd())
 }
 
+/// Fails if the tree is a rootless container, and `of` is no namespace of its user. His engine may name any process as the
+/// placeholder.
+pub(crate) fn require_owner(tree: &Tree, of: BorrowedFd<'_>) -> io::Result<()> {
+    match tree.container_user() {
+        Some(uid) if !namespace::belongs_to(of, uid)? => Err(io::Error::new(
+            io::ErrorKind::PermissionDenied,
+            "podman has named a process in a namespace that is not its user's",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Like [`require_owner`], for each namespace of the process `pid` that the restore changes.
+pub(crate) fn require_owner_of_all(tree: &Tree, pid: u32) -> io::Result<()> {
+    let kinds = [
+        ("pid", true),
+        ("mnt", true),
+        ("uts", tree.host_names.is_some()),
+        ("ipc", tree.ipc_namespace.is_some()),
+        ("net", tree.network.is_some()),
+    ];
+    let mut changed = kinds
+        .into_iter()
+        .filter(|(_, is_changed)| *is_changed && tree.container_user().is_some());
+    changed.try_for_each(|(kind, _)| {
+        require_owner(tree, File::open(procfs::path::ns(pid, kind))?.as_fd())
+    })
+}
+
 /// Fails unless the engine has given the placeholder `pid` the ID maps of the tree, whose IDs are the host's.
 pub(super) fn require_same_maps(tree: &Tree, pid: u32) -> io::Result<()> {
+    let pidfd = process::pidfd_open(pid)?;
+    require_owner_of_all(tree, pid)?;
     let here = of_container(pid)?.map(|_| maps(pid)).transpose()?;
-    if here == tree.user_namespace || here.is_none() && tree.system_container().is_none() {
+    // They must not be those of a process that has got its PID meanwhile.
+    if process::pidfd_wait(pidfd.as_fd(), Duration::ZERO) {
+        return Err(io::Error::other("its init has exited"));
+    }
+    let is_engines = tree.system_container().is_some() || tree.container_user().is_some();
+    if here == tree.user_namespace || here.is_none() && !is_engines {
         return Ok(());
     }
     let text = |own: &Option<UserNamespaceImage>| {
@@ -105,7 +149,7 @@ pub(crate) struct PreparedUserNamespace {
     uids: BTreeSet<u32>,
     /// The process that has created the namespace, unless a container's engine has.
     creator: Option<Child>,
-    donors: Vec<Child>,
+    donors: Vec<IdleProcess>,
 }
 
 /// Returns the real UIDs of all threads.
@@ -174,7 +218,8 @@ impl PreparedUserNamespace {
             let own = inside(image, uid);
             let own = own.ok_or_else(|| io::Error::other(format!("UID {uid} is not mapped")))?;
             let file = file.try_clone()?;
-            let donor = start(|command| namespace::enter_user(command, file.into(), own))?;
+            let donor =
+                IdleProcess::start(|command| namespace::enter_user(command, file.into(), own))?;
             users.donors.push(donor);
         }
         Ok(users)
@@ -192,16 +237,15 @@ impl PreparedUserNamespace {
 
     /// Returns the host PIDs of the donors, for the module.
     pub(crate) fn donors(&self) -> Vec<u32> {
-        self.donors.iter().map(Child::id).collect()
+        self.donors.iter().map(IdleProcess::pid).collect()
     }
 }
 
 impl Drop for PreparedUserNamespace {
     fn drop(&mut self) {
-        for mut donor in self.donors.drain(..).chain(self.creator.take()) {
-            drop(donor.stdin.take());
-            if let Err(error) = donor.wait() {
-                tracing::warn!(%error, "cannot reap a user namespace donor");
+        if let Some(mut creator) = self.creator.take() {
+            if let Err(error) = creator.wait() {
+                tracing::warn!(%error, "cannot reap the creator of a user namespace");
             }
         }
     }

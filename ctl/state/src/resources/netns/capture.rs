@@ -110,6 +110,18 @@ pub(crate) fn describe(tid: u32, is_engines: bool) -> io::Result<Option<Namespac
     Ok(image)
 }
 
+/// Captures that of a rootless container: only its sysctls. Its devices are pasta's, and named after those of each host.
+pub(crate) fn of_rootless(tid: u32) -> io::Result<NamespaceImage> {
+    let network = setns::file(&tid.to_string(), CloneFlags::CLONE_NEWNET)?;
+    let settings = setns::within(network.as_fd(), || {
+        settings(&NETWORK_SYSCTLS.map(str::to_owned))
+    })?;
+    Ok(NamespaceImage {
+        settings,
+        ..NamespaceImage::default()
+    })
+}
+
 /// Builds the image of a network namespace, then restores a trial copy and compares it, so that no uncaptured state is
 /// lost silently.
 fn image(inside: &NetnsState, devices: Vec<NetworkDevice>) -> io::Result<Option<NamespaceImage>> {

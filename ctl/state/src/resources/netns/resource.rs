@@ -2,6 +2,7 @@
 //! The [`Resource`] implementation for the devices and configuration of a network namespace.
 
 use crate::engine::prelude::*;
+use crate::image::namespaces::NamespaceImage;
 use crate::resources::namespaces;
 use crate::resources::netns;
 use crate::resources::tun;
@@ -19,8 +20,14 @@ impl Resource for NetnsResource {
         }
     }
 
-    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
-        found.add_if("a network namespace or device", tree.network.is_some());
+    fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
+        let is_engines = |own: &NamespaceImage| {
+            user.is_in_container() && own.devices.is_empty() && own.setup.is_empty()
+        };
+        found.add_if(
+            "a network namespace or device",
+            !tree.network.iter().all(is_engines),
+        );
     }
 
     fn stages(&self) -> &'static [Stage] {

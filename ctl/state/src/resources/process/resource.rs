@@ -75,7 +75,10 @@ fn of_process(user: &User, tree: &Tree, image: &Image) -> impl Iterator<Item = &
         .map(|one| i64::from(one.clock.get()));
     named([
         // The user must also be allowed to ptrace it (`__ptrace_may_access()`, kernel/ptrace.c).
-        ("process", !is_owned || image.process.dumpable != 1),
+        (
+            "process",
+            !is_owned || image.process.dumpable != 1 && !user.is_in_container(),
+        ),
         (
             "the priority of process",
             !all(&has_normal_priority) || image.process.oom_score_adj.get() < 0,
@@ -86,7 +89,7 @@ fn of_process(user: &User, tree: &Tree, image: &Image) -> impl Iterator<Item = &
         ),
         (
             "the sandbox of process",
-            !all(&|one| cannot_subvert_setuid(image, one)),
+            !all(&|one| cannot_subvert_setuid(user, image, one)),
         ),
         (
             "a lease of process",
@@ -109,9 +112,9 @@ fn covers(user: &User, own: &ThreadCredentials) -> bool {
         (one.suid, one.sgid),
         (one.fsuid, one.fsgid),
     ];
-    capabilities.iter().all(|set| set.get() == 0)
+    (user.is_in_container() || capabilities.iter().all(|set| set.get() == 0))
         && names.iter().all(|(uid, gid)| user.is(*uid, *gid))
-        && own.groups.iter().all(|gid| user.groups.contains(gid))
+        && own.groups.iter().all(|gid| user.has_gid(*gid))
 }
 
 fn has_normal_priority(one: &ThreadImage) -> bool {
@@ -127,7 +130,7 @@ fn has_normal_priority(one: &ThreadImage) -> bool {
 
 /// Returns whether the thread cannot subvert a set-user-ID program. A seccomp filter, securebits or a reduced bounding
 /// set can keep such a program from dropping its privileges.
-fn cannot_subvert_setuid(image: &Image, one: &ThreadImage) -> bool {
+fn cannot_subvert_setuid(user: &User, image: &Image, one: &ThreadImage) -> bool {
     let is_whole = |own: &ThreadCredentials| {
         let own = &own.credentials;
         own.securebits.get() & !(libc::SECBIT_KEEP_CAPS as u32) == 0
@@ -135,7 +138,8 @@ fn cannot_subvert_setuid(image: &Image, one: &ThreadImage) -> bool {
     };
     let is_free = one.seccomp.is_none_or(|own| own.filter == 0)
         && image.credentials_of(one).is_some_and(is_whole);
-    (is_free || one.thread.flags.get() & NO_NEW_PRIVS != 0)
+    // In his user namespace a setuid program gets only IDs of his.
+    (is_free || user.is_in_container() || one.thread.flags.get() & NO_NEW_PRIVS != 0)
         && one
             .trace
             .is_none_or(|own| own.options.get() & OPTION_SUSPEND_SECCOMP == 0)

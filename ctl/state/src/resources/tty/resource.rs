@@ -35,7 +35,7 @@ impl Resource for TtyResource {
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
         found.add_if(
             "a terminal",
-            tree.terminals.iter().any(|one| one.uid != user.uid),
+            tree.terminals.iter().any(|one| !user.has_uid(one.uid)),
         );
     }
 

@@ -90,6 +90,7 @@ fn is_unprivileged_unix(user: &User, tree: &Tree, end: &UnixSocketImage) -> bool
     let own = &end.socket;
     let is_log = tree.logs.iter().any(|one| one.file == own.file);
     // Root would connect by path, and by then the user could have replaced the path with a link to a socket of root's.
+    // The vessels of a rootless container have only his IDs.
     let is_reached = || {
         let mut listeners = tree.socket_states.pending.values();
         !end.has(property::OWN_NAME)
@@ -104,9 +105,9 @@ fn is_unprivileged_unix(user: &User, tree: &Tree, end: &UnixSocketImage) -> bool
                 .any(|one| one.message.file == own.file)
     };
     (is_log || !end.has(property::PEER_CREDENTIALS) || user.is(own.peer_uid, own.peer_gid))
-        && end
-            .file
-            .is_none_or(|file| user.is(file.uid, file.gid) && !is_reached())
+        && end.file.is_none_or(|file| {
+            user.is(file.uid, file.gid) && (user.is_in_container() || !is_reached())
+        })
 }
 
 fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {

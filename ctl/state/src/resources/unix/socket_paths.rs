@@ -13,6 +13,7 @@ use crate::files::directories;
 use crate::image::tree::Tree;
 use crate::image::unix::UnixSocketImage;
 use crate::resources::unix::address::address;
+use crate::undo_log;
 use crate::undo_log::files::Entry;
 use crate::undo_log::files::Stamp;
 use crate::undo_log::UndoLog;
@@ -30,10 +31,10 @@ use pmig_host::paths::split;
 use pmig_host::report::Report;
 use pmig_host::symlinks;
 use pmig_sys::credentials;
-use pmig_sys::credentials::CredentialsGuard;
 use pmig_sys::credentials::FileCredentials;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
+use pmig_wire::unix::UnixFile;
 use pmig_wire::unix::MAX_NAME;
 use std::collections::HashMap;
 use std::fs;
@@ -166,8 +167,12 @@ fn temporary_name(path: &Path) -> Result<PathBuf, VesselError> {
 }
 
 impl SocketPaths {
-    fn assume_user(&self) -> Result<CredentialsGuard, VesselError> {
-        credentials::assume(self.user.as_ref()).map_err(VesselError::agent("become the user"))
+    fn as_user<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T, VesselError>,
+    ) -> Result<T, VesselError> {
+        let done = credentials::within(self.user.clone().as_ref(), || Ok(work(self)));
+        done.map_err(VesselError::agent("become the user"))?
     }
 
     /// Frees the path of a socket that is about to be bound.
@@ -175,8 +180,13 @@ impl SocketPaths {
         if end.file.is_none() {
             return Ok(());
         }
-        self.user = tree.file_credentials();
-        let _user = self.assume_user()?;
+        self.user = tree
+            .rootless_credentials()
+            .or_else(|| tree.file_credentials());
+        self.as_user(|own| own.set_aside(tree, end))
+    }
+
+    fn set_aside(&mut self, tree: &Tree, end: &UnixSocketImage) -> Result<(), VesselError> {
         if tree.socket_states.places.contains_key(&end.id()) {
             return self.stage(tree, end);
         }
@@ -247,10 +257,17 @@ impl SocketPaths {
 
     /// Sets the owner and mode of a bound socket's file, and moves it to its temporary name if needed.
     pub(crate) fn settle(&mut self, tree: &Tree, end: &UnixSocketImage) -> Result<(), VesselError> {
-        let Some(file) = &end.file else {
-            return Ok(());
-        };
-        let _user = self.assume_user()?;
+        end.file.as_ref().map_or(Ok(()), |file| {
+            self.as_user(|own| own.settle_file(tree, end, file))
+        })
+    }
+
+    fn settle_file(
+        &mut self,
+        tree: &Tree,
+        end: &UnixSocketImage,
+        file: &UnixFile,
+    ) -> Result<(), VesselError> {
         let staged = self.staged.get(&end.id()).map(|one| one.file.clone());
         let path = staged.as_deref().unwrap_or(path_of(&end.name));
         // Work through an fd: the path may be replaced at any time.
@@ -319,7 +336,19 @@ impl SocketPaths {
 
     /// Hands the files over to the undo log, which renames them on commit or removes them on abort.
     pub(crate) fn hand_over(&mut self, undo_log: &mut UndoLog) -> Result<(), VesselError> {
-        let (known, _user) = (undo_log.entries.len(), self.assume_user()?);
+        let entries = self.as_user(|own| own.entries())?;
+        // Write once for all files: this syncs the disk while the processes are frozen.
+        if !entries.is_empty() {
+            undo_log.entries.extend(entries);
+            undo_log.write()?;
+        }
+        self.made.clear();
+        Ok(())
+    }
+
+    /// Removes the files that are to have no name, and returns the entries of the others.
+    fn entries(&self) -> Result<Vec<Entry>, VesselError> {
+        let mut all = Vec::new();
         for made in &self.made {
             let at = made.at.as_os_str().as_bytes().to_vec();
             let Some(goal) = &made.goal else {
@@ -332,25 +361,17 @@ impl SocketPaths {
                 false => Stamp::of_path(&path).map_err(failed("stat", goal))?,
             };
             let made = Stamp::of_path(&at).map_err(failed("stat", &made.at))?;
-            undo_log.entries.push(Entry {
+            all.push(Entry {
                 temporary: at,
                 path,
                 before,
                 made,
             });
         }
-        // Write once for all files: this syncs the disk while the processes are frozen.
-        if undo_log.entries.len() > known {
-            undo_log.write()?;
-        }
-        self.made.clear();
-        Ok(())
+        Ok(all)
     }
-}
 
-impl Drop for SocketPaths {
-    fn drop(&mut self) {
-        let _user = self.assume_user();
+    fn undo(&mut self) {
         for made in self.made.drain(..) {
             let found = fs::symlink_metadata(&made.at);
             if found.is_ok_and(|found| inode_of(&found) == made.inode) {
@@ -371,6 +392,12 @@ impl Drop for SocketPaths {
                 tracing::warn!(?path, at = ?other, %error, "cannot move a unix socket file back");
             }
         }
+    }
+}
+
+impl Drop for SocketPaths {
+    fn drop(&mut self) {
+        undo_log::as_user(self.user.clone().as_ref(), || self.undo());
     }
 }
 

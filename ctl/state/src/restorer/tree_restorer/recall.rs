@@ -4,10 +4,12 @@
 use crate::image::tree::Tree;
 use crate::registry;
 use crate::registry::stage;
+use crate::resources::namespaces::users;
 use crate::resources::namespaces::users::PreparedUserNamespace;
 use crate::restorer::tree_restorer::helper::slots;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::vessels::control;
+use crate::vessels::idle::IdleProcess;
 use crate::vessels::layout;
 use crate::vessels::spawn;
 use crate::vessels::spawn::HelperNamespaces;
@@ -42,13 +44,22 @@ impl TreeRestorer {
     }
 
     /// Like [`Self::recall`] for the placeholder init `pid` of a container, which has all the namespaces of `tree`. That
-    /// may be a survey.
+    /// may be a survey. For a rootless container `launch` also gets the PID of a donor.
     pub fn convert(
         tree: &Tree,
         pid: u32,
         options: &SpawnOptions,
-        launch: impl FnOnce([BorrowedFd<'_>; 2], Range<u64>) -> io::Result<()>,
+        launch: impl FnOnce([BorrowedFd<'_>; 2], Range<u64>, Option<u32>) -> io::Result<()>,
     ) -> Result<Self, VesselError> {
+        let launch = |vessel: [BorrowedFd<'_>; 2], stub| {
+            let donor = tree
+                .container_user()
+                .map(|_| IdleProcess::start(|_| ()))
+                .transpose()?;
+            launch(vessel, stub, donor.as_ref().map(IdleProcess::pid))?;
+            // Only now can it no longer change them.
+            users::require_owner_of_all(tree, pid)
+        };
         let spawned = Spawned {
             own_pid: 1,
             ..launch_in(tree, pid, options, launch)?
@@ -60,6 +71,9 @@ impl TreeRestorer {
         };
         let mut restorer = Self::from_spawned(spawned, own, options);
         restorer.converted = Some(pid);
+        if let Some(root) = tree.rootless_credentials() {
+            restorer.restore_helper.confine(&root)?;
+        }
         for run in stage!(RestoreSpawned) {
             run(tree, &mut restorer.context(), options, false)?;
         }

@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Runs podman as root, or as the user of a rootless container.
+
+use crate::container::image::EngineKind;
+use crate::container::oci::State;
+use crate::container::wrapper;
+use nix::unistd::geteuid;
+use pmig_sys::command;
+use pmig_sys::process;
+use pmig_sys::setns;
+use std::ffi::OsString;
+use std::io;
+use std::path::PathBuf;
+use std::process::Command;
+use std::process::Stdio;
+
+/// The podman of one user.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Podman {
+    /// His UID; `None` for root.
+    pub(crate) user: Option<u32>,
+}
+
+/// An entry of passwd(5).
+#[derive(Debug)]
+pub(crate) struct Account {
+    pub(crate) name: String,
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+}
+
+impl Account {
+    /// Looks up a name or a UID.
+    pub(crate) fn of(user: &str) -> io::Result<Self> {
+        let parse = |line: String| match line.split(':').collect::<Vec<_>>()[..] {
+            [name, _, uid, gid, ..] => Some(Self {
+                name: name.to_owned(),
+                uid: uid.parse().ok()?,
+                gid: gid.parse().ok()?,
+            }),
+            _ => None,
+        };
+        let found = command::run(&["getent", "passwd", "--", user])
+            .ok()
+            .and_then(parse);
+        found.ok_or_else(|| io::Error::other(format!("cannot look up the user {user}")))
+    }
+}
+
+/// Returns the `XDG_RUNTIME_DIR` of a user.
+pub(super) fn runtime_directory(uid: u32) -> PathBuf {
+    format!("/run/user/{uid}").into()
+}
+
+impl Podman {
+    /// That of root.
+    pub const ROOT: Self = Self { user: None };
+
+    pub(crate) fn of(uid: u32) -> Self {
+        Self {
+            user: (uid != 0).then_some(uid),
+        }
+    }
+
+    pub(crate) fn engine_kind(self) -> EngineKind {
+        self.user.map_or(EngineKind::Podman, EngineKind::Rootless)
+    }
+
+    /// Returns the command, with more `variables` in its environment.
+    pub(super) fn command(self, variables: &[(&str, OsString)]) -> io::Result<Command> {
+        let Some(uid) = self.user.filter(|_| geteuid().is_root()) else {
+            return Ok(as_caller(variables));
+        };
+        // He gets neither the agent's environment, nor its rlimits, nor its protection from the OOM killer.
+        let mut command = Command::new("choom");
+        command.args([
+            "-n",
+            "0",
+            "--",
+            "runuser",
+            "-u",
+            &Account::of(&uid.to_string())?.name,
+            "--",
+            "env",
+        ]);
+        let own = [("XDG_RUNTIME_DIR", runtime_directory(uid).into())];
+        for (name, value) in own.iter().chain(variables) {
+            command.arg(format!("{name}={}", value.to_string_lossy()));
+        }
+        command
+            .arg("podman")
+            .env_clear()
+            .env("PATH", wrapper::own_search_path());
+        command.current_dir("/").stdin(Stdio::null());
+        Ok(command)
+    }
+
+    /// Runs it, and returns its stdout.
+    pub(super) fn run(self, words: &[&str]) -> io::Result<String> {
+        let name = format!("podman {}", words.join(" "));
+        command::run_within(self.command(&[])?.args(words), &name, command::TIMEOUT)
+    }
+
+    /// Runs `work` with the effective IDs of its user, who chooses where the paths in his directories lead.
+    pub(super) fn as_user<T: Send>(
+        self,
+        work: impl FnOnce() -> io::Result<T> + Send,
+    ) -> io::Result<T> {
+        let Some(uid) = self.user.filter(|_| geteuid().is_root()) else {
+            return work();
+        };
+        let gid = Account::of(&uid.to_string())?.gid;
+        setns::aside(|| {
+            process::set_thread_groups(&[])?;
+            process::set_thread_effective_ids(uid, gid)?;
+            work()
+        })
+    }
+
+    /// Runs `work` [as its user](Self::as_user) with the OCI runtime's state of a container.
+    pub(super) fn with_state<T: Send>(
+        self,
+        id: &str,
+        work: impl FnOnce(State) -> io::Result<T> + Send,
+    ) -> io::Result<T> {
+        let root = self.user.map(|uid| runtime_directory(uid).join("crun"));
+        self.as_user(|| work(State::find(root.as_deref(), id)?))
+    }
+}
+
+/// Like [`Podman::command`], with the caller's credentials.
+pub(super) fn as_caller(variables: &[(&str, OsString)]) -> Command {
+    let mut command = Command::new("podman");
+    command
+        .envs(variables.iter().cloned())
+        // With it, podman leaves conmon in the caller's cgroup (`moveConmonToCgroupAndSignal()`, libpod/oci_conmon_linux.go).
+        .env_remove("INVOCATION_ID")
+        .stdin(Stdio::null());
+    command
+}

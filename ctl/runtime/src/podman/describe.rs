@@ -1,0 +1,156 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Describes a running podman container, and finds what podman could not recreate.
+
+use crate::container::attach;
+use crate::container::image::Container;
+use crate::container::image::ContainerImage;
+use crate::container::json;
+use crate::container::json::list;
+use crate::container::json::text;
+use crate::container::oci;
+use crate::podman::cli::Podman;
+use crate::podman::container;
+use crate::podman::foreground;
+use crate::podman::pod::Pod;
+use crate::podman::rootless;
+use crate::podman::unit;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs::stat::Stat;
+use serde_json::Value;
+use std::io;
+
+impl Podman {
+    /// Returns the container whose init process is `pid`, whoever runs it.
+    pub fn find_any(pid: u32) -> io::Result<Option<Container>> {
+        let stat = Stat::read(pid).unless_gone()?;
+        let Some(monitor) = stat.and_then(|stat| stat.ppid()) else {
+            return Ok(None);
+        };
+        let Some((podman, id)) = rootless::of_monitor(monitor)? else {
+            return Ok(None);
+        };
+        let Some(known) = podman.inspect_if_known(&id, "json")? else {
+            return Ok(None);
+        };
+        let known: Value = serde_json::from_str(&known)?;
+        let is_it = |own: &&Value| own["State"]["Pid"] == pid;
+        let found = known.get(0).filter(is_it);
+        found
+            .map(|own| podman.describe(own, (pid, monitor)))
+            .transpose()
+    }
+
+    fn describe(self, own: &Value, (pid, monitor): (u32, u32)) -> io::Result<Container> {
+        let (id, pod) = (text(own, "/Id"), Pod::of(self, own)?);
+        let unit = match self.user {
+            None => unit::of(own, monitor)?,
+            Some(_) => None,
+        };
+        let odd = match self.user {
+            Some(_) => rootless::unsupported(own, pid)?,
+            None => None,
+        };
+        let odd = odd
+            .or_else(|| unsupported(own, unit.is_some(), pod.as_ref()))
+            .map(str::to_owned);
+        let odd = odd.or_else(|| self.unsupported_volume(own));
+        let [input, output, errors] = match odd {
+            None => self.with_state(id, |state| state.pipes())?,
+            Some(_) => [0; 3],
+        };
+        Ok(Container {
+            image: ContainerImage {
+                engine: self.engine_kind(),
+                id: id.to_owned(),
+                image: text(own, "/Image").to_owned(),
+                name: text(own, "/Name").to_owned(),
+                odd,
+                restart: json::restart_policy(own),
+                volumes: container::volumes(own),
+                is_attached: unit.is_none() && foreground::has_client(monitor)?,
+                unit,
+                ports: container::ports(pod.as_ref().map_or(own, |pod| &pod.infra)),
+                input,
+                outputs: [output, errors],
+                changes: text(own, "/GraphDriver/Data/UpperDir").into(),
+                pod: pod.as_ref().map(|pod| pod.name().to_owned()),
+                infra: pod.as_ref().and_then(Pod::running_infra),
+                addresses: self
+                    .user
+                    .map_or(Ok(Vec::new()), |_| rootless::addresses(pid))?,
+                ..ContainerImage::default()
+            },
+            monitor,
+            volumes: json::mounts(own, "volume")
+                .map(|one| text(one, "/Destination").into())
+                .collect(),
+            log: None,
+        })
+    }
+
+    fn unsupported_volume(self, own: &Value) -> Option<String> {
+        container::volumes(own).iter().find_map(|name| {
+            let users = self.run(&[
+                "ps",
+                "--all",
+                "--quiet",
+                "--filter",
+                &format!("volume={name}"),
+            ]);
+            if !users.is_ok_and(|users| users.lines().count() == 1) {
+                return Some(format!("its volume {name} is shared"));
+            }
+            let kind = self.run(&[
+                "volume",
+                "inspect",
+                "--format={{.Driver}} {{len .Options}}",
+                "--",
+                name,
+            ]);
+            let is_usual = kind.is_ok_and(|kind| kind.trim() == "local 0");
+            (!is_usual).then(|| format!("its volume {name} has a custom driver or options"))
+        })
+    }
+}
+
+fn unsupported(own: &Value, has_unit: bool, pod: Option<&Pod>) -> Option<&'static str> {
+    let is_other = |id: &Value| pod.is_none_or(|pod| pod.infra["Id"] != *id);
+    let runtime = text(own, "/OCIRuntime");
+    let all = [
+        (own["IsInfra"] == true, "it is the infra container of a pod"),
+        (
+            list(own, "/Dependencies").iter().any(is_other),
+            "it depends on another container",
+        ),
+        (
+            text(own, "/GraphDriver/Name") != "overlay",
+            "its storage driver is not overlay",
+        ),
+        (
+            !oci::RUNTIMES.iter().any(|(name, ..)| *name == runtime),
+            "its runtime is neither crun nor runc",
+        ),
+        // podman would also do that while the container is frozen.
+        (
+            !["", "none"].contains(&text(own, "/Config/HealthcheckOnFailureAction")),
+            "podman stops or restarts it when it is unhealthy: --health-on-failure",
+        ),
+        (
+            has_unit && pod.is_some(),
+            "it is both in a pod and a systemd service",
+        ),
+        (
+            !has_unit && !text(own, "/Config/Labels/PODMAN_SYSTEMD_UNIT").is_empty(),
+            "it belongs to a systemd service that is no quadlet of root",
+        ),
+        (
+            text(own, "/Name").contains(attach::DEPUTY_MARK),
+            "it is the deputy of a container that has left",
+        ),
+    ];
+    let found = all
+        .into_iter()
+        .find(|(is_so, _)| *is_so)
+        .map(|(_, what)| what);
+    found.or_else(|| pod?.unsupported())
+}

@@ -1,0 +1,104 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The vessels of a rootless container. Its user can change their mounts at any time, so they never resolve a path with more
+//! than his rights: their effective IDs are his, and they lack the capabilities that `open` looks at.
+
+use crate::resources::threads::credentials::set_capabilities;
+use crate::vessels::opener;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
+use linux_raw_sys::general as uapi;
+use pmig_host::error::VesselError;
+use pmig_sys::credentials;
+use pmig_sys::credentials::FileCredentials;
+
+/// Follows the links of other processes in procfs.
+const PTRACE: u64 = 1 << uapi::CAP_SYS_PTRACE;
+/// The capabilities that are not in effect.
+const WITHHELD: u64 = credentials::PERMISSIONS
+    | PTRACE
+    | 1 << uapi::CAP_SYS_RAWIO
+    | 1 << uapi::CAP_SYSLOG
+    | 1 << uapi::CAP_PERFMON
+    | 1 << uapi::CAP_BPF
+    | 1 << uapi::CAP_SYS_MODULE;
+
+/// The host's IDs of the container's root. They stand for 0 wherever a list sets an effective or file system ID.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Confinement {
+    uid: u32,
+    gid: u32,
+}
+
+impl Confinement {
+    /// Returns the value for the argument at `index` of the system call `number`.
+    pub(super) fn argument(self, number: libc::c_long, index: usize, value: u64) -> u64 {
+        match (number, index, value) {
+            (libc::SYS_setfsuid, 0, 0) | (libc::SYS_setresuid, 1, 0) => self.uid.into(),
+            (libc::SYS_setfsgid, 0, 0) | (libc::SYS_setresgid, 1, 0) => self.gid.into(),
+            _ => value,
+        }
+    }
+}
+
+impl Vessel {
+    /// Confines this first vessel, and so all that descend from it.
+    pub(crate) fn confine(&self, root: &FileCredentials) -> Result<(), VesselError> {
+        const WHAT: &str = "become the root of the container";
+        let (mut list, uid, gid) = (List::new(), root.uid, root.gid);
+        list.call(
+            WHAT,
+            libc::SYS_prctl,
+            args![libc::PR_SET_SECUREBITS, libc::SECBIT_NO_SETUID_FIXUP],
+        );
+        opener::set_groups(&mut list, &root.groups);
+        list.call(WHAT, libc::SYS_setresgid, args![-1, gid, -1]);
+        list.call(WHAT, libc::SYS_setresuid, args![-1, uid, -1]);
+        // An ID of -1 would have changed nothing.
+        list.expect(WHAT, libc::SYS_geteuid, args![], uid.into());
+        self.run(&list)?;
+        self.control
+            .confinement
+            .get_or_init(|| Confinement { uid, gid });
+        self.withhold(WITHHELD)
+    }
+
+    /// Runs `work`, which takes files from other vessels and resolves no path.
+    pub(crate) fn with_ptrace_access<T>(
+        &self,
+        work: impl FnOnce() -> Result<T, VesselError>,
+    ) -> Result<T, VesselError> {
+        if self.control.confinement.get().is_none() {
+            return work();
+        }
+        self.withhold(WITHHELD & !PTRACE)?;
+        let result = work();
+        self.withhold(WITHHELD).and(result)
+    }
+
+    fn withhold(&self, capabilities: u64) -> Result<(), VesselError> {
+        let (mut list, (all, _)) = (List::new(), self.capabilities);
+        set_capabilities(&mut list, all & !capabilities, all, 0);
+        self.run(&list).map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_return_to_root_is_one_to_the_root_of_the_container() {
+        let own = Confinement {
+            uid: 1500,
+            gid: 1501,
+        };
+        let all = |number, values: [u64; 3]| {
+            [0, 1, 2].map(|index| own.argument(number, index, values[index]))
+        };
+        assert_eq!(all(libc::SYS_setresuid, [0; 3]), [0, 1500, 0]);
+        assert_eq!(all(libc::SYS_setresuid, [100_998; 3]), [100_998; 3]);
+        assert_eq!(all(libc::SYS_setfsgid, [0; 3]), [1501, 0, 0]);
+        assert_eq!(all(libc::SYS_dup3, [0; 3]), [0; 3]);
+    }
+}
