@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Containers of a user's podman. The scenarios are in `workloads/rootless.py`.
+//! Containers of a user's podman, and sandboxes of his bwrap. The scenarios are in `workloads/rootless.py`.
 
 use qemu_tests::Case;
 use qemu_tests::Cluster;
@@ -39,6 +39,11 @@ pub(crate) fn cases() -> Vec<Case> {
             1200,
         )
         .thorough(),
+        case(
+            "rootless_sandbox",
+            "what a user's bwrap has made is moved, saved and drained",
+            900,
+        ),
         case(
             "rootless_one_copy",
             "whatever fails on the way, one copy runs",

@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: GPL-2.0
-"""A user whose rootless podman containers are migrated, by root and by himself."""
+"""A user whose rootless podman containers and bwrap sandboxes are migrated, by root and by himself."""
 
 import json
 import shlex
@@ -21,11 +21,15 @@ def boot(host):
     run(host, "modprobe tun; chmod 666 /dev/net/tun; loginctl enable-linger user; systemctl start user@1000")
 
 
-def prepare():
+def prepare_user():
     script = '#!/bin/sh\\ncd /home/user; exec choom -n 0 -- runuser -u user -- env XDG_RUNTIME_DIR=/run/user/1000 "$@"'
     for host in (0, 1):
         run(host, f"rm -f /usr/sbin/criu; printf '{script}' >{AS_USER}; chmod +x {AS_USER}")
         boot(host)
+
+
+def prepare():
+    prepare_user()
     run(0, f"{HERE}/make_root.sh /tmp/box {PROGRAMS} id setpriv redis-server && echo old | tee /tmp/box/etc/changed >/tmp/box/etc/removed")
     run(0, f"tar -C /tmp/box -c . | {PODMAN} import - box && {PODMAN} save --quiet box >/shared/box.tar")
     run(1, f"{PODMAN} load --quiet </shared/box.tar")
@@ -44,7 +48,7 @@ def move_himself(source):
 
 
 def redis(host, command):
-    return run(host, f"redis-cli -h node{host + 1} -p 8080 {command}")
+    return run(1 - host, f"redis-cli -h node{host + 1} -p 8080 {command}")
 
 
 def moves():
@@ -53,7 +57,7 @@ def moves():
     before += f"setpriv --reuid 999 --regid 999 --clear-groups bash -c {shlex.quote(DATABASE)} & "
     before += "redis-server --port 80 --protected-mode no --save '' --unixsocket /run/redis --logfile /var/log/redis & "
     start(0, "--restart always --memory 200m --volume data:/data --publish 8080:80", before)
-    until(0, "redis-cli -h node1 -p 8080 set key value | grep -q OK")
+    until(1, "redis-cli -h node1 -p 8080 set key value | grep -q OK")
     inside(0, "echo new >/etc/changed; rm /etc/removed; rm -r /tmp; mkdir /tmp; echo b >/dev/shm/file; chown 7:8 /etc/changed")
     settings = "{{.Id}} {{.State.Status}} {{.HostConfig.RestartPolicy.Name}} {{.HostConfig.Memory}}"
     files = "cat /etc/changed /dev/shm/file /etc/hostname /proc/1/uid_map /sys/fs/cgroup/memory.max; ls /etc /dev; "
@@ -119,8 +123,8 @@ def refusals():
         run(host, f"mkdir -p /srv/host; echo secret >/srv/host/file; chmod {mode} /srv/host/file; touch -d 2020-01-01 /srv/host/file")
     before = "exec 3</host/file; redis-server --port 80 --protected-mode no --save '' & "
     start(0, "--volume /srv/host:/host --volume data:/data --publish 8080:80", before)
-    until(0, "redis-cli -h node1 -p 8080 ping | grep -q PONG")
-    with socket.create_connection(("node1", 8080)) as client:
+    until(1, "redis-cli -h node1 -p 8080 ping | grep -q PONG")
+    with socket.create_connection(("127.0.0.1", 8080)) as client:
         client.sendall(b"ping\r\n")
         assert client.recv(7) == b"+PONG\r\n"
         is_refused("container:podman@user/box", "container-kind", "pasta")
@@ -146,6 +150,50 @@ def refusals():
     user.close()
 
 
+SANDBOX = "--ro-bind /usr /usr --symlink usr/bin /bin --symlink usr/lib /lib --symlink usr/lib64 /lib64 --proc /proc --dev /dev "
+SANDBOX += "--tmpfs /tmp --bind /shared/work /work --unshare-all --hostname box"
+# Answers each question in /work with what it evaluates to.
+ORACLE = 'echo kept >/tmp/closed; exec 3<>/tmp/open; echo 1 >&3; while :; do [ ! -e /work/ask ] || { eval "$(</work/ask)" >/work/new 2>&1; '
+ORACLE += "rm /work/ask; mv /work/new /work/told; }; sleep 0.2; done"
+
+
+def sandbox():
+    """One with its own root, and one with the host's. Each is named by the bwrap that its user has started."""
+    prepare_user()
+    run(0, f"install -d -m 777 /shared/work; echo {shlex.quote(ORACLE)} >/shared/work/oracle")
+
+    def told(question):
+        run(0, f"cd /shared/work; rm -f told; echo {shlex.quote(question)} >question; mv question ask")
+        until(0, "ls /shared/work | grep -q told")
+        return run(0, "cat /shared/work/told")
+
+    look = "id -u; cat /proc/sys/kernel/hostname; echo $$; cat /proc/self/uid_map /tmp/closed /proc/$$/fdinfo/3 | grep -v ^[mi]n; touch /usr/x; ls /tmp /dev; "
+    look += "grep -E '^(Cap|NoNew)' /proc/$$/status; cut -d: -f1 /proc/net/dev; cut -d' ' -f5,6 /proc/self/mountinfo | grep -E '^/(usr|tmp)? '"
+    whole = "--ro-bind / / --proc /proc --dev /dev --tmpfs /tmp --bind /shared/work /work --unshare-pid --unshare-uts --hostname whole"
+    for host in (0, 1):
+        run(host, "mkdir -p /work")
+    for options in (SANDBOX, whole):
+        run(0, f"{AS_USER} setsid --fork bwrap {options} bash /work/oracle </dev/null >/dev/null 2>&1")
+        expected = told(look)
+        for source, prefix in enumerate(("", AS_USER)):
+            run(source, f"{prefix} {TOOL} migrate $(pgrep --oldest -x bwrap) node{2 - source}")
+            until(source, "! pgrep -x bwrap")
+            assert (after := told(look)) == expected, (expected, after)
+        run(0, f"{AS_USER} {TOOL} checkpoint --stop $(pgrep --oldest -x bwrap) box.pmig")
+        until(0, "! pgrep -x bwrap")
+        run(0, f"{AS_USER} {TOOL} restore --detach box.pmig; rm /home/user/box.pmig")
+        assert json.loads(run(0, f"{TOOL} drain --json --user user --to node2"))["moved"] == 1
+        assert told("echo 2 >&3; cat /tmp/open") == "1\n2"
+        run(0, "echo 'rm /work/ask; exit' >/shared/work/ask")
+        until(1, "! pgrep -x bwrap")
+    waited = Terminal(AS_USER, "sh", "-c", f"bwrap {SANDBOX} bash /work/oracle </dev/null >/dev/null 2>&1; echo status=$?.")
+    assert told("echo there") == "there"
+    is_refused("$(pgrep --oldest -x bwrap)", "container-kind", "--home=never")
+    run(0, "echo 'rm /work/ask; exit 9' >/shared/work/ask")
+    waited.expect(r"status=9\.")
+    waited.close()
+
+
 def one_copy():
     prepare()
     start(0, "--restart always --volume data:/data")
@@ -153,4 +201,4 @@ def one_copy():
 
 
 if __name__ == "__main__":
-    main({f"rootless_{scenario.__name__}": scenario for scenario in (moves, keep_id, reboot, refusals, one_copy)})
+    main({f"rootless_{scenario.__name__}": scenario for scenario in (moves, keep_id, reboot, refusals, sandbox, one_copy)})

@@ -2,6 +2,7 @@
 //! The programs that supervise processes. Each is an adapter of [`runtime::Runtime`].
 #![forbid(unsafe_code)]
 
+pub mod bwrap;
 pub mod container;
 pub mod docker;
 mod incus;

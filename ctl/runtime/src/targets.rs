@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Resolves the target of a command to the PIDs at the roots of its process trees.
 
+use crate::bwrap;
+use crate::container::account::Account;
 use crate::container::image::EngineKind;
-use crate::podman::cli::Account;
 use crate::podman::cli::Podman;
 use crate::podman::rootless;
 use crate::podman::unit;
@@ -12,7 +13,7 @@ use pmig_host::process;
 use pmig_proto::Target;
 use std::io;
 
-/// Resolves the name of a container, or of the service that it is, to the PID of its init process, so that its engine need not be queried again. Other targets
+/// Resolves the name of a container, or of the service that it is, or the monitor of a sandbox, to the PID of its init process, so that its engine need not be queried again. Other targets
 /// are unchanged.
 pub fn try_settled(target: &Target) -> io::Result<Target> {
     let found = match target {
@@ -21,6 +22,7 @@ pub fn try_settled(target: &Target) -> io::Result<Target> {
         Target::Unit(name) if name.ends_with(".service") && service::is_managed() => {
             unit::init_of(name)?
         }
+        Target::Process(pid) => bwrap::engine::init_below(*pid)?,
         _ => None,
     };
     Ok(found.map_or_else(|| target.clone(), Target::Process))

@@ -6,9 +6,11 @@ use crate::setns;
 use nix::sys::signal::killpg;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
+use std::fs::File;
 use std::io;
 use std::io::Read;
 use std::os::fd::AsFd;
+use std::os::unix::fs::FileExt;
 use std::os::unix::process::CommandExt;
 use std::process::Child;
 use std::process::Command;
@@ -87,6 +89,13 @@ fn wait_for_exit(child: &Child, timeout: Duration) -> io::Result<()> {
         }
     }
     Err(io::ErrorKind::TimedOut.into())
+}
+
+/// Returns the beginning of the file that a command has as its stderr, for a message.
+pub fn head_of(errors: &File) -> String {
+    let mut text = [0; 1024];
+    let length = errors.read_at(&mut text, 0).unwrap_or(0);
+    String::from_utf8_lossy(&text[..length]).trim().to_owned()
 }
 
 /// Returns the stdout of the finished command `name`, or an error with its stderr if it failed.

@@ -30,10 +30,10 @@ pub fn owner(of: BorrowedFd<'_>) -> io::Result<u32> {
     Ok(uid)
 }
 
-/// Returns whether the user `uid` has created the user namespace that owns `of`, or an ancestor of that, in the initial one.
-/// Then he has all capabilities over it. The caller is in the initial one.
-pub fn belongs_to(of: BorrowedFd<'_>, uid: u32) -> io::Result<bool> {
-    let (mut below, mut current) = (None, users(of)?);
+/// Returns whether the user `uid` has created the user namespace `of`, or an ancestor of that, in the initial one. Then he has
+/// all capabilities in it. The caller is in the initial one.
+pub fn is_of_user(of: BorrowedFd<'_>, uid: u32) -> io::Result<bool> {
+    let (mut below, mut current) = (None, of.try_clone_to_owned()?);
     loop {
         match users(current.as_fd()) {
             Ok(parent) => below = Some(std::mem::replace(&mut current, parent)),
@@ -44,6 +44,11 @@ pub fn belongs_to(of: BorrowedFd<'_>, uid: u32) -> io::Result<bool> {
             Err(error) => return Err(error),
         }
     }
+}
+
+/// Like [`is_of_user`], for the user namespace that owns `of`.
+pub fn belongs_to(of: BorrowedFd<'_>, uid: u32) -> io::Result<bool> {
+    is_of_user(users(of)?.as_fd(), uid)
 }
 
 /// Makes `command` run in a new user namespace, which has no ID mappings yet.

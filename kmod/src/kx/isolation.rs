@@ -14,8 +14,6 @@ use super::share;
 use super::sync::MutexGuard;
 use crate::kx::prelude::*;
 use crate::sys;
-use pmig_wire::thread::Thread;
-use zerocopy::FromZeros;
 
 /// Gives a parked process the caller's credentials, and the mm and the rlimits of `donor`. The caller kills the donor, and
 /// the process unless it then executes a trusted program.
@@ -35,7 +33,7 @@ pub(crate) fn elevate(park: &Park, donor: &Park) -> Result {
             return Err(EPERM);
         }
     }
-    rseq::set(&park.hold()?, &Thread::new_zeroed())?;
+    rseq::reset(&park.hold()?);
     share::exchange(&[(park, donor)])
 }
 

@@ -15,3 +15,9 @@ pub(crate) fn set(held: &FrozenTask<'_>, thread: &Thread) -> Result {
     // SAFETY: The task is held and off its CPU. It looks at the registration when it returns to user mode.
     unsafe { rseq::set(held.task().as_ptr(), thread) }
 }
+
+/// Unregisters the rseq area, as an exec does.
+pub(super) fn reset(held: &FrozenTask<'_>) {
+    // SAFETY: The task is held and off its CPU.
+    unsafe { rseq::reset(held.task().as_ptr()) }
+}

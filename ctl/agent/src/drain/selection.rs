@@ -6,6 +6,7 @@ use pmig_host::found::Found;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree::is_below;
+use pmig_runtime::bwrap;
 use pmig_runtime::systemd::scope::AGENT_UNIT;
 use std::collections::HashMap;
 use std::collections::HashSet;
@@ -133,7 +134,9 @@ fn choose(process: &ProcessFacts, criteria: &Criteria, own: &OwnProcess) -> Choi
         // An engine starts its own helpers on the destination.
         None if ENGINE_HELPERS.contains(&process.comm.as_str())
             || is_lxc_monitor(&process.cgroup)
-            || is_podman_pause(&process) =>
+            || is_podman_pause(&process)
+            || process.comm == "bwrap"
+                && matches!(bwrap::engine::init_below(process.pid), Ok(Some(_))) =>
         {
             Choice::Left(process, LeftAlone::SystemDaemon)
         }

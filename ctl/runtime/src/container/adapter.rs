@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Runtime`] implementation for all container engines.
 
+use crate::bwrap;
 use crate::container::attach;
 use crate::container::created::CreatedContainer;
 use crate::container::engine;
@@ -27,6 +28,7 @@ use pmig_host::process_tree;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use std::io;
+use std::iter;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::path::PathBuf;
@@ -58,9 +60,10 @@ impl Runtime for Containers {
         let Some(pid) = pids.first() else {
             return Ok(());
         };
-        let mut each = EngineKind::ALL
+        let each = EngineKind::ALL
             .into_iter()
             .map(|kind| kind.engine().find(*pid));
+        let mut each = each.chain(iter::once_with(|| bwrap::engine::find_any(*pid)));
         let first = each.find_map(Result::transpose).transpose();
         found.container = first.map_err(failed(FailureCode::CaptureFailed))?;
         Ok(())

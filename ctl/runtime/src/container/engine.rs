@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What differs between container engines.
 
+use crate::bwrap::engine::Bubblewrap;
 use crate::container::attach::Foreground;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
@@ -16,6 +17,7 @@ use pmig_host::found::Found;
 use std::io;
 use std::net::IpAddr;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
 /// A container engine.
@@ -113,6 +115,8 @@ pub(crate) struct Placeholder {
     pub(crate) pid: u32,
     /// Its IP addresses that differ: on the source, and here.
     pub(crate) addresses: Vec<(IpAddr, IpAddr)>,
+    /// A file whose closing ends it, if it needs one.
+    pub(crate) _lifeline: Option<OwnedFd>,
 }
 
 impl EngineKind {
@@ -124,6 +128,7 @@ impl EngineKind {
     pub(crate) fn engine(self) -> Box<dyn Engine> {
         match self {
             Self::Podman | Self::Rootless(_) => Box::new(Podman { user: self.user() }),
+            Self::Sandbox(uid) => Box::new(Bubblewrap(uid)),
             Self::Docker => Box::new(Docker),
             Self::Lxc => Box::new(Lxc),
             Self::Incus => Box::new(Incus),

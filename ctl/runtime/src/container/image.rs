@@ -26,6 +26,8 @@ pub enum EngineKind {
     Incus,
     /// podman, run by the user with this UID.
     Rootless(u32),
+    /// bubblewrap, run by the user with this UID.
+    Sandbox(u32),
 }
 
 impl EngineKind {
@@ -37,10 +39,15 @@ impl EngineKind {
         matches!(self, Self::Lxc | Self::Incus)
     }
 
+    /// Returns whether it makes sandboxes, which have neither an image nor a cgroup.
+    pub fn is_sandbox(self) -> bool {
+        matches!(self, Self::Sandbox(_))
+    }
+
     /// Returns the UID of the user who runs it, unless that is root.
     pub fn user(self) -> Option<u32> {
         match self {
-            Self::Rootless(uid) => Some(uid),
+            Self::Rootless(uid) | Self::Sandbox(uid) => Some(uid),
             _ => None,
         }
     }
@@ -57,6 +64,7 @@ impl EngineKind {
     pub fn name(self) -> &'static str {
         match self {
             Self::Podman | Self::Rootless(_) => "podman",
+            Self::Sandbox(_) => "bwrap",
             Self::Docker => "docker",
             Self::Lxc => "lxc",
             Self::Incus => "incus",
@@ -65,10 +73,13 @@ impl EngineKind {
 
     /// The inverse of [`Self::label`].
     pub fn named(label: &str) -> Option<Self> {
-        match label.strip_prefix("podman@") {
-            Some(uid) => uid.parse().ok().filter(|uid| *uid != 0).map(Self::Rootless),
-            None => Self::ALL.into_iter().find(|one| one.name() == label),
-        }
+        let Some((name, uid)) = label.split_once('@') else {
+            return Self::ALL.into_iter().find(|one| one.name() == label);
+        };
+        let uid = uid.parse().ok().filter(|uid| *uid != 0)?;
+        [Self::Rootless(uid), Self::Sandbox(uid)]
+            .into_iter()
+            .find(|one| one.name() == name)
     }
 
     /// Returns `ENGINE/ID` for an undo log. Its first version knew only podman, which therefore has no prefix.
@@ -212,7 +223,7 @@ impl ContainerImage {
 
     /// Returns whether its engine assigns new addresses on each host. Such a container cannot configure its network.
     pub fn is_renumbered(&self) -> bool {
-        matches!(self.engine, EngineKind::Docker | EngineKind::Rootless(_))
+        self.engine == EngineKind::Docker || self.engine.user().is_some()
     }
 }
 
@@ -238,7 +249,7 @@ mod tests {
         assert_eq!(EngineKind::Podman.qualify("0f"), "0f");
         for kind in EngineKind::ALL
             .into_iter()
-            .chain([EngineKind::Rootless(1000)])
+            .chain([EngineKind::Rootless(1000), EngineKind::Sandbox(1000)])
         {
             assert_eq!(
                 EngineKind::split(&kind.qualify("0f")).ok(),

@@ -7,6 +7,7 @@
 //!
 //! On the source the engine is kept from restarting the container before the commit, and removes it afterwards.
 
+pub(crate) mod account;
 pub(crate) mod adapter;
 pub mod attach;
 pub mod created;

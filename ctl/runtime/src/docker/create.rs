@@ -210,6 +210,7 @@ pub(super) fn create(
         id: id.to_owned(),
         pid: json::number(&new, "/State/Pid") as u32,
         addresses: changed_addresses(&old, &new)?,
+        ..Placeholder::default()
     })
 }
 

@@ -132,7 +132,7 @@ impl Engine for Incus {
         Ok(Placeholder {
             id: one.id.clone(),
             pid: create::create(one, parts, workspace)?,
-            addresses: Vec::new(),
+            ..Placeholder::default()
         })
     }
 

@@ -306,7 +306,7 @@ impl Engine for Lxc {
         Ok(Placeholder {
             id: one.id.clone(),
             pid: start(one, &archive, workspace)?,
-            addresses: Vec::new(),
+            ..Placeholder::default()
         })
     }
 

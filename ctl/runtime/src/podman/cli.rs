@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Runs podman as root, or as the user of a rootless container.
 
+use crate::container::account::Account;
 use crate::container::image::EngineKind;
 use crate::container::oci::State;
-use crate::container::wrapper;
 use nix::unistd::geteuid;
 use pmig_sys::command;
 use pmig_sys::process;
@@ -19,32 +19,6 @@ use std::process::Stdio;
 pub struct Podman {
     /// His UID; `None` for root.
     pub(crate) user: Option<u32>,
-}
-
-/// An entry of passwd(5).
-#[derive(Debug)]
-pub(crate) struct Account {
-    pub(crate) name: String,
-    pub(crate) uid: u32,
-    pub(crate) gid: u32,
-}
-
-impl Account {
-    /// Looks up a name or a UID.
-    pub(crate) fn of(user: &str) -> io::Result<Self> {
-        let parse = |line: String| match line.split(':').collect::<Vec<_>>()[..] {
-            [name, _, uid, gid, ..] => Some(Self {
-                name: name.to_owned(),
-                uid: uid.parse().ok()?,
-                gid: gid.parse().ok()?,
-            }),
-            _ => None,
-        };
-        let found = command::run(&["getent", "passwd", "--", user])
-            .ok()
-            .and_then(parse);
-        found.ok_or_else(|| io::Error::other(format!("cannot look up the user {user}")))
-    }
 }
 
 /// Returns the `XDG_RUNTIME_DIR` of a user.
@@ -71,27 +45,13 @@ impl Podman {
         let Some(uid) = self.user.filter(|_| geteuid().is_root()) else {
             return Ok(as_caller(variables));
         };
-        // He gets neither the agent's environment, nor its rlimits, nor its protection from the OOM killer.
-        let mut command = Command::new("choom");
-        command.args([
-            "-n",
-            "0",
-            "--",
-            "runuser",
-            "-u",
-            &Account::of(&uid.to_string())?.name,
-            "--",
-            "env",
-        ]);
+        let mut command = Account::of(&uid.to_string())?.command(&[]);
+        command.arg("env");
         let own = [("XDG_RUNTIME_DIR", runtime_directory(uid).into())];
         for (name, value) in own.iter().chain(variables) {
             command.arg(format!("{name}={}", value.to_string_lossy()));
         }
-        command
-            .arg("podman")
-            .env_clear()
-            .env("PATH", wrapper::own_search_path());
-        command.current_dir("/").stdin(Stdio::null());
+        command.arg("podman");
         Ok(command)
     }
 

@@ -72,6 +72,7 @@ impl Engine for Podman {
             id: one.id.clone(),
             pid,
             addresses,
+            ..Placeholder::default()
         })
     }
 

@@ -3,11 +3,11 @@
 //!
 //! Its CLI refuses them a checkpoint and a restore, which CRIU could not make. Its API service does not ask.
 
+use crate::container::account::Account;
 use crate::container::http;
 use crate::container::json::list;
 use crate::container::json::text;
 use crate::podman::cli;
-use crate::podman::cli::Account;
 use crate::podman::cli::Podman;
 use crate::podman::container;
 use nix::sched::CloneFlags;
@@ -32,7 +32,6 @@ use std::fs::File;
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
-use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -188,11 +187,9 @@ pub(super) fn post<T>(
             }
         });
         let stream = stream.map_err(|error| {
-            let mut text = [0; 1024];
-            let length = errors.read_at(&mut text, 0).unwrap_or(0);
             io::Error::other(format!(
                 "podman system service: {error}: {}",
-                String::from_utf8_lossy(&text[..length]).trim()
+                command::head_of(&errors)
             ))
         })?;
         let request = format!("POST /v4.0.0/libpod/containers/{request}");

@@ -33,16 +33,24 @@ impl Tree {
         let first = self
             .first()
             .and_then(|image| image.threads.first()?.credentials.as_ref());
-        // Invalid IDs cannot be assumed.
+        let ranges = self.user_namespace.as_ref().map(|own| own.ranges());
+        // A sandbox maps only its user. Invalid IDs cannot be assumed.
+        let only = || {
+            ranges
+                .as_ref()
+                .and_then(|own| Some((own.users.first()?.0, own.groups.first()?.0)))
+        };
         let (uid, gid) = self
             .shifted_root()
-            .map_or((u32::MAX, u32::MAX), |root| (root.uid, root.gid));
+            .map(|root| (root.uid, root.gid))
+            .or_else(only)
+            .unwrap_or((u32::MAX, u32::MAX));
         Some(FileCredentials {
             uid,
             gid,
             groups: first.map(|own| own.groups.clone()).unwrap_or_default(),
             privileges: Privileges::None,
-            ranges: self.user_namespace.as_ref().map(|own| own.ranges()),
+            ranges,
         })
     }
 
@@ -54,7 +62,11 @@ impl Tree {
     /// Returns [`Self::shifted_root`], or else the credentials of the first process that is not root's, with root's privileges.
     pub fn file_credentials(&self) -> Option<FileCredentials> {
         if self.user_namespace.is_some() {
-            return self.shifted_root();
+            let rootless = self.rootless_credentials().map(|own| FileCredentials {
+                ranges: None,
+                ..own.with(Privileges::All)
+            });
+            return rootless.or_else(|| self.shifted_root());
         }
         let all = self.processes.iter();
         let mut all = all.filter_map(|image| image.threads.first()?.credentials.as_ref());

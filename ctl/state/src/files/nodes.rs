@@ -5,6 +5,7 @@ use crate::image::mounts::is_whiteout;
 use crate::image::mounts::Node;
 use nix::dir::Dir;
 use nix::errno::Errno;
+use nix::fcntl::readlinkat;
 use nix::fcntl::AtFlags;
 use nix::fcntl::OFlag;
 use nix::sys::stat::fchmodat;
@@ -77,7 +78,13 @@ pub(crate) fn make_node(one: &Node) -> io::Result<()> {
     let kind = mode & libc::S_IFMT;
     let made = match kind {
         libc::S_IFDIR => mkdirat(directory, name, Mode::S_IRWXU),
-        libc::S_IFLNK => symlinkat(path_of(&one.target), directory, name),
+        libc::S_IFLNK => {
+            // An engine may have made it, with the target that it had at first.
+            if readlinkat(directory, name).is_ok_and(|old| old != path_of(&one.target)) {
+                unlinkat(directory, name, UnlinkatFlags::NoRemoveDir)?;
+            }
+            symlinkat(path_of(&one.target), directory, name)
+        }
         _ => {
             let kind = SFlag::from_bits_truncate(kind);
             mknodat(directory, name, kind, Mode::S_IRUSR, node.special.get())

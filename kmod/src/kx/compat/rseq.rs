@@ -48,6 +48,21 @@ mod registration {
         Ok(())
     }
 
+    /// Forgets the registration and its pending events, as `rseq_reset()`.
+    ///
+    /// # Safety
+    ///
+    /// The task is valid and cannot run.
+    pub(in crate::kx) unsafe fn reset(task: *mut task_struct) {
+        // SAFETY: By the safety requirement. The structure consists of integers and a pointer.
+        unsafe {
+            let rseq = &raw mut (*task).rseq;
+            rseq.write_bytes(0, 1);
+            // `RSEQ_CPU_ID_UNINITIALIZED`
+            (*rseq).ids.__bindgen_anon_1.__bindgen_anon_1.cpu_id = u32::MAX;
+        }
+    }
+
     /// Makes the kernel rewrite the IDs of the current task, and abort its critical section, before it returns to user mode.
     pub(in crate::kx) fn force_update() {
         // SAFETY: The IDs are the current task's own. Its events are single bytes, which it may set in any context.
@@ -99,6 +114,14 @@ mod registration {
             (*task).rseq_sig = thread.rseq_signature.get();
         }
         Ok(())
+    }
+
+    /// # Safety
+    ///
+    /// As above.
+    pub(in crate::kx) unsafe fn reset(task: *mut task_struct) {
+        // SAFETY: By the safety requirement.
+        unsafe { (*task).rseq = core::ptr::null_mut() };
     }
 
     pub(in crate::kx) fn force_update() {

@@ -36,6 +36,9 @@ const MAX_XATTR_VALUE: usize = 1024;
 pub(crate) fn root(tree: &Tree, tid: u32) -> io::Result<Option<PathBuf>> {
     let own = cgroup_directory(tid)?;
     if let Some(container) = &tree.container {
+        if container.engine.is_sandbox() {
+            return Ok(None);
+        }
         // A container that shares the host's cgroup namespace sees its ID.
         let inside = own_cgroup(tid).unless_unreadable()?;
         let Some(inside) =

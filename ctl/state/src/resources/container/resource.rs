@@ -111,7 +111,7 @@ fn of_container(tree: &Tree, one: &ContainerImage) -> Found {
 fn loses_peer(tree: &Tree, one: &ContainerImage) -> Option<String> {
     if one.is_attached && (one.engine.user().is_some() || one.pod.is_some()) {
         return Some(
-            "its client would see it killed: detach that, or accept it with --home=never"
+            "its caller waits for it, and would see it killed: detach it, or accept that with --home=never"
                 .to_owned(),
         );
     }

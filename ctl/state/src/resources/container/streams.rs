@@ -113,6 +113,7 @@ pub(super) fn capture(tree: &mut Tree, mode: CaptureMode) -> io::Result<()> {
         return Ok(());
     };
     take_input(tree);
+    take_eventfd(tree);
     let mounts = mountinfo::of(&tid.to_string())?;
     let mut consoles = Vec::new();
     for one in mounts
@@ -130,6 +131,27 @@ pub(super) fn capture(tree: &mut Tree, mode: CaptureMode) -> io::Result<()> {
         own.output = log.rest()?;
     }
     Ok(())
+}
+
+/// Counts as the tree's alone the eventfd by which bwrap's init tells its monitor the exit status. The next monitor learns that
+/// from `wait`.
+fn take_eventfd(tree: &mut Tree) {
+    let is_sandbox = tree
+        .container
+        .as_ref()
+        .is_some_and(|own| own.engine.is_sandbox());
+    let init = tree.first().filter(|_| is_sandbox).into_iter();
+    let ids: Vec<u32> = init
+        .flat_map(|image| &image.descriptors)
+        .map(|one| one.file.get())
+        .collect();
+    for of in tree
+        .files
+        .iter_mut()
+        .filter(|of| of.kind() == FileKind::Eventfd && ids.contains(&of.id()))
+    {
+        of.file.outside.set(0);
+    }
 }
 
 /// Counts the stdin pipe as the tree's alone. Once the engine has closed it, it is a pipe like any other.

@@ -48,7 +48,18 @@ use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 
 /// Marks the mounts whose files migrate with the container, and those whose source is in it.
-pub(super) fn mark(mounts: &mut [MountPoint], container: &Container) {
+pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container) {
+    if container.image.engine.is_sandbox() {
+        // bwrap binds even the host's root directory.
+        mounts.retain(|one| one.source != MountSource::Nothing);
+        for one in mounts
+            .iter_mut()
+            .filter(|one| one.source == MountSource::Host)
+        {
+            (one.source, one.from) = (MountSource::Bind, one.path.clone());
+        }
+        return;
+    }
     let (image, root) = (
         &container.image,
         mounts
@@ -306,12 +317,14 @@ mod tests {
             ("/host", "/lxc/web2", MountSource::Bind),
             ("/var/self", "/lxc/web/rootfs/var/self", MountSource::Other),
         ];
-        let mut mounts = all.map(|(path, from, _)| MountPoint {
-            source: MountSource::Bind,
-            flags: 0,
-            path: path.into(),
-            from: from.into(),
-        });
+        let mut mounts = all
+            .map(|(path, from, _)| MountPoint {
+                source: MountSource::Bind,
+                flags: 0,
+                path: path.into(),
+                from: from.into(),
+            })
+            .to_vec();
         let image = ContainerImage {
             engine: EngineKind::Lxc,
             storage: Storage::Copied,
@@ -327,6 +340,7 @@ mod tests {
             },
         );
         assert_eq!(mounts[1].from, b"/srv");
-        assert_eq!(mounts.map(|one| one.source), all.map(|(.., source)| source));
+        let sources: Vec<_> = mounts.iter().map(|one| one.source).collect();
+        assert_eq!(sources, all.map(|(.., source)| source));
     }
 }

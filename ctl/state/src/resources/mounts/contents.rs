@@ -71,7 +71,10 @@ pub(crate) fn contents(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
             files: &mut tree.files,
             ids: user.as_ref().and_then(|own| own.ranges.as_ref()),
         };
-        let changes = tree.container.as_ref().filter(|_| mount.path == b"/");
+        let changes = tree
+            .container
+            .as_ref()
+            .filter(|own| mount.path == b"/" && !own.engine.is_sandbox());
         let walked = match changes {
             Some(own) if own.storage == Storage::Copied => {
                 let since = match (&own.baseline, mode) {

@@ -32,9 +32,9 @@ use std::time::Duration;
 pub(super) fn describe(tree: &Tree, tid: u32) -> io::Result<Option<UserNamespaceImage>> {
     let file = File::open(procfs::path::ns(tid, "user"))?;
     if let Some(uid) = tree.container_user() {
-        let (image, pids) = (maps(tid)?, File::open(procfs::path::ns(tid, "pid"))?);
-        let is_his = namespace::belongs_to(pids.as_fd(), uid)? && image.root().is_some();
-        return Ok(is_his.then_some(image));
+        return namespace::is_of_user(file.as_fd(), uid)?
+            .then(|| maps(tid))
+            .transpose();
     }
     if namespace::owner(file.as_fd())? != 0 {
         return Ok(None);
@@ -62,7 +62,7 @@ pub(crate) fn owner_of(of: BorrowedFd<'_>) -> io::Result<Option<File>> {
     Ok((owner.metadata()?.ino() != u64::from(HostNamespaces::own().user)).then_some(owner))
 }
 
-/// Returns the user namespace of the container of the process `pid`, which may have left that for the host's.
+/// Returns the user namespace that owns the PID namespace of a process, unless that is the host's.
 fn of_container(pid: u32) -> io::Result<Option<File>> {
     owner_of(File::open(procfs::path::ns(pid, "pid"))?.as_fd())
 }
@@ -71,12 +71,16 @@ fn of_container(pid: u32) -> io::Result<Option<File>> {
 /// placeholder.
 pub(crate) fn require_owner(tree: &Tree, of: BorrowedFd<'_>) -> io::Result<()> {
     match tree.container_user() {
-        Some(uid) if !namespace::belongs_to(of, uid)? => Err(io::Error::new(
-            io::ErrorKind::PermissionDenied,
-            "podman has named a process in a namespace that is not its user's",
-        )),
+        Some(uid) if !namespace::belongs_to(of, uid)? => Err(foreign()),
         _ => Ok(()),
     }
+}
+
+fn foreign() -> io::Error {
+    io::Error::new(
+        io::ErrorKind::PermissionDenied,
+        "the engine has named a process in a namespace that is not its user's",
+    )
 }
 
 /// Like [`require_owner`], for each namespace of the process `pid` that the restore changes.
@@ -149,6 +153,8 @@ pub(crate) struct PreparedUserNamespace {
     uids: BTreeSet<u32>,
     /// The process that has created the namespace, unless a container's engine has.
     creator: Option<Child>,
+    /// The namespace, if an engine has created it.
+    existing: Option<File>,
     donors: Vec<IdleProcess>,
 }
 
@@ -183,23 +189,39 @@ pub(crate) fn start(configure: impl FnOnce(&mut Command)) -> io::Result<Child> {
 
 impl PreparedUserNamespace {
     /// Returns the tree's user namespace, if it has one. Reuses `before`, created for a survey, if it still matches.
-    /// `helper` is the PID of the restore helper.
-    pub(crate) fn of(
-        before: Option<Self>,
-        tree: &Tree,
-        helper: u32,
-    ) -> Result<Option<Self>, VesselError> {
-        let uids = real_users(tree);
-        let Some(image) = &tree.user_namespace else {
-            return Ok(None);
-        };
-        match before.filter(|one| (&one.image, &one.uids) == (image, &uids)) {
+    pub(crate) fn of(mut before: Option<Self>, tree: &Tree) -> Result<Option<Self>, VesselError> {
+        match before.take_if(|one| {
+            tree.user_namespace.as_ref() == Some(&one.image) && one.uids == real_users(tree)
+        }) {
             Some(same) => Ok(Some(same)),
-            None => of_container(helper)
-                .and_then(|existing| Self::make(image, uids, existing))
-                .map(Some)
-                .map_err(VesselError::agent("create a user namespace")),
+            None => Self::within(before.and_then(|mut old| old.existing.take()), tree),
         }
+    }
+
+    /// Like [`Self::of`], with the user namespace that the engine has given the placeholder `pid`, if any.
+    pub(crate) fn of_placeholder(tree: &Tree, pid: u32) -> Result<Option<Self>, VesselError> {
+        let open = || {
+            let own = File::open(procfs::path::ns(pid, "user"))?;
+            match tree.container_user() {
+                Some(uid) if !namespace::is_of_user(own.as_fd(), uid)? => Err(foreign()),
+                _ => Ok(
+                    (own.metadata()?.ino() != u64::from(HostNamespaces::own().user)).then_some(own),
+                ),
+            }
+        };
+        Self::within(
+            open().map_err(VesselError::agent("open the user namespace of a container"))?,
+            tree,
+        )
+    }
+
+    fn within(existing: Option<File>, tree: &Tree) -> Result<Option<Self>, VesselError> {
+        let made = tree
+            .user_namespace
+            .as_ref()
+            .map(|image| Self::make(image, real_users(tree), existing));
+        made.transpose()
+            .map_err(VesselError::agent("create a user namespace"))
     }
 
     fn make(
@@ -211,6 +233,7 @@ impl PreparedUserNamespace {
             image: image.clone(),
             uids,
             creator: None,
+            existing: existing.as_ref().map(File::try_clone).transpose()?,
             donors: Vec::new(),
         };
         let file = existing.map_or_else(|| users.create(), Ok)?;

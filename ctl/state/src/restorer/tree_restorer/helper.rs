@@ -111,7 +111,7 @@ impl TreeRestorer {
                     for run in stage!(RestoreSpawned) {
                         run(tree, &mut restorer.context(), options, inside)?;
                     }
-                    restorer.users = PreparedUserNamespace::of(None, tree, restorer.first())?;
+                    restorer.users = PreparedUserNamespace::of(None, tree)?;
                     return Ok(restorer);
                 }
                 // The new process has a mapping of its own at this address.

@@ -227,7 +227,7 @@ impl TreeRestorer {
             })?;
             self.init = Some(std::mem::replace(&mut self.restore_helper, restore_helper));
         }
-        self.users = PreparedUserNamespace::of(self.users.take(), tree, self.first())?;
+        self.users = PreparedUserNamespace::of(self.users.take(), tree)?;
         let states = self.store.states.clone();
         self.staged.shmem.unclaim();
         std::mem::swap(&mut self.staged.shmem, &mut states.get_mut());

@@ -39,7 +39,7 @@ impl TreeRestorer {
         let spawned = launch_in(tree, pid, options, launch)?;
         let mut restorer = Self::from_spawned(spawned, HelperNamespaces::default(), options);
         (restorer.recalled, restorer.group) = (Some(pid), None);
-        restorer.users = PreparedUserNamespace::of(None, tree, restorer.first())?;
+        restorer.users = PreparedUserNamespace::of(None, tree)?;
         Ok(restorer)
     }
 
@@ -51,6 +51,8 @@ impl TreeRestorer {
         options: &SpawnOptions,
         launch: impl FnOnce([BorrowedFd<'_>; 2], Range<u64>, Option<u32>) -> io::Result<()>,
     ) -> Result<Self, VesselError> {
+        // The placeholder is about to leave it.
+        let users = PreparedUserNamespace::of_placeholder(tree, pid)?;
         let launch = |vessel: [BorrowedFd<'_>; 2], stub| {
             let donor = tree
                 .container_user()
@@ -77,7 +79,7 @@ impl TreeRestorer {
         for run in stage!(RestoreSpawned) {
             run(tree, &mut restorer.context(), options, false)?;
         }
-        restorer.users = PreparedUserNamespace::of(None, tree, restorer.first())?;
+        restorer.users = users;
         Ok(restorer)
     }
 }
