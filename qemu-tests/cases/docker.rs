@@ -14,7 +14,7 @@ use crate::cases::servers::SERVICE;
 use crate::cases::workload::PROGRAMS;
 
 /// Each scenario, what it shows, and its time limit in seconds.
-const SCENARIOS: [(&str, &str, u64); 13] = [
+const SCENARIOS: [(&str, &str, u64); 15] = [
     (
         "docker_commands",
         "limits, files, ports and the log of a container, there and back",
@@ -66,6 +66,16 @@ const SCENARIOS: [(&str, &str, u64); 13] = [
         "podman_pod",
         "a container takes its pod along, there and back",
         1200,
+    ),
+    (
+        "podman_pod_together",
+        "the containers of a pod keep the connection between them",
+        1500,
+    ),
+    (
+        "podman_pod_one_copy",
+        "whatever fails on the way, the containers of a pod are on one host",
+        2400,
     ),
     (
         "podman_checkpoint",

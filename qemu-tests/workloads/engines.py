@@ -10,7 +10,7 @@ import subprocess
 
 from home_harness import HERE, PATIENCE, TOOL, Terminal, ask, main, run, shell, until
 
-PROGRAMS = "bash cat chmod chown ln ls mkdir mv rm sleep stat stty"
+PROGRAMS = "bash cat chmod chown ln ls mkdir mv rm redis-server sleep stat stty"
 # Counts into its log and a file, until it gets SIGTERM.
 COUNT = """trap 'exit 42' TERM; n=0; while :; do n=$((n + 1)); echo $n; echo $n >>/counted; sleep 0.5; done"""
 FAULTS = [
@@ -184,7 +184,7 @@ def podman_pod():
     run(0, "podman pod create --name lone --publish 8080:80 --memory 300m --label a=b --add-host far:10.1.2.3 --hostname inner")
     count("podman", "--pod lone")
     run(0, "podman create --pod lone --name other box true; podman exec box bash -c 'echo b >/dev/shm/file'")
-    is_refused("container:box", "container-kind", "other containers")
+    is_refused("container:box", "container-kind", "does not run")
     run(0, "podman rm other")
     run(1, "podman pod create --name lone")
     is_refused("container:box", "container-taken", "lone")
@@ -201,6 +201,48 @@ def podman_pod():
         counts_on("podman", 1 - source)
     assert run(0, "podman pod stop lone >/dev/null; podman wait box") == "42"
     run(0, "podman pod start lone && podman pod rm --force --time 0 lone")
+
+
+# Counts with the redis of its pod, over one connection.
+INCREMENT = """until exec 3<>/dev/tcp/127.0.0.1/6379; do sleep 0.5; done 2>/dev/null; trap 'exit 42' TERM
+while printf 'INCR n\\r\\n' >&3 && read -r n <&3; do n=${n:1:-1}; echo $n; echo $n >>/counted; sleep 0.2; done"""
+POD_ADDRESS = "10.77.0.100"
+POD_FAULTS = ["destination:rebuild:error", "source:commit:begin:kill", "source:commit:end:kill"]
+
+
+def start_pod():
+    run(0, f"ip address add {POD_ADDRESS}/24 dev eth0; podman pod create --name pair --publish {POD_ADDRESS}:6379:6379")
+    run(0, "podman run --detach --pod pair --name server box redis-server --protected-mode no --save ''")
+    run(0, f"podman run --detach --pod pair --name box box bash -c {shlex.quote(INCREMENT.replace(chr(10), '; '))}")
+    run(0, "podman exec server bash -c 'echo shared >/dev/shm/file'")
+    counts_on("podman", 0)
+
+
+def has_pod(host):
+    has_nothing("podman", 1 - host)
+    until(1 - host, 'test -z "$(podman pod ps --quiet)"')
+    counts_on("podman", host)
+    assert run(host, "podman ps --format '{{.PodName}}' --pod; podman exec box cat /dev/shm/file").split() == 3 * ["pair"] + ["shared"]
+
+
+def podman_pod_together():
+    """Two containers with a connection between them, and a port on an address that moves."""
+    prepare("podman")
+    start_pod()
+    code, text = ask("run", 0, f"{TOOL} checkpoint container:box /shared/box.pmig")
+    assert code != 0 and "other containers" in text, text
+    assert run(1, f"redis-cli -h {POD_ADDRESS} set key value") == "OK"
+    move(0, f"--address {POD_ADDRESS}")
+    has_pod(1)
+    assert run(0, f"redis-cli -h {POD_ADDRESS} get key") == "value"
+    move(1, f"--address {POD_ADDRESS}")
+    has_pod(0)
+
+
+def podman_pod_one_copy():
+    prepare("podman")
+    start_pod()
+    survives_faults("podman", POD_FAULTS, f"--address {POD_ADDRESS}", has_pod)
 
 
 def docker_refusals():
@@ -241,13 +283,18 @@ def one_copy(engine):
     survives_faults(engine)
 
 
-def survives_faults(engine):
+def survives_faults(engine, faults=FAULTS, options="", is_only_on=None):
+    def has_container(host):
+        has_nothing(engine, 1 - host)
+        until(host, f"{engine} inspect box | grep -q always")
+        counts_on(engine, host)
+
     here = 0
-    for fault in FAULTS:
+    for fault in faults:
         struck = 1 - here if fault.startswith("destination") else here
         ask("stop", struck)
         ask("start", struck, f"--fault {fault}")
-        run(here, f"setsid --fork {TOOL} migrate container:box node{2 - here} >/shared/told 2>&1 </dev/null")
+        run(here, f"setsid --fork {TOOL} migrate {options} container:box node{2 - here} >/shared/told 2>&1 </dev/null")
         if fault.endswith(":kill"):
             ask("await-death", struck)
         else:
@@ -258,9 +305,7 @@ def survives_faults(engine):
         print(f"RESULT {fault}: {run(here, 'tail -n 1 /shared/told')}")
         if re.search("commit:end|thaw", fault):
             here = 1 - here
-        has_nothing(engine, 1 - here)
-        until(here, f"{engine} inspect box | grep -q always")
-        counts_on(engine, here)
+        (is_only_on or has_container)(here)
     run(here, f"{engine} rm --force box")
 
 
@@ -283,6 +328,7 @@ def checkpoint(engine):
 if __name__ == "__main__":
     main(
         {"docker_refusals": docker_refusals, "podman_quadlet": podman_quadlet, "podman_pod": podman_pod}
+        | {"podman_pod_together": podman_pod_together, "podman_pod_one_copy": podman_pod_one_copy}
         | {
             f"{engine}_{scenario.__name__}": functools.partial(scenario, engine)
             for engine in ("docker", "podman")

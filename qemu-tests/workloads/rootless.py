@@ -30,7 +30,7 @@ def prepare_user():
 
 def prepare():
     prepare_user()
-    run(0, f"{HERE}/make_root.sh /tmp/box {PROGRAMS} id setpriv redis-server && echo old | tee /tmp/box/etc/changed >/tmp/box/etc/removed")
+    run(0, f"{HERE}/make_root.sh /tmp/box {PROGRAMS} id setpriv && echo old | tee /tmp/box/etc/changed >/tmp/box/etc/removed")
     run(0, f"tar -C /tmp/box -c . | {PODMAN} import - box && {PODMAN} save --quiet box >/shared/box.tar")
     run(1, f"{PODMAN} load --quiet </shared/box.tar")
 

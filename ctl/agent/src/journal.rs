@@ -47,6 +47,8 @@ const SCHEMA: u32 = 1;
 /// Above this size the file is compacted: rewritten without the finished migrations.
 const COMPACT_BYTES: u64 = 1024 * 1024;
 
+const BROKEN: &str = "an earlier write failed; restart the agent";
+
 /// The state of one migration on one side.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
@@ -205,9 +207,7 @@ impl Journal {
         };
         let mut inner = self.inner();
         if inner.broken {
-            return Err(at(io::Error::other(
-                "an earlier write failed; restart the agent",
-            )));
+            return Err(at(io::Error::other(BROKEN)));
         }
         let line = encode(&Line::Migration {
             migration,
@@ -233,6 +233,29 @@ impl Journal {
         if inner.length > COMPACT_BYTES {
             self.compact(&mut inner);
         }
+        Ok(())
+    }
+
+    /// Like [`Self::write`] for several migrations. No crash leaves only some of them on disk.
+    pub(crate) fn write_all(&self, all: &[(MigrationId, Entry)]) -> Result<(), JournalError> {
+        let at = |source| JournalError::Io {
+            path: self.path.clone(),
+            source,
+        };
+        let mut inner = self.inner();
+        if inner.broken {
+            return Err(at(io::Error::other(BROKEN)));
+        }
+        let mut entries = inner.entries.clone();
+        entries.extend(
+            all.iter()
+                .map(|(migration, entry)| ((*migration, entry.role), entry.clone())),
+        );
+        (inner.file, inner.length) = rewrite(&self.path, self.id, &entries).map_err(at)?;
+        sync_directory(&self.path)
+            .inspect_err(|_| inner.broken = true)
+            .map_err(at)?;
+        inner.entries = entries;
         Ok(())
     }
 

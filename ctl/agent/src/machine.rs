@@ -58,6 +58,11 @@ pub trait Machine: Send + Sync + fmt::Debug {
     fn fit(&self, facts: &[u8], records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
     /// Surveys running processes, and the files and addresses that move with them.
     fn survey(&self, target: &Target, extras: &MigrateExtras) -> Result<Survey, Failure>;
+    /// Returns the PIDs of the trees that must move together with `target`, itself among them; none if it is alone. The first
+    /// brings what they share.
+    fn group(&self, _target: &Target) -> Result<Vec<u32>, Failure> {
+        Ok(Vec::new())
+    }
     /// [`Machine::survey`] with other than the default options.
     fn survey_with(
         &self,

@@ -21,7 +21,7 @@ struct State {
     sealed: bool,
     next: u64,
     streams: Vec<(u64, Box<dyn Connection>)>,
-    attempt: Option<Cancel>,
+    attempts: Vec<Cancel>,
 }
 
 impl Cancel {
@@ -37,13 +37,17 @@ impl Cancel {
     /// Returns a child token for the next attempt. Tripping this token trips the child, but not the other way round.
     /// Fails if the migration was cancelled.
     pub fn attempt(&self) -> Result<Cancel, Failure> {
+        Ok(self.attempts(1)?.pop().unwrap_or_default())
+    }
+
+    /// Like [`Self::attempt`], for `count` migrations that run together.
+    pub fn attempts(&self, count: usize) -> Result<Vec<Cancel>, Failure> {
         let mut state = self.state();
         if let Some(reason) = &state.reason {
             return Err(reason.clone());
         }
-        let attempt = Cancel::new();
-        state.attempt = Some(attempt.clone());
-        Ok(attempt)
+        state.attempts = (0..count).map(|_| Cancel::new()).collect();
+        Ok(state.attempts.clone())
     }
 
     /// Cancels the migration, and shuts down every guarded connection to wake the threads blocked on it. Returns
@@ -51,7 +55,7 @@ impl Cancel {
     pub fn trip(&self, reason: Failure) -> bool {
         let mut state = self.state();
         let is_too_late = |attempt: &Cancel| !attempt.trip(reason.clone());
-        if state.sealed || state.attempt.as_ref().is_some_and(is_too_late) {
+        if state.sealed || state.attempts.iter().any(is_too_late) {
             return false;
         }
         if state.reason.is_none() {

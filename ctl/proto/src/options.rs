@@ -69,6 +69,9 @@ pub struct MigrateOptions {
     /// The migration is by `run` or by the balancer, for which some notes are refusals.
     #[serde(skip)]
     pub is_unattended: bool,
+    /// The container moves together with another of its pod, which brings what they share.
+    #[serde(skip)]
+    pub is_follower: bool,
 }
 
 impl MigrateOptions {

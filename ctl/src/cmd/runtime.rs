@@ -56,7 +56,7 @@ pub(super) fn run(name: &OsStr, socket: &Path, words: &[OsString]) -> anyhow::Re
     if is("checkpoint") {
         return checkpoint(words);
     }
-    if is("create") {
+    if is("create") && user_directory().is_none() {
         unblock(words)?;
     }
     if is("create") || is("restore") {
@@ -123,6 +123,13 @@ fn unblock(words: &[OsString]) -> anyhow::Result<()> {
     fs::remove_file(bundle.join(root).join(BLOCKER)).context("the container is being migrated")
 }
 
+/// Returns the `XDG_RUNTIME_DIR` if a user's podman is the caller. That is where the runtime keeps its state.
+fn user_directory() -> Option<OsString> {
+    env::var_os("_CONTAINERS_ROOTLESS_UID")
+        .filter(|uid| uid != "0")
+        .and(env::var_os("XDG_RUNTIME_DIR"))
+}
+
 /// Creates the container, and has it count as running.
 fn create(name: &OsStr, words: &[OsString]) -> anyhow::Result<ExitStatus> {
     if !Command::new(name).args(words).status()?.success() {
@@ -132,13 +139,9 @@ fn create(name: &OsStr, words: &[OsString]) -> anyhow::Result<ExitStatus> {
         .last()
         .context("the container has no ID")?
         .to_string_lossy();
-    // podman sets both for a user, and leaves the runtime its default.
-    let of_user = env::var_os("_CONTAINERS_ROOTLESS_UID")
-        .filter(|uid| uid != "0")
-        .and(env::var_os("XDG_RUNTIME_DIR"));
     let root = value(words, "--root")
         .ok()
-        .or(of_user.map(|own| Path::new(&own).join(name)));
+        .or(user_directory().map(|own| Path::new(&own).join(name)));
     State::find(root.as_deref(), &id)?.skip_start()?;
     Ok(ExitStatus::Success)
 }

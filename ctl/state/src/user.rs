@@ -98,7 +98,7 @@ impl User {
             .as_ref()
             .filter(|_| tree.container_user() == Some(self.uid));
         Self {
-            container_ids: own.map(|own| own.ranges()),
+            container_ids: own.map(|own| own.ranges()).filter(|ids| !ids.has_user(0)),
             ..self.clone()
         }
     }

@@ -5,6 +5,7 @@ use crate::process;
 use crate::setns;
 use nix::sys::signal::killpg;
 use nix::sys::signal::Signal;
+use nix::unistd::geteuid;
 use nix::unistd::Pid;
 use std::fs::File;
 use std::io;
@@ -39,7 +40,11 @@ pub fn run(words: &[&str]) -> io::Result<String> {
 
 /// Like [`run`], for any command and timeout. Errors begin with `name`.
 pub fn run_within(command: &mut Command, name: &str, timeout: Duration) -> io::Result<String> {
-    let output = setns::outside(|| output_within(command, timeout));
+    let output = match geteuid().is_root() {
+        true => setns::outside(|| output_within(command, timeout)),
+        // No thread of a user's process has entered other namespaces.
+        false => output_within(command, timeout),
+    };
     let output = output.map_err(|error| io::Error::other(format!("{name}: {error}")))?;
     printed(&output, name)
 }

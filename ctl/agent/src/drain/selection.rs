@@ -95,13 +95,28 @@ fn with_relatives(pids: &[u32], processes: &[ProcessFacts]) -> HashSet<u32> {
 
 /// Returns the size of each tree of selected processes, by the PID of its root.
 pub(crate) fn trees(choices: &[Choice]) -> HashMap<u32, usize> {
-    let parents: HashMap<u32, u32> = choices
+    let mut parents: HashMap<u32, u32> = choices
         .iter()
         .filter_map(|choice| match choice {
             Choice::Selected(process) => Some((process.pid, process.parent)),
             _ => None,
         })
         .collect();
+    // The containers of a pod move together, so their inits count as children of the first.
+    let mut pods: HashMap<&str, u32> = HashMap::new();
+    for choice in choices {
+        let Choice::Selected(process) = choice else {
+            continue;
+        };
+        let pod = process
+            .cgroup
+            .split('/')
+            .find(|part| part.contains(POD_CGROUP));
+        if let Some(pod) = pod.filter(|_| !parents.contains_key(&process.parent)) {
+            let first = *pods.entry(pod).or_insert(process.pid);
+            parents.extend((first != process.pid).then_some((process.pid, first)));
+        }
+    }
     let mut trees: HashMap<u32, usize> = HashMap::new();
     for pid in parents.keys() {
         let mut root = *pid;
@@ -195,7 +210,7 @@ pub(crate) fn is_lxc_monitor(cgroup: &str) -> bool {
 /// Returns whether a process only holds namespaces for podman: those of a user, or those of a pod.
 fn is_podman_pause(process: &ProcessFacts) -> bool {
     process.cgroup.contains("/podman-pause-")
-        || process.comm == "catatonit" && process.cgroup.contains("libpod_pod_")
+        || process.comm == "catatonit" && process.cgroup.contains(POD_CGROUP)
 }
 
 fn holds_work(unit: &str) -> bool {
@@ -207,6 +222,9 @@ fn holds_work(unit: &str) -> bool {
 
 /// Where a user manager runs what its session cannot do without, such as the session bus (systemd.special(7)).
 pub(super) const SESSION_SLICE: &str = "session.slice";
+
+/// Part of the name of a pod's cgroup.
+const POD_CGROUP: &str = "libpod_pod_";
 
 /// The helpers that podman runs outside its containers, and the init of a deputy container.
 const ENGINE_HELPERS: [&str; 7] = [

@@ -28,6 +28,7 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_proto::Target;
 use pmig_runtime::container::transfer::Parts;
+use pmig_runtime::podman::pod;
 use pmig_runtime::targets;
 use pmig_state::compat::compare;
 use pmig_state::compat::cpu_use;
@@ -75,6 +76,15 @@ impl Machine for HostMachine {
 
     fn survey(&self, target: &Target, extras: &MigrateExtras) -> Result<Survey, Failure> {
         self.survey_with(target, extras, &MigrateOptions::default())
+    }
+
+    fn group(&self, target: &Target) -> Result<Vec<u32>, Failure> {
+        let inits = match target {
+            Target::Process(_) | Target::Container(_) => targets::roots(target)
+                .and_then(|roots| roots.first().copied().map_or(Ok(Vec::new()), pod::inits)),
+            _ => Ok(Vec::new()),
+        };
+        inits.map_err(failure(FailureCode::CaptureFailed))
     }
 
     fn survey_with(

@@ -78,6 +78,7 @@ impl Freeze<'_> {
 }
 
 /// A decision that could not be recorded.
+#[derive(Clone)]
 pub(crate) struct Unrecorded {
     pub(crate) failure: Failure,
     /// Whether the record may exist all the same.

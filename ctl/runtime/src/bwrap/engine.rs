@@ -13,6 +13,7 @@ use crate::container::workspace::Workspace;
 use crate::systemd::service;
 use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
+use pmig_host::paths::path_of;
 use pmig_host::process_tree;
 use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
@@ -90,9 +91,12 @@ pub fn init_below(pid: u32) -> io::Result<Option<u32>> {
 }
 
 fn options_of(monitor: u32) -> io::Result<Result<Vec<OsString>, String>> {
-    Ok(options::of(&procfs::read(procfs::path::of(
-        monitor, "cmdline",
-    ))?))
+    let directory = PathBuf::from(procfs::path::of(monitor, "cwd"));
+    let exists = |path: &[u8]| !matches!(directory.join(path_of(path)).try_exists(), Ok(false));
+    Ok(options::of(
+        &procfs::read(procfs::path::of(monitor, "cmdline"))?,
+        exists,
+    ))
 }
 
 /// Returns the sandbox whose init is `pid`, whoever has made it.

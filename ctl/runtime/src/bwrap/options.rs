@@ -25,8 +25,9 @@ fn arity(table: [&str; 3], name: &str) -> Option<usize> {
         .position(|names| names.split(' ').any(|one| one == name))
 }
 
-/// Returns the options of `cmdline` that the destination repeats, or else the one that it cannot.
-pub(super) fn of(cmdline: &[u8]) -> Result<Vec<OsString>, String> {
+/// Returns the options of `cmdline` that the destination repeats, or else the one that it cannot. `exists` tells whether the
+/// source of an optional bind mount does here. The destination must then have it, and must not add it otherwise.
+pub(super) fn of(cmdline: &[u8], exists: impl Fn(&[u8]) -> bool) -> Result<Vec<OsString>, String> {
     let mut words = cmdline.split(|byte| *byte == 0).skip(1);
     let mut kept: Vec<&[u8]> = Vec::new();
     while let Some(word) = words
@@ -35,6 +36,12 @@ pub(super) fn of(cmdline: &[u8]) -> Result<Vec<OsString>, String> {
     {
         let name = String::from_utf8_lossy(&word[2..]);
         match (arity(KEPT, &name), arity(DROPPED, &name)) {
+            (Some(count), _) if name.ends_with("bind-try") => {
+                let values: Vec<_> = words.by_ref().take(count).collect();
+                if values.first().is_some_and(|source| exists(source)) {
+                    kept.extend(word.strip_suffix(b"-try").into_iter().chain(values));
+                }
+            }
             (Some(count), _) => kept.extend([word].into_iter().chain(words.by_ref().take(count))),
             (None, Some(count)) => {
                 words.by_ref().take(count).for_each(drop);
@@ -57,7 +64,7 @@ mod tests {
     use super::*;
 
     fn repeated(line: &str) -> Result<String, String> {
-        let kept = of(line.replace(' ', "\0").as_bytes())?;
+        let kept = of(line.replace(' ', "\0").as_bytes(), |path| path == b"/here")?;
         Ok(kept.join(" ".as_ref()).to_string_lossy().into_owned())
     }
 
@@ -75,6 +82,10 @@ mod tests {
         assert_eq!(
             repeated("bwrap --args 3 sh"),
             Err("bwrap has the option --args".to_owned())
+        );
+        assert_eq!(
+            repeated("bwrap --bind-try /here /a --ro-bind-try /gone /b sh").as_deref(),
+            Ok("--bind /here /a")
         );
     }
 }

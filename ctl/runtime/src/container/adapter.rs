@@ -100,6 +100,10 @@ impl Runtime for Containers {
             let engine = surveyed.engine.engine();
             let mut own = engine.find(job.root)?.ok_or_else(ended)?;
             (own.image.is_attached, own.image.storage) = (surveyed.is_attached, surveyed.storage);
+            own.image.is_follower = surveyed.is_follower;
+            if own.image.siblings != surveyed.siblings {
+                return Err(io::Error::other("its pod has other containers by now"));
+            }
             departure.archive = engine.export(&mut own, directory)?;
             if is_leaving {
                 departure.guards.push(Box::new(Leaving {

@@ -11,7 +11,11 @@ use crate::container::wrapper;
 use pmig_host::error::VesselError;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_directory;
+use pmig_sys::namespace;
 use pmig_sys::process;
+use pmig_sys::procfs;
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsFd;
@@ -22,6 +26,7 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
+use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::PoisonError;
 
@@ -37,6 +42,17 @@ pub struct CreatedContainer {
     workspace: Workspace,
     /// Set when the caller has taken over its removal.
     is_released: AtomicBool,
+}
+
+/// Returns the lock of an engine. That of a user may take for ever.
+fn creation_lock(engine: EngineKind) -> Arc<Mutex<()>> {
+    static LOCKS: Mutex<BTreeMap<String, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
+    LOCKS
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .entry(engine.label())
+        .or_default()
+        .clone()
 }
 
 impl CreatedContainer {
@@ -68,9 +84,9 @@ impl CreatedContainer {
             is_released: AtomicBool::new(false),
         };
         // An engine takes an existing volume for a new one, a failure removes the pod of that name, and another container may have arrived since the admission.
-        static VOLUMES: Mutex<()> = Mutex::new(());
+        let creation = creation_lock(one.engine);
         let lock = (!one.volumes.is_empty() || one.pod.is_some())
-            .then(|| VOLUMES.lock().unwrap_or_else(PoisonError::into_inner));
+            .then(|| creation.lock().unwrap_or_else(PoisonError::into_inner));
         let must_check = lock.is_some() || one.engine.is_system();
         if let Some(found) = must_check
             .then(|| one.engine.engine().obstacle(one))
@@ -80,10 +96,19 @@ impl CreatedContainer {
             return Err(io::Error::other(found.report().message));
         }
         created.placeholder = one.engine.engine().create(one, parts, &created.workspace)?;
+        let pidfd = process::pidfd_open(created.pid())?;
+        if let Some(uid) = one.engine.user() {
+            let own = File::open(procfs::path::ns(created.pid(), "user"))?;
+            if !namespace::is_of_user(own.as_fd(), uid)? {
+                return Err(io::Error::other(
+                    "the engine has named a process that is not its user's",
+                ));
+            }
+        }
         for fd in 0..3 {
             created
                 .streams
-                .push(process::copy_descriptor((created.pid(), fd))?);
+                .push(process::pidfd_getfd(pidfd.as_fd(), fd)?);
         }
         Ok(created)
     }

@@ -10,6 +10,10 @@ use std::io::Write;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
+/// Limits of a response, which may come from a user's engine.
+const MAX_HEAD: usize = 64 << 10;
+const MAX_BODY: u64 = 256 << 20;
+
 /// Percent-encodes a part of a URL.
 pub(crate) fn encoded(text: &str) -> String {
     let each =
@@ -72,7 +76,7 @@ pub(crate) fn send(
 /// Reads no byte beyond the head, since the connection may be passed on.
 fn read_status(stream: &mut UnixStream) -> io::Result<u16> {
     let (mut head, mut byte) = (Vec::new(), [0]);
-    while !head.ends_with(b"\r\n\r\n") {
+    while !head.ends_with(b"\r\n\r\n") && head.len() < MAX_HEAD {
         stream.read_exact(&mut byte)?;
         head.extend(byte);
     }
@@ -83,9 +87,9 @@ fn read_status(stream: &mut UnixStream) -> io::Result<u16> {
 }
 
 /// Reads the JSON of a response; null if it has none.
-pub(crate) fn read_body(mut stream: UnixStream) -> io::Result<Value> {
+pub(crate) fn read_body(stream: UnixStream) -> io::Result<Value> {
     let mut body = Vec::new();
-    stream.read_to_end(&mut body)?;
+    stream.take(MAX_BODY).read_to_end(&mut body)?;
     match body.is_empty() {
         true => Ok(Value::Null),
         false => Ok(serde_json::from_slice(&body)?),

@@ -183,10 +183,18 @@ pub struct ContainerImage {
     pub storage: Storage,
     /// What the destination has been sent of a [copied](Storage::Copied) root file system. Not encoded.
     pub baseline: Option<Arc<Baseline>>,
-    /// The name of the pod whose only container it is.
+    /// The name of its pod.
     pub pod: Option<String>,
-    /// The ID and the PID of that pod's infra container, on the source. Not encoded.
-    pub infra: Option<(String, u32)>,
+    /// The PID of that pod's infra container on the source. Not encoded.
+    pub infra: Option<u32>,
+    /// The IDs of the pod's other containers. Each has a migration of its own, and all have one commit.
+    pub siblings: Vec<String>,
+    /// The PIDs of their inits on the source. Not encoded.
+    pub sibling_pids: Vec<u32>,
+    /// Whether one of them brings what they share: `/dev/shm`, IPC objects and addresses of the host.
+    pub is_follower: bool,
+    /// Whether it has the pod's IPC namespace and `/dev/shm`. Not encoded.
+    pub shares_ipc: bool,
     /// The IP addresses of a rootless container. pasta(1) gives it those of its host.
     pub addresses: Vec<IpAddr>,
 }

@@ -3,10 +3,9 @@
 
 use crate::podman::pod::Pod;
 use serde_json::Value;
-use std::fs::File;
 use std::io;
 use std::io::BufReader;
-use std::os::unix::fs::FileExt;
+use std::io::Read;
 use std::path::Path;
 use tar::Archive;
 use tar::Builder;
@@ -19,30 +18,34 @@ const CONFIG: &str = "config.dump";
 const VOLUMES: &str = "volumes";
 /// The member that describes the container's pod, as JSON. podman ignores it.
 const POD: &str = "pmig-pod.json";
-/// Members are padded to a multiple of this size.
-const BLOCK_SIZE: u64 = 512;
+/// How much is kept at most, nearly all of it the log. A user's podman may claim anything.
+const MAX_SIZE: u64 = 1 << 30;
 
-/// Returns the archive in `file` without `/dev/shm` and volumes, which may be large and are migrated with the processes, and
-/// without the restart policy, so that the destination cannot restart the container during the migration.
-pub(super) fn for_destination(file: &File, pod: Option<&Pod>) -> io::Result<Vec<u8>> {
-    let mut kept = Vec::new();
-    let mut config = None;
-    let mut start = 0;
-    for entry in Archive::new(file).entries_with_seek()? {
-        let entry = entry?;
-        let end = (entry.raw_file_position() + entry.size()).next_multiple_of(BLOCK_SIZE);
-        let path = entry.path()?.into_owned();
-        if path == Path::new(CONFIG) {
-            let header = entry.header().clone();
-            let value: Value = serde_json::from_reader(BufReader::new(entry))?;
-            config = Some((header, value));
-        } else if path != Path::new(SHARED_MEMORY) && !path.starts_with(VOLUMES) {
-            // Copying the blocks keeps the member's PAX and GNU extension headers.
-            let length = kept.len();
-            kept.resize(length + (end - start) as usize, 0);
-            file.read_exact_at(&mut kept[length..], start)?;
+/// Returns the `archive` without `/dev/shm`, which may be large and is migrated with the processes, and without the restart
+/// policy, so that the destination cannot restart the container during the migration.
+pub(super) fn for_destination(archive: impl Read, pod: Option<&Pod>) -> io::Result<Vec<u8>> {
+    let (mut builder, mut config) = (Builder::new(Vec::new()), None);
+    for entry in Archive::new(archive).entries()? {
+        let mut entry = entry?;
+        let (mut header, path) = (entry.header().clone(), entry.path()?.into_owned());
+        if path == Path::new(SHARED_MEMORY) || path.starts_with(VOLUMES) {
+            continue;
         }
-        start = end;
+        if entry.size().saturating_add(builder.get_ref().len() as u64) > MAX_SIZE {
+            return Err(io::Error::other(format!(
+                "{} of podman's checkpoint archive is too large",
+                path.display()
+            )));
+        }
+        match path == Path::new(CONFIG) {
+            true => {
+                config = Some((
+                    header,
+                    serde_json::from_reader::<_, Value>(BufReader::new(entry))?,
+                ))
+            }
+            false => builder.append_data(&mut header, path, &mut entry)?,
+        }
     }
     let missing = || io::Error::other(format!("the checkpoint archive has no {CONFIG}"));
     let (mut header, mut config) = config.ok_or_else(missing)?;
@@ -52,7 +55,6 @@ pub(super) fn for_destination(file: &File, pod: Option<&Pod>) -> io::Result<Vec<
     }
     let config = serde_json::to_vec(&config)?;
     header.set_size(config.len() as u64);
-    let mut builder = Builder::new(kept);
     builder.append_data(&mut header, CONFIG, config.as_slice())?;
     if let Some(pod) = pod.map(serde_json::to_vec).transpose()? {
         header.set_size(pod.len() as u64);
@@ -87,7 +89,7 @@ mod tests {
         }
         let mut file = builder.into_inner()?;
         file.rewind()?;
-        let bytes = for_destination(&file, None)?;
+        let bytes = for_destination(file, None)?;
         let mut found = Vec::new();
         for entry in Archive::new(bytes.as_slice()).entries()? {
             let entry = entry?;

@@ -86,7 +86,11 @@ impl Podman {
             return Ok(Some(&one.name));
         }
         if let Some(pod) = &one.pod {
-            if is_listed(&self.run(&["pod", "ps", "--format={{.Name}}"])?, pod) {
+            // A sibling may have brought it.
+            let is_its = |all: &Vec<String>| {
+                !all.is_empty() && all.iter().all(|id| one.siblings.contains(id))
+            };
+            if !self.members_of(pod)?.iter().all(is_its) {
                 return Ok(Some(pod));
             }
         }

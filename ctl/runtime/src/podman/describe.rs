@@ -58,6 +58,11 @@ impl Podman {
             None => self.with_state(id, |state| state.pipes())?,
             Some(_) => [0; 3],
         };
+        let (siblings, sibling_pids) = pod
+            .as_ref()
+            .map(|pod| pod.others(self, id))
+            .transpose()?
+            .unwrap_or_default();
         Ok(Container {
             image: ContainerImage {
                 engine: self.engine_kind(),
@@ -74,6 +79,9 @@ impl Podman {
                 outputs: [output, errors],
                 changes: text(own, "/GraphDriver/Data/UpperDir").into(),
                 pod: pod.as_ref().map(|pod| pod.name().to_owned()),
+                siblings,
+                sibling_pids,
+                shares_ipc: pod.as_ref().is_some_and(|pod| pod.shares("ipc")),
                 infra: pod.as_ref().and_then(Pod::running_infra),
                 addresses: self
                     .user

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
-//! A pod with one container. The destination creates the pod anew, with its own infra container, and restores the container
-//! into it.
+//! A pod. The destination creates it anew, with its own infra container, when the first of its containers arrives.
 
 use crate::container::json;
 use crate::container::json::list;
 use crate::container::json::text;
 use crate::podman::cli::Podman;
 use crate::podman::container;
+use crate::podman::rootless;
+use pmig_host::process_tree;
+use pmig_sys::procfs;
 use serde::Deserialize;
 use serde::Serialize;
 use serde_json::Value;
@@ -88,32 +90,64 @@ impl Pod {
         text(&self.pod, "/Name")
     }
 
-    /// Returns the ID and the PID of its infra container.
-    pub(super) fn running_infra(&self) -> Option<(String, u32)> {
-        let pid = u32::try_from(self.infra["State"]["Pid"].as_u64()?)
+    /// Returns the PID of its infra container.
+    pub(super) fn running_infra(&self) -> Option<u32> {
+        u32::try_from(self.infra["State"]["Pid"].as_u64()?)
             .ok()
-            .filter(|pid| *pid != 0)?;
-        Some((text(&self.infra, "/Id").to_owned(), pid))
+            .filter(|pid| *pid != 0)
+    }
+
+    /// Returns whether its containers share this kind of namespace.
+    pub(super) fn shares(&self, kind: &str) -> bool {
+        list(&self.pod, "/SharedNamespaces")
+            .iter()
+            .any(|one| one == kind)
+    }
+
+    /// Returns the IDs of its containers, except for its infra container and `id`, and the PIDs of those that run.
+    pub(super) fn others(&self, podman: Podman, id: &str) -> io::Result<(Vec<String>, Vec<u32>)> {
+        let all = list(&self.pod, "/Containers")
+            .iter()
+            .map(|one| text(one, "/Id"));
+        let mut ids: Vec<&str> = all
+            .filter(|one| *one != id && self.infra["Id"] != *one)
+            .collect();
+        if ids.is_empty() {
+            return Ok(Default::default());
+        }
+        ids.sort_unstable();
+        let pids = podman.run(
+            &[
+                &["container", "inspect", "--format={{.State.Pid}}", "--"],
+                &ids[..],
+            ]
+            .concat(),
+        )?;
+        let pids = pids
+            .lines()
+            .map(|line| line.parse().map_err(io::Error::other));
+        let mut pids = pids.collect::<io::Result<Vec<u32>>>()?;
+        pids.retain(|pid| *pid != 0);
+        Ok((ids.into_iter().map(str::to_owned).collect(), pids))
     }
 
     /// Returns why it cannot be recreated, if it cannot.
     pub(super) fn unsupported(&self) -> Option<&'static str> {
-        let shares = |kind: &str| {
-            list(&self.pod, "/SharedNamespaces")
-                .iter()
-                .any(|one| one == kind)
-        };
         let all = [
             (
                 self.running_infra().is_none(),
                 "its pod has no running infra container",
             ),
             (
-                self.pod["NumContainers"] != 2,
-                "its pod has other containers",
+                list(&self.pod, "/Containers")
+                    .iter()
+                    .any(|one| one["State"] != "running"),
+                "its pod has a container that does not run",
             ),
             (
-                shares("pid") || shares("cgroup") || shares("user"),
+                ["pid", "cgroup", "user"]
+                    .iter()
+                    .any(|kind| self.shares(kind)),
                 "its pod shares a PID, cgroup or user namespace",
             ),
             (
@@ -268,13 +302,66 @@ impl Pod {
     }
 }
 
+/// Returns the inits of all containers in the pod of the container whose init is `pid`; none if it has no siblings. The first
+/// is the one that should bring what they share.
+pub fn inits(pid: u32) -> io::Result<Vec<u32>> {
+    let Some((podman, id)) = process_tree::parent(pid)
+        .map(rootless::of_monitor)
+        .transpose()?
+        .flatten()
+    else {
+        return Ok(Vec::new());
+    };
+    let Some(own) = podman
+        .inspect_if_known(&id, "json")?
+        .as_deref()
+        .map(first)
+        .transpose()?
+    else {
+        return Ok(Vec::new());
+    };
+    let pod = Pod::of(podman, &own)?.filter(|pod| {
+        own["State"]["Pid"] == pid && own["IsInfra"] != true && pod.unsupported().is_none()
+    });
+    let mut all = pod.map_or(Ok(Vec::new()), |pod| {
+        Ok::<_, io::Error>(pod.others(podman, &id)?.1)
+    })?;
+    if !all.is_empty() {
+        all.insert(0, pid);
+        all.sort_by_cached_key(|init| !maps_shared_memory(*init));
+    }
+    Ok(all)
+}
+
+/// Returns whether a container is seen to use `/dev/shm` or System V shared memory. A wrong answer only leads to a refusal.
+fn maps_shared_memory(init: u32) -> bool {
+    let maps = |pid| procfs::read_to_string(procfs::path::of(pid, "maps")).unwrap_or_default();
+    let mut all = process_tree::below(&[init])
+        .unwrap_or_default()
+        .into_iter()
+        .map(maps);
+    all.any(|maps| maps.contains(" /dev/shm/") || maps.contains(" /SYSV"))
+}
+
 impl Podman {
+    /// Returns the containers of the pod `name` but its infra container; `None` if there is no such pod.
+    pub(super) fn members_of(self, name: &str) -> io::Result<Option<Vec<String>>> {
+        if !container::is_listed(&self.run(&["pod", "ps", "--format={{.Name}}"])?, name) {
+            return Ok(None);
+        }
+        let pod = first(&self.run(&["pod", "inspect", "--", name])?)?;
+        let all = list(&pod, "/Containers")
+            .iter()
+            .filter(|one| one["Id"] != pod["InfraContainerID"]);
+        Ok(Some(all.map(|one| text(one, "/Id").to_owned()).collect()))
+    }
+
     /// Removes a pod, unless it is gone or has got another container.
     pub(super) fn remove_empty_pod(self, name: &str) -> io::Result<()> {
         let all = self.run(&["pod", "ps", "--format={{.Name}}/{{.NumberOfContainers}}"])?;
         match container::is_listed(&all, &format!("{name}/1")) {
             true => self
-                .run(&["pod", "rm", "--force", "--time=0", "--", name])
+                .run(&["pod", "rm", "--force", "--ignore", "--time=0", "--", name])
                 .map(drop),
             false => Ok(()),
         }

@@ -19,21 +19,24 @@ use std::ffi::OsString;
 use std::fs;
 use std::fs::File;
 use std::io;
-use std::io::Read;
+use std::io::BufReader;
 use std::net::SocketAddr;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
 
 const OVERRIDE: &str = "CONTAINERS_CONF_OVERRIDE";
-const ARCHIVE: &str = "archive.tar";
+
 /// An override that leaves the runtimes as they are.
 const PORTS_ONLY: &str = "ports.conf";
 /// The API's parameters for what migrates with the processes.
 const IGNORED: &str = "ignoreRootFS=true&ignoreVolumes=true";
-/// How much the service of a user may make the agent store.
-const MAX_ARCHIVE: u64 = 1 << 30;
+
+/// Runs podman with an empty tmpfs over each directory in `$0`. Its API would put all volumes into a checkpoint.
+const HIDE_VOLUMES: &str =
+    r#"echo "$0" | xargs -d '\n' -n 1 mount -t tmpfs tmpfs && exec podman "$@""#;
+/// How podman fails to restore a container with a user namespace of its own: it sets the network up before there is a process.
+const TOO_EARLY: &str = "complete network setup";
 
 /// A directory with a `containers.conf` override and the wrapper scripts that it names.
 #[derive(Debug)]
@@ -95,7 +98,7 @@ impl RuntimeShim {
 
     /// Returns the path of the checkpoint archive.
     pub fn archive(&self) -> PathBuf {
-        self.directory.join(ARCHIVE)
+        self.directory.join("archive.tar")
     }
 
     /// Returns the environment in which podman uses these runtimes.
@@ -124,24 +127,37 @@ impl Podman {
         directory: &Path,
     ) -> io::Result<Vec<u8>> {
         let workspace = Workspace::new(directory)?;
-        let (shim, path) = (
-            RuntimeShim::within(&workspace, self, true)?,
-            workspace.path().join(ARCHIVE),
+        let shim = RuntimeShim::within(&workspace, self, true)?;
+        let (mut podman, pod) = (
+            self.command(&shim.variables())?,
+            pod.map(|name| Pod::named(self, name)).transpose()?,
         );
-        let mut podman = self.command(&shim.variables())?;
         let exported = if self.user.is_some() {
+            let volumes = self.inspect_with(
+                id,
+                "{{range .Mounts}}{{if eq .Type \"volume\"}}{{println .Source}}{{end}}{{end}}",
+            )?;
+            if !volumes.is_empty() {
+                podman.args([
+                    "unshare",
+                    "unshare",
+                    "--mount",
+                    "sh",
+                    "-c",
+                    HIDE_VOLUMES,
+                    &volumes,
+                ]);
+            }
             let request = format!(
                 "{}/checkpoint?export=true&leaveRunning=true&{IGNORED}",
                 http::encoded(id)
             );
-            let save = |response: UnixStream| match io::copy(
-                &mut response.take(MAX_ARCHIVE),
-                &mut File::create(&path)?,
-            )? {
-                MAX_ARCHIVE => Err(io::Error::other("podman's checkpoint archive is too large")),
-                _ => Ok(()),
-            };
-            rootless::post((self, podman), &shim.directory, (&request, &[]), save)
+            rootless::post(
+                (self, podman),
+                &shim.directory,
+                (&request, &[]),
+                |response| archive::for_destination(BufReader::new(response), pod.as_ref()),
+            )
         } else {
             podman.args([
                 "container",
@@ -151,13 +167,18 @@ impl Podman {
                 "--ignore-volumes",
                 "--compress=none",
             ]);
-            podman.arg("--export").arg(&path).args(["--", id]);
-            command::run_within(&mut podman, "podman container checkpoint", command::LONG).map(drop)
+            podman.arg("--export").arg(shim.archive()).args(["--", id]);
+            command::run_within(&mut podman, "podman container checkpoint", command::LONG).and_then(
+                |_| {
+                    archive::for_destination(
+                        BufReader::new(File::open(shim.archive())?),
+                        pod.as_ref(),
+                    )
+                },
+            )
         };
         self.remove_leftovers(id);
-        exported?;
-        let pod = pod.map(|name| Pod::named(self, name)).transpose()?;
-        archive::for_destination(&File::open(path)?, pod.as_ref())
+        exported
     }
 
     /// Has podman create the container `one` from that archive, with a placeholder.
@@ -169,7 +190,10 @@ impl Podman {
     ) -> io::Result<()> {
         let comes = |port: &SocketAddr| !port.ip().is_unspecified() && !port.ip().is_loopback();
         let shim = RuntimeShim::within(workspace, self, !one.ports.iter().any(comes))?;
-        if let Some(name) = &one.pod {
+        let is_there =
+            |name| io::Result::Ok(!one.siblings.is_empty() && self.members_of(name)?.is_some());
+        if let (Some(name), Some(false)) = (&one.pod, one.pod.as_deref().map(is_there).transpose()?)
+        {
             archive::pod(archive)?.create(self)?;
             // Its infra container runs as any does.
             let mut podman = self.command(&[(OVERRIDE, shim.directory.join(PORTS_ONLY).into())])?;
@@ -185,13 +209,24 @@ impl Podman {
                 format!("&pod={}", http::encoded(name))
             });
             let request = format!("import/restore?import=true&{IGNORED}{pod}");
-            return rootless::post(
+            return match rootless::post(
                 (self, podman),
                 &shim.directory,
                 (&request, archive),
                 http::read_body,
-            )
-            .map(drop);
+            ) {
+                // It has imported the container by then, and a start makes a placeholder too.
+                Err(error) if error.to_string().contains(TOO_EARLY) => {
+                    let mut podman = self.command(&shim.variables())?;
+                    command::run_within(
+                        podman.args(["start", "--", &one.id]),
+                        "podman start",
+                        command::LONG,
+                    )
+                    .map(drop)
+                }
+                restored => restored.map(drop),
+            };
         }
         fs::write(shim.archive(), archive)?;
         podman.args([

@@ -96,7 +96,7 @@ pub(crate) fn with_process(
     };
     work(&mut list, found);
     list.call("close a file descriptor", libc::SYS_close, args![found]);
-    vessel.with_ptrace_access(|| vessel.run(&list))?;
+    vessel.privileged(|| vessel.run(&list))?;
     if let Some(number) = held {
         restore_helper.call("close a file descriptor", libc::SYS_close, args![number])?;
     }

@@ -12,11 +12,11 @@ use pmig_host::error::VesselError;
 use pmig_sys::credentials;
 use pmig_sys::credentials::FileCredentials;
 
-/// Follows the links of other processes in procfs.
-const PTRACE: u64 = 1 << uapi::CAP_SYS_PTRACE;
+/// The capabilities that [`Vessel::privileged`] lends. The opener of a file in procfs would gain by them.
+const LENT: u64 = 1 << uapi::CAP_SYS_PTRACE | 1 << uapi::CAP_SYS_ADMIN;
 /// The capabilities that are not in effect.
-const WITHHELD: u64 = credentials::PERMISSIONS
-    | PTRACE
+pub(super) const WITHHELD: u64 = credentials::PERMISSIONS
+    | LENT
     | 1 << uapi::CAP_SYS_RAWIO
     | 1 << uapi::CAP_SYSLOG
     | 1 << uapi::CAP_PERFMON
@@ -63,21 +63,22 @@ impl Vessel {
         self.withhold(WITHHELD)
     }
 
-    /// Runs `work`, which takes files from other vessels and resolves no path.
-    pub(crate) fn with_ptrace_access<T>(
+    /// Runs `work`, which resolves no path in the container's mounts, with [`LENT`] too.
+    pub(crate) fn privileged<T>(
         &self,
         work: impl FnOnce() -> Result<T, VesselError>,
     ) -> Result<T, VesselError> {
         if self.control.confinement.get().is_none() {
             return work();
         }
-        self.withhold(WITHHELD & !PTRACE)?;
+        self.withhold(WITHHELD & !LENT)?;
         let result = work();
         self.withhold(WITHHELD).and(result)
     }
 
     fn withhold(&self, capabilities: u64) -> Result<(), VesselError> {
         let (mut list, (all, _)) = (List::new(), self.capabilities);
+        list.allow_all_capabilities();
         set_capabilities(&mut list, all & !capabilities, all, 0);
         self.run(&list).map(drop)
     }
@@ -100,5 +101,30 @@ mod tests {
         assert_eq!(all(libc::SYS_setresuid, [100_998; 3]), [100_998; 3]);
         assert_eq!(all(libc::SYS_setfsgid, [0; 3]), [1501, 0, 0]);
         assert_eq!(all(libc::SYS_dup3, [0; 3]), [0; 3]);
+    }
+
+    #[test]
+    fn no_list_takes_withheld_capabilities_back_unless_it_is_allowed_to() {
+        let effective = |list: &List| {
+            let bytes = list.encode(
+                0,
+                Some(&Confinement {
+                    uid: 1500,
+                    gid: 1501,
+                }),
+            );
+            let sets = &bytes[bytes.len() - 24..];
+            u64::from_le_bytes(
+                [&sets[..4], &sets[12..16]]
+                    .concat()
+                    .try_into()
+                    .expect("two words"),
+            )
+        };
+        let mut list = List::new();
+        set_capabilities(&mut list, u64::MAX, u64::MAX, 0);
+        assert_eq!(effective(&list), !WITHHELD);
+        list.allow_all_capabilities();
+        assert_eq!(effective(&list), u64::MAX);
     }
 }

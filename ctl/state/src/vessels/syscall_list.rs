@@ -7,6 +7,7 @@ use crate::vessels::abi::CHECK_SUCCESS;
 use crate::vessels::abi::SPAWN_PROCESS;
 use crate::vessels::abi::SPAWN_THREAD;
 use crate::vessels::confinement::Confinement;
+use crate::vessels::confinement::WITHHELD;
 use std::borrow::Cow;
 use zerocopy::IntoBytes;
 
@@ -102,6 +103,8 @@ struct Entry {
 pub(crate) struct List {
     entries: Vec<Entry>,
     data: Vec<u8>,
+    /// Whether a confined vessel executes its `capset` calls as they are.
+    has_all_capabilities: bool,
 }
 
 impl List {
@@ -115,6 +118,31 @@ impl List {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.is_empty()
+    }
+
+    /// Lets it put any capability into effect, also in a confined vessel.
+    pub(crate) fn allow_all_capabilities(&mut self) {
+        self.has_all_capabilities = true;
+    }
+
+    /// Takes the [`WITHHELD`] capabilities out of the effective set of each `capset`. `data` is a copy of its own.
+    fn withhold_capabilities(&self, data: &mut [u8]) {
+        for entry in self
+            .entries
+            .iter()
+            .filter(|one| libc::c_long::from(one.number) == libc::SYS_capset)
+        {
+            let Argument::Data(Data(start)) = entry.arguments[1] else {
+                continue;
+            };
+            // The high word follows the low words of all three sets.
+            for (offset, mask) in [0, 1, 2, 3, 12, 13, 14, 15]
+                .into_iter()
+                .zip(WITHHELD.to_le_bytes())
+            {
+                data[start + offset] &= !mask;
+            }
+        }
     }
 
     /// Returns the size of the encoded list in bytes.
@@ -311,6 +339,9 @@ impl List {
             bytes.extend_from_slice([expected, 0].as_bytes());
         }
         bytes.extend_from_slice(&self.data);
+        if confinement.is_some() && !self.has_all_capabilities {
+            self.withhold_capabilities(&mut bytes[self.entries.len() * ENTRY_SIZE..]);
+        }
         bytes
     }
 }

@@ -552,7 +552,7 @@ obstacles! {
         "select the namespace's init (its PID 1), and make sure that no other process has entered it";
     USER_NAMESPACE, Refusal, Source, "T19", "user-namespace",
         "{object} is in a user namespace that an unprivileged user created, or that not all migrated processes share",
-        "rootless containers and sandboxes cannot be migrated yet";
+        "of a user's namespaces, only those of podman, and of bwrap with --unshare-pid, migrate";
     CGROUP_NAMESPACE, Refusal, Source, "T19", "cgroup-namespace",
         "{object} is in a cgroup namespace that not all migrated processes share, or whose root is above its cgroup",
         "migrate the whole container: select its init process";

@@ -131,7 +131,7 @@ impl VesselSession {
 
     /// Blocks packets, so that this host does not answer for connections that are not restored yet.
     pub(super) fn block_packets(&mut self, tree: &Tree) -> Result<(), Failure> {
-        match tree.inet_sockets.is_empty() {
+        match tree.inet_sockets.is_empty() && !tree.has_siblings() {
             true => Ok(()),
             false => block_packets(self.kernel.as_mut(), self.session, &tree.addresses),
         }

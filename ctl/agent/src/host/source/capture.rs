@@ -20,6 +20,7 @@ use pmig_proto::ObstacleReport;
 use pmig_state::admission::records;
 use pmig_state::capture;
 use pmig_state::capture::leftovers::Leftovers;
+use pmig_state::image;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::process::Image;
 use pmig_state::image::tree::Tree;
@@ -35,7 +36,11 @@ use pmig_state::resources::vdso;
 use pmig_state::undo_log::network::HostVeth;
 use pmig_state::vessels::restore_plan::RestorePlan;
 use pmig_sys::kernel::Kernel;
+use pmig_wire::inet::MovedAddress;
 use std::collections::HashMap;
+use std::net::IpAddr;
+use std::net::Ipv4Addr;
+use std::net::Ipv6Addr;
 
 /// Follows the decisions of the survey.
 struct Surveyed<'a> {
@@ -114,7 +119,25 @@ impl HostSource {
     /// Stops their traffic, and has the module capture them.
     fn read_records(&mut self) -> Result<Tree, Failure> {
         let (addresses, frozen) = (moving_addresses(&self.survey), &mut self.frozen);
-        if !self.survey.inet_sockets.is_empty() {
+        if !self.survey.inet_sockets.is_empty() || self.survey.has_siblings() {
+            // The other end of a connection may be in a sibling, which is captured at another time.
+            let has_siblings = self.survey.has_siblings() && self.survey.network.is_some();
+            let loopback = [
+                IpAddr::from(Ipv4Addr::LOCALHOST),
+                Ipv6Addr::LOCALHOST.into(),
+            ]
+            .map(image::inet::to_wire);
+            let loopback =
+                loopback
+                    .into_iter()
+                    .filter(|_| has_siblings)
+                    .map(|(family, address)| MovedAddress {
+                        family: family.into(),
+                        prefix: 0.into(),
+                        flags: 0.into(),
+                        address,
+                    });
+            let addresses: &Vec<_> = &addresses.iter().copied().chain(loopback).collect();
             // Block packets in their network namespace, so that connection state does not change from here on.
             let _view = enter(self.view.as_ref())?;
             block_packets(frozen.kernel.as_mut(), frozen.session, addresses)?;

@@ -330,7 +330,7 @@ fn wants(records: &[u8]) -> Result<Vec<BlockRequest>, Failure> {
 
 /// Returns the IP addresses that move with the surveyed processes.
 fn moving_addresses(survey: &Tree) -> &[MovedAddress] {
-    match survey.inet_sockets.is_empty() {
+    match survey.inet_sockets.is_empty() && !survey.has_siblings() {
         true => &[],
         false => &survey.addresses,
     }

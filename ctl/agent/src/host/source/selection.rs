@@ -123,6 +123,7 @@ impl HostMachine {
             tree.copied.is_checkpoint = options.is_checkpoint;
             let mut container = find_supervisors(&mut tree, pids)?;
             if let Some(own) = &mut container {
+                own.image.is_follower = options.is_follower;
                 own.image.is_attached &= options.home != HomeMode::Never;
                 if options.is_checkpoint {
                     own.image.stay();

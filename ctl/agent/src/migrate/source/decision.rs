@@ -75,7 +75,7 @@ impl SourceRun<'_> {
         served: Served<'_>,
     ) -> Result<Option<i64>, Failure> {
         let (agent, cancel, migration) = (self.agent, self.cancel, self.migration);
-        let entry = self.entry(peer);
+        let (entry, group) = (self.entry(peer), self.group);
         let mut source = Some(source);
         let mut parked: Option<Box<dyn Parked>> = None;
         let mut decided = false;
@@ -85,6 +85,9 @@ impl SourceRun<'_> {
                 return Err(Failure::new(FailureCode::SystemError, "no process"));
             };
             driver::commit(source, &mut parked, || {
+                if let Some(group) = group {
+                    return group.record(&agent.journal, (migration, entry.clone()));
+                }
                 let written = agent.journal.write(migration, entry.clone());
                 written.map_err(|error| Unrecorded {
                     failure: error.into(),

@@ -3,6 +3,7 @@
 
 pub(crate) mod admit;
 pub mod decision;
+mod group;
 pub mod hold;
 pub mod precopy;
 
@@ -18,6 +19,8 @@ use crate::migrate::driver::Held;
 use crate::migrate::phases::Observer;
 use crate::migrate::phases::Phases;
 use crate::migrate::private_copies;
+use crate::migrate::source::group::Barrier;
+use crate::migrate::source::group::Group;
 use crate::peer;
 use crate::peer::connect_for;
 use crate::survey::Survey;
@@ -48,11 +51,13 @@ use pmig_proto::Ready;
 use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::StrategyName;
+use pmig_proto::Target;
 use pmig_proto::Welcome;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::server::PageServer;
 use pmig_state::memory::strategy;
 use pmig_state::memory::strategy::Strategy;
+use pmig_state::resources::container;
 use pmig_sys::kernel::PageTotals;
 use std::io;
 use std::path::Path;
@@ -82,10 +87,20 @@ pub(crate) fn migrate(
     if address.is_by_ssh() {
         resolution::answer_queries(agent, &address)?;
     }
-    let mut attempt = 1;
+    let (members, mut attempt) = (agent.machine.group(&request.target)?, 1);
     loop {
         let wanted = (request, options, info);
-        match migrate_once(agent, wanted, &address, &cancel.attempt()?, observer) {
+        let result = match members.is_empty() {
+            true => migrate_once(
+                agent,
+                wanted,
+                (&address, None),
+                &cancel.attempt()?,
+                observer,
+            ),
+            false => migrate_together(agent, wanted, (&address, &members), cancel, observer),
+        };
+        match result {
             // Only a container is refused this late for its survey, and each attempt copies its files.
             Err(failure)
                 if attempt > 1
@@ -122,10 +137,62 @@ fn is_transient(failure: &Failure) -> bool {
     may_pass && was_admitted && failure.owner == Owner::SourceRunning
 }
 
+/// Migrates the trees `members`, of which the target of `request` is one, and returns the report of that.
+fn migrate_together(
+    agent: &Agent,
+    (request, options, info): Order<'_>,
+    (address, members): (&PeerAddress, &[u32]),
+    cancel: &Cancel,
+    observer: Observer<'_>,
+) -> Result<MigrationReport, Failure> {
+    let named = first_pid(&request.target)?;
+    let reports = Group::run(cancel.attempts(members.len())?, |group, index, cancel| {
+        let request = MigrateRequest {
+            target: Target::Process(members[index]),
+            ..request.clone()
+        };
+        let options = MigrateOptions {
+            is_follower: index != 0,
+            ..options.clone()
+        };
+        let observer: Observer<'_> = if members[index] == named {
+            observer
+        } else {
+            &|_| {}
+        };
+        migrate_once(
+            agent,
+            (&request, &options, info),
+            (address, Some(group)),
+            cancel,
+            observer,
+        )
+    })?;
+    let (mut own, others): (Vec<_>, Vec<_>) =
+        reports.into_iter().partition(|report| report.pid == named);
+    let mut report = own.pop().ok_or_else(|| {
+        Failure::new(
+            FailureCode::NoSuchProcess,
+            format!("{} has ended", request.target),
+        )
+    })?;
+    for other in others {
+        report.downtime_us = report.downtime_us.max(other.downtime_us);
+        report.bytes = report.bytes.saturating_add(other.bytes);
+        let news: Vec<_> = other
+            .obstacles
+            .into_iter()
+            .filter(|one| !report.obstacles.contains(one))
+            .collect();
+        report.obstacles.extend(news);
+    }
+    Ok(report)
+}
+
 fn migrate_once(
     agent: &Agent,
     (request, options, info): Order<'_>,
-    address: &PeerAddress,
+    (address, group): (&PeerAddress, Option<&Group>),
     cancel: &Cancel,
     observer: Observer<'_>,
 ) -> Result<MigrationReport, Failure> {
@@ -170,6 +237,7 @@ fn migrate_once(
         server: None,
         has_private_copies: false,
         sends_image: false,
+        group,
     }
     .run()
 }
@@ -195,6 +263,8 @@ struct SourceRun<'a> {
     has_private_copies: bool,
     /// Whether it asks for the image of their container.
     sends_image: bool,
+    /// The migrations that it succeeds or fails with.
+    group: Option<&'a Group>,
     /// PID of the first process.
     pid: u32,
     /// The post-copy page server. Kept here because both starting and stopping it take time.
@@ -261,6 +331,8 @@ impl SourceRun<'_> {
         own: Vec<ObstacleReport>,
     ) -> Result<MigrationReport, Failure> {
         let (obstacles, survey) = self.admit(peer, survey, own)?;
+        self.require_whole_group(&survey)?;
+        self.wait_at(Barrier::Admitted)?;
         let bytes = survey.memory_bytes;
         self.strategy = strategy::choose(self.request.strategy, bytes, self.downtime());
         if self.request.dry_run {
@@ -311,6 +383,23 @@ impl SourceRun<'_> {
         Ok(report)
     }
 
+    fn wait_at(&self, barrier: Barrier) -> Result<(), Failure> {
+        self.group
+            .map_or(Ok(()), |group| group.wait(barrier, self.cancel))
+    }
+
+    /// Fails if a container would leave some of its pod behind.
+    fn require_whole_group(&self, survey: &Survey) -> Result<(), Failure> {
+        let siblings = container::codec::among(&survey.records).map_or(0, |own| own.siblings.len());
+        match siblings + 1 == self.group.map_or(1, Group::size) {
+            true => Ok(()),
+            false => Err(Failure::new(
+                FailureCode::CaptureFailed,
+                "not all containers of its pod would move: name one of them, and try again",
+            )),
+        }
+    }
+
     /// Runs the phases from the freeze to the rebuild.
     fn stop_and_copy(
         &mut self,
@@ -320,7 +409,14 @@ impl SourceRun<'_> {
         survey: &Survey,
         obstacles: &[ObstacleReport],
     ) -> Result<Rebuilt, Failure> {
+        self.wait_at(Barrier::Precopied)?;
+        if !self.options.is_follower {
+            self.wait_at(Barrier::FollowersCaptured)?;
+        }
         let held = self.hold(source, &peer.welcome.facts, obstacles)?;
+        if self.options.is_follower {
+            self.wait_at(Barrier::FollowersCaptured)?;
+        }
         self.ensure_within_limit(held.frozen_at, &held.captured)?;
         let totals = self.transfer(
             source,

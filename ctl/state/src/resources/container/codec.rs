@@ -85,6 +85,8 @@ fn take_attribute(image: &mut ContainerImage, line: &str) -> Option<()> {
         ("storage", name) => image.storage = Storage::named(name)?,
         ("directory", path) => (image.id, image.image) = (unescaped(path)?, String::new()),
         ("pod", name) => image.pod = Some(name.to_owned()),
+        ("sibling", id) => image.siblings.push(id.to_owned()),
+        ("role", "follower") => image.is_follower = true,
         ("address", address) => image.addresses.push(address.parse().ok()?),
         ("client", "attached") => image.is_attached = true,
         _ => return None,
@@ -123,6 +125,8 @@ fn attributes(one: &ContainerImage) -> Vec<String> {
             .map(|name| format!("unit {}", escaped(name))),
     );
     all.extend(one.pod.iter().map(|name| format!("pod {name}")));
+    all.extend(one.siblings.iter().map(|id| format!("sibling {id}")));
+    all.extend(one.is_follower.then(|| "role follower".to_owned()));
     all.extend(one.addresses.iter().map(|own| format!("address {own}")));
     all.extend((one.input != 0).then(|| format!("input {}", one.input)));
     all.extend(one.is_attached.then(|| "client attached".to_owned()));
@@ -191,6 +195,18 @@ impl Tree {
     /// Returns its container, if that is one of LXC or Incus.
     pub fn system_container(&self) -> Option<&ContainerImage> {
         self.container.as_ref().filter(|own| own.engine.is_system())
+    }
+
+    /// Returns whether other containers of its pod move with it.
+    pub fn has_siblings(&self) -> bool {
+        self.container
+            .as_ref()
+            .is_some_and(|own| !own.siblings.is_empty())
+    }
+
+    /// Returns whether one of them brings what they share.
+    pub fn is_follower(&self) -> bool {
+        self.container.as_ref().is_some_and(|own| own.is_follower)
     }
 
     /// Returns the UID of the user whose rootless container it is.

@@ -5,9 +5,12 @@ use crate::engine::obstacles::withdraw;
 use crate::engine::prelude::*;
 use crate::error;
 use crate::image;
+use crate::image::inet::InetSocketImage;
 use crate::image::namespaces::NamespaceImage;
 use crate::resources::container;
 use crate::resources::container::streams;
+use crate::resources::inet;
+use crate::resources::namespaces;
 use pmig_core::obstacle::source;
 use pmig_runtime::container::created::CreatedContainer;
 use pmig_runtime::container::image::ContainerImage;
@@ -52,6 +55,10 @@ impl Resource for ContainerResource {
             CaptureMounts(|tree, own| {
                 tree.container = own.map(|own| own.image.clone());
                 streams::watch(tree, own);
+                // Its files are inspected with the rights that it has in there.
+                if tree.container_user().is_some() {
+                    namespaces::capture::describe_users(tree);
+                }
             }),
             CaptureFileList(|tree, capture| {
                 streams::capture(tree, capture.mode)
@@ -97,7 +104,10 @@ fn of_container(tree: &Tree, one: &ContainerImage) -> Found {
         let address = port.ip();
         format!("its port {port} needs the address {address}, which stays here without --address")
     });
-    let odd = odd.or(stays).or_else(|| loses_peer(tree, one));
+    let odd = odd
+        .or(stays)
+        .or_else(|| loses_peer(tree, one))
+        .or_else(|| needs_siblings(tree));
     match one.odd.clone().or(odd) {
         None => Found::new(&source::CONTAINER_MOVES, &one.name),
         Some(odd) => {
@@ -124,14 +134,34 @@ fn loses_peer(tree: &Tree, one: &ContainerImage) -> Option<String> {
         .iter()
         .map(|end| plain(end.own()))
         .collect();
+    let is_siblings = |end: &InetSocketImage| {
+        tree.has_siblings() && matches!(inet::capture::has_peer_in_namespace(tree, end), Ok(true))
+    };
     let mut connections = tree
         .inet_sockets
         .iter()
         .filter(|end| end.connection.is_some());
     let peer = connections
-        .find(|end| !ends.contains(&plain(end.peer())))?
+        .find(|end| !ends.contains(&plain(end.peer())) && !is_siblings(end))?
         .peer();
     Some(format!(
         "its connection with {peer} passes through pasta or rootlessport, which stays here"
     ))
+}
+
+/// Returns why a container cannot do without the others of its pod, if so.
+fn needs_siblings(tree: &Tree) -> Option<String> {
+    let uses_ipc = !(tree.sysv.segments.is_empty()
+        && tree.sysv.sets.is_empty()
+        && tree.sysv.queues.is_empty()
+        && tree.mqueues.is_empty());
+    match tree.has_siblings() {
+        true if tree.copied.is_checkpoint => {
+            Some("a checkpoint would lack the other containers of its pod".to_owned())
+        }
+        true if tree.is_follower() && tree.ipc_namespace.is_some() && uses_ipc => {
+            Some("several containers of its pod use IPC objects".to_owned())
+        }
+        _ => None,
+    }
 }

@@ -22,6 +22,7 @@ use pmig_core::obstacle::Obstacle;
 use pmig_host::addresses;
 use pmig_host::addresses::InterfaceAddress;
 use pmig_host::process_tree::below;
+use pmig_host::view;
 use pmig_runtime::runtime;
 use pmig_sys::procfs;
 use pmig_sys::setns;
@@ -136,7 +137,7 @@ pub fn migrating_addresses(
     tree: &Tree,
     wanted: &[IpAddr],
 ) -> Result<Vec<MovedAddress>, CaptureError> {
-    if tree.inet_sockets.is_empty() {
+    if tree.inet_sockets.is_empty() && !tree.has_siblings() {
         return Ok(Vec::new());
     }
     let failed = || io("list the addresses of this host");
@@ -159,7 +160,8 @@ pub fn migrating_addresses(
         .iter()
         .filter_map(InetSocketImage::outside);
     let used = ends.chain(ports.iter().copied()).map(|end| end.ip());
-    let used = used.collect();
+    // All containers of a pod must agree, so only the `wanted` move.
+    let used = used.filter(|_| !tree.has_siblings()).collect();
     let id = tree.container.as_ref().map(|own| own.id.as_str());
     let outside = setns::outside(|| {
         let here = addresses::all()?;
@@ -333,6 +335,27 @@ fn with_closed_peer(tree: &Tree, mut ends: Vec<&InetSocketImage>) -> HashSet<u32
     found.unwrap_or_default()
 }
 
+/// Returns whether the other end of a connection is in an accept queue of the tree's network namespace, or open in a process of that.
+pub(crate) fn has_peer_in_namespace(tree: &Tree, end: &InetSocketImage) -> std::io::Result<bool> {
+    let tid = tree.first().map_or(0, Image::host_tid);
+    let plain = |end: SocketAddr| (end.ip().to_canonical(), end.port());
+    let network = setns::file(&tid.to_string(), CloneFlags::CLONE_NEWNET)?;
+    let mut all = setns::within(network.as_fd(), listed)?.into_iter();
+    let Some(peer) =
+        all.find(|one| [one.end, one.peer].map(plain) == [end.peer(), end.own()].map(plain))
+    else {
+        return Ok(false);
+    };
+    let own = view::namespace(tid, "net")?;
+    for pid in procfs::tasks::processes()? {
+        let pid = pid?;
+        if view::namespace(pid, "net")? == own && sockets(pid).contains(&peer.inode) {
+            return Ok(true);
+        }
+    }
+    Ok(peer.inode == 0)
+}
+
 /// Returns the sockets that would lose their peer or change their address, each with its obstacle.
 pub fn stranded_sockets(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
     let moved = moved(tree);
@@ -354,6 +377,8 @@ pub fn stranded_sockets(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
         open.contains(&peer) || open.contains(&SocketAddr::new(any, peer.port()))
     };
     let is_routed = is_routed(tree);
+    // Whoever else is in that network namespace moves too.
+    let is_pods = tree.has_siblings() && tree.network.is_some();
     let is_here = |end: &InetSocketImage| {
         let address = own_address(end);
         address.is_loopback() || address == end.peer().ip().to_canonical()
@@ -362,8 +387,9 @@ pub fn stranded_sockets(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
         let (own, peer) = (end.own(), end.peer());
         ends.contains(&(peer, own)) || (end.socket.protocol.get() != TCP && is_open(peer))
     };
-    let is_outside =
-        |end: &InetSocketImage| end.peer().port() != 0 && is_here(end) && !is_inside(end);
+    let is_outside = |end: &InetSocketImage| {
+        end.peer().port() != 0 && is_here(end) && !is_inside(end) && !is_pods
+    };
     let outside = tree.inet_sockets.iter().filter(|end| is_outside(end));
     let peer_closed: HashSet<u32> = with_closed_peer(tree, outside.collect());
     let mut found = Vec::new();

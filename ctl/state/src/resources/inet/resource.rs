@@ -81,7 +81,9 @@ impl Resource for InetResource {
             OpenChannels(inet::restore::make),
             ModuleSockets(pending),
             UndoHandOver(|tree, _, log| {
-                log.arriving = inet::restore::arriving(tree)?;
+                if !tree.is_follower() {
+                    log.arriving = inet::restore::arriving(tree)?;
+                }
                 log.translations = inet::restore::translations(tree);
                 Ok(())
             }),

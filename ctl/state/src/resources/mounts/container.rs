@@ -80,16 +80,8 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container) {
         )
     };
     for one in mounts {
-        // That of a rootless container is mounted only in podman's namespace, and counts as private anyway.
-        let id = image
-            .infra
-            .as_ref()
-            .map(|(id, _)| id)
-            .into_iter()
-            .chain([&image.id]);
         let is_its = |one: &MountPoint| {
-            id.clone()
-                .any(|id| String::from_utf8_lossy(&one.from).contains(id))
+            image.shares_ipc || String::from_utf8_lossy(&one.from).contains(&image.id)
         };
         let migrates = match image.storage {
             Storage::Layers => {
@@ -104,7 +96,9 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container) {
             && one.path != b"/"
             && root != b"/"
             && is_below(&one.from, &root);
-        if migrates {
+        if one.path == b"/dev/shm" && image.shares_ipc && image.is_follower {
+            (one.source, one.from) = (MountSource::Bind, one.path.clone());
+        } else if migrates {
             (one.source, one.from) = (MountSource::Memory, Vec::new());
         } else if one.source == MountSource::Other && one.from == TERMINAL.as_bytes() {
             (one.source, one.from) = (MountSource::Own, one.path.clone());

@@ -57,7 +57,9 @@ pub(crate) fn contents(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
         .collect();
     let mut next = tree.files.last().map_or(1, |of| of.id().saturating_add(1));
     let tid = tree.first().map_or(0, Image::host_tid);
-    let user = tree.rootless_credentials();
+    let ids = tree
+        .rootless_credentials()
+        .map(|own| own.ranges.unwrap_or_default());
     let mut mounts = std::mem::take(&mut tree.mounts);
     for mount in &mut mounts {
         if !mount.source.has_own_files() || view::is_covered(&mount.path) {
@@ -69,7 +71,7 @@ pub(crate) fn contents(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
             next: &mut next,
             nodes: Vec::new(),
             files: &mut tree.files,
-            ids: user.as_ref().and_then(|own| own.ranges.as_ref()),
+            ids: ids.as_ref(),
         };
         let changes = tree
             .container

@@ -162,12 +162,10 @@ pub(crate) fn describe(tree: &mut Tree) {
     };
     let mut pids: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
     refuse_entered(tree, &pids);
-    // It only holds the namespaces of a pod, and the destination has another.
-    pids.extend(
-        tree.container
-            .iter()
-            .filter_map(|own| Some(own.infra.as_ref()?.1)),
-    );
+    // The other containers of a pod move too, and the destination has another infra container.
+    if let Some(own) = &tree.container {
+        pids.extend(own.infra.iter().chain(&own.sibling_pids));
+    }
     let is_own = |tree: &Tree, kind: &str| {
         keeps_owner(tree, tid, kind) && matches!(stranger(tid, kind, &pids), Ok(None))
     };
@@ -195,10 +193,20 @@ pub(crate) fn describe(tree: &mut Tree) {
         true => cgroup(tid).map_err(unknown).ok().flatten(),
         false => None,
     };
-    tree.user_namespace = match theirs.user != own.user {
-        true => users::describe(tree, tid).map_err(unknown).ok().flatten(),
-        false => None,
-    };
+    describe_users(tree);
+}
+
+/// Captures only the user namespace.
+pub(crate) fn describe_users(tree: &mut Tree) {
+    let first = tree
+        .first()
+        .filter(|first| first.namespaces.user != HostNamespaces::own().user);
+    tree.user_namespace = first.map(Image::host_tid).and_then(|tid| {
+        let described = users::describe(tree, tid);
+        described
+            .inspect_err(|error| tracing::debug!(%error, tid, "cannot capture a user namespace"))
+            .ok()?
+    });
 }
 
 /// Drops the records of nested PID namespaces that contain outside processes or are owned by another user namespace.

@@ -25,7 +25,9 @@ pub(crate) fn unshare(restore_helper: &Vessel, tree: &Tree) -> Result<(), Vessel
         tree.host_names
             .iter()
             .for_each(|names| set_names(&mut list, names));
-        return restore_helper.run(&list).map(drop);
+        return restore_helper
+            .privileged(|| restore_helper.run(&list))
+            .map(drop);
     }
     if tree.cgroup_namespace.is_some() {
         let what = "create a cgroup namespace";
@@ -76,5 +78,5 @@ pub(crate) fn set_last_pid(vessel: &Vessel, last: u32) -> Result<(), VesselError
     for descriptor in [context, mount, file] {
         list.call("close a file", libc::SYS_close, args![descriptor]);
     }
-    vessel.run(&list).map(drop)
+    vessel.privileged(|| vessel.run(&list)).map(drop)
 }

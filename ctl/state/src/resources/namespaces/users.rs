@@ -104,6 +104,12 @@ pub(crate) fn require_owner_of_all(tree: &Tree, pid: u32) -> io::Result<()> {
 pub(super) fn require_same_maps(tree: &Tree, pid: u32) -> io::Result<()> {
     let pidfd = process::pidfd_open(pid)?;
     require_owner_of_all(tree, pid)?;
+    // A vessel of another restore is in his other namespaces, with the host's maps.
+    if let Some(uid) = tree.container_user() {
+        namespace::is_of_user(File::open(procfs::path::ns(pid, "user"))?.as_fd(), uid)?
+            .then_some(())
+            .ok_or_else(foreign)?;
+    }
     let here = of_container(pid)?.map(|_| maps(pid)).transpose()?;
     // They must not be those of a process that has got its PID meanwhile.
     if process::pidfd_wait(pidfd.as_fd(), Duration::ZERO) {

@@ -121,7 +121,9 @@ fn fifo(
             true => drop(CreatedFifos(vec![made])),
             false => restorer.states.get_mut::<CreatedFifos>().0.push(made),
         }
-        fchown(&pipe, Some(contents.uid.get()), Some(contents.gid.get()))
+        restorer
+            .tree
+            .confined(|| fchown(&pipe, Some(contents.uid.get()), Some(contents.gid.get())))
             .map_err(failed("set the owner of"))?;
         let mode = Permissions::from_mode(first.file.mode.get() & 0o7777);
         pipe.set_permissions(mode)

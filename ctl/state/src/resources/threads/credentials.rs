@@ -39,6 +39,7 @@ pub(crate) fn set_capabilities(list: &mut List, effective: u64, permitted: u64, 
 /// capabilities and bounding set. Each privilege is dropped only after the last step that needs it.
 pub(crate) fn become_user(list: &mut List, own: &ThreadCredentials, all: u64, bounding: u64) {
     let one = &own.credentials;
+    list.allow_all_capabilities();
     list.call(
         "keep capabilities",
         libc::SYS_prctl,

@@ -50,7 +50,7 @@ pub(crate) fn map(
             )
         };
         let calls: HashMap<_, _> = ids.into_iter().map(get).collect();
-        let results = vessel.with_ptrace_access(|| vessel.run(&list))?;
+        let results = vessel.privileged(|| vessel.run(&list))?;
         let mut list = List::new();
         for one in batch {
             mm::restore::map(

@@ -1,0 +1,232 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Migrations that succeed or fail together: those of the containers of a pod.
+//!
+//! Each is an ordinary migration on its own thread, and the destination does not know of the others. They wait for each other
+//! at each [`Barrier`], and the source records all their decisions with one atomic write of its journal.
+
+use crate::commit::doubt::lock;
+use crate::journal::Entry;
+use crate::journal::Journal;
+use crate::migrate::driver::Unrecorded;
+use pmig_net::cancel::Cancel;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::MigrationReport;
+use std::sync::Condvar;
+use std::sync::Mutex;
+use std::sync::MutexGuard;
+use std::sync::PoisonError;
+use std::thread;
+use std::time::Duration;
+
+/// How often a member that waits looks whether it has been cancelled.
+const TICK: Duration = Duration::from_millis(50);
+
+/// What no member passes before all have reached it.
+#[derive(Clone, Copy)]
+pub(super) enum Barrier {
+    /// The destination has admitted them all, so a refusal leaves it untouched.
+    Admitted,
+    /// Only the freeze is left.
+    Precopied,
+    /// The followers are captured, so the first finds what they share at rest.
+    FollowersCaptured,
+}
+
+#[derive(Default)]
+struct State {
+    /// By [`Barrier`].
+    arrived: [usize; 3],
+    /// The first failure of a member.
+    failure: Option<Failure>,
+    decisions: Vec<(MigrationId, Entry)>,
+    recorded: Option<Result<(), Unrecorded>>,
+}
+
+/// The migrations of one attempt.
+pub(super) struct Group {
+    tokens: Vec<Cancel>,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+impl Group {
+    /// Runs `migrate` for each of `tokens` at once, with its index. Returns their reports, or what has stopped them.
+    pub(super) fn run(
+        tokens: Vec<Cancel>,
+        migrate: impl Fn(&Self, usize, &Cancel) -> Result<MigrationReport, Failure> + Sync,
+    ) -> Result<Vec<MigrationReport>, Failure> {
+        let group = Self {
+            tokens,
+            state: Mutex::default(),
+            changed: Condvar::new(),
+        };
+        let member =
+            |index, token| migrate(&group, index, token).inspect_err(|failure| group.fail(failure));
+        let results: Vec<_> = thread::scope(|scope| {
+            let start = |(index, token)| {
+                let started =
+                    thread::Builder::new().spawn_scoped(scope, move || member(index, token));
+                started
+                    .map_err(pmig_proto::system_error("a thread"))
+                    .inspect_err(|failure| group.fail(failure))
+            };
+            let threads: Vec<_> = group.tokens.iter().enumerate().map(start).collect();
+            let panicked = |_| Failure::new(FailureCode::SystemError, "a thread has panicked");
+            threads
+                .into_iter()
+                .map(|one| one?.join().map_err(panicked)?)
+                .collect()
+        });
+        let Some(mut first) = lock(&group.state).failure.take() else {
+            return results.into_iter().collect();
+        };
+        let refusals = results
+            .into_iter()
+            .filter_map(Result::err)
+            .flat_map(|failure| failure.obstacles);
+        for one in refusals.filter(|one| one.refuses()) {
+            if !first.obstacles.contains(&one) {
+                first.obstacles.push(one);
+            }
+        }
+        Err(first)
+    }
+
+    /// Returns the number of its members.
+    pub(super) fn size(&self) -> usize {
+        self.tokens.len()
+    }
+
+    fn fail(&self, failure: &Failure) {
+        let mut state = lock(&self.state);
+        state.failure.get_or_insert_with(|| failure.clone());
+        // Until then the others go on, so that all refusals are found at once.
+        if state.arrived[Barrier::Admitted as usize] == self.size() {
+            for token in &self.tokens {
+                token.trip(abandoned());
+            }
+        }
+        self.changed.notify_all();
+    }
+
+    fn sleep<'a>(&self, state: MutexGuard<'a, State>) -> MutexGuard<'a, State> {
+        self.changed
+            .wait_timeout(state, TICK)
+            .unwrap_or_else(PoisonError::into_inner)
+            .0
+    }
+
+    /// Waits until all members have reached `barrier`. Fails if one of them has failed, or `cancel` is tripped.
+    pub(super) fn wait(&self, barrier: Barrier, cancel: &Cancel) -> Result<(), Failure> {
+        let mut state = lock(&self.state);
+        state.arrived[barrier as usize] += 1;
+        self.changed.notify_all();
+        loop {
+            cancel.check()?;
+            match (
+                &state.failure,
+                state.arrived[barrier as usize] == self.size(),
+            ) {
+                (Some(_), _) => return Err(abandoned()),
+                (None, true) => return Ok(()),
+                (None, false) => state = self.sleep(state),
+            }
+        }
+    }
+
+    /// Records a decision together with those of all other members, or not at all. The module has committed its session.
+    pub(super) fn record(
+        &self,
+        journal: &Journal,
+        decision: (MigrationId, Entry),
+    ) -> Result<(), Unrecorded> {
+        let mut state = lock(&self.state);
+        state.decisions.push(decision);
+        if state.decisions.len() == self.size() && state.failure.is_none() {
+            let written = journal.write_all(&state.decisions);
+            state.recorded = Some(written.map_err(|error| Unrecorded {
+                failure: error.into(),
+                may_exist: journal.is_broken(),
+            }));
+            self.changed.notify_all();
+        }
+        loop {
+            match (&state.recorded, &state.failure) {
+                (Some(recorded), _) => return recorded.clone(),
+                (None, Some(_)) => {
+                    return Err(Unrecorded {
+                        failure: abandoned(),
+                        may_exist: false,
+                    })
+                }
+                (None, None) => state = self.sleep(state),
+            }
+        }
+    }
+}
+
+fn abandoned() -> Failure {
+    Failure::new(
+        FailureCode::Cancelled,
+        "another container of the pod has not moved",
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_core::commit::State;
+    use pmig_net::transport::address::PeerAddress;
+    use pmig_proto::Role;
+
+    /// Has three members decide, unless one `fails` first. Returns the result, and how many decisions the next agent finds.
+    fn decide(fails: Option<usize>) -> (Result<usize, String>, usize) {
+        let directory = tempfile::tempdir().expect("a directory");
+        let journal = Journal::open(directory.path()).expect("a journal");
+        let result = Group::run(
+            Cancel::new().attempts(3).expect("tokens"),
+            |group, index, cancel| {
+                group.wait(Barrier::Admitted, cancel)?;
+                if fails == Some(index) {
+                    return Err(Failure::new(FailureCode::RestoreFailed, "the cause"));
+                }
+                let peer = PeerAddress {
+                    host: "node2".to_owned(),
+                    port: 7,
+                };
+                let entry = Entry {
+                    role: Role::Source,
+                    state: State::Committed,
+                    pid: 5,
+                    peer,
+                    peer_journal: journal.id(),
+                };
+                let recorded =
+                    group.record(&journal, (MigrationId::random().expect("an ID"), entry));
+                recorded
+                    .map(|()| MigrationReport::default())
+                    .map_err(|unrecorded| unrecorded.failure)
+            },
+        );
+        let found = Journal::open(directory.path())
+            .expect("a journal")
+            .entries()
+            .len();
+        (
+            result
+                .map(|all| all.len())
+                .map_err(|failure| failure.message),
+            found,
+        )
+    }
+
+    #[test]
+    fn all_decisions_are_recorded_or_none() {
+        assert_eq!(decide(None), (Ok(3), 3));
+        for index in 0..3 {
+            assert_eq!(decide(Some(index)), (Err("the cause".to_owned()), 0));
+        }
+    }
+}
