@@ -44,6 +44,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "what a user's bwrap has made is moved, saved and drained",
             900,
         ),
+        case("rootless_terminal", "`podman run -it` stays attached", 900).thorough(),
         case(
             "rootless_one_copy",
             "whatever fails on the way, one copy runs",

@@ -102,12 +102,16 @@ def commands(engine):
 
 def terminal(engine):
     prepare(engine)
+    stays_attached(engine, move)
+
+
+def stays_attached(engine, mover):
     user = shell()
     user.type(f"{engine} run -it --rm --name box --env PS1='in'side'> ' box bash --norc; echo status=$?.\n")
     user.expect("inside> ")
     user.type("kept=7; echo kept=$kept.; cat\n")
     user.expect(r"kept=7\.")
-    move(0)
+    mover(0)
     user.type("after\n")
     user.expect(r"after\r*\nafter\r*\n")
     user.type("\x03")

@@ -6,7 +6,7 @@ import json
 import shlex
 import socket
 
-from engines import COUNT, PROGRAMS, counts_on, has_nothing, is_gapless, is_refused, move, survives_faults
+from engines import COUNT, PROGRAMS, counts_on, has_nothing, is_gapless, is_refused, move, stays_attached, survives_faults
 from home_harness import HERE, TOOL, Terminal, ask, main, run, until
 
 # Runs its arguments as in a session of the user.
@@ -143,11 +143,11 @@ def refusals():
     has_nothing(PODMAN, 1)
     counts_on(PODMAN, 0)
     run(0, f"{PODMAN} rm --force --time 0 box")
-    user = Terminal(AS_USER, "podman", "run", "-it", "--rm", "--name", "box", "--env", "PS1=inside> ", "box", "bash", "--norc")
-    user.expect("inside> ")
-    is_refused("container:box", "container-kind", "--home=never")
-    user.type("exit\n")
-    user.close()
+
+
+def terminal():
+    prepare()
+    stays_attached(PODMAN, move_himself)
 
 
 SANDBOX = "--ro-bind /usr /usr --symlink usr/bin /bin --symlink usr/lib /lib --symlink usr/lib64 /lib64 --proc /proc --dev /dev "
@@ -201,4 +201,4 @@ def one_copy():
 
 
 if __name__ == "__main__":
-    main({f"rootless_{scenario.__name__}": scenario for scenario in (moves, keep_id, reboot, refusals, sandbox, one_copy)})
+    main({f"rootless_{scenario.__name__}": scenario for scenario in (moves, keep_id, reboot, refusals, terminal, sandbox, one_copy)})

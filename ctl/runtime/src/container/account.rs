@@ -2,7 +2,10 @@
 //! The user for whom an engine is run.
 
 use crate::container::wrapper;
+use nix::unistd::geteuid;
 use pmig_sys::command;
+use pmig_sys::process;
+use pmig_sys::setns;
 use std::io;
 use std::process::Command;
 use std::process::Stdio;
@@ -44,4 +47,21 @@ impl Account {
         command.current_dir("/").stdin(Stdio::null());
         command
     }
+}
+
+/// Runs `work` with the effective IDs of the user of an engine, if it has one. He chooses where the paths in his directories and
+/// containers lead.
+pub(crate) fn act<T: Send>(
+    user: Option<u32>,
+    work: impl FnOnce() -> io::Result<T> + Send,
+) -> io::Result<T> {
+    let Some(uid) = user.filter(|_| geteuid().is_root()) else {
+        return work();
+    };
+    let gid = Account::of(&uid.to_string())?.gid;
+    setns::aside(|| {
+        process::set_thread_groups(&[])?;
+        process::set_thread_effective_ids(uid, gid)?;
+        work()
+    })
 }

@@ -5,6 +5,7 @@
 //! with a tiny program as its init. `pmigctl container-attach` takes over its streams, and starts itself on the destination
 //! as a job with a home node. There it is a client of the container, whose exit status finally ends the deputy.
 
+use crate::container::account;
 use crate::container::engine;
 use crate::container::engine::MonitorAction;
 use crate::container::image::EngineKind;
@@ -35,6 +36,7 @@ use std::io::Write;
 use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileTypeExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixListener;
 use std::os::unix::net::UnixStream;
@@ -100,7 +102,28 @@ fn exit_status(engine: &dyn Foreground, exit: &File) -> io::Result<u8> {
 }
 
 /// Returns the stdin, stdout and stderr of the container `id` of this host.
-fn streams(engine: &dyn Foreground, id: &str, init: u32, monitor: u32) -> io::Result<Vec<File>> {
+fn streams(kind: EngineKind, id: &str, init: u32, monitor: u32) -> io::Result<Vec<File>> {
+    let engine = kind.foreground()?;
+    let pipes = match json::is_set(&engine.inspect(id)?, "/Config/Tty") {
+        true => None,
+        false => Some(engine.state(id)?.pipes()?),
+    };
+    let all = account::act(kind.user(), || open_streams(pipes, init, monitor))?;
+    for kind in all
+        .iter()
+        .map(|one| Ok::<_, io::Error>(one.metadata()?.file_type()))
+    {
+        if !kind.is_ok_and(|kind| kind.is_fifo() || kind.is_char_device()) {
+            return Err(io::Error::other(
+                "a stream of the container is neither a pipe nor a terminal",
+            ));
+        }
+    }
+    Ok(all)
+}
+
+/// Opens the pipes with these inode numbers, or else the console.
+fn open_streams(pipes: Option<[u64; 3]>, init: u32, monitor: u32) -> io::Result<Vec<File>> {
     let open = |path: &Path, reads, writes| {
         File::options()
             .read(reads)
@@ -108,18 +131,17 @@ fn streams(engine: &dyn Foreground, id: &str, init: u32, monitor: u32) -> io::Re
             .custom_flags(libc::O_NOCTTY)
             .open(path)
     };
-    if json::is_set(&engine.inspect(id)?, "/Config/Tty") {
+    let Some(pipes) = pipes else {
         let console = open(
             Path::new(&procfs::path::of(init, "root/dev/console")),
             true,
             true,
         )?;
         return (0..3).map(|_| console.try_clone()).collect();
-    }
+    };
     // The program may have closed its ends. A link in procfs opens either.
     let links = fs::read_dir(procfs::path::fds(monitor))?.map(|entry| Ok(entry?.path()));
     let links = links.collect::<io::Result<Vec<PathBuf>>>()?;
-    let pipes = engine.state(id)?.pipes()?;
     let end = |(fd, inode)| {
         let wanted = PathBuf::from(format!("pipe:[{inode}]"));
         let own = (0..3).map(|fd| PathBuf::from(procfs::path::fd(init, fd)));
@@ -164,7 +186,7 @@ impl Deputy {
         };
         let (kind, own) = EngineKind::split(&id)?;
         let (socket, relay_end) = UnixStream::pair()?;
-        let streams = streams(kind.foreground()?, own, init, monitor)?;
+        let streams = streams(kind, own, init, monitor)?;
         rights::send(
             socket.as_fd(),
             &[0],
@@ -199,7 +221,7 @@ impl Deputy {
         );
         let networks = json::members(&own, json::NETWORKS).map(|(name, _)| name.as_str());
         let networks: Vec<&str> = networks
-            .filter(|name| !["host", "none"].contains(name))
+            .filter(|name| !["host", "none", "pasta", "slirp4netns"].contains(name))
             .collect();
         kind.foreground()?.retire(id, &name, &networks)?;
         kind.engine()
@@ -218,7 +240,7 @@ pub fn remove_after(
     let exit = File::from(kind.foreground()?.watch(id)?);
     let done = work(stop_signal(&own));
     // A kill would replace the exit status.
-    let exited = exit_status(kind.foreground()?, &exit);
+    let exited = exit_status(&*kind.foreground()?, &exit);
     engine::remove(&*kind.engine(), id, &kind.foreground()?.volumes(&own));
     done.and(exited.map(drop))
 }
@@ -233,8 +255,12 @@ fn stop_signal(own: &Value) -> Option<Signal> {
     }
 }
 
-fn reservation(previous_id: &str) -> PathBuf {
-    view::on_host(Path::new(&format!("/run/pmig/attach-{previous_id:.32}")))
+/// A user can choose the ID of his container.
+fn reservation(kind: EngineKind, previous_id: &str) -> PathBuf {
+    let user = kind.user().map_or(String::new(), |uid| format!("{uid}-"));
+    view::on_host(Path::new(&format!(
+        "/run/pmig/attach-{user}{previous_id:.32}"
+    )))
 }
 
 /// The connections of a client to a container.
@@ -263,7 +289,7 @@ impl Attachment {
     /// Takes what was reserved for the container that had this qualified ID on its last host; `None` if that has expired.
     pub fn reserved(previous: &str) -> io::Result<Option<Self>> {
         let (kind, previous_id) = EngineKind::split(previous)?;
-        let agent = match UnixStream::connect(reservation(previous_id)) {
+        let agent = match UnixStream::connect(reservation(kind, previous_id)) {
             Err(error)
                 if matches!(
                     error.raw_os_error(),
@@ -317,7 +343,7 @@ impl Attachment {
 
     /// Waits for its exit status.
     pub fn wait(&self) -> io::Result<u8> {
-        exit_status(self.kind.foreground()?, &self.exit)
+        exit_status(&*self.kind.foreground()?, &self.exit)
     }
 }
 
@@ -336,7 +362,7 @@ pub(crate) fn pass(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
 
 /// Attaches to the frozen container `id`, so that its client, which comes after the thaw, misses nothing.
 pub(crate) fn reserve(kind: EngineKind, id: &str, previous_id: &str) -> io::Result<()> {
-    let (own, path) = (Attachment::new(kind, id)?, reservation(previous_id));
+    let (own, path) = (Attachment::new(kind, id)?, reservation(kind, previous_id));
     fs::remove_file(&path).unless_gone()?;
     let listener = UnixListener::bind(&path)?;
     let serve = move || {

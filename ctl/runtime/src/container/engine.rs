@@ -25,7 +25,7 @@ pub(crate) trait Engine {
     fn kind(&self) -> EngineKind;
 
     /// Returns how its clients stay attached, if they do.
-    fn foreground(&self) -> Option<&'static dyn Foreground> {
+    fn foreground(&self) -> Option<Box<dyn Foreground>> {
         None
     }
 
@@ -120,7 +120,7 @@ pub(crate) struct Placeholder {
 }
 
 impl EngineKind {
-    pub(crate) fn foreground(self) -> io::Result<&'static dyn Foreground> {
+    pub(crate) fn foreground(self) -> io::Result<Box<dyn Foreground>> {
         let none = || io::Error::other(format!("no client of {} stays attached", self.label()));
         self.engine().foreground().ok_or_else(none)
     }

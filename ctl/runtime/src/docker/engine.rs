@@ -39,8 +39,8 @@ impl Engine for Docker {
         EngineKind::Docker
     }
 
-    fn foreground(&self) -> Option<&'static dyn Foreground> {
-        Some(&Docker)
+    fn foreground(&self) -> Option<Box<dyn Foreground>> {
+        Some(Box::new(Docker))
     }
 
     fn init_of(&self, name: &str) -> io::Result<Option<u32>> {

@@ -1,13 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Runs podman as root, or as the user of a rootless container.
 
+use crate::container::account;
 use crate::container::account::Account;
 use crate::container::image::EngineKind;
 use crate::container::oci::State;
 use nix::unistd::geteuid;
 use pmig_sys::command;
-use pmig_sys::process;
-use pmig_sys::setns;
 use std::ffi::OsString;
 use std::io;
 use std::path::PathBuf;
@@ -61,30 +60,14 @@ impl Podman {
         command::run_within(self.command(&[])?.args(words), &name, command::TIMEOUT)
     }
 
-    /// Runs `work` with the effective IDs of its user, who chooses where the paths in his directories lead.
-    pub(super) fn as_user<T: Send>(
-        self,
-        work: impl FnOnce() -> io::Result<T> + Send,
-    ) -> io::Result<T> {
-        let Some(uid) = self.user.filter(|_| geteuid().is_root()) else {
-            return work();
-        };
-        let gid = Account::of(&uid.to_string())?.gid;
-        setns::aside(|| {
-            process::set_thread_groups(&[])?;
-            process::set_thread_effective_ids(uid, gid)?;
-            work()
-        })
-    }
-
-    /// Runs `work` [as its user](Self::as_user) with the OCI runtime's state of a container.
+    /// Runs `work` [as its user](account::act) with the OCI runtime's state of a container.
     pub(super) fn with_state<T: Send>(
         self,
         id: &str,
         work: impl FnOnce(State) -> io::Result<T> + Send,
     ) -> io::Result<T> {
         let root = self.user.map(|uid| runtime_directory(uid).join("crun"));
-        self.as_user(|| work(State::find(root.as_deref(), id)?))
+        account::act(self.user, || work(State::find(root.as_deref(), id)?))
     }
 }
 

@@ -24,8 +24,8 @@ impl Engine for Podman {
         self.engine_kind()
     }
 
-    fn foreground(&self) -> Option<&'static dyn Foreground> {
-        self.user.is_none().then_some(&Podman::ROOT)
+    fn foreground(&self) -> Option<Box<dyn Foreground>> {
+        Some(Box::new(*self))
     }
 
     fn init_of(&self, name: &str) -> io::Result<Option<u32>> {

@@ -12,7 +12,6 @@ use nix::sys::socket::SockFlag;
 use nix::sys::socket::SockType;
 use nix::sys::socket::UnixAddr;
 use pmig_host::view;
-use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::setns;
@@ -27,7 +26,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::path::PathBuf;
-use std::process::Command;
 use std::process::Stdio;
 use std::thread;
 
@@ -64,11 +62,15 @@ fn accepted(table: &str) -> Vec<PathBuf> {
     each.collect()
 }
 
-/// Returns a file of conmon's in the container's bundle.
-fn in_bundle(id: &str, name: &str) -> io::Result<PathBuf> {
-    Ok(view::on_host(
-        &Path::new(State::find(None, id)?.bundle()?).join(name),
-    ))
+impl Podman {
+    /// Runs `work` as its user with the bundle of a container, which has conmon's files.
+    fn in_bundle<T: Send>(
+        self,
+        id: &str,
+        work: impl FnOnce(PathBuf) -> io::Result<T> + Send,
+    ) -> io::Result<T> {
+        self.with_state(id, |state| work(view::on_host(Path::new(state.bundle()?))))
+    }
 }
 
 impl Foreground for Podman {
@@ -78,21 +80,21 @@ impl Foreground for Podman {
     }
 
     fn state(&self, id: &str) -> io::Result<State> {
-        State::find(None, id)
+        self.with_state(id, Ok)
     }
 
     fn retire(&self, id: &str, name: &str, networks: &[&str]) -> io::Result<()> {
-        command::run(&[
-            "podman",
+        self.run(&[
             "container",
             "update",
             "--restart=no",
             "--no-healthcheck",
             id,
         ])?;
-        command::run(&["podman", "container", "rename", id, name])?;
+        self.run(&["container", "rename", id, name])?;
         networks.iter().try_for_each(|name| {
-            command::run(&["podman", "network", "disconnect", "--", name, id]).map(drop)
+            self.run(&["network", "disconnect", "--", name, id])
+                .map(drop)
         })
     }
 
@@ -105,18 +107,21 @@ impl Foreground for Podman {
     }
 
     fn attach(&self, id: &str) -> io::Result<OwnedFd> {
-        // The path is too long for a `sockaddr_un`.
-        let bundle = File::open(in_bundle(id, "")?)?;
-        let address =
-            UnixAddr::new(&Path::new(&procfs::path::own_fd(bundle.as_raw_fd())).join("attach"))?;
-        let own = socket(
-            AddressFamily::Unix,
-            SockType::SeqPacket,
-            SockFlag::SOCK_CLOEXEC,
-            None,
-        )?;
-        connect(own.as_raw_fd(), &address)?;
-        Ok(own)
+        self.in_bundle(id, |bundle| {
+            // The path is too long for a `sockaddr_un`.
+            let bundle = File::open(bundle)?;
+            let address = UnixAddr::new(
+                &Path::new(&procfs::path::own_fd(bundle.as_raw_fd())).join("attach"),
+            )?;
+            let own = socket(
+                AddressFamily::Unix,
+                SockType::SeqPacket,
+                SockFlag::SOCK_CLOEXEC,
+                None,
+            )?;
+            connect(own.as_raw_fd(), &address)?;
+            Ok(own)
+        })
     }
 
     fn input(&self, _: &str, output: &UnixStream) -> io::Result<UnixStream> {
@@ -138,7 +143,7 @@ impl Foreground for Podman {
     }
 
     fn watch(&self, id: &str) -> io::Result<OwnedFd> {
-        let mut wait = Command::new("podman");
+        let mut wait = self.command(&[])?;
         wait.args(["container", "wait", id])
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
@@ -154,22 +159,18 @@ impl Foreground for Podman {
 
     fn resize(&self, id: &str, rows: u16, columns: u16) -> io::Result<()> {
         // For reading too, so that it does not wait for a conmon that has exited.
-        let mut fifo = File::options()
-            .read(true)
-            .write(true)
-            .open(in_bundle(id, "ctl")?)?;
-        fifo.write_all(format!("1 {rows} {columns}\n").as_bytes())
+        self.in_bundle(id, |bundle| {
+            let mut fifo = File::options()
+                .read(true)
+                .write(true)
+                .open(bundle.join("ctl"))?;
+            fifo.write_all(format!("1 {rows} {columns}\n").as_bytes())
+        })
     }
 
     fn kill(&self, id: &str, signal: i32) -> io::Result<()> {
-        command::run(&[
-            "podman",
-            "container",
-            "kill",
-            &format!("--signal={signal}"),
-            id,
-        ])
-        .map(drop)
+        self.run(&["container", "kill", &format!("--signal={signal}"), id])
+            .map(drop)
     }
 }
 

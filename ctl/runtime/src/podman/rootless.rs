@@ -3,6 +3,7 @@
 //!
 //! Its CLI refuses them a checkpoint and a restore, which CRIU could not make. Its API service does not ask.
 
+use crate::container::account;
 use crate::container::account::Account;
 use crate::container::http;
 use crate::container::json::list;
@@ -178,7 +179,7 @@ pub(super) fn post<T>(
             process::pidfd_open(service.id())?,
             Instant::now() + command::TIMEOUT,
         );
-        let stream = user.as_user(|| loop {
+        let stream = account::act(user.user, || loop {
             match UnixStream::connect(view::on_host(&socket)) {
                 Err(_)
                     if Instant::now() < deadline

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Runs podman with pmigctl in place of its OCI runtimes and of `criu`.
 
+use crate::container::account;
 use crate::container::http;
 use crate::container::image::ContainerImage;
 use crate::container::oci;
@@ -249,7 +250,7 @@ impl Podman {
             return;
         };
         let place = view::on_host(Path::new(&place));
-        let _ = self.as_user(|| {
+        let _ = account::act(self.user, || {
             let _ = fs::remove_file(place.join(SHARED_MEMORY));
             fs::remove_dir_all(place.join("checkpoint"))
         });

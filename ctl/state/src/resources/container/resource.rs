@@ -43,10 +43,7 @@ impl Resource for ContainerResource {
 
     fn authorize(&self, user: &User, tree: &Tree, found: &mut Demands) {
         let Some(one) = &tree.container else { return };
-        found.add_if(
-            "a container",
-            !user.is_in_container() || one.unit.is_some() || one.is_attached,
-        );
+        found.add_if("a container", !user.is_in_container() || one.unit.is_some());
         found.add_if("the cgroups of a container", !tree.groups.is_empty());
     }
 
@@ -105,9 +102,9 @@ fn of_container(tree: &Tree, one: &ContainerImage) -> Found {
         format!("its port {port} needs the address {address}, which stays here without --address")
     });
     let odd = odd
+        .or_else(|| needs_siblings(tree))
         .or(stays)
-        .or_else(|| loses_peer(tree, one))
-        .or_else(|| needs_siblings(tree));
+        .or_else(|| loses_peer(tree, one));
     match one.odd.clone().or(odd) {
         None => Found::new(&source::CONTAINER_MOVES, &one.name),
         Some(odd) => {
@@ -117,9 +114,9 @@ fn of_container(tree: &Tree, one: &ContainerImage) -> Found {
     }
 }
 
-/// Returns who would lose a rootless container or a pod, if anybody.
+/// Returns who would lose a sandbox, a pod or a rootless container, if anybody.
 fn loses_peer(tree: &Tree, one: &ContainerImage) -> Option<String> {
-    if one.is_attached && (one.engine.user().is_some() || one.pod.is_some()) {
+    if one.is_attached && (one.engine.is_sandbox() || one.pod.is_some()) {
         return Some(
             "its caller waits for it, and would see it killed: detach it, or accept that with --home=never"
                 .to_owned(),
