@@ -207,9 +207,10 @@ def podman_pod():
     run(0, "podman pod start lone && podman pod rm --force --time 0 lone")
 
 
-# Counts with the redis of its pod, over one connection.
-INCREMENT = """until exec 3<>/dev/tcp/127.0.0.1/6379; do sleep 0.5; done 2>/dev/null; trap 'exit 42' TERM
-while printf 'INCR n\\r\\n' >&3 && read -r n <&3; do n=${n:1:-1}; echo $n; echo $n >>/counted; sleep 0.2; done"""
+# Counts with the redis of its pod: odd numbers over one connection, and each even one over a new one.
+INCREMENT = "until exec 3<>/dev/tcp/127.0.0.1/6379; do sleep 0.5; done 2>/dev/null; "
+INCREMENT += "next() { echo INCR n >&$1 && read -r n <&$1 && echo ${n:1:-1} >>/counted; }; "
+INCREMENT += "while next 3 && next 4 4<>/dev/tcp/127.0.0.1/6379; do sleep 0.1; done"
 POD_ADDRESS = "10.77.0.100"
 POD_FAULTS = ["destination:rebuild:error", "source:commit:begin:kill", "source:commit:end:kill"]
 
@@ -217,7 +218,7 @@ POD_FAULTS = ["destination:rebuild:error", "source:commit:begin:kill", "source:c
 def start_pod():
     run(0, f"ip address add {POD_ADDRESS}/24 dev eth0; podman pod create --name pair --publish {POD_ADDRESS}:6379:6379")
     run(0, "podman run --detach --pod pair --name server box redis-server --protected-mode no --save ''")
-    run(0, f"podman run --detach --pod pair --name box box bash -c {shlex.quote(INCREMENT.replace(chr(10), '; '))}")
+    run(0, f"podman run --detach --pod pair --name box box bash -c {shlex.quote(INCREMENT)}")
     run(0, "podman exec server bash -c 'echo shared >/dev/shm/file'")
     counts_on("podman", 0)
 

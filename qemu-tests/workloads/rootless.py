@@ -151,29 +151,27 @@ def terminal():
 
 
 SANDBOX = "--ro-bind /usr /usr --symlink usr/bin /bin --symlink usr/lib /lib --symlink usr/lib64 /lib64 --proc /proc --dev /dev "
-SANDBOX += "--tmpfs /tmp --bind /shared/work /work --unshare-all --hostname box"
-# Answers each question in /work with what it evaluates to.
-ORACLE = 'echo kept >/tmp/closed; exec 3<>/tmp/open; echo 1 >&3; while :; do [ ! -e /work/ask ] || { eval "$(</work/ask)" >/work/new 2>&1; '
-ORACLE += "rm /work/ask; mv /work/new /work/told; }; sleep 0.2; done"
+SANDBOX += "--tmpfs /tmp --bind /shared/oracle /mnt --unshare-all --hostname box"
+# Answers each question in /mnt with what it evaluates to.
+ORACLE = 'echo kept >/tmp/closed; exec 3<>/tmp/open; echo 1 >&3; while :; do [ ! -e /mnt/ask ] || { eval "$(</mnt/ask)" >/mnt/new 2>&1; '
+ORACLE += "rm /mnt/ask; mv /mnt/new /mnt/told; }; sleep 0.2; done"
 
 
 def sandbox():
     """One with its own root, and one with the host's. Each is named by the bwrap that its user has started."""
     prepare_user()
-    run(0, f"install -d -m 777 /shared/work; echo {shlex.quote(ORACLE)} >/shared/work/oracle")
+    run(0, f"install -d -m 777 /shared/oracle; echo {shlex.quote(ORACLE)} >/shared/oracle/script")
 
     def told(question):
-        run(0, f"cd /shared/work; rm -f told; echo {shlex.quote(question)} >question; mv question ask")
-        until(0, "ls /shared/work | grep -q told")
-        return run(0, "cat /shared/work/told")
+        run(0, f"cd /shared/oracle; rm -f told; echo {shlex.quote(question)} >question; mv question ask")
+        until(0, "ls /shared/oracle | grep -q told")
+        return run(0, "cat /shared/oracle/told")
 
     look = "id -u; cat /proc/sys/kernel/hostname; echo $$; cat /proc/self/uid_map /tmp/closed /proc/$$/fdinfo/3 | grep -v ^[mi]n; touch /usr/x; ls /tmp /dev; "
     look += "grep -E '^(Cap|NoNew)' /proc/$$/status; cut -d: -f1 /proc/net/dev; cut -d' ' -f5,6 /proc/self/mountinfo | grep -E '^/(usr|tmp)? '"
-    whole = "--ro-bind / / --proc /proc --dev /dev --tmpfs /tmp --bind /shared/work /work --unshare-pid --unshare-uts --hostname whole"
-    for host in (0, 1):
-        run(host, "mkdir -p /work")
+    whole = "--ro-bind / / --proc /proc --dev /dev --tmpfs /tmp --bind /shared/oracle /mnt --unshare-pid --unshare-uts --hostname whole"
     for options in (SANDBOX, whole):
-        run(0, f"{AS_USER} setsid --fork bwrap {options} bash /work/oracle </dev/null >/dev/null 2>&1")
+        run(0, f"{AS_USER} setsid --fork bwrap {options} bash /mnt/script </dev/null >/dev/null 2>&1")
         expected = told(look)
         for source, prefix in enumerate(("", AS_USER)):
             run(source, f"{prefix} {TOOL} migrate $(pgrep --oldest -x bwrap) node{2 - source}")
@@ -184,12 +182,12 @@ def sandbox():
         run(0, f"{AS_USER} {TOOL} restore --detach box.pmig; rm /home/user/box.pmig")
         assert json.loads(run(0, f"{TOOL} drain --json --user user --to node2"))["moved"] == 1
         assert told("echo 2 >&3; cat /tmp/open") == "1\n2"
-        run(0, "echo 'rm /work/ask; exit' >/shared/work/ask")
+        run(0, "echo 'rm /mnt/ask; exit' >/shared/oracle/ask")
         until(1, "! pgrep -x bwrap")
-    waited = Terminal(AS_USER, "sh", "-c", f"bwrap {SANDBOX} bash /work/oracle </dev/null >/dev/null 2>&1; echo status=$?.")
+    waited = Terminal(AS_USER, "sh", "-c", f"bwrap {SANDBOX} bash /mnt/script </dev/null >/dev/null 2>&1; echo status=$?.")
     assert told("echo there") == "there"
     is_refused("$(pgrep --oldest -x bwrap)", "container-kind", "--home=never")
-    run(0, "echo 'rm /work/ask; exit 9' >/shared/work/ask")
+    run(0, "echo 'rm /mnt/ask; exit 9' >/shared/oracle/ask")
     waited.expect(r"status=9\.")
     waited.close()
 

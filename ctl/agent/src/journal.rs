@@ -47,8 +47,6 @@ const SCHEMA: u32 = 1;
 /// Above this size the file is compacted: rewritten without the finished migrations.
 const COMPACT_BYTES: u64 = 1024 * 1024;
 
-const BROKEN: &str = "an earlier write failed; restart the agent";
-
 /// The state of one migration on one side.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
@@ -199,16 +197,25 @@ impl Journal {
         self.inner().broken = true;
     }
 
-    /// Records the new state of `migration`. It is on disk when this returns.
-    pub fn write(&self, migration: MigrationId, entry: Entry) -> Result<(), JournalError> {
-        let at = |source| JournalError::Io {
+    fn io_error(&self, source: io::Error) -> JournalError {
+        JournalError::Io {
             path: self.path.clone(),
             source,
-        };
-        let mut inner = self.inner();
-        if inner.broken {
-            return Err(at(io::Error::other(BROKEN)));
         }
+    }
+
+    fn writable(&self) -> Result<MutexGuard<'_, Inner>, JournalError> {
+        let inner = Some(self.inner()).filter(|inner| !inner.broken);
+        inner.ok_or_else(|| {
+            self.io_error(io::Error::other(
+                "an earlier write failed; restart the agent",
+            ))
+        })
+    }
+
+    /// Records the new state of `migration`. It is on disk when this returns.
+    pub fn write(&self, migration: MigrationId, entry: Entry) -> Result<(), JournalError> {
+        let (at, mut inner) = (|source| self.io_error(source), self.writable()?);
         let line = encode(&Line::Migration {
             migration,
             entry: entry.clone(),
@@ -238,14 +245,7 @@ impl Journal {
 
     /// Like [`Self::write`] for several migrations. No crash leaves only some of them on disk.
     pub(crate) fn write_all(&self, all: &[(MigrationId, Entry)]) -> Result<(), JournalError> {
-        let at = |source| JournalError::Io {
-            path: self.path.clone(),
-            source,
-        };
-        let mut inner = self.inner();
-        if inner.broken {
-            return Err(at(io::Error::other(BROKEN)));
-        }
+        let (at, mut inner) = (|source| self.io_error(source), self.writable()?);
         let mut entries = inner.entries.clone();
         entries.extend(
             all.iter()

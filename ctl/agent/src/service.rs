@@ -151,7 +151,7 @@ impl Agent {
     ) -> Result<MigrationReport, Failure> {
         let last = Mutex::new(None);
         let name = || last.lock().unwrap_or_else(PoisonError::into_inner);
-        let result = source::migrate(self, order, cancel, &|progress| {
+        let result = source::attempts::migrate(self, order, cancel, &|progress| {
             if let Progress::Started(migration) = progress {
                 *name() = Some(migration);
             }

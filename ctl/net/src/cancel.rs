@@ -55,7 +55,7 @@ impl Cancel {
     pub fn trip(&self, reason: Failure) -> bool {
         let mut state = self.state();
         let is_too_late = |attempt: &Cancel| !attempt.trip(reason.clone());
-        if state.sealed || state.attempts.iter().any(is_too_late) {
+        if state.sealed || state.attempts.iter().filter(|one| is_too_late(one)).count() != 0 {
             return false;
         }
         if state.reason.is_none() {

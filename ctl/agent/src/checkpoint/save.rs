@@ -273,6 +273,7 @@ impl Save<'_> {
             deadline: agent.options.freeze_deadline,
             cancel: self.cancel,
             leaves_behind: None,
+            group: None,
             judge: &|records| self.judge(records, agent.machine.admit(records)?).map(drop),
         };
         summary.frozen_at_ns = freeze.run(source.as_mut(), phases, || Ok(()))?.frozen_at;

@@ -59,6 +59,7 @@ use pmig_runtime::container::transfer::Stream;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
 use pmig_state::memory::strategy::MAX_STREAMS;
+use pmig_state::resources::container;
 use pmig_state::resources::homefs;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::message::MessageKind;
@@ -310,7 +311,12 @@ impl DestinationRun<'_> {
             self.has_private_copies = private_copies::are_needed(&obstacles);
             self.lacks_image = container_image::is_needed(&obstacles);
             link.send(&Obstacles(obstacles.clone()))?;
-            let frame = link.receive_frame(STEP_LIMIT)?;
+            // The source has its engine export a container meanwhile, and waits for the others of a pod.
+            let limit = match container::codec::among(&survey.records) {
+                Some(_) => agent.options.step_limit,
+                None => STEP_LIMIT,
+            };
+            let frame = link.receive_frame(limit)?;
             match frame.kind {
                 MessageKind::Abort => return Ok(None),
                 MessageKind::Offer => (_, survey) = take_offer(link, &frame, policy)?,

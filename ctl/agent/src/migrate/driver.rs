@@ -5,6 +5,7 @@ use crate::machine::Captured;
 use crate::machine::Parked;
 use crate::machine::Source;
 use crate::migrate::phases::Phases;
+use crate::migrate::source::group::Group;
 use crate::peer::realtime_ns;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
@@ -27,6 +28,8 @@ pub(crate) struct Freeze<'a> {
     pub(crate) leaves_behind: Option<u64>,
     /// Refuses the records of the frozen processes, whose state may have changed since the survey.
     pub(crate) judge: &'a dyn Fn(&[u8]) -> Result<(), Failure>,
+    /// The migrations whose processes are frozen, captured and thawed together with these.
+    pub(crate) group: Option<&'a Group>,
 }
 
 /// Frozen and captured processes.
@@ -53,27 +56,37 @@ impl Freeze<'_> {
                 let frozen = source.freeze(self.deadline);
                 frozen.map_err(|failure| self.cancel.check().err().unwrap_or(failure))
             })?;
+            self.agree(true)?;
             let captured = phases.run(Phase::Capture, |_| {
                 let captured = source.capture(self.leaves_behind)?;
                 (self.judge)(&captured.records).map(|()| captured)
             });
             let pause = match captured {
-                Ok(captured) => {
+                Ok(captured) if self.agree(true)? => {
                     return Ok(Held {
                         captured,
                         frozen_at,
                         _limit: limit,
                     })
                 }
+                // The other fails at its last attempt.
+                Ok(_) => pauses.next().unwrap_or(PAUSE),
                 Err(failure) if failure.code == FailureCode::NotMovable => {
-                    pauses.next().ok_or(failure)?
+                    let pause = pauses.next().ok_or(failure)?;
+                    self.agree(false).map(|_| pause)?
                 }
                 Err(failure) => return Err(failure),
             };
             drop(limit);
             source.thaw()?;
+            self.agree(true)?;
             thread::sleep(pause);
         }
+    }
+
+    fn agree(&self, vote: bool) -> Result<bool, Failure> {
+        self.group
+            .map_or(Ok(vote), |group| group.agree(vote, self.cancel))
     }
 }
 

@@ -193,7 +193,7 @@ pub struct ContainerImage {
     pub sibling_pids: Vec<u32>,
     /// Whether one of them brings what they share: `/dev/shm`, IPC objects and addresses of the host.
     pub is_follower: bool,
-    /// Whether it has the pod's IPC namespace and `/dev/shm`. Not encoded.
+    /// Whether it has the pod's IPC namespace and `/dev/shm`.
     pub shares_ipc: bool,
     /// The IP addresses of a rootless container. pasta(1) gives it those of its host.
     pub addresses: Vec<IpAddr>,

@@ -14,7 +14,9 @@ use crate::podman::foreground;
 use crate::podman::pod::Pod;
 use crate::podman::rootless;
 use crate::podman::unit;
+use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::stat::Stat;
 use serde_json::Value;
 use std::io;
@@ -53,6 +55,16 @@ impl Podman {
         let odd = odd
             .or_else(|| unsupported(own, unit.is_some(), pod.as_ref()))
             .map(str::to_owned);
+        let infra = pod
+            .as_ref()
+            .filter(|pod| pod.shares("ipc"))
+            .and_then(Pod::running_infra);
+        let is_apart = infra.map_or(Ok(false), |infra| {
+            io::Result::Ok(shared_memory(infra)? != shared_memory(pid)?)
+        })?;
+        let odd = odd.or_else(|| {
+            is_apart.then(|| "it has another IPC namespace or /dev/shm than its pod".to_owned())
+        });
         let odd = odd.or_else(|| self.unsupported_volume(own));
         let [input, output, errors] = match odd {
             None => self.with_state(id, |state| state.pipes())?,
@@ -81,7 +93,7 @@ impl Podman {
                 pod: pod.as_ref().map(|pod| pod.name().to_owned()),
                 siblings,
                 sibling_pids,
-                shares_ipc: pod.as_ref().is_some_and(|pod| pod.shares("ipc")),
+                shares_ipc: infra.is_some() && !is_apart,
                 infra: pod.as_ref().and_then(Pod::running_infra),
                 addresses: self
                     .user
@@ -119,6 +131,14 @@ impl Podman {
             (!is_usual).then(|| format!("its volume {name} has a custom driver or options"))
         })
     }
+}
+
+/// Identifies the IPC namespace and the `/dev/shm` of a process.
+fn shared_memory(pid: u32) -> io::Result<(Option<u64>, Option<String>)> {
+    let own = mountinfo::of(&pid.to_string())?
+        .into_iter()
+        .find(|one| one.point == b"/dev/shm");
+    Ok((view::namespace(pid, "ipc")?, own.map(|own| own.device)))
 }
 
 fn unsupported(own: &Value, has_unit: bool, pod: Option<&Pod>) -> Option<&'static str> {

@@ -358,13 +358,17 @@ impl Podman {
 
     /// Removes a pod, unless it is gone or has got another container.
     pub(super) fn remove_empty_pod(self, name: &str) -> io::Result<()> {
-        let all = self.run(&["pod", "ps", "--format={{.Name}}/{{.NumberOfContainers}}"])?;
-        match container::is_listed(&all, &format!("{name}/1")) {
-            true => self
-                .run(&["pod", "rm", "--force", "--ignore", "--time=0", "--", name])
-                .map(drop),
-            false => Ok(()),
-        }
+        let remove = || {
+            let all = self.run(&["pod", "ps", "--format={{.Name}}/{{.NumberOfContainers}}"])?;
+            match container::is_listed(&all, &format!("{name}/1")) {
+                true => self
+                    .run(&["pod", "rm", "--force", "--time=0", "--", name])
+                    .map(drop),
+                false => Ok(()),
+            }
+        };
+        // The migration of a sibling may be removing it too.
+        remove().or_else(|_| remove())
     }
 }
 

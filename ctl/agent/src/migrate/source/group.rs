@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Migrations that succeed or fail together: those of the containers of a pod.
 //!
-//! Each is an ordinary migration on its own thread, and the destination does not know of the others. They wait for each other
-//! at each [`Barrier`], and the source records all their decisions with one atomic write of its journal.
+//! Each is an ordinary migration on its own thread, and the destination does not know of the others. They keep in step
+//! by [`Group::agree`], and the source records all their decisions with one atomic write of its journal.
 
 use crate::commit::doubt::lock;
 use crate::journal::Entry;
@@ -13,6 +13,9 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
+use pmig_proto::Owner;
+use std::panic;
+use std::panic::AssertUnwindSafe;
 use std::sync::Condvar;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
@@ -23,21 +26,12 @@ use std::time::Duration;
 /// How often a member that waits looks whether it has been cancelled.
 const TICK: Duration = Duration::from_millis(50);
 
-/// What no member passes before all have reached it.
-#[derive(Clone, Copy)]
-pub(super) enum Barrier {
-    /// The destination has admitted them all, so a refusal leaves it untouched.
-    Admitted,
-    /// Only the freeze is left.
-    Precopied,
-    /// The followers are captured, so the first finds what they share at rest.
-    FollowersCaptured,
-}
-
 #[derive(Default)]
 struct State {
-    /// By [`Barrier`].
-    arrived: [usize; 3],
+    /// The answers to the present question.
+    votes: Vec<bool>,
+    /// The outcome of each earlier one. The first is whether all are admitted.
+    outcomes: Vec<bool>,
     /// The first failure of a member.
     failure: Option<Failure>,
     decisions: Vec<(MigrationId, Entry)>,
@@ -45,7 +39,7 @@ struct State {
 }
 
 /// The migrations of one attempt.
-pub(super) struct Group {
+pub(crate) struct Group {
     tokens: Vec<Cancel>,
     state: Mutex<State>,
     changed: Condvar,
@@ -62,8 +56,14 @@ impl Group {
             state: Mutex::default(),
             changed: Condvar::new(),
         };
-        let member =
-            |index, token| migrate(&group, index, token).inspect_err(|failure| group.fail(failure));
+        let panicked = |_| Failure::new(FailureCode::SystemError, "a thread has panicked");
+        let member = |index, token| {
+            let result = panic::catch_unwind(AssertUnwindSafe(|| migrate(&group, index, token)));
+            result
+                .map_err(panicked)
+                .and_then(|result| result)
+                .inspect_err(|failure| group.fail(failure))
+        };
         let results: Vec<_> = thread::scope(|scope| {
             let start = |(index, token)| {
                 let started =
@@ -73,7 +73,6 @@ impl Group {
                     .inspect_err(|failure| group.fail(failure))
             };
             let threads: Vec<_> = group.tokens.iter().enumerate().map(start).collect();
-            let panicked = |_| Failure::new(FailureCode::SystemError, "a thread has panicked");
             threads
                 .into_iter()
                 .map(|one| one?.join().map_err(panicked)?)
@@ -82,6 +81,21 @@ impl Group {
         let Some(mut first) = lock(&group.state).failure.take() else {
             return results.into_iter().collect();
         };
+        // One that the destination could not thaw runs here again, and the others run there.
+        let moved: Vec<String> = results
+            .iter()
+            .flatten()
+            .filter(|one| !one.dry_run)
+            .map(|one| format!("{} as {}", one.pid, one.destination_pid))
+            .collect();
+        if !moved.is_empty() {
+            first.message = format!(
+                "{}; other containers of the pod run on the destination: process {}",
+                first.message,
+                moved.join(", ")
+            );
+            first.owner = Owner::Unknown;
+        }
         let refusals = results
             .into_iter()
             .filter_map(Result::err)
@@ -103,7 +117,7 @@ impl Group {
         let mut state = lock(&self.state);
         state.failure.get_or_insert_with(|| failure.clone());
         // Until then the others go on, so that all refusals are found at once.
-        if state.arrived[Barrier::Admitted as usize] == self.size() {
+        if !state.outcomes.is_empty() {
             for token in &self.tokens {
                 token.trip(abandoned());
             }
@@ -118,20 +132,25 @@ impl Group {
             .0
     }
 
-    /// Waits until all members have reached `barrier`. Fails if one of them has failed, or `cancel` is tripped.
-    pub(super) fn wait(&self, barrier: Barrier, cancel: &Cancel) -> Result<(), Failure> {
+    /// Waits until all members have got here, and returns whether all say yes. Fails if one of them has failed, or `cancel` is
+    /// tripped.
+    pub(crate) fn agree(&self, vote: bool, cancel: &Cancel) -> Result<bool, Failure> {
         let mut state = lock(&self.state);
-        state.arrived[barrier as usize] += 1;
-        self.changed.notify_all();
+        let question = state.outcomes.len();
+        state.votes.push(vote);
+        if state.votes.len() == self.size() {
+            let outcome = std::mem::take(&mut state.votes)
+                .into_iter()
+                .all(|vote| vote);
+            state.outcomes.push(outcome);
+            self.changed.notify_all();
+        }
         loop {
             cancel.check()?;
-            match (
-                &state.failure,
-                state.arrived[barrier as usize] == self.size(),
-            ) {
+            match (&state.failure, state.outcomes.get(question)) {
                 (Some(_), _) => return Err(abandoned()),
-                (None, true) => return Ok(()),
-                (None, false) => state = self.sleep(state),
+                (None, Some(outcome)) => return Ok(*outcome),
+                (None, None) => state = self.sleep(state),
             }
         }
     }
@@ -188,7 +207,10 @@ mod tests {
         let result = Group::run(
             Cancel::new().attempts(3).expect("tokens"),
             |group, index, cancel| {
-                group.wait(Barrier::Admitted, cancel)?;
+                assert_eq!(
+                    [group.agree(true, cancel)?, group.agree(index != 1, cancel)?],
+                    [true, false]
+                );
                 if fails == Some(index) {
                     return Err(Failure::new(FailureCode::RestoreFailed, "the cause"));
                 }
@@ -228,5 +250,25 @@ mod tests {
         for index in 0..3 {
             assert_eq!(decide(Some(index)), (Err("the cause".to_owned()), 0));
         }
+    }
+
+    #[test]
+    fn a_failure_tells_of_the_members_that_have_moved() {
+        let result =
+            Group::run(
+                Cancel::new().attempts(2).expect("tokens"),
+                |_, index, _| match index {
+                    0 => Ok(MigrationReport {
+                        pid: 5,
+                        destination_pid: 7,
+                        ..MigrationReport::default()
+                    }),
+                    _ => Err(Failure::new(FailureCode::RestoreFailed, "not thawed")
+                        .owned_by(Owner::SourceRunning)),
+                },
+            );
+        let failure = result.expect_err("a failure");
+        assert_eq!(failure.owner, Owner::Unknown);
+        assert!(failure.message.ends_with("process 5 as 7"), "{failure}");
     }
 }

@@ -119,6 +119,7 @@ impl SourceRun<'_> {
             cancel,
             leaves_behind: self.strategy.leaves_behind,
             judge: &judge,
+            group: self.group,
         };
         freeze.run(source, &mut self.phases, || {
             downtime.map(|own| Limit::new(cancel, own)).transpose()

@@ -2,15 +2,15 @@
 //! The source's side of a migration, from the request to the report.
 
 pub(crate) mod admit;
+pub(crate) mod attempts;
 pub mod decision;
-mod group;
+pub(crate) mod group;
 pub mod hold;
 pub mod precopy;
 
 use crate::agent::Agent;
 use crate::api::MigrateRequest;
 use crate::cluster::residents::JobInfo;
-use crate::commit::resolution;
 use crate::host::common::first_pid;
 use crate::machine::Captured;
 use crate::machine::Source;
@@ -19,14 +19,12 @@ use crate::migrate::driver::Held;
 use crate::migrate::phases::Observer;
 use crate::migrate::phases::Phases;
 use crate::migrate::private_copies;
-use crate::migrate::source::group::Barrier;
 use crate::migrate::source::group::Group;
 use crate::peer;
 use crate::peer::connect_for;
 use crate::survey::Survey;
 use crate::ties;
 use indicatif::HumanBytes;
-use pmig_core::obstacle::destination;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
 use pmig_net::link::Link;
@@ -51,7 +49,6 @@ use pmig_proto::Ready;
 use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::StrategyName;
-use pmig_proto::Target;
 use pmig_proto::Welcome;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::server::PageServer;
@@ -68,126 +65,8 @@ use std::time::Instant;
 /// How long to wait for the root cause of an error.
 const REASON_LIMIT: Duration = Duration::from_millis(300);
 
-/// Migration attempts for a process whose files or PIDs were available at the survey, but not at the freeze.
-const ATTEMPTS: u32 = 5;
-
 /// All that describes an outgoing migration.
 pub(crate) type Order<'a> = (&'a MigrateRequest, &'a MigrateOptions, &'a JobInfo);
-
-/// Migrates the target of `request`.
-pub(crate) fn migrate(
-    agent: &Agent,
-    (request, options, info): Order<'_>,
-    cancel: &Cancel,
-    observer: Observer<'_>,
-) -> Result<MigrationReport, Failure> {
-    let begin = Instant::now();
-    let address = PeerAddress::parse(&request.host, request.port)
-        .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
-    if address.is_by_ssh() {
-        resolution::answer_queries(agent, &address)?;
-    }
-    let (members, mut attempt) = (agent.machine.group(&request.target)?, 1);
-    loop {
-        let wanted = (request, options, info);
-        let result = match members.is_empty() {
-            true => migrate_once(
-                agent,
-                wanted,
-                (&address, None),
-                &cancel.attempt()?,
-                observer,
-            ),
-            false => migrate_together(agent, wanted, (&address, &members), cancel, observer),
-        };
-        match result {
-            // Only a container is refused this late for its survey, and each attempt copies its files.
-            Err(failure)
-                if attempt > 1
-                    && failure.phase == Phase::Prepare.name()
-                    && failure.code == FailureCode::NotMovable =>
-            {
-                return Err(failure)
-            }
-            Err(failure) if attempt < ATTEMPTS && is_transient(&failure) => attempt += 1,
-            Err(failure) => return Err(failure),
-            Ok(report) => {
-                return Ok(MigrationReport {
-                    total_us: microseconds(begin.elapsed()),
-                    ..report
-                })
-            }
-        }
-    }
-}
-
-/// Returns whether a migration failed because of a file that the process had open only at the freeze, or a PID that was
-/// taken meanwhile.
-fn is_transient(failure: &Failure) -> bool {
-    let was_admitted =
-        ![Phase::Negotiate.name(), Phase::Admit.name()].contains(&failure.phase.as_str());
-    let may_pass = match failure.code {
-        FailureCode::NotMovable => admit::are_transient(&failure.obstacles),
-        FailureCode::RestoreFailed => failure
-            .obstacles
-            .iter()
-            .any(|one| one.code == destination::PID_TAKEN.code),
-        _ => false,
-    };
-    may_pass && was_admitted && failure.owner == Owner::SourceRunning
-}
-
-/// Migrates the trees `members`, of which the target of `request` is one, and returns the report of that.
-fn migrate_together(
-    agent: &Agent,
-    (request, options, info): Order<'_>,
-    (address, members): (&PeerAddress, &[u32]),
-    cancel: &Cancel,
-    observer: Observer<'_>,
-) -> Result<MigrationReport, Failure> {
-    let named = first_pid(&request.target)?;
-    let reports = Group::run(cancel.attempts(members.len())?, |group, index, cancel| {
-        let request = MigrateRequest {
-            target: Target::Process(members[index]),
-            ..request.clone()
-        };
-        let options = MigrateOptions {
-            is_follower: index != 0,
-            ..options.clone()
-        };
-        let observer: Observer<'_> = if members[index] == named {
-            observer
-        } else {
-            &|_| {}
-        };
-        migrate_once(
-            agent,
-            (&request, &options, info),
-            (address, Some(group)),
-            cancel,
-            observer,
-        )
-    })?;
-    let (mut own, others): (Vec<_>, Vec<_>) =
-        reports.into_iter().partition(|report| report.pid == named);
-    let mut report = own.pop().ok_or_else(|| {
-        Failure::new(
-            FailureCode::NoSuchProcess,
-            format!("{} has ended", request.target),
-        )
-    })?;
-    for other in others {
-        report.downtime_us = report.downtime_us.max(other.downtime_us);
-        report.bytes = report.bytes.saturating_add(other.bytes);
-        let news: Vec<_> = other
-            .obstacles
-            .into_iter()
-            .filter(|one| !report.obstacles.contains(one))
-            .collect();
-        report.obstacles.extend(news);
-    }
-    Ok(report)
-}
 
 fn migrate_once(
     agent: &Agent,
@@ -332,7 +211,8 @@ impl SourceRun<'_> {
     ) -> Result<MigrationReport, Failure> {
         let (obstacles, survey) = self.admit(peer, survey, own)?;
         self.require_whole_group(&survey)?;
-        self.wait_at(Barrier::Admitted)?;
+        // A refusal of another must leave the destination untouched.
+        self.wait_for_group()?;
         let bytes = survey.memory_bytes;
         self.strategy = strategy::choose(self.request.strategy, bytes, self.downtime());
         if self.request.dry_run {
@@ -383,9 +263,9 @@ impl SourceRun<'_> {
         Ok(report)
     }
 
-    fn wait_at(&self, barrier: Barrier) -> Result<(), Failure> {
+    fn wait_for_group(&self) -> Result<(), Failure> {
         self.group
-            .map_or(Ok(()), |group| group.wait(barrier, self.cancel))
+            .map_or(Ok(()), |group| group.agree(true, self.cancel).map(drop))
     }
 
     /// Fails if a container would leave some of its pod behind.
@@ -409,14 +289,9 @@ impl SourceRun<'_> {
         survey: &Survey,
         obstacles: &[ObstacleReport],
     ) -> Result<Rebuilt, Failure> {
-        self.wait_at(Barrier::Precopied)?;
-        if !self.options.is_follower {
-            self.wait_at(Barrier::FollowersCaptured)?;
-        }
+        self.wait_for_group()?;
         let held = self.hold(source, &peer.welcome.facts, obstacles)?;
-        if self.options.is_follower {
-            self.wait_at(Barrier::FollowersCaptured)?;
-        }
+
         self.ensure_within_limit(held.frozen_at, &held.captured)?;
         let totals = self.transfer(
             source,
@@ -426,6 +301,8 @@ impl SourceRun<'_> {
         )?;
         let server = self.serve(source)?;
         let ready = self.rebuild(&peer.link)?;
+        // Until all are ready, a cancellation and the limit of the downtime still count.
+        self.wait_for_group()?;
         self.ensure_within_limit(held.frozen_at, &held.captured)?;
         Ok(Rebuilt {
             server,

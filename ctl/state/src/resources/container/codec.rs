@@ -86,6 +86,7 @@ fn take_attribute(image: &mut ContainerImage, line: &str) -> Option<()> {
         ("directory", path) => (image.id, image.image) = (unescaped(path)?, String::new()),
         ("pod", name) => image.pod = Some(name.to_owned()),
         ("sibling", id) => image.siblings.push(id.to_owned()),
+        ("ipc", "shared") => image.shares_ipc = true,
         ("role", "follower") => image.is_follower = true,
         ("address", address) => image.addresses.push(address.parse().ok()?),
         ("client", "attached") => image.is_attached = true,
@@ -126,6 +127,7 @@ fn attributes(one: &ContainerImage) -> Vec<String> {
     );
     all.extend(one.pod.iter().map(|name| format!("pod {name}")));
     all.extend(one.siblings.iter().map(|id| format!("sibling {id}")));
+    all.extend(one.shares_ipc.then(|| "ipc shared".to_owned()));
     all.extend(one.is_follower.then(|| "role follower".to_owned()));
     all.extend(one.addresses.iter().map(|own| format!("address {own}")));
     all.extend((one.input != 0).then(|| format!("input {}", one.input)));
@@ -207,6 +209,13 @@ impl Tree {
     /// Returns whether one of them brings what they share.
     pub fn is_follower(&self) -> bool {
         self.container.as_ref().is_some_and(|own| own.is_follower)
+    }
+
+    /// Returns whether one of them brings its IPC objects and its `/dev/shm`.
+    pub(crate) fn is_ipc_follower(&self) -> bool {
+        self.container
+            .as_ref()
+            .is_some_and(|own| own.is_follower && own.shares_ipc)
     }
 
     /// Returns the UID of the user whose rootless container it is.

@@ -5,6 +5,7 @@ use crate::engine::obstacles::withdraw;
 use crate::engine::prelude::*;
 use crate::error;
 use crate::image;
+use crate::image::file::OpenFile;
 use crate::image::inet::InetSocketImage;
 use crate::image::namespaces::NamespaceImage;
 use crate::resources::container;
@@ -12,6 +13,7 @@ use crate::resources::container::streams;
 use crate::resources::inet;
 use crate::resources::namespaces;
 use pmig_core::obstacle::source;
+use pmig_host::paths::is_below;
 use pmig_runtime::container::created::CreatedContainer;
 use pmig_runtime::container::image::ContainerImage;
 use pmig_wire::inet::MovedAddress;
@@ -60,6 +62,9 @@ impl Resource for ContainerResource {
             CaptureFileList(|tree, capture| {
                 streams::capture(tree, capture.mode)
                     .map_err(error::io("read the terminal or the log of the container"))
+            }),
+            CaptureEnvironment(|tree, _| {
+                inet::capture::share_orphans(tree).map_err(error::io("list the sockets of the pod"))
             }),
             RestoreSpawned(|_, restore, options, _| {
                 restore
@@ -152,12 +157,13 @@ fn needs_siblings(tree: &Tree) -> Option<String> {
         && tree.sysv.sets.is_empty()
         && tree.sysv.queues.is_empty()
         && tree.mqueues.is_empty());
+    let is_posix = |of: &OpenFile| is_below(&of.path, b"/dev/shm") && !of.is_deleted();
     match tree.has_siblings() {
         true if tree.copied.is_checkpoint => {
             Some("a checkpoint would lack the other containers of its pod".to_owned())
         }
-        true if tree.is_follower() && tree.ipc_namespace.is_some() && uses_ipc => {
-            Some("several containers of its pod use IPC objects".to_owned())
+        true if tree.is_ipc_follower() && (uses_ipc || tree.files.iter().any(is_posix)) => {
+            Some("several containers of its pod use IPC objects or /dev/shm".to_owned())
         }
         _ => None,
     }

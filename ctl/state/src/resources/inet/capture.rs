@@ -266,6 +266,7 @@ fn moved(tree: &Tree) -> HashSet<IpAddr> {
 
 /// A socket listed in `/proc/net`.
 struct Listed {
+    is_tcp: bool,
     end: SocketAddr,
     peer: SocketAddr,
     /// 0 if it has no open file.
@@ -279,7 +280,10 @@ fn listed() -> std::io::Result<Vec<Listed>> {
         match procfs::read_to_string(procfs::path::net(name)) {
             // A host without IPv6.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            text => found.extend(text?.lines().skip(1).filter_map(line)),
+            text => found.extend(text?.lines().skip(1).filter_map(line).map(|one| Listed {
+                is_tcp: name.starts_with("tcp"),
+                ..one
+            })),
         }
     }
     Ok(found)
@@ -293,6 +297,7 @@ fn line(text: &str) -> Option<Listed> {
         Some(SocketAddr::new(parse(address)?, port))
     };
     Some(Listed {
+        is_tcp: false,
         end: end_in(words.nth(1)?)?,
         peer: end_in(words.next()?)?,
         inode: words.nth(6)?.parse().ok()?,
@@ -333,6 +338,31 @@ fn with_closed_peer(tree: &Tree, mut ends: Vec<&InetSocketImage>) -> HashSet<u32
     let found = network.and_then(|network| setns::within(network.as_fd(), look));
     // If the lookup fails, assume that the peers exist.
     found.unwrap_or_default()
+}
+
+/// Drops the orphans that another container of the pod brings: each has found all of the calling thread's network namespace.
+/// One goes with the listener on its port, which must be bound first, and otherwise with the first container.
+pub(crate) fn share_orphans(tree: &mut Tree) -> std::io::Result<()> {
+    if !tree.has_siblings() || !tree.inet_sockets.iter().any(InetSocketImage::is_closed) {
+        return Ok(());
+    }
+    let listeners = listed()?
+        .into_iter()
+        .filter(|one| one.is_tcp && one.peer.port() == 0);
+    let all: HashSet<u16> = listeners.map(|one| one.end.port()).collect();
+    let own = tree.inet_sockets.iter().filter(|end| end.is_listening());
+    let own: HashSet<u16> = own.map(|end| end.own().port()).collect();
+    let is_first = !tree.is_follower();
+    let is_own = |port| own.contains(&port) || is_first && !all.contains(&port);
+    let shutdowns = &mut tree.socket_states.shutdowns;
+    tree.inet_sockets.retain(|end| {
+        let stays = !end.is_closed() || is_own(end.own().port());
+        if !stays {
+            shutdowns.remove(&end.id());
+        }
+        stays
+    });
+    Ok(())
 }
 
 /// Returns whether the other end of a connection is in an accept queue of the tree's network namespace, or open in a process of that.

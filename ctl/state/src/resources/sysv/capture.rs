@@ -184,7 +184,7 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
     let Some(own) = own.filter(|own| are_in_ipc_namespace(tree, *own)) else {
         return Ok(());
     };
-    let is_alone = tree.ipc_namespace.is_some() && !tree.is_follower();
+    let is_alone = tree.ipc_namespace.is_some() && !tree.is_ipc_follower();
     let numbers = tree.processes.iter();
     let members = Members(numbers.map(|one| (one.host_pid(), one.pid())).collect());
     tree.sysv.segments = segments(tree, &members)?;
@@ -347,7 +347,7 @@ fn segments(tree: &Tree, members: &Members) -> Result<Vec<SharedMemory>, Capture
                 flag(&mut ipc, OUTSIDE, segment.attachments > *count);
             }
             None if segment.attachments == 0
-                && (tree.ipc_namespace.is_some() && !tree.is_follower()
+                && (tree.ipc_namespace.is_some() && !tree.is_ipc_follower()
                     || members.has(segment.creator_pid)) =>
             {
                 flag(&mut ipc, SEGMENT_DETACHED, true);
