@@ -102,10 +102,10 @@ const POLICIES: Kind = Kind {
     statistics: &[],
 };
 
-/// IPsec security associations: `XFRM_MSG_GETSA`, with the size of `struct xfrm_usersa_id`.
+/// IPsec security associations: `XFRM_MSG_GETSA`. Its dump takes no family header, and would log one as leftover bytes.
 const ASSOCIATIONS: Kind = Kind {
     request: 0x12,
-    header: 24,
+    header: 0,
     ..POLICIES
 };
 
