@@ -210,7 +210,7 @@ def podman_pod():
 # Counts with the redis of its pod: odd numbers over one connection, and each even one over a new one.
 INCREMENT = "until exec 3<>/dev/tcp/127.0.0.1/6379; do sleep 0.5; done 2>/dev/null; "
 INCREMENT += "next() { echo INCR n >&$1 && read -r n <&$1 && echo ${n:1:-1} >>/counted; }; "
-INCREMENT += "while next 3 && next 4 4<>/dev/tcp/127.0.0.1/6379; do sleep 0.1; done"
+INCREMENT += "while next 3 && next 4 4<>/dev/tcp/127.0.0.1/6379; do sleep 0.5; done"
 POD_ADDRESS = "10.77.0.100"
 POD_FAULTS = ["destination:rebuild:error", "source:commit:begin:kill", "source:commit:end:kill"]
 
@@ -227,7 +227,8 @@ def has_pod(host):
     has_nothing("podman", 1 - host)
     until(1 - host, 'test -z "$(podman pod ps --quiet)"')
     counts_on("podman", host)
-    assert run(host, "podman ps --format '{{.PodName}}' --pod; podman exec box cat /dev/shm/file").split() == 3 * ["pair"] + ["shared"]
+    assert run(host, "podman ps --format '{{.PodName}}' --pod").split() == 3 * ["pair"]
+    assert run(host, "for name in box server; do podman exec $name cat /dev/shm/file; done").split() == 2 * ["shared"]
 
 
 def podman_pod_together():

@@ -6,7 +6,17 @@ import json
 import shlex
 import socket
 
-from engines import COUNT, PROGRAMS, counts_on, has_nothing, is_gapless, is_refused, move, stays_attached, survives_faults
+from engines import (
+    COUNT,
+    PROGRAMS,
+    counts_on,
+    has_nothing,
+    is_gapless,
+    is_refused,
+    move,
+    stays_attached,
+    survives_faults,
+)
 from home_harness import HERE, TOOL, Terminal, ask, main, run, until
 
 # Runs its arguments as in a session of the user.

@@ -224,6 +224,9 @@ impl ContainerImage {
     /// Has it go into a checkpoint.
     pub fn stay(&mut self) {
         self.is_attached = false;
+        if !self.siblings.is_empty() {
+            self.odd = Some("a checkpoint would lack the other containers of its pod".to_owned());
+        }
         if self.engine.is_system() {
             self.storage = Storage::Kept;
         }

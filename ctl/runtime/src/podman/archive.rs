@@ -14,6 +14,8 @@ use tar::Builder;
 pub(super) const SHARED_MEMORY: &str = "devshm-checkpoint.tar";
 /// The member with the container's configuration, as JSON.
 const CONFIG: &str = "config.dump";
+/// The member with its OCI configuration.
+const SPEC: &str = "spec.dump";
 /// The directory with the contents of the volumes.
 const VOLUMES: &str = "volumes";
 /// The member that describes the container's pod, as JSON. podman ignores it.
@@ -72,6 +74,38 @@ pub(super) fn pod(archive: &[u8]) -> io::Result<Pod> {
         }
     }
     Err(io::Error::other("the checkpoint archive describes no pod"))
+}
+
+/// Returns the `archive` with the `/dev/shm` of a pod, which is mounted on `source`.
+///
+/// An import removes the first mount on `/dev/shm`, and gives the container a tmpfs of its own unless there is another.
+pub(super) fn with_shared_memory(archive: &[u8], source: &Path) -> io::Result<Vec<u8>> {
+    let mut builder = Builder::new(Vec::new());
+    for entry in Archive::new(archive).entries()? {
+        let mut entry = entry?;
+        let (mut header, path) = (entry.header().clone(), entry.path()?.into_owned());
+        if path != Path::new(SPEC) {
+            builder.append_data(&mut header, path, &mut entry)?;
+            continue;
+        }
+        let mut spec: Value = serde_json::from_reader(entry)?;
+        let missing = || io::Error::other("the container has no mount on /dev/shm");
+        let mounts = spec
+            .get_mut("mounts")
+            .and_then(Value::as_array_mut)
+            .ok_or_else(missing)?;
+        let own = mounts
+            .iter_mut()
+            .find(|one| one["destination"] == "/dev/shm")
+            .ok_or_else(missing)?;
+        own["source"] = serde_json::to_value(source)?;
+        let second = own.clone();
+        mounts.push(second);
+        let spec = serde_json::to_vec(&spec)?;
+        header.set_size(spec.len() as u64);
+        builder.append_data(&mut header, SPEC, spec.as_slice())?;
+    }
+    builder.into_inner()
 }
 
 #[cfg(test)]

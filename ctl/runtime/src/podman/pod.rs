@@ -13,6 +13,8 @@ use serde::Deserialize;
 use serde::Serialize;
 use serde_json::Value;
 use std::io;
+use std::path::Path;
+use std::path::PathBuf;
 
 /// The options of `podman pod create` that take a value of `podman pod inspect`, or each of a list.
 const OPTIONS: [(&str, &str); 15] = [
@@ -95,6 +97,17 @@ impl Pod {
         u32::try_from(self.infra["State"]["Pid"].as_u64()?)
             .ok()
             .filter(|pid| *pid != 0)
+    }
+
+    /// Returns where the `/dev/shm` of its started infra container is mounted: in the OCI bundle.
+    pub(super) fn shared_memory(&self) -> io::Result<PathBuf> {
+        match text(&self.infra, "/OCIConfigPath") {
+            "" => Err(io::Error::other(format!(
+                "the pod {} has not been started",
+                self.name()
+            ))),
+            config => Ok(Path::new(config).with_file_name("shm")),
+        }
     }
 
     /// Returns whether its containers share this kind of namespace.

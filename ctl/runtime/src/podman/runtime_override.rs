@@ -204,6 +204,11 @@ impl Podman {
                 command::LONG,
             )?;
         }
+        let shared = one.pod.as_ref().filter(|_| one.shares_ipc).map(|name| {
+            archive::with_shared_memory(archive, &Pod::named(self, name)?.shared_memory()?)
+        });
+        let shared = shared.transpose()?;
+        let archive = shared.as_deref().unwrap_or(archive);
         let mut podman = self.command(&shim.variables())?;
         if self.user.is_some() {
             let pod = one.pod.as_ref().map_or(String::new(), |name| {

@@ -127,9 +127,7 @@ fn loses_peer(tree: &Tree, one: &ContainerImage) -> Option<String> {
                 .to_owned(),
         );
     }
-    // A checkpoint keeps no connection to the outside anyway.
-    tree.container_user()
-        .filter(|_| tree.network.is_some() && !tree.copied.is_checkpoint)?;
+    tree.container_user().filter(|_| tree.network.is_some())?;
     let plain = |end: SocketAddr| (end.ip().to_canonical(), end.port());
     let ends: HashSet<_> = tree
         .inet_sockets
@@ -158,13 +156,8 @@ fn needs_siblings(tree: &Tree) -> Option<String> {
         && tree.sysv.queues.is_empty()
         && tree.mqueues.is_empty());
     let is_posix = |of: &OpenFile| is_below(&of.path, b"/dev/shm") && !of.is_deleted();
-    match tree.has_siblings() {
-        true if tree.copied.is_checkpoint => {
-            Some("a checkpoint would lack the other containers of its pod".to_owned())
-        }
-        true if tree.is_ipc_follower() && (uses_ipc || tree.files.iter().any(is_posix)) => {
-            Some("several containers of its pod use IPC objects or /dev/shm".to_owned())
-        }
-        _ => None,
-    }
+    let is_used = tree.has_siblings()
+        && tree.is_ipc_follower()
+        && (uses_ipc || tree.files.iter().any(is_posix));
+    is_used.then(|| "several containers of its pod use IPC objects or /dev/shm".to_owned())
 }
