@@ -2,8 +2,6 @@
 //! Unprivileged users and what they may migrate: processes that are entirely theirs on both hosts, and that need no
 //! root privileges.
 
-use crate::image::tree::Tree;
-use crate::resources::namespaces::users;
 use pmig_host::process_tree;
 use pmig_sys::command;
 use pmig_sys::credentials;
@@ -79,7 +77,7 @@ impl User {
             let own = fs::File::open(procfs::path::ns(pid, "pid"))?;
             let (owner, ids) = (
                 fs::metadata(procfs::path::mem(pid))?.uid(),
-                users::maps(pid)?.ranges(),
+                IdRanges::of_process(pid)?,
             );
             // A zombie has no memory.
             let is_mapped = ids.has_user(owner) || process_tree::is_ending(pid);
@@ -88,19 +86,6 @@ impl User {
             )
         };
         ask().unwrap_or(false)
-    }
-
-    /// Returns the user with the IDs that he has in `tree`, if that is his rootless container. The destination verifies them
-    /// against the user namespace that his engine creates.
-    pub(crate) fn for_tree(&self, tree: &Tree) -> Self {
-        let own = tree
-            .user_namespace
-            .as_ref()
-            .filter(|_| tree.container_user() == Some(self.uid));
-        Self {
-            container_ids: own.map(|own| own.ranges()).filter(|ids| !ids.has_user(0)),
-            ..self.clone()
-        }
     }
 
     /// Returns whether the processes are in a user namespace of his. They have no privilege outside it.

@@ -239,7 +239,10 @@ unsafe fn open_in_procfs(is_new: bool, path: &core::ffi::CStr, flags: u64) -> i6
         if root < 0 {
             return root;
         }
-        let file = syscall(sys::OPENAT, [root as u64, path.as_ptr() as u64, flags, 0, 0, 0]);
+        let file = syscall(
+            sys::OPENAT,
+            [root as u64, path.as_ptr() as u64, flags, 0, 0, 0],
+        );
         syscall(sys::CLOSE, [root as u64, 0, 0, 0, 0, 0]);
         file
     }

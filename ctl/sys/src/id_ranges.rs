@@ -57,6 +57,23 @@ fn contains(ranges: &[(u32, u32)], id: u32) -> bool {
 }
 
 impl IdRanges {
+    /// Reads the IDs that the user namespace of a process maps.
+    pub fn of_process(pid: u32) -> io::Result<Self> {
+        let read = |name| {
+            let range = |line: &str| {
+                let mut words = line.split_whitespace().skip(1).map(str::parse);
+                Some((words.next()?.ok()?, words.next()?.ok()?))
+            };
+            let text = procfs::read_to_string(procfs::path::of(pid, name))?;
+            let ranges: Option<_> = text.lines().map(range).collect();
+            ranges.ok_or_else(|| io::Error::other(format!("cannot parse {name}")))
+        };
+        Ok(Self {
+            users: read("uid_map")?,
+            groups: read("gid_map")?,
+        })
+    }
+
     /// Returns whether this UID is among them.
     pub fn has_user(&self, uid: u32) -> bool {
         contains(&self.users, uid)
@@ -178,6 +195,12 @@ mod tests {
     use std::os::unix::fs::chown;
     use std::os::unix::fs::MetadataExt;
     use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_process_has_its_own_ids_and_not_the_invalid_one() {
+        let ids = IdRanges::of_process(std::process::id()).expect("its maps");
+        assert!(ids.has_user(nix::unistd::getuid().as_raw()) && !ids.has_user(u32::MAX));
+    }
 
     #[test]
     #[ignore = "needs root"]

@@ -2,13 +2,13 @@
 
 //! A destination session whose first vessel is the placeholder init of a container that its engine has just created.
 
-use crate::kx::isolation;
 use super::member::Member;
 use super::Session;
 use crate::freeze;
 use crate::freeze::Parks;
 use crate::freeze::Subject;
 use crate::kx::deputy::Deputy;
+use crate::kx::isolation;
 use crate::kx::label;
 use crate::kx::netlink::Failure;
 use crate::kx::park::TaskRequest;

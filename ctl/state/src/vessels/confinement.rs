@@ -2,8 +2,8 @@
 //! The vessels of a rootless container. Its user can change their mounts at any time, so they never resolve a path with more
 //! than his rights: their effective IDs are his, and they lack the capabilities that `open` looks at.
 
-use crate::resources::threads::credentials::set_capabilities;
 use crate::vessels::opener;
+use crate::vessels::opener::set_capabilities;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;

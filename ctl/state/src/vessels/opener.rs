@@ -175,3 +175,26 @@ pub(crate) fn set_groups(list: &mut List, groups: &[u32]) {
         args![groups.len(), place],
     );
 }
+
+const CAPABILITY_VERSION_3: u32 = 0x2008_0522;
+
+/// Appends `capset`.
+pub(crate) fn set_capabilities(list: &mut List, effective: u64, permitted: u64, inheritable: u64) {
+    let header: Vec<u8> = [CAPABILITY_VERSION_3, 0]
+        .iter()
+        .flat_map(|word| word.to_le_bytes())
+        .collect();
+    let header = list.data(&header);
+    let half = |shift: u32| {
+        [effective, permitted, inheritable]
+            .map(|set| (set >> shift) as u32)
+            .into_iter()
+    };
+    let data: Vec<u8> = half(0).chain(half(32)).flat_map(u32::to_le_bytes).collect();
+    let data = list.data(&data);
+    list.call(
+        "set the capabilities",
+        libc::SYS_capset,
+        args![header, data],
+    );
+}

@@ -13,7 +13,7 @@ use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::events;
 use crate::resources::mm;
-use crate::resources::threads::credentials;
+use crate::vessels::opener;
 use crate::vessels::opener::status_flags;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::Argument;
@@ -159,13 +159,13 @@ fn set_up(list: &mut List, one: &RingImage, parameters: &[u8]) -> Call {
             libc::SYS_setresuid,
             arguments,
         );
-        credentials::set_capabilities(list, all & !CAP_IPC_LOCK, all, 0);
+        opener::set_capabilities(list, all & !CAP_IPC_LOCK, all, 0);
     }
     let parameters = list.data(parameters);
     let arguments = args![one.ring.sq_entries.get(), parameters];
     let made = list.call("create an io_uring", libc::SYS_io_uring_setup, arguments);
     if is_charged {
-        credentials::set_capabilities(list, all, all, 0);
+        opener::set_capabilities(list, all, all, 0);
         let arguments = args![0, u32::MAX, u32::MAX];
         list.call("become root", libc::SYS_setresuid, arguments);
     }

@@ -2,6 +2,7 @@
 //! Restores the credentials of a vessel thread, which starts as root with all capabilities.
 
 use crate::image::thread::ThreadCredentials;
+use crate::vessels::opener::set_capabilities;
 use crate::vessels::opener::set_groups;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
@@ -12,28 +13,6 @@ const PR_CAP_AMBIENT: u64 = libc::PR_CAP_AMBIENT as u64;
 const PR_CAP_AMBIENT_RAISE: u64 = libc::PR_CAP_AMBIENT_RAISE as u64;
 /// `SECBIT_NO_SETUID_FIXUP | SECBIT_KEEP_CAPS`: changing UIDs does not affect capabilities.
 const KEEP_EVERYTHING: u64 = (1 << 2) | (1 << 4);
-const CAPABILITY_VERSION_3: u32 = 0x2008_0522;
-
-/// Appends `capset`.
-pub(crate) fn set_capabilities(list: &mut List, effective: u64, permitted: u64, inheritable: u64) {
-    let header: Vec<u8> = [CAPABILITY_VERSION_3, 0]
-        .iter()
-        .flat_map(|word| word.to_le_bytes())
-        .collect();
-    let header = list.data(&header);
-    let half = |shift: u32| {
-        [effective, permitted, inheritable]
-            .map(|set| (set >> shift) as u32)
-            .into_iter()
-    };
-    let data: Vec<u8> = half(0).chain(half(32)).flat_map(u32::to_le_bytes).collect();
-    let data = list.data(&data);
-    list.call(
-        "set the capabilities",
-        libc::SYS_capset,
-        args![header, data],
-    );
-}
 
 /// Appends the system calls that give the calling thread the credentials `own`. `all` and `bounding` are its current
 /// capabilities and bounding set. Each privilege is dropped only after the last step that needs it.
