@@ -138,7 +138,7 @@ impl Allowance {
             own.judge(&survey.records, survey.memory_bytes)
                 .map(|found| (own, found))
         };
-        // Its user chooses what a rootless container is made of, whoever moves it.
+        // The owner controls the namespaces and mounts of a rootless container, even if root migrates it.
         let owner = container::codec::among(&survey.records).and_then(|own| own.engine.user());
         let user = match owner
             .filter(|_| survey.user.is_empty())

@@ -99,7 +99,7 @@ fn options_of(monitor: u32) -> io::Result<Result<Vec<OsString>, String>> {
     ))
 }
 
-/// Returns the sandbox whose init is `pid`, whoever has made it.
+/// Returns the sandbox whose init is `pid`, of any user.
 pub(crate) fn find_any(pid: u32) -> io::Result<Option<Container>> {
     let Some(monitor) = process_tree::parent(pid) else {
         return Ok(None);

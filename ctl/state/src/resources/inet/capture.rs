@@ -407,7 +407,7 @@ pub fn stranded_sockets(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
         open.contains(&peer) || open.contains(&SocketAddr::new(any, peer.port()))
     };
     let is_routed = is_routed(tree);
-    // Whoever else is in that network namespace moves too.
+    // The other processes in that network namespace migrate too.
     let is_pods = tree.has_siblings() && tree.network.is_some();
     let is_here = |end: &InetSocketImage| {
         let address = own_address(end);
