@@ -377,6 +377,21 @@ def damaged(count):
     job.finish()
 
 
+def damaged_late():
+    enter("/tmp")
+    job = Job(64)
+    tool(f"checkpoint --stop {job.pid} whole")
+    data = bytearray(Path("whole").read_bytes())
+    data[len(data) // 2] ^= 1
+    Path("file").write_bytes(data)
+    refused("inspect file", "checkpoint-damaged")
+    for options in ["--detach", ""]:
+        refused(f"restore --clone --overwrite {options} file", "the job is killed", "checkpoint-damaged")
+        await_end(job.pid)
+    job.restore("--overwrite whole")
+    job.finish()
+
+
 def copies():
     here = enter("/root")
     ok("mkdir /root/inputs && echo input >/root/inputs/one && echo old >closed")
@@ -426,4 +441,4 @@ def self_test():
 
 
 if __name__ == "__main__":
-    main({one.__name__: one for one in (once, streams, terminal, renamed, periodic, faults, unsynced, onward, gives_way, users, damaged, copies, drain, self_test)})
+    main({one.__name__: one for one in (once, streams, terminal, renamed, periodic, faults, unsynced, onward, gives_way, users, damaged, damaged_late, copies, drain, self_test)})

@@ -6,6 +6,7 @@ pub mod baseline;
 pub mod encryption;
 pub mod error;
 pub mod format;
+mod index;
 pub mod reader;
 pub mod series;
 #[cfg(test)]

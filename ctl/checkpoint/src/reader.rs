@@ -6,6 +6,7 @@ use crate::format;
 use crate::format::take;
 use crate::format::DataHeader;
 use crate::format::Description;
+use crate::format::Extents;
 use crate::format::FileHeader;
 use crate::format::Key;
 use crate::format::Object;
@@ -14,9 +15,11 @@ use crate::format::DATA_HEADER;
 use crate::format::FILE_HEADER;
 use crate::format::FRAME_HEADER;
 use crate::format::PAGE;
+use crate::index;
 use pmig_proto::MigrationId;
 use std::collections::HashMap;
 use std::fs::File;
+use std::io;
 use std::io::Read;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -36,15 +39,44 @@ struct Frame {
     checksum: u64,
 }
 
+impl Frame {
+    /// Takes the header of the frame at `position` from `bytes`. Returns its kind too.
+    fn decode(layer: usize, position: u64, bytes: &mut &[u8]) -> Result<(u32, Self), ReadError> {
+        let kind = u32::from_le_bytes(take(bytes)?);
+        let frame = Self {
+            layer,
+            position,
+            length: u32::from_le_bytes(take(bytes)?),
+            checksum: u64::from_le_bytes(take(bytes)?),
+        };
+        Ok((kind, frame))
+    }
+}
+
+fn windows_of(extents: &Extents) -> impl Iterator<Item = (Key, u64)> + '_ {
+    extents.iter().flat_map(|(object, ranges)| {
+        let parts = ranges.iter().flat_map(format::windows);
+        parts.map(|part| format::locate(*object, &part))
+    })
+}
+
+/// Reads up to `most` bytes of a file of `size` bytes.
+fn peek(file: &File, size: u64, position: u64, most: usize) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; size.saturating_sub(position).min(most as u64) as usize];
+    file.read_exact_at(&mut bytes, position).map(|()| bytes)
+}
+
 /// A data frame with pages that no later one replaces.
 #[derive(Debug)]
 struct Slot {
     frame: Frame,
     current: u64,
     stored: u64,
+    /// Whether it is known only from the index, and was not verified at the opening.
+    is_indexed: bool,
 }
 
-/// A verified checkpoint, with the earlier ones whose pages it needs.
+/// A checkpoint, with the earlier ones whose pages it needs. It returns no data that it has not verified.
 #[derive(Debug, Default)]
 pub struct Checkpoint {
     layers: Vec<(File, FileHeader)>,
@@ -58,12 +90,21 @@ pub struct Checkpoint {
 impl Checkpoint {
     /// Opens a full checkpoint and its increments, oldest first. Verifies every checksum, and that no page is missing.
     pub fn open(chain: Vec<File>) -> Result<Self, ReadError> {
+        Self::open_with(chain, false)
+    }
+
+    /// Like [`Self::open`], but verifies the data frames of a large file only when they are read.
+    pub fn open_lazily(chain: Vec<File>) -> Result<Self, ReadError> {
+        Self::open_with(chain, true)
+    }
+
+    fn open_with(chain: Vec<File>, uses_index: bool) -> Result<Self, ReadError> {
         if chain.len() > format::MAX_CHAIN {
             return Err(ReadError::damaged("too many increments"));
         }
         let (mut own, mut frames) = (Self::default(), Vec::new());
         for file in chain {
-            own.scan(file, &mut frames)?;
+            own.scan(file, uses_index, &mut frames)?;
         }
         let (others, [summary, records, container, extents]) =
             frames.split_last_chunk().ok_or(ReadError::Truncated)?;
@@ -74,61 +115,106 @@ impl Checkpoint {
             container: own.section(container)?,
             extents: format::decode_extents(&own.section(extents)?)?,
         };
-        for (object, ranges) in &own.description.extents {
-            for part in ranges.iter().flat_map(format::windows) {
-                own.slots(format::locate(*object, &part))?;
-            }
-        }
+        windows_of(&own.description.extents).try_for_each(|window| own.slots(window).map(drop))?;
         Ok(own)
     }
 
-    /// Adds a file to the index, and lists its frames.
-    fn scan(&mut self, file: File, frames: &mut Vec<Frame>) -> Result<(), ReadError> {
-        let size = file.metadata()?.len();
-        let peek = |position: u64, most: usize| {
-            let mut bytes = vec![0; size.saturating_sub(position).min(most as u64) as usize];
-            file.read_exact_at(&mut bytes, position).map(|()| bytes)
-        };
-        let header = FileHeader::decode(&peek(0, FILE_HEADER)?)?;
+    /// Verifies the frames that [`Self::open_lazily`] has skipped, except those with no valid pages but the `lazy` ones.
+    pub fn verify_except(&self, lazy: &Extents) -> Result<(), ReadError> {
+        let mut skipped: HashMap<Key, u64> = HashMap::new();
+        windows_of(lazy).for_each(|(key, pages)| *skipped.entry(key).or_default() |= pages);
+        let mut frames = Vec::new();
+        for (key, pages) in windows_of(&self.description.extents) {
+            let eager = pages & !skipped.get(&key).unwrap_or(&0);
+            let slots = self.slots((key, eager))?.iter();
+            let slots = slots.filter(|slot| slot.is_indexed && slot.current & eager != 0);
+            frames.extend(slots.map(|slot| slot.frame));
+        }
+        frames.sort_unstable_by_key(|frame| (frame.layer, frame.position));
+        frames.dedup_by_key(|frame| (frame.layer, frame.position));
+        self.verify(&frames)
+    }
+
+    /// Adds a file to the chain, and lists the frames whose headers are not from its [`index`].
+    fn scan(
+        &mut self,
+        file: File,
+        uses_index: bool,
+        frames: &mut Vec<Frame>,
+    ) -> Result<(), ReadError> {
+        let (size, layer) = (file.metadata()?.len(), self.layers.len());
+        let header = FileHeader::decode(&peek(&file, size, 0, FILE_HEADER)?)?;
         if header.parent != self.layers.last().map(|(_, last)| last.id) {
             return Err(ReadError::Parent);
         }
+        self.layers.push((file, header));
+        self.sizes.push(size);
+        let entries = uses_index.then(|| self.read_index(layer)).transpose()?;
+        let mut entries = entries.iter().flat_map(|all| all.chunks(index::ENTRY));
         let (mut position, mut sections) = (FILE_HEADER as u64, 0);
         while let Some(next_section) = format::SECTIONS.get(sections) {
-            let bytes = peek(position, FRAME_HEADER + DATA_HEADER)?;
-            let mut rest = bytes.as_slice();
-            let kind = u32::from_le_bytes(take(&mut rest)?);
-            let frame = Frame {
-                layer: self.layers.len(),
-                position,
-                length: u32::from_le_bytes(take(&mut rest)?),
-                checksum: u64::from_le_bytes(take(&mut rest)?),
+            let entry = entries.next();
+            let bytes = match entry {
+                Some(bytes) => bytes.to_vec(),
+                None => peek(&self.layers[layer].0, size, position, index::ENTRY)?,
             };
+            let mut rest = bytes.as_slice();
+            let (kind, frame) = Frame::decode(layer, position, &mut rest)?;
             let length = u64::from(frame.length);
             if kind == DATA
                 && sections == 0
                 && (DATA_HEADER as u64..=format::MAX_DATA).contains(&length)
             {
-                self.add(frame, DataHeader::decode(rest)?)?;
-            } else if kind == *next_section && length <= format::MAX_SECTION {
+                self.add(frame, DataHeader::decode(rest)?, entry.is_some())?;
+            } else if kind == *next_section && length <= format::MAX_SECTION && entry.is_none() {
                 sections += 1;
             } else {
                 return Err(ReadError::damaged(format!(
                     "invalid frame at byte {position}"
                 )));
             }
-            frames.push(frame);
+            frames.extend(entry.is_none().then_some(frame));
             position += FRAME_HEADER as u64 + length;
         }
-        if size.checked_sub(position).ok_or(ReadError::Truncated)? != 0 {
-            return Err(ReadError::damaged("data follows its end"));
+        match size.checked_sub(position).ok_or(ReadError::Truncated)? {
+            0 => Ok(()),
+            _ => Err(ReadError::damaged("data follows its end")),
         }
-        self.layers.push((file, header));
-        self.sizes.push(size);
-        Ok(())
     }
 
-    fn add(&mut self, frame: Frame, data: DataHeader) -> Result<(), ReadError> {
+    /// Returns the verified entries of a file's index. There are none without an index.
+    fn read_index(&self, layer: usize) -> Result<Vec<u8>, ReadError> {
+        let (file, size) = (&self.layers[layer].0, self.sizes[layer]);
+        let footer = peek(
+            file,
+            size,
+            size.saturating_sub(index::FOOTER as u64),
+            index::FOOTER,
+        )?;
+        let Some((position, _)) = index::decode_footer(&footer) else {
+            return Ok(Vec::new());
+        };
+        let invalid = || ReadError::damaged("its index is invalid");
+        let length = size
+            .checked_sub(position)
+            .and_then(|rest| rest.checked_sub(FRAME_HEADER as u64));
+        let length = length
+            .filter(|length| *length <= format::MAX_SECTION)
+            .ok_or_else(invalid)?;
+        let (_, frame) = Frame::decode(
+            layer,
+            position,
+            &mut &*peek(file, size, position, FRAME_HEADER)?,
+        )?;
+        if u64::from(frame.length) != length {
+            return Err(invalid());
+        }
+        let mut body = Vec::new();
+        self.body(&frame, &mut body)?;
+        Ok(index::entries(&body).ok_or_else(invalid)?.to_vec())
+    }
+
+    fn add(&mut self, frame: Frame, data: DataHeader, is_indexed: bool) -> Result<(), ReadError> {
         self.frames += 1;
         if self.frames > format::MAX_FRAMES {
             return Err(ReadError::damaged("too many data frames"));
@@ -143,6 +229,7 @@ impl Checkpoint {
             frame,
             current: data.present,
             stored: data.stored,
+            is_indexed,
         });
         Ok(())
     }

@@ -7,8 +7,10 @@ use crate::error::ReadError;
 use crate::format::Description;
 use crate::format::Extents;
 use crate::format::Object;
+use crate::format::DATA_HEADER;
 use crate::format::PAGE;
 use crate::format::WINDOW;
+use crate::index;
 use crate::reader::Checkpoint;
 use crate::series;
 use crate::series::Member;
@@ -20,6 +22,8 @@ use proptest::prelude::*;
 use std::fs;
 use std::fs::File;
 use std::io::Write;
+use std::ops::Range;
+use std::os::unix::fs::FileExt;
 
 const PAGES: u64 = 150;
 
@@ -126,6 +130,90 @@ fn every_truncation_and_every_flipped_bit_is_refused() {
         assert!(open(&[other]).is_err(), "{bit}");
     }
     assert!(open(&[[&bytes[..], b"\n"].concat()]).is_err());
+}
+
+/// Returns a file with an index, and its memory, which does not compress. Its last frame replaces the first page.
+fn indexed() -> (File, Vec<u8>) {
+    let mut memory = vec![0; (index::MIN_DATA + WINDOW) as usize];
+    blake3::Hasher::new().finalize_xof().fill(&mut memory);
+    let (file, id) = (
+        tempfile::tempfile().expect("a file"),
+        MigrationId::random().expect("an ID"),
+    );
+    let to = Box::new(file.try_clone().expect("a copy"));
+    let mut writer = Writer::new(to, id, None, 0).expect("begun");
+    writer.put(object(), 0, &memory).expect("put");
+    memory[..PAGE as usize].fill(9);
+    writer
+        .put(object(), 0, &memory[..PAGE as usize])
+        .expect("put");
+    let description = Description {
+        extents: extents(0..memory.len() as u64),
+        ..Description::default()
+    };
+    writer.finish(&description).expect("finished");
+    (file, memory)
+}
+
+fn extents(range: Range<u64>) -> Extents {
+    Extents::from([(object(), Vec::from_iter(Some(range)))])
+}
+
+/// Calls `check` with a copy of the file descriptor, while a bit of the file is flipped.
+fn flipped(file: &File, position: u64, check: impl FnOnce(Vec<File>)) {
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, position).expect("read");
+    file.write_all_at(&[byte[0] ^ 1 << (position % 8)], position)
+        .expect("written");
+    check(vec![file.try_clone().expect("a copy")]);
+    file.write_all_at(&byte, position).expect("written");
+}
+
+#[test]
+fn a_lazy_reader_finds_damage_when_it_reads_the_frame() {
+    let (file, memory) = indexed();
+    let (all, second) = (0..memory.len() as u64, WINDOW..2 * WINDOW);
+    // As the releases without an index read it.
+    let whole = Checkpoint::open(vec![file.try_clone().expect("a copy")]).expect("opened");
+    assert!(whole.read(object(), &all).expect("read") == memory);
+    flipped(&file, WINDOW + WINDOW / 2, |chain| {
+        let lazy = Checkpoint::open_lazily(chain).expect("opened");
+        assert_eq!(lazy.description, whole.description);
+        assert!(matches!(
+            lazy.read(object(), &second),
+            Err(ReadError::Damaged(_))
+        ));
+        let rest = lazy.read(object(), &(second.end..all.end)).expect("read");
+        assert!(rest == memory[second.end as usize..]);
+        lazy.verify_except(&extents(second.clone()))
+            .expect("the others are intact");
+        let all_but_a_page = extents(second.start + PAGE..all.end);
+        assert!(matches!(
+            lazy.verify_except(&all_but_a_page),
+            Err(ReadError::Damaged(_))
+        ));
+    });
+}
+
+#[test]
+fn a_lazy_reader_never_returns_a_replaced_page() {
+    let (file, memory) = indexed();
+    let size = file.metadata().expect("a size").len();
+    let mut refusals = [0; 2];
+    // The last data frame, the description and the index.
+    for position in size - 70 * index::ENTRY as u64 - 300..size {
+        flipped(&file, position, |chain| {
+            match Checkpoint::open_lazily(chain).map(|own| own.read(object(), &(0..PAGE))) {
+                Ok(Ok(page)) => assert!(page == memory[..PAGE as usize], "{position}"),
+                Ok(Err(_)) => refusals[0] += 1,
+                Err(_) => refusals[1] += 1,
+            }
+        });
+    }
+    assert!(
+        refusals[0] >= DATA_HEADER && refusals[1] > 66 * index::ENTRY,
+        "{refusals:?}"
+    );
 }
 
 #[test]

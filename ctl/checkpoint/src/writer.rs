@@ -13,6 +13,7 @@ use crate::format::Key;
 use crate::format::Object;
 use crate::format::PAGE;
 use crate::format::WINDOW;
+use crate::index;
 use pmig_proto::MigrationId;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
@@ -32,6 +33,8 @@ pub struct Writer {
     header: FileHeader,
     position: u64,
     compressor: Compressor<'static>,
+    /// The entries of the [`index`].
+    index: Vec<u8>,
     baseline: Baseline,
     is_in_series: bool,
     /// The unwritten pages of each window by offset, and the windows by age.
@@ -70,6 +73,7 @@ impl Writer {
             header,
             position: format::FILE_HEADER as u64,
             compressor: Compressor::new(LEVEL)?,
+            index: Vec::new(),
             is_in_series: baseline.is_some(),
             baseline: baseline.unwrap_or_default(),
             cache: HashMap::new(),
@@ -160,15 +164,13 @@ impl Writer {
             return Err(too_large());
         }
         let checksum = self.header.checksum(self.position, body).to_le_bytes();
-        self.to.write_all(
-            &[
-                [kind, body.len() as u32]
-                    .map(u32::to_le_bytes)
-                    .as_flattened(),
-                &checksum,
-            ]
-            .concat(),
-        )?;
+        let words = [kind, body.len() as u32].map(u32::to_le_bytes);
+        let header = [words.as_flattened(), &checksum].concat();
+        self.to.write_all(&header)?;
+        if kind == format::DATA {
+            self.index
+                .extend(header.iter().chain(body).take(index::ENTRY));
+        }
         self.position += (format::FRAME_HEADER + body.len()) as u64;
         self.to.write_all(body)
     }
@@ -189,6 +191,7 @@ impl Writer {
         while !self.queue.is_empty() {
             self.evict(is_needed)?;
         }
+        let has_index = self.position >= index::MIN_DATA;
         let sections = [
             summary,
             records,
@@ -199,7 +202,14 @@ impl Writer {
             if plain.len() as u64 > format::MAX_SECTION {
                 return Err(too_large());
             }
-            let body = self.compressor.compress(plain)?;
+            let mut body = self.compressor.compress(plain)?;
+            if has_index && format::SECTIONS.last() == Some(&kind) {
+                let index = index::encode(&self.index, self.position);
+                // Beyond about 1 TiB it does not fit, and a restore verifies the whole file first.
+                if (body.len() + index.len()) as u64 <= format::MAX_SECTION {
+                    body.extend(index);
+                }
+            }
             self.frame(kind, &body)?;
         }
         self.to.flush()?;

@@ -1,6 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl checkpoint` and `restore`, in the agent.
 
+use crate::checkpoint::folder::act;
+use pmig_sys::process;
+use std::io::Write;
+
 use crate::agent::Agent;
 use crate::api::Reply;
 use crate::checkpoint::api::CheckpointRequest;
@@ -197,11 +201,19 @@ pub(crate) fn restore(
                 .map(|error| format!("periodic checkpoints do not go on: {error}")),
         );
     }
+    // Once it has its reply, the caller waits for the job or becomes its deputy, and reads no other.
+    let errors = process::copy_descriptor((caller.pid, 2)).map(File::from);
+    let tell = |failure: &Failure| {
+        let line = format!("pmigctl: {failure} [{}]\n", failure.code);
+        if let Err(error) = act(user, || errors?.write_all(line.as_bytes())) {
+            tracing::warn!(%error, "cannot tell the caller of a restore why its job is killed");
+        }
+    };
     let Some((deputy, setup)) = deputy else {
         // A batch job waits for its exit status, which it must be in time for.
         if request.is_requeued {
             write_body(&mut stream, &Reply::Restored(report, None))?;
-            return await_memory(agent, id, &job);
+            return await_memory(agent, id, &job).inspect_err(tell);
         }
         await_memory(agent, id, &job)?;
         return Ok(write_body(&mut stream, &Reply::Restored(report, None))?);
@@ -211,7 +223,7 @@ pub(crate) fn restore(
     if let Err(error) = replied.and_then(|()| deputy.start(stream)) {
         tracing::warn!(%error, pid = job.pid, "the caller of a restore is gone: the job goes on without it");
     }
-    await_memory(agent, id, &job)
+    await_memory(agent, id, &job).inspect_err(tell)
 }
 
 /// Waits until the memory of a restored job is loaded. Kills the job if some of it cannot be read.
@@ -236,5 +248,9 @@ fn await_memory(agent: &Agent, id: MigrationId, job: &Process) -> Result<(), Fai
     };
     kill().map_err(system_error("a job that has lost memory"))?;
     let text = format!("the job is killed, because its memory cannot be read: {reason}");
-    Err(Failure::new(FailureCode::CheckpointUnreadable, text))
+    let code = match transfer.is_damaged() {
+        true => FailureCode::CheckpointDamaged,
+        false => FailureCode::CheckpointUnreadable,
+    };
+    Err(Failure::new(code, text))
 }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! A checkpoint that is verified and decoded.
+//! A decoded checkpoint.
 
 use crate::checkpoint::api::Settings;
 use crate::process::Process;
@@ -51,9 +51,26 @@ pub struct Saved {
 }
 
 impl Saved {
-    /// Opens a full checkpoint and its increments, oldest first.
+    /// Opens and verifies a full checkpoint and its increments, oldest first.
     pub fn open(chain: Vec<File>) -> Result<Self, ReadError> {
-        let checkpoint = Checkpoint::open(chain)?;
+        Self::decode(Checkpoint::open(chain)?)
+    }
+
+    /// Like [`Self::open`], but the pages that are loaded after the thaw may be verified only then.
+    pub(super) fn open_lazily(chain: Vec<File>) -> Result<Self, ReadError> {
+        let own = Self::decode(Checkpoint::open_lazily(chain)?)?;
+        let lazy = |image: &Image| {
+            (
+                Object::memory(image.host_pid()),
+                ranges::from_wire(&image.sent_ahead),
+            )
+        };
+        own.checkpoint
+            .verify_except(&own.tree.processes.iter().map(lazy).collect())?;
+        Ok(own)
+    }
+
+    fn decode(checkpoint: Checkpoint) -> Result<Self, ReadError> {
         if checkpoint.description.summary.len() > MAX_SUMMARY {
             return Err(ReadError::damaged("its summary is too large"));
         }

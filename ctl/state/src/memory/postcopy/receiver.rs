@@ -9,6 +9,7 @@
 //! dies, together with a log of the process's mapping changes, from which the next agent resumes
 //! ([`PostcopyReceiver::recover`]).
 
+use pmig_checkpoint::error::ReadError;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -82,8 +83,8 @@ struct Shared {
     store: Arc<PrecopiedPages>,
     /// For how many microseconds at least one page fault has been pending.
     waited: AtomicU64,
-    /// Why pages have been poisoned.
-    loss: OnceLock<String>,
+    /// Why pages have been poisoned, and whether that is damage of a checkpoint.
+    loss: OnceLock<(String, bool)>,
 }
 
 impl Shared {
@@ -145,9 +146,11 @@ impl Shared {
                 (Ok(bytes), _) => return Some(bytes.into()),
                 (Err(_), Some(pause)) => thread::sleep(pause),
                 (Err(error), None) => {
-                    if self.loss.set(error.to_string()).is_ok() {
-                        tracing::error!(%error, "cannot read stored pages; an access to them raises SIGBUS");
-                    }
+                    self.loss.get_or_init(|| {
+tracing::error!(%error, "cannot read stored pages; an access to them raises SIGBUS");
+let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
+(error.to_string(), matches!(cause, Some(ReadError::Damaged(_) | ReadError::Truncated)))
+});
                     return None;
                 }
             }
@@ -364,7 +367,11 @@ impl PostcopyTransfer for PostcopyReceiver {
     }
 
     fn loss(&self) -> Option<&str> {
-        self.shared.loss.get().map(String::as_str)
+        self.shared.loss.get().map(|(reason, _)| reason.as_str())
+    }
+
+    fn is_damaged(&self) -> bool {
+        matches!(self.shared.loss.get(), Some((_, true)))
     }
 
     fn page_wait(&self) -> Duration {
@@ -396,6 +403,11 @@ pub trait PostcopyTransfer: Send + Sync + fmt::Debug {
     /// Returns why pages could not be read, if any are lost.
     fn loss(&self) -> Option<&str> {
         None
+    }
+
+    /// Returns whether pages are lost because their checkpoint is damaged.
+    fn is_damaged(&self) -> bool {
+        false
     }
 
     /// Returns for how long at least one thread has waited for a page.

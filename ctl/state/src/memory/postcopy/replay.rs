@@ -65,7 +65,7 @@ pub(crate) fn read(
     let store = match chain.is_empty() {
         true => PrecopiedPages::of(stores),
         false => PrecopiedPages::in_checkpoint(
-            Checkpoint::open(chain)
+            Checkpoint::open_lazily(chain)
                 .map_err(std::io::Error::from)?
                 .into(),
         ),
