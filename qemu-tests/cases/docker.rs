@@ -14,7 +14,7 @@ use crate::cases::servers::SERVICE;
 use crate::cases::workload::PROGRAMS;
 
 /// Each scenario, what it shows, and its time limit in seconds.
-const SCENARIOS: [(&str, &str, u64); 15] = [
+const SCENARIOS: [(&str, &str, u64); 16] = [
     (
         "docker_commands",
         "limits, files, ports and the log of a container, there and back",
@@ -62,6 +62,7 @@ const SCENARIOS: [(&str, &str, u64); 15] = [
         "a quadlet stays a service and a container, there and back",
         900,
     ),
+    ("podman_userns", "root's container keeps its ID map", 900),
     (
         "podman_pod",
         "a container takes its pod along, there and back",

@@ -183,6 +183,17 @@ def podman_quadlet():
     has_nothing("podman", 0)
 
 
+def podman_userns():
+    prepare("podman")
+    count("podman", "--uidmap 0:200000:65536 --gidmap 0:200000:65536 --volume data:/data")
+    look = "podman exec box bash -c ': >>/data/file; cat /proc/1/uid_map; stat -c %u:%g /etc /counted /data/file'"
+    before = run(0, look)
+    move(0)
+    assert (after := run(1, look)) == before, (before, after)
+    has_nothing("podman", 0)
+    counts_on("podman", 1)
+
+
 def podman_pod():
     prepare("podman")
     run(0, "podman pod create --name lone --publish 8080:80 --memory 300m --label a=b --add-host far:10.1.2.3 --hostname inner")
@@ -333,7 +344,7 @@ def checkpoint(engine):
 
 if __name__ == "__main__":
     main(
-        {"docker_refusals": docker_refusals, "podman_quadlet": podman_quadlet, "podman_pod": podman_pod}
+        {"docker_refusals": docker_refusals, "podman_quadlet": podman_quadlet, "podman_pod": podman_pod, "podman_userns": podman_userns}
         | {"podman_pod_together": podman_pod_together, "podman_pod_one_copy": podman_pod_one_copy}
         | {
             f"{engine}_{scenario.__name__}": functools.partial(scenario, engine)

@@ -125,8 +125,11 @@ fn public_of(directory: &Path) -> PathBuf {
 }
 
 fn remove(directory: &Path) {
-    let _ = fs::remove_dir_all(view::on_host(&public_of(directory)));
-    let _ = fs::remove_dir_all(directory);
+    for path in [&view::on_host(&public_of(directory)), directory] {
+        if let Err(error) = fs::remove_dir_all(path).unless_gone() {
+            tracing::warn!(%error, ?path, "cannot remove the workspace of a container");
+        }
+    }
 }
 
 /// Undoes a record, given the ID of its container and its other lines.

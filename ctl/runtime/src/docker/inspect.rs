@@ -178,9 +178,7 @@ pub(super) fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
             ..ContainerImage::default()
         },
         monitor,
-        volumes: json::mounts(own, "volume")
-            .map(|one| text(one, "/Destination").into())
-            .collect(),
+        volumes: json::volume_points(own),
         log: None,
     })
 }

@@ -101,9 +101,7 @@ impl Podman {
                 ..ContainerImage::default()
             },
             monitor,
-            volumes: json::mounts(own, "volume")
-                .map(|one| text(one, "/Destination").into())
-                .collect(),
+            volumes: json::volume_points(own),
             log: None,
         })
     }
