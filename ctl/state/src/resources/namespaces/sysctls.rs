@@ -10,6 +10,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+/// The kernel logs a read of these. Their `_ms` twins have the same values.
+const DEPRECATED: [&str; 2] = ["base_reachable_time", "retrans_time"];
+
 /// Reads the sysctls at `paths`, files or directories relative to `/proc/sys`, as the calling thread sees them.
 /// Read-only ones are skipped.
 pub(crate) fn settings(paths: &[String]) -> io::Result<Vec<(String, String)>> {
@@ -23,6 +26,9 @@ pub(crate) fn settings(paths: &[String]) -> io::Result<Vec<(String, String)>> {
             .map(|file| file.map(|file| file.path()));
         for file in files.chain([Ok(directory.join(path))]) {
             let file = file?;
+            if DEPRECATED.iter().any(|name| file.ends_with(name)) {
+                continue;
+            }
             let mode = fs::metadata(&file)
                 .unless_unreadable()?
                 .map_or(0, |found| found.mode());
