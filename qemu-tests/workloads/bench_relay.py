@@ -5,6 +5,7 @@
 import json
 import os
 import pty
+import select
 import socket
 import statistics
 import subprocess
@@ -14,7 +15,9 @@ import time
 from home_harness import TOOL, tcp_pair
 
 NOTHING = subprocess.DEVNULL
-PORT = 7001
+# ssh forwards the same ports of the first guest to these of the second.
+ECHO_PORT, SINK_PORT = 7001, 7002
+SINK = "read line; echo; exec wc -c"
 
 
 def migrate(pid, *options):
@@ -31,10 +34,9 @@ def behind_relay(*argv):
     return own, child
 
 
-def throughput():
-    """Bytes per second."""
+def pour(own):
+    """Returns the bytes per second that reach a SINK."""
     piece, count = os.urandom(1 << 20), 32
-    own, child = behind_relay("sh", "-c", "read line; echo; exec wc -c")
     own.sendall(b"\n")
     own.recv(1)
     begin = time.monotonic()
@@ -43,8 +45,19 @@ def throughput():
     own.shutdown(socket.SHUT_WR)
     total = int(own.recv(99))
     seconds = time.monotonic() - begin
-    assert total == count * len(piece) and child.wait() == 0
+    assert total == count * len(piece)
     return total / seconds
+
+
+def throughput():
+    own, child = behind_relay("sh", "-c", SINK)
+    rate = pour(own)
+    assert child.wait() == 0
+    return rate
+
+
+def ssh_throughput():
+    return pour(socket.create_connection(("127.0.0.1", SINK_PORT)))
 
 
 def ping(end):
@@ -66,15 +79,22 @@ def round_trip():
     return seconds
 
 
-def echo_server():
-    with socket.create_server(("", PORT)) as server:
-        while True:
+def serve():
+    servers = {socket.create_server(("", port)): argv for port, argv in [(ECHO_PORT, ["cat"]), (SINK_PORT, ["sh", "-c", SINK])]}
+    while True:
+        for server in select.select(servers, [], [])[0]:
             with server.accept()[0] as end:
-                subprocess.run(["cat"], stdin=end, stdout=end, check=False)
+                subprocess.run(servers[server], stdin=end, stdout=end, check=False)
 
 
-def link_round_trip():
-    return ping(socket.create_connection(("node2", PORT)))
+def round_trip_to(host):
+    return ping(socket.create_connection((host, ECHO_PORT)))
+
+
+def elapsed(*argv):
+    begin = time.monotonic()
+    subprocess.run(argv, cwd="/", stdin=NOTHING, check=True)
+    return time.monotonic() - begin
 
 
 def tied_downtime():

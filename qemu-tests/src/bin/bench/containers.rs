@@ -9,15 +9,15 @@ use qemu_tests::rig::Rig;
 use qemu_tests::Cluster;
 use qemu_tests::Mode;
 
-use crate::comparison::compare;
 use crate::comparison::Comparison;
 use crate::hosts;
 use crate::rival;
 use crate::stalls::longest_wait;
 use crate::stalls::SERVICE;
+use crate::statistics;
 use crate::tcp;
 
-const CLIENTS: &str = "redis_clients.py values=4096";
+const CLIENTS: &str = "redis_clients.py values=1024";
 const REDIS: &str =
     "box redis-server --protected-mode no --save '' --dir /data --rdbcompression no";
 /// How long one step may take, seconds.
@@ -61,9 +61,8 @@ pub(crate) fn measure(rig: &Rig, archive: &Path, runs: u32) -> Result<Vec<Compar
             node1.run_ok("rm $(docker inspect --format '{{.GraphDriver.Data.MergedDir}}' server)/data/dump.rdb")?;
             migrate()
         })?;
-        node2.run_ok_within(
-            PATIENCE,
-            &format!("docker rm --force server && ip address del {SERVICE}/24 dev eth0 && rm -rf /run/images/*"),
+        eprintln!("{network}: {wait:.3} s");
+        node2.run_ok_within(PATIENCE, &format!("docker rm --force server && ip address del {SERVICE}/24 dev eth0 && rm -rf /run/images/*"),
         )?;
         node1.run_ok_within(PATIENCE, "docker rm --force server && rm -rf /run/images/*")?;
         Ok(wait)
@@ -88,11 +87,11 @@ pub(crate) fn measure(rig: &Rig, archive: &Path, runs: u32) -> Result<Vec<Compar
         })
     };
     let metric = (
-        "redis, 64 MiB, of `docker run` ÷ `docker checkpoint` with CRIU",
+        "redis, 16 MiB, of `docker run` ÷ `docker checkpoint` with CRIU",
         "ms",
         1e3,
     );
-    Ok(vec![
-        compare(metric, runs, [&by_pmig, &by_criu])?.at_most(0.2)
-    ])
+    // No pair warms the caches: they are filled by the start of the container, and a pair takes minutes.
+    let pairs = statistics::in_turns(runs, by_pmig, by_criu)?;
+    Ok(vec![Comparison::of(metric, &pairs).at_most(0.2)])
 }
