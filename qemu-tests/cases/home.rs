@@ -70,8 +70,8 @@ pub(crate) fn cases() -> Vec<Case> {
             "home_streams.py pipelines",
         )
         .shares_agents(),
-        case(
-            "home_exit_status: a parent gets the real exit status, and a supervisor starts no second copy",
+        case("home_direct_link: the data of a busy relay bypasses the agents, and outlives them and its connection", "home_streams.py direct"),
+case("home_exit_status: a parent gets the real exit status, and a supervisor starts no second copy",
             "home_parent.py waits",
         )
         .shares_agents(),

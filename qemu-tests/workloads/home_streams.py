@@ -5,6 +5,7 @@
 import lzma
 import os
 import random
+import re
 import signal
 import socket
 import subprocess
@@ -64,6 +65,45 @@ def pipelines():
     assert yes.stdout.read(200_000) == b"y\n" * 100_000
     yes.stdout.close()
     assert yes.wait() == -signal.SIGPIPE
+
+
+def direct():
+    child = subprocess.Popen(["cat"], stdin=PIPE, stdout=PIPE, **QUIET)
+    moved, dice = Moved(child.pid).move(1, "parent", "pipe"), random.Random(1)
+
+    def echo():
+        data = dice.randbytes(dice.randrange(1, 30_000))
+        child.stdin.write(data)
+        child.stdin.flush()
+        assert child.stdout.read(len(data)) == data
+
+    def await_direct_link(old=None):
+        """Returns the remote port of the deputy's TCP connection, once data has come over it."""
+
+        def find():
+            for _ in range(20):
+                echo()
+            found = re.search(rf":(\d+) +users:.*pid={child.pid},.*\n.*bytes_received:\d{{6}}", subprocess.check_output(["ss", "-Htnpi"], text=True))
+            return found and found[1] != old and found[1]
+
+        return wait_for(find, "a direct link")
+
+    port = await_direct_link()
+    agent = int(run(0, "pgrep --oldest --full '^/pmig/pmigctl agent'"))
+    os.kill(agent, signal.SIGSTOP)
+    for _ in range(20):
+        echo()
+    os.kill(agent, signal.SIGCONT)
+    run(0, f"ss --kill dport = {port}")
+    port = await_direct_link(port)
+    for host in (0, 1):
+        ask("stop", host)
+        ask("start", host)
+        port = await_direct_link(port)
+    child.stdin.write(b"in transit")
+    child.stdin.flush()
+    moved.come_home()
+    assert child.communicate(b".")[0] == b"in transit." and child.returncode == 0
 
 
 def udp_pair(host):
@@ -339,4 +379,4 @@ def faults(mebibytes, count):
     assert child.wait() == 0
 
 
-main({"pipelines": pipelines, "sockets": sockets, "listeners": listeners, "passing": passing, "refusals": refusals, "faults": faults})
+main({"pipelines": pipelines, "direct": direct, "sockets": sockets, "listeners": listeners, "passing": passing, "refusals": refusals, "faults": faults})

@@ -73,6 +73,7 @@ pub(crate) fn greet(
         | Purpose::Processes
         | Purpose::Recall(_)
         | Purpose::Tie(..)
+        | Purpose::Direct(..)
         | Purpose::Query(_) => silence,
     };
     connection

@@ -192,6 +192,10 @@ pub(crate) fn answer(
             welcome(agent, connection.as_mut(), false)?;
             ties::calls::answer(agent, connection, migration, epoch)
         }
+        Purpose::Direct(migration, epoch) => {
+            welcome(agent, connection.as_mut(), false)?;
+            ties::direct::answer(agent, connection.as_ref(), migration, epoch)
+        }
         Purpose::Recall(export) => {
             welcome(agent, connection.as_mut(), false)?;
             write_body(

@@ -50,6 +50,8 @@ pub enum Purpose {
     Processes,
     /// A request to migrate the job that has the file server with this ID to its home node.
     Recall(MigrationId),
+    /// A second connection beside that for [`Self::Tie`], which both agents hand to their ends of the relay.
+    Direct(MigrationId, u32),
 }
 
 /// Identifies a journal, and so the decisions that its agent remembers.

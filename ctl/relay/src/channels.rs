@@ -74,19 +74,20 @@ impl Channels {
     ) -> io::Result<Vec<Incoming>> {
         self.stream.flush();
         let files = self.set.entries(&self.stream);
-        let mut entries = [&[self.stream.entry()], &*others, &files].concat();
+        let mut entries = [&self.stream.entries(), &*others, &files].concat();
         if let Err(error) = job::poll(&mut entries, timeout) {
             if error.kind() != io::ErrorKind::OutOfMemory {
                 return Err(error);
             }
             wait_out(Errno::ENOMEM, &mut self.stream);
         }
-        let (first, files) = entries.split_at(1 + others.len());
-        others.copy_from_slice(&first[1..]);
+        let (links, rest) = entries.split_at(2);
+        let (polled, files) = rest.split_at(others.len());
+        others.copy_from_slice(polled);
         self.set.serve(files, &mut self.stream);
-        Ok(match first[0].revents & !libc::POLLOUT {
-            0 => Vec::new(),
-            _ => self.stream.receive(),
+        Ok(match Stream::has_input(links) {
+            true => self.stream.receive(),
+            false => Vec::new(),
         })
     }
 

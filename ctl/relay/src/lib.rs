@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! parent, terminal, peers ── deputy ── agent ═══ TLS ═══ agent ── proxy ── process
+//!                               ╚═══════ kTLS, for the data of a busy relay ══════╝
 //! ```
 //!
 //! Both are the program `pmig-relay`. They hold all state, and the agents only carry [`frame`]s between them, so a relay
@@ -24,6 +25,7 @@ pub mod files;
 pub mod filter;
 pub mod frame;
 pub mod homecoming;
+mod link;
 pub mod mailbox;
 pub mod message;
 mod passing;

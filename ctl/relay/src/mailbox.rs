@@ -102,6 +102,8 @@ pub enum Order {
     YieldPids,
     /// To the server of a view: release the locks of the clients without a link. All their requests give `EIO`.
     DropLocks,
+    /// Use the TCP socket that comes with this as a [direct link](crate::stream). A file server does so for this session.
+    Direct(u32),
 }
 
 /// Creates a socket pair that keeps the boundaries of messages.

@@ -3,23 +3,22 @@
 //!
 //! Messages are numbered and kept until they are acknowledged. A new link starts with all of those, and the receiver
 //! drops the ones that it has. So there is no handshake, which a stopped deputy could not answer.
+//!
+//! A link leads to the local agent. A busy stream also gets a *direct link* to the other end, which carries only data and
+//! acknowledgements, and only once the other end has written to it. Before a signal, a change of state or a notice, the
+//! agents' link catches up with all that is unacknowledged. So the agents see what they act on, in its order, and a direct
+//! link may fail at any time.
 
 use crate::frame::Frame;
 use crate::frame::Kind;
 use crate::frame::Notice;
-use crate::mailbox;
+use crate::link::Link;
 use crate::message::Message;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::VecDeque;
 use std::io;
-use std::io::IoSlice;
-use std::io::Read;
-use std::io::Write;
-use std::net::Shutdown;
-use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,10 +28,6 @@ const MAX_UNACKED_FRAMES: usize = 1024;
 /// An acknowledgement is sent after this much. Less than the above, or the stream would stall.
 const ACK_BYTES: usize = 64 << 10;
 const ACK_FRAMES: usize = 32;
-/// How much is read from the link at once.
-const READ_BYTES: usize = 96 << 10;
-/// How many frames are written at once.
-const WRITE_FRAMES: usize = 16;
 /// How many different failures are reported.
 const MAX_REPORTS: usize = 16;
 
@@ -72,29 +67,6 @@ pub enum Incoming {
     Notice(Notice),
 }
 
-/// A connection to the local agent.
-#[derive(Debug)]
-struct Link {
-    socket: UnixStream,
-    /// The start of an incomplete frame.
-    input: Vec<u8>,
-    output: VecDeque<Arc<Frame>>,
-    /// How much of the first frame of `output` is written.
-    written: usize,
-    /// Bytes and frames received since the last acknowledgement.
-    unanswered: (usize, usize),
-}
-
-impl Link {
-    /// Gives up writing. What the agent wrote before it closed the link can still be read.
-    fn close_output(&mut self) {
-        self.output.clear();
-        self.written = 0;
-        // After `ENOBUFS` a later write could succeed, and would pass for the rest of a partly written frame.
-        let _ = self.socket.shutdown(Shutdown::Write);
-    }
-}
-
 /// One end of the stream.
 #[derive(Debug, Default)]
 pub struct Stream {
@@ -103,6 +75,11 @@ pub struct Stream {
     sent: u64,
     received: u64,
     link: Option<Link>,
+    direct: Option<Link>,
+    /// The messages before this sequence number must pass the agents.
+    supervised_until: u64,
+    /// Bytes and frames received since the last acknowledgement.
+    unanswered: (usize, usize),
     reports: Vec<String>,
 }
 
@@ -113,8 +90,8 @@ impl From<Backlog> for Stream {
             unacked: backlog.unacked.into_iter().map(Arc::new).collect(),
             sent: backlog.sent,
             received: backlog.received,
-            link: None,
-            reports: Vec::new(),
+            supervised_until: backlog.sent,
+            ..Self::default()
         }
     }
 }
@@ -143,18 +120,45 @@ impl Stream {
 
     /// Replaces the link.
     pub fn attach(&mut self, socket: OwnedFd) {
-        let socket = UnixStream::from(socket);
-        self.link = socket.set_nonblocking(true).ok().map(|()| Link {
-            socket,
-            input: Vec::new(),
-            output: self.unacked.clone(),
-            written: 0,
-            unanswered: (0, 0),
-        });
+        if let Some(direct) = self.direct.take() {
+            direct.close();
+        }
+        self.link = Link::new(socket).ok();
+        self.transmit();
         self.acknowledge();
         for text in self.reports.clone() {
             self.notify(&Notice::Failed(text));
         }
+    }
+
+    /// Adds a direct link, which lasts no longer than the link.
+    pub fn attach_direct(&mut self, socket: OwnedFd) {
+        self.close_direct();
+        self.direct = self.link.as_ref().and_then(|_| Link::new(socket).ok());
+        if let Some(direct) = &mut self.direct {
+            direct.push(Frame::new(Kind::Ack, self.received, &(), &[]));
+        }
+    }
+
+    /// Has the agents carry what the direct link may have lost.
+    fn close_direct(&mut self) {
+        if let Some(direct) = self.direct.take() {
+            direct.close();
+            self.transmit();
+            self.acknowledge();
+        }
+    }
+
+    /// Queues the new messages, and returns the link that has them.
+    fn transmit(&mut self) -> Option<&mut Link> {
+        let oldest = self.unacked.front().map_or(self.sent, |one| one.sequence());
+        let direct = self
+            .direct
+            .as_mut()
+            .filter(|own| own.is_heard && oldest >= self.supervised_until);
+        let link = direct.or(self.link.as_mut())?;
+        link.catch_up(&self.unacked);
+        Some(link)
     }
 
     /// Returns whether it has a link.
@@ -189,13 +193,19 @@ impl Stream {
         let frame = Arc::new(Frame::new(kind, self.sent, message, data));
         self.sent += 1;
         self.unacked_bytes += frame.bytes().len();
-        self.unacked.push_back(frame.clone());
-        self.enqueue(frame);
+        self.unacked.push_back(frame);
+        if kind != Kind::Message || !matches!(message, Message::Channel(..) | Message::File) {
+            self.supervised_until = self.sent;
+        }
+        self.transmit();
     }
 
     /// Sends a notice, if there is a link.
     pub fn notify(&mut self, notice: &Notice) {
-        self.enqueue(Arc::new(Frame::of(notice)));
+        if let Some(link) = &mut self.link {
+            link.catch_up(&self.unacked);
+            link.push(Frame::of(notice));
+        }
     }
 
     /// Tells the users of a failure. Each new link repeats it, because a notice can be lost.
@@ -217,63 +227,51 @@ impl Stream {
         self.unacked_bytes = 0;
     }
 
-    fn enqueue(&mut self, frame: Arc<Frame>) {
-        if let Some(link) = &mut self.link {
-            link.output.push_back(frame);
-        }
-    }
-
     fn acknowledge(&mut self) {
-        self.enqueue(Arc::new(Frame::new(Kind::Ack, self.received, &(), &[])));
-    }
-
-    /// Returns what to wait for. Without a link the entry is ignored.
-    pub fn entry(&self) -> libc::pollfd {
-        match &self.link {
-            Some(link) if link.output.is_empty() => {
-                mailbox::entry(link.socket.as_fd(), libc::POLLIN)
-            }
-            Some(link) => mailbox::entry(link.socket.as_fd(), libc::POLLIN | libc::POLLOUT),
-            None => libc::pollfd {
-                fd: -1,
-                events: 0,
-                revents: 0,
-            },
+        let frame = Frame::new(Kind::Ack, self.received, &(), &[]);
+        self.unanswered = (0, 0);
+        if let Some(link) = self.transmit() {
+            link.push(frame);
         }
     }
 
-    /// Writes as much as the link takes.
+    /// Returns what to wait for.
+    pub fn entries(&self) -> [libc::pollfd; 2] {
+        [&self.link, &self.direct].map(|link| Link::entry(link.as_ref()))
+    }
+
+    /// Returns whether, by the polled [`Self::entries`], there is something to [receive](Self::receive).
+    pub fn has_input(entries: &[libc::pollfd]) -> bool {
+        entries
+            .iter()
+            .any(|entry| entry.revents & !libc::POLLOUT != 0)
+    }
+
+    /// Returns whether frames wait for a link to take them.
+    pub fn has_output(&self) -> bool {
+        self.entries()
+            .iter()
+            .any(|entry| entry.events & libc::POLLOUT != 0)
+    }
+
+    /// Writes as much as the links take.
     pub fn flush(&mut self) {
-        let Some(link) = &mut self.link else { return };
-        while !link.output.is_empty() {
-            // One call wakes the agent once.
-            let frames = link.output.iter().take(WRITE_FRAMES);
-            let mut parts: Vec<_> = frames.map(|frame| IoSlice::new(frame.bytes())).collect();
-            parts[0].advance(link.written);
-            match link.socket.write_vectored(&parts) {
-                Ok(count) => {
-                    link.written += count;
-                    while let Some(size) = link
-                        .output
-                        .front()
-                        .map(|frame| frame.bytes().len())
-                        .filter(|size| *size <= link.written)
-                    {
-                        link.output.pop_front();
-                        link.written -= size;
-                    }
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
-                Err(_) => return link.close_output(),
-            }
+        if self.direct.as_mut().is_some_and(|own| own.flush().is_err()) {
+            self.close_direct();
+        }
+        if let Some(link) = &mut self.link {
+            link.flush().unwrap_or_else(|_| link.close_output());
         }
     }
 
     /// Writes everything, unless the link takes nothing for a second. For the last words before a stop or an exit.
     pub fn flush_all(&mut self) {
+        if let Some(link) = &mut self.link {
+            link.catch_up(&self.unacked);
+        }
         loop {
             self.flush();
-            let mut entry = [self.entry()];
+            let mut entry = [Link::entry(self.link.as_ref())];
             entry[0].events &= libc::POLLOUT;
             if entry[0].events == 0 {
                 return;
@@ -285,54 +283,42 @@ impl Stream {
         }
     }
 
-    /// Reads from the link. One that fails or breaks the protocol is dropped.
+    /// Reads from the links. One that fails or breaks the protocol is dropped.
     pub fn receive(&mut self) -> Vec<Incoming> {
         let mut all = Vec::new();
-        let Some(mut link) = self.link.take() else {
-            return all;
-        };
-        if self.read(&mut link, &mut all).is_ok() {
-            let is_due = link.unanswered.0 >= ACK_BYTES || link.unanswered.1 >= ACK_FRAMES;
-            link.unanswered = if is_due { (0, 0) } else { link.unanswered };
-            self.link = Some(link);
-            if is_due {
-                self.acknowledge();
+        // First, because an agent's notice of the other end's death follows its data.
+        if let Some(mut direct) = self.direct.take() {
+            let read = direct.read(|frame| match frame.kind() {
+                Kind::Ack | Kind::Message => self.take(&frame, &mut all),
+                _ => Err(io::ErrorKind::InvalidData.into()),
+            });
+            self.direct = Some(direct);
+            read.unwrap_or_else(|_| self.close_direct());
+        }
+        if let Some(mut link) = self.link.take() {
+            match link.read(|frame| self.take(&frame, &mut all)) {
+                Ok(()) => self.link = Some(link),
+                Err(_) => self.close_direct(),
             }
+        }
+        if self.unanswered.0 >= ACK_BYTES || self.unanswered.1 >= ACK_FRAMES {
+            self.acknowledge();
         }
         all
     }
 
-    fn read(&mut self, link: &mut Link, all: &mut Vec<Incoming>) -> io::Result<()> {
-        let before = link.input.len();
-        link.input.reserve(READ_BYTES);
-        // Unlike `read`, this does not zero the buffer first.
-        match (&link.socket)
-            .take(READ_BYTES as u64)
-            .read_to_end(&mut link.input)
-        {
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-            _ if link.input.len() == before => return Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => {}
-        }
-        let mut rest = link.input.as_slice();
-        while let Some((frame, more)) = Frame::split(rest)? {
-            rest = more;
-            match frame.kind() {
-                Kind::Ping => {}
-                Kind::Ack => self.forget(frame.sequence()),
-                Kind::Notice => all.extend(frame.notice().map(Incoming::Notice)),
-                _ if frame.sequence() > self.received => {
-                    return Err(io::ErrorKind::InvalidData.into())
-                }
-                _ => {
-                    link.unanswered.0 += frame.bytes().len();
-                    link.unanswered.1 += 1;
-                    all.extend(self.accept(&frame));
-                }
+    fn take(&mut self, frame: &Frame, all: &mut Vec<Incoming>) -> io::Result<()> {
+        match frame.kind() {
+            Kind::Ping => {}
+            Kind::Ack => self.forget(frame.sequence()),
+            Kind::Notice => all.extend(frame.notice().map(Incoming::Notice)),
+            _ if frame.sequence() > self.received => return Err(io::ErrorKind::InvalidData.into()),
+            _ => {
+                self.unanswered.0 += frame.bytes().len();
+                self.unanswered.1 += 1;
+                all.extend(self.accept(frame));
             }
         }
-        let used = link.input.len() - rest.len();
-        link.input.drain(..used);
         Ok(())
     }
 
@@ -349,6 +335,85 @@ impl Stream {
 mod tests {
     use super::*;
     use crate::tests::data;
+    use std::io::Read;
+    use std::io::Write;
+    use std::os::unix::net::UnixStream;
+
+    /// Returns a stream, and the other ends of its link and of its direct link.
+    fn with_direct_link() -> io::Result<(Stream, UnixStream, UnixStream)> {
+        let (mut stream, (link, agent), (direct, peer)) =
+            (Stream::default(), UnixStream::pair()?, UnixStream::pair()?);
+        stream.attach(link.into());
+        stream.attach_direct(direct.into());
+        agent.set_nonblocking(true)?;
+        peer.set_nonblocking(true)?;
+        Ok((stream, agent, peer))
+    }
+
+    fn deliver(
+        stream: &mut Stream,
+        mut on: &UnixStream,
+        frame: &Frame,
+    ) -> io::Result<Vec<Incoming>> {
+        on.write_all(frame.bytes())?;
+        Ok(stream.receive())
+    }
+
+    fn ack(sequence: u64) -> Frame {
+        Frame::new(Kind::Ack, sequence, &(), &[])
+    }
+
+    /// Returns the kinds and sequence numbers of what a stream has for one link, without acknowledgements.
+    fn sent(stream: &mut Stream, mut on: &UnixStream) -> Vec<(Kind, u64)> {
+        stream.flush();
+        let frames = std::iter::from_fn(|| Frame::read(&mut on).ok());
+        let all = frames.map(|frame| (frame.kind(), frame.sequence()));
+        all.filter(|(kind, _)| *kind != Kind::Ack).collect()
+    }
+
+    #[test]
+    fn only_data_bypasses_the_agents_and_only_if_the_other_end_has_answered() -> io::Result<()> {
+        let (mut stream, agent, peer) = with_direct_link()?;
+        stream.send(&Message::File);
+        assert_eq!(sent(&mut stream, &agent), [(Kind::Message, 0)]);
+        deliver(&mut stream, &peer, &ack(1))?;
+        stream.send(&Message::File);
+        assert_eq!(sent(&mut stream, &agent), []);
+        stream.send_as(Kind::Fatal, &Message::File, &[]);
+        stream.send(&Message::File);
+        assert_eq!(sent(&mut stream, &peer), [(Kind::Message, 1)]);
+        assert_eq!(
+            sent(&mut stream, &agent),
+            [(Kind::Message, 1), (Kind::Fatal, 2), (Kind::Message, 3)]
+        );
+        deliver(&mut stream, &agent, &ack(3))?;
+        stream.send(&Message::File);
+        stream.notify(&Notice::Done);
+        assert_eq!(
+            sent(&mut stream, &peer),
+            [(Kind::Message, 3), (Kind::Message, 4)]
+        );
+        assert_eq!(
+            sent(&mut stream, &agent),
+            [(Kind::Message, 4), (Kind::Notice, 0)]
+        );
+        Ok(())
+    }
+
+    #[test]
+    fn a_notice_ends_the_direct_link_and_the_agents_get_what_it_had() -> io::Result<()> {
+        let (mut stream, agent, peer) = with_direct_link()?;
+        deliver(&mut stream, &peer, &ack(0))?;
+        stream.send(&Message::File);
+        assert_eq!(sent(&mut stream, &peer), [(Kind::Message, 0)]);
+        assert_eq!(
+            deliver(&mut stream, &peer, &Frame::of(&Notice::Severed))?,
+            []
+        );
+        assert_eq!(sent(&mut stream, &agent), [(Kind::Message, 0)]);
+        assert_eq!((&peer).read(&mut [0])?, 0);
+        Ok(())
+    }
 
     #[test]
     fn a_failure_without_a_link_is_told_on_the_next() -> io::Result<()> {

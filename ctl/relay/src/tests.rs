@@ -20,6 +20,7 @@ use std::io;
 use std::io::Read;
 use std::io::Write;
 use std::net::Shutdown;
+use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
@@ -113,13 +114,51 @@ fn no_byte_is_lost_or_doubled_when_links_are_cut() {
 }
 
 #[test]
+fn no_byte_is_lost_or_doubled_when_direct_links_are_cut() {
+    let (mut relay, mut peer, mut process) = Relay::new();
+    let (sent, mut offset, mut received) = (data(8 << 20), 0, Vec::new());
+    let (mut copy, mut bypassed) = (None::<UnixStream>, 0);
+    for turn in 0..10_000 {
+        let piece = &sent[offset..sent.len().min(offset + 20_000)];
+        offset += peer.write(piece).unwrap_or(0);
+        if turn % 53 == 0 {
+            relay.0[0].stream.send(&Message::Continued);
+        }
+        relay.step(0);
+        let unread = copy
+            .as_ref()
+            .map(|own| pmig_sys::net::unread_by_peer(own.as_fd()));
+        bypassed += usize::from(matches!(unread, Some(Ok(20_000..))));
+        match (turn % 11, turn % 37) {
+            (_, 0) => relay.relink(),
+            (0, _) => copy
+                .take()
+                .iter()
+                .for_each(|own| drop(own.shutdown(Shutdown::Both))),
+            (2, _) => {
+                let (one, other) = UnixStream::pair().expect("sockets");
+                copy = one.try_clone().ok();
+                relay.0[0].stream.attach_direct(one.into());
+                relay.0[1].stream.attach_direct(other.into());
+            }
+            _ => {}
+        }
+        relay.step(1);
+        // It ends with `EAGAIN`.
+        let _ = process.read_to_end(&mut received);
+    }
+    assert!(received == sent, "{} bytes", received.len());
+    assert!(bypassed > 50, "{bypassed}");
+}
+
+#[test]
 fn a_stream_outlives_an_agent_that_dies_in_the_middle_of_a_frame() {
     let (mut stream, sent) = (Stream::default(), data(4 << 20));
     let (own, mut agent) = UnixStream::pair().expect("sockets");
     stream.attach(own.into());
     stream.send_with(&Message::File, &sent);
     stream.flush();
-    assert_ne!(stream.entry().events & libc::POLLOUT, 0, "a partial write");
+    assert!(stream.has_output(), "a partial write");
     let last = Frame::of(&Notice::Stopped);
     agent.write_all(last.bytes()).expect("written");
     drop(agent);

@@ -50,6 +50,7 @@ struct Heard {
     /// The other end's last word.
     end: AtomicBool,
     is_lost: AtomicBool,
+    takes_direct_links: AtomicBool,
     /// Frames and bytes, in both directions.
     traffic: [AtomicU64; 2],
 }
@@ -134,7 +135,7 @@ impl Carrier {
         let thread = thread::Builder::new().name("tie input".into());
         let (sender, failures) = mpsc::sync_channel(MAX_FAILURES);
         thread.spawn(move || receive(from, to, &seen, &sender))?;
-        Ok(Self {
+        let mut carrier = Self {
             connection,
             local,
             input: Vec::new(),
@@ -143,7 +144,10 @@ impl Carrier {
             sent_at: Instant::now(),
             heard,
             failures,
-        })
+        };
+        // It tells the other agent what this one can do.
+        carrier.send(&[Frame::ping()]);
+        Ok(carrier)
     }
 
     /// Waits at most `limit` for frames of the local end, or until `other` is readable.
@@ -207,6 +211,10 @@ impl Carrier {
         all.map(|text| format!("on the other host, {text}"))
     }
 
+    pub(super) fn takes_direct_links(&self) -> bool {
+        self.heard.takes_direct_links.load(Ordering::Relaxed)
+    }
+
     pub(super) fn is_lost(&self) -> bool {
         self.heard.is_lost.load(Ordering::Acquire)
     }
@@ -247,6 +255,9 @@ fn receive(
     let mut input = BufReader::with_capacity(READ_BYTES, connection);
     while let Ok(frame) = Frame::read(&mut input) {
         if frame.kind() == Kind::Ping {
+            heard
+                .takes_direct_links
+                .store(frame.offers_direct_link(), Ordering::Relaxed);
             continue;
         }
         // The owner notices a local end that is gone, and still needs the other's last word.

@@ -3,7 +3,8 @@
 //!
 //! All state of a relay is in its two ends (see [`pmig_relay`]). The agent keeps one [`record`] for each local end, so
 //! that the next agent finds it, and one thread: [`home`] for a deputy, [`remote`] for a proxy. The proxy's agent
-//! connects, and a [`carrier`] copies frames in both directions. [`transition`] starts and ends relays at the commit,
+//! connects, and a [`carrier`] copies frames in both directions, unless they take a [`direct`] link.
+//! [`transition`] starts and ends relays at the commit,
 //! and [`homecoming`] suspends one whose process arrives.
 //! [`homefs`] does the same for served directories. Only [`liveness`] says that an end has died, and [`failures`] tells
 //! the user.
@@ -11,6 +12,7 @@
 pub(crate) mod caller;
 pub(crate) mod calls;
 mod carrier;
+pub(crate) mod direct;
 mod failures;
 mod home;
 pub(crate) mod homecoming;

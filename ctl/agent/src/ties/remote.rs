@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Serves a proxy or a homefs client: keeps it connected to its home node.
 
+use crate::ties::direct::DirectLink;
 use std::io;
 use std::io::Write;
 use std::os::fd::AsFd;
@@ -165,20 +166,29 @@ impl Proxy<'_> {
         }
     }
 
-    fn connect(&self) -> Result<Box<dyn Connection>, Failure> {
+    fn is_home_here(&self) -> bool {
         let Origin {
             host,
             port,
             migration,
-            epoch,
-        } = self.origin.clone();
+            ..
+        } = self.origin;
         // The hostname may change. It decides only once the deputy has ended.
         let has_deputy = self
             .table
-            .get((migration, Role::Source))
+            .get((*migration, Role::Source))
             .is_some_and(|own| own.is_caller);
-        if !has_deputy && (port != self.agent.port() || gethostname().is_ok_and(|own| own != *host))
-        {
+        has_deputy || *port == self.agent.port() && !gethostname().is_ok_and(|own| own != **host)
+    }
+
+    fn connect(&self) -> Result<Box<dyn Connection>, Failure> {
+        let Origin {
+            host,
+            migration,
+            epoch,
+            ..
+        } = self.origin.clone();
+        if !self.is_home_here() {
             return call(self.agent, self.origin, Purpose::Tie(migration, epoch));
         }
         // The deputy of a restored job is here, and this host may be in no cluster.
@@ -237,6 +247,8 @@ impl Proxy<'_> {
         mailbox: BorrowedFd<'_>,
     ) -> io::Result<()> {
         let mut is_told = false;
+        let mut direct =
+            (!self.is_home_here()).then(|| DirectLink::new(self.agent, self.origin, mailbox));
         while self.is_needed() && !carrier.is_local_closed() && !self.is_done {
             let is_lost = carrier.is_lost();
             let limit = if is_lost { Duration::ZERO } else { INTERVAL };
@@ -270,7 +282,11 @@ impl Proxy<'_> {
                 self.table.report(self.record, &text);
             }
             carrier.send(&frames);
-            self.table.count_traffic(self.key, carrier.take_traffic());
+            let traffic @ [frames, _] = carrier.take_traffic();
+            self.table.count_traffic(self.key, traffic);
+            if let Some(direct) = direct.as_mut().filter(|_| carrier.takes_direct_links()) {
+                self.table.count_traffic(self.key, direct.update(frames));
+            }
         }
         self.is_home_done = carrier.has_heard_end();
         Ok(())

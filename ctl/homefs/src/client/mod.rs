@@ -195,20 +195,21 @@ pub(crate) fn run(
         let client = &mut *guard;
         let timeout = client.prepare_wait();
         client.wakes_at = timeout.map(|time| Instant::now() + time);
-        let mut entries = vec![mailbox.entry(), client.stream.entry(), queue.entry()];
+        let mut entries = vec![mailbox.entry(), queue.entry()];
+        entries.extend(client.stream.entries());
         entries.extend(client.channels.entries(&client.stream));
         drop(guard);
         job::poll(&mut entries, timeout)?;
         guard = lock()?;
         let client = &mut *guard;
-        client.channels.serve(&entries[3..], &mut client.stream);
-        if entries[1].revents & !libc::POLLOUT != 0 {
+        client.channels.serve(&entries[4..], &mut client.stream);
+        if Stream::has_input(&entries[2..4]) {
             client.receive();
         }
         if entries[0].revents != 0 {
             client.obey(mailbox, &sender);
         }
-        if entries[2].revents != 0 {
+        if entries[1].revents != 0 {
             let all = queue.take();
             // The commit was ordered before the processes have made any call.
             while client.origin.is_none() && mailbox.has_order()? {
@@ -246,7 +247,7 @@ impl Client {
             .prepare_wait()
             .map(|time| Instant::now() + time + TIMER_SLACK);
         let is_late = due_at.is_some_and(|due| self.wakes_at.is_none_or(|at| due < at));
-        is_late || self.stream.entry().events & libc::POLLOUT != 0
+        is_late || self.stream.has_output()
     }
 
     /// Returns whether the processes are gone, and the server has all that they have written.
@@ -441,6 +442,7 @@ impl Client {
                     self.stream.notify(&Notice::Done);
                 }
             }
+            Some((Order::Direct(_), Some(socket))) => self.stream.attach_direct(socket),
             Some((Order::Keep(origin), _)) => {
                 self.origin = origin;
                 if let Some(own) = self.interceptor.clone().filter(|_| self.origin.is_some()) {

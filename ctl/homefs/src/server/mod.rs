@@ -169,6 +169,11 @@ impl Server {
                     self.sessions.entry(id).or_insert_with(new).attach(socket);
                 }
             }
+            Order::Direct(id) => {
+                if let Some((session, socket)) = self.sessions.get_mut(&id).zip(files.pop()) {
+                    session.attach_direct(socket);
+                }
+            }
             Order::Lend(pids) => self.store.borrow(pids, files),
             // After an error the restore fails to open the file.
             Order::Grant(all) => drop(self.grants.add(all, files)),

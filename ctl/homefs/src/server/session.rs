@@ -139,6 +139,10 @@ impl Session {
         }
     }
 
+    pub(super) fn attach_direct(&mut self, socket: OwnedFd) {
+        self.stream.attach_direct(socket);
+    }
+
     /// Writes what the link takes, and returns what to wait for.
     pub(super) fn flush(&mut self) -> Vec<libc::pollfd> {
         self.stream.flush();
@@ -149,7 +153,8 @@ impl Session {
         };
         let sockets = self.sockets.as_mut().map(|own| own.entries(&self.stream));
         [
-            vec![self.stream.entry(), changes],
+            vec![changes],
+            self.stream.entries().to_vec(),
             sockets.unwrap_or_default(),
         ]
         .concat()
@@ -194,7 +199,7 @@ impl Session {
         &mut self,
         store: &mut Store,
         grants: &Grants,
-        [link, changes]: &[libc::pollfd; 2],
+        [changes, links @ ..]: &[libc::pollfd; 3],
     ) -> bool {
         if let Some(tracker) = &mut self.tracker {
             tracker.expire();
@@ -202,7 +207,7 @@ impl Session {
         if changes.revents != 0 {
             self.collect_changes();
         }
-        if link.revents & !libc::POLLOUT == 0 {
+        if !Stream::has_input(links) {
             return true;
         }
         for incoming in self.stream.receive() {

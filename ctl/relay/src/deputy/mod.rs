@@ -281,6 +281,7 @@ impl Deputy<'_> {
                 }
                 self.channels.stream.attach(socket);
             }
+            Some((Order::Direct(_), Some(socket))) => self.channels.stream.attach_direct(socket),
             Some((Order::Adopted, _)) => self.predecessor = None,
             Some((Order::Sever, _)) => self.sever(),
             Some((Order::Yield, Some(socket))) => self.give_way(socket),

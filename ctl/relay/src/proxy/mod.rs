@@ -382,6 +382,7 @@ impl Proxy {
                     self.channels.stream.notify(&Notice::Done);
                 }
             }
+            Some((Order::Direct(_), Some(socket))) => self.channels.stream.attach_direct(socket),
             Some((Order::Keep(origin), _)) if self.phase == Phase::Restoring => {
                 self.origin = origin;
                 self.phase = Phase::Relaying;

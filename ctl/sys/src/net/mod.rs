@@ -2,6 +2,7 @@
 //! System calls on sockets.
 
 pub mod rights;
+pub mod tcp_info;
 pub mod tls;
 
 use crate::check_errno;
