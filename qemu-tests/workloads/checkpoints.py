@@ -392,6 +392,42 @@ def damaged_late():
     job.finish()
 
 
+SLEEPERS = """import select, signal, subprocess, threading, time
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGALRM])
+waits = {
+    "nanosleep": lambda: subprocess.run(["sleep", "3"]),
+    "clock_nanosleep": lambda: time.sleep(3),
+    "futex": lambda: threading.Event().wait(3),
+    "poll": lambda: select.poll().poll(3000),
+    "select": lambda: select.select([], [], [], 3),
+    "epoll": lambda: select.epoll().poll(3),
+    "alarm": lambda: (signal.alarm(3), signal.sigwait([signal.SIGALRM])),
+}
+def repeat(name):
+    while True:
+        open(f"/root/awake/{name}", "w").close()
+        waits[name]()
+for name in waits:
+    threading.Thread(target=repeat, args=[name]).start()
+"""
+
+
+def reboot():
+    """Each kind of wait ends, although its deadline precedes the boot. On the second host, since this script runs on the first."""
+    Path("/shared/sleepers.py").write_text(SLEEPERS)
+    all_wake = '[ "$(ls /root/awake | wc -l)" = 7 ]'
+    pid = run(1, "mkdir /root/awake; cd /; setsid python3 /shared/sleepers.py </dev/null >/dev/null 2>&1 & echo $!")
+    until(1, all_wake)
+    run(1, f"{TOOL} checkpoint --stop {pid} /shared/sleepers.pmig; sync")
+    # The deadlines must have passed by the boot.
+    run(1, "sleep 3")
+    ask("crash", 1)
+    pid = json.loads(run(1, f"{TOOL} --json restore --overwrite /shared/sleepers.pmig"))["pid"]
+    run(1, "rm -f /root/awake/*")
+    until(1, all_wake)
+    run(1, f"pkill -KILL --session {pid}")
+
+
 def copies():
     here = enter("/root")
     ok("mkdir /root/inputs && echo input >/root/inputs/one && echo old >closed")
@@ -441,4 +477,4 @@ def self_test():
 
 
 if __name__ == "__main__":
-    main({one.__name__: one for one in (once, streams, terminal, renamed, periodic, faults, unsynced, onward, gives_way, users, damaged, damaged_late, copies, drain, self_test)})
+    main({one.__name__: one for one in (once, streams, terminal, renamed, periodic, faults, unsynced, onward, gives_way, users, damaged, damaged_late, reboot, copies, drain, self_test)})

@@ -247,7 +247,14 @@ pub(crate) fn set(held: &FrozenTask<'_>, restart: &Restart) -> Result {
             unsafe extern "C" fn(*mut bindings::restart_block) -> kernel::ffi::c_long,
         >(address)
     };
-    let expires = restart.expires.get();
+    // After a reboot it may precede the boot, and an hrtimer takes a negative expiry for `KTIME_MAX` (`ktime_add_safe()`).
+    let expires = |clock| {
+        restart
+            .expires
+            .get()
+            .saturating_sub(view(task, clock))
+            .max(0)
+    };
     let details = match kind {
         RestartKind::None => bindings::restart_block__bindgen_ty_1::default(),
         RestartKind::Nanosleep | RestartKind::CpuSleep => {
@@ -256,7 +263,7 @@ pub(crate) fn set(held: &FrozenTask<'_>, restart: &Restart) -> Result {
                 nanosleep: bindings::restart_block__bindgen_ty_1__bindgen_ty_2 {
                     clockid: clock as i32,
                     type_: restart.argument.get(),
-                    expires: expiry(expires.saturating_sub(view(task, clock))),
+                    expires: expiry(expires(clock)),
                     __bindgen_anon_1:
                         bindings::restart_block__bindgen_ty_1__bindgen_ty_2__bindgen_ty_1 {
                             rmtp: restart.address.get() as usize as *mut _,
@@ -272,15 +279,13 @@ pub(crate) fn set(held: &FrozenTask<'_>, restart: &Restart) -> Result {
                     val: restart.argument.get(),
                     flags,
                     bitset: restart.bitset.get(),
-                    time: expiry(expires.saturating_sub(view(task, futex_clock(flags)))),
+                    time: expiry(expires(futex_clock(flags))),
                     uaddr2: core::ptr::null_mut(),
                 },
             }
         }
         RestartKind::Poll => {
-            let end = expires
-                .saturating_sub(view(task, bindings::CLOCK_MONOTONIC))
-                .max(0);
+            let end = expires(bindings::CLOCK_MONOTONIC);
             bindings::restart_block__bindgen_ty_1 {
                 poll: bindings::restart_block__bindgen_ty_1__bindgen_ty_3 {
                     ufds: restart.address.get() as usize as *mut _,
