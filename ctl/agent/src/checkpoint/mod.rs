@@ -6,6 +6,7 @@
 pub mod api;
 mod claims;
 mod folder;
+pub(crate) mod loading;
 mod output;
 mod prepare;
 pub(crate) mod requests;

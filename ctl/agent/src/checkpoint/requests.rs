@@ -2,6 +2,7 @@
 //! `pmigctl checkpoint` and `restore`, in the agent.
 
 use crate::checkpoint::folder::act;
+use crate::checkpoint::loading::await_memory;
 use pmig_sys::process;
 use std::io::Write;
 
@@ -27,12 +28,12 @@ use crate::users;
 use crate::watch::watched;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
-use pmig_host::process_tree;
+
 use pmig_proto::system_error;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrationId;
+
 use pmig_proto::Target;
 use pmig_state::vessels::spawn_options::PreparedNamespaces;
 use pmig_sys::gone::UnlessGone;
@@ -224,33 +225,4 @@ pub(crate) fn restore(
         tracing::warn!(%error, pid = job.pid, "the caller of a restore is gone: the job goes on without it");
     }
     await_memory(agent, id, &job).inspect_err(tell)
-}
-
-/// Waits until the memory of a restored job is loaded. Kills the job if some of it cannot be read.
-fn await_memory(agent: &Agent, id: MigrationId, job: &Process) -> Result<(), Failure> {
-    let Some(transfer) = agent.postcopy_table.get(id) else {
-        return Ok(());
-    };
-    // It fails only if the agent stops, and the next one goes on loading.
-    drop(agent.postcopy_table.wait(agent, id));
-    let Some(reason) = transfer.loss() else {
-        return Ok(());
-    };
-    let kill = || {
-        let all = job
-            .find()?
-            .map_or(Ok(Vec::new()), |_| process_tree::below(&[job.pid]))?;
-        all.into_iter().try_for_each(|pid| {
-            pmig_sys::job::kill(pid as i32, libc::SIGKILL)
-                .unless_gone()
-                .map(drop)
-        })
-    };
-    kill().map_err(system_error("a job that has lost memory"))?;
-    let text = format!("the job is killed, because its memory cannot be read: {reason}");
-    let code = match transfer.is_damaged() {
-        true => FailureCode::CheckpointDamaged,
-        false => FailureCode::CheckpointUnreadable,
-    };
-    Err(Failure::new(code, text))
 }

@@ -13,6 +13,7 @@
 //! | destination, supplied | running | resumes post-copy |
 //! | none | destination ready | journals that the process never ran here |
 
+use crate::checkpoint::loading;
 use std::collections::HashSet;
 
 use pmig_core::commit;
@@ -49,7 +50,10 @@ pub(crate) fn adopt_orphans(agent: &Agent) -> Result<HashSet<(MigrationId, Role)
             seen.insert((session.migration, session.role.into()));
             if !session.owned {
                 match agent.machine.resume(&session) {
-                    Ok(supply) => agent.postcopy_table.add(session.migration, supply),
+                    Ok(supply) => {
+                        agent.postcopy_table.add(session.migration, supply);
+                        loading::resume(agent, session.migration, session.pid);
+                    }
                     Err(failure) => {
                         tracing::error!(pid = session.pid, %failure, "cannot resume post-copy; a process waits for its missing pages");
                     }
