@@ -32,6 +32,8 @@ pub(crate) struct Link {
     next: u64,
     /// Whether a frame has arrived.
     pub(crate) is_heard: bool,
+    /// Whether a read has failed.
+    pub(crate) is_over: bool,
 }
 
 impl Link {
@@ -45,6 +47,7 @@ impl Link {
             written: 0,
             next: 0,
             is_heard: false,
+            is_over: false,
         })
     }
 
@@ -114,8 +117,11 @@ impl Link {
         let _ = self.socket.shutdown(Shutdown::Both);
     }
 
-    /// Passes the frames that have arrived to `take`. Fails at the end of the connection.
-    pub(crate) fn read(&mut self, mut take: impl FnMut(Frame) -> io::Result<()>) -> io::Result<()> {
+    /// Passes the frames that have arrived to `take`. Returns whether more may be waiting, and fails at the end of the connection.
+    pub(crate) fn read(
+        &mut self,
+        mut take: impl FnMut(Frame) -> io::Result<()>,
+    ) -> io::Result<bool> {
         let before = self.input.len();
         self.input.reserve(READ_BYTES);
         // Unlike `read`, this does not zero the buffer first.
@@ -135,7 +141,7 @@ impl Link {
         self.input.drain(..self.input.len() - rest.len());
         match is_over {
             true => Err(io::ErrorKind::UnexpectedEof.into()),
-            false => Ok(()),
+            false => Ok(read.is_ok()),
         }
     }
 }

@@ -28,6 +28,8 @@ const MAX_UNACKED_FRAMES: usize = 1024;
 /// An acknowledgement is sent after this much. Less than the above, or the stream would stall.
 const ACK_BYTES: usize = 64 << 10;
 const ACK_FRAMES: usize = 32;
+/// More reads than a socket's buffer needs.
+const MAX_DRAINING_READS: usize = 256;
 /// How many different failures are reported.
 const MAX_REPORTS: usize = 16;
 
@@ -202,8 +204,7 @@ impl Stream {
 
     /// Sends a notice, if there is a link.
     pub fn notify(&mut self, notice: &Notice) {
-        if let Some(link) = &mut self.link {
-            link.catch_up(&self.unacked);
+        if let Some(link) = self.catch_up() {
             link.push(Frame::of(notice));
         }
     }
@@ -221,10 +222,18 @@ impl Stream {
         &self.reports
     }
 
-    /// Forgets the unacknowledged messages, which nobody will read.
+    /// Forgets the unacknowledged messages. Only the present link still carries them.
     pub fn abandon(&mut self) {
+        self.catch_up();
         self.unacked.clear();
         self.unacked_bytes = 0;
+    }
+
+    /// Gives the agents all that is unacknowledged, and returns their link.
+    fn catch_up(&mut self) -> Option<&mut Link> {
+        let link = self.link.as_mut()?;
+        link.catch_up(&self.unacked);
+        Some(link)
     }
 
     fn acknowledge(&mut self) {
@@ -266,9 +275,7 @@ impl Stream {
 
     /// Writes everything, unless the link takes nothing for a second. For the last words before a stop or an exit.
     pub fn flush_all(&mut self) {
-        if let Some(link) = &mut self.link {
-            link.catch_up(&self.unacked);
-        }
+        self.catch_up();
         loop {
             self.flush();
             let mut entry = [Link::entry(self.link.as_ref())];
@@ -286,25 +293,38 @@ impl Stream {
     /// Reads from the links. One that fails or breaks the protocol is dropped.
     pub fn receive(&mut self) -> Vec<Incoming> {
         let mut all = Vec::new();
-        // First, because an agent's notice of the other end's death follows its data.
-        if let Some(mut direct) = self.direct.take() {
-            let read = direct.read(|frame| match frame.kind() {
-                Kind::Ack | Kind::Message => self.take(&frame, &mut all),
-                _ => Err(io::ErrorKind::InvalidData.into()),
-            });
-            self.direct = Some(direct);
-            read.unwrap_or_else(|_| self.close_direct());
-        }
+        self.read_direct(&mut all);
         if let Some(mut link) = self.link.take() {
-            match link.read(|frame| self.take(&frame, &mut all)) {
-                Ok(()) => self.link = Some(link),
-                Err(_) => self.close_direct(),
-            }
+            let read = link.read(|frame| {
+                // An agent's notice of the other end's death follows the data that has arrived.
+                if frame.kind() == Kind::Notice {
+                    (0..MAX_DRAINING_READS).all(|_| self.read_direct(&mut all));
+                }
+                self.take(&frame, &mut all)
+            });
+            self.link = read.is_ok().then_some(link);
+        }
+        if self.link.is_none() || self.direct.as_ref().is_some_and(|own| own.is_over) {
+            self.close_direct();
         }
         if self.unanswered.0 >= ACK_BYTES || self.unanswered.1 >= ACK_FRAMES {
             self.acknowledge();
         }
         all
+    }
+
+    /// Returns whether more may be waiting.
+    fn read_direct(&mut self, all: &mut Vec<Incoming>) -> bool {
+        let Some(mut direct) = self.direct.take_if(|own| !own.is_over) else {
+            return false;
+        };
+        let read = direct.read(|frame| match frame.kind() {
+            Kind::Ack | Kind::Message => self.take(&frame, all),
+            _ => Err(io::ErrorKind::InvalidData.into()),
+        });
+        direct.is_over = read.is_err();
+        self.direct = Some(direct);
+        matches!(read, Ok(true))
     }
 
     fn take(&mut self, frame: &Frame, all: &mut Vec<Incoming>) -> io::Result<()> {
@@ -396,6 +416,26 @@ mod tests {
         assert_eq!(
             sent(&mut stream, &agent),
             [(Kind::Message, 4), (Kind::Notice, 0)]
+        );
+        Ok(())
+    }
+
+    #[test]
+    fn the_last_word_follows_the_data_of_the_direct_link() -> io::Result<()> {
+        let (mut stream, agent, peer) = with_direct_link()?;
+        let message = |sequence| Frame::new(Kind::Message, sequence, &Message::File, &data(60_000));
+        (0..3).try_for_each(|sequence| (&peer).write_all(message(sequence).bytes()))?;
+        let arrived = deliver(&mut stream, &agent, &Frame::of(&Notice::Severed))?;
+        assert_eq!(
+            arrived.get(3..),
+            Some(&[Incoming::Notice(Notice::Severed)][..])
+        );
+        stream.send(&Message::File);
+        stream.abandon();
+        stream.notify(&Notice::Done);
+        assert_eq!(
+            sent(&mut stream, &agent),
+            [(Kind::Message, 0), (Kind::Notice, 0)]
         );
         Ok(())
     }

@@ -96,7 +96,7 @@ impl<'a> DirectLink<'a> {
     }
 
     /// Opens or replaces it if that is due, given the `frames` that the agents have carried since the last call. Returns
-    /// its own segments and bytes since then.
+    /// its own frames, as far as TCP shows them, and bytes since then.
     pub(super) fn update(&mut self, frames: u64) -> [u64; 2] {
         let mut traffic = [0; 2];
         let next = match std::mem::replace(&mut self.state, State::Closed(0)) {
@@ -159,7 +159,9 @@ impl<'a> DirectLink<'a> {
     ) -> Result<State, Failure> {
         let next = match TcpInfo::of(connection.socket()) {
             Ok(info) => {
-                let total = [info.data_segments, info.bytes];
+                // A write ends with one short segment.
+                let full = info.bytes / u64::from(info.mss.max(1));
+                let total = [info.data_segments.saturating_sub(full), info.bytes];
                 *traffic = [0, 1].map(|index| total[index].saturating_sub(counted[index]));
                 match info {
                     _ if !info.is_established => {

@@ -430,7 +430,8 @@ impl Deputy<'_> {
             return Err(Ending::Died);
         }
         // `Notice::Stopping` is lost without a link. The echo would stop a process that has been continued since.
-        self.is_stop_known |= is_stopped && job::has_stopped_itself(self.pid);
+        self.is_stop_known =
+            is_stopped && (self.is_stop_known || job::has_stopped_itself(self.pid));
         let is_still_stopped = is_stopped && self.is_stopped();
         let Some(carrier) = &mut self.carrier else {
             // Its notice is lost without a link.

@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::BorrowedFd;
 
 /// Offsets in `struct tcp_info` (include/uapi/linux/tcp.h).
+const SND_MSS: usize = 16;
 const BYTES_ACKED: usize = 120;
 const BYTES_RECEIVED: usize = 128;
 const DATA_SEGS_IN: usize = 152;
@@ -21,6 +22,8 @@ pub struct TcpInfo {
     pub data_segments: u64,
     /// The bytes that have arrived, in both directions.
     pub bytes: u64,
+    /// The maximum segment size.
+    pub mss: u32,
 }
 
 impl TcpInfo {
@@ -36,6 +39,7 @@ impl TcpInfo {
             is_established: info[0] == TCP_ESTABLISHED,
             data_segments: u64::from(word(DATA_SEGS_IN)) + u64::from(word(DATA_SEGS_OUT)),
             bytes: long(BYTES_ACKED) + long(BYTES_RECEIVED),
+            mss: word(SND_MSS),
         })
     }
 }
@@ -60,12 +64,17 @@ mod tests {
         client.read_exact(&mut [0; 300])?;
         client.write_all(&[0; 20])?;
         server.read_exact(&mut [0; 20])?;
-        let expected = TcpInfo {
-            is_established: true,
-            data_segments: 2,
-            bytes: 320,
-        };
-        assert_eq!(TcpInfo::of(server.as_fd())?, expected);
+        let info = TcpInfo::of(server.as_fd())?;
+        let mss = super::super::number_option(server.as_fd(), (libc::SOL_TCP, libc::TCP_MAXSEG))?;
+        assert_eq!(
+            (
+                info.is_established,
+                info.data_segments,
+                info.bytes,
+                info.mss
+            ),
+            (true, 2, 320, mss.unsigned_abs())
+        );
         drop(client);
         assert_eq!(server.read(&mut [0])?, 0);
         assert!(!TcpInfo::of(server.as_fd())?.is_established);
