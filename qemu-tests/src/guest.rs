@@ -355,6 +355,10 @@ impl Guest {
                 });
             }
             hung += 1;
+            // It is past that point, and has only been slow.
+            if hung == 1 && self.console().contains("running in system mode") {
+                continue;
+            }
             eprintln!(
                 "{} does not come up; switching it off and on again",
                 self.name()

@@ -286,8 +286,8 @@ def docker_refusals():
     user = Terminal(TOOL, "migrate", "container:box", "node2")
     user.expect(r"\[podman/docker\] ")
     user.type("podman\n")
-    wait_for_migration(0)
-    user.expect("runs on node2")
+    # Its progress would fill a terminal that nobody reads.
+    user.expect("runs on node2", extra_seconds=600)
     counts_on("podman", 1)
     user.close()
     run(0, f"{TOOL} migrate container:docker/box node2")

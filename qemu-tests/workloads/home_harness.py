@@ -150,9 +150,9 @@ class Terminal:
     def type(self, keys):
         os.write(self.master, keys.encode())
 
-    def expect(self, pattern):
+    def expect(self, pattern, extra_seconds=0):
         """Consumes the output up to the first match."""
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + PATIENCE + extra_seconds
         while not (found := re.search(pattern.encode(), self.unread)):
             left = deadline - time.monotonic()
             assert left > 0 and select.select([self.master], [], [], left)[0], f"no {pattern!r} in {self.seen[-1500:]!r}"
