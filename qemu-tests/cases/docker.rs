@@ -62,7 +62,11 @@ const SCENARIOS: [(&str, &str, u64); 16] = [
         "a quadlet stays a service and a container, there and back",
         900,
     ),
-    ("podman_userns", "root's container keeps its ID map", 900),
+    (
+        "podman_userns",
+        "root's container with a user namespace is refused by name",
+        900,
+    ),
     (
         "podman_pod",
         "a container takes its pod along, there and back",

@@ -185,13 +185,9 @@ def podman_quadlet():
 
 def podman_userns():
     prepare("podman")
-    count("podman", "--uidmap 0:200000:65536 --gidmap 0:200000:65536 --volume data:/data")
-    look = "podman exec box bash -c ': >>/data/file; cat /proc/1/uid_map; stat -c %u:%g /etc /counted /data/file'"
-    before = run(0, look)
-    move(0)
-    assert (after := run(1, look)) == before, (before, after)
-    has_nothing("podman", 0)
-    counts_on("podman", 1)
+    count("podman", "--uidmap 0:200000:65536")
+    is_refused("container:podman/box", "container-kind", "--userns")
+    counts_on("podman", 0)
 
 
 def podman_pod():

@@ -14,6 +14,7 @@ use crate::podman::foreground;
 use crate::podman::pod::Pod;
 use crate::podman::rootless;
 use crate::podman::unit;
+use pmig_host::namespaces::HostNamespaces;
 use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::mountinfo;
@@ -50,7 +51,9 @@ impl Podman {
         };
         let odd = match self.user {
             Some(_) => rootless::unsupported(own, pid)?,
-            None => None,
+            None => view::namespace(pid, "user")?
+                .is_some_and(|own| own != u64::from(HostNamespaces::own().user))
+                .then_some("it is root's, and has a user namespace: --userns, --uidmap"),
         };
         let odd = odd
             .or_else(|| unsupported(own, unit.is_some(), pod.as_ref()))

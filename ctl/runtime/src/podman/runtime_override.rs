@@ -209,46 +209,44 @@ impl Podman {
         });
         let shared = shared.transpose()?;
         let archive = shared.as_deref().unwrap_or(archive);
-        let run = |mut podman: Command, what| {
-            if let Some(name) = &one.unit {
-                podman = unit::within(name, &podman)?;
-            }
-            command::run_within(&mut podman, what, command::LONG).map(drop)
-        };
         let mut podman = self.command(&shim.variables())?;
-        let restored = if self.user.is_some() {
+        if self.user.is_some() {
             let pod = one.pod.as_ref().map_or(String::new(), |name| {
                 format!("&pod={}", http::encoded(name))
             });
             let request = format!("import/restore?import=true&{IGNORED}{pod}");
-            rootless::post(
+            return match rootless::post(
                 (self, podman),
                 &shim.directory,
                 (&request, archive),
                 http::read_body,
-            )
-            .map(drop)
-        } else {
-            fs::write(shim.archive(), archive)?;
-            podman.args([
-                "container",
-                "restore",
-                "--ignore-rootfs",
-                "--ignore-volumes",
-            ]);
-            podman.args(one.pod.iter().map(|name| format!("--pod={name}")));
-            podman.arg("--import").arg(shim.archive());
-            run(podman, "podman container restore")
-        };
-        match restored {
-            // It has imported the container by then, and a start makes a placeholder too.
-            Err(error) if error.to_string().contains(TOO_EARLY) => {
-                let mut podman = self.command(&shim.variables())?;
-                podman.args(["start", "--", &one.id]);
-                run(podman, "podman start")
-            }
-            restored => restored,
+            ) {
+                // It has imported the container by then, and a start makes a placeholder too.
+                Err(error) if error.to_string().contains(TOO_EARLY) => {
+                    let mut podman = self.command(&shim.variables())?;
+                    command::run_within(
+                        podman.args(["start", "--", &one.id]),
+                        "podman start",
+                        command::LONG,
+                    )
+                    .map(drop)
+                }
+                restored => restored.map(drop),
+            };
         }
+        fs::write(shim.archive(), archive)?;
+        podman.args([
+            "container",
+            "restore",
+            "--ignore-rootfs",
+            "--ignore-volumes",
+        ]);
+        podman.args(one.pod.iter().map(|name| format!("--pod={name}")));
+        podman.arg("--import").arg(shim.archive());
+        if let Some(name) = &one.unit {
+            podman = unit::within(name, &podman)?;
+        }
+        command::run_within(&mut podman, "podman container restore", command::LONG).map(drop)
     }
 
     /// Removes podman's leftovers of a checkpoint: the copy of `/dev/shm` may be large.

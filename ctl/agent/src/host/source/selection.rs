@@ -16,6 +16,7 @@ use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
+use pmig_proto::ObstacleReport;
 use pmig_runtime::container::image::Container;
 use pmig_runtime::runtime::Supervised;
 use pmig_runtime::runtime::RUNTIMES;
@@ -105,7 +106,7 @@ impl HostMachine {
         still: Option<FreezeGuard>,
     ) -> Result<Survey, Failure> {
         let pid = pids.first().copied().unwrap_or(0);
-        let is_odd = matches!(tree, Some(Err(_)));
+        let (mut is_odd, mut unsupported) = (matches!(tree, Some(Err(_))), None);
         let mut copies = extras.copies;
         let mut selector = Selector {
             machine: self,
@@ -123,6 +124,11 @@ impl HostMachine {
             tree.copied.is_checkpoint = options.is_checkpoint;
             let mut container = find_supervisors(&mut tree, pids)?;
             if let Some(own) = &mut container {
+                unsupported = own
+                    .image
+                    .odd
+                    .as_ref()
+                    .map(|odd| format!("{} ({odd})", own.image.name));
                 own.image.is_follower = options.is_follower;
                 own.image.is_attached &= options.home != HomeMode::Never;
                 if options.is_checkpoint {
@@ -162,6 +168,15 @@ impl HostMachine {
         drop(still);
         let mut obstacles = self.judge(&records, false)?;
         obstacles.extend(selector.found.iter().map(Found::report));
+        // What is refused may be described in part. The destination would take such records for a protocol error.
+        if obstacles.iter().any(ObstacleReport::refuses) && Tree::from_records(&records).is_err() {
+            is_odd = true;
+            obstacles.splice(
+                ..0,
+                unsupported
+                    .map(|text| Found::new(&obstacle::source::CONTAINER_KIND, text).report()),
+            );
+        }
         if selector.misleads_parent {
             obstacles.retain(|one| one.code != obstacle::source::PARENT_CHANGES.code);
             obstacles.push(Found::process(&obstacle::source::PARENT_WAITS).report());
