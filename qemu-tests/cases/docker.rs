@@ -110,8 +110,13 @@ fn moves() -> u32 {
 }
 
 /// Moves the container `server`, which `run` starts from the files in `/tmp/box`. `make` makes those. Another container
-/// on the second host has its address.
-fn serve(cluster: &Cluster, [make, run, ready]: [&str; 3], clients: &str) -> Result<()> {
+/// on the second host has its address. That host lacks the image if it `is_sent`.
+fn serve(
+    cluster: &Cluster,
+    [make, run, ready]: [&str; 3],
+    clients: &str,
+    is_sent: bool,
+) -> Result<()> {
     let (node1, import) = (cluster.guest(0), "tar -C /tmp/box -c . | docker import -");
     let scripts = [
         format!("{make}\n{import} box; ip address add {SERVICE}/24 dev eth0"),
@@ -124,8 +129,13 @@ fn serve(cluster: &Cluster, [make, run, ready]: [&str; 3], clients: &str) -> Res
             .map(|script| guest.run_ok_within(300, &prepare(script)))
             .transpose()
     })?;
-    let start = format!(
-        "docker run --detach --name server {run} >/dev/null && until {ready} >/dev/null 2>&1; do sleep 0.2; done &&
+    if !is_sent {
+        node1.run_ok_within(300, "docker save box >/shared/box.tar")?;
+        cluster
+            .guest(1)
+            .run_ok_within(300, "docker load </shared/box.tar")?;
+    }
+    let start = format!("docker run --detach --name server {run} >/dev/null && until {ready} >/dev/null 2>&1; do sleep 0.2; done &&
         docker inspect --format '{{{{.State.Pid}}}}' server"
     );
     move_server_with(
@@ -148,6 +158,7 @@ fn redis(cluster: &Cluster) -> Result<()> {
         cluster,
         [&make, run, &format!("redis-cli -h {SERVICE} ping")],
         "redis_clients.py",
+        true,
     )
 }
 
@@ -166,5 +177,6 @@ fn postgres(cluster: &Cluster) -> Result<()> {
         cluster,
         [&make, &run, &format!("pg_isready -h {SERVICE}")],
         "sql_clients.py",
+        false,
     )
 }

@@ -19,6 +19,7 @@ use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::Call;
 use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;
+use nix::sched::CloneFlags;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::Object;
 use pmig_host::error::VesselError;
@@ -27,6 +28,7 @@ use pmig_host::report::Report;
 use pmig_sys::procfs;
 use pmig_sys::procfs::path::SELF;
 use pmig_sys::procfs::system;
+use pmig_sys::setns;
 use pmig_sys::sysv;
 use pmig_sys::sysv::Kind;
 use pmig_wire::mm::vma;
@@ -41,7 +43,9 @@ use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
+use std::fs;
 use std::fs::File;
+use std::io;
 
 /// `IPC_CREAT | IPC_EXCL` of include/uapi/linux/ipc.h.
 const CREATE_EXCLUSIVE: u32 = 0o1000 | 0o2000;
@@ -189,21 +193,9 @@ fn create_by(
     note: impl FnOnce(CreatedObject) -> Result<(), VesselError>,
 ) -> Result<(), VesselError> {
     let id = ipc.id.get();
+    request_id(restore_helper, kind, id)
+        .map_err(VesselError::agent("request a System V IPC ID"))?;
     let mut list = List::new();
-    let path =
-        list.path(procfs::path::sysctl(&format!("kernel/{}_next_id", name(kind))).as_bytes());
-    let text = id.to_string();
-    let next_id = list.data(text.as_bytes());
-    let how = libc::O_WRONLY | libc::O_CLOEXEC;
-    let what = "request a System V IPC ID";
-    let file = list.call(what, libc::SYS_openat, args![libc::AT_FDCWD, path, how, 0]);
-    list.expect(
-        what,
-        libc::SYS_write,
-        args![file, next_id, text.len()],
-        text.len() as u64,
-    );
-    list.call(what, libc::SYS_close, args![file]);
     let made = get(&mut list, CREATE_EXCLUSIVE | ipc.mode.get());
     let result = restore_helper.run(&list)?.of(made);
     let Ok(found) = u32::try_from(result) else {
@@ -221,6 +213,19 @@ fn create_by(
             -i64::from(libc::EEXIST),
         )),
     }
+}
+
+/// Chooses the ID of the next object in the IPC namespace of the restore helper. That cannot do it itself in a container,
+/// whose `/proc/sys` is read-only.
+fn request_id(restore_helper: &Vessel, kind: Kind, id: u32) -> io::Result<()> {
+    let namespace = setns::file(&restore_helper.pid().to_string(), CloneFlags::CLONE_NEWIPC)?;
+    setns::aside(|| {
+        nix::sched::setns(namespace, CloneFlags::CLONE_NEWIPC)?;
+        fs::write(
+            procfs::path::sysctl(&format!("kernel/{}_next_id", name(kind))),
+            id.to_string(),
+        )
+    })
 }
 
 fn shmget(segment: &SharedMemory, flags: u32) -> impl FnOnce(&mut List, u32) -> Call + '_ {
