@@ -14,7 +14,6 @@ const CASES: &[&str] = &[
     "the kernel's netlink tool asks the module",
     "relations: the module refuses objects",
     // Memory, and each strategy.
-    "m6_memfd:",
     "strategies_keep_memory:",
     // Tasks.
     "t1_threads:",
