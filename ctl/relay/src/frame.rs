@@ -18,7 +18,7 @@ pub(crate) const MAX_BODY: usize = 8 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Kind {
-    /// A keepalive between agents. Its sequence number is 1 if the sender takes direct links.
+    /// A keepalive between agents. With the sequence number 1 it offers direct links.
     Ping = 1,
     /// All messages before the sequence number have arrived.
     Ack = 2,
@@ -91,10 +91,15 @@ impl Frame {
 
     /// Creates a keepalive.
     pub fn ping() -> Self {
+        Self::new(Kind::Ping, 0, &(), &[])
+    }
+
+    /// Creates the keepalive by which an agent says that it takes direct links.
+    pub fn direct_link_offer() -> Self {
         Self::new(Kind::Ping, 1, &(), &[])
     }
 
-    /// Returns whether it is the keepalive of an agent that takes direct links.
+    /// Returns whether it is a [`Self::direct_link_offer`].
     pub fn offers_direct_link(&self) -> bool {
         self.kind() == Kind::Ping && self.sequence() != 0
     }

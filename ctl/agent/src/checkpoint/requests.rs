@@ -1,11 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl checkpoint` and `restore`, in the agent.
 
-use crate::checkpoint::folder::act;
-use crate::checkpoint::loading::await_memory;
-use pmig_sys::process;
-use std::io::Write;
-
 use crate::agent::Agent;
 use crate::api::Reply;
 use crate::checkpoint::api::CheckpointRequest;
@@ -14,7 +9,9 @@ use crate::checkpoint::api::RestoreRequest;
 use crate::checkpoint::api::Settings;
 use crate::checkpoint::api::PEER;
 use crate::checkpoint::claims;
+use crate::checkpoint::folder::act;
 use crate::checkpoint::folder::Folder;
+use crate::checkpoint::loading::await_memory;
 use crate::checkpoint::output::Sink;
 use crate::checkpoint::restore::Restore;
 use crate::checkpoint::restore::Restored;
@@ -28,18 +25,18 @@ use crate::users;
 use crate::watch::watched;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
-
 use pmig_proto::system_error;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-
 use pmig_proto::Target;
 use pmig_state::vessels::spawn_options::PreparedNamespaces;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net::rights;
+use pmig_sys::process;
 use std::fs::File;
 use std::io;
+use std::io::Write;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;

@@ -13,7 +13,6 @@
 //! | destination, supplied | running | resumes post-copy |
 //! | none | destination ready | journals that the process never ran here |
 
-use crate::checkpoint::loading;
 use std::collections::HashSet;
 
 use pmig_core::commit;
@@ -26,6 +25,7 @@ use pmig_sys::kernel::SessionInfo;
 use pmig_wire::netlink::SessionState;
 
 use crate::agent::Agent;
+use crate::checkpoint::loading;
 use crate::commit::doubt::Doubt;
 use crate::journal::Entry;
 use crate::machine::Parked;

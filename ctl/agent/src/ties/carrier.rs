@@ -145,8 +145,7 @@ impl Carrier {
             heard,
             failures,
         };
-        // It tells the other agent what this one can do.
-        carrier.send(&[Frame::ping()]);
+        carrier.send(&[Frame::direct_link_offer()]);
         Ok(carrier)
     }
 
@@ -257,7 +256,7 @@ fn receive(
         if frame.kind() == Kind::Ping {
             heard
                 .takes_direct_links
-                .store(frame.offers_direct_link(), Ordering::Relaxed);
+                .fetch_or(frame.offers_direct_link(), Ordering::Relaxed);
             continue;
         }
         // The owner notices a local end that is gone, and still needs the other's last word.

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Serves a proxy or a homefs client: keeps it connected to its home node.
 
-use crate::ties::direct::DirectLink;
 use std::io;
 use std::io::Write;
 use std::os::fd::AsFd;
@@ -32,6 +31,7 @@ use crate::peer;
 use crate::ties::calls;
 use crate::ties::carrier;
 use crate::ties::carrier::Carrier;
+use crate::ties::direct::DirectLink;
 use crate::ties::liveness;
 use crate::ties::liveness::Liveness;
 use crate::ties::record::End;
