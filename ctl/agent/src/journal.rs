@@ -5,6 +5,9 @@
 //! durable once [`Journal::write`] has returned. A torn last line was never acted on and is dropped. Corruption
 //! anywhere else means that decisions are lost, and the agent refuses to start.
 //!
+//! Zeros follow the last line. Two events are written during the downtime, and `fdatasync` is several times cheaper if
+//! it has no file size to commit.
+//!
 //! | side | event | meaning |
 //! |---|---|---|
 //! | source | `committed` | the destination owns the process, provided that it reported ready |
@@ -16,6 +19,7 @@
 //! | destination | `released` | the source will not query again |
 
 use pmig_core::commit::State;
+use std::os::unix::fs::FileExt;
 
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
@@ -46,6 +50,10 @@ pub const FILE_NAME: &str = "journal";
 const SCHEMA: u32 = 1;
 /// Above this size the file is compacted: rewritten without the finished migrations.
 const COMPACT_BYTES: u64 = 1024 * 1024;
+/// The file grows by this many zeros at a time.
+const PADDING: usize = 64 * 1024;
+/// The smallest unit that a disk writes atomically.
+const SECTOR: usize = 512;
 
 /// The state of one migration on one side.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,10 +138,20 @@ pub struct Journal {
 #[derive(Debug)]
 struct Inner {
     file: File,
+    /// The end of the last line.
     length: u64,
+    /// The end of the zeros after it.
+    size: u64,
     entries: BTreeMap<(MigrationId, Role), Entry>,
     /// A write failed partway, so the file's contents are unknown.
     broken: bool,
+}
+
+impl Inner {
+    /// Takes the result of [`rewrite`].
+    fn replace(&mut self, (file, length): (File, u64)) {
+        (self.file, self.length, self.size) = (file, length, length + PADDING as u64);
+    }
 }
 
 impl Journal {
@@ -171,6 +189,7 @@ impl Journal {
             inner: Mutex::new(Inner {
                 file,
                 length,
+                size: length + PADDING as u64,
                 entries,
                 broken: false,
             }),
@@ -216,18 +235,24 @@ impl Journal {
     /// Records the new state of `migration`. It is on disk when this returns.
     pub fn write(&self, migration: MigrationId, entry: Entry) -> Result<(), JournalError> {
         let (at, mut inner) = (|source| self.io_error(source), self.writable()?);
-        let line = encode(&Line::Migration {
+        let mut line = encode(&Line::Migration {
             migration,
             entry: entry.clone(),
         })
         .map_err(at)?;
+        let end = inner.length + line.len() as u64;
+        if end > inner.size {
+            line.resize(line.len() + PADDING, 0);
+            inner.size = end + PADDING as u64;
+        }
         if let Err(error) = inner
             .file
-            .write_all(&line)
+            .write_all_at(&line, inner.length)
             .and_then(|()| inner.file.sync_data())
         {
             // Truncate to the last complete line. If that fails too, the on-disk state is unknown.
             let length = inner.length;
+            inner.size = length;
             inner.broken = inner
                 .file
                 .set_len(length)
@@ -235,7 +260,7 @@ impl Journal {
                 .is_err();
             return Err(at(error));
         }
-        inner.length = inner.length.saturating_add(line.len() as u64);
+        inner.length = end;
         inner.entries.insert((migration, entry.role), entry);
         if inner.length > COMPACT_BYTES {
             self.compact(&mut inner);
@@ -251,7 +276,7 @@ impl Journal {
             all.iter()
                 .map(|(migration, entry)| ((*migration, entry.role), entry.clone())),
         );
-        (inner.file, inner.length) = rewrite(&self.path, self.id, &entries).map_err(at)?;
+        inner.replace(rewrite(&self.path, self.id, &entries).map_err(at)?);
         sync_directory(&self.path)
             .inspect_err(|_| inner.broken = true)
             .map_err(at)?;
@@ -278,11 +303,11 @@ impl Journal {
     fn compact(&self, inner: &mut Inner) {
         inner.entries.retain(|_, entry| !is_over(entry.state));
         match rewrite(&self.path, self.id, &inner.entries) {
-            Ok((file, length)) => {
+            Ok(new) => {
                 // Without the directory sync a crash could leave either file, and only the new one gets further
                 // entries.
                 inner.broken = sync_directory(&self.path).is_err();
-                (inner.file, inner.length) = (file, length);
+                inner.replace(new);
             }
             // The old file is still valid, only longer.
             Err(error) => tracing::warn!(%error, "cannot compact the journal"),
@@ -295,7 +320,7 @@ type Entries = BTreeMap<(MigrationId, Role), Entry>;
 fn read(path: &Path, bytes: &[u8]) -> Result<(Option<JournalId>, Entries), JournalError> {
     let mut id = None;
     let mut entries = Entries::new();
-    let mut lines = bytes
+    let mut lines = without_padding(bytes)
         .split_inclusive(|byte| *byte == b'\n')
         .enumerate()
         .peekable();
@@ -313,7 +338,7 @@ fn read(path: &Path, bytes: &[u8]) -> Result<(Option<JournalId>, Entries), Journ
                 entries.insert((migration, entry.role), entry);
             }
             // The host crashed while writing this line, so it was never acted on.
-            None if is_last && !line.ends_with(b"\n") => {
+            None if is_last && is_torn(line) => {
                 tracing::warn!(
                     line = index.saturating_add(1),
                     "dropping the torn last line of the journal"
@@ -328,6 +353,17 @@ fn read(path: &Path, bytes: &[u8]) -> Result<(Option<JournalId>, Entries), Journ
         }
     }
     Ok((id, entries))
+}
+
+fn without_padding(bytes: &[u8]) -> &[u8] {
+    let last = bytes.iter().rposition(|byte| *byte != 0);
+    &bytes[..last.map_or(0, |last| last + 1)]
+}
+
+/// Returns whether only one of the two sectors of a line has reached the disk. A whole sector of zeros is damage.
+fn is_torn(line: &[u8]) -> bool {
+    let zeros = line.iter().take_while(|byte| **byte == 0).count();
+    !line.ends_with(b"\n") || (1..SECTOR).contains(&zeros)
 }
 
 fn decode(line: &[u8]) -> Option<Line> {
@@ -363,16 +399,17 @@ fn rewrite(path: &Path, id: JournalId, entries: &Entries) -> io::Result<(File, u
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    // `O_APPEND`, so that a write after a truncation lands at the new end.
     let mut file = OpenOptions::new()
-        .append(true)
+        .write(true)
         .create_new(true)
         .mode(0o600)
         .open(&new)?;
+    let length = bytes.len();
+    bytes.resize(length + PADDING, 0);
     file.write_all(&bytes)?;
     file.sync_all()?;
     fs::rename(&new, path)?;
-    Ok((file, bytes.len() as u64))
+    Ok((file, length as u64))
 }
 
 /// Makes the directory entry of `path` durable.
@@ -403,6 +440,59 @@ mod tests {
 
     fn id(byte: u8) -> MigrationId {
         MigrationId::from_bytes([byte; 16])
+    }
+
+    fn lines(path: &Path) -> Vec<u8> {
+        without_padding(&fs::read(path).expect("a file")).to_vec()
+    }
+
+    #[test]
+    fn the_file_grows_rarely_and_keeps_every_line() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let journal = Journal::open(dir.path()).expect("a new journal");
+        let mut sizes = Vec::new();
+        for role in [Role::Source, Role::Destination] {
+            for byte in 0..=255 {
+                journal
+                    .write(id(byte), entry(role, State::Committed))
+                    .expect("written");
+                sizes.push(fs::metadata(&journal.path).expect("a file").len());
+            }
+        }
+        sizes.dedup();
+        assert_eq!(sizes.len(), 2);
+        assert_eq!(
+            Journal::open(dir.path())
+                .expect("the same journal")
+                .entries()
+                .len(),
+            512
+        );
+    }
+
+    #[test]
+    fn a_last_line_without_its_first_sector_is_torn_and_a_sector_of_zeros_is_damage() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let journal = Journal::open(dir.path()).expect("a new journal");
+        let mut ends = Vec::new();
+        for byte in 0..8 {
+            journal
+                .write(id(byte), entry(Role::Source, State::Committed))
+                .expect("written");
+            ends.push(lines(&journal.path).len());
+        }
+        let good = fs::read(&journal.path).expect("a file");
+        let entries_without = |lost: std::ops::Range<usize>| {
+            let mut bytes = good.clone();
+            bytes[lost].fill(0);
+            read(&journal.path, &bytes)
+                .map(|(_, entries)| entries.len())
+                .ok()
+        };
+        assert_eq!(entries_without(ends[6]..ends[6] + 40), Some(7));
+        assert_eq!(entries_without(ends[6] + 40..ends[7]), Some(7));
+        assert_eq!(entries_without(ends[5]..ends[5] + 40), None);
+        assert_eq!(entries_without(ends[1]..ends[6] + 40), None);
     }
 
     #[test]
@@ -465,11 +555,11 @@ mod tests {
         journal
             .write(id(1), entry(Role::Source, State::Committed))
             .expect("written");
-        let whole = fs::read(&path).expect("a file").len();
+        let whole = lines(&path).len();
         journal
             .write(id(2), entry(Role::Destination, State::Ready))
             .expect("written");
-        let bytes = fs::read(&path).expect("a file");
+        let bytes = lines(&path);
         for length in whole..bytes.len() {
             fs::write(&path, &bytes[..length]).expect("written");
             let journal = Journal::open(dir.path()).expect("a journal with a torn end");
@@ -488,7 +578,7 @@ mod tests {
         journal
             .write(id(2), entry(Role::Source, State::Committed))
             .expect("written");
-        let good = fs::read(&path).expect("a file");
+        let good = lines(&path);
         for position in 0..good.len() {
             let mut bytes = good.clone();
             bytes[position] ^= 0x40;
