@@ -57,6 +57,8 @@ use crate::memory::precopy::receive::PrecopiedPages;
 pub const POSTCOPY_CONNECTIONS: usize = 2;
 /// Bytes installed at a time. No page faults are read meanwhile.
 const SLICE: u64 = 32 << 10;
+/// The same for the background copy, while the processes have no page faults.
+const QUIET_SLICE: u64 = 512 << 10;
 /// How often to check for completion while nothing can be fetched.
 const IDLE: Duration = Duration::from_millis(200);
 /// Timeout for a reply from the source.
@@ -98,13 +100,13 @@ impl Shared {
         let _ = self.wakeup.write(1);
     }
 
-    /// Fetches `chunks`, using `client` for those on the source, and makes up to `tries` attempts to install each.
+    /// Fetches `chunks`, using `client` for those on the source, and makes up to `tries` attempts to install each slice of `size` bytes.
     /// Returns whether all were installed.
     fn fetch(
         &self,
         chunks: &[Chunk],
         client: &mut Option<PageClient>,
-        tries: usize,
+        (tries, size): (usize, u64),
     ) -> io::Result<bool> {
         let remote = chunks.iter().filter(|one| !one.piece.is_here);
         let remote: Vec<_> = remote.map(|one| (one.source_pid, one.source())).collect();
@@ -122,7 +124,7 @@ impl Shared {
                 (None, Some(client)) => client.read_reply(&one.source())?.into(),
                 (None, None) => return Err(io::ErrorKind::NotConnected.into()),
             };
-            let mut slices = one.slices(SLICE).zip(bytes.chunks(SLICE as usize));
+            let mut slices = one.slices(size).zip(bytes.chunks(size as usize));
             let is_installed =
                 slices.all(|(slice, bytes)| self.install(&slice, (bytes, is_lost), tries));
             if is_installed && one.piece.is_here && self.state().can_free(one) {
@@ -147,10 +149,11 @@ impl Shared {
                 (Err(_), Some(pause)) => thread::sleep(pause),
                 (Err(error), None) => {
                     self.loss.get_or_init(|| {
-tracing::error!(%error, "cannot read stored pages; an access to them raises SIGBUS");
-let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
-(error.to_string(), matches!(cause, Some(ReadError::Damaged(_) | ReadError::Truncated)))
-});
+                        tracing::error!(%error, "cannot read stored pages; an access to them raises SIGBUS");
+                        let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
+                        let is_damage = matches!(cause, Some(ReadError::Damaged(_) | ReadError::Truncated));
+                        (error.to_string(), is_damage)
+                    });
                     return None;
                 }
             }
@@ -167,8 +170,13 @@ let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
     }
 
     /// Like [`Shared::fetch`], but drops a connection that has failed.
-    fn try_fetch(&self, chunks: &[Chunk], client: &mut Option<PageClient>, tries: usize) -> bool {
-        let fetched = self.fetch(chunks, client, tries);
+    fn try_fetch(
+        &self,
+        chunks: &[Chunk],
+        client: &mut Option<PageClient>,
+        pace: (usize, u64),
+    ) -> bool {
+        let fetched = self.fetch(chunks, client, pace);
         fetched.unwrap_or_else(|error| {
             if client.take().is_some() {
                 tracing::warn!(%error, "post-copy connection lost; page faults block until the source reconnects");
@@ -220,7 +228,7 @@ let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
             drop(state);
             for some in wanted.chunks(DEPTH) {
                 // Try only once: this thread must read the event that blocks the copy.
-                match self.try_fetch(some, &mut client, 1) {
+                match self.try_fetch(some, &mut client, (1, SLICE)) {
                     true => waiting.retain(|(of, at)| !some.iter().any(|one| one.has(*of, *at))),
                     false => must_retry = true,
                 }
@@ -234,7 +242,7 @@ let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
 
     /// Fetches and installs pages in the background until none is missing.
     fn push(&self) {
-        let mut client = None;
+        let (mut client, mut waited) = (None, None);
         let mut state = self.state();
         while !state.is_over() {
             client = client.or_else(|| Some(PageClient::new(state.take_connection()?, false)));
@@ -250,7 +258,10 @@ let cause = error.get_ref().and_then(|inner| inner.downcast_ref());
                 continue;
             }
             drop(state);
-            let is_done = self.try_fetch(&chunks, &mut client, MAX_INSTALL_TRIES);
+            let now = Some(self.waited.load(Ordering::Relaxed));
+            let is_quiet = std::mem::replace(&mut waited, now) == now;
+            let size = if is_quiet { QUIET_SLICE } else { SLICE };
+            let is_done = self.try_fetch(&chunks, &mut client, (MAX_INSTALL_TRIES, size));
             state = self.state();
             if !is_done {
                 let woken = self.changed.wait_timeout(state, RETRY_DELAY);
