@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Samples the load and capacity that this host advertises to the cluster.
 
+use pmig_sys::procfs::stat::Stat;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -69,9 +70,13 @@ impl Sensor {
 
     pub(super) fn sample(&mut self, agent: &Agent) -> Offer {
         self.runnable.truncate(SAMPLES - 1);
-        // This thread is one of them.
-        self.runnable
-            .push_front(system::runnable().unwrap_or(0).saturating_sub(1));
+        let all = system::runnable().unwrap_or(0);
+        // The job of a migration is counted already: by its own threads on the source, by its reservation on the destination.
+        let own = match agent.registry.list().is_empty() {
+            true => 1,
+            false => runnable_threads(std::process::id()).max(1),
+        };
+        self.runnable.push_front(all.saturating_sub(own));
         self.offer.load = self.runnable.iter().sum::<u32>() as f32 / self.runnable.len() as f32;
         if self.count.is_multiple_of(SAMPLES) {
             self.read_the_rest(agent);
@@ -97,4 +102,12 @@ impl Sensor {
         offer.min_available_bytes = offer.memory_bytes / 100 * config.balance.min_available_percent;
         offer.labels = config.labels;
     }
+}
+
+fn runnable_threads(pid: u32) -> u32 {
+    let threads = procfs::tasks::threads(pid).into_iter().flatten().flatten();
+    let is_runnable = |tid: &u32| {
+        Stat::read(format!("{pid}/task/{tid}")).is_ok_and(|stat| stat.state() == Some('R'))
+    };
+    threads.filter(is_runnable).count() as u32
 }
