@@ -313,6 +313,8 @@ pub trait Destination: fmt::Debug {
     }
     /// Receives pre-copied memory. Returns the number of pages.
     fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure>;
+    /// Builds what it can from the survey, if no memory is pre-copied. [`Self::receive_ahead`] does so itself.
+    fn prebuild(&mut self) {}
     /// Sets up post-copy in advance, while the processes still run on the source.
     fn expect_lack(&mut self) {}
     /// Lets the processes resume before their pre-copied pages are installed.

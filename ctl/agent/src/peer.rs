@@ -51,7 +51,7 @@ pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(15);
 const FACTS_TIMEOUT_FACTOR: u32 = 3;
 /// Size limit, in bytes, of the list of file blocks that the destination needs.
 const MAX_WANTED: u64 = 256 * 1024 * 1024;
-/// How many times the peer's clock is sampled. The sample with the shortest round trip is used.
+/// How many times the peer's clock is sampled at most. The sample with the shortest round trip is used.
 const CLOCK_ROUNDS: usize = 8;
 
 /// Sends `hello` and waits for the answer: at most `silence`, or longer if the peer has to collect its host facts.
@@ -139,8 +139,13 @@ pub(crate) fn clock_offset_ns(link: &Link) -> Result<i64, Failure> {
         let round = begin.elapsed();
         let middle = here.saturating_add(i64::try_from(round.as_nanos() / 2).unwrap_or(i64::MAX));
         let offset = there.realtime_ns.saturating_sub(middle);
+        // Two samples that agree are near the link's latency.
+        let is_steady = best.is_some_and(|(quickest, _)| round.abs_diff(quickest) < round / 4);
         if best.is_none_or(|(quickest, _)| round < quickest) {
             best = Some((round, offset));
+        }
+        if is_steady {
+            break;
         }
     }
     best.map(|(_, offset)| offset)

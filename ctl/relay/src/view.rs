@@ -71,10 +71,11 @@ pub fn mount_points(shared: impl Iterator<Item = PathBuf>) -> io::Result<Vec<Mou
     let mut found = Vec::new();
     for path in topmost(all) {
         // The server of a network file system is not asked.
-        let Some(file) = mount::copy_entry(&c_path(&path)?).unless_gone()? else {
+        let Some(status) = pmig_sys::file::cached_status_of_path(&c_path(&path)?).unless_gone()?
+        else {
             continue;
         };
-        let is_directory = pmig_sys::file::status_of_cached(file.as_fd())?.kind() == libc::S_IFDIR;
+        let is_directory = status.kind() == libc::S_IFDIR;
         found.push(MountPoint { path, is_directory });
     }
     Ok(found)

@@ -138,6 +138,12 @@ pub fn status_of_cached(file: BorrowedFd<'_>) -> io::Result<Status> {
     )
 }
 
+/// Like [`status_of_cached`] for a path. It follows no last symlink, and triggers no automount.
+pub fn cached_status_of_path(path: &CStr) -> io::Result<Status> {
+    let flags = libc::AT_SYMLINK_NOFOLLOW | libc::AT_NO_AUTOMOUNT | libc::AT_STATX_DONT_SYNC;
+    statx(libc::AT_FDCWD, path, flags)
+}
+
 /// Returns the status of the entry `name` of an open directory, without following symlinks.
 pub fn status_at(directory: BorrowedFd<'_>, name: &CStr) -> io::Result<Status> {
     statx(directory.as_raw_fd(), name, libc::AT_SYMLINK_NOFOLLOW)

@@ -107,7 +107,14 @@ pub(crate) fn place(
         users::confine(user, &mut request, &mut options)?;
     }
     let is_named = |node: &Node| request.host.is_empty() || request.host == node.name;
-    if !request.host.is_empty() && !agent.cluster.candidates()?.iter().any(is_named) {
+    let is_known = || {
+        agent
+            .cluster
+            .known()
+            .is_ok_and(|all| all.iter().any(is_named))
+    };
+    if !request.host.is_empty() && !is_known() && !agent.cluster.candidates()?.iter().any(is_named)
+    {
         return Err(Failure::new(
             FailureCode::UnknownHost,
             format!(

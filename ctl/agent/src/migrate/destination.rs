@@ -163,27 +163,37 @@ fn judge(
     source: &PeerAddress,
 ) -> Result<(Allowance, Vec<ObstacleReport>), Failure> {
     let (allowance, mut all) = Allowance::choose(policy, survey)?;
+    let is_allowed = !all.iter().any(ObstacleReport::refuses);
     // The check creates their mounts and network namespaces on trial. Skip it for a peer that may not send them.
-    if !all.iter().any(ObstacleReport::refuses) || policy.users.is_none() {
-        let without = allowance
-            .unprivileged
-            .as_ref()
-            .and_then(|_| homefs::restore::decline(&survey.records));
-        let narrowed = without.map(|(records, notes)| {
-            all.extend(notes.iter().map(Found::report));
-            Survey {
-                records,
-                ..survey.clone()
-            }
-        });
-        all.extend(agent.machine.receive(narrowed.as_ref().unwrap_or(survey))?);
+    if !is_allowed && policy.users.is_some() {
+        return Ok((allowance, all));
     }
+    let without = allowance
+        .unprivileged
+        .as_ref()
+        .and_then(|_| homefs::restore::decline(&survey.records));
+    let narrowed = without.map(|(records, notes)| {
+        all.extend(notes.iter().map(Found::report));
+        Survey {
+            records,
+            ..survey.clone()
+        }
+    });
+    let (found, unreachable) = thread::scope(|scope| {
+        let call = || ties::service::home_unreachable(agent, &survey.records, source);
+        let call = is_allowed.then(|| scope.spawn(call));
+        let found = agent.machine.receive(narrowed.as_ref().unwrap_or(survey));
+        (
+            found,
+            call.map(|call| {
+                call.join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            }),
+        )
+    });
+    all.extend(found?);
     if !all.iter().any(ObstacleReport::refuses) {
-        all.extend(ties::service::home_unreachable(
-            agent,
-            &survey.records,
-            source,
-        ));
+        all.extend(unreachable.flatten());
     }
     Ok((allowance, all))
 }
@@ -411,10 +421,14 @@ impl DestinationRun<'_> {
             let first = wait_for(&active.pages, cancel)?;
             let others = (1..streams.min(MAX_STREAMS)).map(|_| wait_for(&active.stripes, cancel));
             let pages = PageLink::new(first, others, cancel, |all| vessel.use_streams(all))?;
-            let come = comes.then(|| vessel.receive_ahead(pages.first.as_ref()));
-            link.send(&PagesSent {
-                pages: come.unwrap_or(Ok(0))?,
-            })?;
+            let count = match comes {
+                true => vessel.receive_ahead(pages.first.as_ref())?,
+                false => {
+                    vessel.prebuild();
+                    0
+                }
+            };
+            link.send(&PagesSent { pages: count })?;
             Ok(pages)
         };
         self.phases.run(Phase::Precopy, |_| {

@@ -76,7 +76,9 @@ impl Vessel {
         }
         reshape::madvise(&mut list, &mappings::addresses(&staged), libc::MADV_DOFORK);
         reshape::update(&mut list, &staged, &valid);
-        self.run_long(list)?;
+        let mut lists = list.split();
+        let list = lists.pop().unwrap_or_default();
+        lists.iter().try_for_each(|list| self.run(list).map(drop))?;
         let executable = match image.process.executable.get() {
             0 => None,
             id if parent.is_some_and(|parent| parent.process.executable.get() == id) => None,
@@ -84,7 +86,7 @@ impl Vessel {
         };
         // Before anything is mapped: the executable cannot be replaced while the previous one, which may be the same
         // file, is mapped (replace_mm_exe_file(), kernel/fork.c).
-        mm::restore::set_boundaries(self, image, parent, executable)?;
+        mm::restore::set_boundaries(self, list, image, parent, executable)?;
         mm::restore::map_all(self, image, store, &kept)?;
         reshape::merge(self, &image.vmas, &staged, &valid)?;
         mempolicy::restore::of_mappings(self, image)?;
@@ -114,29 +116,42 @@ impl Vessel {
             locks::restore::take(&vessel, tree, &table)?;
         }
         stage!(RestoreComplete).try_for_each(|run| run(self, tree, index))?;
-        self.discard_signals(Self::actions(image), tree)?;
-        timers::restore::set(self, tree, image)?;
         self.set_by_agent(image)?;
-        // The limits precede the credentials of all threads.
-        let mut limits = Self::limits(image);
-        if image.threads.len() != 1 {
-            self.run(&std::mem::take(&mut limits))?;
+        let (mut list, (all, bounding)) = (Self::actions(image), self.capabilities);
+        match &image.threads[..] {
+            // Most processes of a large tree are like this, and each list costs two context switches.
+            [only] if !timers::restore::are_needed(image) => {
+                Self::limits(&mut list, image);
+                threads::restore::finish(&mut list, image, only, all, bounding)?;
+                self.discard_signals(list, tree)?;
+            }
+            _ => {
+                self.discard_signals(list, tree)?;
+                timers::restore::set(self, tree, image)?;
+                self.finish_threads(image)?;
+            }
         }
+        let mut list = List::new();
+        mm::restore::seal(&mut list, image);
+        self.run_long(list)?;
+        self.set_scheduling(image)
+    }
+
+    /// Sets the limits, and then the credentials of all threads at once.
+    fn finish_threads(&self, image: &Image) -> Result<(), VesselError> {
+        let mut limits = List::new();
+        Self::limits(&mut limits, image);
+        self.run(&limits)?;
         let (all, bounding) = self.capabilities;
         let mut lists = Vec::with_capacity(self.threads.len());
         for one in &image.threads {
             let slot = self.thread(one.tid());
             let slot = slot.ok_or(VesselError::Incomplete(Kind::Thread))?.slot;
-            let mut list = std::mem::take(&mut limits);
-
+            let mut list = List::new();
             threads::restore::finish(&mut list, image, one, all, bounding)?;
             lists.push((slot, list));
         }
-        self.control.run_all(&lists, self.pidfd(), self.timeout)?;
-        let mut list = List::new();
-        mm::restore::seal(&mut list, image);
-        self.run_long(list)?;
-        self.set_scheduling(image)
+        self.control.run_all(&lists, self.pidfd(), self.timeout)
     }
 
     /// Restores each `fs_struct` that this process is the first to have.
@@ -156,19 +171,19 @@ impl Vessel {
     }
 
     /// Installs the file descriptors of each table that this process is the first to have. The restore helper must
-    /// still be alive.
+    /// still be alive, and the process survives it from here on.
     pub(crate) fn install_fds(
         &self,
         restore_helper: &Vessel,
         tree: &Tree,
         index: usize,
-
         store: &FdStore,
     ) -> Result<(), VesselError> {
         let Some(image) = tree.processes.get(index) else {
             return Err(VesselError::Incomplete(Kind::Process));
         };
         locks::restore::take_detached(self, tree, index, store)?;
+        let mut first = Self::without_pdeathsig();
         for table in image.tables() {
             let vessel = self.through(table.tid)?;
             let ids = table.descriptors.iter().map(|one| one.file.get());
@@ -181,9 +196,13 @@ impl Vessel {
                 store,
             };
             stage!(RestoreFdTable).try_for_each(|run| run(&empty))?;
-            fdtable::restore::place(&vessel, &table, store)?;
+            let list = match table.tid {
+                0 => std::mem::take(&mut first),
+                _ => List::new(),
+            };
+            fdtable::restore::place(&vessel, list, &table, store)?;
         }
-        Ok(())
+        self.run(&first).map(drop)
     }
 
     /// Returns the calls that restore signal actions, personality and the subreaper flag.
@@ -227,21 +246,20 @@ impl Vessel {
         }
     }
 
-    /// Applies the settings that the agent writes through procfs.
+    /// Applies the settings that the agent writes through procfs, unless they are [preset](Self::preset).
     fn set_by_agent(&self, image: &Image) -> Result<(), VesselError> {
-        let pid = self.pid;
-        let write = |name: &str, value: String| {
-            let what = VesselError::agent(format!("set {name} to {value}"));
-            fs::write(procfs::path::of(pid, name), &value).map_err(what)
-        };
-        write(
-            "coredump_filter",
-            format!("{:#x}", image.process.coredump_filter.get()),
-        )?;
-        write(
-            "oom_score_adj",
-            image.process.oom_score_adj.get().to_string(),
-        )?;
+        let all = procfs_settings(image).into_iter();
+        all.filter(|one| !self.preset.contains(one))
+            .try_for_each(|(name, value)| {
+                let what = VesselError::agent(format!("set {name} to {value}"));
+                fs::write(procfs::path::of(self.pid, name), &value).map_err(what)
+            })
+    }
+
+    /// Applies those of the surveyed `image`. The vessel must have its final mm.
+    pub(crate) fn preset(&mut self, image: &Image) -> Result<(), VesselError> {
+        self.set_by_agent(image)?;
+        self.preset = procfs_settings(image).into();
         Ok(())
     }
 
@@ -270,15 +288,13 @@ impl Vessel {
         Ok(())
     }
 
-    /// Returns the calls by which the vessel sets its own resource limits while it is still privileged.
-    fn limits(image: &Image) -> List {
-        let mut list = List::new();
+    /// Appends the calls by which the vessel sets its own resource limits while it is still privileged.
+    fn limits(list: &mut List, image: &Image) {
         for (resource, limit) in image.limits.limits.iter().enumerate() {
             let address = list.words(&[limit.current.get(), limit.maximum.get()]);
             let what = What::Argument("set the resource limit", 1);
             list.call(what, libc::SYS_prlimit64, args![0, resource, address, 0]);
         }
-        list
     }
 }
 
@@ -291,4 +307,15 @@ fn set_placement(host_tid: u32, own: &ThreadPlacement) -> io::Result<()> {
         true => Ok(()),
         false => process::set_cpus(host_tid, &own.cpus),
     }
+}
+
+fn procfs_settings(image: &Image) -> [(&'static str, String); 2] {
+    let process = &image.process;
+    [
+        (
+            "coredump_filter",
+            format!("{:#x}", process.coredump_filter.get()),
+        ),
+        ("oom_score_adj", process.oom_score_adj.get().to_string()),
+    ]
 }

@@ -52,6 +52,8 @@ pub(crate) struct Vessel {
     depth: usize,
     pub(crate) timeout: Duration,
     pub(crate) capabilities: (u64, u64),
+    /// What was written to its procfs files before the freeze, by name.
+    pub(crate) preset: Vec<(&'static str, String)>,
 }
 
 impl Vessel {
@@ -94,6 +96,7 @@ impl Vessel {
             depth,
             timeout,
             capabilities: process::own_capabilities(),
+            preset: Vec::new(),
         }
     }
 
@@ -319,6 +322,7 @@ impl Vessel {
             depth: self.depth,
             timeout: self.timeout,
             capabilities: self.capabilities,
+            preset: Vec::new(),
         })
     }
 
@@ -394,13 +398,19 @@ impl Vessel {
 
     /// Clears `PR_SET_PDEATHSIG`, so that the process survives its parent.
     pub(crate) fn clear_pdeathsig(&self) -> Result<(), VesselError> {
+        self.run(&Self::without_pdeathsig()).map(drop)
+    }
+
+    /// Returns the call of [`Self::clear_pdeathsig`].
+    pub(crate) fn without_pdeathsig() -> List {
         const PR_SET_PDEATHSIG: u64 = libc::PR_SET_PDEATHSIG as u64;
-        self.call(
+        let mut list = List::new();
+        list.call(
             "clear the parent death signal",
             libc::SYS_prctl,
             args![PR_SET_PDEATHSIG, 0],
-        )?;
-        Ok(())
+        );
+        list
     }
 
     /// Makes the process exit.

@@ -332,6 +332,13 @@ impl Destination for HostDestination {
         Ok(pages)
     }
 
+    fn prebuild(&mut self) {
+        // The freeze repeats what is missing, and fails if that does.
+        if let Err(error) = self.prebuild_survey() {
+            tracing::info!(%error, "cannot build the processes before the freeze");
+        }
+    }
+
     fn expect_lack(&mut self) {
         self.spare = PostcopyReceiver::new(self.ahead.clone()).ok();
     }

@@ -40,8 +40,11 @@ fn broken(error: io::Error) -> Failure {
 impl HostDestination {
     /// Returns whether private memory can be staged. A limit on the peer's memory would count forked pages many times.
     pub(super) fn can_stage(&self) -> bool {
-        self.is_ordered
-            && self.allowance.memory() == u64::MAX
+        self.is_ordered && self.may_build_ahead()
+    }
+
+    fn may_build_ahead(&self) -> bool {
+        self.allowance.memory() == u64::MAX
             && self
                 .final_cgroup()
                 .is_ok_and(|cgroup| StagingVessels::suit(&self.tree, cgroup.as_deref()))
@@ -127,14 +130,17 @@ impl HostDestination {
             }
         }
         self.streams.run(Stream::end_compression)?;
-        if let Err(error) = self.prebuild() {
+        if let Err(error) = self.prebuild_survey() {
             self.discard(receiver, error);
         }
         Ok(pages)
     }
 
-    fn prebuild(&mut self) -> Result<(), VesselError> {
+    pub(super) fn prebuild_survey(&mut self) -> Result<(), VesselError> {
         self.vessels.restorer.end_staging()?;
+        if self.vessels.restorer.staged().vessels.is_none() && !self.may_build_ahead() {
+            return Ok(());
+        }
         // A deputy is recalled only after the freeze, and replaces this restore helper.
         match self.machine.deputy_of(&self.tree) {
             // After an error, the build asks again.

@@ -26,6 +26,7 @@ use pmig_proto::Target;
 use pmig_state::admission::detached_helpers;
 use pmig_state::admission::records;
 use pmig_state::image::tree::Tree;
+use pmig_sys::procfs::stat::Stat;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -88,7 +89,8 @@ impl HostMachine {
             }
             // A system call in progress, or a child forked meanwhile, holds references that appear to have no owner.
             let found = records::of_records(&records, &records::Members::of(&records), false);
-            if !are_frozen && retries.is_quick() && found.iter().any(Found::refuses) {
+            let is_doubtful = !are_frozen && retries.is_quick() && found.iter().any(Found::refuses);
+            if is_doubtful && !pids.iter().copied().all(is_stopped) {
                 continue;
             }
             let wanted = (extras, options);
@@ -174,4 +176,9 @@ fn without_exiting(mut pids: Vec<u32>) -> Vec<u32> {
     let first = pids.first().copied();
     pids.retain(|pid| Some(*pid) == first || !process_tree::is_ending(*pid));
     pids
+}
+
+/// Returns whether a process is in a job control stop, as that of `pmigctl run` is.
+fn is_stopped(pid: u32) -> bool {
+    Stat::read(pid).is_ok_and(|stat| stat.state() == Some('T'))
 }

@@ -114,6 +114,7 @@ fn migrate_once(
         rate: None,
         page_wait_us: None,
         server: None,
+        first_stream: None,
         has_private_copies: false,
         sends_image: false,
         group,
@@ -148,6 +149,8 @@ struct SourceRun<'a> {
     pid: u32,
     /// The post-copy page server. Kept here because both starting and stopping it take time.
     server: Option<PageServer>,
+    /// The first page stream, if it was opened while the destination prepared.
+    first_stream: Option<Result<Box<dyn Connection>, Failure>>,
 }
 
 /// The destination, after the handshake.
@@ -449,6 +452,15 @@ impl SourceRun<'_> {
                 streams: self.streams,
             })?;
             peer.link.send_records(source.container())?;
+            // After a long preparation, a firewall might have forgotten the idle connection.
+            if source.container().is_empty() && copies.is_none() && !self.has_private_copies {
+                self.first_stream = Some(connect_for(
+                    agent,
+                    &address,
+                    Purpose::Pages(migration),
+                    cancel,
+                ));
+            }
             let mut copied = 0;
             if self.sends_image {
                 copied = container_image::serve(agent, &peer.link, source.as_mut())?;

@@ -59,9 +59,12 @@ impl SourceRun<'_> {
             };
         }
         let (strategy, streams, meter) = (self.strategy, self.streams, Meter::default());
+        let mut opened = self.first_stream.take();
         let mut send = |phases: &Phases<'_>| {
             let connect = |purpose| connect_for(agent, &address, purpose, cancel);
-            let first = connect(Purpose::Pages(migration))?;
+            let first = opened
+                .take()
+                .unwrap_or_else(|| connect(Purpose::Pages(migration)))?;
             let others = (1..streams).map(|_| connect(Purpose::Stripes(migration)));
             let pages = PageLink::new(first, others, cancel, |all| source.use_streams(all))?;
             // Wait before the freeze, so that data in flight and the start of the receiving threads add no downtime.

@@ -19,14 +19,14 @@ use pmig_wire::file::DESCRIPTOR_CLOEXEC;
 /// Number of file descriptors installed by one list.
 const BATCH: usize = 8192;
 
-/// Installs all file descriptors of a table in `vessel`, which must have none below `FdStore::scratch`.
+/// Runs `list`, and installs all file descriptors of a table in `vessel`, which must have none below `FdStore::scratch`.
 pub(crate) fn place(
     vessel: &Vessel,
+    mut list: List,
     table: &FdTableView<'_>,
     store: &FdStore,
 ) -> Result<(), VesselError> {
     for batch in table.descriptors.chunks(BATCH) {
-        let mut list = List::new();
         for descriptor in batch {
             let cloexec = descriptor.flags.get() & DESCRIPTOR_CLOEXEC != 0;
             let flags = if cloexec { libc::O_CLOEXEC } else { 0 };
@@ -35,9 +35,9 @@ pub(crate) fn place(
             let what = What::Argument("install fd", 1);
             list.expect(what, libc::SYS_dup3, args![from, fd, flags], fd.into());
         }
-        vessel.run(&list)?;
+        vessel.run(&std::mem::take(&mut list))?;
     }
-    Ok(())
+    vessel.run(&list).map(drop)
 }
 
 /// Closes the fdstore that the vessel inherited from the restore helper.

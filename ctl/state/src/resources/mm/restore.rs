@@ -182,9 +182,10 @@ pub(crate) fn map_all(
 }
 
 /// Sets the `mm_struct` boundaries, the auxiliary vector and the executable with `PR_SET_MM_MAP`, and maps the vDSO.
-/// `executable` is an fd of the vessel.
+/// The calls of `list` come first. `executable` is an fd of the vessel.
 pub(crate) fn set_boundaries(
     vessel: &Vessel,
+    mut list: List,
     image: &Image,
     parent: Option<&Image>,
     executable: Option<u32>,
@@ -236,7 +237,7 @@ pub(crate) fn set_boundaries(
         }
         Ok::<_, VesselError>(vessel.run(list)?.of(call))
     };
-    let mut result = set_as(Opener::Root, &mut List::new())?;
+    let mut result = set_as(Opener::Root, &mut list)?;
     // A file server that squashes root lets only the user execute his program.
     if result == -i64::from(libc::EACCES) && Opener::of(image) != Opener::Root {
         result = set_as(Opener::of(image), &mut List::new())?;

@@ -37,6 +37,13 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     RESTORE_TIMER_IDS.require(tree.processes.iter().any(chooses), report);
 }
 
+/// Returns whether [`set`] has anything to do.
+pub(crate) fn are_needed(image: &Image) -> bool {
+    !image.posix_timers.is_empty()
+        || !image.interval_timers.is_empty()
+        || image.process.chooses_timer_ids != 0
+}
+
 /// Creates and arms all timers.
 pub(crate) fn set(vessel: &Vessel, tree: &Tree, image: &Image) -> Result<(), VesselError> {
     if !image.posix_timers.is_empty() {

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Prebuilding: what is restored from the survey after the last pre-copy round, while the processes still run.
+//! Prebuilding: what is restored from the survey just before the freeze, while the processes still run.
 //!
 //! The restore helper opens programs and libraries. Vessels are forked with their PIDs, take their staged address spaces,
-//! start their threads and map those files. After the freeze, each part is kept if the frozen tree has it unchanged, and
+//! start their threads, map those files and get their settings in procfs. After the freeze, each part is kept if the frozen tree has it unchanged, and
 //! undone otherwise, so a stale survey costs time and nothing else.
 //!
 //! Three things wait for the freeze:

@@ -335,7 +335,10 @@ impl TreeRestorer {
     pub fn settle(&mut self, tree: &Tree) -> Result<(), VesselError> {
         let alive = tree.processes.len();
         mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
-        let vessels: Vec<&Vessel> = self.nodes.values().chain(self.helpers.values()).collect();
+        // If no other parent exits before the restore helper, the processes do that when they install their fds.
+        let is_early = !self.helpers.is_empty() || !tree.zombies.is_empty();
+        let nodes = self.nodes.values().filter(|_| is_early);
+        let vessels: Vec<&Vessel> = nodes.chain(self.helpers.values()).collect();
         parallel::map(&vessels, |vessel| vessel.clear_pdeathsig())
             .into_iter()
             .collect::<Result<(), _>>()?;

@@ -91,11 +91,8 @@ fn grow_fd_table(vessel: &Vessel, size: u64) -> Result<(), VesselError> {
 }
 
 impl TreeRestorer {
-    /// Prebuilds `survey` if memory is staged. After a failure the staged memory may be incomplete, and must be discarded.
+    /// Prebuilds `survey`. After a failure the staged memory may be incomplete, and must be discarded.
     pub fn prebuild(&mut self, survey: &Tree, copies: &StagedFiles) -> Result<(), VesselError> {
-        if self.staged.vessels.is_none() {
-            return Ok(());
-        }
         self.needs = registry::needs(survey);
         self.restore_helper.relax_limits(self.needs.limit())?;
         if let Err(error) = self.prebuild_vessels(survey) {
@@ -123,6 +120,9 @@ impl TreeRestorer {
             match mappings::map(vessel, image, staged, (helper, &fds)) {
                 Ok(vmas) => drop(self.prebuilt.mappings.insert(image.host_pid(), vmas)),
                 Err(error) => tracing::info!(%error, "cannot map libraries before the freeze"),
+            }
+            if let Some(one) = self.prebuilt.vessels.get_mut(&image.pid()) {
+                one.vessel.preset(image)?;
             }
         }
         Ok(())

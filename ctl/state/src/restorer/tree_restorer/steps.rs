@@ -19,6 +19,8 @@ use crate::vessels::fork_planner::model::Step;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;
+use nix::unistd::getpgid;
+use nix::unistd::Pid;
 use pmig_host::error::VesselError;
 use pmig_sys::procfs::stat::Stat;
 use pmig_wire::process::Zombie;
@@ -56,7 +58,14 @@ impl TreeRestorer {
                 let what = "join a process group";
                 let deputy = tree.ties.place.as_ref().filter(|own| own.pid == number);
                 let number = vessel.name_of(tree, deputy.map_or(number, |own| own.group))?;
-                vessel.call(what, libc::SYS_setpgid, args![0, number])?;
+                // Most have inherited it. In a PID namespace the agent would see another number.
+                let shares_numbers = !self.own.pid_namespace
+                    && self.converted.is_none()
+                    && vessel.inner().is_empty();
+                let group = || getpgid(Some(Pid::from_raw(vessel.pid() as i32)));
+                if !shares_numbers || group() != Ok(Pid::from_raw(number as i32)) {
+                    vessel.call(what, libc::SYS_setpgid, args![0, number])?;
+                }
                 Ok(())
             }
             Step::Fill(_) => Ok(()),
