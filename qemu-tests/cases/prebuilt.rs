@@ -2,6 +2,9 @@
 
 //! Vessels that are built from the survey, for a tree that changes before the freeze.
 
+use anyhow::Context;
+use qemu_tests::extent::rounds;
+use serde_json::Value;
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -18,6 +21,7 @@ pub(crate) fn cases() -> Vec<Case> {
         // All but the child that exits, its orphan and the new session leader.
         Case::new("prebuilt_vessels_follow_changes: vessels follow forks, exits, setsid, threads and mappings after the pre-copy", |cluster| changes(cluster, 0, 5)).timeout(200),
         Case::new("prebuilt_vessels_are_replaced: pre-copied memory survives the replacement of all prebuilt vessels", |cluster| changes(cluster, 200, 0)).timeout(200),
+        Case::new("prebuilt_state_is_never_stale: a program that opens, maps, forks and sets limits without pause moves 200 times", churn).timeout(3000),
     ]
 }
 
@@ -46,4 +50,40 @@ fn changes(cluster: &Cluster, threads: u32, kept: u32) -> Result<()> {
     ensure!(kept == 0 || log.contains("stale=2 kept="), "{log}");
     node2.wait_until(30, "! pgrep -x pmig-vessel")?;
     workload.finish(node2).map(drop)
+}
+
+fn churn(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let workload = Workload::start(cluster.guest(0), "x11_churn")?;
+    let (mut here, mut pid) = (0, u64::from(workload.pid));
+    for turn in 0..rounds(200) {
+        let strategy = if turn % 3 == 2 {
+            "stop-and-copy"
+        } else {
+            "pre-copy"
+        };
+        let there = cluster.guest(1 - here);
+        let told = agents.pmigctl(
+            here,
+            &format!(
+                "migrate --json --strategy {strategy} {pid} {}",
+                there.name()
+            ),
+        )?;
+        workload.ensure_unharmed(there)?;
+        ensure!(told.success(), "move {turn}: {told}");
+        let report: Value = serde_json::from_str(&told.text())?;
+        (here, pid) = (
+            1 - here,
+            report["destination_pid"].as_u64().context("no PID")?,
+        );
+        workload.wait_for_beat(there)?;
+    }
+    workload.finish(cluster.guest(here))?;
+    cluster.in_each_guest(|index, guest| {
+        let log = agents.log(index)?;
+        ensure!(log.contains("prebuilt="), "nothing was prebuilt: {log}");
+        guest.wait_until(30, "! pgrep -x 'pmig-vessel|x11_churn'")
+    })?;
+    Ok(())
 }

@@ -45,6 +45,7 @@ pub(crate) fn cases() -> Vec<Case> {
             900,
         ),
         case("rootless_terminal", "`podman run -it` stays attached", 900).thorough(),
+        case("rootless_pod", "its containers move together", 1200).thorough(),
         case(
             "rootless_one_copy",
             "whatever fails on the way, one copy runs",

@@ -230,12 +230,12 @@ def start_pod():
     counts_on("podman", 0)
 
 
-def has_pod(host):
-    has_nothing("podman", 1 - host)
-    until(1 - host, 'test -z "$(podman pod ps --quiet)"')
-    counts_on("podman", host)
-    assert run(host, "podman ps --format '{{.PodName}}' --pod").split() == 3 * ["pair"]
-    assert run(host, "for name in box server; do podman exec $name cat /dev/shm/file; done").split() == 2 * ["shared"]
+def has_pod(host, podman="podman"):
+    has_nothing(podman, 1 - host)
+    until(1 - host, f'test -z "$({podman} pod ps --quiet)"')
+    counts_on(podman, host)
+    assert run(host, f"{podman} ps --format '{{{{.PodName}}}}' --pod").split() == 3 * ["pair"]
+    assert run(host, f"for name in box server; do {podman} exec $name cat /dev/shm/file; done").split() == 2 * ["shared"]
 
 
 def podman_pod_together():

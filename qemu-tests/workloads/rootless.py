@@ -8,9 +8,11 @@ import socket
 
 from engines import (
     COUNT,
+    INCREMENT,
     PROGRAMS,
     counts_on,
     has_nothing,
+    has_pod,
     is_gapless,
     is_refused,
     move,
@@ -202,6 +204,19 @@ def sandbox():
     waited.close()
 
 
+def pod():
+    """Two containers with a connection between them, and a published port."""
+    prepare()
+    run(0, f"{PODMAN} pod create --name pair --publish 8080:6379")
+    run(0, f"{PODMAN} run --detach --pod pair --name server box redis-server --protected-mode no --save ''")
+    run(0, f"{PODMAN} run --detach --pod pair --name box box bash -c {shlex.quote(INCREMENT)}")
+    run(0, f"{PODMAN} exec server bash -c 'echo shared >/dev/shm/file'")
+    assert redis(0, "set key value") == "OK"
+    move_himself(0)
+    has_pod(1, PODMAN)
+    assert redis(1, "get key") == "value"
+
+
 def one_copy():
     prepare()
     start(0, "--restart always --volume data:/data")
@@ -209,4 +224,4 @@ def one_copy():
 
 
 if __name__ == "__main__":
-    main({f"rootless_{scenario.__name__}": scenario for scenario in (moves, keep_id, reboot, refusals, terminal, sandbox, one_copy)})
+    main({f"rootless_{scenario.__name__}": scenario for scenario in (moves, keep_id, reboot, refusals, terminal, sandbox, pod, one_copy)})
