@@ -18,13 +18,18 @@ EXPORT_FLAGS = 0x2412
 NEVER = 2**31 - 1
 
 
-def prepare(client: str) -> None:
-    """Makes the files, and exports them. The guests have no exportfs, so it fills the kernel's caches itself."""
+def make_files() -> None:
     (TOP / "small").mkdir(parents=True)
     for number in range(200):
         (TOP / f"small/{number}").write_bytes(os.urandom(4096))
     (TOP / "large").write_bytes(os.urandom(32 << 20))
-    subprocess.check_call(f"chown -R nobody: {TOP}; modprobe nfsd && mount -t nfsd nfsd /proc/fs/nfsd", shell=True)
+    subprocess.check_call(["chown", "-R", "nobody:", TOP])
+
+
+def prepare(client: str) -> None:
+    """Makes the files, and exports them. The guests have no exportfs, so it fills the kernel's caches itself."""
+    make_files()
+    subprocess.check_call("modprobe nfsd && mount -t nfsd nfsd /proc/fs/nfsd", shell=True)
     for path, line in (
         ("fs/nfsd/versions", "-3 +4 +4.2"),
         ("fs/nfsd/nfsv4gracetime", "10"),
@@ -104,6 +109,8 @@ if __name__ == "__main__":
     match sys.argv[1:]:
         case ["prepare", client]:
             prepare(client)
+        case ["files"]:
+            make_files()
         case ["work", directory]:
             work(directory)
         case _:

@@ -34,9 +34,9 @@ def behind_relay(*argv):
     return own, child
 
 
-def pour(own):
+def pour(own, count=32):
     """Returns the bytes per second that reach a SINK."""
-    piece, count = os.urandom(1 << 20), 32
+    piece = os.urandom(1 << 20)
     own.sendall(b"\n")
     own.recv(1)
     begin = time.monotonic()
@@ -56,8 +56,8 @@ def throughput():
     return rate
 
 
-def ssh_throughput():
-    return pour(socket.create_connection(("127.0.0.1", SINK_PORT)))
+def throughput_to(host, mib="32"):
+    return pour(socket.create_connection((host, SINK_PORT)), int(mib))
 
 
 def ping(end):

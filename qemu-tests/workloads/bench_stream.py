@@ -1,9 +1,11 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: GPL-2.0
-"""One raw TCP stream: `discard`, `send HOST MIB`, which prints the seconds, or `receive COMMAND`, which gets it as input."""
+"""One raw TCP stream: `discard`, `send HOST MIB`, which prints the seconds, `receive COMMAND`, which gets it as input, or `clock`
+and `offset HOST`, which prints by how many seconds that clock is ahead."""
 
 import os
 import socket
+import struct
 import sys
 import time
 
@@ -13,7 +15,7 @@ MIB = 1 << 20
 
 def accept() -> socket.socket:
     with socket.create_server(("", PORT)) as listener:
-        print("listening", flush=True)
+        listener.settimeout(120)
         return listener.accept()[0]
 
 
@@ -39,6 +41,24 @@ def send(host: str, size: str) -> None:
         connection.shutdown(socket.SHUT_WR)
         connection.recv(1)
         print(time.monotonic() - begin)
+
+
+def clock() -> None:
+    with accept() as connection:
+        while connection.recv(1):
+            connection.sendall(struct.pack("!d", time.time()))
+
+
+def offset(host: str) -> None:
+    samples = []
+    with socket.create_connection((host, PORT)) as connection:
+        for _ in range(50):
+            before = time.time()
+            connection.sendall(b"?")
+            (there,) = struct.unpack("!d", connection.recv(8, socket.MSG_WAITALL))
+            after = time.time()
+            samples.append((after - before, there - (before + after) / 2))
+    print(min(samples)[1])
 
 
 globals()[sys.argv[1]](*sys.argv[2:])

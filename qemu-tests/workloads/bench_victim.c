@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0 */
 /*
- * What benchmarks move: size=<MiB> of memory that does not compress, threads=<n>, processes=<n>, whose children have each=<MiB>. A counter
+ * What benchmarks move: size=<MiB> of memory that does not compress, threads=<n>, files=<n>, processes=<n>, whose children have each=<MiB>. A counter
  * in LOG.pulse grows as long as it runs, with pauses of a millisecond; who watches that from outside sees for how long it did not. With
- * pulse=0 there is none. The program also measures that itself, which is right on the same host only, and logs GAP <nanoseconds>. At the
+ * pulse=0 there is none. The program also measures that itself, which includes the offset between the clocks of two hosts, and logs GAP <nanoseconds>. At the
  * end it checks all that it has in memory. With sweep=1 it reads a word of each page in every turn. With shared=<n> its memory is
  * shared: 1 anonymous, 2 System V, 3 a memfd, 4 a file on tmpfs.
  *
@@ -199,6 +199,8 @@ int main(int argc, char **argv)
 
 		CHECK_EQUAL("pthread_create", pthread_create(&thread, NULL, wait_forever, NULL), 0);
 	}
+	for (int i = 0; i < check_number("files", 0); i++)
+		CHECK_CALL("open", open("/proc/self/exe", O_RDONLY));
 	snprintf(path, sizeof(path), "%s.pulse", check.log);
 	if (check_number("pulse", 1))
 		fd = CHECK_CALL("open", open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0666));
@@ -209,7 +211,8 @@ int main(int argc, char **argv)
 	do {
 		int64_t now = check_clock(CLOCK_REALTIME);
 
-		if (now - last > longest) {
+		/* The clock of another host may be behind. */
+		if (llabs(now - last) > llabs(longest)) {
 			longest = now - last;
 			resumed = now;
 		}

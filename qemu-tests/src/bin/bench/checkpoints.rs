@@ -14,12 +14,12 @@ use crate::rival::Criu;
 use crate::statistics;
 
 /// Starts the victim. `result` ends it, and prints a time that it has logged.
-const START: &str = r#"set -e; log=/run/victim; rm -rf $log* /run/images; mkdir -p /run/images/last
+const START: &str = r#"set -e; log=/run/victim; rm -rf $log* /run/pmig-images; mkdir -p /run/pmig-images/last
     /pmig/workloads/bench_victim $log beat=0 pulse=0 size=256
     PID=$(sed -n 's/^READY //p' $log)
     result() { touch $log.finish; tail --pid $PID -s 0.2 -f /dev/null; grep -q ^OK $log && sed -n "s/^$1 //p" $log; }"#;
 /// Prints the size of an increment after 4,096 scattered pages have changed, and that of one after none have.
-const INCREMENT: &str = r#"save() { /pmig/pmigctl --json checkpoint $PID /run/images | sed -n 's/.*"bytes": \([0-9]*\).*/\1/p'; }
+const INCREMENT: &str = r#"save() { /pmig/pmigctl --json checkpoint $PID /run/pmig-images | sed -n 's/.*"bytes": \([0-9]*\).*/\1/p'; }
     save >/dev/null; description=$(save)
     python3 -c "
 import os, random
@@ -47,14 +47,14 @@ pub(crate) fn measure(rig: &Rig, criu: &Path, runs: u32) -> Result<Vec<Compariso
     };
     let cycle = |save: &str, restore: &str| {
         numbers(&format!(
-            "cp -p $log $log.then; {save}; result GAP; cat /run/images/last/* | wc -c
+            "cp -p $log $log.then; {save}; result GAP; cat /run/pmig-images/last/* | wc -c
              rm $log.finish; cp -p $log.then $log; begin=${{EPOCHREALTIME/./}}000; {restore}; echo $(($(result RESUMED) - begin))"
         ))
     };
     let own = || {
         cycle(
-            "/pmig/pmigctl checkpoint $PID /run/images/last/file >&2",
-            "/pmig/pmigctl restore -d /run/images/last/file >&2",
+            "/pmig/pmigctl checkpoint $PID /run/pmig-images/last/file >&2",
+            "/pmig/pmigctl restore -d /run/pmig-images/last/file >&2",
         )
     };
     let other = || {

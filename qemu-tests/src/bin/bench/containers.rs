@@ -23,7 +23,7 @@ const REDIS: &str =
 /// How long one step may take, seconds.
 const PATIENCE: u64 = 600;
 /// Makes Docker use the CRIU that [`rival::unpack`] has unpacked, for established connections too.
-const INSTALL: &str = r#"cp -a /run/criu/usr/. /usr/; ldconfig; mkdir -p /etc/criu /etc/docker /run/images
+const INSTALL: &str = r#"cp -a /run/criu/usr/. /usr/; ldconfig; mkdir -p /etc/criu /etc/docker /run/pmig-images
     printf 'network-lock skip\ntcp-established\n' >/etc/criu/runc.conf
     echo '{"experimental": true}' >/etc/docker/daemon.json; systemctl restart docker"#;
 
@@ -62,9 +62,12 @@ pub(crate) fn measure(rig: &Rig, archive: &Path, runs: u32) -> Result<Vec<Compar
             migrate()
         })?;
         eprintln!("{network}: {wait:.3} s");
-        node2.run_ok_within(PATIENCE, &format!("docker rm --force server && ip address del {SERVICE}/24 dev eth0 && rm -rf /run/images/*"),
+        node2.run_ok_within(PATIENCE, &format!("docker rm --force server && ip address del {SERVICE}/24 dev eth0 && rm -rf /run/pmig-images/*"),
         )?;
-        node1.run_ok_within(PATIENCE, "docker rm --force server && rm -rf /run/images/*")?;
+        node1.run_ok_within(
+            PATIENCE,
+            "docker rm --force server && rm -rf /run/pmig-images/*",
+        )?;
         Ok(wait)
     };
     let by_pmig = || {
@@ -77,13 +80,13 @@ pub(crate) fn measure(rig: &Rig, archive: &Path, runs: u32) -> Result<Vec<Compar
         measure("--network host", &|| {
             // `docker start` takes no --checkpoint-dir.
             let create = format!("set -e; C=/var/lib/docker/containers/$(docker create --name server --network host {REDIS})/checkpoints
-                rm -rf $C; ln -s /run/images $C");
+                rm -rf $C; ln -s /run/pmig-images $C");
             node2.run_ok_within(PATIENCE, &create)?;
             let [leave, arrive, answer] = rival::prepare_address(node2, SERVICE)?;
-            let dump = format!("{leave}docker checkpoint create --checkpoint-dir /run/images server all >/dev/null || exit");
+            let dump = format!("{leave}docker checkpoint create --checkpoint-dir /run/pmig-images server all >/dev/null || exit");
             let restore =
                 format!("{arrive}docker start --checkpoint all server >/dev/null || exit{answer}");
-            tcp::copy((node1, &dump), "/run/images", (node2, &restore))
+            tcp::copy((node1, &dump), "/run/pmig-images", (node2, &restore))
         })
     };
     let metric = (

@@ -98,7 +98,7 @@ pub(crate) fn count(rig: &Rig, criu: &Path) -> Result<Counts> {
     let counted = Counted::start(&cluster)?;
     rival::unpack(counted.guest(), criu)?;
     let mut counts = Counts {
-        pause: pause::in_one_guest(&counted, RUNS as u32)?,
+        pause: pause::main_comparison(&counted, RUNS as u32)?,
         tcp: counted.by_tcp(256)? / 256.0,
         ..Counts::default()
     };

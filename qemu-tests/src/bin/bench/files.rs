@@ -3,13 +3,14 @@
 //! A visitor's file access beside that of an NFS client of the same directory.
 
 use crate::comparison::Comparison;
+use crate::statistics::in_turns;
 use anyhow::Result;
 use qemu_tests::rig::Rig;
 use qemu_tests::Cluster;
 
 const METER: &str = "/pmig/workloads/bench_files.py";
 /// In the order of the meter.
-const WORK: [&str; 8] = [
+pub(crate) const WORK: [&str; 8] = [
     "stat and read 200 files of 4 KiB",
     "the same again",
     "create and remove 200 files",
@@ -40,16 +41,16 @@ pub(crate) fn measure(rig: &Rig, count: u32) -> Result<Vec<Comparison>> {
         };
         Ok(serde_json::from_str(&told)?)
     };
-    let mut pairs = Vec::new();
-    for number in 0..=count {
-        let is_visitor_first = number % 2 == 0;
-        let (first, second) = (measure(is_visitor_first)?, measure(!is_visitor_first)?);
-        pairs.push(if is_visitor_first {
-            (first, second)
-        } else {
-            (second, first)
-        });
-    }
+    compare(&WORK, count, measure)
+}
+
+/// Returns a row for each of the first kinds of `work`. `measure` is told whether it is pmig's turn.
+pub(crate) fn compare(
+    work: &[&str],
+    count: u32,
+    measure: impl Fn(bool) -> Result<[f64; WORK.len()]>,
+) -> Result<Vec<Comparison>> {
+    let pairs = in_turns(count + 1, || measure(true), || measure(false))?;
     let row = |(index, name): (usize, &&str)| {
         // The first pair has warmed the home node's caches.
         let all = pairs[1..]
@@ -57,5 +58,5 @@ pub(crate) fn measure(rig: &Rig, count: u32) -> Result<Vec<Comparison>> {
             .map(|(own, other)| (own[index], other[index]));
         Comparison::of((name, "ms", 1e3), &all.collect::<Vec<_>>())
     };
-    Ok(WORK.iter().enumerate().map(row).collect())
+    Ok(work.iter().enumerate().map(row).collect())
 }

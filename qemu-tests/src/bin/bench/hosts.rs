@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! The two rigs behind one interface.
+//! The rigs behind one interface.
 
 use anyhow::Context;
 use anyhow::Result;
@@ -11,7 +11,6 @@ use serde_json::Value;
 
 use crate::counted::AHEAD;
 use crate::rival;
-use crate::rival::Criu;
 use crate::tcp;
 use crate::victim::Victim;
 
@@ -25,7 +24,7 @@ pub(crate) struct Times {
 }
 
 impl Times {
-    fn of(pause: f64, report: &Value) -> Result<Self> {
+    pub(crate) fn of(pause: f64, report: &Value) -> Result<Self> {
         Ok(Self {
             pause,
             reported: seconds(report, "downtime_us")? + seconds(report, "page_wait_us")?,
@@ -78,7 +77,7 @@ impl Hosts for Cluster {
 
     fn by_criu(&self, victim: &str, strategy: &str) -> Result<f64> {
         let victim = Victim::start(self, victim)?;
-        Criu.migrate(self, victim.pid, strategy, None)?;
+        rival::migrate([self.guest(0), self.guest(1)], victim.pid, strategy, None)?;
         Ok(victim.finish(self)?.seconds)
     }
 

@@ -15,12 +15,16 @@ mod counted;
 mod files;
 mod goals;
 mod hosts;
+mod make;
+mod native;
 mod page;
 mod pause;
 mod plot;
 mod relays;
+mod remote;
 mod rival;
 mod services;
+mod shell;
 mod stalls;
 mod statistics;
 mod tcp;
@@ -70,8 +74,20 @@ const STRATEGIES: [&str; 3] = ["stop-and-copy", "pre-copy", "post-copy"];
 #[command(name = "scripts/bench")]
 struct Arguments {
     /// CRIU's program and libraries, packed by tar
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", default_value = "target/pmig/criu.tar")]
     criu: PathBuf,
+    /// The directory with the programs for `--native` and `--hosts`
+    #[arg(long, value_name = "DIRECTORY", default_value = "target/pmig")]
+    products: PathBuf,
+    /// Only run the main comparison between these two real hosts, and print it
+    #[arg(long, num_args = 2, value_names = ["SOURCE", "DESTINATION"], conflicts_with_all = ["only", "json", "page", "native"])]
+    hosts: Vec<String>,
+    /// Only measure on this machine itself what needs no module
+    #[arg(long, conflicts_with = "only")]
+    native: bool,
+    /// Only measure a build with `pmigctl run`
+    #[arg(long, conflicts_with = "only")]
+    make: bool,
     /// Pairs of measurements for each subject
     #[arg(long, value_name = "N", default_value_t = 15, value_parser = clap::value_parser!(u32).range(2..=100))]
     pairs: u32,
@@ -169,20 +185,50 @@ struct Results {
     checkpoint_runs: u32,
     files: Vec<Comparison>,
     file_pairs: u32,
+    make: Vec<Comparison>,
+    native: Vec<Comparison>,
     balancing: Vec<balancing::Outcome>,
 }
 
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
-    children::end_on_signals()?;
-    let rig = Rig::find()?;
+    if let [source, destination] = &arguments.hosts[..] {
+        let results = Results {
+            pause: remote::measure(
+                [source, destination],
+                &arguments.products.join("workloads"),
+                arguments.pairs.div_ceil(3),
+            )?,
+            ..Results::default()
+        };
+        println!("{}", page::table(&results));
+        return Ok(ExitCode::SUCCESS);
+    }
     let before = arguments.json.as_ref().filter(|path| path.exists());
     let mut results: Results = match before {
         Some(path) => serde_json::from_str(&fs::read_to_string(path)?)
             .with_context(|| path.display().to_string())?,
         None => Results::default(),
     };
+    if arguments.native {
+        results.native = native::measure(&arguments.products, arguments.pairs)?;
+        save(&arguments, &mut results)?;
+    } else {
+        in_guests(&arguments, &mut results)?;
+    }
+    println!("{}", page::table(&results));
+    if let Some(path) = &arguments.page {
+        page::update(path, &results)?;
+        plot::all(path, &results)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn in_guests(arguments: &Arguments, results: &mut Results) -> Result<()> {
+    children::end_on_signals()?;
+    let rig = Rig::find()?;
     let Arguments {
+        make,
         counted,
         working,
         clients,
@@ -194,7 +240,7 @@ fn main() -> Result<ExitCode> {
         files,
         balancing,
         ..
-    } = arguments;
+    } = *arguments;
     let all = !(counted
         || working
         || clients
@@ -205,45 +251,46 @@ fn main() -> Result<ExitCode> {
         || checkpoints
         || files
         || balancing
+        || make
         || arguments.report
         || arguments.only.is_some());
     if counted || all {
         results.counts = counted::count(&rig, &arguments.criu)?;
-        save(&arguments, &mut results)?;
+        save(arguments, results)?;
     }
     if counted || working || all {
         results.work = busy::measure(&rig)?;
-        save(&arguments, &mut results)?;
-        println!("{}", page::counted(&results));
+        save(arguments, results)?;
+        println!("{}", page::counted(results));
     }
     if arguments.only.is_some() && !clients && !balancing || all {
-        pairs(&rig, &arguments, &mut results)?;
-        save(&arguments, &mut results)?;
+        pairs(&rig, arguments, results)?;
+        save(arguments, results)?;
     }
     // These take much longer than a pair.
     let runs = arguments.pairs.div_ceil(3);
     if pause || all {
         results.pause = pause::between_guests(&rig, &arguments.criu, runs)?;
         results.pause_runs = runs;
-        save(&arguments, &mut results)?;
+        save(arguments, results)?;
     }
     if services || all {
         results.services = services::measure(&rig, runs)?;
-        save(&arguments, &mut results)?;
+        save(arguments, results)?;
     }
     if containers || all {
         results.containers = containers::measure(&rig, &arguments.criu, runs)?;
-        save(&arguments, &mut results)?;
+        save(arguments, results)?;
     }
     if checkpoints || all {
         results.checkpoints = checkpoints::measure(&rig, &arguments.criu, runs)?;
         results.checkpoint_runs = runs;
-        save(&arguments, &mut results)?;
+        save(arguments, results)?;
     }
     if files || all {
         results.files = files::measure(&rig, runs)?;
         results.file_pairs = runs;
-        save(&arguments, &mut results)?;
+        save(arguments, results)?;
     }
     if clients || all {
         results.clients_runs = runs;
@@ -252,25 +299,24 @@ fn main() -> Result<ExitCode> {
             let gaps = stalls::measure(&rig, &arguments.criu, server, runs)?;
             results.stalls.retain(|gap| gap.victim != server.name);
             results.stalls.extend(gaps);
-            save(&arguments, &mut results)?;
+            save(arguments, results)?;
         }
     }
     if balancing || all {
         results.balancing =
             balancing::measure(&rig, arguments.only.as_deref().unwrap_or_default())?;
-        save(&arguments, &mut results)?;
+        save(arguments, results)?;
     }
     if relays || all {
         results.relays = relays::measure(&rig, arguments.pairs)?;
         results.relay_pairs = arguments.pairs;
-        save(&arguments, &mut results)?;
+        save(arguments, results)?;
     }
-    println!("{}", page::table(&results));
-    if let Some(path) = &arguments.page {
-        page::update(path, &results)?;
-        plot::all(path, &results)?;
+    if make || all {
+        results.make = make::measure(&rig, runs)?;
+        save(arguments, results)?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }
 
 fn save(arguments: &Arguments, results: &mut Results) -> Result<()> {

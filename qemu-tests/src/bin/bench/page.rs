@@ -93,13 +93,15 @@ pub(crate) fn counted(results: &Results) -> String {
 
 /// The table of the page.
 pub(crate) fn table(results: &Results) -> String {
-    let groups: [(&str, &[Comparison]); 6] = [
+    let groups: [(&str, &[Comparison]); 8] = [
         ("migration", &results.pause),
         ("service", &results.services),
         ("container", &results.containers),
         ("checkpoint", &results.checkpoints),
         ("ties", &results.relays),
         ("files ÷ NFS", &results.files),
+        ("run", &results.make),
+        ("native", &results.native),
     ];
     let mut text =
         String::from("| part | metric | value | compared with | ratio |\n|---|---|---|---|---|\n");

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use anyhow::Result;
-use qemu_tests::counted::Counted;
 use qemu_tests::rig::Rig;
 use qemu_tests::Cluster;
 
@@ -27,13 +26,13 @@ fn times(metric: &str, pairs: &[(f64, f64)]) -> Comparison {
     Comparison::of((metric, "ms", 1e3), pairs)
 }
 
-/// Measures in the guest that counts instructions.
-pub(crate) fn in_one_guest(counted: &Counted<'_>, runs: u32) -> Result<Vec<Comparison>> {
-    let mut rows = Vec::from(sweeping(counted, runs)?);
+/// Measures what needs no guest: in the one that counts instructions, or on real hosts.
+pub(crate) fn main_comparison(hosts: &dyn Hosts, runs: u32) -> Result<Vec<Comparison>> {
+    let mut rows = Vec::from(sweeping(hosts, runs)?);
     rows.extend([
-        total(counted, AUTO, runs)?,
-        total(counted, LATE, runs)?,
-        tree(counted, AHEAD, runs)?,
+        total(hosts, AUTO, runs)?,
+        total(hosts, LATE, runs)?,
+        tree(hosts, AHEAD, runs)?,
     ]);
     Ok(rows)
 }
@@ -55,6 +54,8 @@ pub(crate) fn between_guests(rig: &Rig, criu: &Path, runs: u32) -> Result<Vec<Co
         rows.push(shared(cluster, kind, runs)?);
     }
     rows.extend(scaling(cluster, runs)?);
+    rows.push(tenfold(cluster, ("processes", 4), runs)?);
+    rows.push(tenfold(cluster, ("files", 100), runs)?);
     drop(agents);
     let _agents = cluster.with_agents()?;
     for row in sweeping(cluster, runs)?
@@ -204,4 +205,19 @@ fn scaling(cluster: &Cluster, runs: u32) -> Result<[Comparison; 4]> {
         )
         .at_most(1.1),
     ])
+}
+
+/// Compares the pause for ten times `count` of something with that for `count`.
+fn tenfold(cluster: &Cluster, (what, count): (&str, u32), runs: u32) -> Result<Comparison> {
+    let pause = |count| {
+        Ok(cluster
+            .by_pmig(&format!("size=16 {what}={count}"), AUTO)?
+            .pause)
+    };
+    let pairs = in_turns(runs, || pause(10 * count), || pause(count))?;
+    Ok(times(
+        &format!("pause for {} {what} ÷ that for {count}", 10 * count),
+        &pairs,
+    )
+    .at_most(10.0))
 }

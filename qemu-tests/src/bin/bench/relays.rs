@@ -41,7 +41,8 @@ pub(crate) fn measure(rig: &Rig, count: u32) -> Result<Vec<Comparison>> {
     let round_trips: [Measurement<'_>; 2] =
         [&|| meter("round_trip"), &|| meter("round_trip_to node2")];
     let milliseconds = |metric| (metric, "ms", 1e3);
-    let mut rows = vec![
+    let mut rows =
+        vec![
         compare(
             (
                 "throughput of a relayed connection ÷ that of one page stream",
@@ -80,7 +81,7 @@ pub(crate) fn measure(rig: &Rig, count: u32) -> Result<Vec<Comparison>> {
                 1e-6,
             ),
             count,
-            [&|| meter("throughput"), &|| meter("ssh_throughput")],
+            [&|| meter("throughput"), &|| meter("throughput_to 127.0.0.1")],
         )?,
         compare(
             milliseconds("`run --on HOST true` ÷ `ssh HOST true`"),

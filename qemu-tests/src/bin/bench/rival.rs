@@ -2,6 +2,7 @@
 
 //! CRIU in the guests.
 
+use crate::shell::Shell;
 use std::path::Path;
 
 use anyhow::bail;
@@ -12,11 +13,12 @@ use qemu_tests::Guest;
 
 use crate::tcp;
 
-/// How its program is started: it comes with its own libraries.
-const PROGRAM: &str = "LD_LIBRARY_PATH=/run/criu/usr/lib/x86_64-linux-gnu /run/criu/usr/sbin/criu";
+/// How its program is started. That of the guests comes with its own libraries.
+const PROGRAM: &str =
+    "${PMIG_CRIU:-env LD_LIBRARY_PATH=/run/criu/usr/lib/x86_64-linux-gnu /run/criu/usr/sbin/criu}";
 
-/// How long one step may take, seconds.
-const PATIENCE: u64 = 600;
+/// The directory of its images.
+pub(crate) const IMAGES: &str = "/run/pmig-images";
 
 /// Where its server of pages listens.
 const PORT: u16 = 27;
@@ -32,7 +34,7 @@ pub(crate) fn unpack(guest: &Guest, archive: &Path) -> Result<()> {
 }
 
 /// Empties the image directories.
-const FRESH: &str = "rm -rf /run/images; mkdir -p /run/images/{first,second,last}";
+const FRESH: &str = "rm -rf /run/pmig-images; mkdir -p /run/pmig-images/{first,second,last}";
 /// The directory and the options of each pre-dump, and those of the dump after them.
 const PRE_DUMPS: [(&str, &str); 2] = [("first", ""), ("second", "--prev-images-dir ../first")];
 const AFTER_PRE_DUMPS: &str = "--track-mem --prev-images-dir ../second";
@@ -40,10 +42,10 @@ const AFTER_PRE_DUMPS: &str = "--track-mem --prev-images-dir ../second";
 /// Returns the command for `action` in an image directory. Its log is elsewhere, and so is not copied.
 pub(crate) fn run(action: &str, directory: &str) -> String {
     let log = format!(
-        "/run/images/{}.log",
+        "/run/pmig-images/{}.log",
         action.split(' ').next().unwrap_or_default()
     );
-    format!("{PROGRAM} {action} -D /run/images/{directory} -o {log} || {{ tail -n 20 {log} >&2; exit 1; }}")
+    format!("{PROGRAM} {action} -D /run/pmig-images/{directory} -o {log} || {{ tail -n 20 {log} >&2; exit 1; }}")
 }
 
 /// Returns the command that dumps and restores a process in the same guest.
@@ -62,7 +64,7 @@ pub(crate) fn here(pre_dumps: bool) -> String {
 
 /// How long the last dump took to freeze the process, seconds, as CRIU says itself.
 pub(crate) fn freezing_time(guest: &Guest) -> Result<f64> {
-    let bytes = guest.get("/run/images/last/stats-dump")?;
+    let bytes = guest.get("/run/pmig-images/last/stats-dump")?;
     // Two magic numbers and a length; then, by protobuf, field 1 holds the numbers of a dump, of which the first is that time.
     let [0x0a, _, 0x08, rest @ ..] = bytes.get(12..).context("no statistics")? else {
         bail!("the statistics of CRIU are not understood");
@@ -78,9 +80,9 @@ pub(crate) fn freezing_time(guest: &Guest) -> Result<f64> {
 }
 
 /// Has the destination drop the packets for `address`. Returns what precedes the dump, and what precedes and follows the restore.
-pub(crate) fn prepare_address(destination: &Guest, address: &str) -> Result<[String; 3]> {
+pub(crate) fn prepare_address(destination: &dyn Shell, address: &str) -> Result<[String; 3]> {
     let hold = format!("{HELD} {{ chain held {{ type filter hook input priority 0; ip daddr {address} drop; }}; }}");
-    destination.run_ok(&format!("nft '{hold}'"))?;
+    destination.execute(&format!("nft '{hold}'"))?;
     Ok([
         format!("ip address del {address}/24 dev eth0; "),
         format!("ip address add {address}/24 dev eth0; "),
@@ -107,80 +109,75 @@ impl Criu {
             .context("CRIU does not tell its version")?
             .to_owned())
     }
+}
 
-    /// Moves a process from the first guest to the second. Pages go through its page server, for `pre-copy` after two pre-dumps, or
-    /// for `post-copy` through `lazy-pages`. The other images are copied over TCP. All are on tmpfs.
-    ///
-    /// The process may have connections of TCP at an address of its own. That moves by hand: it is gone before the dump, so that nobody is
-    /// told meanwhile that there are no such connections, and on the other side it is silent until they are there.
-    pub(crate) fn migrate(
-        &self,
-        cluster: &Cluster,
-        pid: u32,
-        strategy: &str,
-        served: Option<&str>,
-    ) -> Result<()> {
-        let (node1, node2) = (cluster.guest(0), cluster.guest(1));
-        let (mut leave, mut arrive, mut answer) = <(String, String, String)>::default();
-        let (mut dump, mut restore) = (
-            format!("dump -t {pid}"),
-            "restore --restore-detached".to_owned(),
-        );
-        if let Some(address) = served {
-            [leave, arrive, answer] = prepare_address(node2, address)?;
-            dump.push_str(" --tcp-established --network-lock skip");
-            restore.push_str(" --tcp-established");
-        }
-        node1.run_ok(FRESH)?;
-        node2.run_ok(FRESH)?;
-        let copy = |before: &str, directory: &str, after: &str| {
-            tcp::copy(
-                (node1, before),
-                &format!("/run/images/{directory}"),
-                (node2, after),
-            )
+/// Moves a process from the first host to the second. Pages go through its page server, for `pre-copy` after two pre-dumps, or
+/// for `post-copy` through `lazy-pages`. The other images are copied over TCP. All are on tmpfs.
+///
+/// The process may have connections of TCP at an address of its own. That moves by hand: it is gone before the dump, so that nobody is
+/// told meanwhile that there are no such connections, and on the other side it is silent until they are there.
+pub(crate) fn migrate(
+    [node1, node2]: [&dyn Shell; 2],
+    pid: u32,
+    strategy: &str,
+    served: Option<&str>,
+) -> Result<()> {
+    let (mut leave, mut arrive, mut answer) = <(String, String, String)>::default();
+    let (mut dump, mut restore) = (
+        format!("dump -t {pid}"),
+        "restore --restore-detached".to_owned(),
+    );
+    if let Some(address) = served {
+        [leave, arrive, answer] = prepare_address(node2, address)?;
+        dump.push_str(" --tcp-established --network-lock skip");
+        restore.push_str(" --tcp-established");
+    }
+    node1.execute(FRESH)?;
+    node2.execute(FRESH)?;
+    let copy = |before: &str, directory: &str, after: &str| {
+        tcp::copy(
+            (node1, before),
+            &format!("/run/pmig-images/{directory}"),
+            (node2, after),
+        )
+    };
+    let server = |host: &dyn Shell| format!("--page-server --address {} --port {PORT}", host.ip());
+    if strategy == "post-copy" {
+        // Each says by a byte that it is ready, and goes on until all pages have arrived.
+        let start = |action: String| {
+            let command = run(&format!("{action} --status-fd 3"), "last");
+            format!("cd /run/pmig-images/last; read -d '' < <(exec 3>&1 </dev/null &>../told; {command}) || {{ cat ../told >&2; exit 1; }}")
         };
-        let server =
-            |guest: &Guest| format!("--page-server --address {} --port {PORT}", guest.address());
-        if strategy == "post-copy" {
-            // Each says by a byte that it is ready, and goes on until all pages have arrived.
-            let start = |action: String| {
-                let command = run(&format!("{action} --status-fd 3"), "last");
-                format!("cd /run/images/last; read -d '' < <(exec 3>&1 </dev/null &>../told; {command}) || {{ cat ../told >&2; exit 1; }}")
-            };
-            let dump = start(format!("{dump} --lazy-pages --port {PORT}"));
-            let client = start(format!("lazy-pages {}", server(node1)));
-            let restore = run(&format!("{restore} --lazy-pages"), "last");
-            copy(
-                &format!("{leave}{dump}"),
-                "last",
-                &format!("{client}; {arrive}{restore}{answer}"),
-            )?;
-            return node2
-                .run_ok_within(PATIENCE, "pidwait -x criu || true")
-                .map(drop);
-        }
-        let serve = |directory: &str, parent: &str| {
-            node2.run_ok(&run(
-                &format!("page-server --daemon --port {PORT} {parent}"),
-                directory,
-            ))
-        };
-        let mut parent = "";
-        if strategy == "pre-copy" {
-            for (directory, parent) in PRE_DUMPS {
-                serve(directory, parent)?;
-                let pre_dump = format!("pre-dump -t {pid} --track-mem {parent} {}", server(node2));
-                node1.run_ok_within(PATIENCE, &run(&pre_dump, directory))?;
-            }
-            parent = AFTER_PRE_DUMPS;
-        }
-        serve("last", parent)?;
-        let dump = run(&format!("{dump} {parent} {}", server(node2)), "last");
+        let dump = start(format!("{dump} --lazy-pages --port {PORT}"));
+        let client = start(format!("lazy-pages {}", server(node1)));
+        let restore = run(&format!("{restore} --lazy-pages"), "last");
         copy(
             &format!("{leave}{dump}"),
             "last",
-            &format!("{arrive}{}{answer}", run(&restore, "last")),
-        )
+            &format!("{client}; {arrive}{restore}{answer}"),
+        )?;
+        return node2.execute("pidwait -x criu || true").map(drop);
     }
+    let serve = |directory: &str, parent: &str| {
+        node2.execute(&run(
+            &format!("page-server --daemon --port {PORT} {parent}"),
+            directory,
+        ))
+    };
+    let mut parent = "";
+    if strategy == "pre-copy" {
+        for (directory, parent) in PRE_DUMPS {
+            serve(directory, parent)?;
+            let pre_dump = format!("pre-dump -t {pid} --track-mem {parent} {}", server(node2));
+            node1.execute(&run(&pre_dump, directory))?;
+        }
+        parent = AFTER_PRE_DUMPS;
+    }
+    serve("last", parent)?;
+    let dump = run(&format!("{dump} {parent} {}", server(node2)), "last");
+    copy(
+        &format!("{leave}{dump}"),
+        "last",
+        &format!("{arrive}{}{answer}", run(&restore, "last")),
+    )
 }

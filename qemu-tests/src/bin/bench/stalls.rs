@@ -2,6 +2,7 @@
 
 //! How long clients on a third host wait when the server that they use is moved, by pmig and by CRIU.
 
+use crate::rival;
 use std::path::Path;
 
 use anyhow::Context;
@@ -100,7 +101,12 @@ fn stall(cluster: &Cluster, criu: Option<&Criu>, server: &Server, strategy: &str
     let pid: u32 = pid.trim().parse().with_context(|| pid.clone())?;
     let wait = longest_wait(cluster, server.clients, || {
         match criu {
-            Some(criu) => criu.migrate(cluster, pid, strategy, Some(SERVICE))?,
+            Some(_) => rival::migrate(
+                [cluster.guest(0), cluster.guest(1)],
+                pid,
+                strategy,
+                Some(SERVICE),
+            )?,
             None => drop(hosts::migrate(
                 cluster,
                 &format!("--strategy {strategy} {pid}"),
