@@ -16,7 +16,12 @@ MIB = 1 << 20
 def accept() -> socket.socket:
     with socket.create_server(("", PORT)) as listener:
         listener.settimeout(120)
-        return listener.accept()[0]
+        while True:
+            connection, (peer, _) = listener.accept()
+            # Root acts on what arrives, so a real host takes only its peer.
+            if os.environ.get("PMIG_PEER", peer) == peer:
+                return connection
+            connection.close()
 
 
 def discard() -> None:

@@ -320,7 +320,8 @@ type Entries = BTreeMap<(MigrationId, Role), Entry>;
 fn read(path: &Path, bytes: &[u8]) -> Result<(Option<JournalId>, Entries), JournalError> {
     let mut id = None;
     let mut entries = Entries::new();
-    let mut lines = without_padding(bytes)
+    let bytes = without_padding(bytes);
+    let mut lines = bytes
         .split_inclusive(|byte| *byte == b'\n')
         .enumerate()
         .peekable();
@@ -338,7 +339,7 @@ fn read(path: &Path, bytes: &[u8]) -> Result<(Option<JournalId>, Entries), Journ
                 entries.insert((migration, entry.role), entry);
             }
             // The host crashed while writing this line, so it was never acted on.
-            None if is_last && is_torn(line) => {
+            None if is_last && is_torn(line, bytes.len() - line.len()) => {
                 tracing::warn!(
                     line = index.saturating_add(1),
                     "dropping the torn last line of the journal"
@@ -360,10 +361,10 @@ fn without_padding(bytes: &[u8]) -> &[u8] {
     &bytes[..last.map_or(0, |last| last + 1)]
 }
 
-/// Returns whether only one of the two sectors of a line has reached the disk. A whole sector of zeros is damage.
-fn is_torn(line: &[u8]) -> bool {
+/// Returns whether only one of the two sectors of a line, which begins at `offset`, has reached the disk.
+fn is_torn(line: &[u8], offset: usize) -> bool {
     let zeros = line.iter().take_while(|byte| **byte == 0).count();
-    !line.ends_with(b"\n") || (1..SECTOR).contains(&zeros)
+    !line.ends_with(b"\n") || zeros == SECTOR - offset % SECTOR && zeros < SECTOR
 }
 
 fn decode(line: &[u8]) -> Option<Line> {
@@ -471,28 +472,28 @@ mod tests {
     }
 
     #[test]
-    fn a_last_line_without_its_first_sector_is_torn_and_a_sector_of_zeros_is_damage() {
+    fn a_last_line_that_lacks_a_sector_is_torn_and_other_zeros_are_damage() {
         let dir = tempfile::tempdir().expect("a directory");
         let journal = Journal::open(dir.path()).expect("a new journal");
-        let mut ends = Vec::new();
-        for byte in 0..8 {
+        let (mut last, mut count) = (0..0, 0);
+        while last.end <= 2 * SECTOR {
             journal
-                .write(id(byte), entry(Role::Source, State::Committed))
+                .write(id(count), entry(Role::Source, State::Committed))
                 .expect("written");
-            ends.push(lines(&journal.path).len());
+            (last, count) = (last.end..lines(&journal.path).len(), count + 1);
         }
         let good = fs::read(&journal.path).expect("a file");
         let entries_without = |lost: std::ops::Range<usize>| {
             let mut bytes = good.clone();
             bytes[lost].fill(0);
             read(&journal.path, &bytes)
-                .map(|(_, entries)| entries.len())
+                .map(|(_, entries)| entries.len() as u8)
                 .ok()
         };
-        assert_eq!(entries_without(ends[6]..ends[6] + 40), Some(7));
-        assert_eq!(entries_without(ends[6] + 40..ends[7]), Some(7));
-        assert_eq!(entries_without(ends[5]..ends[5] + 40), None);
-        assert_eq!(entries_without(ends[1]..ends[6] + 40), None);
+        assert_eq!(entries_without(last.start..2 * SECTOR), Some(count - 1));
+        assert_eq!(entries_without(2 * SECTOR..last.end), Some(count - 1));
+        assert_eq!(entries_without(last.start..2 * SECTOR - 1), None);
+        assert_eq!(entries_without(SECTOR..2 * SECTOR), None);
     }
 
     #[test]

@@ -56,5 +56,11 @@ fn the_same_decisions_give_the_same_bytes() {
     for (migration, entry) in entries() {
         journal.write(migration, entry).expect("written");
     }
-    assert_eq!(fs::read_to_string(path).expect("read"), released);
+    // Earlier releases drop the padding as a torn line.
+    assert_eq!(
+        fs::read_to_string(path)
+            .expect("read")
+            .trim_end_matches('\0'),
+        released
+    );
 }

@@ -22,7 +22,7 @@ use crate::tcp;
 const DIRECTORY: &str = "/var/lib/pmig-bench";
 /// Fails with what a host lacks.
 const REQUIREMENTS: &str = r#"[ $UID = 0 ] || { echo "ssh must log in as root" >&2; exit 1; }
-    for program in pmigctl criu python3 ss tar; do
+    for program in pmigctl criu python3 ip ss tar; do
         type $program >/dev/null 2>&1 || { echo "$program is not installed" >&2; exit 1; }
     done
     pmigctl status >/dev/null"#;
@@ -31,12 +31,17 @@ struct Host {
     /// As ssh takes it.
     name: String,
     ip: String,
+    /// The address of the other host, which alone may connect.
+    peer: String,
 }
 
 impl Host {
     /// Returns the command of this machine that runs `script` there.
     fn ssh(&self, script: &str) -> String {
-        let script = format!("export PMIG_WORKLOADS={DIRECTORY} PMIG_CRIU=criu; cd /; {script}");
+        let script = format!(
+            "export PMIG_WORKLOADS={DIRECTORY} PMIG_CRIU=criu PMIG_PEER={}; cd /; {script}",
+            quote(&self.peer)
+        );
         let command = format!("bash -c {}", quote(&script));
         format!(
             "ssh -o BatchMode=yes -- {} {}",
@@ -64,6 +69,7 @@ impl Pair {
         let mut hosts = names.map(|name| Host {
             name: name.clone(),
             ip: String::new(),
+            peer: String::new(),
         });
         for host in &hosts {
             host.execute(REQUIREMENTS)
@@ -89,6 +95,10 @@ impl Pair {
         hosts[1].ip = ip
             .with_context(|| format!("{} has no IPv4 address for {name}", names[0]))?
             .to_owned();
+        hosts[1].peer = hosts[0].execute(&format!(
+            r"ip -o route get {} | sed 's/.* src \([^ ]*\).*/\1/'",
+            hosts[1].ip
+        ))?;
         let pair = Self(hosts);
         let pack = format!(
             "tar -C {} -c bench_victim bench_stream.py",
@@ -116,7 +126,7 @@ impl Pair {
         let offset = tcp::clock_offset(source, destination)?;
         let result = migrate(pid.parse()?)?;
         let log = destination.execute(&format!(
-            "cd {DIRECTORY}; touch log.finish; while pgrep -x bench_victim >/dev/null; do sleep 0.1; done; cat log"
+            "cd {DIRECTORY}; touch log.finish; while pgrep -f '^{DIRECTORY}/bench_victim' >/dev/null; do sleep 0.1; done; cat log"
         ))?;
         ensure!(log.contains("\nOK "), "the victim is not as it was: {log}");
         let gap = log.lines().find_map(|line| line.strip_prefix("GAP "));
@@ -138,7 +148,7 @@ impl Drop for Pair {
     fn drop(&mut self) {
         for host in &self.0 {
             let remove = format!(
-                "pkill -f '^{DIRECTORY}/bench_victim'; rm -rf {DIRECTORY} {}",
+                "pkill -f '^{DIRECTORY}/bench_victim|^criu .* -D {0}/'; rm -rf {DIRECTORY} {0}",
                 rival::IMAGES
             );
             if let Err(error) = host.execute(&remove) {

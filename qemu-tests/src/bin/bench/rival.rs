@@ -160,7 +160,10 @@ pub(crate) fn migrate(
     }
     let serve = |directory: &str, parent: &str| {
         node2.execute(&run(
-            &format!("page-server --daemon --port {PORT} {parent}"),
+            &format!(
+                "page-server --daemon --address {} --port {PORT} {parent}",
+                node2.ip()
+            ),
             directory,
         ))
     };

@@ -41,32 +41,38 @@ pub(crate) fn map(
     let vmas: Vec<Vma> = image.vmas.iter().filter(is_wanted).copied().collect();
     for batch in vmas.chunks(BATCH) {
         let mut list = List::new();
-        let pidfd = list.call(WHAT, libc::SYS_pidfd_open, args![helper, 0]);
+        let pidfd = list.attempt(WHAT, libc::SYS_pidfd_open, args![helper, 0]);
         let ids: BTreeSet<u32> = batch.iter().map(|one| one.file.get()).collect();
         let get = |id| {
             (
                 id,
-                list.call(WHAT, libc::SYS_pidfd_getfd, args![pidfd, fds[&id], 0]),
+                list.attempt(WHAT, libc::SYS_pidfd_getfd, args![pidfd, fds[&id], 0]),
             )
         };
         let calls: HashMap<_, _> = ids.into_iter().map(get).collect();
         let results = vessel.privileged(|| vessel.run(&list))?;
+        let all = [pidfd].into_iter().chain(calls.values().copied());
+        let (opened, errors): (Vec<i64>, Vec<i64>) =
+            all.map(|call| results.of(call)).partition(|fd| *fd >= 0);
+        let map = || {
+            if let Some(error) = errors.first() {
+                return Err(VesselError::call(WHAT, *error));
+            }
+            let mut list = List::new();
+            for one in batch {
+                mm::restore::map(
+                    &mut list,
+                    one,
+                    Some(results.of(calls[&one.file.get()]) as u32),
+                )?;
+            }
+            vessel.run(&list)
+        };
+        let mapped = map();
+        // Also after a failure, which is not fatal: the process would keep them.
         let mut list = List::new();
-        for one in batch {
-            mm::restore::map(
-                &mut list,
-                one,
-                Some(results.of(calls[&one.file.get()]) as u32),
-            )?;
-        }
-        let mapped = vessel.run(&list);
-        let mut list = List::new();
-        for call in calls.into_values().chain([pidfd]) {
-            list.call(
-                "close a file descriptor",
-                libc::SYS_close,
-                args![results.of(call)],
-            );
+        for fd in opened {
+            list.call("close a file descriptor", libc::SYS_close, args![fd]);
         }
         vessel.run(&list).and(mapped)?;
     }

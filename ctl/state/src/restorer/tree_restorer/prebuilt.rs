@@ -249,7 +249,11 @@ impl TreeRestorer {
         kept: &HashSet<u32>,
         precopied: &HashSet<u32>,
     ) -> Result<(), VesselError> {
-        for pid in std::mem::take(&mut self.prebuilt.order)
+        // The order stays, so that after a failure the rest is dismantled at the freeze.
+        for pid in self
+            .prebuilt
+            .order
+            .clone()
             .iter()
             .rev()
             .filter(|pid| !kept.contains(pid))
