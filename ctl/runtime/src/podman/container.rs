@@ -65,10 +65,16 @@ impl Podman {
     /// Returns the first obstacle to restoring a container on this host, and its object.
     pub fn lacks(self, one: &ContainerImage) -> Option<(&'static Obstacle, String)> {
         let is_ready = self.user.map_or(Ok(()), rootless::require_lingering);
-        if let Err(error) = is_ready.and_then(|()| self.run(&["--version"])) {
-            return Some((&destination::CONTAINER_TOOL, error.to_string()));
-        }
-        if self.run(&["image", "exists", "--", &one.image]).is_err() {
+        // A failure of `podman image exists` would not tell a missing image from a timeout.
+        let images =
+            match is_ready.and_then(|()| self.run(&["images", "--all", "--quiet", "--no-trunc"])) {
+                Ok(images) => images,
+                Err(error) => return Some((&destination::CONTAINER_TOOL, error.to_string())),
+            };
+        if !images
+            .lines()
+            .any(|id| id.trim_start_matches("sha256:") == one.image)
+        {
             let short = one.image.get(..12).unwrap_or_default();
             return Some((&destination::IMAGE_MISSING, short.to_owned()));
         }
