@@ -7,6 +7,7 @@ use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::image::Storage;
+use crate::container::json::text;
 use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
 use crate::container::workspace::Workspace;
@@ -21,6 +22,8 @@ use pmig_host::found::Found;
 use pmig_host::view;
 use pmig_sys::command;
 use serde_json::Map;
+use serde_json::Value;
+
 use std::io;
 use std::path::Path;
 use std::thread;
@@ -31,8 +34,26 @@ use std::time::Instant;
 const BACKUP: &str = "backup.yaml";
 /// Time between two attempts to remove an instance that Incus is busy with.
 const RETRY: Duration = Duration::from_millis(200);
+/// How long a restore waits for Incus to clean up after a container's exit.
+const CLEANUP: Duration = Duration::from_secs(60);
 
 pub(crate) struct Incus;
+
+/// Gets an instance, after waiting for a stop that is under way. Incus cleans up in the background after the exit of the init,
+/// and reports "Running" meanwhile (`statusCode()`, driver_lxc.go).
+fn once_stopped(id: &str) -> io::Result<Option<Value>> {
+    let (instance, end) = (Instance::of(id)?, Instant::now() + CLEANUP);
+    loop {
+        let own = instance.get()?;
+        if own.as_ref().is_none_or(|own| own["status"] == "Stopped")
+            || monitor::runs_anew(Path::new(id), &[])?
+            || Instant::now() > end
+        {
+            return Ok(own);
+        }
+        thread::sleep(RETRY);
+    }
+}
 
 fn obstacle(one: &ContainerImage) -> io::Result<Option<Found>> {
     let is_kept = one.storage == Storage::Kept;
@@ -43,8 +64,13 @@ fn obstacle(one: &ContainerImage) -> io::Result<Option<Found>> {
     {
         return Ok(Some(Found::new(&destination::MOUNT_MISSING, path)));
     }
-    Ok(match Instance::of(&one.id)?.get()? {
+    Ok(match once_stopped(&one.id)? {
         Some(own) if is_kept && own["status"] == "Stopped" => None,
+        Some(own) if is_kept => Some(Found::new(
+            &destination::CONTAINER_TAKEN,
+            format!("{} ({})", one.name, text(&own, "/status")),
+        )),
+
         Some(_) => Some(Found::new(&destination::CONTAINER_TAKEN, &one.name)),
         None if is_kept => Some(Found::new(&destination::MOUNT_MISSING, &one.id)),
         None => Some(Found::new(&destination::IMAGE_SENT, &one.name)),

@@ -119,7 +119,10 @@ impl<'a> Instance<'a> {
 
     fn obstacle(self, own: &Value) -> io::Result<Option<String>> {
         let all = [
-            (own["status"] != "Running", "it is frozen, or about to stop"),
+            (
+                !["Running", "Ready"].contains(&text(own, "/status")),
+                "it is frozen, or about to stop",
+            ),
             (
                 !["", "none"].contains(&text(own, "/location")),
                 "it is in a cluster",
