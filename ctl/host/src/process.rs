@@ -247,19 +247,38 @@ pub fn is_removed(error: &io::Error) -> bool {
     error.raw_os_error().is_some_and(|own| gone.contains(&own))
 }
 
-/// Returns the PIDs of the session, cgroup or unit that `target` names.
-pub fn selected(target: &Target) -> io::Result<Vec<u32>> {
-    let fits = |facts: &ProcessFacts| match target {
-        Target::Session(session) => facts.session == *session,
-        Target::Cgroup(path) => process_tree::is_below(&facts.cgroup, path),
-        Target::Unit(name) => facts.cgroup.split('/').any(|part| part == name),
-        Target::Process(_) | Target::Container(_) => false,
+/// Returns whether the process `pid` is in the session, cgroup or unit that `target` names.
+fn is_selected(target: &Target, pid: u32) -> io::Result<bool> {
+    let own_cgroup = || {
+        let text = procfs::cgroup::read(pid).unless_unreadable()?;
+        io::Result::Ok(text.map(|text| cgroup(&text)))
     };
-    let all = ProcessFacts::all()?.into_iter();
-    Ok(all
-        .filter(|facts| fits(facts) && !facts.is_keeper())
-        .map(|facts| facts.pid)
-        .collect())
+    Ok(match target {
+        Target::Session(session) => {
+            let stat = Stat::read(pid).unless_gone()?;
+            stat.and_then(|stat| stat.session()) == Some(*session)
+        }
+        Target::Cgroup(path) => own_cgroup()?.is_some_and(|own| process_tree::is_below(&own, path)),
+        Target::Unit(name) => {
+            own_cgroup()?.is_some_and(|own| own.split('/').any(|part| part == name))
+        }
+        Target::Process(_) | Target::Container(_) => false,
+    })
+}
+
+/// Returns the PIDs of the session, cgroup or unit that `target` names, in ascending order.
+pub fn selected(target: &Target) -> io::Result<Vec<u32>> {
+    let mut all = Vec::new();
+    for pid in tasks::processes()? {
+        // This runs during the freeze, so it reads one file of the host's other processes.
+        let pid = pid?;
+        if is_selected(target, pid)? && ProcessFacts::read(pid)?.is_some_and(|own| !own.is_keeper())
+        {
+            all.push(pid);
+        }
+    }
+    all.sort_unstable();
+    Ok(all)
 }
 
 #[cfg(test)]
@@ -310,6 +329,27 @@ mod tests {
         let found = facts.protected(&own).expect("protected");
         assert_eq!(found.obstacle.code, "pmig-itself");
         assert!(ProcessFacts::all().expect("readable").contains(&facts) || facts.resident > 0);
+    }
+
+    #[test]
+    fn a_session_and_a_cgroup_select_their_processes() -> io::Result<()> {
+        use std::io::Read;
+        use std::process::Stdio;
+        let mut leader = std::process::Command::new("setsid")
+            .args(["sh", "-c", "echo; read -r line"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        leader.stdout.take().expect("a pipe").read_exact(&mut [0])?;
+        let (own, pid) = (std::process::id(), leader.id());
+        assert_eq!(selected(&Target::Session(pid))?, [pid]);
+        let neighbours = selected(&Target::Cgroup(cgroup_of(own)?))?;
+        assert!(
+            neighbours.contains(&own) && neighbours.contains(&pid),
+            "{neighbours:?}"
+        );
+        assert_eq!(selected(&Target::Unit("no-such.service".into()))?, [0; 0]);
+        leader.wait().map(drop)
     }
 
     #[test]
