@@ -12,6 +12,7 @@ use crate::runtime::Runtime;
 use crate::runtime::Supervised;
 use crate::systemd::hooks::hides_hooks;
 use crate::systemd::image::ServiceImage;
+use crate::systemd::manager::with_one_connection;
 use crate::systemd::obstacles;
 use crate::systemd::restore;
 use crate::systemd::restore::StandbyService;
@@ -38,7 +39,7 @@ impl Runtime for Systemd {
 
     fn obstacles(&self, services: &[ServiceImage], pids: &[u32]) -> Result<Vec<Found>, Failure> {
         let names: Vec<&str> = services.iter().map(|one| one.name.as_str()).collect();
-        obstacles::obstacles(&names, pids).map_err(failed)
+        with_one_connection(|| obstacles::obstacles(&names, pids)).map_err(failed)
     }
 
     fn check(
@@ -49,7 +50,7 @@ impl Runtime for Systemd {
         let Some(own) = job.service.filter(|_| job.container.is_none()) else {
             return Ok(None);
         };
-        *directories = restore::directories(&own.name).map_err(failed)?;
+        *directories = with_one_connection(|| restore::directories(&own.name)).map_err(failed)?;
         Ok(directories
             .is_none()
             .then(|| Found::new(&SERVICE_MISSING, &own.name)))
@@ -62,7 +63,8 @@ impl Runtime for Systemd {
         departure: &mut Departure,
     ) -> Result<(), Failure> {
         if let Some(own) = job.service.filter(|_| is_leaving) {
-            let guard = ServiceDeparture::announce(&own.name, job.main).map_err(failed)?;
+            let guard = with_one_connection(|| ServiceDeparture::announce(&own.name, job.main))
+                .map_err(failed)?;
             departure.guards.push(Box::new(guard));
         }
         Ok(())
@@ -77,7 +79,7 @@ impl Runtime for Systemd {
         let Some(own) = job.service else {
             return Ok(());
         };
-        match StandbyService::start(&own.name) {
+        match with_one_connection(|| StandbyService::start(&own.name)) {
             Ok(standby) => {
                 arrival.cgroup = Some(standby.cgroup().to_owned());
                 arrival.guards.push(Box::new(Some(standby)));
@@ -90,7 +92,7 @@ impl Runtime for Systemd {
     }
 
     fn notify(&self, event: Event, entries: &mut Entries) {
-        match (event, &entries.service) {
+        with_one_connection(|| match (event, &entries.service) {
             (Event::Thawing, _) => entries.hooked = enable_hooks(entries),
             (Event::ThawFailed, _) => disable_hooks(entries),
             (Event::Thawed, _) => entries
@@ -106,7 +108,7 @@ impl Runtime for Systemd {
             (Event::Settled, Some((name, main))) => restore::take_over(name, *main),
             (Event::Discarded, Some((name, _))) => restore::dismiss(name),
             _ => {}
-        }
+        })
     }
 
     fn recover(&self, logs: &[(Entries, bool)]) {

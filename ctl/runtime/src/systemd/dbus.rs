@@ -7,6 +7,10 @@
 //! unless the sender is a unique name. A plain socket also needs no threads, which would inherit their creator's
 //! namespaces.
 
+use nix::poll::poll;
+use nix::poll::PollFd;
+use nix::poll::PollFlags;
+use nix::poll::PollTimeout;
 use nix::sys::socket;
 use nix::sys::socket::sockopt::PeerCredentials;
 use nix::sys::socket::AddressFamily;
@@ -19,7 +23,9 @@ use std::collections::HashMap;
 use std::io;
 use std::io::Read;
 use std::io::Write;
+use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
+
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 use std::time::Instant;
@@ -109,6 +115,12 @@ impl Connection {
             deadline: Instant::now() + TIMEOUT,
             finished_jobs: HashMap::new(),
         }
+    }
+
+    /// Returns whether the manager has not hung up.
+    pub(super) fn is_open(&self) -> bool {
+        let mut entries = [PollFd::new(self.stream.as_fd(), PollFlags::empty())];
+        poll(&mut entries, PollTimeout::ZERO) == Ok(0)
     }
 
     fn authenticate(&mut self, uid: u32) -> io::Result<()> {
@@ -283,6 +295,16 @@ mod tests {
         let mut connection = Connection::new(ours);
         connection.receive().expect("a message");
         assert_eq!(connection.finished_jobs[&job(7)], "failed");
+    }
+
+    #[test]
+    fn unread_signals_do_not_hide_a_hangup() {
+        let (ours, mut theirs) = UnixStream::pair().expect("sockets");
+        let connection = Connection::new(ours);
+        theirs.write_all(b"a signal").expect("written");
+        assert!(connection.is_open());
+        theirs.shutdown(std::net::Shutdown::Both).expect("closed");
+        assert!(!connection.is_open());
     }
 
     #[test]

@@ -7,7 +7,9 @@ use crate::systemd::dbus::MANAGER_PATH;
 use pmig_sys::process;
 use pmig_sys::setns;
 use serde::Serialize;
+use std::cell::Cell;
 use std::collections::HashMap;
+
 use std::io;
 use zbus::zvariant::DynamicType;
 use zbus::zvariant::OwnedObjectPath;
@@ -28,10 +30,32 @@ pub enum Manager {
     User(u32),
 }
 
+thread_local! {
+    /// Whether this thread is in [`with_one_connection`], and its idle connection to the system manager.
+    static IS_REUSING: Cell<bool> = const { Cell::new(false) };
+    static IDLE: Cell<Option<Connection>> = const { Cell::new(None) };
+}
+
+/// Runs `work`, whose calls to the system manager share a connection: accepting one costs PID 1 more than most calls do.
+/// None is kept beyond that, since systemd queues all its signals on each.
+pub fn with_one_connection<T>(work: impl FnOnce() -> T) -> T {
+    struct Scope(bool);
+    impl Drop for Scope {
+        fn drop(&mut self) {
+            IS_REUSING.set(self.0);
+            if !self.0 {
+                IDLE.take();
+            }
+        }
+    }
+    let _scope = Scope(IS_REUSING.replace(true));
+    work()
+}
+
 impl Manager {
     /// Queries properties of a unit, or of the manager if `name` is `None`.
     pub fn properties(self, name: Option<&str>, wanted: &str) -> io::Result<Properties> {
-        query(&mut self.connect()?, name, wanted)
+        self.talk(|connection| query(connection, name, wanted))
     }
 
     /// Queries properties of several units, in the order of `names`.
@@ -39,10 +63,11 @@ impl Manager {
         if names.is_empty() {
             return Ok(Vec::new());
         }
-        let mut connection = self.connect()?;
         let wanted = format!("Id,{wanted}");
-        let each = |name: &&str| query(&mut connection, Some(name), &wanted);
-        names.iter().map(each).collect()
+        self.talk(|connection| {
+            let each = |name: &&str| query(connection, Some(name), &wanted);
+            names.iter().map(each).collect()
+        })
     }
 
     /// Returns whether the manager is shutting down, and so starts no units.
@@ -91,8 +116,8 @@ impl Manager {
     }
 
     fn call(self, method: &str, arguments: &(impl Serialize + DynamicType)) -> io::Result<()> {
-        let reply = self.connect()?.call_manager(method, arguments);
-        reply.map(drop).map_err(failed(method))
+        self.talk(|own| own.call_manager(method, arguments).map_err(failed(method)))
+            .map(drop)
     }
 
     fn run_job(
@@ -102,8 +127,8 @@ impl Manager {
         arguments: &(impl Serialize + DynamicType),
     ) -> io::Result<()> {
         let what = format!("{method} {name}");
-        let result = self.connect()?.run_job(method, arguments);
-        match result.map_err(failed(&what))?.as_str() {
+        let result = self.talk(|own| own.run_job(method, arguments).map_err(failed(&what)))?;
+        match result.as_str() {
             "done" | "skipped" => Ok(()),
             result => Err(io::Error::other(format!(
                 "systemd: {what}: the job's result is `{result}`; see `systemctl status {name}`"
@@ -111,8 +136,24 @@ impl Manager {
         }
     }
 
-    /// Opens a new connection. None is kept, since systemd queues all its signals on each.
+    /// Runs `work` with a connection. After an error that may be in the middle of a message, so it is not used again.
+    fn talk<T>(self, work: impl FnOnce(&mut Connection) -> io::Result<T>) -> io::Result<T> {
+        let mut connection = self.connect()?;
+        let result = work(&mut connection)?;
+        if self == Self::System && IS_REUSING.get() {
+            IDLE.set(Some(connection));
+        }
+        Ok(result)
+    }
+
+    /// Takes the idle connection, or opens a new one.
     fn connect(self) -> io::Result<Connection> {
+        let idle = (self == Self::System).then(|| IDLE.take()).flatten();
+        // `daemon-reexec` closes it.
+        if let Some(idle) = idle.filter(Connection::is_open) {
+            return Ok(idle);
+        }
+
         let (path, uid) = match self {
             Self::System => ("/run/systemd/private".to_owned(), 0),
             Self::User(uid) => (format!("/run/user/{uid}/systemd/private"), uid),

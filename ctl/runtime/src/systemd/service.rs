@@ -259,14 +259,17 @@ pub fn stay(name: &str, main: u32) {
 /// service can be started again.
 pub fn left(name: &str) {
     let end = Instant::now() + STOP_TIMEOUT;
-    while Instant::now() < end && !is_inactive(name) {
-        thread::sleep(Duration::from_millis(20));
-    }
-    if !is_inactive(name) {
+    while !is_inactive(name) {
+        if Instant::now() < end {
+            thread::sleep(Duration::from_millis(20));
+            continue;
+        }
+
         // Freeing a lot of memory takes long. A unit with a stop job is not restarted.
         if let Err(error) = Manager::System.queue_stop(name) {
             tracing::warn!(%error, service = name, "cannot stop a migrated service; systemd may restart it here");
         }
+        break;
     }
     DropIn::of(name).forget_in_background();
 }
