@@ -134,6 +134,16 @@ impl Record {
         }
     }
 
+    /// Makes what has been written for `key` survive a crash of this host, unless it has been removed.
+    pub(super) fn sync(directory: &Path, key: Key) -> io::Result<()> {
+        match File::open(path(directory, key)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            file => file?
+                .sync_data()
+                .and_then(|()| File::open(directory)?.sync_all()),
+        }
+    }
+
     pub(super) fn remove(directory: &Path, key: Key) -> io::Result<()> {
         fs::remove_file(path(directory, key))
     }

@@ -79,6 +79,22 @@ struct Proxy<'a> {
 
 /// Serves the proxy of `record` until its relay ends, is handed over, or the agent stops.
 pub(super) fn serve(agent: &Arc<Agent>, table: &TieTable, record: &Record) {
+    // After a crash of this host, the deputy must be told that its process is lost. The process runs already, so its
+    // ties do not wait for the disk.
+    let sync = || {
+        if let Err(error) = Record::sync(table.directory(), record.key()) {
+            tracing::warn!(%error, "cannot sync the record of a relay");
+        }
+    };
+    thread::scope(|scope| {
+        if thread::Builder::new().spawn_scoped(scope, sync).is_err() {
+            sync();
+        }
+        connect_until_over(agent, table, record);
+    });
+}
+
+fn connect_until_over(agent: &Arc<Agent>, table: &TieTable, record: &Record) {
     let (root, origin) = match &record.end {
         End::Proxy { root, origin, .. } => (root, origin),
         End::FileClient { origin, .. } => (&record.process, origin),
@@ -95,10 +111,7 @@ pub(super) fn serve(agent: &Arc<Agent>, table: &TieTable, record: &Record) {
         is_home_done: false,
         failure: None,
     };
-    // After a crash of this host, the deputy must be told that its process is lost.
-    if let Err(error) = table.update(proxy.key, true, |_| ()) {
-        tracing::warn!(%error, "cannot sync the record of a relay");
-    }
+
     let status = match proxy.until_known(|| liveness::of(&record.process)) {
         Some(Liveness::Alive { pidfd, mailbox }) => {
             proxy.relay(pidfd.as_fd(), mailbox.as_fd());

@@ -264,7 +264,7 @@ impl Transition {
             },
         })?;
         // Once the journal says that the process runs here, only this record can tell its deputy of a crash.
-        self.table()?.update(self.key, true, |_| ())
+        Record::sync(self.table()?.directory(), self.key)
     }
 
     /// Before the copy on this host is thawed.
