@@ -98,7 +98,7 @@ pub(crate) fn measure(rig: &Rig, count: u32) -> Result<Vec<Comparison>> {
         ))?;
     }
     rows.push(compare(
-        milliseconds("the same with 1 ms of `netem` delay"),
+        milliseconds("round trip over a relay ÷ that of TCP, with 1 ms of `netem` delay"),
         count,
         round_trips,
     )?);
