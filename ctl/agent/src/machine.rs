@@ -275,6 +275,10 @@ pub trait Destination: fmt::Debug {
     fn reach_home(&mut self) -> Result<(), Failure> {
         Ok(())
     }
+    /// Opens the files that need not wait for the freeze. Follows [`Self::reach_home`].
+    fn preopen(&mut self) -> Result<(), Failure> {
+        Ok(())
+    }
     /// Returns notes on what will be different here.
     fn notes(&self) -> Vec<String>;
     /// Restores the part of `captured` that needs no pages. Creates new vessels if the processes have changed since the

@@ -104,6 +104,8 @@ pub enum Order {
     DropLocks,
     /// Use the TCP socket that comes with this as a [direct link](crate::stream). A file server does so for this session.
     Direct(u32),
+    /// To a file client: the processes are frozen and change no more files, so the restore may use its cache.
+    Frozen,
 }
 
 /// Creates a socket pair that keeps the boundaries of messages.

@@ -191,6 +191,11 @@ impl LinkedClient {
         })
     }
 
+    /// See [`Order::Frozen`].
+    pub(crate) fn note_freeze(&self) -> io::Result<()> {
+        mailbox::send(self.client.mailbox.as_fd(), &Order::Frozen, &[])
+    }
+
     /// Before the processes are committed. `pid` is the first one's, and `members` are the own and the host PID of each.
     pub(crate) fn keep(
         &self,

@@ -91,9 +91,11 @@ impl Cached {
 }
 
 impl Client {
-    /// Returns until when an answer may be cached. Nothing is before the commit: the processes still change files at home.
+    /// Returns until when an answer may be cached. None from before the freeze is: the processes would not see their last
+    /// changes at home if the invalidation came late.
     fn cache_end(&self, answer: &Answered) -> Option<Instant> {
-        self.origin.as_ref().map(|_| answer.asked_at + CACHE_TIME)
+        let is_after_freeze = self.frozen_at.is_some_and(|time| time <= answer.asked_at);
+        (is_after_freeze || self.origin.is_some()).then(|| answer.asked_at + CACHE_TIME)
     }
 
     /// Stores the attributes in an answer.
@@ -108,7 +110,7 @@ impl Client {
         let until = end.filter(|_| status.is_watched && node.cached.writes == 0);
         node.attributes = status.attributes;
         (node.cached.attributes_until, node.cached.is_stale) = (until, false);
-        node.cached.is_exclusive = status.is_exclusive && end.is_some();
+        node.cached.is_exclusive = status.is_exclusive && self.origin.is_some();
     }
 
     /// Returns the node of a file that an answer has found by `entry`.

@@ -119,6 +119,8 @@ struct Client {
     pruned_at: Instant,
     /// `None` while the processes are restored.
     origin: Option<Origin>,
+    /// See [`Order::Frozen`].
+    frozen_at: Option<Instant>,
     unlinked_at: Option<Instant>,
     /// Whether the server has nodes, which one of 0.3.0 has not.
     is_welcome: bool,
@@ -172,6 +174,8 @@ pub(crate) fn run(
         retries: Retries::default(),
         pruned_at: Instant::now(),
         origin: None,
+        frozen_at: None,
+
         unlinked_at: None,
         is_welcome: false,
         is_severed: false,
@@ -443,6 +447,7 @@ impl Client {
                 }
             }
             Some((Order::Direct(_), Some(socket))) => self.stream.attach_direct(socket),
+            Some((Order::Frozen, _)) => self.frozen_at = Some(Instant::now()),
             Some((Order::Keep(origin), _)) => {
                 self.origin = origin;
                 if let Some(own) = self.interceptor.clone().filter(|_| self.origin.is_some()) {

@@ -1,8 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What is cached costs no request, and is dropped when it changes.
 
+use crate::rig::order;
 use crate::until;
 use crate::Served;
+use pmig_relay::files::ClientOutline;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use std::os::fd::AsFd;
+
 use std::fs;
 use std::fs::File;
 use std::io::Read;
@@ -25,6 +31,31 @@ fn small_files_cost_one_open_each_and_no_data_the_second_time() {
     let (cold, warm) = (rig.traffic(read_all), rig.traffic(read_all));
     assert!(cold.0 < 2 * 50 + 15 && cold.1 > 50 * 4096, "{cold:?}");
     assert!(warm.0 < 2 * 50 + 15 && warm.1 < 50 * 512, "{warm:?}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_restore_caches_only_after_the_freeze() {
+    let rig = Served::new();
+    rig.run("mkdir -p $H/a/b; echo one >$H/a/b/f");
+    let tell = |what: &Order| {
+        order(&rig.client, what);
+        // Its answer follows that order.
+        let (own, theirs) = mailbox::pair().expect("sockets");
+        let describe = Order::Describe { pause: false };
+        mailbox::send(rig.client.mailbox.as_fd(), &describe, &[theirs.as_fd()]).expect("sent");
+        mailbox::receive::<ClientOutline>(own.as_fd()).expect("an answer");
+    };
+    let size = || fs::metadata(rig.away.join("a/b/f")).expect("found").len();
+    tell(&Order::Keep(None));
+    assert_eq!(size(), 4);
+    assert!(rig.traffic(|| assert_eq!(size(), 4)).0 >= 3);
+    // The job's last change, whose invalidation the restore would overtake.
+    rig.link.with(|link| link.latency = crate::SLOW);
+    fs::write(rig.home.join("a/b/f"), "one two").expect("written");
+    tell(&Order::Frozen);
+    assert_eq!(size(), 7);
+    until(|| rig.traffic(|| assert_eq!(size(), 7)).0 == 0);
 }
 
 #[test]

@@ -34,7 +34,13 @@ impl HostDestination {
         captured: &Captured,
         ask: Ask<'_>,
     ) -> Result<(), Failure> {
+        if let Some(client) = &self.linked_client {
+            client
+                .note_freeze()
+                .map_err(pmig_proto::system_error("the homefs client"))?;
+        }
         let mut tree = allowed_tree(&captured.records, &self.allowance, self.migration)?;
+
         self.yielded
             .extend(self.machine.yield_to_homecoming(&tree, &Order::Yield)?);
         if let Some(created) = &self.arrival.container {

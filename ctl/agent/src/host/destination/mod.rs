@@ -169,6 +169,9 @@ pub(crate) struct HostDestination {
     /// The client of their served directories, before and after it is linked.
     pub(crate) homefs_client: Option<Spawned>,
     pub(crate) linked_client: Option<LinkedClient>,
+    /// Whether their files are preopened, so that their vessels can be prebuilt.
+    pub(crate) prebuilds: bool,
+
     /// On their home node: keeps their PIDs and the addresses of their listeners free.
     pub(crate) yielded: Vec<OwnedFd>,
     pub(crate) options: SpawnOptions,
@@ -332,10 +335,14 @@ impl Destination for HostDestination {
         Ok(pages)
     }
 
+    fn preopen(&mut self) -> Result<(), Failure> {
+        self.preopen_survey()
+    }
+
     fn prebuild(&mut self) {
         // The freeze repeats what is missing, and fails if that does.
         if let Err(error) = self.prebuild_survey() {
-            tracing::info!(%error, "cannot build the processes before the freeze");
+            tracing::warn!(%error, "cannot build the processes before the freeze");
         }
     }
 

@@ -108,6 +108,8 @@ impl HostDestination {
             source: None,
             homefs_client,
             linked_client: None,
+            prebuilds: false,
+
             yielded: Vec::from_iter(pids),
             private_copies: None,
             allowance: allowance.clone(),

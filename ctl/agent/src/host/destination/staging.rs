@@ -136,16 +136,26 @@ impl HostDestination {
         Ok(pages)
     }
 
+    /// Opens files ahead, and decides whether anything is prebuilt.
+    pub(super) fn preopen_survey(&mut self) -> Result<(), Failure> {
+        // A deputy is recalled only after the freeze, and replaces this restore helper. After an error, the build asks again.
+        self.prebuilds =
+            self.may_build_ahead() && matches!(self.machine.deputy_of(&self.tree), Ok(None));
+        match self.prebuilds {
+            true => self
+                .vessels
+                .restorer
+                .preopen(&self.tree)
+                .map_err(failure(FailureCode::RestoreFailed)),
+            false => Ok(()),
+        }
+    }
+
     pub(super) fn prebuild_survey(&mut self) -> Result<(), VesselError> {
         self.vessels.restorer.end_staging()?;
-        if self.vessels.restorer.staged().vessels.is_none() && !self.may_build_ahead() {
-            return Ok(());
-        }
-        // A deputy is recalled only after the freeze, and replaces this restore helper.
-        match self.machine.deputy_of(&self.tree) {
-            // After an error, the build asks again.
-            Ok(Some(_)) | Err(_) => Ok(()),
-            Ok(None) => self.vessels.restorer.prebuild(&self.tree, &self.copies),
+        match self.prebuilds {
+            true => self.vessels.restorer.prebuild(&self.tree),
+            false => Ok(()),
         }
     }
 

@@ -27,8 +27,31 @@ use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::borrow::Cow;
 
+/// What becomes of a file that cannot be opened, or is not the source's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnMismatch {
+    Fail,
+    Skip,
+}
+
 /// Opens files and verifies their identity.
 pub(crate) fn open(restorer: &FileRestorer<'_>, files: &[&OpenFile]) -> Result<(), VesselError> {
+    open_all(restorer, files, OnMismatch::Fail)
+}
+
+/// Like [`open`] for a survey, whose files may have changed since. Those are left for the freeze.
+pub(crate) fn open_unchanged(
+    restorer: &FileRestorer<'_>,
+    files: &[&OpenFile],
+) -> Result<(), VesselError> {
+    open_all(restorer, files, OnMismatch::Skip)
+}
+
+fn open_all(
+    restorer: &FileRestorer<'_>,
+    files: &[&OpenFile],
+    on_mismatch: OnMismatch,
+) -> Result<(), VesselError> {
     let is_elsewhere =
         |of: &&&OpenFile| of.path.is_empty() || of.has(open::TMPFILE) || of.has(open::UNLINKED);
     if let Some(of) = files.iter().find(is_elsewhere) {
@@ -50,7 +73,7 @@ pub(crate) fn open(restorer: &FileRestorer<'_>, files: &[&OpenFile]) -> Result<(
         }
         let mut is_first = true;
         while !wanted.is_empty() {
-            wanted = attempt(restorer, wanted, std::mem::take(&mut is_first))?;
+            wanted = attempt(restorer, wanted, std::mem::take(&mut is_first), on_mismatch)?;
         }
     }
     Ok(())
@@ -70,6 +93,7 @@ fn attempt<'a>(
     restorer: &FileRestorer<'_>,
     wanted: Vec<(&'a OpenFile, Opener)>,
     is_first: bool,
+    on_mismatch: OnMismatch,
 ) -> Result<Vec<(&'a OpenFile, Opener)>, VesselError> {
     let mut list = List::new();
     let mut requests = Vec::with_capacity(wanted.len());
@@ -104,7 +128,7 @@ fn attempt<'a>(
         }
     }
     let answers = restorer.restore_helper.run(&list)?;
-    let mut refused = Vec::new();
+    let (mut refused, mut skipped) = (Vec::new(), List::new());
     for ((of, opener), request) in wanted.into_iter().zip(requests) {
         let result = answers.of(request.opened);
         let is_retried = request
@@ -116,17 +140,24 @@ fn attempt<'a>(
         {
             Some(next) => refused.push((of, next)),
             None => {
-                request.check(restorer, &list, of, &answers)?;
-                if opener == Opener::Root
-                    && !restorer.is_of_root(of.id())
-                    && restorer.tree.container_user().is_none()
-                {
-                    request.check_owner(restorer, of, &answers)?;
+                let fd = answers.of(request.lifted);
+                let checked = request
+                    .check(restorer, &list, of, &answers)
+                    .and_then(|()| request.check_owner(restorer, (of, opener), &answers));
+                match checked {
+                    Ok(()) => restorer.keep(of.id(), fd as u32),
+                    Err(error) if on_mismatch == OnMismatch::Fail => return Err(error),
+                    Err(error) => {
+                        tracing::debug!(%error, "a file waits for the freeze");
+                        if fd >= 0 {
+                            skipped.call("close a file descriptor", libc::SYS_close, args![fd]);
+                        }
+                    }
                 }
-                restorer.keep(of.id(), answers.of(request.lifted) as u32);
             }
         }
     }
+    restorer.restore_helper.run(&skipped)?;
     Ok(refused)
 }
 
@@ -214,12 +245,16 @@ impl Request {
     fn check_owner(
         &self,
         restorer: &FileRestorer<'_>,
-        of: &OpenFile,
+        (of, opener): (&OpenFile, Opener),
         answers: &CallResults,
     ) -> Result<(), VesselError> {
+        let is_for_user = opener == Opener::Root
+            && !restorer.is_of_root(of.id())
+            && restorer.tree.container_user().is_none();
         let status = Status::from_bytes(answers.bytes(self.room, STATX_SIZE));
         let is_copy = restorer.copies.copy_of(of.id()).is_some();
-        if is_copy
+        if !is_for_user
+            || is_copy
             || status.is_some_and(|status| identity::has_same_owner(restorer.tree, of, &status))
         {
             return Ok(());

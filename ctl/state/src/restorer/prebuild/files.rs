@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Opens programs and libraries before the freeze, and finds them again in the frozen tree, whose file IDs differ.
+//! Opens read-only files before the freeze, and finds them again in the frozen tree, whose file IDs differ.
 
 use crate::engine::fdstore::FileRestorer;
 use crate::engine::needs::Needs;
@@ -7,18 +7,34 @@ use crate::files::staging::StagedFiles;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::resources::files;
+use crate::vessels::batch::BATCH;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
+use pmig_sys::file::Status;
+use pmig_sys::file::STATX_MASK;
+use pmig_sys::file::STATX_SIZE;
 use pmig_wire::file::open;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The first process that maps an open file, and the address.
-type FirstMapping = (u32, u64);
+/// Files with one of these flags wait for the freeze. An early `open` for writing would reach the running process:
+/// its `execve` of that file would fail with `ETXTBSY`.
+const NOT_AHEAD: u32 =
+    open::WRITE | open::UNLINKED | open::TMPFILE | open::WRITE_LEASE | open::LOCKED;
+
+/// Where the first process that has an open file has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum FirstUse {
+    Descriptor { pid: u32, fd: u32 },
+    Mapping { pid: u32, address: u64 },
+}
+
+/// Size, link count and ctime: another program that changes, renames or removes a file changes one of them.
+type Stamp = (u64, u32, i64, u32);
 
 #[derive(Debug)]
 struct PreopenedFile {
@@ -26,61 +42,128 @@ struct PreopenedFile {
     /// The fsuid and fsgid that opened it.
     user: (u32, u32),
     fd: u32,
+    stamp: Stamp,
+}
+
+impl PreopenedFile {
+    /// Returns whether the source describes `of` as it has described this file, but for its position.
+    fn is(&self, of: &OpenFile, user: (u32, u32)) -> bool {
+        let File {
+            id,
+            outside,
+            position,
+            ..
+        } = of.file;
+        let file = File {
+            id,
+            outside,
+            position,
+            ..self.surveyed.file
+        };
+        self.user == user && self.surveyed.path == of.path && of.file == file
+    }
 }
 
 /// The files that the restore helper has open.
 #[derive(Debug, Default)]
-pub(crate) struct PreopenedFiles(HashMap<FirstMapping, PreopenedFile>);
+pub(crate) struct PreopenedFiles(HashMap<FirstUse, PreopenedFile>);
 
-/// Returns the read-only files that have mappings and no file descriptor, each with its first mapping and that one's user.
+/// Returns the files that may be opened ahead, each with its first use and that one's user.
 fn candidates<'a>(
     restorer: &'a FileRestorer<'_>,
-) -> impl Iterator<Item = (&'a OpenFile, FirstMapping, (u32, u32))> {
+) -> impl Iterator<Item = (&'a OpenFile, FirstUse, (u32, u32))> {
     let FileRestorer { tree, uses, .. } = restorer;
-    restorer.needed.iter().filter_map(|of| {
-        let (index, vma) = uses.vmas(of.id()).first()?;
-        let is_plain = of.kind() == FileKind::Regular
-            && [
-                open::WRITE,
-                open::UNLINKED,
-                open::TMPFILE,
-                open::WRITE_LEASE,
-            ]
-            .iter()
-            .all(|flag| !of.has(*flag))
-            && uses.descriptors(of.id()).is_empty()
+    let is_plain = |of: &&&OpenFile| {
+        of.kind() == FileKind::Regular
+            && of.file.flags.get() & NOT_AHEAD == 0
+            && !of.path.is_empty()
             && restorer.copies.copy_of(of.id()).is_none()
             && !tree.installed.is_selected(of.id())
-            && !tree.former_names.contains_key(&of.id());
-        let image = tree.processes.get(*index).filter(|_| is_plain)?;
-        Some((*of, (image.pid(), vma.start.get()), image.file_user()))
+            && !tree.former_names.contains_key(&of.id())
+    };
+    restorer.needed.iter().filter(is_plain).filter_map(|of| {
+        let image = tree.processes.get(restorer.place_of(of.id()))?;
+        let pid = image.pid();
+        let first = match uses.descriptors(of.id()).first() {
+            Some(holder) => FirstUse::Descriptor {
+                pid,
+                fd: holder.fd(),
+            },
+            None => FirstUse::Mapping {
+                pid,
+                address: uses.vmas(of.id()).first()?.1.start.get(),
+            },
+        };
+        Some((*of, first, image.file_user()))
     })
 }
 
+/// Returns the stamps of the helper's `fds` as this host's kernel knows them. No file server is asked.
+fn stamps(helper: &Vessel, fds: &[u32]) -> Result<Vec<Option<Stamp>>, VesselError> {
+    const FLAGS: i32 = libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC;
+    let mut all = Vec::with_capacity(fds.len());
+    for some in fds.chunks(BATCH) {
+        let mut list = List::new();
+        let nothing = list.path(b"");
+        let stat = |fd: &u32| {
+            let room = list.room(STATX_SIZE);
+            let arguments = args![*fd, nothing, FLAGS, STATX_MASK, room];
+            (
+                list.attempt("stat a file", libc::SYS_statx, arguments),
+                room,
+            )
+        };
+        let calls: Vec<_> = some.iter().map(stat).collect();
+        let answers = helper.run(&list)?;
+        all.extend(calls.into_iter().map(|(call, room)| {
+            let own = Status::from_bytes(answers.bytes(room, STATX_SIZE))?;
+            let stamp = (
+                own.size,
+                own.links,
+                own.ctime_seconds,
+                own.ctime_nanoseconds,
+            );
+            (answers.of(call) == 0).then_some(stamp)
+        }));
+    }
+    Ok(all)
+}
+
+fn close(helper: &Vessel, fds: impl IntoIterator<Item = u32>) -> Result<(), VesselError> {
+    let mut list = List::new();
+    for fd in fds {
+        list.call("close a file descriptor", libc::SYS_close, args![fd]);
+    }
+    helper.run_long(list)
+}
+
 impl PreopenedFiles {
-    /// Has the restore helper open the files of `survey`, or none if one has changed since.
-    pub(crate) fn open(
-        helper: &Vessel,
-        survey: &Tree,
-        copies: &StagedFiles,
-        needs: &Needs,
-    ) -> Result<Self, VesselError> {
-        let restorer = FileRestorer::new(helper, survey, copies, needs, Arc::default());
+    /// Has the restore helper open those files of `survey` that this host has unchanged.
+    pub(crate) fn open(helper: &Vessel, survey: &Tree, needs: &Needs) -> Result<Self, VesselError> {
+        // What is copied or missing differs here, and so is skipped.
+        let copies = StagedFiles::default();
+        let restorer = FileRestorer::new(helper, survey, &copies, needs, Arc::default());
         let wanted: Vec<_> = candidates(&restorer).map(|(of, ..)| of).collect();
-        if let Err(error) = files::restore::open(&restorer, &wanted) {
-            tracing::info!(%error, "cannot open libraries before the freeze");
-            helper.call(
-                "close the fdstore",
-                libc::SYS_close_range,
-                args![restorer.scratch, u32::MAX, 0],
-            )?;
-            return Ok(Self::default());
+        files::restore::open_unchanged(&restorer, &wanted)?;
+        let opened =
+            candidates(&restorer).filter_map(|one| Some((restorer.kept(one.0.id())?, one)));
+        let (fds, opened): (Vec<_>, Vec<_>) = opened.unzip();
+        let (mut files, mut spare) = (HashMap::new(), Vec::new());
+        for ((fd, stamp), (of, first, user)) in fds.iter().zip(stamps(helper, &fds)?).zip(opened) {
+            let Some(stamp) = stamp else {
+                spare.push(*fd);
+                continue;
+            };
+            let file = PreopenedFile {
+                surveyed: of.clone(),
+                user,
+                fd: *fd,
+                stamp,
+            };
+            // Threads with fd tables of their own may use one number for several files.
+            spare.extend(files.insert(first, file).map(|other| other.fd));
         }
-        let opened = candidates(&restorer).filter_map(|(of, mapping, user)| {
-            let (surveyed, fd) = (of.clone(), restorer.kept(of.id())?);
-            Some((mapping, PreopenedFile { surveyed, user, fd }))
-        });
-        Ok(Self(opened.collect()))
+        close(helper, spare).map(|()| Self(files))
     }
 
     /// Returns the restore helper's fds by the file IDs of the survey.
@@ -91,48 +174,48 @@ impl PreopenedFiles {
             .collect()
     }
 
-    /// Moves the unchanged files into the fdstore of the frozen tree, and closes the others. Returns the new file IDs by those of
-    /// the survey.
+    /// Moves the files that neither host has seen change into the fdstore of the frozen tree, and closes the others. Returns
+    /// the new file IDs by those of the survey.
     pub(crate) fn claim(
         mut self,
         restorer: &FileRestorer<'_>,
     ) -> Result<HashMap<u32, u32>, VesselError> {
-        let mut ids = HashMap::new();
+        let (helper, mut ids) = (restorer.restore_helper, HashMap::new());
         if self.0.is_empty() {
             return Ok(ids);
         }
-        for (of, mapping, user) in candidates(restorer) {
-            let is_same = |old: &&PreopenedFile| {
-                let (id, outside) = (of.file.id, of.file.outside);
-                old.user == user
-                    && old.surveyed.path == of.path
-                    && of.file
-                        == File {
-                            id,
-                            outside,
-                            ..old.surveyed.file
-                        }
-            };
-            let Some(old) = self.0.get(&mapping).filter(is_same) else {
+        let found = candidates(restorer).filter_map(|(of, first, user)| {
+            let is_same = self.0.get(&first)?.is(of, user);
+            is_same.then(|| self.0.remove(&first).map(|old| (of, old)))?
+        });
+        let found: Vec<_> = found.collect();
+        let mut stale: Vec<u32> = self.0.values().map(|old| old.fd).collect();
+        let fds: Vec<u32> = found.iter().map(|(_, old)| old.fd).collect();
+        for ((of, old), stamp) in found.into_iter().zip(stamps(helper, &fds)?) {
+            if stamp != Some(old.stamp) {
+                stale.push(old.fd);
                 continue;
-            };
+            }
             ids.insert(old.surveyed.id(), of.id());
+            let position = of.file.position.get();
+            if position != old.surveyed.file.position.get() {
+                restorer.add_some(|list, _| {
+                    let arguments = args![old.fd, position, libc::SEEK_SET];
+                    let what = format!("seek in {}", of.display());
+                    list.expect(what, libc::SYS_lseek, arguments, position);
+                })?;
+            }
             match old.fd < restorer.scratch {
                 true => restorer.add(of.id(), |list| restorer.lift(list, old.fd))?,
                 false => restorer.keep(of.id(), old.fd),
             }
-            self.0.remove(&mapping);
         }
         restorer.flush()?;
         tracing::info!(
-            stale = self.0.len(),
+            stale = stale.len(),
             kept = ids.len(),
             "files from before the freeze"
         );
-        let mut list = List::new();
-        for stale in self.0.values() {
-            list.call("close a file descriptor", libc::SYS_close, args![stale.fd]);
-        }
-        restorer.restore_helper.run_long(list).map(|()| ids)
+        close(helper, stale).map(|()| ids)
     }
 }

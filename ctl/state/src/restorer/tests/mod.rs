@@ -3,6 +3,8 @@
 
 mod build;
 mod plan;
+mod preopened;
+
 mod rings;
 mod tables;
 mod terminals;

@@ -2,7 +2,6 @@
 //! [Prebuilds](crate::restorer::prebuild) vessels, and reconciles them with the frozen tree.
 
 use crate::engine::late_files;
-use crate::files::staging::StagedFiles;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::registry;
@@ -91,16 +90,21 @@ fn grow_fd_table(vessel: &Vessel, size: u64) -> Result<(), VesselError> {
 }
 
 impl TreeRestorer {
-    /// Prebuilds `survey`. After a failure the staged memory may be incomplete, and must be discarded.
-    pub fn prebuild(&mut self, survey: &Tree, copies: &StagedFiles) -> Result<(), VesselError> {
+    /// Opens the read-only files of `survey`. It comes before the pre-copy, since on a file server each takes round trips,
+    /// during which the processes would dirty pages.
+    pub fn preopen(&mut self, survey: &Tree) -> Result<(), VesselError> {
         self.needs = registry::needs(survey);
         self.restore_helper.relax_limits(self.needs.limit())?;
+        self.prebuilt.files = PreopenedFiles::open(&self.restore_helper, survey, &self.needs)?;
+        Ok(())
+    }
+
+    /// Prebuilds `survey`, after [`Self::preopen`]. After a failure the staged memory may be incomplete, and must be discarded.
+    pub fn prebuild(&mut self, survey: &Tree) -> Result<(), VesselError> {
         if let Err(error) = self.prebuild_vessels(survey) {
             self.dismantle(&HashSet::new(), &HashSet::new())?;
             return Err(error);
         }
-        self.prebuilt.files =
-            PreopenedFiles::open(&self.restore_helper, survey, copies, &self.needs)?;
         let fds = self.prebuilt.files.fds();
         for image in &survey.processes {
             let staging = self
@@ -187,6 +191,13 @@ impl TreeRestorer {
             self.prebuilt.leaders.insert(fork.pid);
         }
         if has_threads {
+            // It gets those that are still right with the rest of the fdstore.
+            let preopened = args![self.needs.scratch(), u32::MAX, 0];
+            new.vessel.call(
+                "close the preopened files",
+                libc::SYS_close_range,
+                preopened,
+            )?;
             grow_fd_table(
                 &new.vessel,
                 u64::from(self.needs.scratch()) + survey.files.len() as u64,
