@@ -5,14 +5,19 @@
 
 use std::fmt::Write as _;
 use std::fs;
+use std::fs::File;
 use std::fs::OpenOptions;
 use std::io;
 use std::io::ErrorKind;
 use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::Mutex;
+use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -24,6 +29,7 @@ use pmig_proto::Role;
 use pmig_proto::Schema;
 use pmig_proto::SchemaError;
 use pmig_state::memory::strategy::PRECOPY_THRESHOLD;
+use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
 use serde::Serialize;
 use time::OffsetDateTime;
@@ -186,12 +192,55 @@ fn parse(path: &Path, bytes: &[u8]) -> Vec<Result<Line, UnreadableLine>> {
 
 /// The history file. The default has no file and records nothing.
 #[derive(Clone, Debug, Default)]
-pub struct History(Option<PathBuf>);
+pub struct History(Option<PathBuf>, Arc<Mutex<Departures>>);
+
+/// What the estimates have read. Each migration asks for one, so they parse only the lines that are new.
+#[derive(Debug, Default)]
+struct Departures {
+    /// The inode of the current file, and how many of its bytes are parsed.
+    read: Option<(u64, u64)>,
+    all: Vec<HistoryRecord>,
+}
+
+impl Departures {
+    fn update(&mut self, path: &Path) -> io::Result<()> {
+        let file = File::open(path).unless_gone()?;
+        let own = file.as_ref().map(File::metadata).transpose()?;
+        let (inode, size) = own.map_or((0, 0), |own| (own.ino(), own.len()));
+        let offset = match self.read {
+            Some((known, offset)) if known == inode && offset <= size => offset,
+            _ => {
+                *self = Self::default();
+                self.extend(path, &bytes_of(&path.with_extension("old"))?);
+                0
+            }
+        };
+        self.read = Some((inode, offset));
+        let mut new = vec![0; (size - offset) as usize];
+        file.map_or(Ok(()), |file| file.read_exact_at(&mut new, offset))?;
+        let whole = new
+            .iter()
+            .rposition(|byte| *byte == b'\n')
+            .map_or(0, |last| last + 1);
+        self.extend(path, &new[..whole]);
+        self.read = Some((inode, offset + whole as u64));
+        Ok(())
+    }
+
+    /// An estimate does not report unreadable lines: a drain asks for one per process.
+    fn extend(&mut self, path: &Path, bytes: &[u8]) {
+        let all = parse(path, bytes)
+            .into_iter()
+            .flatten()
+            .map(|line| line.entry.record);
+        self.all.extend(all.filter(|one| one.total_us > 0));
+    }
+}
 
 impl History {
     /// Returns the history in the agent's `state_dir`.
     pub fn new(state_dir: &Path) -> Self {
-        Self(Some(state_dir.join(FILE_NAME)))
+        Self(Some(state_dir.join(FILE_NAME)), Arc::default())
     }
 
     /// Appends a record. Errors are only logged.
@@ -227,29 +276,26 @@ impl History {
     /// Returns the best outgoing transfer rate so far in bytes per second, or `None` if no migration was large enough
     /// to tell.
     pub fn rate(&self) -> Option<f64> {
-        rate_of(&self.departures())
+        rate_of(&self.departures().all)
     }
 
-    /// An estimate does not report unreadable lines: a drain asks for one per process.
-    fn departures(&self) -> Vec<HistoryRecord> {
-        let all = self
-            .lines()
-            .unwrap_or_default()
-            .into_iter()
-            .flatten()
-            .map(|line| line.entry.record);
-        all.filter(|one| one.total_us > 0).collect()
+    fn departures(&self) -> MutexGuard<'_, Departures> {
+        let mut known = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(Err(error)) = self.0.as_deref().map(|path| known.update(path)) {
+            tracing::debug!(%error, "estimating without the latest history");
+        }
+        known
     }
 
     /// Estimates migration times: the shortest of the last small migrations, or half a second, plus the transfer at
     /// [`Self::rate`], or at 1 Gbit/s.
     pub(crate) fn times(&self) -> MigrationTimes {
-        let all = self.departures();
+        let all = &self.departures().all;
         let small = all.iter().rev().filter(|one| one.bytes < PRECOPY_THRESHOLD);
         let shortest = small.map(|one| one.total_us).take(32).min();
         MigrationTimes {
             fixed: Duration::from_micros(shortest.unwrap_or(500_000)),
-            bytes_per_second: rate_of(&all).unwrap_or(125e6),
+            bytes_per_second: rate_of(all).unwrap_or(125e6),
         }
     }
 
@@ -383,6 +429,24 @@ mod tests {
             "pmig_sent_bytes_total 4096",
         ] {
             assert!(metrics.lines().any(|one| one == line), "{metrics}");
+        }
+    }
+
+    #[test]
+    fn estimates_follow_new_lines_and_rotations() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let history = History::new(directory.path());
+        assert_eq!(history.rate(), None);
+        // Four such records fill a file, and two files are kept.
+        let peer = "b".repeat(ROTATE_BYTES as usize / 4);
+        for (seconds, best) in (1..).zip([1, 1, 1, 1, 1, 1, 1, 1, 5, 5]) {
+            history.add(&HistoryRecord {
+                bytes: 1 << 30,
+                total_us: seconds * 1_000_000,
+                ..HistoryRecord::now(7, &peer, Role::Source)
+            });
+            assert_eq!(history.rate(), Some(f64::from(1 << 30) / f64::from(best)));
+            assert_eq!(history.departures().all, history.read().expect("read"));
         }
     }
 
