@@ -3,8 +3,11 @@
 """Jobs in a directory that only their home node has."""
 
 import fcntl
+import json
 import os
 import shutil
+import signal
+
 import sqlite3
 import subprocess
 from pathlib import Path
@@ -198,7 +201,35 @@ def wal():
     assert run(0, f"sqlite3 {JOB}/wal 'PRAGMA integrity_check; SELECT n FROM t'").split() == ["ok", *"111112222200000"]
 
 
+def ahead():
+    prepare(1)
+    job = Evaluator(JOB)
+    job("for name in 'read', 'grown', 'locked', 'spool', 'gone': _ = open(name, 'w').write(name)")
+    job("read, grown, locked, reader, gone = (open(name, 'rb', 0) for name in ('read', 'grown', 'locked', 'spool', 'gone'))")
+    job("writer = open('spool', 'ab', 0)")
+    ask("kill", 0)
+    ask("start", 0, "--fault source:freeze:delay=3000")
+    agent = int(run(0, "pgrep -ox pmigctl"))
+    moving = subprocess.Popen([TOOL, "--json", "migrate", str(job.pid), "node2"], stdout=subprocess.PIPE)
+    wait_for(lambda: "a fault was asked for" in ask("log", 0)[1], "the end of the pre-copy")
+    os.kill(agent, signal.SIGSTOP)
+    job("_ = read.read(2); _ = open('grown', 'a').write(' since'); os.unlink('spool'); os.unlink('gone')")
+    job("lock = open('locked', 'r+'); fcntl.lockf(lock, fcntl.LOCK_EX)")
+    os.kill(agent, signal.SIGCONT)
+    report = json.loads(moving.communicate()[0])
+    assert moving.returncode == 0, report
+    job.pid, job.host = report["destination_pid"], 1
+    # All but the first, and the spool file, which was not opened ahead.
+    assert "stale=3 kept=" in (log := ask("log", 1)[1]), log
+    job("_ = writer.write(b'ed')")
+    job("[file.read() for file in (read, grown, locked, reader, gone)]", [b"ad", b"grown since", b"locked", b"spooled", b"gone"])
+    job("fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)")
+    assert is_locked("locked", fcntl.lockf)
+    job.end()
+
+
 def faults():
+
     prepare(1)
     (JOB / "both").write_text("the same")
     run(1, f"install -d -o nobody {JOB}; echo -n the same >{JOB}/both; touch -d @9 {JOB}/both")
@@ -283,4 +314,4 @@ def away():
     run(0, "rm -f /dev/shm/home-away")
 
 
-main({"jobs": jobs, "calls": calls, "locks": locks, "wal": wal, "faults": faults, "away": away})
+main({"jobs": jobs, "calls": calls, "locks": locks, "wal": wal, "ahead": ahead,  "faults": faults, "away": away})

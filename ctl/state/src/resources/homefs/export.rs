@@ -155,7 +155,8 @@ impl Export {
         }
         for pid in tasks::processes()? {
             let pid = pid?;
-            if self.pids.contains(&pid) || pid == std::process::id() {
+            // The server has the files that the destination has opened ahead.
+            if self.pids.contains(&pid) || [std::process::id(), self.server.pid].contains(&pid) {
                 continue;
             }
             for link in tasks::fd_links(pid)? {

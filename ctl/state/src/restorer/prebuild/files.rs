@@ -19,6 +19,8 @@ use pmig_wire::file::open;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
 use std::collections::HashMap;
+use std::collections::HashSet;
+
 use std::sync::Arc;
 
 /// Files with one of these flags wait for the freeze. An early `open` for writing would reach the running process:
@@ -73,8 +75,12 @@ fn candidates<'a>(
     restorer: &'a FileRestorer<'_>,
 ) -> impl Iterator<Item = (&'a OpenFile, FirstUse, (u32, u32))> {
     let FileRestorer { tree, uses, .. } = restorer;
-    let is_plain = |of: &&&OpenFile| {
+    // Such a file is about to change. If it were then unlinked, a file server that has it open would count as a sharer.
+    let writable = tree.files.iter().filter(|of| of.has(open::WRITE));
+    let written: HashSet<_> = writable.map(OpenFile::object).collect();
+    let is_plain = move |of: &&&OpenFile| {
         of.kind() == FileKind::Regular
+            && !written.contains(&of.object())
             && of.file.flags.get() & NOT_AHEAD == 0
             && !of.path.is_empty()
             && restorer.copies.copy_of(of.id()).is_none()
@@ -191,11 +197,21 @@ impl PreopenedFiles {
         let found: Vec<_> = found.collect();
         let mut stale: Vec<u32> = self.0.values().map(|old| old.fd).collect();
         let fds: Vec<u32> = found.iter().map(|(_, old)| old.fd).collect();
+        let mut kept = Vec::with_capacity(found.len());
         for ((of, old), stamp) in found.into_iter().zip(stamps(helper, &fds)?) {
-            if stamp != Some(old.stamp) {
-                stale.push(old.fd);
-                continue;
+            match stamp == Some(old.stamp) {
+                true => kept.push((of, old)),
+                false => stale.push(old.fd),
             }
+        }
+        tracing::info!(
+            stale = stale.len(),
+            kept = kept.len(),
+            "files from before the freeze"
+        );
+        // First, since `RLIMIT_NOFILE` has room only for the files of the frozen tree.
+        close(helper, stale)?;
+        for (of, old) in kept {
             ids.insert(old.surveyed.id(), of.id());
             let position = of.file.position.get();
             if position != old.surveyed.file.position.get() {
@@ -210,12 +226,6 @@ impl PreopenedFiles {
                 false => restorer.keep(of.id(), old.fd),
             }
         }
-        restorer.flush()?;
-        tracing::info!(
-            stale = stale.len(),
-            kept = ids.len(),
-            "files from before the freeze"
-        );
-        close(helper, stale).map(|()| ids)
+        restorer.flush().map(|()| ids)
     }
 }
