@@ -30,7 +30,7 @@ DATABASE = "cd /data/private; exec 3>>log; n=0; while :; do n=$((n + 1)); echo $
 
 def boot(host):
     """Does what udev would."""
-    run(host, "modprobe tun; chmod 666 /dev/net/tun; loginctl enable-linger user; systemctl start user@1000")
+    run(host, "modprobe tun && chmod 666 /dev/net/tun && loginctl enable-linger user && systemctl start user@1000")
 
 
 def prepare_user():
