@@ -121,7 +121,6 @@ case("home_exit_status: a parent gets the real exit status, and a supervisor sta
         )
         .guests(3),
         case("home_files_ahead: files that were opened ahead are read, written, locked and unlinked before the freeze", "home_files.py ahead"),
-
         case(
             "served_sqlite_wal_excludes_the_home_node: a database that is opened away keeps its rows over two more moves",
             "home_files.py wal",

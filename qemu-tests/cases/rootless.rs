@@ -10,11 +10,10 @@ use crate::cases::home::play;
 pub(crate) fn cases() -> Vec<Case> {
     let case = |name: &'static str, text: &str, seconds| {
         let play = move |cluster: &Cluster| play(cluster, &format!("rootless.py {name}"));
-                // After a case that has installed the packages, modprobe finds no tun.
+        // After a case that has installed the packages, modprobe finds no tun.
         Case::new(format!("{name}: {text}"), play)
             .systemd()
             .fresh()
-
             .spoils()
             .timeout(seconds)
     };

@@ -376,7 +376,6 @@ impl DestinationRun<'_> {
             vessel.comes_from(&self.peer);
             vessel.reach_home()?;
             vessel.preopen()?;
-
             if let Some(page_store) = page_store {
                 vessel.use_shelf(page_store);
             }

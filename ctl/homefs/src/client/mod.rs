@@ -175,7 +175,6 @@ pub(crate) fn run(
         pruned_at: Instant::now(),
         origin: None,
         frozen_at: None,
-
         unlinked_at: None,
         is_welcome: false,
         is_severed: false,

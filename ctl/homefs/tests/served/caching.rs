@@ -7,12 +7,11 @@ use crate::Served;
 use pmig_relay::files::ClientOutline;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
-use std::os::fd::AsFd;
-
 use std::fs;
 use std::fs::File;
 use std::io::Read;
 use std::io::Write;
+use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 
 #[test]

@@ -25,7 +25,6 @@ use std::io::Read;
 use std::io::Write;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
-
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 use std::time::Instant;

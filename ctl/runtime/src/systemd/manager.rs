@@ -9,7 +9,6 @@ use pmig_sys::setns;
 use serde::Serialize;
 use std::cell::Cell;
 use std::collections::HashMap;
-
 use std::io;
 use zbus::zvariant::DynamicType;
 use zbus::zvariant::OwnedObjectPath;

@@ -171,7 +171,6 @@ pub(crate) struct HostDestination {
     pub(crate) linked_client: Option<LinkedClient>,
     /// Whether their files are preopened, so that their vessels can be prebuilt.
     pub(crate) prebuilds: bool,
-
     /// On their home node: keeps their PIDs and the addresses of their listeners free.
     pub(crate) yielded: Vec<OwnedFd>,
     pub(crate) options: SpawnOptions,

@@ -109,7 +109,6 @@ impl HostDestination {
             homefs_client,
             linked_client: None,
             prebuilds: false,
-
             yielded: Vec::from_iter(pids),
             private_copies: None,
             allowance: allowance.clone(),

@@ -154,7 +154,7 @@ impl HostDestination {
     pub(super) fn prebuild_survey(&mut self) -> Result<(), VesselError> {
         self.vessels.restorer.end_staging()?;
         match self.prebuilds {
-            true => self.vessels.restorer.prebuild(&self.tree),
+            true => self.vessels.restorer.prebuild_processes(&self.tree),
             false => Ok(()),
         }
     }

@@ -4,7 +4,6 @@
 mod build;
 mod plan;
 mod preopened;
-
 mod rings;
 mod tables;
 mod terminals;

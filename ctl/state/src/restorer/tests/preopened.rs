@@ -91,7 +91,7 @@ fn unchanged_files_are_kept_and_the_others_reopened() {
             Vec::from_iter(ahead.keys()),
             ["closed", "grown", "read", "rewound"]
         );
-        vessel.0.prebuild(&survey).expect("prebuilt");
+        vessel.0.prebuild_processes(&survey).expect("prebuilt");
 
         write("grown", "grown since");
         // Its fd is above those of the preopened files.
@@ -156,7 +156,7 @@ fn a_failure_at_each_step_leaves_no_process() {
         let helper = process::pidfd_open(vessel.0.first()).expect("alive");
         let mut step = |number| match number {
             0 => vessel.0.preopen(&tree),
-            1 => vessel.0.prebuild(&tree),
+            1 => vessel.0.prebuild_processes(&tree),
             2 => vessel.0.build(&tree, &Default::default()),
             _ => vessel.0.settle(&tree),
         };
@@ -187,7 +187,10 @@ fn the_freeze_builds_what_a_prebuild_has_failed_to() {
     add_threads(&mut survey, [i32::MAX as u32].into_iter());
     let mut vessel = vessel(&tree, &SpawnOptions::default());
     vessel.0.preopen(&survey).expect("preopened");
-    vessel.0.prebuild(&survey).expect_err("no such TID");
+    vessel
+        .0
+        .prebuild_processes(&survey)
+        .expect_err("no such TID");
     vessel.build(&tree).expect("built");
     vessel.finish(&tree).expect("finished");
     assert_eq!(

@@ -2,6 +2,7 @@
 //! [Prebuilds](crate::restorer::prebuild) vessels, and reconciles them with the frozen tree.
 
 use crate::engine::late_files;
+use crate::files::staging::StagedFiles;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::registry;
@@ -99,8 +100,15 @@ impl TreeRestorer {
         Ok(())
     }
 
+    /// Takes both steps of prebuilding at once.
+    #[deprecated(note = "use `preopen` and `prebuild_processes`")]
+    pub fn prebuild(&mut self, survey: &Tree, _: &StagedFiles) -> Result<(), VesselError> {
+        self.preopen(survey)?;
+        self.prebuild_processes(survey)
+    }
+
     /// Prebuilds `survey`, after [`Self::preopen`]. After a failure the staged memory may be incomplete, and must be discarded.
-    pub fn prebuild(&mut self, survey: &Tree) -> Result<(), VesselError> {
+    pub fn prebuild_processes(&mut self, survey: &Tree) -> Result<(), VesselError> {
         if let Err(error) = self.prebuild_vessels(survey) {
             self.dismantle(&HashSet::new(), &HashSet::new())?;
             return Err(error);
