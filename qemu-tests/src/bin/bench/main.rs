@@ -8,6 +8,7 @@
 
 mod balancing;
 mod busy;
+mod cap;
 mod checkpoints;
 mod comparison;
 mod containers;

@@ -9,6 +9,7 @@ use qemu_tests::cluster::Builder;
 use qemu_tests::cluster::Shape;
 use qemu_tests::rig::Rig;
 
+use crate::cap;
 use crate::comparison::Comparison;
 use crate::shell::Shell;
 use crate::statistics::in_turns;
@@ -16,7 +17,7 @@ use crate::statistics::in_turns;
 /// Writes twelve files of functions that take gcc some seconds to optimize, into a directory that only this host has.
 const PROJECT: &str = r#"mkdir -p /srv/project; cd /srv/project
     for file in {1..12}; do
-        for name in {1..60}; do
+        for name in {1..20}; do
             echo "int f${file}_$name(int *a, int n) { int s = 0; for (int i = 0; i < n; i++) for (int j = 0; j < $name; j++)"
             echo "s += a[i] % ($file + j) ? a[j] * s : a[i + j] / $name; return s; }"
         done >f$file.c
@@ -34,16 +35,20 @@ pub(crate) fn measure(rig: &Rig, runs: u32) -> Result<Vec<Comparison>> {
         .logs(rig.fresh_logs("bench-make")?)
         .boot()?;
     let _agents = cluster.with_agents()?;
+    // TCG would translate the compiler anew for each address, which takes longer than the compilation.
+    cluster.in_each_guest(|_, guest| guest.execute("sysctl kernel.randomize_va_space=0"))?;
     let node1 = cluster.guest(0);
     node1.wait_until(60, &format!("test $({TOOL} nodes | grep -c ready) = 3"))?;
     node1.execute(PROJECT)?;
     // This reads the compiler and pmig from each disk.
     node1.execute(&format!("cd /srv/project; for node in node{{2,3}}; do {TOOL} run --on $node -- gcc -O2 -c -o $node.out f1.c & done; gcc -O2 -c f1.c; wait"))?;
     let build = |compiler: &str| -> Result<(f64, String)> {
-        let told = node1.execute(&format!(
+        let script = format!(
             "set -e; cd /srv/project; rm -f *.o; TIMEFORMAT=%R; {{ time make -s -j6 CC='{compiler}' >&3 2>&3; }} 3>&2 2>&1; cat *.o | cksum"
-        ))?;
+        );
+        let told = cap::evenly(&cluster, || node1.execute(&script))?;
         let (seconds, sum) = told.split_once('\n').unwrap_or_default();
+        eprintln!("{compiler}: {seconds} s");
         Ok((seconds.parse()?, sum.to_owned()))
     };
     let all = in_turns(
