@@ -28,7 +28,7 @@ use pmig_proto::MigrationReport;
 use pmig_proto::Role;
 use pmig_proto::Schema;
 use pmig_proto::SchemaError;
-use pmig_state::memory::strategy::PRECOPY_THRESHOLD;
+use pmig_state::memory::strategy::BULK_BYTES;
 use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
 use serde::Serialize;
@@ -291,7 +291,7 @@ impl History {
     /// [`Self::rate`], or at 1 Gbit/s.
     pub(crate) fn times(&self) -> MigrationTimes {
         let all = &self.departures().all;
-        let small = all.iter().rev().filter(|one| one.bytes < PRECOPY_THRESHOLD);
+        let small = all.iter().rev().filter(|one| one.bytes < BULK_BYTES);
         let shortest = small.map(|one| one.total_us).take(32).min();
         MigrationTimes {
             fixed: Duration::from_micros(shortest.unwrap_or(500_000)),
@@ -346,9 +346,7 @@ impl History {
 }
 
 fn rate_of(departures: &[HistoryRecord]) -> Option<f64> {
-    let telling = departures
-        .iter()
-        .filter(|one| one.bytes >= PRECOPY_THRESHOLD);
+    let telling = departures.iter().filter(|one| one.bytes >= BULK_BYTES);
     telling
         .map(|one| one.bytes as f64 * 1e6 / one.total_us as f64)
         .reduce(f64::max)

@@ -11,7 +11,7 @@ use crate::memory::postcopy::request::ProcessMemory;
 use crate::memory::postcopy::request::MAX_REQUEST;
 use crate::memory::precopy::receive::PrecopiedPages;
 use crate::memory::precopy::rounds;
-use crate::memory::strategy::PRECOPY_THRESHOLD;
+use crate::memory::strategy::BULK_BYTES;
 use pmig_sys::memory::ReclaimableMemory;
 use pmig_sys::procfs::system::available_memory;
 use pmig_wire::pages::PageHeader;
@@ -148,7 +148,7 @@ impl PageCache {
                 .all(|(_, identity, _)| *identity != one.identity)
         });
         let wanted = leaving.iter().map(|(.., pages)| length(pages)).sum();
-        if !(PRECOPY_THRESHOLD..=most).contains(&wanted) {
+        if !(BULK_BYTES..=most).contains(&wanted) {
             return Ok(Vec::new());
         }
         let size = |one: &Arc<CacheEntry>| one.memory.size() as u64;
@@ -276,7 +276,7 @@ mod tests {
 
     #[test]
     fn the_oldest_goes_first() {
-        const SOME: u64 = PRECOPY_THRESHOLD;
+        const SOME: u64 = BULK_BYTES;
         let page_cache = PageCache::new(1);
         // Too small for pre-copy, and too large.
         assert!(leave(&page_cache, &[1], SOME - PAGE_SIZE, 4 * SOME).is_empty());

@@ -4,8 +4,10 @@
 use pmig_proto::StrategyName;
 use std::time::Duration;
 
-/// From this many bytes on, sending memory takes longer than setting up dirty tracking.
-pub const PRECOPY_THRESHOLD: u64 = 16 << 20;
+/// From this many bytes on, the pause that pre-copy saves is worth the time that its setup adds to the migration.
+pub const PRECOPY_THRESHOLD: u64 = 2 << 20;
+/// From this many bytes on, sending memory takes longer than all other work of a migration.
+pub const BULK_BYTES: u64 = 16 << 20;
 /// While the link's rate is unknown, up to this many bytes are sent during the freeze in preference to post-copy, which
 /// makes the processes depend on two hosts.
 const POSTCOPY_THRESHOLD: u64 = 64 << 20;
@@ -118,7 +120,7 @@ impl Strategy {
 
 /// Returns the number of page streams for `bytes` of memory: each needs a CPU and must be worth its handshake.
 pub fn streams(bytes: u64) -> u8 {
-    let wanted = (bytes / PRECOPY_THRESHOLD).min(USUAL_STREAMS) as usize;
+    let wanted = (bytes / BULK_BYTES).min(USUAL_STREAMS) as usize;
     match wanted {
         0 | 1 => 1,
         _ => std::thread::available_parallelism().map_or(1, |all| all.get().min(wanted) as u8),

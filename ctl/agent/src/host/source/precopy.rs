@@ -96,7 +96,7 @@ impl HostSource {
             match self.freeze(rounds.deadline) {
                 Ok(()) => self.watch(splits_all),
                 Err(error) => {
-                    tracing::info!(%error, "cannot freeze to start dirty tracking; skipping pre-copy")
+                    tracing::warn!(%error, "cannot freeze to start dirty tracking; skipping pre-copy")
                 }
             }
             self.thaw()?;
@@ -193,7 +193,7 @@ impl HostSource {
                     .for_each(PrecopyProcess::checkpoint);
             }
             Err(error) => {
-                tracing::info!(%error, "cannot freeze for another round; ending pre-copy")
+                tracing::warn!(%error, "cannot freeze for another round; ending pre-copy")
             }
         }
         self.thaw()?;
