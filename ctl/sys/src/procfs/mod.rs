@@ -29,16 +29,25 @@ const INITIAL_CAPACITY: usize = 4096;
 
 /// Reads a whole file, like [`std::fs::read`].
 pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    bytes_of(&File::open(path)?)
+}
+
+fn bytes_of(file: &File) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
     // `take` avoids the size query that `File::read_to_end` makes.
-    File::open(path)?.take(u64::MAX).read_to_end(&mut bytes)?;
+    file.take(u64::MAX).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 
 /// Reads a whole file as text. Names in it may be any bytes, so it is passed through [`escape`]: call
 /// [`names::unescape`] on a name before using it.
 pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
-    Ok(match String::from_utf8(read(path)?) {
+    text_of(&File::open(path)?)
+}
+
+/// Like [`read_to_string`], for the rest of an open file.
+pub fn text_of(file: &File) -> io::Result<String> {
+    Ok(match String::from_utf8(bytes_of(file)?) {
         Ok(text) if text.is_ascii() => text,
         Ok(text) => escape(text.as_bytes()),
         Err(error) => escape(error.as_bytes()),

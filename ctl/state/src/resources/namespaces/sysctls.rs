@@ -1,13 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads the sysctls of a namespace.
 
+use crate::parallel;
+use nix::dir::Dir;
+use nix::fcntl::openat;
+use nix::fcntl::OFlag;
+use nix::sys::stat::fstat;
+use nix::sys::stat::Mode;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
-use std::fs;
+use std::ffi::OsStr;
+use std::fs::File;
 use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// The kernel logs a read of these. Their `_ms` twins have the same values.
@@ -16,36 +24,46 @@ const DEPRECATED: [&str; 2] = ["base_reachable_time", "retrans_time"];
 /// Reads the sysctls at `paths`, files or directories relative to `/proc/sys`, as the calling thread sees them.
 /// Read-only ones are skipped.
 pub(crate) fn settings(paths: &[String]) -> io::Result<Vec<(String, String)>> {
-    let directory = Path::new(procfs::path::SYSCTLS);
+    // A network namespace has 600, which are read during the freeze.
+    let all = parallel::map(paths, |path| settings_at(&names::unescape_path(path)));
+    Ok(all.into_iter().collect::<io::Result<Vec<_>>>()?.concat())
+}
+
+fn settings_at(path: &Path) -> io::Result<Vec<(String, String)>> {
+    let Some(top) = File::open(Path::new(procfs::path::SYSCTLS).join(path)).unless_unreadable()?
+    else {
+        return Ok(Vec::new());
+    };
+    let named = |path: &Path, value| (names::escape(path.as_os_str().as_bytes()), value);
+    if !top.metadata()?.is_dir() {
+        return Ok(Vec::from_iter(value(top)?.map(|value| named(path, value))));
+    }
     let mut found = Vec::new();
-    for path in paths.iter().map(|path| names::unescape_path(path)) {
-        let files = fs::read_dir(directory.join(&path)).unless_unreadable()?;
-        let files = files
-            .into_iter()
-            .flatten()
-            .map(|file| file.map(|file| file.path()));
-        for file in files.chain([Ok(directory.join(path))]) {
-            let file = file?;
-            if DEPRECATED.iter().any(|name| file.ends_with(name)) {
-                continue;
-            }
-            let mode = fs::metadata(&file)
-                .unless_unreadable()?
-                .map_or(0, |found| found.mode());
-            let is_set = mode & libc::S_IFMT == libc::S_IFREG && mode & 0o600 == 0o600;
-            // Some cannot be read before they are set.
-            let text = is_set
-                .then(|| procfs::read_to_string(&file).unless_unreadable())
-                .transpose()?
-                .flatten();
-            let name = file.strip_prefix(directory).unwrap_or(&file);
-            if let Some(text) = text.filter(|text| text.trim().lines().count() <= 1) {
-                found.push((
-                    names::escape(name.as_os_str().as_bytes()),
-                    text.trim().to_owned(),
-                ));
-            }
+    for entry in Dir::from_fd(top.try_clone()?.into())? {
+        let entry = entry?;
+        let name = OsStr::from_bytes(entry.file_name().to_bytes());
+        if !DEPRECATED.iter().any(|own| name == *own) {
+            let value = value_in(top.as_fd(), name)?;
+            found.extend(value.map(|value| named(&path.join(name), value)));
         }
     }
     Ok(found)
+}
+
+fn value_in(directory: BorrowedFd<'_>, name: &OsStr) -> io::Result<Option<String>> {
+    let file = openat(directory, name, OFlag::O_CLOEXEC, Mode::empty());
+    let file = file.map_err(io::Error::from).unless_unreadable()?;
+    file.map_or(Ok(None), |file| value(file.into()))
+}
+
+/// Returns the value of a sysctl that can be set, and has one line.
+fn value(file: File) -> io::Result<Option<String>> {
+    let mode = fstat(&file)?.st_mode;
+    if mode & libc::S_IFMT != libc::S_IFREG || mode & 0o600 != 0o600 {
+        return Ok(None);
+    }
+    // Some cannot be read before they are set.
+    let text = procfs::text_of(&file).unless_unreadable()?;
+    let text = text.map(|text| text.trim().to_owned());
+    Ok(text.filter(|text| text.lines().count() <= 1))
 }
