@@ -21,6 +21,29 @@ struct Reservation {
     until: Duration,
 }
 
+/// The processes that have just started a job. The measured load has them, but they sleep from now on, and their jobs have
+/// reservations. Each is kept as the time at which it stopped, and for how long it was runnable.
+#[derive(Default)]
+pub(crate) struct Launchers(Vec<(Duration, Duration)>);
+
+impl Launchers {
+    pub(crate) fn add(&mut self, now: Duration, runnable: Duration) {
+        self.0.retain(|(at, _)| now < *at + LOAD_WINDOW);
+        if self.0.len() < MAX_RESERVATIONS {
+            self.0.push((now, runnable));
+        }
+    }
+
+    /// Takes them out of a measured offer.
+    pub(crate) fn apply(&self, now: Duration, mut offer: Offer) -> Offer {
+        for (at, runnable) in &self.0 {
+            let in_window = (*at + LOAD_WINDOW).saturating_sub(now).min(*runnable);
+            offer.load = (offer.load - in_window.div_duration_f32(LOAD_WINDOW)).max(0.0);
+        }
+        offer
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct Reservations(BTreeMap<Key, Reservation>);
 

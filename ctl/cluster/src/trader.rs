@@ -5,6 +5,7 @@
 //! Each packet carries the offer of its sender and no other, so a node cannot speak for another, and its traffic does not
 //! grow with the cluster. As SWIM probes in random order, each host has fresh offers of a different random sample.
 
+use crate::reservations::Launchers;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -54,6 +55,7 @@ pub struct Trader {
     pub seeds: Vec<SocketAddr>,
     heard: BTreeMap<u64, Heard>,
     reservations: Reservations,
+    launchers: Launchers,
     /// This host's open requests: the key of the host that was asked, and its answer.
     bids: BTreeMap<Ticket, (u64, Option<bool>)>,
     outbox: Vec<(SocketAddr, Vec<u8>)>,
@@ -83,6 +85,7 @@ impl Trader {
             seeds: Vec::new(),
             heard: BTreeMap::new(),
             reservations: Reservations::default(),
+            launchers: Launchers::default(),
             bids: BTreeMap::new(),
             outbox: Vec::new(),
             now: Duration::ZERO,
@@ -104,13 +107,19 @@ impl Trader {
 
     /// Returns this host.
     pub fn local(&self) -> Node {
+        let measured = self.launchers.apply(self.now, self.measured.clone());
         Node {
             name: self.id().name.text.to_string(),
             address: self.id().address,
             is_local: true,
-            offer: self.reservations.apply(self.now, self.measured.clone()),
+            offer: self.reservations.apply(self.now, measured),
             age_ms: Some(0),
         }
+    }
+
+    /// Takes out of the load a process that has been `runnable` for so long to start a job, and now waits for it.
+    pub fn discount_launcher(&mut self, runnable: Duration) {
+        self.launchers.add(self.now, runnable);
     }
 
     /// Returns the other members, including failed ones. With `max_age`, only those with such a recent offer.

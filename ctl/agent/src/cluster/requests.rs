@@ -19,12 +19,14 @@ use crate::watch::watched;
 use pmig_cluster::balancer::LOAD_MARGIN;
 use pmig_cluster::offer::Node;
 use pmig_cluster::placement::Demand;
+use pmig_cluster::trader::Trader;
 use pmig_host::process::ProcessFacts;
 use pmig_proto::system_error;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrateOptions;
+use pmig_sys::procfs::tasks;
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
@@ -64,7 +66,7 @@ pub(crate) fn place(
         .map(|uid| users::for_placement(uid, &request))
         .transpose()?;
     let (mut demand, mut info) = place::describe(agent, &request.target, &placement.labels)?;
-    let mut is_selected = false;
+    let (mut is_selected, mut launch) = (false, None);
     if placement.is_new {
         let facts = ProcessFacts::read(request.target.pid())
             .map_err(system_error("the process"))?
@@ -84,7 +86,8 @@ pub(crate) fn place(
         (info.is_new, info.is_balanced, info.is_pinned) =
             (true, is_selected, !request.host.is_empty());
         (info.home, info.moves, info.relay_cost) = (agent.cluster.name(), 0, 0.0);
-        // The local load includes the caller, and a migration is not free.
+        launch = Some([facts.parent, facts.pid]);
+        // A migration is not free.
         let cpus = agent
             .cluster
             .trade(|trader| trader.measured.cpus)
@@ -144,6 +147,13 @@ pub(crate) fn place(
     };
     let report = watched(stream, request.timeout_ms, |cancel, observer| {
         let _slot = agent.shares.take(uid, cancel)?;
+        if let Some(pids) = launch {
+            // Without `CONFIG_SCHED_INFO` the launch stays in the load for a second.
+            let time = pids.map(|pid| tasks::runnable_time(pid).unwrap_or_default());
+            let discount = |trader: &mut Trader| trader.discount_launcher(time.iter().sum());
+            // The placement reports a missing trader.
+            drop(agent.cluster.trade(discount));
+        }
         place.run(cancel, observer)
     })?;
     Ok(report.map_or(Reply::Stayed, Reply::Migrated))

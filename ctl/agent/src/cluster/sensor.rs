@@ -2,7 +2,10 @@
 //! Samples the load and capacity that this host advertises to the cluster.
 
 use pmig_sys::procfs::stat::Stat;
+use std::collections::HashMap;
 use std::collections::VecDeque;
+use std::fs::File;
+use std::os::unix::fs::FileExt;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -21,6 +24,9 @@ use crate::agent::Agent;
 pub(super) const INTERVAL: Duration = Duration::from_millis(200);
 const SAMPLES: usize = (LOAD_WINDOW.as_millis() / INTERVAL.as_millis()) as usize;
 
+/// The bytes of a `stat` line that reach past the task's state.
+const STAT_PREFIX: usize = 64;
+
 /// See [`Offer::cpu_features`].
 const CPU_FEATURES: [&str; 10] = [
     "sse4_2", "aes", "avx", "avx2", "fma", "bmi2", "sha_ni", "pku", "avx512f", "amx_tile",
@@ -29,6 +35,7 @@ const CPU_FEATURES: [&str; 10] = [
 pub(super) struct Sensor {
     offer: Offer,
     runnable: VecDeque<u32>,
+    own: OwnThreads,
     count: usize,
     has_config: bool,
 }
@@ -53,6 +60,7 @@ impl Sensor {
         Self {
             offer,
             runnable: VecDeque::new(),
+            own: OwnThreads::default(),
             count: 0,
             has_config: false,
         }
@@ -73,8 +81,12 @@ impl Sensor {
         let all = system::runnable().unwrap_or(0);
         // The job of a migration is counted already: by its own threads on the source, by its reservation on the destination.
         let own = match agent.registry.list().is_empty() {
-            true => 1,
-            false => runnable_threads(std::process::id()).max(1),
+            true => {
+                self.own.0.clear();
+                1
+            }
+            false if all <= 1 => 1,
+            false => self.own.runnable().max(1),
         };
         self.runnable.push_front(all.saturating_sub(own));
         self.offer.load = self.runnable.iter().sum::<u32>() as f32 / self.runnable.len() as f32;
@@ -104,10 +116,37 @@ impl Sensor {
     }
 }
 
-fn runnable_threads(pid: u32) -> u32 {
-    let threads = procfs::tasks::threads(pid).into_iter().flatten().flatten();
-    let is_runnable = |tid: &u32| {
-        Stat::read(format!("{pid}/task/{tid}")).is_ok_and(|stat| stat.state() == Some('R'))
-    };
-    threads.filter(is_runnable).count() as u32
+/// The open `stat` files of the agent's threads, by TID. Opening one costs more than reading it.
+#[derive(Default)]
+struct OwnThreads(HashMap<u32, File>);
+
+impl OwnThreads {
+    fn runnable(&mut self) -> u32 {
+        let (pid, mut known) = (std::process::id(), std::mem::take(&mut self.0));
+        let tids = procfs::tasks::threads(pid).into_iter().flatten().flatten();
+        let is_runnable = |tid: u32| {
+            let open = || File::open(procfs::path::of_thread(pid, tid, "stat")).ok();
+            let (file, mut line) = (known.remove(&tid).or_else(open)?, vec![0; STAT_PREFIX]);
+            file.read_at(&mut line, 0).ok()?;
+            self.0.insert(tid, file);
+            (Stat::from(line).state()? == 'R').then_some(())
+        };
+        tids.filter_map(is_runnable).count() as u32
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_open_stat_file_shows_the_current_state() {
+        let mut threads = OwnThreads::default();
+        for _ in 0..2 {
+            assert!(threads.runnable() >= 1);
+            assert!(threads
+                .0
+                .contains_key(&(nix::unistd::gettid().as_raw() as u32)));
+        }
+    }
 }

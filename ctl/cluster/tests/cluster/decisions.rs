@@ -155,3 +155,16 @@ fn an_imbalance_must_last_and_failures_and_the_rate_limit_delay_the_next_try() {
     assert_eq!(decide(&mut balancer, 9, 2).unwrap().1, "node2");
     assert_eq!(decide(&mut balancer, 62, 1).unwrap().1, "node1");
 }
+
+#[test]
+fn a_launcher_leaves_the_load_at_once_and_only_once() {
+    let mut host = trader(0, 1);
+    // One job, and a launcher that was runnable for half of the last second.
+    host.measured.load = 1.5;
+    host.discount_launcher(Duration::from_millis(500));
+    for (milliseconds, measured) in [(0, 1.5), (500, 1.5), (750, 1.25), (1000, 1.0), (9000, 1.0)] {
+        host.advance(Duration::from_millis(milliseconds));
+        host.measured.load = measured;
+        assert_eq!(host.local().offer.load, 1.0, "{milliseconds} ms");
+    }
+}

@@ -7,6 +7,7 @@ use crate::procfs::path;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// Returns the PIDs of all processes.
 pub fn processes() -> io::Result<impl Iterator<Item = io::Result<u32>>> {
@@ -40,6 +41,15 @@ pub fn fd_links(tid: u32) -> io::Result<Vec<PathBuf>> {
 pub fn children(pid: u32, tid: u32) -> io::Result<Vec<u32>> {
     let text = procfs::read_to_string(path::of_thread(pid, tid, "children")).unless_gone()?;
     Ok(procfs::numbers(&text.unwrap_or_default()))
+}
+
+/// Returns for how long a task has run or waited for a CPU (Documentation/scheduler/sched-stats.rst).
+pub fn runnable_time(tid: u32) -> io::Result<Duration> {
+    let text = procfs::read_to_string(path::of(tid, "schedstat"))?;
+    let times = text.split_ascii_whitespace().take(2);
+    let times = times.map(|word| word.parse().map(Duration::from_nanos));
+    let sum: Result<_, _> = times.sum();
+    sum.map_err(io::Error::other)
 }
 
 /// Returns the system call in which a thread is blocked or stopped, and its first two arguments.
