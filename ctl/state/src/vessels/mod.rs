@@ -14,6 +14,7 @@ pub mod clone;
 pub mod clone_flags;
 pub(crate) mod confinement;
 pub mod control;
+pub(crate) mod distant_pids;
 pub mod fork_planner;
 pub mod host_pids;
 pub(crate) mod idle;

@@ -81,7 +81,12 @@ impl Spawner {
             if self.has_ended() {
                 return;
             }
-            std::thread::sleep(Duration::from_micros(200));
+            // Polling would take the CPU from it, but it must have its time when fds are short too.
+            let left = deadline.saturating_duration_since(Instant::now());
+            match process::pidfd_open(self.0.id()) {
+                Ok(pidfd) => drop(process::pidfd_wait(pidfd.as_fd(), left)),
+                Err(_) => std::thread::sleep(Duration::from_millis(1)),
+            }
         }
         let _ = self.0.kill();
         let _ = self.0.wait();

@@ -17,6 +17,7 @@ use linux_raw_sys::general;
 use pmig_host::error::VesselError;
 use pmig_sys::process;
 use pmig_sys::procfs;
+use pmig_sys::procfs::stat::Stat;
 use pmig_wire::process::InnerNumber;
 use pmig_wire::record::Kind;
 use std::collections::HashMap;
@@ -334,6 +335,11 @@ impl Vessel {
     /// Returns the PID in the tree's namespace.
     pub(crate) fn own_pid(&self) -> u32 {
         self.own_pid
+    }
+
+    /// Returns whether it is a session leader.
+    pub(crate) fn leads_session(&self) -> bool {
+        Stat::read(self.pid).is_ok_and(|stat| stat.session() == Some(self.pid))
     }
 
     /// Returns the host TID of the thread `tid`.

@@ -18,8 +18,8 @@ use crate::vessels::clone::CloneParams;
 use crate::vessels::control;
 use crate::vessels::control::Control;
 use crate::vessels::control::CODE_SIZE;
+use crate::vessels::distant_pids::DistantPids;
 use crate::vessels::layout;
-use crate::vessels::plan;
 use crate::vessels::spawn;
 use crate::vessels::spawn::HelperNamespaces;
 use crate::vessels::spawn::Spawner;
@@ -33,7 +33,6 @@ use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
 use pmig_sys::process;
 use pmig_sys::procfs;
-use pmig_sys::procfs::system;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use std::collections::HashMap;
@@ -71,35 +70,6 @@ pub struct StagingVessels {
     all: HashMap<u32, StagingVessel>,
     /// The processes whose mm a vessel has got.
     given: HashSet<u32>,
-}
-
-/// PIDs half the range away from those of the tree, which its new tasks are least likely to need.
-#[derive(Debug)]
-struct DistantPids {
-    next: u32,
-    limit: u32,
-    needed: HashSet<u32>,
-}
-
-impl DistantPids {
-    fn new(tree: &Tree) -> Self {
-        let needed: HashSet<u32> = plan::numbers(tree).into_iter().collect();
-        let limit = system::sysctl("kernel/pid_max").unwrap_or(1 << 15) as u32;
-        let next = needed.iter().max().map_or(0, |last| last % limit) + limit / 2;
-        Self {
-            next,
-            limit,
-            needed,
-        }
-    }
-
-    /// Returns a free one, or 0 for any.
-    fn take(&mut self) -> u32 {
-        let mut all = (self.next..self.next + self.limit).map(|pid| pid % self.limit);
-        let pid = all.find(|pid| !self.needed.contains(pid) && !process::is_pid_allocated(*pid));
-        self.next = pid.unwrap_or(0) + 1;
-        pid.unwrap_or(0)
-    }
 }
 
 fn failed(error: KernelError) -> VesselError {

@@ -75,6 +75,10 @@ impl Resource for ContainerResource {
                     .clone_from(&options.hull);
                 Ok(())
             }),
+            RestorePrebuild(|tree, restore| match tree.container {
+                Some(_) => streams::leave_terminal(restore),
+                None => Ok(()),
+            }),
             RestoreInherited(|tree, restore, _| streams::restore(tree, restore)),
             RestoreSessionLeader(streams::control),
             RestoreSessions(streams::set_foreground),

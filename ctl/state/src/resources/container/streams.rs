@@ -51,6 +51,11 @@ fn consoles(tree: &Tree) -> &[(Console, Vec<u8>)] {
     tree.parts.get::<Streams>().map_or(&[], |own| &own.consoles)
 }
 
+/// Returns whether the processes use a terminal of their container.
+pub(crate) fn has_console(tree: &Tree) -> bool {
+    !consoles(tree).is_empty()
+}
+
 fn output(tree: &Tree) -> &[Output] {
     tree.parts.get::<Streams>().map_or(&[], |own| &own.output)
 }
@@ -303,6 +308,11 @@ pub(super) fn restore(tree: &Tree, restore: &Restore<'_>) -> Result<(), VesselEr
     work().map_err(VesselError::agent(
         "restore the terminal or the log of the container",
     ))?;
+    leave_terminal(restore)
+}
+
+/// Has the restore helper give up the controlling terminal of the placeholder.
+pub(super) fn leave_terminal(restore: &Restore<'_>) -> Result<(), VesselError> {
     // It may have none.
     let mut list = List::new();
     let path = list.path(b"/dev/tty");

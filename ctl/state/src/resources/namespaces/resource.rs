@@ -43,6 +43,10 @@ impl Resource for NamespacesResource {
                 namespaces::capture::describe(tree);
                 Ok(())
             }),
+            RestorePrebuild(|tree, restore| match tree.container {
+                Some(_) => namespaces::restore::unshare(restore.helper, tree),
+                None => Ok(()),
+            }),
             RestoreInherited(|tree, restore, _| namespaces::restore::unshare(restore.helper, tree)),
         ]
     }

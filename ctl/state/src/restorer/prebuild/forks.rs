@@ -3,6 +3,7 @@
 
 use crate::image::process::Image;
 use crate::image::tree::Tree;
+use crate::resources::container::streams;
 use crate::vessels::fork_planner::model::Plan;
 use crate::vessels::fork_planner::model::PlanProcess;
 use crate::vessels::fork_planner::model::Step;
@@ -30,12 +31,19 @@ pub(crate) fn is_self_contained(image: &Image) -> bool {
 
 /// Returns whether the restore helper has from its start all that the processes inherit, except files and the proxy's terminal.
 fn is_plain(tree: &Tree) -> bool {
-    let has_namespaces = tree.place_of(1).is_some()
-        || !tree.inner_numbers.is_empty()
+    let has_namespaces = !tree.inner_numbers.is_empty()
         || !tree.spaces.is_empty()
-        || tree.host_names.is_some()
-        || tree.cgroup_namespace.is_some();
+        || match tree.container {
+            // Its engine has created the others. The proxy's terminal would be opened by its init.
+            Some(_) => tree.place_of(1).is_none() || tree.ties.image.is_some(),
+            None => {
+                tree.place_of(1).is_some()
+                    || tree.host_names.is_some()
+                    || tree.cgroup_namespace.is_some()
+            }
+        };
     let has_terminals = !tree.terminals.is_empty()
+        || streams::has_console(tree)
         || tree
             .ties
             .image
@@ -95,7 +103,10 @@ mod tests {
 
     /// Returns the PID and `leads` of the early forks among processes that are given as PID, parent and session.
     fn early_of(all: &[[u32; 3]], unwanted: u32) -> Vec<(u32, bool)> {
-        let mut tree = Tree::default();
+        early_in(Tree::default(), all, unwanted)
+    }
+
+    fn early_in(mut tree: Tree, all: &[[u32; 3]], unwanted: u32) -> Vec<(u32, bool)> {
         for [pid, parent, session] in all {
             let mut image = Image::empty(*pid);
             image.process.parent_pid.set(*parent);
@@ -116,6 +127,17 @@ mod tests {
         let tree = [[2, 0, 2], [3, 2, 2], [4, 3, 4]];
         assert_eq!(early_of(&tree, 0), [(2, true), (3, false), (4, true)]);
         assert_eq!(early_of(&tree, 3), [(2, true)]);
+    }
+
+    #[test]
+    fn an_init_is_early_only_in_the_namespaces_of_an_engine() {
+        let all = [[1, 0, 1], [2, 1, 1]];
+        let container = Tree {
+            container: Some(Default::default()),
+            ..Tree::default()
+        };
+        assert_eq!(early_in(container, &all, 0), [(1, true), (2, false)]);
+        assert_eq!(early_of(&all, 0), []);
     }
 
     #[test]

@@ -10,8 +10,8 @@
 //!
 //! - Files that are writable or locked. A network file system promises current data only to an `open` after the source's flush.
 //! - Children that inherit pages from their parent and are too small to stage. They need its final memory.
-//! - Vessels that inherit a namespace, a cgroup or a terminal that is made from the frozen tree, as in a container. Their
-//!   libraries are mapped into the staging vessels.
+//! - Vessels that inherit a namespace, a cgroup or a terminal that is made from the frozen tree. Their libraries are mapped
+//!   into the staging vessels. The namespaces of a container are its engine's, so its vessels do not wait.
 
 pub(crate) mod files;
 pub(crate) mod forks;

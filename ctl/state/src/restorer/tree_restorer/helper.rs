@@ -187,7 +187,7 @@ impl TreeRestorer {
         let taken = plan::numbers(tree)
             .into_iter()
             .filter(|number| !self.own.pid_namespace && !prebuilt.contains(number))
-            .find(|number| threads::restore::in_use(*number));
+            .find(|number| threads::restore::in_use(*number) || process::is_pid_allocated(*number));
         match taken {
             Some(_) => Err(outgrown("a new thread has a TID that is in use here")),
             None => Ok(()),

@@ -2,6 +2,7 @@
 //! The tree restorer: drives all vessels of a tree, from spawning the restore helper to the hand-over to the module.
 
 mod helper;
+mod init;
 mod memory;
 mod prebuilt;
 pub mod precopied;
@@ -36,8 +37,6 @@ use crate::restorer::tree_restorer::prebuilt::Prebuilt;
 use crate::restorer::tree_restorer::precopied::StagedMemory;
 use crate::undo_log::UndoLog;
 use crate::vessels::abi;
-use crate::vessels::clone::CloneParams;
-use crate::vessels::clone_flags;
 use crate::vessels::control::Control;
 use crate::vessels::fork_planner::model::Plan;
 use crate::vessels::fork_planner::model::PlanProcess;
@@ -219,13 +218,8 @@ impl TreeRestorer {
             let last = plan::numbers(tree).last().copied();
             namespaces::restore::set_last_pid(&self.restore_helper, last.unwrap_or(1))?;
         }
-        if self.own.is_init || self.recalled.is_some() {
-            let restore_helper = self.restore_helper.spawn(CloneParams {
-                shares: clone_flags::HELPER_CLONE_FLAGS,
-                exit_signal: libc::SIGCHLD as u32,
-                ..CloneParams::default()
-            })?;
-            self.init = Some(std::mem::replace(&mut self.restore_helper, restore_helper));
+        if self.is_helper_init() || self.recalled.is_some() {
+            self.init = Some(self.fork_helper(0)?);
         }
         self.users = PreparedUserNamespace::of(self.users.take(), tree)?;
         let states = self.store.states.clone();

@@ -14,6 +14,8 @@ use crate::restorer::prebuild::mappings;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::vessels::clone::share;
 use crate::vessels::clone::CloneParams;
+use crate::vessels::clone_flags::HELPER_CLONE_FLAGS;
+use crate::vessels::distant_pids::DistantPids;
 use crate::vessels::fork_planner::model::Plan;
 use crate::vessels::restore_plan::RestorePlan;
 use crate::vessels::syscall_list::args;
@@ -148,7 +150,13 @@ impl TreeRestorer {
         let forks = forks::early(survey, &plan, |fork, image| {
             self.staged.holds(fork.source_pid) || !runs_parents_program(survey, image)
         });
-        if forks.is_empty() || (!self.own.pid_namespace && Self::taken(survey).is_some()) {
+        let Some((first, _)) = forks.first() else {
+            return Ok(());
+        };
+        // An init forks the restore helper, which forks the others.
+        if self.is_helper_init() != (first.pid == 1)
+            || (!self.own.pid_namespace && Self::taken(survey).is_some())
+        {
             return Ok(());
         }
         grow_fd_table(&self.restore_helper, self.needs.limit())?;
@@ -175,13 +183,18 @@ impl TreeRestorer {
         };
         let has_threads =
             image.threads.len().saturating_sub(1) * FILES_PER_THREAD > survey.files.len();
-        let vessel = parent.spawn(CloneParams {
-            pid: fork.pid,
-            exit_signal: fork.exit_signal,
-            shares: if has_threads { 0 } else { share::DESCRIPTORS },
-            tid,
-            inner: &[],
-        })?;
+        let shares = if has_threads { 0 } else { share::DESCRIPTORS };
+        let is_init = self.is_helper_init();
+        let vessel = match is_init {
+            true => self.fork_helper(DistantPids::new(survey).take())?,
+            false => parent.spawn(CloneParams {
+                pid: fork.pid,
+                exit_signal: fork.exit_signal,
+                shares,
+                tid,
+                inner: &[],
+            })?,
+        };
         self.prebuilt.order.push(fork.pid);
         let new = PrebuiltVessel {
             vessel,
@@ -190,12 +203,21 @@ impl TreeRestorer {
             has_threads,
         };
         let new = self.prebuilt.vessels.entry(fork.pid).or_insert(new);
+        if is_init {
+            let (what, flags) = (
+                "unshare from the restore helper",
+                HELPER_CLONE_FLAGS & !shares,
+            );
+            new.vessel.call(what, libc::SYS_unshare, args![flags])?;
+        }
         if let Some(staging) = &mut self.staged.vessels {
             new.staged = staging.give(fork.source_pid, &new.vessel, &self.control)?;
         }
         if fork.leads {
-            new.vessel
-                .call("create a session", libc::SYS_setsid, args![])?;
+            if !(is_init && new.vessel.leads_session()) {
+                new.vessel
+                    .call("create a session", libc::SYS_setsid, args![])?;
+            }
             self.prebuilt.leaders.insert(fork.pid);
         }
         if has_threads {
@@ -251,13 +273,14 @@ impl TreeRestorer {
             &kept.iter().map(|(fork, _)| fork.pid).collect(),
             &precopied.map(Image::host_pid).collect(),
         )?;
-        let limit = self.needs.limit();
         for (fork, image) in kept {
             if let Some(one) = self.prebuilt.vessels.get_mut(&fork.pid) {
                 one.vessel
                     .retain_threads(&image.threads.iter().map(|thread| thread.tid()).collect())?;
-                one.vessel.raise_fd_limit(limit)?;
             }
+        }
+        for one in self.prebuilt.vessels.values() {
+            one.vessel.raise_fd_limit(self.needs.limit())?;
         }
         suits
     }
@@ -277,6 +300,11 @@ impl TreeRestorer {
             .rev()
             .filter(|pid| !kept.contains(pid))
         {
+            // An init cannot be replaced. It has inherited nothing that could be stale, but its threads have.
+            if let Some(init) = self.prebuilt.vessels.get_mut(pid).filter(|_| *pid == 1) {
+                init.vessel.retain_threads(&HashSet::new())?;
+                continue;
+            }
             let Some(PrebuiltVessel {
                 mut vessel,
                 fork,

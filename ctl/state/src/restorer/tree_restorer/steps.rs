@@ -22,7 +22,6 @@ use crate::vessels::vessel::Vessel;
 use nix::unistd::getpgid;
 use nix::unistd::Pid;
 use pmig_host::error::VesselError;
-use pmig_sys::procfs::stat::Stat;
 use pmig_wire::process::Zombie;
 use pmig_wire::record::Kind;
 
@@ -33,9 +32,8 @@ impl TreeRestorer {
             Step::Lead(who) => {
                 let vessel = self.vessel(who)?;
                 let pid = Some(vessel.pid());
-                let session = || Stat::read(vessel.pid()).ok()?.session();
                 let leads = pid == self.recalled
-                    || (pid == self.converted && pid == session())
+                    || (pid == self.converted && vessel.leads_session())
                     || self.prebuilt.leaders.contains(&vessel.own_pid());
                 if !leads {
                     vessel.call("create a session", libc::SYS_setsid, args![])?;
