@@ -271,8 +271,12 @@ pub trait Destination: fmt::Debug {
     /// Sets the source's agent, which is the home node of ties that are new.
     fn comes_from(&mut self, _source: &PeerAddress) {}
 
-    /// Connects to the home node for the directories that it serves. Follows [`Self::comes_from`].
+    /// Begins to connect to the home node for the directories that it serves. Follows [`Self::comes_from`].
     fn reach_home(&mut self) -> Result<(), Failure> {
+        Ok(())
+    }
+    /// Waits for that connection, which must not add to the downtime.
+    fn wait_for_home(&mut self) -> Result<(), Failure> {
         Ok(())
     }
     /// Opens the files that need not wait for the freeze. Follows [`Self::reach_home`].

@@ -429,6 +429,7 @@ impl DestinationRun<'_> {
                     0
                 }
             };
+            vessel.wait_for_home()?;
             link.send(&PagesSent { pages: count })?;
             Ok(pages)
         };

@@ -24,10 +24,10 @@ use pmig_relay::frame::Frame;
 use pmig_relay::frame::Notice;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
-use pmig_relay::program::Spawned;
 use pmig_relay::spec::Origin;
 use pmig_runtime::systemd::manager;
 use pmig_state::image::homefs::HomefsImage;
+use pmig_state::resources::homefs::restore::NewClient;
 use pmig_sys::process;
 use std::io;
 use std::os::fd::AsFd;
@@ -150,7 +150,7 @@ pub(super) fn end_server(table: &TieTable, record: &Record) {
 /// The client of an incoming migration.
 #[derive(Debug)]
 pub(crate) struct LinkedClient {
-    client: Spawned,
+    client: NewClient,
     key: Key,
     origin: Origin,
     is_view: bool,
@@ -160,7 +160,7 @@ impl LinkedClient {
     /// Has a new client linked to the server of `image`, which has come from `source`.
     pub(crate) fn new(
         table: &TieTable,
-        client: Spawned,
+        client: NewClient,
         image: &HomefsImage,
         source: &PeerAddress,
     ) -> io::Result<Self> {
@@ -182,7 +182,7 @@ impl LinkedClient {
                 .any(|view| view.is_temporary && !view.is_confined),
         };
         let id = MigrationId::random().map_err(io::Error::other)?;
-        let key = insert(table, id, client.pid, end)?;
+        let key = insert(table, id, client.process.pid, end)?;
         Ok(Self {
             client,
             key,
@@ -191,9 +191,14 @@ impl LinkedClient {
         })
     }
 
+    /// Waits until it has left the agent's cgroup.
+    pub(crate) fn wait_for_scope(&mut self) -> io::Result<()> {
+        self.client.adoption.wait()
+    }
+
     /// See [`Order::Frozen`].
     pub(crate) fn note_freeze(&self) -> io::Result<()> {
-        mailbox::send(self.client.mailbox.as_fd(), &Order::Frozen, &[])
+        mailbox::send(self.client.process.mailbox.as_fd(), &Order::Frozen, &[])
     }
 
     /// Before the processes are committed. `pid` is the first one's, and `members` are the own and the host PID of each.
@@ -209,13 +214,13 @@ impl LinkedClient {
             let pidfds = pidfds.collect::<io::Result<Vec<_>>>()?;
             let order = Order::Members(members.iter().map(|(pid, _)| *pid).collect());
             mailbox::send(
-                self.client.mailbox.as_fd(),
+                self.client.process.mailbox.as_fd(),
                 &order,
                 &pidfds.iter().map(AsFd::as_fd).collect::<Vec<_>>(),
             )?;
         }
         let order = Order::Keep(Some(self.origin.clone()));
-        mailbox::send(self.client.mailbox.as_fd(), &order, &[])?;
+        mailbox::send(self.client.process.mailbox.as_fd(), &order, &[])?;
         table.update(self.key, false, |record| {
             if let End::FileClient { root, .. } = &mut record.end {
                 *root = pid;

@@ -134,7 +134,7 @@ impl Client {
             }
             let answer = match () {
                 () if is_agent => Some(failed(Errno::EIO)),
-                () if is_dying(tid) => Some(failed(Errno::EINTR)),
+                () if tid != 0 && is_dying(tid) => Some(failed(Errno::EINTR)),
                 () if is_away && self.origin.is_none() => Some(failed(Errno::EIO)),
                 () => None,
             };

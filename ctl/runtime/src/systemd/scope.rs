@@ -12,6 +12,8 @@ use pmig_proto::MigrationId;
 use std::io;
 use std::path::Path;
 use std::path::PathBuf;
+use std::thread;
+use std::thread::JoinHandle;
 
 /// The slice of the processes that arrive without a cgroup of their own.
 const ARRIVAL_SLICE: &str = "pmig.slice";
@@ -115,6 +117,38 @@ pub fn start(directory: &Path, pid: u32, purpose: Purpose) -> io::Result<()> {
 pub fn adopt_relay(pid: u32) -> io::Result<()> {
     let directory = Purpose::Relay.new_directory()?;
     directory.map_or(Ok(()), |directory| start(&directory, pid, Purpose::Relay))
+}
+
+/// An [`adopt_relay`] that runs while the relay is set up. The relay must not fork before it has ended.
+#[derive(Debug)]
+pub struct Adoption(Option<JoinHandle<io::Result<()>>>);
+
+impl Adoption {
+    /// Begins it.
+    pub fn start(pid: u32) -> io::Result<Self> {
+        let spawn = |directory: PathBuf| {
+            let thread = thread::Builder::new().name("scope".into());
+            thread.spawn(move || start(&directory, pid, Purpose::Relay))
+        };
+        let thread = Purpose::Relay.new_directory()?.map(spawn);
+        thread.transpose().map(Self)
+    }
+
+    /// Waits for it. Only the first call reports a failure.
+    pub fn wait(&mut self) -> io::Result<()> {
+        match self.0.take().map(JoinHandle::join) {
+            None => Ok(()),
+            Some(Ok(result)) => result,
+            Some(Err(_)) => Err(io::Error::other("a thread panicked")),
+        }
+    }
+}
+
+impl Drop for Adoption {
+    fn drop(&mut self) {
+        // The relay's owner has failed for another reason. It keeps the PID from reuse until now.
+        drop(self.wait());
+    }
 }
 
 #[cfg(test)]

@@ -24,24 +24,26 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
-use pmig_relay::program::Spawned;
 use pmig_runtime::runtime::Arrival;
 use pmig_runtime::systemd::login;
 use pmig_state::compat::facts::HostClocks;
 use pmig_state::files::staging::StagedFiles;
 use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::file::OpenFile;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::precopy::receive::PrecopiedPages;
 use pmig_state::resources::cgroup::prepare::PreparedCgroup;
+use pmig_state::resources::homefs::restore::NewClient;
 use pmig_state::resources::private_copies::transfer::Ask;
 use pmig_state::resources::private_copies::transfer::Fetcher;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
 use pmig_state::vessels::spawn_options::SpawnOptions;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::PageTotals;
+use pmig_wire::file::FileKind;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
@@ -50,6 +52,8 @@ use std::time::Duration;
 
 /// How long freezing an idle vessel may take.
 const VESSEL_DEADLINE: Duration = Duration::from_secs(10);
+
+const HOME_DIRECTORIES: &str = "the directories of the home node";
 
 /// Computes the time namespace offsets that make the processes' clocks continue from their values on the source.
 pub(crate) fn spawn_options(tree: &Tree, clock_offset_ns: i64) -> Result<SpawnOptions, Failure> {
@@ -167,7 +171,7 @@ pub(crate) struct HostDestination {
     /// The source's agent.
     pub(crate) source: Option<PeerAddress>,
     /// The client of their served directories, before and after it is linked.
-    pub(crate) homefs_client: Option<Spawned>,
+    pub(crate) homefs_client: Option<NewClient>,
     pub(crate) linked_client: Option<LinkedClient>,
     /// Whether their files are preopened, so that their vessels can be prebuilt.
     pub(crate) prebuilds: bool,
@@ -230,16 +234,27 @@ impl Destination for HostDestination {
         let link = || {
             let table = self.machine.ties.as_deref().zip(self.source.as_ref());
             let (table, source) = table.ok_or(io::ErrorKind::Unsupported)?;
-            let linked = LinkedClient::new(table, client, image, source)?;
-            // It waits for the link, which must not add to the downtime.
+            LinkedClient::new(table, client, image, source)
+        };
+        self.linked_client = Some(link().map_err(pmig_proto::system_error(HOME_DIRECTORIES))?);
+        Ok(())
+    }
+
+    fn wait_for_home(&mut self) -> Result<(), Failure> {
+        let Some((client, image)) = self
+            .linked_client
+            .as_mut()
+            .zip(self.tree.homefs.image.as_ref())
+        else {
+            return Ok(());
+        };
+        let mut wait = || {
+            // The client answers once it is linked.
             let mut all = image.directories.iter();
             all.try_for_each(|one| nix::sys::statvfs::statvfs(path_of(&one.path)).map(drop))?;
-            io::Result::Ok(linked)
+            client.wait_for_scope()
         };
-        let linked =
-            link().map_err(pmig_proto::system_error("the directories of the home node"))?;
-        self.linked_client = Some(linked);
-        Ok(())
+        wait().map_err(pmig_proto::system_error(HOME_DIRECTORIES))
     }
 
     fn notes(&self) -> Vec<String> {
@@ -335,6 +350,12 @@ impl Destination for HostDestination {
     }
 
     fn preopen(&mut self) -> Result<(), Failure> {
+        // A vessel would time out before the client says why it has no link.
+        let is_served =
+            |of: &OpenFile| of.kind() == FileKind::Regular && self.tree.homefs.serves(&of.path);
+        if self.tree.files.iter().any(is_served) {
+            self.wait_for_home()?;
+        }
         self.preopen_survey()
     }
 

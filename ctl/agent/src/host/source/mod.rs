@@ -157,6 +157,8 @@ impl Source for HostSource {
     }
 
     fn finish_preparing(&mut self) -> Result<(), Failure> {
+        let scope = self.export.as_mut().map_or(Ok(()), Export::wait_for_scope);
+        scope.map_err(pmig_proto::system_error("the file server"))?;
         let known = self
             .departure
             .guards

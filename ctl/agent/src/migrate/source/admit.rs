@@ -29,9 +29,14 @@ use pmig_proto::Side;
 use pmig_runtime::systemd::obstacles;
 use std::net::IpAddr;
 use std::net::TcpStream;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
 
 /// How often admission is retried for file obstacles, since a running process may have removed or replaced the files.
 const ADMISSION_RETRIES: usize = 5;
+/// How old a connection that was opened during the survey may be.
+const EARLY_LIMIT: Duration = Duration::from_secs(2);
 /// The obstacles that such transient files cause, or a signal handler.
 const TRANSIENT_OBSTACLES: [&str; 5] = [
     destination::VDSO_BUSY.code,
@@ -54,7 +59,17 @@ impl SourceRun<'_> {
         let (migration, address) = (self.migration, self.address.clone());
         let (request, options, first) = (self.request, &mut self.options, &mut self.pid);
         self.phases.run(Phase::Negotiate, |phases| {
-            let mut survey = survey_target(agent, request, options)?;
+            let connect = || agent.transport.connect(&address, peer::CONNECT_LIMIT);
+            let begin = Instant::now();
+            let (survey, early) = thread::scope(|scope| {
+                // The survey of a program that has not run yet is short, and hardly ever a refusal.
+                let early = info
+                    .is_new
+                    .then(|| thread::Builder::new().spawn_scoped(scope, connect));
+                let survey = survey_target(agent, request, options);
+                (survey, early.and_then(|thread| thread.ok()?.join().ok()))
+            });
+            let mut survey = survey?;
             while agent.postcopy_table.finish(agent, survey.pid, cancel)? {
                 survey = survey_target(agent, request, options)?;
             }
@@ -72,7 +87,9 @@ impl SourceRun<'_> {
                 return Err(refusal(own));
             }
             let facts = info.add_to(agent.machine.facts()?);
-            let mut connection = agent.transport.connect(&address, peer::CONNECT_LIMIT)?;
+            // The destination does not wait long for the greeting.
+            let early = early.filter(|early| early.is_err() || begin.elapsed() < EARLY_LIMIT);
+            let mut connection = early.unwrap_or_else(connect)?;
             phases.set_connection(connection.as_ref())?;
             let mut hello = peer::hello(agent, Purpose::Migrate(migration), facts);
             if address.is_by_ssh() {

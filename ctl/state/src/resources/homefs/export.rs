@@ -16,7 +16,7 @@ use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::program::Spawned;
 use pmig_relay::program::FILE_SERVER;
-use pmig_runtime::systemd::scope;
+use pmig_runtime::systemd::scope::Adoption;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
 use pmig_sys::procfs::tasks;
@@ -34,6 +34,7 @@ use std::path::PathBuf;
 /// A server, which ends when this is dropped unless it is [kept](Self::keep).
 #[derive(Debug)]
 pub struct Export {
+    adoption: Adoption,
     server: Spawned,
     _lease: OwnedFd,
     /// The file descriptors through which the frozen processes hold locks, and those processes.
@@ -53,15 +54,17 @@ pub(super) fn open_all(image: &HomefsImage) -> io::Result<Vec<OwnedFd>> {
         .collect()
 }
 
-fn spawn() -> io::Result<Spawned> {
+fn spawn() -> io::Result<(Spawned, Adoption)> {
     let server = Spawned::new(FILE_SERVER)?;
-    scope::adopt_relay(server.pid)?;
-    server.exempt_from_oom_killer().map(|()| server)
+    server.exempt_from_oom_killer()?;
+    Adoption::start(server.pid).map(|adoption| (server, adoption))
 }
 
 /// Starts the server of a view again, and returns its PID. The calling thread must be in the host's mount namespace.
 pub fn resume(suspended: Suspended) -> io::Result<u32> {
-    let (server, root) = (spawn()?, File::open("/")?.into());
+    let (server, mut adoption) = spawn()?;
+    adoption.wait()?;
+    let root = File::open("/")?.into();
     server.start(FilesSetup::Resumed(suspended), &[root])?;
     Ok(server.pid)
 }
@@ -72,19 +75,25 @@ impl Export {
         let (lease, theirs) = mailbox::pair()?;
         let mut files = open_all(image)?;
         files.push(theirs);
-        let server = spawn()?;
+        let (server, adoption) = spawn()?;
         let setup = match image.view {
             Some(_) => FilesSetup::ViewServer(image.user.clone()),
             None => FilesSetup::Server(image.user.clone()),
         };
         server.start(setup, &files)?;
         Ok(Self {
+            adoption,
             server,
             _lease: lease,
             locked: Vec::new(),
             pids: Vec::new(),
             stand_ins: Vec::new(),
         })
+    }
+
+    /// Waits until the server has left the agent's cgroup.
+    pub fn wait_for_scope(&mut self) -> io::Result<()> {
+        self.adoption.wait()
     }
 
     /// Returns the server's PID.
@@ -188,7 +197,8 @@ impl Export {
     }
 
     /// Lets the server outlive this value and this agent.
-    pub fn keep(self) -> io::Result<()> {
+    pub fn keep(mut self) -> io::Result<()> {
+        self.wait_for_scope()?;
         mailbox::send(
             self.server.mailbox.as_fd(),
             &Order::StandIns(self.stand_ins),

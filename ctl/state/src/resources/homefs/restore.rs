@@ -35,7 +35,7 @@ use pmig_relay::files::ViewSetup;
 use pmig_relay::program;
 use pmig_relay::program::Spawned;
 use pmig_relay::view;
-use pmig_runtime::systemd::scope;
+use pmig_runtime::systemd::scope::Adoption;
 use pmig_sys::file;
 use pmig_sys::gone::is_gone;
 use pmig_sys::mount;
@@ -260,11 +260,20 @@ fn mount_directories(
     })
 }
 
+/// A client that is not linked to its server yet.
+#[derive(Debug)]
+pub struct NewClient {
+    /// Its move into a scope.
+    pub adoption: Adoption,
+    /// Its process.
+    pub process: Spawned,
+}
+
 /// Starts a client and returns it, with a mount namespace that has what `image` serves. It ends with that namespace, and no
 /// served file can be used before it is linked to its server.
-pub fn mount(tree: &Tree, image: &HomefsImage) -> io::Result<(Spawned, PreparedNamespaces)> {
+pub fn mount(tree: &Tree, image: &HomefsImage) -> io::Result<(NewClient, PreparedNamespaces)> {
     let client = Spawned::new(program::FILE_CLIENT)?;
-    scope::adopt_relay(client.pid)?;
+    let adoption = Adoption::start(client.pid)?;
     client.exempt_from_oom_killer()?;
     let setup = client_setup(tree, image);
     let mounts = match &image.view {
@@ -291,6 +300,10 @@ pub fn mount(tree: &Tree, image: &HomefsImage) -> io::Result<(Spawned, PreparedN
         mounts,
         view,
         client: Some(client.mailbox.try_clone()?),
+    };
+    let client = NewClient {
+        adoption,
+        process: client,
     };
     Ok((client, namespaces))
 }
