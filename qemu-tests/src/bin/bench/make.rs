@@ -14,9 +14,9 @@ use crate::comparison::Comparison;
 use crate::shell::Shell;
 use crate::statistics::in_turns;
 
-/// Writes twelve files of functions that take gcc some seconds to optimize, into a directory that only this host has.
+/// Writes six files of functions that take gcc some seconds to optimize, into a directory that only this host has.
 const PROJECT: &str = r#"mkdir -p /srv/project; cd /srv/project
-    for file in {1..12}; do
+    for file in {1..6}; do
         for name in {1..20}; do
             echo "int f${file}_$name(int *a, int n) { int s = 0; for (int i = 0; i < n; i++) for (int j = 0; j < $name; j++)"
             echo "s += a[i] % ($file + j) ? a[j] * s : a[i + j] / $name; return s; }"
@@ -41,7 +41,8 @@ pub(crate) fn measure(rig: &Rig, runs: u32) -> Result<Vec<Comparison>> {
     node1.wait_until(60, &format!("test $({TOOL} nodes | grep -c ready) = 3"))?;
     node1.execute(PROJECT)?;
     // This reads the compiler and pmig from each disk.
-    node1.execute(&format!("cd /srv/project; for node in node{{2,3}}; do {TOOL} run --on $node -- gcc -O2 -c -o $node.out f1.c & done; gcc -O2 -c f1.c; wait"))?;
+    node1.execute(&format!("cd /srv/project; head -2 f1.c >warm.in; set -- gcc -O2 -xc -c warm.in -o
+        for node in node{{2,3}}; do {TOOL} run --on $node -- $@ $node.out & done; $@ node1.out; wait"))?;
     let build = |compiler: &str| -> Result<(f64, String)> {
         let script = format!(
             "set -e; cd /srv/project; rm -f *.o; TIMEFORMAT=%R; {{ time make -s -j6 CC='{compiler}' >&3 2>&3; }} 3>&2 2>&1; cat *.o | cksum"
