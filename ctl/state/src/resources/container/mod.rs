@@ -6,4 +6,4 @@ pub mod deputy;
 pub mod network;
 pub mod renumber;
 pub mod resource;
-pub(crate) mod streams;
+mod streams;

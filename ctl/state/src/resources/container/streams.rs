@@ -51,9 +51,11 @@ fn consoles(tree: &Tree) -> &[(Console, Vec<u8>)] {
     tree.parts.get::<Streams>().map_or(&[], |own| &own.consoles)
 }
 
-/// Returns whether the processes use a terminal of their container.
-pub(crate) fn has_console(tree: &Tree) -> bool {
-    !consoles(tree).is_empty()
+impl Tree {
+    /// Returns whether the processes use a terminal of their container.
+    pub(crate) fn has_console(&self) -> bool {
+        !consoles(self).is_empty()
+    }
 }
 
 fn output(tree: &Tree) -> &[Output] {

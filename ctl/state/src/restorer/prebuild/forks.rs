@@ -3,7 +3,6 @@
 
 use crate::image::process::Image;
 use crate::image::tree::Tree;
-use crate::resources::container::streams;
 use crate::vessels::fork_planner::model::Plan;
 use crate::vessels::fork_planner::model::PlanProcess;
 use crate::vessels::fork_planner::model::Step;
@@ -43,7 +42,7 @@ fn is_plain(tree: &Tree) -> bool {
             }
         };
     let has_terminals = !tree.terminals.is_empty()
-        || streams::has_console(tree)
+        || tree.has_console()
         || tree
             .ties
             .image
