@@ -58,7 +58,6 @@ const ROUTES: Kind = Kind {
     message: libc::RTM_NEWROUTE,
     header: 12,
     statistics: &[libc::RTA_CACHEINFO],
-    ..ADDRESSES
 };
 
 const NEIGHBOURS: Kind = Kind {
@@ -88,7 +87,6 @@ const QDISCS: Kind = Kind {
     message: 0,
     header: 20,
     statistics: &[libc::TCA_STATS, libc::TCA_XSTATS, libc::TCA_STATS2],
-    ..ROUTES
 };
 
 /// IPsec policies: `XFRM_MSG_GETPOLICY`, with the size of `struct xfrm_userpolicy_id`.
