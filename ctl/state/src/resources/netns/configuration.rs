@@ -36,6 +36,7 @@ use std::time::Instant;
 
 /// How to dump one type of netlink object.
 struct Kind {
+    family: NlFamily,
     /// The dump request.
     request: u16,
     /// The message that creates an object; 0 if the type is not restored.
@@ -47,6 +48,7 @@ struct Kind {
 }
 
 const ADDRESSES: Kind = Kind {
+    family: NlFamily::Route,
     request: libc::RTM_GETADDR,
     message: libc::RTM_NEWADDR,
     header: 8,
@@ -58,6 +60,7 @@ const ROUTES: Kind = Kind {
     message: libc::RTM_NEWROUTE,
     header: 12,
     statistics: &[libc::RTA_CACHEINFO],
+    ..ADDRESSES
 };
 
 const NEIGHBOURS: Kind = Kind {
@@ -87,10 +90,12 @@ const QDISCS: Kind = Kind {
     message: 0,
     header: 20,
     statistics: &[libc::TCA_STATS, libc::TCA_XSTATS, libc::TCA_STATS2],
+    ..ROUTES
 };
 
 /// IPsec policies: `XFRM_MSG_GETPOLICY`, with the size of `struct xfrm_userpolicy_id`.
 const POLICIES: Kind = Kind {
+    family: NlFamily::Xfrm,
     request: 0x15,
     message: 0,
     header: 64,
@@ -106,6 +111,7 @@ const ASSOCIATIONS: Kind = Kind {
 
 /// ipsets: `IPSET_CMD_LIST`.
 const IPSETS: Kind = Kind {
+    family: NlFamily::Netfilter,
     request: (libc::NFNL_SUBSYS_IPSET as u16) << 8 | 7,
     message: 0,
     header: 4,
@@ -160,10 +166,9 @@ impl NetnsConfig {
 
 /// Dumps the configuration of the calling thread's network namespace.
 pub fn all() -> io::Result<NetnsConfig> {
-    let route = Rtnetlink::connect(NlFamily::Route)?;
     let (mut images, is_tentative) =
-        dump_images(&route, &[ADDRESSES, NEXTHOPS, ROUTES, NEIGHBOURS, RULES])?;
-    let mut others = others(&route)?;
+        dump_images(&[ADDRESSES, NEXTHOPS, ROUTES, NEIGHBOURS, RULES])?;
+    let mut others = others()?;
     if is_loaded("nf_tables") {
         let filters = nftables::all()?;
         images.extend(filters.images);
@@ -177,11 +182,11 @@ pub fn all() -> io::Result<NetnsConfig> {
 }
 
 /// Dumps the objects of these types. Also returns whether an address is still tentative.
-fn dump_images(route: &Rtnetlink, kinds: &[Kind]) -> io::Result<(Vec<NetlinkConfigImage>, bool)> {
+fn dump_images(kinds: &[Kind]) -> io::Result<(Vec<NetlinkConfigImage>, bool)> {
     let mut images = Vec::new();
     let mut is_tentative = false;
     for kind in kinds {
-        for reply in dump(route, kind)? {
+        for reply in dump(kind)? {
             is_tentative |= kind.message == ADDRESSES.message && flag(&reply, IFA_F_TENTATIVE);
             let content = normalize(&reply, kind);
             images.extend(content.map(|content| NetlinkConfigImage {
@@ -214,9 +219,10 @@ fn ifindex_range(one: &NetlinkConfigImage) -> Option<Range<usize>> {
 /// Returns the addresses, routes and neighbours configured on a device in the calling thread's network namespace,
 /// except the routes that the kernel adds.
 pub fn of_device(index: u32) -> io::Result<Vec<NetlinkConfigImage>> {
-    let route = Rtnetlink::connect(NlFamily::Route)?;
-    let (all, _) = dump_images(&route, &[ADDRESSES, ROUTES, NEIGHBOURS])?;
-    Ok(on_device(&all, index))
+    Ok(on_device(
+        &dump_images(&[ADDRESSES, ROUTES, NEIGHBOURS])?.0,
+        index,
+    ))
 }
 
 /// Selects those among `all`.
@@ -284,26 +290,25 @@ fn renumbered(all: &[NetlinkConfigImage], index: u32) -> Vec<NetlinkConfigImage>
 }
 
 /// Dumps the objects that cannot be restored.
-fn others(route: &Rtnetlink) -> io::Result<BTreeSet<Vec<u8>>> {
+fn others() -> io::Result<BTreeSet<Vec<u8>>> {
     let mut found: BTreeSet<Vec<u8>> = BTreeSet::new();
-    let qdiscs = dump(route, &QDISCS)?;
+    let qdiscs = dump(&QDISCS)?;
     found.extend(qdiscs.iter().filter_map(|one| normalize(one, &QDISCS)));
     // Proxy ARP and NDP entries.
     let mut proxies = vec![0; NEIGHBOURS.header];
     if let Some(flags) = proxies.get_mut(10) {
         *flags = NTF_PROXY;
     }
-    found.extend(request(route, &NEIGHBOURS, proxies)?);
+    found.extend(request(&NEIGHBOURS, proxies)?);
     // Static bridge FDB entries (`bridge fdb add … static`).
     let bridges = [&[libc::AF_BRIDGE as u8], &[0; NEIGHBOURS.header - 1][..]].concat();
-    let places = request(route, &NEIGHBOURS, bridges)?.into_iter();
+    let places = request(&NEIGHBOURS, bridges)?.into_iter();
     found.extend(places.filter(|one| one.get(8..10) == Some(&libc::NUD_NOARP.to_ne_bytes())));
     if is_loaded("ip_set") {
         // `IPSET_ATTR_PROTOCOL`
         let version = attribute(1, &[7]);
         let content = [vec![0; IPSETS.header], version].concat();
-        let netfilter = Rtnetlink::connect(NlFamily::Netfilter)?;
-        found.extend(request(&netfilter, &IPSETS, content)?);
+        found.extend(request(&IPSETS, content)?);
     }
     // IPVS services follow a header of three lines.
     let ipvs = procfs::read_to_string(procfs::path::net("ip_vs"))
@@ -311,9 +316,8 @@ fn others(route: &Rtnetlink) -> io::Result<BTreeSet<Vec<u8>>> {
         .unwrap_or_default();
     found.extend(ipvs.lines().skip(3).map(|line| line.as_bytes().to_vec()));
     if is_loaded("xfrm_user") {
-        let xfrm = Rtnetlink::connect(NlFamily::Xfrm)?;
-        found.extend(dump(&xfrm, &POLICIES)?);
-        found.extend(dump(&xfrm, &ASSOCIATIONS)?);
+        found.extend(dump(&POLICIES)?);
+        found.extend(dump(&ASSOCIATIONS)?);
     }
     for file in ["ip_tables_names", "ip6_tables_names", "arp_tables_names"] {
         let names = procfs::read(procfs::path::net(file)).unless_gone()?;
@@ -322,12 +326,14 @@ fn others(route: &Rtnetlink) -> io::Result<BTreeSet<Vec<u8>>> {
     Ok(found)
 }
 
-fn dump(kernel: &Rtnetlink, kind: &Kind) -> io::Result<Vec<Vec<u8>>> {
-    request(kernel, kind, vec![0; kind.header])
+fn dump(kind: &Kind) -> io::Result<Vec<Vec<u8>>> {
+    request(kind, vec![0; kind.header])
 }
 
-fn request(kernel: &Rtnetlink, kind: &Kind, content: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
-    kernel.send(kind.request, NlmF::DUMP, content)
+fn request(kind: &Kind, content: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
+    // A socket for each: neli reads in another thread, and a read that races with the end of a dump leaves `EINVAL` for the
+    // next one (`netlink_dump()`, net/netlink/af_netlink.c).
+    Rtnetlink::connect(kind.family)?.send(kind.request, NlmF::DUMP, content)
 }
 
 fn number(bytes: &[u8], offset: usize) -> Option<u32> {
