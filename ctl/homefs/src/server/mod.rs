@@ -105,12 +105,14 @@ impl Server {
     fn run(mut self, mailbox: &Mailbox) -> io::Result<()> {
         mailbox.sign(mailbox::STARTED);
         while self.lease.is_some() || !self.sessions.is_empty() {
-            let mut entries = [vec![mailbox.entry()], self.stand_ins.entries()].concat();
+            let mut entries = self.stand_ins.entries();
             let first = entries.len();
             let of_sessions: Vec<_> = self.sessions.values_mut().map(Session::flush).collect();
             entries.extend(of_sessions.iter().flatten());
             let sockets = self.yields.iter().map(|(_, one)| one).chain(&self.lease);
             entries.extend(sockets.map(|one| mailbox::entry(one.as_fd(), libc::POLLIN)));
+            // Last, since `poll` looks at one after another: it then shows every order that was sent before another event.
+            entries.push(mailbox.entry());
             let timeouts = self.sessions.values().map(Session::timeout);
             job::poll(
                 &mut entries,
@@ -120,14 +122,14 @@ impl Server {
                     .min(),
             )?;
             // Orders come first: they were sent before the requests that rely on them, and before the lease has ended.
-            if entries[0].revents != 0 {
+            if entries.pop().is_some_and(|orders| orders.revents != 0) {
                 self.obey(mailbox);
                 continue;
             }
             if self.lease.is_some() && entries.pop().is_some_and(|lease| lease.revents != 0) {
                 break;
             }
-            self.serve_stand_ins(entries[1..first].iter().any(|entry| entry.revents != 0));
+            self.serve_stand_ins(entries[..first].iter().any(|entry| entry.revents != 0));
             self.serve(&entries[first..], of_sessions.iter().map(Vec::len));
         }
         self.stand_ins.want(|_| false);

@@ -2,6 +2,7 @@
 //! Programs in a served directory, through this host's FUSE. All these tests need root.
 
 mod caching;
+mod lease;
 mod link;
 mod locks;
 mod names;

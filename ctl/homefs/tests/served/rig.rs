@@ -67,12 +67,12 @@ pub(crate) struct Rig {
     starter: Option<mpsc::Sender<(Command, mpsc::Sender<Child>)>>,
     uid: u32,
     /// That of the server.
-    program: PathBuf,
+    pub(crate) program: PathBuf,
     children: [Child; 2],
     _top: TempDir,
 }
 
-fn spawn(program: &Path) -> (Spawned, Child) {
+pub(crate) fn spawn(program: &Path) -> (Spawned, Child) {
     let (mailbox, theirs) = mailbox::pair().expect("a pair");
     let child = Command::new(program)
         .env(pmig_wire::netlink::DEPUTY_VARIABLE, "0")
