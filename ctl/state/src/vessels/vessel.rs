@@ -184,7 +184,7 @@ impl Vessel {
         })
     }
 
-    /// Creates the threads of the image that it lacks.
+    /// Creates the threads of the image that it lacks. After a failure it knows those that exist.
     pub(crate) fn make_threads(&mut self, tree: &Tree, image: &Image) -> Result<(), VesselError> {
         let tids = image.threads.iter().map(|one| one.tid());
         let tids: Vec<u32> = tids
@@ -197,25 +197,26 @@ impl Vessel {
         let wanted: Vec<(u32, usize)> = tids.into_iter().zip(first..).collect();
         let is_common = |one: &(u32, usize)| image.undoes_with_process(one.0);
         let (common, apart): (Vec<_>, Vec<_>) = wanted.iter().copied().partition(is_common);
-        self.make_some(tree, &common, share::UNDO)?;
-        self.make_some(tree, &apart, 0)?;
+        let made = self
+            .make_some(tree, &common, share::UNDO)
+            .and_then(|()| self.make_some(tree, &apart, 0));
         let mut host: HashMap<u32, u32> = HashMap::new();
-        let is_elsewhere = self.depth + self.inner.len() != 0;
-        if is_elsewhere {
+        let needs_listing = made.is_err() || self.depth + self.inner.len() != 0;
+        if needs_listing {
             let numbers = host_pids::numbers(self.pid, self.depth);
             let numbers = numbers.map_err(VesselError::agent("list the vessel's threads"))?;
             host.extend(numbers.into_iter().map(|(host_tid, tid)| (tid, host_tid)));
         }
         for (tid, slot) in wanted {
-            let found = if is_elsewhere {
-                host.get(&tid).copied()
-            } else {
-                Some(tid)
+            let host_tid = match host.get(&tid) {
+                Some(host_tid) => *host_tid,
+                None if !needs_listing => tid,
+                None if made.is_err() => continue,
+                None => return Err(VesselError::Died),
             };
-            let host_tid = found.ok_or(VesselError::Died)?;
             self.threads.insert(tid, VesselThread { host_tid, slot });
         }
-        self.part(image)
+        made.and_then(|()| self.part(image))
     }
 
     /// Ends all threads but the leader and `tids`, and waits until their TIDs are free.

@@ -349,3 +349,26 @@ impl TreeRestorer {
         Ok(Some((one.vessel, one.staged)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::restorer::testing::*;
+    use crate::vessels::spawn_options::SpawnOptions;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn threads_from_before_a_failure_are_ended() {
+        require_root();
+        let pid = free_pid(3);
+        let mut tree = image(pid);
+        let mut restorer = vessel(&tree, &SpawnOptions::default()).0;
+        let (vessel, taken) = (&mut restorer.restore_helper, std::process::id());
+        add_threads(&mut tree, [pid + 1, taken, pid + 2].into_iter());
+        let error = vessel.make_threads(&tree, &tree).expect_err("taken");
+        assert!(matches!(error, VesselError::PidTaken { tid } if tid == taken));
+        assert_eq!(status(vessel.pid(), "Threads:"), "2");
+        vessel.retain_threads(&HashSet::new()).expect("ended");
+        assert_eq!(status(vessel.pid(), "Threads:"), "1");
+    }
+}
