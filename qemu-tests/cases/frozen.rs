@@ -67,17 +67,19 @@ fn unfreezable(cluster: &Cluster) -> Result<()> {
         &format!("grep -q '^State:.D' /proc/{}/task/*/status", workload.pid),
     )?;
     let output = agents.pmigctl(0, &format!("migrate {} node2", workload.pid));
-    let again = agents.pmigctl(0, &format!("migrate {} node2", workload.pid));
+    // Dirty tracking starts with a freeze, and without it all memory would be sent in the pause.
+    let precopy = format!("migrate --json --strategy pre-copy {} node2", workload.pid);
+    let again = agents.pmigctl(0, &precopy);
     node1.run_ok("fsfreeze -u /run/stuck")?;
-    for output in [output?, again?] {
+    let (output, again) = (output?, again?);
+    for (output, text) in [(&output, output.errors()), (&again, again.text())] {
         ensure!(
             output.code == Some(exit::STILL_HERE)
-                && output
-                    .errors()
-                    .contains("(t5_blocked_call) cannot be frozen where it is now"),
+                && text.contains("(t5_blocked_call) cannot be frozen where it is now"),
             "{output}"
         );
     }
+    ensure!(again.text().contains("\"precopy\""), "{again}");
     workload.ensure_only_in(cluster, 0)?;
     workload.finish(node1)?;
     node1.run_ok("umount /run/stuck && rm /run/stuck.image")?;

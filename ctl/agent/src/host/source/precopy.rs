@@ -93,12 +93,8 @@ impl HostSource {
             self.memory.shmem = PrecopyShmem::all(&self.survey, self.frozen.kernel.as_mut());
         }
         if self.memory.is_trackable {
-            match self.freeze(rounds.deadline) {
-                Ok(()) => self.watch(splits_all),
-                Err(error) => {
-                    tracing::warn!(%error, "cannot freeze to start dirty tracking; skipping pre-copy")
-                }
-            }
+            self.freeze(rounds.deadline)?;
+            self.watch(splits_all);
             self.thaw()?;
         }
         let mut last = u64::MAX;
