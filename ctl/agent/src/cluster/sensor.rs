@@ -140,7 +140,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_open_stat_file_shows_the_current_state() {
+    fn the_running_thread_is_counted_through_its_open_stat_file() {
         let mut threads = OwnThreads::default();
         for _ in 0..2 {
             assert!(threads.runnable() >= 1);
