@@ -102,6 +102,9 @@ pub(crate) fn count(rig: &Rig, criu: &Path) -> Result<Counts> {
         tcp: counted.by_tcp(256)? / 256.0,
         ..Counts::default()
     };
+    counts
+        .pause
+        .push(pause::per_process(&counted, RUNS as u32)?);
     let (mut wire, mut freezes, mut criu_freezes) = (Vec::new(), Vec::new(), Vec::new());
     for (victim, movers) in SERIES {
         for mover in movers {

@@ -40,8 +40,8 @@ pub(crate) fn measure(rig: &Rig, runs: u32) -> Result<Vec<Comparison>> {
     let node1 = cluster.guest(0);
     node1.wait_until(60, &format!("test $({TOOL} nodes | grep -c ready) = 3"))?;
     node1.execute(PROJECT)?;
-    // This reads the compiler and pmig from each disk.
-    node1.execute(&format!("cd /srv/project; head -2 f1.c >warm.in; set -- gcc -O2 -xc -c warm.in -o
+    // Each guest reads the compiler and pmig from its disk, and TCG translates all that a compilation executes.
+    node1.execute(&format!("cd /srv/project; set -- gcc -O2 -g -c f1.c -o
         for node in node{{2,3}}; do {TOOL} run --on $node -- $@ $node.out & done; $@ node1.out; wait"))?;
     let build = |compiler: &str| -> Result<(f64, String)> {
         let script = format!(

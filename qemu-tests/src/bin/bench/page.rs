@@ -93,8 +93,9 @@ pub(crate) fn counted(results: &Results) -> String {
 
 /// The table of the page.
 pub(crate) fn table(results: &Results) -> String {
-    let groups: [(&str, &[Comparison]); 8] = [
+    let groups: [(&str, &[Comparison]); 9] = [
         ("migration", &results.pause),
+        ("one guest", &results.counts.pause),
         ("service", &results.services),
         ("container", &results.containers),
         ("checkpoint", &results.checkpoints),

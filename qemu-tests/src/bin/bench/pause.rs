@@ -125,6 +125,23 @@ fn tree(hosts: &dyn Hosts, criu: &str, runs: u32) -> Result<Comparison> {
     .at_most(0.1))
 }
 
+/// Measures by how much each further process lengthens the pause after a pre-copy.
+pub(crate) fn per_process(hosts: &dyn Hosts, runs: u32) -> Result<Comparison> {
+    let slope = |pause: &dyn Fn(&str) -> Result<f64>| {
+        let of = |count: u32| pause(&format!("size=8 each=8 processes={count}"));
+        Ok((of(17)? - of(1)?) / 16.0)
+    };
+    let pairs = in_turns(
+        runs,
+        || slope(&|victim| Ok(hosts.by_pmig(victim, AUTO)?.pause)),
+        || slope(&|victim| hosts.by_criu(victim, AHEAD)),
+    )?;
+    Ok(times(
+        "pause for each further process of 8 MiB ÷ CRIU's after two pre-dumps",
+        &pairs,
+    ))
+}
+
 fn shared(cluster: &Cluster, (kind, name): (u32, &str), runs: u32) -> Result<Comparison> {
     let run = |_| {
         let victim = Victim::start(cluster, &format!("size=64 shared={kind} write=1 pause=10"))?;
