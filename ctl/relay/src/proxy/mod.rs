@@ -144,6 +144,11 @@ impl Proxy {
             if has_events && self.channels.stream.has_room() {
                 has_events = self.watch_children();
             }
+            // A short job may have ended before the order of its commit is read.
+            while self.phase == Phase::Restoring && self.is_over() && self.has_order() {
+                self.obey();
+                self.finish();
+            }
             if self.is_over() {
                 self.channels.stream.notify(&Notice::Done);
                 self.channels.stream.flush_all();
@@ -172,6 +177,11 @@ impl Proxy {
             }
             self.finish();
         }
+    }
+
+    fn has_order(&self) -> bool {
+        let polled = self.mailbox.has_order();
+        polled.unwrap_or_else(|error| failure::linger(&error, true))
     }
 
     fn is_over(&self) -> bool {
