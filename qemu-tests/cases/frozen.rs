@@ -59,7 +59,7 @@ fn unfreezable(cluster: &Cluster) -> Result<()> {
     // Two attempts last for ten seconds at least, and by so much a wait that began anew would end too late.
     let slack = scaled(Duration::from_secs(9)).as_millis();
     let command =
-        format!("t5_blocked_call call=sigtimedwait wait=40000 slack={slack} stuck=/run/stuck");
+        format!("t5_blocked_call call=sigtimedwait wait=60000 slack={slack} stuck=/run/stuck");
     let workload = Workload::start(node1, &command)?;
     node1.run_ok("fsfreeze -f /run/stuck")?;
     node1.wait_until(
@@ -70,7 +70,11 @@ fn unfreezable(cluster: &Cluster) -> Result<()> {
     // Dirty tracking starts with a freeze, and without it all memory would be sent in the pause.
     let precopy = format!("migrate --json --strategy pre-copy {} node2", workload.pid);
     let again = agents.pmigctl(0, &precopy);
+    let limited = format!("migrate --json --max-downtime 500ms {} node2", workload.pid);
+    let limited = agents.pmigctl(0, &limited);
     node1.run_ok("fsfreeze -u /run/stuck")?;
+    let limited = limited?;
+    ensure!(limited.text().contains("downtime-exceeded"), "{limited}");
     let (output, again) = (output?, again?);
     for (output, text) in [(&output, output.errors()), (&again, again.text())] {
         ensure!(

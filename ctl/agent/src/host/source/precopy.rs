@@ -93,9 +93,9 @@ impl HostSource {
             self.memory.shmem = PrecopyShmem::all(&self.survey, self.frozen.kernel.as_mut());
         }
         if self.memory.is_trackable {
-            self.freeze(rounds.deadline)?;
-            self.watch(splits_all);
-            self.thaw()?;
+            // A thread may be in uninterruptible sleep just then.
+            self.start_tracking(rounds.deadline, splits_all)?
+                .or_else(|_| self.start_tracking(rounds.deadline, splits_all)?)?;
         }
         let mut last = u64::MAX;
         for number in 1..=MAX_ROUNDS {
@@ -153,6 +153,16 @@ impl HostSource {
         self.memory.shmem.iter_mut().for_each(PrecopyShmem::close);
         sink.finish(&mut state.totals)?;
         Ok(state.totals)
+    }
+
+    /// Freezes the processes briefly to start dirty tracking. The inner error is that of the freeze.
+    fn start_tracking(
+        &mut self,
+        deadline: Duration,
+        splits_all: bool,
+    ) -> Result<Result<(), Failure>, Failure> {
+        let frozen = self.freeze(deadline).map(|()| self.watch(splits_all));
+        self.thaw().map(|()| frozen)
     }
 
     /// Starts dirty tracking for the frozen processes.

@@ -11,6 +11,7 @@ use crate::peer::connect_for;
 use pmig_core::phase::Phase;
 use pmig_net::link::Link;
 use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_proto::PagesSent;
 use pmig_proto::Progress;
 use pmig_proto::Purpose;
@@ -103,8 +104,15 @@ impl SourceRun<'_> {
             }
             Ok((sent, pages))
         };
+        let is_limited = deadline < agent.options.freeze_deadline;
         let sent = self.phases.run(Phase::Precopy, |phases| {
-            send(phases).map_err(|failure| reason_or(cancel, failure))
+            send(phases).map_err(|failure: Failure| match failure.code {
+                FailureCode::FreezeFailed if is_limited => Failure {
+                    code: FailureCode::DowntimeExceeded,
+                    ..failure
+                },
+                _ => reason_or(cancel, failure),
+            })
         })?;
         self.rate = meter.rate();
         if let Some(rate) = self.rate {
