@@ -14,9 +14,9 @@ use crate::comparison::Comparison;
 use crate::shell::Shell;
 use crate::statistics::in_turns;
 
-/// Writes six files of functions that take gcc some seconds to optimize, into a directory that only this host has.
+/// Writes twelve files of functions that take gcc some seconds to optimize, into a directory that only this host has.
 const PROJECT: &str = r#"mkdir -p /srv/project; cd /srv/project
-    for file in {1..6}; do
+    for file in {1..12}; do
         for name in {1..20}; do
             echo "int f${file}_$name(int *a, int n) { int s = 0; for (int i = 0; i < n; i++) for (int j = 0; j < $name; j++)"
             echo "s += a[i] % ($file + j) ? a[j] * s : a[i + j] / $name; return s; }"

@@ -107,10 +107,10 @@ fn stall(cluster: &Cluster, criu: Option<&Criu>, server: &Server, strategy: &str
                 strategy,
                 Some(SERVICE),
             )?,
-            None => drop(hosts::migrate(
-                cluster,
-                &format!("--strategy {strategy} {pid}"),
-            )?),
+            None => {
+                let report = hosts::migrate(cluster, &format!("--strategy {strategy} {pid}"))?;
+                eprintln!("{}; {}", report["strategy_reason"], report["phases"]);
+            }
         }
         Ok(())
     })?;
