@@ -189,7 +189,7 @@ impl TreeRestorer {
             .filter(|number| !self.own.pid_namespace && !prebuilt.contains(number))
             .find(|number| threads::restore::in_use(*number) || process::is_pid_allocated(*number));
         match taken {
-            Some(_) => Err(outgrown("a new thread has a TID that is in use here")),
+            Some(tid) => Err(outgrown(&format!("its TID {tid} is in use here"))),
             None => Ok(()),
         }
     }
