@@ -50,6 +50,8 @@ fn in_place(cluster: &Cluster, large: u64) -> Result<()> {
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     let collapsed = || anyhow::Ok((collapsed_pages(node1)? + collapsed_pages(node2)?) >> 8);
     let before = collapsed()?;
+    // An earlier case has left its copy.
+    node2.run_ok("rm -f /dev/shm/x2_in_place")?;
     let workload = Workload::start(node1, &format!("x2_in_place large={large}"))?;
     let hasty = format!(
         "migrate --json --strategy pre-copy --max-downtime 30ms {} node2",
@@ -127,10 +129,7 @@ fn taken_late(cluster: &Cluster) -> Result<()> {
     let moved = moving.wait(Duration::from_secs(120))?;
     ensure!(moved.success(), "{moved}");
     let log = agents.log(1)?;
-    ensure!(
-        log.contains(&tid),
-        "the first attempt has not met the TID: {log}"
-    );
+    ensure!(log.contains(&tid), "the restore has not met the TID: {log}");
     let huge = node2.run_ok(huge)?;
     ensure!(
         huge.parse::<u32>()? >= 8 << 10 || !(has_thp(node1)? && has_thp(node2)?),
