@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::agents::MODULE;
+use qemu_tests::agents::PORT;
 use qemu_tests::agents::TOOL;
 use qemu_tests::agents::TRUST;
 use qemu_tests::extent::is_thorough;
@@ -26,6 +27,11 @@ pub(crate) fn cases() -> Vec<Case> {
             loaded_ahead,
         )
         .fresh(),
+        Case::new(
+            "handshake_obeys_peer_timeout: an agent waits that long for a caller's first byte",
+            slow_caller,
+        )
+        .shares_agents(),
         Case::new(
             "trust_joins_and_encrypts: three hosts make a cluster with one command each, and everything between them is encrypted",
             encrypted,
@@ -79,6 +85,16 @@ fn loaded_ahead(cluster: &Cluster) -> Result<()> {
     agent.wait_for_line("the agent is ready", Duration::from_secs(120))?;
     node1.run_ok("grep -qw tls /proc/sys/net/ipv4/tcp_available_ulp")?;
     node1.run_ok("grep -qF 'rfc7539(chacha20,poly1305)' /proc/crypto")?;
+    Ok(())
+}
+
+fn slow_caller(cluster: &Cluster) -> Result<()> {
+    let _agents = cluster.with_agents()?;
+    // The silence is the input: longer than the least timeout of 10 s, and shorter than `--peer-timeout`.
+    let script = format!("exec 3<>/dev/tcp/node2/{PORT}; read -t 11 -N 1 <&3; echo $?");
+    let status = cluster.guest(0).run_ok(&script)?;
+    // `read` ends as by `SIGALRM` at its own timeout, and with 1 at end of file.
+    ensure!(status.trim() == "142", "the agent has hung up: {status}");
     Ok(())
 }
 

@@ -52,7 +52,7 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
             Failure::new(FailureCode::PermissionDenied, "the agent must run as root").into(),
         );
     }
-    let transport = context.transport_with(!arguments.insecure);
+    let transport = context.transport_with(!arguments.insecure, arguments.peer_timeout);
     // Both are held until exit: one agent per host, and one per journal.
     let _host = lock(&context.socket.with_extension("lock"))?;
     let _state = lock(&arguments.state_dir.join("lock"))?;

@@ -3,9 +3,11 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use pmig_agent::config::ConfigFile;
 use pmig_agent::host::machine::HostMachine;
+use pmig_net::link::LinkOptions;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::ssh::Ssh;
 use pmig_net::transport::ssh::SshTransport;
@@ -55,12 +57,14 @@ impl Context {
 
     /// Returns the transport to other hosts: TLS if this host is in a cluster, otherwise plain TCP.
     pub(crate) fn transport(&self) -> Arc<dyn Transport> {
-        self.transport_with(Trust::new(&self.trust_dir).exists())
+        let tls = Trust::new(&self.trust_dir).exists();
+        self.transport_with(tls, LinkOptions::default().silence)
     }
 
-    pub(crate) fn transport_with(&self, tls: bool) -> Arc<dyn Transport> {
+    pub(crate) fn transport_with(&self, tls: bool, peer_timeout: Duration) -> Arc<dyn Transport> {
+        let trust = Arc::new(Trust::new(&self.trust_dir));
         let others: Arc<dyn Transport> = match tls {
-            true => Arc::new(TlsTransport::new(Arc::new(Trust::new(&self.trust_dir)))),
+            true => Arc::new(TlsTransport::new(trust).with_peer_timeout(peer_timeout)),
             false => Arc::new(TcpTransport),
         };
         Arc::new(SshTransport {

@@ -45,7 +45,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use time::OffsetDateTime;
 
-/// The timeout for each step of the handshake.
+/// The least timeout for each step of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of a TLS record header. Its last two bytes are the length.
 const HEADER: usize = 5;
@@ -61,12 +61,33 @@ const TRUSTED: u8 = 1;
 #[derive(Clone, Debug)]
 pub struct TlsTransport {
     trust: Arc<Trust>,
+    /// How long the peer may take for each step of the handshake.
+    timeout: Duration,
 }
 
 impl TlsTransport {
     /// Creates the transport with this node's certificates.
     pub fn new(trust: Arc<Trust>) -> Self {
-        Self { trust }
+        Self {
+            trust,
+            timeout: HANDSHAKE_TIMEOUT,
+        }
+    }
+
+    /// Lets a peer be silent in the handshake for as long as after it.
+    #[must_use]
+    pub fn with_peer_timeout(self, silence: Duration) -> Self {
+        Self {
+            timeout: self.timeout.max(silence),
+            ..self
+        }
+    }
+
+    fn set_timeouts(&self, connection: &dyn Connection) -> Result<(), Failure> {
+        connection
+            .set_read_timeout(Some(self.timeout))
+            .and_then(|()| connection.set_write_timeout(Some(self.timeout)))
+            .map_err(link_lost)
     }
 
     /// Runs the server's handshake, accepting these ALPN `protocols`.
@@ -75,16 +96,8 @@ impl TlsTransport {
         connection: &mut dyn Connection,
         protocols: &[&[u8]],
     ) -> Result<(Caller, Option<TrafficKeys>), Failure> {
-        connection
-            .set_read_timeout(Some(HANDSHAKE_TIMEOUT))
-            .map_err(link_lost)?;
-        connection
-            .set_write_timeout(Some(HANDSHAKE_TIMEOUT))
-            .map_err(link_lost)?;
-        let mut first = [0];
-        let descriptor = connection.socket().as_raw_fd();
-        recv(descriptor, &mut first, MsgFlags::MSG_PEEK).map_err(link_lost)?;
-        if first != [HANDSHAKE] {
+        self.set_timeouts(connection)?;
+        if peek(connection.socket())? != HANDSHAKE {
             return Ok((Caller::Stranger, None));
         }
         let identity = self.trust.identity()?;
@@ -115,6 +128,7 @@ impl Transport for TlsTransport {
             .map_err(|error| refused(error.into()))?;
         let mut connection = TcpTransport.connect(peer, timeout)?;
         let mut begin = || {
+            self.set_timeouts(connection.as_ref())?;
             let (mut tls, log) = client(&identity)?;
             handshake(&mut tls, connection.as_mut())?;
             wait_until_trusted(&mut tls, connection.as_mut())?;
@@ -194,6 +208,30 @@ fn shown(tls: &rustls::Connection) -> Option<&[u8]> {
 
 fn link_lost<E: ToString>(error: E) -> Failure {
     Failure::new(FailureCode::LinkLost, error.to_string())
+}
+
+/// Maps an error of the socket to a failure that says what the peer did.
+fn socket_failure(error: io::Error) -> Failure {
+    match error.kind() {
+        ErrorKind::UnexpectedEof => {
+            link_lost("the peer closed the connection during the handshake: see its log")
+        }
+        ErrorKind::WouldBlock => link_lost("the peer fell silent during the handshake"),
+        _ => link_lost(error),
+    }
+}
+
+/// Returns the first byte without consuming it, or 0 at end of file.
+fn peek(socket: BorrowedFd<'_>) -> Result<u8, Failure> {
+    let mut first = [0];
+    loop {
+        match recv(socket.as_raw_fd(), &mut first, MsgFlags::MSG_PEEK) {
+            Ok(_) => return Ok(u8::from_ne_bytes(first)),
+            // `SA_RESTART` does not apply to a socket with `SO_RCVTIMEO`.
+            Err(Errno::EINTR) => {}
+            Err(error) => return Err(socket_failure(error.into())),
+        }
+    }
 }
 
 /// Formats a time for error messages.
@@ -300,7 +338,7 @@ impl Read for Records<'_> {
 
 fn send(tls: &mut rustls::Connection, to: &mut dyn Connection) -> Result<(), Failure> {
     while tls.wants_write() {
-        tls.write_tls(&mut &mut *to).map_err(link_lost)?;
+        tls.write_tls(&mut &mut *to).map_err(socket_failure)?;
     }
     Ok(())
 }
@@ -313,10 +351,10 @@ fn take(tls: &mut rustls::Connection, records: &mut Records<'_>) -> Result<(), F
                 let text = "the peer's agent does not encrypt: it was started with --insecure";
                 Failure::new(FailureCode::NotEncrypted, text)
             }
-            _ => link_lost(error),
+            _ => socket_failure(error),
         })?;
         if count == 0 {
-            return Err(link_lost(io::Error::from(ErrorKind::UnexpectedEof)));
+            return Err(socket_failure(ErrorKind::UnexpectedEof.into()));
         }
         if let Err(error) = tls.process_new_packets() {
             // Send the alert to the peer.
@@ -330,10 +368,6 @@ fn take(tls: &mut rustls::Connection, records: &mut Records<'_>) -> Result<(), F
 }
 
 fn handshake(tls: &mut rustls::Connection, with: &mut dyn Connection) -> Result<(), Failure> {
-    with.set_read_timeout(Some(HANDSHAKE_TIMEOUT))
-        .map_err(link_lost)?;
-    with.set_write_timeout(Some(HANDSHAKE_TIMEOUT))
-        .map_err(link_lost)?;
     let mut records = Records {
         connection: with,
         rest: Vec::new(),
@@ -406,6 +440,7 @@ fn enable_ktls(
 mod tests {
     use super::*;
     use crate::transport::memory::Network;
+    use crate::transport::tcp::TcpPort;
     use crate::transport::Listener;
     use crate::trust::authority::Authority;
     use crate::trust::invitation::Invitation;
@@ -465,6 +500,46 @@ mod tests {
         let revoked = Err(FailureCode::CertificateRevoked);
         assert_eq!(meet(&two, &one), [revoked, revoked]);
         assert_eq!(meet(&one, &two), [revoked, revoked]);
+    }
+
+    #[test]
+    fn a_handshake_waits_for_the_peer_timeout_and_says_what_the_peer_did() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let trust = Arc::new(Trust::new(directory.path()));
+        Authority::begin(&trust, "one").expect("begun");
+        let port = TcpPort::listen(([127, 0, 0, 1], 0).into()).expect("a port");
+        let address = PeerAddress::parse("127.0.0.1", port.port()).expect("an address");
+        let minute = Duration::from_secs(60);
+        let accept = || port.accept(minute).expect("accepted").expect("a caller");
+        let hasty = TlsTransport {
+            trust,
+            timeout: Duration::from_millis(10),
+        };
+
+        let _silent = TcpTransport.connect(&address, minute).expect("connected");
+        let failure = hasty.receive(accept().as_mut()).expect_err("silence");
+        assert!(failure.message.contains("fell silent"), "{failure}");
+        let failure = Failure::from(hasty.connect(&address, minute).expect_err("silence"));
+        assert!(failure.message.contains("fell silent"), "{failure}");
+        drop(accept());
+
+        let patient = hasty.with_peer_timeout(minute);
+        let (failure, _called) = thread::scope(|scope| {
+            let caller = scope.spawn(|| patient.connect(&address, minute));
+            let called = accept();
+            patient.set_timeouts(called.as_ref()).expect("set");
+            let set = nix::sys::socket::getsockopt(&called.socket(), sockopt::ReceiveTimeout);
+            assert_eq!(set.expect("a timeout").tv_sec(), 60);
+            assert_eq!(peek(called.socket()).expect("a hello"), HANDSHAKE);
+            called.shutdown();
+            let failure = caller.join().expect("an end").expect_err("closed");
+            (Failure::from(failure), called)
+        });
+        assert_eq!(failure.code, FailureCode::LinkLost);
+        assert!(
+            failure.message.contains("closed the connection"),
+            "{failure}"
+        );
     }
 
     /// Returns an identity for a node that connects to itself.
