@@ -104,6 +104,7 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new("abort_resumes_soon: a process runs again within 200 ms whatever ends its migration", soon).thorough().timeout(1800),
         Case::new("one_copy_with_a_full_disk: the journal of either host finds no more room", full_disk).thorough().timeout(300),
         Case::new("one_copy_after_a_crash: the host that does not own the process loses its power, and comes back", crash).thorough().spoils().timeout(300),
+        Case::new("outage_obeys_peer_timeout: a migration outlasts an outage that is shorter than --peer-timeout", outage).timeout(200),
         Case::new(
             "one_copy_sweep: the link is cut in each phase and comes back",
             |cluster| cut(cluster, Duration::from_secs(4)),
@@ -379,6 +380,28 @@ fn cut(cluster: &Cluster, gone: Duration) -> Result<()> {
         failures.join("\n\n")
     );
     Ok(())
+}
+
+/// The outage is longer than the `TCP_USER_TIMEOUT` of new connections.
+fn outage(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let timeout = ["--peer-timeout", "90"];
+    agents.stop(0)?;
+    agents.stop(1)?;
+    agents.start_with(
+        0,
+        &[&timeout[..], &["--fault", "source:admit:delay=30000"]].concat(),
+    )?;
+    agents.start_with(1, &timeout)?;
+    let workload = Workload::start(cluster.guest(0), VICTIM)?;
+    let migration = agents.spawn(0, &format!("migrate {} node2", workload.pid))?;
+    agents.wait_for_log(0, "a fault was asked for here", Duration::from_secs(30))?;
+    cluster.cut_link(1)?;
+    std::thread::sleep(Duration::from_secs(11));
+    cluster.restore_link(1)?;
+    let output = migration.wait(Duration::from_secs(120))?;
+    ensure!(output.success(), "{output}");
+    workload.finish(cluster.guest(1)).map(drop)
 }
 
 /// The link is gone for longer than anybody waits, just when the decision is made. Meanwhile no copy or one copy runs.

@@ -184,7 +184,10 @@ impl Agents<'_> {
         self.reusable.store(false, Ordering::Relaxed);
         let guest = self.guest(index);
         let timeout = PEER_TIMEOUT.as_secs().to_string();
-        let words = [TOOL, "agent", "--peer-timeout", &timeout];
+        let mut words = vec![TOOL, "agent"];
+        if !options.contains(&"--peer-timeout") {
+            words.extend(["--peer-timeout", &timeout]);
+        }
         let words = words.iter().chain(self.security).chain(options);
         let mut agent = guest
             .command(words.copied())

@@ -107,6 +107,7 @@ impl Drop for Slot {
 }
 
 fn refuse(mut connection: Box<dyn Connection>, limit: usize) {
+    tracing::warn!(peer = connection.peer(), limit, "too many connections");
     // Never block on a rejected caller.
     let _ = connection.set_write_timeout(Some(Duration::from_millis(100)));
     let message = format!("the agent already serves {limit} connections");

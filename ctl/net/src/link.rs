@@ -74,6 +74,8 @@ impl Link {
         options: LinkOptions,
         cancel: Cancel,
     ) -> io::Result<Self> {
+        // The heartbeats decide, or `TCP_USER_TIMEOUT` would cut a longer silence short.
+        connection.wait_for_ever()?;
         connection.set_read_timeout(Some(options.silence))?;
         connection.set_write_timeout(Some(options.silence))?;
         let reader = connection.try_clone()?;

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::Side;
 
 use crate::transport::address::PeerAddress;
 use crate::trust::join::JoinReply;
@@ -123,8 +124,8 @@ pub enum ConnectError {
         /// The underlying error.
         source: io::Error,
     },
-    /// TLS authentication failed on either side.
-    #[error("TLS authentication failed with the agent at {peer}: {reason}")]
+    /// The TLS handshake failed on either side.
+    #[error("the TLS handshake with the agent at {peer} failed: {reason}")]
     Untrusted {
         /// The host and port.
         peer: PeerAddress,
@@ -142,6 +143,10 @@ impl From<ConnectError> for Failure {
             ConnectError::Unreachable { .. } => FailureCode::CannotConnect,
             ConnectError::Untrusted { code, .. } => *code,
         };
-        Self::new(code, error.to_string())
+        let failure = Self::new(code, error.to_string());
+        match code {
+            FailureCode::Busy => failure.on(Side::Destination),
+            _ => failure,
+        }
     }
 }

@@ -24,8 +24,11 @@ use nix::sys::socket::recv;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt;
 use nix::sys::socket::MsgFlags;
+use pmig_proto::read_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::FrameError;
+use pmig_proto::Welcome;
 use rustls::pki_types::ServerName;
 use rustls::pki_types::UnixTime;
 use rustls::AlertDescription;
@@ -221,6 +224,20 @@ fn socket_failure(error: io::Error) -> Failure {
     }
 }
 
+/// Returns the failure for a `reply` in place of a TLS record. It is not authenticated, so its text is not shown.
+fn unencrypted(reply: Result<Welcome, FrameError>) -> Failure {
+    match reply {
+        Err(FrameError::Aborted(failure)) if failure.code == FailureCode::Busy => Failure::new(
+            FailureCode::Busy,
+            "the peer's agent is at its limit of connections",
+        ),
+        _ => {
+            let text = "the peer's agent does not encrypt: it was started with --insecure";
+            Failure::new(FailureCode::NotEncrypted, text)
+        }
+    }
+}
+
 /// Returns the first byte without consuming it, or 0 at end of file.
 fn peek(socket: BorrowedFd<'_>) -> Result<u8, Failure> {
     let mut first = [0];
@@ -320,7 +337,9 @@ impl Read for Records<'_> {
             let mut header = [0; HEADER];
             self.connection.read_exact(&mut header)?;
             if !RECORDS.contains(&header[0]) || header[1] != 3 {
-                return Err(ErrorKind::InvalidData.into());
+                let reply =
+                    read_body::<Welcome>(&mut header.as_slice().chain(&mut *self.connection));
+                return Err(io::Error::other(unencrypted(reply)));
             }
             let length = u16::from_be_bytes([header[3], header[4]]);
             self.rest = header.to_vec();
@@ -346,13 +365,9 @@ fn send(tls: &mut rustls::Connection, to: &mut dyn Connection) -> Result<(), Fai
 /// Reads and processes one record.
 fn take(tls: &mut rustls::Connection, records: &mut Records<'_>) -> Result<(), Failure> {
     loop {
-        let count = tls.read_tls(records).map_err(|error| match error.kind() {
-            ErrorKind::InvalidData => {
-                let text = "the peer's agent does not encrypt: it was started with --insecure";
-                Failure::new(FailureCode::NotEncrypted, text)
-            }
-            _ => socket_failure(error),
-        })?;
+        let count = tls
+            .read_tls(records)
+            .map_err(|error| error.downcast().unwrap_or_else(socket_failure))?;
         if count == 0 {
             return Err(socket_failure(ErrorKind::UnexpectedEof.into()));
         }
@@ -445,6 +460,9 @@ mod tests {
     use crate::trust::authority::Authority;
     use crate::trust::invitation::Invitation;
     use crate::trust::join;
+    use pmig_proto::write_body;
+    use pmig_proto::Abort;
+    use pmig_proto::Side;
     use rustls::time_provider::TimeProvider;
     use std::thread;
 
@@ -540,6 +558,37 @@ mod tests {
             failure.message.contains("closed the connection"),
             "{failure}"
         );
+    }
+
+    #[test]
+    fn a_busy_peer_is_not_taken_for_one_without_tls() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let trust = Arc::new(Trust::new(directory.path()));
+        Authority::begin(&trust, "one").expect("begun");
+        let transport = TlsTransport::new(trust);
+        let port = TcpPort::listen(([127, 0, 0, 1], 0).into()).expect("a port");
+        let address = PeerAddress::parse("127.0.0.1", port.port()).expect("an address");
+        let minute = Duration::from_secs(60);
+        for (sent, expected) in [
+            (
+                FailureCode::Busy,
+                (FailureCode::Busy, Some(Side::Destination)),
+            ),
+            (
+                FailureCode::ProtocolError,
+                (FailureCode::NotEncrypted, None),
+            ),
+        ] {
+            let failure = thread::scope(|scope| {
+                let caller = scope.spawn(|| transport.connect(&address, minute));
+                let mut called = port.accept(minute).expect("accepted").expect("a caller");
+                write_body(called.as_mut(), &Abort(Failure::new(sent, "no"))).expect("written");
+                called.shutdown();
+                drop(called);
+                Failure::from(caller.join().expect("an end").expect_err("refused"))
+            });
+            assert_eq!((failure.code, failure.side), expected, "{failure}");
+        }
     }
 
     /// Returns an identity for a node that connects to itself.
