@@ -124,6 +124,20 @@ def ends():
     until(1, f"test ! -e /proc/{moved.pid} -a ! -e /proc/{descendant}")
     reported(0, child.pid, "the deputy was killed")
 
+    # A proxy that is paused for a migration would drop the order to sever.
+    child, moved = linked(*sleeper())
+    ask("kill", 0)
+    ask("start", 0, "--fault destination:commit:kill")
+    assert ask("run", 1, f"{TOOL} migrate {moved.pid} node1")[0] != 0
+    ask("await-death", 0)
+    assert "[busy]" in run(1, f"! {TOOL} sever {moved.pid} 2>&1")
+    ask("start", 0)
+    wait_for(lambda: not json.loads(run(1, f"{TOOL} --json status"))["in_doubt"], "the outcome")
+    run(1, f"{TOOL} sever {moved.pid}")
+    goes_on(moved, has_view=False)
+    child.terminate()
+    assert child.wait() == -signal.SIGTERM
+
 
 def ptrace_scope():
     os.makedirs("/srv/home-scope", exist_ok=True)

@@ -11,6 +11,7 @@ use pmig_host::process_tree;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
+use pmig_proto::Role;
 use pmig_proto::TieReport;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
@@ -74,9 +75,37 @@ fn proxy_of(pid: u32) -> Result<u32, Failure> {
     Err(Failure::new(FailureCode::NoRelay, text))
 }
 
+/// Fails if the proxy of `pid` is being handed over: its successor would not know of an order to sever.
+fn ensure_proxy_stays(agent: &Agent, pid: u32) -> Result<(), Failure> {
+    let is_deputy = |one: &Record| one.process.pid == pid && matches!(one.end, End::Deputy { .. });
+    let table = agent.machine.ties();
+    if table.is_some_and(|table| table.records().iter().any(is_deputy)) {
+        return Ok(());
+    }
+    let proxy = match proxy_of(pid) {
+        Err(failure) if failure.code != FailureCode::SystemError => return Ok(()),
+        proxy => proxy?,
+    };
+    let (active, in_doubt) = (agent.registry.list(), agent.doubts.list());
+    let active = active.iter().map(|one| (one.role, one.pid, one.migration));
+    let in_doubt = in_doubt
+        .iter()
+        .map(|one| (one.role, one.pid, one.migration));
+    for (role, root, migration) in active.chain(in_doubt) {
+        if role == Role::Source && process_tree::lineage(root).contains(&proxy) {
+            let text = format!(
+                "process {root} is in migration {migration}: sever its ties when that has ended"
+            );
+            return Err(Failure::new(FailureCode::Busy, text));
+        }
+    }
+    Ok(())
+}
+
 /// Ends the relay of the deputy or the migrated process `pid`. The process goes on without its ties.
 pub(crate) fn sever(agent: &Agent, pid: u32) -> Result<(), Failure> {
     let failed = pmig_proto::system_error("the relay");
+    ensure_proxy_stays(agent, pid)?;
     let mut had_files = false;
     if let Some(client) = client_of(pid).map_err(&failed)? {
         let mailbox = mailbox::of(client).map_err(&failed)?;
