@@ -26,8 +26,8 @@ const DOWNTIMES: [(&str, f64); 5] = [
 /// Attempts to get there.
 const RUNS: usize = 20;
 
-/// System calls of pmig for that.
-const CALLS: u64 = 1840;
+/// System calls of pmig for that, with those that prepare the vessel before the freeze.
+const CALLS: u64 = 1950;
 
 /// How many more it may be for 15 MiB more.
 const MORE_CALLS: u64 = 40;
