@@ -98,8 +98,11 @@ static void check_sealed(bool last)
 		CHECK_EQUAL("owner", now.st_uid, 1000 + i);
 		CHECK_EQUAL("group", now.st_gid, 2000);
 		CHECK_EQUAL("size", now.st_size, HOLE);
-		CHECK_EQUAL("mtime", now.st_mtim.tv_sec, 2000000000 + i);
-		CHECK_EQUAL("mtime, nanoseconds", now.st_mtim.tv_nsec, 999999999);
+		/* A write through a mapping may set the mtime to the present (mmap(2)). */
+		if (!(one->seals & F_SEAL_FUTURE_WRITE) || labs(now.st_mtime - time(NULL)) > 3600) {
+			CHECK_EQUAL("mtime", now.st_mtim.tv_sec, 2000000000 + i);
+			CHECK_EQUAL("mtime, nanoseconds", now.st_mtim.tv_nsec, 999999999);
+		}
 		CHECK(now.st_blocks < 2 * SIZE / 512, "%s: the hole is gone: %ld blocks", one->name, (long)now.st_blocks);
 		check_read_at(one->name, fds[i], 10 + i, 8 * PAGE, SIZE);
 		if (!last)
