@@ -127,12 +127,13 @@ def ends():
     # A proxy that is paused for a migration would drop the order to sever.
     child, moved = linked(*sleeper())
     ask("kill", 0)
-    ask("start", 0, "--fault destination:commit:kill")
-    assert ask("run", 1, f"{TOOL} migrate {moved.pid} node1")[0] != 0
-    ask("await-death", 0)
+    ask("start", 0, "--fault destination:transfer:delay=60000")
+    run(1, f"setsid -f {TOOL} migrate {moved.pid} node1 </dev/null >/dev/null 2>&1")
+    wait_for(lambda: "a fault was asked for here" in ask("log", 0)[1], "the freeze")
     assert "[busy]" in run(1, f"! {TOOL} sever {moved.pid} 2>&1")
+    ask("kill", 0)
     ask("start", 0)
-    wait_for(lambda: not json.loads(run(1, f"{TOOL} --json status"))["in_doubt"], "the outcome")
+    wait_for(lambda: not json.loads(run(1, f"{TOOL} --json status"))["active"], "the abort")
     run(1, f"{TOOL} sever {moved.pid}")
     goes_on(moved, has_view=False)
     child.terminate()
