@@ -11,6 +11,7 @@ pub mod rekeying;
 pub mod ssh;
 pub mod tcp;
 pub mod tls;
+mod tls_errors;
 pub mod unix;
 
 use std::fmt;

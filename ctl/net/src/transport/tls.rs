@@ -9,6 +9,10 @@ use crate::transport::ktls_keys::SecretLog;
 use crate::transport::ktls_keys::TrafficKeys;
 use crate::transport::rekeying::Rekeying;
 use crate::transport::tcp::TcpTransport;
+use crate::transport::tls_errors::failure;
+use crate::transport::tls_errors::link_lost;
+use crate::transport::tls_errors::socket_failure;
+use crate::transport::tls_errors::unencrypted;
 use crate::transport::Caller;
 use crate::transport::ConnectError;
 use crate::transport::Connection;
@@ -27,12 +31,8 @@ use nix::sys::socket::MsgFlags;
 use pmig_proto::read_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::FrameError;
 use pmig_proto::Welcome;
 use rustls::pki_types::ServerName;
-use rustls::pki_types::UnixTime;
-use rustls::AlertDescription;
-use rustls::CertificateError;
 use rustls::ClientConfig;
 use rustls::ClientConnection;
 use rustls::ServerConfig;
@@ -46,7 +46,6 @@ use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
-use time::OffsetDateTime;
 
 /// The least timeout for each step of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -209,35 +208,6 @@ fn shown(tls: &rustls::Connection) -> Option<&[u8]> {
     Some(tls.peer_certificates()?.first()?)
 }
 
-fn link_lost<E: ToString>(error: E) -> Failure {
-    Failure::new(FailureCode::LinkLost, error.to_string())
-}
-
-/// Maps an error of the socket to a failure that says what the peer did.
-fn socket_failure(error: io::Error) -> Failure {
-    match error.kind() {
-        ErrorKind::UnexpectedEof => {
-            link_lost("the peer closed the connection during the handshake: see its log")
-        }
-        ErrorKind::WouldBlock => link_lost("the peer fell silent during the handshake"),
-        _ => link_lost(error),
-    }
-}
-
-/// Returns the failure for a `reply` in place of a TLS record. It is not authenticated, so its text is not shown.
-fn unencrypted(reply: Result<Welcome, FrameError>) -> Failure {
-    match reply {
-        Err(FrameError::Aborted(failure)) if failure.code == FailureCode::Busy => Failure::new(
-            FailureCode::Busy,
-            "the peer's agent is at its limit of connections",
-        ),
-        _ => {
-            let text = "the peer's agent does not encrypt: it was started with --insecure";
-            Failure::new(FailureCode::NotEncrypted, text)
-        }
-    }
-}
-
 /// Returns the first byte without consuming it, or 0 at end of file.
 fn peek(socket: BorrowedFd<'_>) -> Result<u8, Failure> {
     let mut first = [0];
@@ -249,80 +219,6 @@ fn peek(socket: BorrowedFd<'_>) -> Result<u8, Failure> {
             Err(error) => return Err(socket_failure(error.into())),
         }
     }
-}
-
-/// Formats a time for error messages.
-fn date(time: UnixTime) -> String {
-    let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
-    match OffsetDateTime::from_unix_timestamp(seconds) {
-        Ok(time) => format!(
-            "{} {:02}:{:02} UTC",
-            time.date(),
-            time.hour(),
-            time.minute()
-        ),
-        Err(_) => format!("{seconds} s after 1970"),
-    }
-}
-
-/// Returns the failure for a peer's certificate that is valid only `until` or `from` a `limit`, which excludes `now`.
-fn out_of_date(word: &str, limit: UnixTime, now: UnixTime) -> Failure {
-    let text = format!(
-        "the peer's certificate is valid {word} {}, and this host's clock says {}: check the clocks of both hosts",
-        date(limit),
-        date(now)
-    );
-    Failure::new(FailureCode::CertificateUnknown, text)
-}
-
-/// Maps a handshake error to a failure with a readable message.
-fn failure(error: rustls::Error) -> Failure {
-    use AlertDescription as Alert;
-    use CertificateError as Certificate;
-    let (code, text) = match &error {
-        rustls::Error::InvalidCertificate(Certificate::Revoked) => (
-            FailureCode::CertificateRevoked,
-            "the peer's certificate is revoked",
-        ),
-        rustls::Error::AlertReceived(Alert::CertificateRevoked) => (
-            FailureCode::CertificateRevoked,
-            "the peer says that this host's certificate is revoked",
-        ),
-        rustls::Error::NoCertificatesPresented => (
-            FailureCode::CertificateMissing,
-            "the peer presented no certificate",
-        ),
-        rustls::Error::AlertReceived(Alert::CertificateRequired) => (
-            FailureCode::CertificateMissing,
-            "the peer requires a certificate",
-        ),
-        rustls::Error::InvalidCertificate(Certificate::ExpiredContext { time, not_after }) => {
-            return out_of_date("until", *not_after, *time)
-        }
-        rustls::Error::InvalidCertificate(Certificate::NotValidYetContext { time, not_before }) => {
-            return out_of_date("from", *not_before, *time)
-        }
-        rustls::Error::AlertReceived(Alert::CertificateExpired) => (
-            FailureCode::CertificateUnknown,
-            "by the peer's clock this host's certificate has expired or is not valid yet: check the clocks of both hosts",
-        ),
-        rustls::Error::InvalidCertificate(_) => (
-            FailureCode::CertificateUnknown,
-            "the peer belongs to another cluster",
-        ),
-        rustls::Error::AlertReceived(
-            Alert::UnknownCA | Alert::BadCertificate | Alert::DecryptError,
-        ) => (
-            FailureCode::CertificateUnknown,
-            "the peer says that this host belongs to another cluster",
-        ),
-        rustls::Error::DecryptError | rustls::Error::AlertReceived(Alert::BadRecordMac) => (
-            FailureCode::Tampered,
-            "the handshake was modified in transit or replayed",
-        ),
-        _ => return Failure::new(FailureCode::ProtocolError, format!("TLS: {error}")),
-    };
-    Failure::new(code, text)
 }
 
 /// Reads one TLS record at a time and never beyond it: what follows the handshake is for kTLS.
@@ -463,6 +359,7 @@ mod tests {
     use pmig_proto::write_body;
     use pmig_proto::Abort;
     use pmig_proto::Side;
+    use rustls::pki_types::UnixTime;
     use rustls::time_provider::TimeProvider;
     use std::thread;
 
