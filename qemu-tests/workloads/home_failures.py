@@ -70,6 +70,21 @@ def crash(pid):
     assert ptrace(PTRACE_POKEUSER, pid, RIP, 16) == 0 and ptrace(PTRACE_DETACH, pid, 0, 0) == 0
 
 
+def severs_only_after_migration(moved):
+    """The destination of a migration would not learn of the order."""
+    ask("kill", 0)
+    ask("start", 0, "--fault destination:transfer:delay=60000")
+    held = ask("log", 0)[1].count("a fault was asked for here")
+    run(1, f"setsid -f {TOOL} migrate {moved.pid} node1 </dev/null >/dev/null 2>&1")
+    wait_for(lambda: ask("log", 0)[1].count("a fault was asked for here") > held, "the freeze")
+    assert "[busy]" in run(1, f"! {TOOL} sever {moved.pid} 2>&1")
+    ask("kill", 0)
+    ask("start", 0)
+    wait_for(lambda: not json.loads(run(1, f"{TOOL} --json status"))["active"], "the abort")
+    run(1, f"{TOOL} sever {moved.pid}")
+    goes_on(moved, has_view=False)
+
+
 def ends():
     events = subprocess.Popen([TOOL, "events"], stdout=subprocess.PIPE, text=True)
     events.stdout.readline()
@@ -124,20 +139,17 @@ def ends():
     until(1, f"test ! -e /proc/{moved.pid} -a ! -e /proc/{descendant}")
     reported(0, child.pid, "the deputy was killed")
 
-    # A proxy that is paused for a migration would drop the order to sever.
     child, moved = linked(*sleeper())
-    ask("kill", 0)
-    ask("start", 0, "--fault destination:transfer:delay=60000")
-    run(1, f"setsid -f {TOOL} migrate {moved.pid} node1 </dev/null >/dev/null 2>&1")
-    wait_for(lambda: "a fault was asked for here" in ask("log", 0)[1], "the freeze")
-    assert "[busy]" in run(1, f"! {TOOL} sever {moved.pid} 2>&1")
-    ask("kill", 0)
-    ask("start", 0)
-    wait_for(lambda: not json.loads(run(1, f"{TOOL} --json status"))["active"], "the abort")
-    run(1, f"{TOOL} sever {moved.pid}")
-    goes_on(moved, has_view=False)
+    severs_only_after_migration(moved)
     child.terminate()
     assert child.wait() == -signal.SIGTERM
+
+    # The same for one that has only its view left.
+    child, moved = linked(*sleeper())
+    crash(child.pid)
+    child.wait()
+    wait_for(lambda: [one["ties"] for one in relays(1)] == [["files"]], "the end of the relay")
+    severs_only_after_migration(moved)
 
 
 def ptrace_scope():

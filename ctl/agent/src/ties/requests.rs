@@ -75,24 +75,31 @@ fn proxy_of(pid: u32) -> Result<u32, Failure> {
     Err(Failure::new(FailureCode::NoRelay, text))
 }
 
-/// Fails if the proxy of `pid` is being handed over: its successor would not know of an order to sever.
-fn ensure_proxy_stays(agent: &Agent, pid: u32) -> Result<(), Failure> {
+/// Fails if the proxy or the served files of `pid` are being handed over: their successors would not know of an order to
+/// sever.
+fn ensure_ties_stay(agent: &Agent, pid: u32) -> Result<(), Failure> {
+    let failed = pmig_proto::system_error("the relay");
     let is_deputy = |one: &Record| one.process.pid == pid && matches!(one.end, End::Deputy { .. });
     let table = agent.machine.ties();
     if table.is_some_and(|table| table.records().iter().any(is_deputy)) {
         return Ok(());
     }
     let proxy = match proxy_of(pid) {
-        Err(failure) if failure.code != FailureCode::SystemError => return Ok(()),
-        proxy => proxy?,
+        Err(failure) if failure.code != FailureCode::SystemError => None,
+        proxy => Some(proxy?),
     };
+    let client = client_of(pid).map_err(&failed)?;
     let (active, in_doubt) = (agent.registry.list(), agent.doubts.list());
     let active = active.iter().map(|one| (one.role, one.pid, one.migration));
     let in_doubt = in_doubt
         .iter()
         .map(|one| (one.role, one.pid, one.migration));
     for (role, root, migration) in active.chain(in_doubt) {
-        if role == Role::Source && process_tree::lineage(root).contains(&proxy) {
+        if role != Role::Source {
+            continue;
+        }
+        let has_proxy = proxy.is_some_and(|proxy| process_tree::lineage(root).contains(&proxy));
+        if has_proxy || client.is_some() && client_of(root).map_err(&failed)? == client {
             let text = format!(
                 "process {root} is in migration {migration}: sever its ties when that has ended"
             );
@@ -105,7 +112,7 @@ fn ensure_proxy_stays(agent: &Agent, pid: u32) -> Result<(), Failure> {
 /// Ends the relay of the deputy or the migrated process `pid`. The process goes on without its ties.
 pub(crate) fn sever(agent: &Agent, pid: u32) -> Result<(), Failure> {
     let failed = pmig_proto::system_error("the relay");
-    ensure_proxy_stays(agent, pid)?;
+    ensure_ties_stay(agent, pid)?;
     let mut had_files = false;
     if let Some(client) = client_of(pid).map_err(&failed)? {
         let mailbox = mailbox::of(client).map_err(&failed)?;
