@@ -390,12 +390,13 @@ fn outage(cluster: &Cluster) -> Result<()> {
     agents.stop(1)?;
     agents.start_with(
         0,
-        &[&timeout[..], &["--fault", "source:admit:delay=30000"]].concat(),
+        &[&timeout[..], &["--fault", "source:transfer:delay=30000"]].concat(),
     )?;
     agents.start_with(1, &timeout)?;
     let workload = Workload::start(cluster.guest(0), VICTIM)?;
     let migration = agents.spawn(0, &format!("migrate {} node2", workload.pid))?;
     agents.wait_for_log(0, "a fault was asked for here", Duration::from_secs(30))?;
+    // The control connection is busy now, and the page connections are idle.
     cluster.cut_link(1)?;
     std::thread::sleep(Duration::from_secs(11));
     cluster.restore_link(1)?;

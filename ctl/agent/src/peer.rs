@@ -296,9 +296,15 @@ pub(crate) fn connect_for(
         &hello(agent, purpose, Vec::new()),
         agent.options.link.silence,
     )?;
-    // From here on the module blocks on this socket, and the control link detects a lost peer.
-    pages.wait_for_ever().map_err(&lost)?;
+    leave_to_control_link(agent, pages.as_ref())?;
     Ok(pages)
+}
+
+/// Lets the module block on a data connection for as long as the control link takes the peer for alive.
+pub(crate) fn leave_to_control_link(agent: &Agent, data: &dyn Connection) -> Result<(), Failure> {
+    data.wait_for_ever()
+        .and_then(|()| data.keep_alive_for(agent.options.link.silence))
+        .map_err(pmig_proto::system_error("the page connection"))
 }
 
 /// Returns [`HostFacts::stages_memory`] of the peer with `facts`.

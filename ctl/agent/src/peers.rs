@@ -39,6 +39,7 @@ use crate::cluster::residents::JobInfo;
 use crate::commit::resolution;
 use crate::journal::Entry;
 use crate::migrate::destination;
+use crate::peer;
 use crate::policy;
 use crate::registry::Channel;
 use crate::ties;
@@ -324,9 +325,7 @@ fn deliver(
         return Err(failure);
     }
     welcome(agent, connection.as_mut(), false)?;
-    connection
-        .wait_for_ever()
-        .map_err(pmig_proto::system_error("the page connection"))?;
+    peer::leave_to_control_link(agent, connection.as_ref())?;
     let rest = match carries {
         Channel::Copies | Channel::Pages | Channel::Stripes => Some(connection),
         Channel::Memory => agent.postcopy_table.connect(migration, connection),

@@ -38,6 +38,10 @@ pub trait Connection: Read + Write + Send + fmt::Debug {
     /// Disables all timeouts, including that for a peer which does not read. Something else must detect a lost peer and
     /// shut the connection down.
     fn wait_for_ever(&self) -> io::Result<()>;
+    /// Keeps TCP keepalive from resetting the connection during an outage of up to `silence`.
+    fn keep_alive_for(&self, _silence: Duration) -> io::Result<()> {
+        Ok(())
+    }
     /// Returns another handle to the same connection.
     fn try_clone(&self) -> io::Result<Box<dyn Connection>>;
     /// Shuts the connection down for all its handles and for the peer. Blocked calls return.

@@ -53,6 +53,10 @@ impl Connection for Rekeying {
         self.inner.wait_for_ever()
     }
 
+    fn keep_alive_for(&self, silence: Duration) -> io::Result<()> {
+        self.inner.keep_alive_for(silence)
+    }
+
     fn try_clone(&self) -> io::Result<Box<dyn Connection>> {
         Ok(Box::new(Self {
             inner: self.inner.try_clone()?,

@@ -35,6 +35,11 @@ use crate::transport::Transport;
 const USER_TIMEOUT_MS: u32 = 8_000;
 /// The keepalive idle time and probe interval, in seconds.
 const KEEPALIVE_SECONDS: u32 = 2;
+/// How many keepalive probes may go unanswered.
+const PROBES: u32 = 3;
+/// `MAX_TCP_KEEPCNT` and `MAX_TCP_KEEPINTVL`.
+const MAX_PROBES: u32 = 127;
+const MAX_KEEPALIVE_SECONDS: u32 = 32_767;
 
 /// Connects over plain TCP.
 #[derive(Clone, Copy, Debug, Default)]
@@ -179,6 +184,18 @@ impl Connection for TcpConnection {
         Ok(setsockopt(&self.stream, sockopt::TcpUserTimeout, &0)?)
     }
 
+    fn keep_alive_for(&self, silence: Duration) -> io::Result<()> {
+        let seconds = u32::try_from(silence.as_secs()).unwrap_or(u32::MAX);
+        let interval = seconds
+            .div_ceil(MAX_PROBES - 2)
+            .clamp(KEEPALIVE_SECONDS, MAX_KEEPALIVE_SECONDS);
+        // Two more, so that one is sent after the outage whenever that begins.
+        let probes = seconds.div_ceil(interval).saturating_add(2);
+        setsockopt(&self.stream, sockopt::TcpKeepInterval, &interval)?;
+        let probes = probes.clamp(PROBES, MAX_PROBES);
+        Ok(setsockopt(&self.stream, sockopt::TcpKeepCount, &probes)?)
+    }
+
     fn try_clone(&self) -> io::Result<Box<dyn Connection>> {
         Ok(Box::new(Self {
             stream: self.stream.try_clone()?,
@@ -242,7 +259,7 @@ fn prepare(stream: TcpStream) -> io::Result<TcpConnection> {
     setsockopt(&stream, sockopt::KeepAlive, &true)?;
     setsockopt(&stream, sockopt::TcpKeepIdle, &KEEPALIVE_SECONDS)?;
     setsockopt(&stream, sockopt::TcpKeepInterval, &KEEPALIVE_SECONDS)?;
-    setsockopt(&stream, sockopt::TcpKeepCount, &3)?;
+    setsockopt(&stream, sockopt::TcpKeepCount, &PROBES)?;
     setsockopt(&stream, sockopt::TcpUserTimeout, &USER_TIMEOUT_MS)?;
     Ok(TcpConnection { stream, name: None })
 }
@@ -254,6 +271,28 @@ mod tests {
     use nix::mount::MsFlags;
     use nix::sched::unshare;
     use nix::sched::CloneFlags;
+    use nix::sys::socket::getsockopt;
+
+    #[test]
+    fn keepalive_outlasts_the_peer_timeout() {
+        let port = TcpPort::listen(([127, 0, 0, 1], 0).into()).expect("a port");
+        let peer = PeerAddress::parse("127.0.0.1", port.port()).expect("a peer");
+        let connection = TcpTransport.connect(&peer, Duration::from_secs(60));
+        let connection = connection.expect("connected");
+        for (seconds, expected) in [
+            (5, (2, 5)),
+            (90, (2, 47)),
+            (3600, (29, 127)),
+            (u64::MAX, (MAX_KEEPALIVE_SECONDS, MAX_PROBES)),
+        ] {
+            let silence = Duration::from_secs(seconds);
+            connection.keep_alive_for(silence).expect("set");
+            let socket = connection.socket();
+            let interval = getsockopt(&socket, sockopt::TcpKeepInterval).expect("read");
+            let probes = getsockopt(&socket, sockopt::TcpKeepCount).expect("read");
+            assert_eq!((interval, probes), expected, "{seconds} s");
+        }
+    }
 
     #[test]
     #[ignore = "needs root"]
