@@ -8,8 +8,8 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from cluster_harness import configure, ctl, decisions, wait_for_cluster
-from home_harness import JOB, NOBODY, PATIENCE, TOOL, ask, main, shell
+from cluster_harness import configure, ctl, decisions, offers, poll, start, wait_for_cluster
+from home_harness import JOB, NOBODY, PATIENCE, TOOL, ask, main, run, shell
 
 AWAY = f"{TOOL} run --on node2 --"
 
@@ -67,6 +67,20 @@ def basics():
     terminal.close()
 
 
+def stays():
+    for host in (1, 2):
+        ask("kill", host)
+        ask("start", host, "--fault destination:admit:error")
+    wait_for_cluster()
+    busy = [start(0, "taskset 1 nice sha1sum /dev/zero") for _ in range(6)]
+    poll(lambda: offers(0)["node1"]["load"] >= 6, "the load")
+    text = user("/", f"{TOOL} run uname -n")
+    assert text.startswith("node1\npmigctl: running here: no cheaper host can take the process (node2: ") and "; node3: " in text, text
+    # Each fault comes once.
+    assert user("/", f"{TOOL} run uname -n") in ("node2\n", "node3\n")
+    run(0, f"kill {' '.join(map(str, busy))}")
+
+
 def make():
     configure(0, "[balance]", 'users = ["nobody"]')
     wait_for_cluster()
@@ -104,4 +118,4 @@ def faults():
             assert runs == ["node2"] or b"pmigctl: " in told, (side, phase, told)
 
 
-main({"basics": basics, "faults": faults, "make": make})
+main({"basics": basics, "faults": faults, "make": make, "stays": stays})

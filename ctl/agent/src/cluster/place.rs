@@ -122,6 +122,8 @@ pub(super) struct Place<'a> {
     pub(super) demand: Demand,
     /// Whether a host is a candidate.
     pub(super) may_use: &'a dyn Fn(&Node) -> bool,
+    /// Whether the caller runs the job here after a failure, and tells the user unless that is `busy`.
+    pub(super) has_fallback: bool,
 }
 
 impl Place<'_> {
@@ -159,6 +161,9 @@ impl Place<'_> {
                 Ok(None) if bids <= MAX_BIDS => continue,
                 Ok(None) => Err(Failure::new(FailureCode::Busy, "it refuses a reservation")
                     .on(Side::Destination)),
+                Ok(Some(_)) if best.is_local && self.must_tell(&failures) => {
+                    return Err(no_host("no cheaper host", Vec::new(), failures))
+                }
                 Ok(Some(_)) if best.is_local => return Ok(None),
                 Ok(Some(_reservation)) => {
                     let reason = format!(
@@ -195,9 +200,15 @@ impl Place<'_> {
         }
     }
 
+    /// Returns whether the job would otherwise run here without a word about a host that has failed.
+    fn must_tell(&self, failures: &BTreeMap<String, Failure>) -> bool {
+        self.has_fallback && failures.values().any(|one| one.code != FailureCode::Busy)
+    }
+
     fn no_destination(&self, nodes: &[Node], failures: BTreeMap<String, Failure>) -> Failure {
         // A drain waits for busy destinations.
-        if let Some(busy) = failures.values().find(|one| one.code == FailureCode::Busy) {
+        let busy = failures.values().find(|one| one.code == FailureCode::Busy);
+        if let Some(busy) = busy.filter(|_| !self.must_tell(&failures)) {
             return busy.clone();
         }
         let untried = nodes
@@ -210,24 +221,29 @@ impl Place<'_> {
                 placement::quote(node, &self.demand).err()?
             ))
         });
-        let reasons: Vec<_> = failures
-            .iter()
-            .map(|(name, one)| format!("{name}: {}", one.code))
-            .chain(untried)
-            .take(MAX_TRIES)
-            .collect();
-        let text = match reasons.is_empty() {
-            true => "no other host is known or allowed: see `pmigctl nodes --all`".to_owned(),
-            false => format!("no host can take the process ({})", reasons.join("; ")),
-        };
-        let obstacles = failures
-            .into_values()
-            .map(|one| one.obstacles)
-            .find(|all| !all.is_empty())
-            .unwrap_or_default();
-        Failure {
-            obstacles,
-            ..Failure::new(FailureCode::NoDestination, text)
-        }
+        no_host("no host", untried.collect(), failures)
+    }
+}
+
+/// Returns the failure that lists why hosts have failed, and why others were `untried`.
+fn no_host(subject: &str, untried: Vec<String>, failures: BTreeMap<String, Failure>) -> Failure {
+    let reasons: Vec<_> = failures
+        .iter()
+        .map(|(name, one)| format!("{name}: {}", one.code))
+        .chain(untried)
+        .take(MAX_TRIES)
+        .collect();
+    let text = match reasons.is_empty() {
+        true => "no other host is known or allowed: see `pmigctl nodes --all`".to_owned(),
+        false => format!("{subject} can take the process ({})", reasons.join("; ")),
+    };
+    let obstacles = failures
+        .into_values()
+        .map(|one| one.obstacles)
+        .find(|all| !all.is_empty())
+        .unwrap_or_default();
+    Failure {
+        obstacles,
+        ..Failure::new(FailureCode::NoDestination, text)
     }
 }

@@ -144,6 +144,7 @@ pub(crate) fn place(
         info: &info,
         demand,
         may_use: &may_use,
+        has_fallback: placement.is_new && request.host.is_empty() && placement.labels.is_empty(),
     };
     let report = watched(stream, request.timeout_ms, |cancel, observer| {
         let _slot = agent.shares.take(uid, cancel)?;
