@@ -7,6 +7,7 @@ use crate::ties::home;
 use crate::ties::homefs;
 use crate::ties::record::End;
 use crate::ties::record::Record;
+use crate::ties::table::TieTable;
 use pmig_host::process_tree;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -75,33 +76,25 @@ fn proxy_of(pid: u32) -> Result<u32, Failure> {
     Err(Failure::new(FailureCode::NoRelay, text))
 }
 
-/// Fails if the proxy or the served files of `pid` are being handed over: their successors would not know of an order to
-/// sever.
-fn ensure_ties_stay(agent: &Agent, pid: u32) -> Result<(), Failure> {
-    let failed = pmig_proto::system_error("the relay");
-    let is_deputy = |one: &Record| one.process.pid == pid && matches!(one.end, End::Deputy { .. });
-    let table = agent.machine.ties();
-    if table.is_some_and(|table| table.records().iter().any(is_deputy)) {
+/// Fails if the `proxy` or the `client` of served files is being handed over: its successor would not know of an order
+/// to sever.
+fn ensure_ties_stay(agent: &Agent, proxy: Option<u32>, client: Option<u32>) -> Result<(), Failure> {
+    // Listing the migrations in doubt may wait for their peers.
+    if proxy.or(client).is_none() {
         return Ok(());
     }
-    let proxy = match proxy_of(pid) {
-        Err(failure) if failure.code != FailureCode::SystemError => None,
-        proxy => Some(proxy?),
-    };
-    let client = client_of(pid).map_err(&failed)?;
+    let failed = pmig_proto::system_error("the relay");
     let (active, in_doubt) = (agent.registry.list(), agent.doubts.list());
-    let active = active.iter().map(|one| (one.role, one.pid, one.migration));
-    let in_doubt = in_doubt
-        .iter()
-        .map(|one| (one.role, one.pid, one.migration));
-    for (role, root, migration) in active.chain(in_doubt) {
+    let active = active.iter().map(|one| (one.role, one.pid));
+    let in_doubt = in_doubt.iter().map(|one| (one.role, one.pid));
+    for (role, root) in active.chain(in_doubt) {
         if role != Role::Source {
             continue;
         }
-        let has_proxy = proxy.is_some_and(|proxy| process_tree::lineage(root).contains(&proxy));
+        let has_proxy = proxy.is_some() && process_tree::lineage(root).get(1) == proxy.as_ref();
         if has_proxy || client.is_some() && client_of(root).map_err(&failed)? == client {
             let text = format!(
-                "process {root} is in migration {migration}: sever its ties when that has ended"
+                "process {root} is being migrated or checkpointed: sever its ties when that has ended"
             );
             return Err(Failure::new(FailureCode::Busy, text));
         }
@@ -109,49 +102,65 @@ fn ensure_ties_stay(agent: &Agent, pid: u32) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Returns the record of the deputy `pid`, if it runs or could not be started.
+fn deputy(table: &TieTable, pid: u32) -> io::Result<Option<Record>> {
+    for record in table.records() {
+        let End::Deputy { plan, .. } = &record.end else {
+            continue;
+        };
+        // A deputy that cannot be started is given up, and the frozen copy is then killed.
+        let has_failed = || {
+            let failures = table.failures.list();
+            plan.is_some() && failures.iter().any(|one| one.migration == record.migration)
+        };
+        if record.process.pid == pid
+            && (record.is_active || has_failed())
+            && record.process.find()?.is_some()
+        {
+            return Ok(Some(record));
+        }
+    }
+    Ok(None)
+}
+
 /// Ends the relay of the deputy or the migrated process `pid`. The process goes on without its ties.
 pub(crate) fn sever(agent: &Agent, pid: u32) -> Result<(), Failure> {
     let failed = pmig_proto::system_error("the relay");
-    ensure_ties_stay(agent, pid)?;
-    let mut had_files = false;
-    if let Some(client) = client_of(pid).map_err(&failed)? {
-        let mailbox = mailbox::of(client).map_err(&failed)?;
-        mailbox::send(mailbox.as_fd(), &Order::Sever, &[]).map_err(&failed)?;
-        had_files = true;
+    let order = |to: u32| mailbox::send(mailbox::of(to)?.as_fd(), &Order::Sever, &[]);
+    let table = agent.machine.ties();
+    let own = table.as_ref().map_or(Ok(None), |table| deputy(table, pid));
+    let (own, client) = (own.map_err(&failed)?, client_of(pid).map_err(&failed)?);
+    let proxy = match proxy_of(pid) {
+        Err(failure) if failure.code == FailureCode::SystemError => return Err(failure),
+        proxy => proxy,
+    };
+    let check = || ensure_ties_stay(agent, proxy.as_ref().ok().copied(), client);
+    if own.is_none() {
+        check()?;
     }
-    if let Some(table) = agent.machine.ties() {
+    client.map_or(Ok(()), order).map_err(&failed)?;
+    let mut had_files = client.is_some();
+    if let Some(table) = &table {
         let is_its = |one: &&Record| matches!(one.end, End::FileServer { root, .. } if root == pid);
         for server in table.records().iter().filter(is_its) {
-            homefs::end_server(&table, server);
+            homefs::end_server(table, server);
             had_files = true;
         }
-        for record in table.records().iter().filter(|one| one.process.pid == pid) {
-            let End::Deputy { plan, .. } = &record.end else {
-                continue;
-            };
-            // A deputy that cannot be started is given up, and the frozen copy is then killed.
-            let is_planned = plan.is_some()
-                && table
-                    .failures
-                    .list()
-                    .iter()
-                    .any(|one| one.migration == record.migration);
-            if (record.is_active || is_planned) && record.process.find().map_err(&failed)?.is_some()
-            {
-                if record.is_active {
-                    home::sever(&record.process).map_err(failed)?;
-                }
-                table.remove(record.key());
-                return Ok(());
+        if let Some(record) = own {
+            if record.is_active {
+                home::sever(&record.process).map_err(failed)?;
             }
+            table.remove(record.key());
+            return Ok(());
         }
     }
-    let proxy = match proxy_of(pid) {
-        Err(failure) if had_files && failure.code != FailureCode::SystemError => return Ok(()),
-        proxy => proxy?,
-    };
-    let mailbox = mailbox::of(proxy).map_err(&failed)?;
-    mailbox::send(mailbox.as_fd(), &Order::Sever, &[]).map_err(failed)
+    match &proxy {
+        Ok(proxy) => order(*proxy).map_err(failed)?,
+        Err(_) if had_files => {}
+        Err(failure) => return Err(failure.clone()),
+    }
+    // A migration that has begun since the first check may have paused the proxy ahead of the order.
+    check()
 }
 
 /// Borrows the terminal of a process whose ties are severed, for the user `uid` or for root.
