@@ -30,6 +30,9 @@ const PROGRAMS: [&str; 8] = [
     "mixed",
 ];
 
+/// A heap with thousands of gaps, some of which appear during the pre-copy.
+const FRAGMENTED: &str = "x2_writes drops=1 rest=2 sleep=20 forks=0";
+
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
@@ -48,6 +51,11 @@ pub(crate) fn cases() -> Vec<Case> {
             |cluster| by(cluster, "post-copy", &["x2_writes"], &[1, 0, 1, 0, 1]),
         )
         .timeout(300).thorough(),
+        Case::new(
+            "precopy_drops_stale_pages: in a fragmented heap, pages that were sent and then dropped are zero",
+            |cluster| by(cluster, "pre-copy", &[FRAGMENTED], &[1, 0]).and_then(|()| by(cluster, "hybrid", &[FRAGMENTED], &[1, 0])),
+        )
+        .timeout(300),
         Case::new(
             "hybrid_misses_no_write: the same, and most of it has come before",
             |cluster| by(cluster, "hybrid", &["x2_writes", "mixed"], &[1, 0]),

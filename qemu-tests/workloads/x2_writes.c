@@ -3,7 +3,8 @@
  * X2: memory that is written to all the time, while mappings come, go, move, change their protection, lose their content, and forks see
  * what was there. Whoever writes to a page checks first that it is as it was left. large=<MiB> (default 24) is written to by each of the
  * writers, who pause after rest=<n> pages (default 64) on the average, for sleep=<ms> (default 1); another thread does after about a quarter as
- * many changes of mappings. With piece=<bytes> a page repeats what it begins with, so that it can be compressed.
+ * many changes of mappings. With piece=<bytes> a page repeats what it begins with, so that it can be compressed. With drops=1 a
+ * writer drops half of the pages that it comes to, which must be zero until it fills them again.
  */
 #include "check.h"
 #include <sys/mman.h>
@@ -53,23 +54,39 @@ static void *write_pages(void *argument)
 	size_t count = (check_number("large", 24) << 20) / PAGE, rest = check_number("rest", 64);
 	size_t piece = check_number("piece", PAGE);
 	uint64_t *seeds = calloc(count, sizeof(*seeds));
-	char *pages = map(count * PAGE);
+	char *pages = map(count * PAGE), *dropped = calloc(count, 1);
+	bool drops = check_number("drops", 0);
 
-	CHECK(seeds, "no memory");
+	CHECK(seeds && dropped, "no memory");
+	if (drops)
+		CHECK_CALL("madvise", madvise(pages, count * PAGE, MADV_NOHUGEPAGE));
 	for (size_t i = 0; i < count; i++) {
 		seeds[i] = writer << 60 | i << 32;
-		fill_page(pages + i * PAGE, piece, seeds[i]);
+		dropped[i] = drops && i % 5 == 0;
+		if (!dropped[i])
+			fill_page(pages + i * PAGE, piece, seeds[i]);
 	}
 	while (!ends) {
 		size_t one = next(&state) % count;
 
-		check_page("written", pages + one * PAGE, piece, seeds[one]);
-		fill_page(pages + one * PAGE, piece, ++seeds[one]);
+		if (dropped[one])
+			check_zero("dropped", pages + one * PAGE, PAGE);
+		else
+			check_page("written", pages + one * PAGE, piece, seeds[one]);
+		dropped[one] = drops && next(&state) % 2;
+		if (dropped[one])
+			CHECK_CALL("madvise", madvise(pages + one * PAGE, PAGE, MADV_DONTNEED));
+		else
+			fill_page(pages + one * PAGE, piece, ++seeds[one]);
 		if (one % rest == 0)
 			check_sleep(check_number("sleep", 1));
 	}
-	for (size_t i = 0; i < count; i++)
-		check_page("written, at the end", pages + i * PAGE, piece, seeds[i]);
+	for (size_t i = 0; i < count; i++) {
+		if (dropped[i])
+			check_zero("dropped, at the end", pages + i * PAGE, PAGE);
+		else
+			check_page("written, at the end", pages + i * PAGE, piece, seeds[i]);
+	}
 	return NULL;
 }
 

@@ -75,7 +75,7 @@ impl Vessel {
             false => mm::restore::hold_huge_pages(self)?,
         }
         reshape::madvise(&mut list, &mappings::addresses(&staged), libc::MADV_DOFORK);
-        reshape::update(&mut list, &staged, &valid);
+        reshape::update(self, &mut list, &staged, &valid)?;
         let mut lists = list.split();
         let list = lists.pop().unwrap_or_default();
         lists.iter().try_for_each(|list| self.run(list).map(drop))?;

@@ -12,4 +12,5 @@ pub(crate) mod huge_pages;
 pub(crate) mod mappings;
 pub(crate) mod plan;
 pub(crate) mod reshape;
+mod stale;
 pub mod vessels;

@@ -6,6 +6,7 @@ use crate::image::ranges;
 use crate::memory::staging::mappings;
 use crate::memory::staging::mappings::Kept;
 use crate::memory::staging::mappings::PROTECTION;
+use crate::memory::staging::stale;
 use crate::resources::mm;
 use crate::resources::mm::advice::advise;
 use crate::vessels::syscall_list::args;
@@ -47,8 +48,15 @@ fn map(list: &mut List, vma: &Vma, part: &Range<u64>) -> Result<(), VesselError>
 }
 
 /// Appends the calls that give `kept` its new flags, and drop its pages except the `valid` ones.
-pub(crate) fn update(list: &mut List, kept: &[Kept], valid: &[Range<u64>]) {
-    let stale = ranges::subtract(&mappings::addresses(kept), valid);
+pub(crate) fn update(
+    vessel: &Vessel,
+    list: &mut List,
+    kept: &[Kept],
+    valid: &[Range<u64>],
+) -> Result<(), VesselError> {
+    let gaps = ranges::subtract(&mappings::addresses(kept), valid);
+    let stale = stale::to_drop(vessel.pid(), &gaps);
+    let stale = stale.map_err(VesselError::agent("scan staged memory"))?;
     madvise(list, &stale, libc::MADV_DONTNEED);
     for Kept { vma, old_flags } in kept {
         let (range, flags) = (Image::range(vma), vma.flags.get());
@@ -61,6 +69,7 @@ pub(crate) fn update(list: &mut List, kept: &[Kept], valid: &[Range<u64>]) {
         }
         advise(list, vma);
     }
+    Ok(())
 }
 
 /// Turns the mappings `old` of a staging vessel into `new`.
@@ -77,7 +86,7 @@ pub(crate) fn reshape(
     for range in ranges::subtract(&old, &stays) {
         unmap(&mut list, &range);
     }
-    update(&mut list, &kept, valid);
+    update(vessel, &mut list, &kept, valid)?;
     for vma in new {
         for part in ranges::subtract(&[Image::range(vma)], &stays) {
             map(&mut list, vma, &part)?;
