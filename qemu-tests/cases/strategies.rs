@@ -30,8 +30,8 @@ const PROGRAMS: [&str; 8] = [
     "mixed",
 ];
 
-/// A heap with thousands of gaps, some of which appear during the pre-copy.
-const FRAGMENTED: &str = "x2_writes drops=1 rest=2 sleep=20 forks=0";
+/// A heap with hundreds of gaps, some of which appear during the pre-copy.
+const FRAGMENTED: &str = "x2_writes large=6 drops=1 rest=2 sleep=20 forks=0";
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
