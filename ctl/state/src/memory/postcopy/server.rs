@@ -13,6 +13,7 @@ use std::sync::mpsc::Sender;
 use std::sync::Arc;
 use std::thread;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 /// Serves a destination's page requests. Dropping it closes the connections.
 #[derive(Debug)]
@@ -60,6 +61,12 @@ impl PageServer {
 
     /// Starts serving from `memory`.
     pub fn serve(mut self, memory: ProcessMemory) -> Self {
+        // After the commit a lost connection is replaced, and page faults wait until the loss is noticed.
+        for connection in &self.handles {
+            if let Err(error) = connection.keep_alive_for(Duration::ZERO) {
+                tracing::warn!(%error, "cannot shorten the keepalive of a post-copy connection");
+            }
+        }
         let memory = Arc::new(memory);
         for thread in self.waiting.drain(..) {
             // The thread cannot exit before it has received this.
