@@ -186,6 +186,9 @@ impl Place<'_> {
                 Err(failure) if may_work_elsewhere(&failure) => {
                     drop(failures.insert(best.name.clone(), failure))
                 }
+                Err(failure) if failure.code == FailureCode::Busy && self.must_tell(&failures) => {
+                    break
+                }
                 result => return result.map(Some),
             }
         }
