@@ -160,7 +160,10 @@ pub(crate) fn sever(agent: &Agent, pid: u32) -> Result<(), Failure> {
         Err(failure) => return Err(failure.clone()),
     }
     // A migration that has begun since the first check may have paused the proxy ahead of the order.
-    check()
+    check().map_err(|failure| Failure {
+        message: format!("the order was sent, but may be lost: {}", failure.message),
+        ..failure
+    })
 }
 
 /// Borrows the terminal of a process whose ties are severed, for the user `uid` or for root.
