@@ -8,7 +8,15 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from cluster_harness import configure, ctl, decisions, offers, poll, start, wait_for_cluster
+from cluster_harness import (
+    configure,
+    ctl,
+    decisions,
+    offers,
+    poll,
+    start,
+    wait_for_cluster,
+)
 from home_harness import JOB, NOBODY, PATIENCE, TOOL, ask, main, run, shell
 
 AWAY = f"{TOOL} run --on node2 --"
