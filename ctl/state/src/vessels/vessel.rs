@@ -35,6 +35,16 @@ use std::time::Instant;
 /// The resource number of the open file limit.
 const RLIMIT_NOFILE: u32 = general::RLIMIT_NOFILE;
 
+/// Waits until ending tasks have freed their `tids`. That is their last step, after `clear_child_tid`, the pidfd and the parent
+/// are woken (`release_task()`, kernel/exit.c). Whoever claims one that is still allocated at the `deadline` fails.
+pub(crate) fn wait_until_free(tids: impl IntoIterator<Item = u32>, deadline: Instant) {
+    for tid in tids {
+        while process::is_pid_allocated(tid) && Instant::now() < deadline {
+            std::thread::sleep(Duration::from_micros(100));
+        }
+    }
+}
+
 /// A process that is being restored, or a helper.
 #[derive(Debug)]
 pub(crate) struct Vessel {
@@ -224,11 +234,7 @@ impl Vessel {
         let stays = |tid: &u32| *tid == self.own_pid || tids.contains(tid);
         for (_, thread) in self.threads.iter().filter(|(tid, _)| !stays(tid)) {
             self.control.end(thread.slot, self.pidfd(), self.timeout)?;
-            let deadline = Instant::now() + self.timeout;
-            // The kernel wakes `clear_child_tid` before it releases the task.
-            while process::is_pid_allocated(thread.host_tid) && Instant::now() < deadline {
-                std::thread::yield_now();
-            }
+            wait_until_free([thread.host_tid], Instant::now() + self.timeout);
         }
         self.threads.retain(|tid, _| stays(tid));
         Ok(())
@@ -445,7 +451,7 @@ impl Vessel {
         self.control.submit_aside(self.first.slot, &list, room)
     }
 
-    /// Reaps a child that has exited.
+    /// Reaps a child that has exited, and waits until the TIDs of its other threads are free.
     pub(crate) fn reap(&self, child: &Vessel) -> Result<(), VesselError> {
         const WALL: u64 = 0x4000_0000;
         // The child is in the same PID namespace or a nested one.
@@ -455,7 +461,15 @@ impl Vessel {
         };
         let arguments = args![name.ok_or(VesselError::Died)?, 0, WALL, 0];
         self.call("reap a process", libc::SYS_wait4, arguments)?;
+        // Its PID may live on as a PGID or SID.
+        let others = child.host_tids().filter(|tid| *tid != child.pid);
+        wait_until_free(others, Instant::now() + self.timeout);
         Ok(())
+    }
+
+    /// Returns the TIDs of all its threads on this host.
+    pub(crate) fn host_tids(&self) -> impl Iterator<Item = u32> + '_ {
+        self.threads.values().map(|thread| thread.host_tid)
     }
 
     /// Kills the process.

@@ -23,6 +23,7 @@ use crate::vessels::spawn::HelperNamespaces;
 use crate::vessels::spawn::Spawned;
 use crate::vessels::spawn_options::PidNamespaceMode;
 use crate::vessels::spawn_options::SpawnOptions;
+use crate::vessels::vessel::wait_until_free;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
 use pmig_runtime::systemd::scope::is_for_arrival;
@@ -83,10 +84,18 @@ impl TreeRestorer {
     pub(super) fn taken(tree: &Tree) -> Option<u32> {
         let deadline = Instant::now() + EXIT_TIMEOUT;
         let numbers = plan::numbers(tree);
+        let mut has_waited = false;
         for number in &numbers {
             while threads::restore::is_ending(*number) && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(1));
+                has_waited = true;
             }
+        }
+        if has_waited {
+            let gone = numbers
+                .iter()
+                .filter(|tid| !threads::restore::in_use(**tid));
+            wait_until_free(gone.copied(), deadline);
         }
         numbers
             .into_iter()

@@ -30,7 +30,6 @@ use crate::registry::stage;
 use crate::resources::mempolicy;
 use crate::resources::namespaces;
 use crate::resources::namespaces::users::PreparedUserNamespace;
-use crate::resources::threads;
 use crate::restorer::open_files;
 use crate::restorer::prebuild::forks;
 use crate::restorer::tree_restorer::prebuilt::Prebuilt;
@@ -45,6 +44,7 @@ use crate::vessels::plan;
 use crate::vessels::restore_plan::RestorePlan;
 use crate::vessels::spawn::HelperNamespaces;
 use crate::vessels::spawn::Spawner;
+use crate::vessels::vessel::wait_until_free;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
 use pmig_host::process::cgroup_directory;
@@ -473,14 +473,10 @@ impl TreeRestorer {
             process::pidfd_wait(vessel.pidfd(), left);
         };
         all().for_each(wait);
-        let pids: Vec<u32> = all().map(Vessel::pid).collect();
+        let tids: Vec<u32> = all().flat_map(Vessel::host_tids).collect();
         self.release_spawner(abi::DISCARD);
         // A retry needs the same PIDs, which are free only once the processes are reaped.
-        for pid in pids {
-            while threads::restore::in_use(pid) && Instant::now() < deadline {
-                std::thread::sleep(Duration::from_millis(1));
-            }
-        }
+        wait_until_free(tids, deadline);
         self.nodes.clear();
         self.prebuilt = Prebuilt::default();
         // A retry also needs what the resources hold, such as a pty index.

@@ -371,4 +371,28 @@ mod tests {
         vessel.retain_threads(&HashSet::new()).expect("ended");
         assert_eq!(status(vessel.pid(), "Threads:"), "1");
     }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn the_tids_of_a_dismantled_vessel_are_free_at_once() {
+        require_root();
+        let pid = free_pid(3);
+        let mut tree = image(pid);
+        add_threads(&mut tree, pid + 1..pid + 3);
+        // It is a race with the last thread's exit.
+        for round in 0..300 {
+            let mut restorer = vessel(&tree, &SpawnOptions::default()).0;
+            restorer.preopen(&tree).expect("preopened");
+            restorer.prebuild_processes(&tree).expect("prebuilt");
+            // A thread has to flush its dentries in procfs before it frees its TID.
+            for tid in pid..pid + 3 {
+                let entries = std::fs::read_dir(format!("/proc/{pid}/task/{tid}"));
+                assert!(entries.expect("a thread").count() > 10);
+            }
+            let none = HashSet::new();
+            restorer.dismantle(&none, &none).expect("dismantled");
+            let held = (pid..pid + 3).find(|tid| pmig_sys::process::is_pid_allocated(*tid));
+            assert_eq!(held, None, "round {round}");
+        }
+    }
 }
