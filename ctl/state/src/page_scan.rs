@@ -35,12 +35,31 @@ pub(crate) fn open(image: &Image) -> Result<File, CaptureError> {
     File::open(&path).map_err(io(format!("open {path}")))
 }
 
-/// See [`crate::page_scan::scan_pages`]. The process is known to have the sorted pages `known`.
-pub(crate) fn scan(image: &Image, known: &[Range<u64>]) -> Result<Vec<PageRange>, CaptureError> {
+/// The result of an earlier scan in the same freeze.
+#[derive(Debug, Default)]
+pub(crate) struct Scanned {
+    /// The addresses that it has covered, in ascending order.
+    pub(crate) parts: Vec<Range<u64>>,
+    /// The process's own pages in them, likewise.
+    pub(crate) own: Vec<Range<u64>>,
+}
+
+impl Scanned {
+    /// Returns what it says of the sorted `parts`.
+    pub(crate) fn within(&self, parts: &[Range<u64>]) -> Self {
+        Self {
+            parts: ranges::intersect(&self.parts, parts),
+            own: ranges::intersect(&self.own, parts),
+        }
+    }
+}
+
+/// Like [`scan_pages`], without walking the page tables again that are `known`.
+pub(crate) fn scan(image: &Image, known: &Scanned) -> Result<Vec<PageRange>, CaptureError> {
     let pagemap = open(image)?;
-    let mut ranges = known.to_vec();
-    ranges.retain(|range| range.end - range.start >= SKIPPED);
-    for part in ranges::subtract(&private_parts(&image.vmas), &ranges) {
+    let (mut skipped, mut ranges) = (known.parts.clone(), known.own.clone());
+    skipped.retain(|part| part.end - part.start >= SKIPPED);
+    for part in ranges::subtract(&private_parts(&image.vmas), &skipped) {
         scan_private(&pagemap, part, &mut ranges)?;
     }
     Ok(join(ranges).iter().map(wire).collect())
@@ -127,5 +146,5 @@ pub(crate) fn visit(
 /// Lists the pages that the process owns in its private mappings, in ascending order. The cost depends on the populated
 /// pages, not on the mapped size.
 pub fn scan_pages(image: &Image) -> Result<Vec<PageRange>, CaptureError> {
-    scan(image, &[])
+    scan(image, &Scanned::default())
 }

@@ -44,8 +44,9 @@ pub fn scan_precopied(
     let clean = |image: &Image| clean.get(&image.host_pid());
     let lost = |error: VesselError| CaptureError::Lost(error.to_string());
     let cow_children = RestorePlan::of(tree).map_err(lost)?.cow_children;
-    let scan = |image: &Image| match image.sharing.memory.get() {
-        0 => page_scan::scan(image, clean(image).map_or(&[], |clean| &clean.pages)),
+    let scan = |image: &Image| match (image.sharing.memory.get(), clean(image)) {
+        (0, Some(clean)) => page_scan::scan(image, &clean.scanned),
+        (0, None) => page_scan::scan_pages(image),
         _ => Ok(Vec::new()),
     };
     let present: Result<Vec<_>, _> = parallel::map(&tree.processes, scan).into_iter().collect();

@@ -4,7 +4,9 @@
 use crate::capture::*;
 use crate::compat::facts;
 use crate::image::pipe::PipeBytes;
+use crate::page_scan::scan;
 use crate::page_scan::scan_pages;
+use crate::page_scan::Scanned;
 use crate::restorer::testing::*;
 use crate::vessels::spawn_options::SpawnOptions;
 use pmig_host::process_tree::resident_bytes;
@@ -109,6 +111,21 @@ fn only_pages_with_contents_are_found_and_quickly() {
     );
     assert!(elapsed < Duration::from_millis(100), "{elapsed:?}");
     assert!(resident_bytes(pid) >= 5 * PAGE);
+
+    // An earlier scan is believed where it is valid, and only there.
+    let earlier = Scanned {
+        parts: vec![0x6100_0000..0x6100_4000, sparse..sparse + (1 << 30)],
+        own: vec![0x6100_0000..0x6100_2000, sparse + PAGE..sparse + 3 * PAGE],
+    };
+    let valid = earlier.within(std::slice::from_ref(&(sparse..sparse + (64 << 30))));
+    assert_eq!(
+        ranges(&scan(&image, &valid).expect("scan")),
+        [
+            0x6100_1000..0x6100_2000,
+            sparse + PAGE..sparse + 3 * PAGE,
+            sparse + (40 << 30)..sparse + (40 << 30) + PAGE,
+        ]
+    );
 }
 
 #[test]

@@ -73,7 +73,7 @@ pub(super) fn find(tree: &Tree) -> io::Result<Paths> {
     }
     let mut pieces = Vec::new();
     for image in tree.processes.iter().filter(|_| !rest.is_empty()) {
-        let pages = page_scan::scan(image, &[]).map_err(io::Error::other)?;
+        let pages = page_scan::scan_pages(image).map_err(io::Error::other)?;
         pieces.extend(
             ranges::from_wire(&pages)
                 .into_iter()

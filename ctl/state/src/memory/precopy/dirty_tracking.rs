@@ -12,6 +12,7 @@
 use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;
 use crate::image::ranges;
+use crate::page_scan::Scanned;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::pagemap;
 use pmig_sys::pagemap::ScanFilter;
@@ -148,8 +149,18 @@ impl DirtyLog {
     /// Returns the clean pages among `candidates`, both in ascending order. The result is exact only while the process
     /// is frozen.
     pub(crate) fn unchanged(&self, candidates: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
+        Ok(self.inspect(candidates)?.0)
+    }
+
+    /// Like [`Self::unchanged`], and also returns all pages in and between the candidates. Outside anonymous mappings, those
+    /// include file pages.
+    pub(crate) fn inspect(
+        &self,
+        candidates: &[Range<u64>],
+    ) -> io::Result<(Vec<Range<u64>>, Scanned)> {
+        let mut seen = Scanned::default();
         if candidates.is_empty() {
-            return Ok(Vec::new());
+            return Ok((Vec::new(), seen));
         }
         let (mut clean, mut dirty) = (Vec::new(), Vec::new());
         let file = File::open(procfs::path::pagemap(self.pid))?;
@@ -157,7 +168,9 @@ impl DirtyLog {
         for near in candidates.chunk_by(|one, next| next.start - one.end < HUGE_PAGE / 2) {
             let span = near[0].start..near[near.len() - 1].end;
             let categories = pagemap::OWN.any | pagemap::SOFT_DIRTY | pagemap::HUGE;
+            seen.parts.push(span.clone());
             let scanned = crate::page_scan::visit(&file, span, &MAPPED, categories, |region| {
+                seen.own.push(region.start..region.end);
                 let parts = ranges::clip(near, &(region.start..region.end));
                 match region.categories & pagemap::SOFT_DIRTY {
                     0 => clean.extend(parts),
@@ -199,7 +212,7 @@ impl DirtyLog {
         // Read the log last: an invalidation is logged before it changes a page table.
         let log = self.tracker.invalidations()?;
         let protected = without(protected, log.other);
-        Ok(without([clean, protected].concat(), log.unmapped))
+        Ok((without([clean, protected].concat(), log.unmapped), seen))
     }
 
     /// Ends the tracking of a process that stays on this host, and collapses its huge pages again. This may take long.

@@ -16,6 +16,7 @@ use crate::memory::precopy::dirty_tracking::exclusive;
 use crate::memory::precopy::dirty_tracking::scan;
 use crate::memory::precopy::dirty_tracking::DirtyLog;
 use crate::memory::staging;
+use crate::page_scan::Scanned;
 use crate::parallel;
 use crate::parallel::in_background;
 use pmig_host::process_tree;
@@ -74,6 +75,8 @@ pub struct CleanPages {
     pub pages: Vec<Range<u64>>,
     /// Whether the destination has them in a staged address space.
     pub is_staged: bool,
+    /// The scan that has found them.
+    pub(crate) scanned: Scanned,
 }
 
 /// Returns the mappings of a process that can be tracked: the private anonymous ones.
@@ -235,16 +238,16 @@ impl PrecopyProcess {
     /// Returns the sent pages of the frozen process that are still clean.
     fn unchanged(&self) -> io::Result<Vec<Range<u64>>> {
         dirty_tracking::ensure_reliable(self.pid)?;
-        self.unchanged_in(&ranges::join(mappings(self.pid)?))
+        Ok(self.inspect(&ranges::join(mappings(self.pid)?))?.0)
     }
 
-    /// Like [`Self::unchanged`], given its anonymous mappings. `maps` was read while the process ran, so a file may have
-    /// been mapped there before the pages were scanned.
-    fn unchanged_in(&self, mappings: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
+    /// [Inspects](DirtyLog::inspect) the sent pages in its anonymous `mappings`. Those of a round were listed while the process
+    /// ran, so a file may have been mapped there before the pages were scanned.
+    fn inspect(&self, mappings: &[Range<u64>]) -> io::Result<(Vec<Range<u64>>, Scanned)> {
         let Some(log) = &self.log else {
-            return Ok(Vec::new());
+            return Ok(Default::default());
         };
-        log.unchanged(&ranges::intersect(&self.sent, mappings))
+        log.inspect(&ranges::intersect(&self.sent, mappings))
     }
 
     /// Returns the valid pages of the frozen process, whose capture is `image`; `None` if there are none.
@@ -270,13 +273,11 @@ impl PrecopyProcess {
                     .collect(),
             ),
         };
-        let pages = self
-            .unchanged_in(&mappings)
-            .ok()
-            .filter(|pages| !pages.is_empty())?;
-        Some(CleanPages {
+        let (pages, scanned) = self.inspect(&mappings).ok()?;
+        (!pages.is_empty()).then(|| CleanPages {
             pages,
             is_staged: self.staged.is_some(),
+            scanned: scanned.within(&mappings),
         })
     }
 
