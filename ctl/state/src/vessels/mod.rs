@@ -25,4 +25,5 @@ pub mod restore_plan;
 pub mod spawn;
 pub mod spawn_options;
 pub mod syscall_list;
+pub(crate) mod tids;
 pub mod vessel;

@@ -13,6 +13,7 @@ use crate::vessels::syscall_list;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::CallResults;
 use crate::vessels::syscall_list::List;
+use crate::vessels::tids::wait_until_free;
 use linux_raw_sys::general;
 use pmig_host::error::VesselError;
 use pmig_sys::process;
@@ -34,16 +35,6 @@ use std::time::Instant;
 
 /// The resource number of the open file limit.
 const RLIMIT_NOFILE: u32 = general::RLIMIT_NOFILE;
-
-/// Waits until ending tasks have freed their `tids`. That is their last step, after `clear_child_tid`, the pidfd and the parent
-/// are woken (`release_task()`, kernel/exit.c). Whoever claims one that is still allocated at the `deadline` fails.
-pub(crate) fn wait_until_free(tids: impl IntoIterator<Item = u32>, deadline: Instant) {
-    for tid in tids {
-        while process::is_pid_allocated(tid) && Instant::now() < deadline {
-            std::thread::sleep(Duration::from_micros(100));
-        }
-    }
-}
 
 /// A process that is being restored, or a helper.
 #[derive(Debug)]
@@ -232,10 +223,12 @@ impl Vessel {
     /// Ends all threads but the leader and `tids`, and waits until their TIDs are free.
     pub(crate) fn retain_threads(&mut self, tids: &HashSet<u32>) -> Result<(), VesselError> {
         let stays = |tid: &u32| *tid == self.own_pid || tids.contains(tid);
-        for (_, thread) in self.threads.iter().filter(|(tid, _)| !stays(tid)) {
+        let ending = self.threads.iter().filter(|(tid, _)| !stays(tid));
+        for (_, thread) in ending.clone() {
             self.control.end(thread.slot, self.pidfd(), self.timeout)?;
-            wait_until_free([thread.host_tid], Instant::now() + self.timeout);
         }
+        let ended = ending.map(|(_, thread)| thread.host_tid);
+        wait_until_free(ended, Instant::now() + self.timeout);
         self.threads.retain(|tid, _| stays(tid));
         Ok(())
     }

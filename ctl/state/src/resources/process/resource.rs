@@ -6,8 +6,8 @@ use crate::engine::prelude::*;
 use crate::image::process::Image;
 use crate::image::thread::ThreadCredentials;
 use crate::image::thread::ThreadImage;
-use crate::resources::threads;
 use crate::vessels::plan;
+use crate::vessels::tids;
 use pmig_core::obstacle::destination;
 use pmig_sys::process::own_capabilities;
 use pmig_sys::procfs::system;
@@ -43,7 +43,7 @@ fn check_pids(tree: &Tree, check: &mut Check<'_>) {
     let limit = system::sysctl("kernel/pid_max").unwrap_or(u64::MAX);
     if let Some(large) = pids.iter().find(|pid| u64::from(**pid) >= limit) {
         check.report.add(&destination::PID_LIMIT, large.to_string());
-    } else if let Some(taken) = pids.iter().find(|pid| threads::restore::in_use(**pid)) {
+    } else if let Some(taken) = pids.iter().find(|pid| tids::in_use(**pid)) {
         // After the freeze the PID namespace has already been chosen. A tree that includes PID 1 gets its own.
         if check.mode == CaptureMode::Running && !pids.contains(&1) {
             check.report.add(&destination::PID_TAKEN, taken.to_string());

@@ -10,9 +10,6 @@ use crate::vessels::syscall_list::List;
 use libc::KEY_SPEC_PROCESS_KEYRING;
 use libc::KEY_SPEC_THREAD_KEYRING;
 use linux_raw_sys::general;
-use nix::errno::Errno;
-use nix::sys::signal::kill;
-use nix::unistd::Pid;
 use pmig_host::error::VesselError;
 use pmig_sys::procfs::stat::Stat;
 use pmig_wire::record::Kind;
@@ -24,15 +21,6 @@ use pmig_wire::thread::THREAD_KEYRING;
 
 /// The `comm` of a vessel until it gets the program's.
 const VESSEL_NAME: &str = "pmig-vessel";
-
-/// Returns whether a task of this host has this TID.
-pub(crate) fn in_use(tid: u32) -> bool {
-    // Equivalent to checking `/proc`, without a path walk for each of many threads.
-    match i32::try_from(tid) {
-        Ok(0) | Err(_) => false,
-        Ok(tid) => kill(Pid::from_raw(tid), None) != Err(Errno::ESRCH),
-    }
-}
 
 /// Returns whether the task will disappear soon: a zombie, or a vessel that was killed or belongs to a failing
 /// migration.

@@ -23,11 +23,10 @@ use crate::vessels::spawn::HelperNamespaces;
 use crate::vessels::spawn::Spawned;
 use crate::vessels::spawn_options::PidNamespaceMode;
 use crate::vessels::spawn_options::SpawnOptions;
-use crate::vessels::vessel::wait_until_free;
+use crate::vessels::tids::is_taken;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
 use pmig_runtime::systemd::scope::is_for_arrival;
-use pmig_sys::process;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::collections::VecDeque;
@@ -84,22 +83,12 @@ impl TreeRestorer {
     pub(super) fn taken(tree: &Tree) -> Option<u32> {
         let deadline = Instant::now() + EXIT_TIMEOUT;
         let numbers = plan::numbers(tree);
-        let mut has_waited = false;
         for number in &numbers {
             while threads::restore::is_ending(*number) && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(1));
-                has_waited = true;
             }
         }
-        if has_waited {
-            let gone = numbers
-                .iter()
-                .filter(|tid| !threads::restore::in_use(**tid));
-            wait_until_free(gone.copied(), deadline);
-        }
-        numbers
-            .into_iter()
-            .find(|number| threads::restore::in_use(*number) || process::is_pid_allocated(*number))
+        numbers.into_iter().find(|number| is_taken(*number))
     }
 
     fn spawn_at(tree: &Tree, options: &SpawnOptions, inside: bool) -> Result<Self, VesselError> {
@@ -196,7 +185,7 @@ impl TreeRestorer {
         let taken = plan::numbers(tree)
             .into_iter()
             .filter(|number| !self.own.pid_namespace && !prebuilt.contains(number))
-            .find(|number| threads::restore::in_use(*number) || process::is_pid_allocated(*number));
+            .find(|number| is_taken(*number));
         match taken {
             Some(tid) => Err(outgrown(&format!("its TID {tid} is in use here"))),
             None => Ok(()),

@@ -44,7 +44,7 @@ use crate::vessels::plan;
 use crate::vessels::restore_plan::RestorePlan;
 use crate::vessels::spawn::HelperNamespaces;
 use crate::vessels::spawn::Spawner;
-use crate::vessels::vessel::wait_until_free;
+use crate::vessels::tids::wait_until_free;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
 use pmig_host::process::cgroup_directory;
