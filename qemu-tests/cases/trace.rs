@@ -20,6 +20,7 @@ use crate::cases::refusals::refuses;
 use crate::cases::workload::agents;
 use crate::cases::workload::migrate;
 use crate::cases::workload::travel;
+use crate::cases::workload::travel_with;
 use crate::cases::workload::Workload;
 use crate::cases::workload::PROGRAMS;
 
@@ -226,7 +227,8 @@ fn forbidden(cluster: &Cluster) -> Result<()> {
     refuses(&agents, workload.pid, "trace-forbidden")?;
     workload.wait_for_beat(cluster.guest(0))?;
     workload.finish(cluster.guest(0))?;
-    Ok(())
+    // Others move, although their vessels cannot use `pidfd_getfd`.
+    travel_with(cluster, &agents, "m1_anonymous_memory", &[1])
 }
 
 /// All numbers were seen to be written, in their order, and every call that has begun has ended.

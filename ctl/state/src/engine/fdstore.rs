@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The fdstore: the open files of a tree, created once in the restore helper. All vessels inherit them and install
-//! their own.
+//! The fdstore: the open files of a tree, created once in the restore helper. Vessels inherit or
+//! [borrow](FdStore::borrowers) them, and install their own.
 
 use crate::engine::needs::Needs;
 use crate::engine::proxy::PendingProxy;
@@ -35,6 +35,7 @@ use std::cell::Cell;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
+use std::collections::HashSet;
 use std::ffi::CString;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -52,6 +53,9 @@ pub(crate) struct FdStore {
     fds: HashMap<u32, u32>,
     /// IDs of the files that were opened after the processes were forked, and so are not inherited.
     pub(crate) late: BTreeSet<u32>,
+    /// PIDs of the vessels that share their creator's fd table until they install their fds, and then fetch only their own
+    /// files. Copying and closing the fdstore in every process would cost processes × files, with a `FUSE_FLUSH` for each.
+    pub(crate) borrowers: HashSet<u32>,
     /// Read-only fds of memfds, for mappings that can never become writable.
     read_only: HashMap<u32, u32>,
     /// Open files that the agent holds for the module, by ID.
@@ -81,6 +85,11 @@ impl FdStore {
         self.late.insert(id);
     }
 
+    /// Returns whether `vessel` is one of the [borrowers](Self::borrowers).
+    pub(crate) fn is_borrowed_by(&self, vessel: &Vessel) -> bool {
+        self.borrowers.contains(&vessel.own_pid())
+    }
+
     /// Returns the restore helper's fd of the open file `id`.
     pub(crate) fn fd_of(&self, id: u32) -> Result<u32, VesselError> {
         let fd = self.fds.get(&id).copied();
@@ -106,7 +115,7 @@ pub(crate) struct FileRestorer<'a> {
 
     pub(crate) proxy: RefCell<Option<PendingProxy>>,
 
-    /// Index of the process whose supplementary groups the restore helper has.
+    /// Index of a process whose supplementary groups the restore helper has.
     groups_of: Cell<Option<usize>>,
     /// Queued system calls of the restore helper.
     pub(crate) batch: RefCell<Batch>,
@@ -152,6 +161,7 @@ impl<'a> FileRestorer<'a> {
             restore_helper: pidfd,
             fds: self.fds.into_inner(),
             late: BTreeSet::new(),
+            borrowers: HashSet::new(),
             read_only: self.read_only.into_inner(),
             lent: HashMap::new(),
             states: self.states,
@@ -191,6 +201,12 @@ impl<'a> FileRestorer<'a> {
         self.holder(id).0
     }
 
+    /// Returns the fsuid, fsgid and supplementary groups of the first process that has an open file.
+    pub(crate) fn credentials_of(&self, id: u32) -> ((u32, u32), Option<&[u32]>) {
+        let image = self.holder(id).1;
+        (image.file_user(), opener::groups(image))
+    }
+
     /// Returns whether the first process that has an open file has fsuid and fsgid 0.
     pub(crate) fn is_of_root(&self, id: u32) -> bool {
         Opener::of(self.holder(id).1) == Opener::Root
@@ -223,7 +239,11 @@ impl<'a> FileRestorer<'a> {
     pub(crate) fn opener_of(&self, id: u32) -> Result<Opener, VesselError> {
         let (index, image) = self.holder(id);
         let opener = Opener::of(image);
-        if opener != Opener::Root && self.groups_of.get() != Some(index) {
+        let current = self
+            .groups_of
+            .get()
+            .and_then(|index| self.tree.processes.get(index));
+        if opener != Opener::Root && current.and_then(opener::groups) != opener::groups(image) {
             opener::set_supplementary_groups(self.restore_helper, image)?;
             self.groups_of.set(Some(index));
         }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Passes open files to vessels with `pidfd_getfd`. This serves files that depend on the processes, and so are opened
-//! too late to be inherited.
+//! too late to be inherited, and vessels that have [borrowed](FdStore::borrowers) the fdstore.
 
 use crate::engine::fdstore::FdStore;
 use crate::vessels::batch::BATCH;
@@ -14,24 +14,22 @@ use pmig_wire::record::Kind;
 use std::collections::BTreeSet;
 use std::io;
 
-/// Gives `vessel` the late files among the open files `ids`.
+/// Gives `vessel` those of the open files `ids` that it has not inherited.
 pub(crate) fn fetch(
     vessel: &Vessel,
     restore_helper: &Vessel,
     ids: impl Iterator<Item = u32>,
     store: &FdStore,
 ) -> Result<(), VesselError> {
-    if store.late.is_empty() {
+    let has_none = store.is_borrowed_by(vessel);
+    if store.late.is_empty() && !has_none {
         return Ok(());
     }
-    let needed: BTreeSet<u32> = ids.filter(|id| store.late.contains(id)).collect();
+    let needed: BTreeSet<u32> = ids
+        .filter(|id| has_none || store.late.contains(id))
+        .collect();
     let fds: Result<Vec<u32>, VesselError> = needed.into_iter().map(|id| store.fd_of(id)).collect();
-    take(
-        vessel,
-        restore_helper.own_pid(),
-        fds?,
-        (restore_helper, store),
-    )
+    take_from_helper(vessel, restore_helper, &fds?, store)
 }
 
 /// Gives the whole fdstore to a vessel that was forked before it was filled.
@@ -43,6 +41,15 @@ pub(crate) fn take_all(
     let fds = procfs::tasks::fds(restore_helper.pid())
         .and_then(Iterator::collect::<io::Result<Vec<u32>>>);
     let fds = fds.map_err(VesselError::agent("list the fdstore"))?;
+    take_from_helper(vessel, restore_helper, &fds, store)
+}
+
+fn take_from_helper(
+    vessel: &Vessel,
+    restore_helper: &Vessel,
+    fds: &[u32],
+    store: &FdStore,
+) -> Result<(), VesselError> {
     fds.chunks(BATCH).try_for_each(|some| {
         take(
             vessel,

@@ -187,7 +187,11 @@ impl Vessel {
         for table in image.tables() {
             let vessel = self.through(table.tid)?;
             let ids = table.descriptors.iter().map(|one| one.file.get());
-            late_files::fetch(&vessel, restore_helper, ids, store)?;
+            let borrows = store.is_borrowed_by(&vessel);
+            match borrows {
+                true => fdtable::restore::unshare_empty(&vessel)?,
+                false => late_files::fetch(&vessel, restore_helper, ids, store)?,
+            }
             let empty = FdTable {
                 index,
                 tid: table.tid,
@@ -200,7 +204,10 @@ impl Vessel {
                 0 => std::mem::take(&mut first),
                 _ => List::new(),
             };
-            fdtable::restore::place(&vessel, list, &table, store)?;
+            match borrows {
+                true => fdtable::restore::fetch(&vessel, list, &table, (restore_helper, store))?,
+                false => fdtable::restore::place(&vessel, list, &table, store)?,
+            }
         }
         self.run(&first).map(drop)
     }

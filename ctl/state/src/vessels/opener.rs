@@ -112,17 +112,18 @@ pub(crate) fn open_flags(of: &OpenFile) -> i32 {
     flags(of, &AT_OPEN)
 }
 
+/// Returns the supplementary groups of the leader.
+pub(crate) fn groups(image: &Image) -> Option<&[u32]> {
+    Some(&image.threads.first()?.credentials.as_ref()?.groups)
+}
+
 /// Gives a vessel the supplementary groups of the process, for permission checks.
 pub(crate) fn set_supplementary_groups(vessel: &Vessel, image: &Image) -> Result<(), VesselError> {
-    let leader = image
-        .threads
-        .first()
-        .and_then(|one| one.credentials.as_ref());
-    let Some(own) = leader else {
+    let Some(groups) = groups(image) else {
         return Ok(());
     };
     let mut list = List::new();
-    set_groups(&mut list, &own.groups);
+    set_groups(&mut list, groups);
     vessel.run(&list)?;
     Ok(())
 }

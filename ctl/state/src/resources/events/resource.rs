@@ -81,7 +81,8 @@ fn fill_epoll_sets(table: &FdTable<'_>) -> Result<(), VesselError> {
     }
     let entries = sets.iter().flat_map(|set| &set.entries);
     let watched = entries.map(|entry| entry.target.get());
-    late_files::fetch(table.vessel, table.helper, watched, table.store)?;
+    let needed = watched.chain(sets.iter().map(|set| set.id));
+    late_files::fetch(table.vessel, table.helper, needed, table.store)?;
     events::restore::watch(table.vessel, sets, table.store)
 }
 

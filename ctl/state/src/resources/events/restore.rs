@@ -237,7 +237,7 @@ fn set(restore_helper: &Vessel, fd: u32, timer: &Timerfd) -> Result<(), VesselEr
 
 /// An epoll set and its entries.
 pub(crate) struct EpollSet {
-    id: u32,
+    pub(crate) id: u32,
     pub(crate) entries: Vec<EpollEntry>,
 }
 
@@ -271,7 +271,7 @@ impl EpollSets {
     }
 }
 
-/// Adds the entries of epoll sets. `vessel` has all its files in the fdstore, but none installed yet. A signalfd is
+/// Adds the entries of epoll sets. `vessel` has them and their targets in the fdstore, and no fd installed yet. A signalfd is
 /// polled for the process that adds it, so the first process that has the set must do this.
 pub(crate) fn watch(
     vessel: &Vessel,

@@ -7,6 +7,7 @@ use crate::image::fdtable::FsContext;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::ghost_files::removed_directories;
+use crate::vessels::batch;
 use crate::vessels::opener;
 use crate::vessels::opener::Opener;
 use crate::vessels::syscall_list::args;
@@ -14,7 +15,10 @@ use crate::vessels::syscall_list::List;
 use crate::vessels::syscall_list::What;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
+use pmig_sys::process;
+use pmig_wire::file::Descriptor;
 use pmig_wire::file::DESCRIPTOR_CLOEXEC;
+use std::collections::HashSet;
 
 /// Number of file descriptors installed by one list.
 const BATCH: usize = 8192;
@@ -28,10 +32,8 @@ pub(crate) fn place(
 ) -> Result<(), VesselError> {
     for batch in table.descriptors.chunks(BATCH) {
         for descriptor in batch {
-            let cloexec = descriptor.flags.get() & DESCRIPTOR_CLOEXEC != 0;
-            let flags = if cloexec { libc::O_CLOEXEC } else { 0 };
+            let (fd, flags) = (descriptor.fd.get(), dup_flags(descriptor));
             let from = store.fd_of(descriptor.file.get())?;
-            let fd = descriptor.fd.get();
             let what = What::Argument("install fd", 1);
             list.expect(what, libc::SYS_dup3, args![from, fd, flags], fd.into());
         }
@@ -40,13 +42,100 @@ pub(crate) fn place(
     vessel.run(&list).map(drop)
 }
 
+/// Returns the PIDs of the processes that should [borrow](FdStore::borrowers) the fdstore: those that have less than half of
+/// its files. They must have one thread, since `close_range` would leave the others behind in the shared table.
+pub(crate) fn borrowers(tree: &Tree, restore_helper: &Vessel) -> HashSet<u32> {
+    // Yama may forbid `pidfd_getfd` even to root, and so may the profile of a container. It checks that before the fd.
+    let probe = process::pidfd_getfd(restore_helper.pidfd(), i32::MAX as u32);
+    let is_allowed = probe.is_err_and(|error| error.raw_os_error() == Some(libc::EBADF));
+    // A process in nested namespaces replaces files in its copy of the fdstore.
+    if !is_allowed || tree.container.is_some() || !tree.spaces.is_empty() {
+        return HashSet::new();
+    }
+    let borrows =
+        |image: &&Image| image.threads.len() == 1 && 2 * image.descriptors.len() < tree.files.len();
+    tree.processes
+        .iter()
+        .filter(borrows)
+        .map(Image::pid)
+        .collect()
+}
+
+/// Gives a borrower an empty fd table. The kernel copies and closes only fds 0 to 63 of the shared one (`sane_fdtable_size()`, fs/file.c).
+pub(crate) fn unshare_empty(vessel: &Vessel) -> Result<(), VesselError> {
+    let arguments = args![0, u32::MAX, libc::CLOSE_RANGE_UNSHARE];
+    vessel
+        .call("unshare the fd table", libc::SYS_close_range, arguments)
+        .map(drop)
+}
+
+/// Like [`place`] for a borrower, which gets the files from the restore helper. Leaves it no fd of the fdstore.
+pub(crate) fn fetch(
+    vessel: &Vessel,
+    mut list: List,
+    table: &FdTableView<'_>,
+    (restore_helper, store): (&Vessel, &FdStore),
+) -> Result<(), VesselError> {
+    const WHAT: &str = "open a pidfd of the restore helper";
+    // `pidfd_getfd` takes the lowest free fd. If that is the right one, no close is needed, and so no flush.
+    let mut lowest = 0;
+    for batch in table.descriptors.chunks(batch::BATCH) {
+        let fresh = list.call(
+            WHAT,
+            libc::SYS_pidfd_open,
+            args![restore_helper.own_pid(), 0],
+        );
+        let arguments = args![fresh, libc::F_DUPFD_CLOEXEC, store.scratch];
+        let helper = list.call(WHAT, libc::SYS_fcntl, arguments);
+        list.call("close a file descriptor", libc::SYS_close, args![fresh]);
+        for descriptor in batch {
+            let (fd, flags) = (descriptor.fd.get(), dup_flags(descriptor));
+            let from = store.fd_of(descriptor.file.get())?;
+            let what = "get a file descriptor of the restore helper";
+            list.expect(
+                what,
+                libc::SYS_pidfd_getfd,
+                args![helper, from, 0],
+                lowest.into(),
+            );
+            if fd != lowest {
+                let what = What::Argument("install fd", 1);
+                list.expect(what, libc::SYS_dup3, args![lowest, fd, flags], fd.into());
+                list.call("close a file descriptor", libc::SYS_close, args![lowest]);
+                continue;
+            }
+            lowest += 1;
+            if flags == 0 {
+                let what = What::Argument("clear FD_CLOEXEC of fd", 0);
+                list.call(what, libc::SYS_fcntl, args![fd, libc::F_SETFD, 0]);
+            }
+        }
+        // With the pidfd go the files that were fetched for epoll sets.
+        add_close_store(&mut list, store);
+        vessel.privileged(|| vessel.run(&std::mem::take(&mut list)))?;
+    }
+    vessel.run(&list).map(drop)
+}
+
+fn dup_flags(descriptor: &Descriptor) -> i32 {
+    match descriptor.flags.get() & DESCRIPTOR_CLOEXEC {
+        0 => 0,
+        _ => libc::O_CLOEXEC,
+    }
+}
+
+fn add_close_store(list: &mut List, store: &FdStore) {
+    let arguments = args![store.scratch, u32::MAX, 0];
+    list.call("close the fdstore", libc::SYS_close_range, arguments);
+}
+
 /// Closes the fdstore that the vessel inherited from the restore helper.
 pub(crate) fn close_store(vessel: &Vessel, store: &FdStore) -> Result<(), VesselError> {
     let mut list = List::new();
-    let arguments = args![store.scratch, u32::MAX, 0];
-    list.call("close the fdstore", libc::SYS_close_range, arguments);
-    vessel.run(&list)?;
-    Ok(())
+    if !store.is_borrowed_by(vessel) {
+        add_close_store(&mut list, store);
+    }
+    vessel.run(&list).map(drop)
 }
 
 /// Sets the working directory, root and umask of `vessel`. Afterwards paths resolve as they do for the program.

@@ -59,10 +59,16 @@ fn open_all(
             object: of.display(),
         });
     }
-    // The restore helper has the supplementary groups of one process at a time.
-    let same = |one: &&OpenFile, other: &&OpenFile| {
-        restorer.place_of(one.id()) == restorer.place_of(other.id())
-    };
+    // The restore helper has one set of supplementary groups at a time, and looks up each directory once for all its files.
+    let credentials = |of: &OpenFile| restorer.credentials_of(of.id());
+    let mut files = files.to_vec();
+    files.sort_by_cached_key(|&of| {
+        (
+            credentials(of),
+            split(&of.path).map(|(directory, _)| directory),
+        )
+    });
+    let same = |one: &&OpenFile, other: &&OpenFile| credentials(one) == credentials(other);
     for some in files.chunk_by(same).flat_map(|all| all.chunks(BATCH)) {
         let mut wanted = Vec::with_capacity(some.len());
         for of in some {

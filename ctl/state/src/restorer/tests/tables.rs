@@ -3,12 +3,13 @@
 //! checked.
 
 use crate::image::fdtable::UnsharedThread;
+use crate::image::tree::Tree;
 use crate::restorer::testing::*;
-use crate::restorer::*;
 use crate::vessels::spawn_options::SpawnOptions;
 use pmig_wire::file::open;
 use pmig_wire::file::Descriptor;
 use pmig_wire::file::FileKind;
+use pmig_wire::file::DESCRIPTOR_CLOEXEC;
 use pmig_wire::record::Reader;
 use pmig_wire::thread::Apart;
 use std::fs;
@@ -158,4 +159,60 @@ fn processes_share_with_others_than_their_parents() {
     let numbers = |pid| -> Vec<u32> { descriptors(pid).iter().map(|(fd, _)| *fd).collect() };
     let all: Vec<_> = (pid..pid + 5).map(numbers).collect();
     assert_eq!(all, [vec![5], vec![], vec![], vec![7], vec![5]]);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn no_process_copies_the_files_of_the_others() {
+    require_root();
+    // Dense over several lists, with gaps, below a process with threads, and with no fd at all.
+    let all: [(u32, u32, Vec<u32>); 5] = [
+        (0, 0, (0..300).collect()),
+        (0, 2, (0..400).collect()),
+        (0, 0, vec![0, 1, 4, 5, 40]),
+        (1, 0, vec![3]),
+        (3, 0, vec![]),
+    ];
+    for is_prebuilt in [false, true] {
+        let (root, directory) = (free_pid(8), directory());
+        let path = |pid: u32, fd: u32| directory.path().join(format!("{pid}.{fd}"));
+        let mut tree = Tree::default();
+        for (pid, (parent, threads, fds)) in (root..).zip(&all) {
+            let mut own = image(pid).processes.remove(0);
+            if pid != root {
+                own.process.parent_pid.set(root + parent);
+                own.process.parent_tid.set(root + parent);
+            }
+            own.process.group.set(root);
+            own.process.session.set(root);
+            add_threads(&mut own, root + 5..root + 5 + threads);
+            for fd in fds {
+                fs::write(path(pid, *fd), "").expect("write");
+                let file = add_file(&mut tree, FileKind::Regular, &path(pid, *fd), open::READ);
+                add_descriptor(&mut own, *fd, file, fd % 2 * DESCRIPTOR_CLOEXEC);
+            }
+            tree.processes.push(own);
+        }
+        let mut vessel = vessel(&tree, &SpawnOptions::default());
+        if is_prebuilt {
+            vessel.0.preopen(&tree).expect("preopened");
+            vessel.0.prebuild_processes(&tree).expect("prebuilt");
+        }
+        vessel.build(&tree).expect("built");
+        vessel.finish(&tree).expect("finished");
+        for (pid, (_, threads, fds)) in (root..).zip(&all) {
+            let wanted: Vec<_> = fds.iter().map(|fd| (*fd, path(pid, *fd))).collect();
+            assert_eq!(descriptors(pid), wanted);
+            for fd in fds {
+                let info = fs::read_to_string(format!("/proc/{pid}/fdinfo/{fd}")).expect("fdinfo");
+                let flags = info.lines().find_map(|line| line.strip_prefix("flags:\t"));
+                let flags = i32::from_str_radix(flags.expect("flags"), 8).expect("octal");
+                assert_eq!(flags & libc::O_CLOEXEC != 0, fd % 2 == 1, "fd {fd}");
+            }
+            // A table never shrinks, so a copy of the fdstore would show.
+            let size: usize = status(pid, "FDSize:").parse().expect("a number");
+            assert_eq!(size < tree.files.len(), *threads == 0, "{size} slots");
+        }
+        vessel.kill();
+    }
 }

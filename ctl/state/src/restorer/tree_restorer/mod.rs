@@ -27,6 +27,7 @@ use crate::memory::contents;
 use crate::parallel;
 use crate::registry;
 use crate::registry::stage;
+use crate::resources::fdtable;
 use crate::resources::mempolicy;
 use crate::resources::namespaces;
 use crate::resources::namespaces::users::PreparedUserNamespace;
@@ -241,6 +242,9 @@ impl TreeRestorer {
             });
         self.staged.shmem = states.take();
         self.store = store?;
+        if are_independent(tree, &self.needs) {
+            self.store.borrowers = fdtable::restore::borrowers(tree, &self.restore_helper);
+        }
         mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
         self.advance(tree)
     }

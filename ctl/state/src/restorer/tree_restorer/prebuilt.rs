@@ -340,6 +340,7 @@ impl TreeRestorer {
         };
         match one.has_threads {
             true => late_files::take_all(&one.vessel, &self.restore_helper, &self.store)?,
+            false if self.store.is_borrowed_by(&one.vessel) => {}
             false => drop(one.vessel.call(
                 "unshare CLONE_FILES",
                 libc::SYS_unshare,

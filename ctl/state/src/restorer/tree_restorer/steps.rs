@@ -112,6 +112,9 @@ impl TreeRestorer {
             }
             _ => clone_flags::HELPER_CLONE_FLAGS,
         };
+        if self.store.borrowers.contains(&pid) {
+            params.shares |= share::DESCRIPTORS;
+        }
         if !matches!(by, PlanProcess::Node(_)) {
             params.tid = 0;
         }
