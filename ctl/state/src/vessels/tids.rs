@@ -12,7 +12,7 @@ use std::time::Instant;
 const RELEASE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Returns whether a task of this host has this TID.
-pub(crate) fn in_use(tid: u32) -> bool {
+fn in_use(tid: u32) -> bool {
     // Equivalent to checking `/proc`, without a path walk for each of many threads.
     match i32::try_from(tid) {
         Ok(0) | Err(_) => false,

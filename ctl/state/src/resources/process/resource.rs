@@ -43,9 +43,9 @@ fn check_pids(tree: &Tree, check: &mut Check<'_>) {
     let limit = system::sysctl("kernel/pid_max").unwrap_or(u64::MAX);
     if let Some(large) = pids.iter().find(|pid| u64::from(**pid) >= limit) {
         check.report.add(&destination::PID_LIMIT, large.to_string());
-    } else if let Some(taken) = pids.iter().find(|pid| tids::in_use(**pid)) {
+    } else if check.mode == CaptureMode::Running && !pids.contains(&1) {
         // After the freeze the PID namespace has already been chosen. A tree that includes PID 1 gets its own.
-        if check.mode == CaptureMode::Running && !pids.contains(&1) {
+        if let Some(taken) = pids.iter().find(|pid| tids::is_taken(**pid)) {
             check.report.add(&destination::PID_TAKEN, taken.to_string());
         }
     }
