@@ -19,6 +19,8 @@ use crate::cases::workload::travel;
 use crate::cases::workload::travel_with;
 use crate::cases::workload::Workload;
 
+const FAILED: &str = "pre-copy has failed for process";
+
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new(
@@ -63,6 +65,7 @@ fn across(cluster: &Cluster) -> Result<()> {
         report["strategy"] == "pre-copy",
         "the default may use post-copy: {report}"
     );
+    ensure!(!report["notes"].to_string().contains(FAILED), "{report}");
     workload.wait_for_beat(cluster.guest(1))?;
 
     meddle_during_precopy(cluster, &agents, &workload, 1, Ending::Completed)?;
@@ -108,6 +111,10 @@ fn meddle_during_precopy(
     ensure!(
         output.success() == (ending == Ending::Completed),
         "{output}"
+    );
+    ensure!(
+        !output.success() || output.text().contains(&format!("{FAILED} {pid},")),
+        "the report does not say that the memory was sent again: {output}"
     );
     let place = if output.success() { to } else { from };
     workload.ensure_only_in(cluster, place)?;

@@ -186,6 +186,10 @@ pub trait Source: Send + fmt::Debug {
             "the peer asks for the image of what is no container",
         ))
     }
+    /// Returns notes on what has lengthened the pause.
+    fn notes(&self) -> Vec<String> {
+        Vec::new()
+    }
     /// Sets the options with which the processes were surveyed.
     fn use_options(&mut self, _options: &MigrateOptions) {}
     /// Sets the destination's agent.

@@ -76,7 +76,7 @@ impl HostSource {
     /// See [`crate::machine::Source::capture`].
     pub(super) fn capture_frozen(&mut self, least: Option<u64>) -> Result<Captured, Failure> {
         let mut tree = self.read_records()?;
-        let clean = rounds::clean_pages(&self.memory.tracked, &tree);
+        let clean = rounds::clean_pages(&self.memory.tracked, &tree, &mut self.memory.failures);
         let description = Description {
             mode: CaptureMode::Frozen,
             copies: self.files.copies,
@@ -164,7 +164,8 @@ impl HostSource {
         least: Option<u64>,
     ) -> Result<(u64, u64), Failure> {
         let failed = failure(FailureCode::CaptureFailed);
-        if rounds::has_untracked_writes(tree) {
+        if !known.is_empty() && rounds::has_untracked_writes(tree) {
+            self.memory.failures.add_untracked_writes(tree);
             known.clear();
         }
         let mut ranges = capture::scan_precopied(tree, &known).map_err(&failed)?;

@@ -52,6 +52,7 @@ use pmig_state::image::trees::CopiedTrees;
 use pmig_state::memory::page_cache::DepartingProcesses;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::request::ProcessMemory;
+use pmig_state::memory::precopy::failures::PrecopyFailures;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_state::memory::shmem::send::PrecopyShmem;
 use pmig_state::resources::ghost_files::capture::Content;
@@ -121,6 +122,7 @@ struct SourceMemory {
     /// The dirty trackers of the pre-copied processes and shmem files.
     tracked: Vec<PrecopyProcess>,
     shmem: Vec<PrecopyShmem>,
+    failures: PrecopyFailures,
     /// Whether dirty tracking sees all writes to their memory.
     is_trackable: bool,
     /// Whether pre-copy is directed by orders.
@@ -133,6 +135,10 @@ struct SourceMemory {
 impl Source for HostSource {
     fn container(&self) -> &[u8] {
         &self.departure.archive
+    }
+
+    fn notes(&self) -> Vec<String> {
+        self.memory.failures.notes()
     }
 
     fn read_image(&mut self) -> Result<Vec<u8>, Failure> {

@@ -96,6 +96,8 @@ impl HostSource {
             // A thread may be in uninterruptible sleep just then.
             self.start_tracking(rounds.deadline, splits_all)?
                 .or_else(|_| self.start_tracking(rounds.deadline, splits_all)?)?;
+        } else {
+            self.memory.failures.add_untracked_writes(&self.survey);
         }
         let mut last = u64::MAX;
         for number in 1..=MAX_ROUNDS {
@@ -172,11 +174,13 @@ impl HostSource {
         for pid in frozen.pids.iter().rev() {
             let start = |tracker| PrecopyProcess::start(*pid, tracker, &frozen.pids, splits_all);
             let tracker = frozen.kernel.track(frozen.session, *pid);
-            match tracker.map_err(std::io::Error::other).and_then(start) {
+            let tracker = tracker.map_err(|error| match error.errno() {
+                Some(libc::EAGAIN) => std::io::Error::other("it is stopped"),
+                _ => std::io::Error::other(error),
+            });
+            match tracker.and_then(start) {
                 Ok(one) => self.memory.tracked.push(one),
-                Err(error) => {
-                    tracing::info!(%error, pid, "cannot track dirty pages; skipping pre-copy for this process")
-                }
+                Err(error) => self.memory.failures.add(*pid, &error),
             }
         }
         self.memory.tracked.reverse();
@@ -199,7 +203,11 @@ impl HostSource {
                     .for_each(PrecopyProcess::checkpoint);
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot freeze for another round; ending pre-copy")
+                let error =
+                    std::io::Error::other(format!("cannot freeze for another round: {error}"));
+                for pid in &self.frozen.pids {
+                    self.memory.failures.add(*pid, &error);
+                }
             }
         }
         self.thaw()?;

@@ -81,6 +81,7 @@ impl HostSource {
                 has_postcopy: false,
                 page_store: None,
                 tracked: Vec::new(),
+                failures: Default::default(),
                 shmem: Vec::new(),
                 is_trackable,
                 is_ordered: false,

@@ -252,11 +252,13 @@ impl SourceRun<'_> {
             .server
             .as_ref()
             .map(|own| (own, rebuilt.held.captured.later_bytes));
+        let notes = source.notes();
         let thawed_at = self.decide(source, peer, served)?;
         let thawed_at = thawed_at.map_or_else(peer::realtime_ns, |time| {
             time.saturating_sub(peer.clock_offset_ns)
         });
         let mut report = self.final_report(rebuilt, thawed_at, bytes, obstacles);
+        report.notes.extend(notes);
         report.bytes = report
             .bytes
             .saturating_add(ahead.bytes)

@@ -160,7 +160,8 @@ impl DirtyLog {
     ) -> io::Result<(Vec<Range<u64>>, Scanned)> {
         let mut seen = Scanned::default();
         if candidates.is_empty() {
-            return Ok((Vec::new(), seen));
+            // A stale log must not be renewed: that would make the log of a process with the same mm stale.
+            return self.tracker.invalidations().map(|_| (Vec::new(), seen));
         }
         let (mut clean, mut dirty) = (Vec::new(), Vec::new());
         let file = File::open(procfs::path::pagemap(self.pid))?;

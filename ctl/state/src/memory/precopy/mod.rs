@@ -13,9 +13,10 @@
 //!
 //! DMA bypasses the page tables, so the module dirties pinned pages itself. io_uring workers write while their process
 //! is frozen, so its bits are cleared only once. A process is not pre-copied if it is stopped, has `clear_refs` open,
-//! uses KSM, or reads a network file system with `O_DIRECT`, which pins nothing.
+//! uses KSM, or reads a network file system with `O_DIRECT`, which pins nothing. See [`failures`].
 
 pub mod dirty_tracking;
+pub mod failures;
 pub mod order;
 pub mod receive;
 pub mod rounds;

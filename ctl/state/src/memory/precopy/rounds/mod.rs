@@ -15,6 +15,7 @@ use crate::memory::precopy::dirty_tracking;
 use crate::memory::precopy::dirty_tracking::exclusive;
 use crate::memory::precopy::dirty_tracking::scan;
 use crate::memory::precopy::dirty_tracking::DirtyLog;
+use crate::memory::precopy::failures::PrecopyFailures;
 use crate::memory::staging;
 use crate::page_scan::Scanned;
 use crate::parallel;
@@ -66,6 +67,8 @@ pub struct PrecopyProcess {
     staged: Option<Vec<Vma>>,
     /// The pages sent so far, in ascending order. They are current unless dirtied since the log was last cleared.
     sent: Vec<Range<u64>>,
+    /// The first error of a round.
+    failure: Option<io::Error>,
 }
 
 /// The pre-copied pages of a frozen process that are still valid.
@@ -141,6 +144,7 @@ impl PrecopyProcess {
             shared: Vec::new(),
             staged: None,
             sent: Vec::new(),
+            failure: None,
         })
     }
 
@@ -155,6 +159,7 @@ impl PrecopyProcess {
             shared: Vec::new(),
             staged: None,
             sent: Vec::new(),
+            failure: None,
         })
     }
 
@@ -169,7 +174,7 @@ impl PrecopyProcess {
             log.map_or(Ok(()), DirtyLog::renew)
         });
         if let Err(error) = renewed {
-            tracing::debug!(%error, pid = self.pid, "cannot pre-copy; the memory is sent later");
+            self.failure.get_or_insert(error);
             self.sent.clear();
             self.undo();
         }
@@ -178,7 +183,7 @@ impl PrecopyProcess {
     /// Returns the pages to send in this round; none if the process has exited or called `execve`.
     pub fn advance(&mut self) -> Vec<PageRange> {
         let found = self.unsent().unwrap_or_else(|error| {
-            tracing::debug!(%error, pid = self.pid, "cannot pre-copy; the memory is sent later");
+            self.failure.get_or_insert(error);
             Vec::new()
         });
         self.sent = ranges::join([self.sent.as_slice(), &found].concat());
@@ -251,12 +256,16 @@ impl PrecopyProcess {
     }
 
     /// Returns the valid pages of the frozen process, whose capture is `image`; `None` if there are none.
+    #[deprecated(note = "hides errors; use the function `clean_pages`")]
     pub fn clean_pages(&self, image: &Image) -> Option<CleanPages> {
-        dirty_tracking::ensure_reliable(self.pid).ok()?;
-        self.clean_by_log(image)
+        self.find_clean(image, true).ok()?
     }
 
-    fn clean_by_log(&self, image: &Image) -> Option<CleanPages> {
+    /// Returns them, or `None`. If the log `is_doubtful`, procfs is asked whether it is reliable.
+    fn find_clean(&self, image: &Image, is_doubtful: bool) -> io::Result<Option<CleanPages>> {
+        if is_doubtful {
+            dirty_tracking::ensure_reliable(self.pid)?;
+        }
         let is_anonymous = |one: &&Vma| {
             one.flags.get() & (vma::SHARED | vma::FILE | vma::SPECIAL | vma::HUGETLB) == 0
         };
@@ -273,12 +282,12 @@ impl PrecopyProcess {
                     .collect(),
             ),
         };
-        let (pages, scanned) = self.inspect(&mappings).ok()?;
-        (!pages.is_empty()).then(|| CleanPages {
+        let (pages, scanned) = self.inspect(&mappings)?;
+        Ok((!pages.is_empty()).then(|| CleanPages {
             pages,
             is_staged: self.staged.is_some(),
             scanned: scanned.within(&mappings),
-        })
+        }))
     }
 
     /// Stops tracking processes that have left this host.
@@ -308,30 +317,38 @@ impl Drop for PrecopyProcess {
     }
 }
 
-/// Returns the valid pages of the frozen processes in `tree`, by host PID.
-pub fn clean_pages(all: &[PrecopyProcess], tree: &Tree) -> HashMap<u32, CleanPages> {
+/// Returns the valid pages of the frozen processes in `tree`, by host PID. Adds the errors of all rounds to `failures`.
+pub fn clean_pages(
+    all: &[PrecopyProcess],
+    tree: &Tree,
+    failures: &mut PrecopyFailures,
+) -> HashMap<u32, CleanPages> {
     let clears_refs = tree.files.iter().any(|of| of.path.ends_with(b"clear_refs"));
     let clean = |one: &PrecopyProcess| {
-        let image = tree
-            .processes
-            .iter()
-            .find(|image| image.host_pid() == one.pid)?;
+        // The pages of a shared address space are sent for its first process.
+        let is_own =
+            |image: &&Image| image.host_pid() == one.pid && image.sharing.memory.get() == 0;
+        let image = tree.processes.iter().find(is_own)?;
         // Otherwise the capture proves that the log is reliable, without a walk of procfs.
         let is_doubtful = clears_refs
             || image
                 .vmas
                 .iter()
                 .any(|vma| vma.flags.get() & vma::MERGEABLE != 0);
-        Some((
-            one.pid,
-            if is_doubtful {
-                one.clean_pages(image)?
-            } else {
-                one.clean_by_log(image)?
-            },
-        ))
+        Some(one.find_clean(image, is_doubtful))
     };
-    parallel::map(all, clean).into_iter().flatten().collect()
+    failures.retain(tree);
+    let mut found = HashMap::new();
+    for (one, result) in all.iter().zip(parallel::map(all, clean)) {
+        let Some(result) = result else { continue };
+        if let Some(error) = one.failure.as_ref().or(result.as_ref().err()) {
+            failures.add(one.pid, error);
+        }
+        if let Ok(Some(pages)) = result {
+            found.insert(one.pid, pages);
+        }
+    }
+    found
 }
 
 /// Removes the pre-copied pages, `known`, from the frozen process's `ranges`, and records them in its image.
