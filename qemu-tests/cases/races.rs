@@ -29,11 +29,31 @@ const ATTEMPTS: usize = 5;
 
 pub(crate) fn cases() -> Vec<Case> {
     let timeout = if extent::is_thorough() { 4 * 3600 } else { 240 };
-    vec![Case::new(
-        "races: programs that never pause are unharmed by explain, dry runs and aborted pre-copies",
-        races,
-    )
-    .timeout(timeout)]
+    vec![
+        Case::new(
+            "races: programs that never pause are unharmed by explain, dry runs and aborted pre-copies",
+            races,
+        )
+        .timeout(timeout),
+        Case::new(
+            "short_lived_children_tie_nothing: a pipe that they inherit is no tie to the home node",
+            short_lived_children,
+        )
+        .timeout(240).shares_agents(),
+    ]
+}
+
+fn short_lived_children(cluster: &Cluster) -> Result<()> {
+    let (agents, node1) = (agents(cluster)?, cluster.guest(0));
+    let pid = node1.start("bash -c 'cd /; while :; do (:); done | cat'", "/dev/null")?;
+    node1.wait_until(20, &format!("pgrep -P {pid} cat"))?;
+    let survey = |_| agents.pmigctl(0, &format!("migrate --dry-run --json {pid} node2"));
+    let all: Result<Vec<_>> = (0..12).map(survey).collect();
+    node1.run_ok(&format!("pkill -P {pid}"))?;
+    for told in all? {
+        ensure!(told.success() && !told.text().contains("\"tie-"), "{told}");
+    }
+    Ok(())
 }
 
 /// The children of the workload, one for each kind of change.

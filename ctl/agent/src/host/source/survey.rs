@@ -69,6 +69,7 @@ impl HostMachine {
             if are_frozen && !are_settled {
                 retries.count_failed_freeze();
             }
+            let reaped = reaped_faults(&pids);
             let records = self.open()?.survey(&pids);
             // A child may have been forked unseen and have exited by now.
             let are_others = std::mem::replace(&mut last, pids.clone()) != pids
@@ -108,6 +109,18 @@ impl HostMachine {
                 }
                 survey => survey?,
             };
+            // A child that the listing has missed makes what it inherits look shared with an outsider. Such a tie would bind the
+            // job to this host for good.
+            if !are_frozen && !is_last && survey.obstacles.iter().any(is_shared_channel) {
+                let has_forked = || {
+                    Ok::<_, Failure>(
+                        members_with(target, &helpers)? != pids || reaped_faults(&pids) != reaped,
+                    )
+                };
+                if !are_settled || (are_others && has_forked()?) {
+                    continue;
+                }
+            }
             let is_shared =
                 |one: &ObstacleReport| one.code == obstacle::source::DESCRIPTION_SHARED.code;
             if matches!(target, Target::Process(_))
@@ -169,6 +182,21 @@ impl HostMachine {
             }
         }
     }
+}
+
+/// Returns whether `note` names a tie that exists only because another process has a file open.
+fn is_shared_channel(note: &ObstacleReport) -> bool {
+    [
+        obstacle::source::TIE_PIPE.code,
+        obstacle::source::TIE_SOCKET.code,
+    ]
+    .contains(&&*note.code)
+}
+
+/// Returns numbers that change whenever one of the processes reaps a child.
+fn reaped_faults(pids: &[u32]) -> Vec<Option<u64>> {
+    let faults = |pid| Stat::read(pid).ok()?.reaped_faults();
+    pids.iter().map(faults).collect()
 }
 
 /// Drops the exiting processes, except for the first. They stay on this host.
