@@ -47,9 +47,16 @@ fn short_lived_children(cluster: &Cluster) -> Result<()> {
     let (agents, node1) = (agents(cluster)?, cluster.guest(0));
     let pid = node1.start("bash -c 'cd /; while :; do (:); done | cat'", "/dev/null")?;
     node1.wait_until(20, &format!("pgrep -P {pid} cat"))?;
-    let survey = |_| agents.pmigctl(0, &format!("migrate --dry-run --json {pid} node2"));
-    let all: Result<Vec<_>> = (0..12).map(survey).collect();
+    let survey = |pid: &str| agents.pmigctl(0, &format!("migrate --dry-run --json {pid} node2"));
+    let all: Result<Vec<_>> = (0..12).map(|_| survey(&pid.to_string())).collect();
+    // Without `cat` the tie is real.
+    let alone = survey(&format!("$(pgrep -P {pid} bash)"));
     node1.run_ok(&format!("pkill -P {pid}"))?;
+    let alone = alone?;
+    ensure!(
+        alone.success() && alone.text().contains("tie-pipe"),
+        "{alone}"
+    );
     for told in all? {
         ensure!(told.success() && !told.text().contains("\"tie-"), "{told}");
     }

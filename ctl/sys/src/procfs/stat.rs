@@ -92,7 +92,7 @@ impl Stat {
         (14..=15).map(|number| self.field::<u64>(number)).sum()
     }
 
-    /// Returns the minor faults of the children that the process has reaped (`cminflt`). Every child adds some.
+    /// Returns the minor faults of the children that the process has waited for (`cminflt`).
     pub fn reaped_faults(&self) -> Option<u64> {
         self.field(11)
     }

@@ -57,10 +57,14 @@ impl SurveyRetries {
         self.count < QUICK_SURVEYS
     }
 
+    /// Returns whether the next survey is one of the first, for which the processes are not frozen.
+    pub(crate) fn is_early(&self) -> bool {
+        self.count <= RUNNING_SURVEYS && self.begin.elapsed() < RUNNING_TIME
+    }
+
     /// Freezes the processes for the next survey, if there have been many already.
     pub(crate) fn stop<T>(&mut self, freeze: impl FnOnce() -> Option<T>) -> Option<T> {
-        let is_early = self.count <= RUNNING_SURVEYS && self.begin.elapsed() < RUNNING_TIME;
-        if is_early || self.failures >= MAX_FAILED_FREEZES {
+        if self.is_early() || self.failures >= MAX_FAILED_FREEZES {
             return None;
         }
         let frozen = freeze();

@@ -49,6 +49,7 @@ impl HostMachine {
         let mut frozen_limit = FROZEN_LIMITS.0;
         loop {
             let is_last = !retries.next();
+            let is_early = retries.is_early();
             let frozen = match vforked.last() {
                 true => None,
                 false => retries.stop(|| self.stop(target, &helpers)),
@@ -111,14 +112,18 @@ impl HostMachine {
             };
             // A child that the listing has missed makes what it inherits look shared with an outsider. Such a tie would bind the
             // job to this host for good.
-            if !are_frozen && !is_last && survey.obstacles.iter().any(is_shared_channel) {
+            if !are_frozen && survey.obstacles.iter().any(is_shared_channel) {
                 let has_forked = || {
                     Ok::<_, Failure>(
                         members_with(target, &helpers)? != pids || reaped_faults(&pids) != reaped,
                     )
                 };
                 if !are_settled || (are_others && has_forked()?) {
-                    continue;
+                    // A job whose tie is real must move even if it cannot be surveyed frozen.
+                    if is_early {
+                        continue;
+                    }
+                    tracing::warn!("a tie is unconfirmed: the processes fork, and were not frozen for the survey");
                 }
             }
             let is_shared =
@@ -193,7 +198,7 @@ fn is_shared_channel(note: &ObstacleReport) -> bool {
     .contains(&&*note.code)
 }
 
-/// Returns numbers that change whenever one of the processes reaps a child.
+/// Returns numbers that change when one of the processes waits for a child. One that is reaped automatically is missed.
 fn reaped_faults(pids: &[u32]) -> Vec<Option<u64>> {
     let faults = |pid| Stat::read(pid).ok()?.reaped_faults();
     pids.iter().map(faults).collect()
