@@ -21,6 +21,7 @@ GUEST_PACKAGES=(
 	x11-utils xdotool xterm xvfb xz-utils zstd
 	age munge nfs-kernel-server r-base-core slurm-client slurmctld slurmd
 	apparmor catatonit containerd docker-cli docker.io incus-base incus-client iptables lxc lxcfs passt uidmap
+	acl attr bind9 bind9-dnsutils docker-compose mariadb-server
 )
 
 # Drivers that the initramfs loads, where they are not built in.
@@ -98,7 +99,7 @@ guest_programs() {
 
 	for unit in "$root"/etc/systemd/system/*.wants/*; do
 		case ${unit##*/} in
-		containerd* | docker* | incus* | lxc*) rm -f "$unit" ;;
+		containerd* | docker* | incus* | lxc* | mariadb* | named*) rm -f "$unit" ;;
 		caddy* | iperf3* | memcached* | munge* | nfs* | nginx* | postgresql* | redis* | remote-fs* | rpc* | slurm* | ssh*) rm -f "$unit" ;;
 		esac
 	done
@@ -108,7 +109,7 @@ guest_programs() {
 	# It takes seconds in emulated guests, at the start and whenever systemd reads its units again.
 	mkdir -p "$root/etc/systemd/system-generators"
 	ln -sfn /dev/null "$root/etc/systemd/system-generators/podman-system-generator"
-	rm -f "$root"/etc/init.d/{memcached,nginx,postgresql,redis-server,ssh}
+	rm -f "$root"/etc/init.d/{mariadb,memcached,named,nginx,postgresql,redis-server,ssh}
 	# The runner comes with the initramfs and sets up the network, therefore it is stopped after everything that
 	# needs the network. What it has started outlives it.
 	cat >"$root/etc/systemd/system/pmig-runner.service" <<-'END'
