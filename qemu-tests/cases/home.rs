@@ -3,21 +3,13 @@
 //! Processes with ties to their home node. A script on the first host is the user, the parent and the peers; it asks the
 //! harness for migrations and faults (`workloads/home_harness.py`).
 
-use std::time::Duration;
-
-use anyhow::bail;
-use anyhow::ensure;
 use anyhow::Result;
-use qemu_tests::agents::Agents;
+use qemu_tests::scenario;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 use qemu_tests::Need;
 
 use crate::cases::workload::agents;
-use crate::cases::workload::PROGRAMS;
-
-/// How long the script may take between two requests.
-const PATIENCE: Duration = Duration::from_secs(900);
 
 /// Debian's programs: a name, what moves, and the script.
 const PROGRAM_TOURS: [(&str, &str, &str); 7] = [
@@ -220,73 +212,5 @@ case("home_exit_status: a parent gets the real exit status, and a supervisor sta
 
 /// Runs a script and carries out its requests.
 pub(crate) fn play(cluster: &Cluster, script: &str) -> Result<()> {
-    let agents = agents(cluster)?;
-    let script = format!("exec {PROGRAMS}/{script} 2>&1");
-    let command = cluster.guest(0).command(["/bin/bash", "-c", &script]);
-    let command = command.env("PMIG_TIMEOUT_SCALE", &qemu_tests::rig::scale().to_string());
-    let mut user = command.piped_input().spawn()?;
-    for number in 1.. {
-        let mark = format!("REQUEST {number} ");
-        let line = user.wait_for_line(&mark, PATIENCE)?;
-        let request = line
-            .split_once(&mark)
-            .map_or("", |(_, rest)| rest.trim_end());
-        if request == "end" {
-            break;
-        }
-        let answer = serve(cluster, &agents, request)?;
-        user.write(format!("{}\n", answer.replace('\n', "\r")).as_bytes())?;
-    }
-    let output = user.wait(PATIENCE)?;
-    let logs = cluster.in_each_guest(|index, _| agents.log(index))?;
-    for result in output
-        .text()
-        .lines()
-        .filter_map(|line| line.strip_prefix("RESULT "))
-    {
-        println!("          {result}");
-    }
-    // Summaries are cut, so the exception comes first.
-    ensure!(
-        output.success(),
-        "{}\n{output}\n{}",
-        output.text().lines().last().unwrap_or_default(),
-        logs.join("\n--- next agent\n")
-    );
-    Ok(())
-}
-
-fn serve(cluster: &Cluster, agents: &Agents<'_>, request: &str) -> Result<String> {
-    let mut words = request.splitn(3, ' ');
-    let (Some(verb), Some(index)) = (words.next(), words.next()) else {
-        bail!("an incomplete request: {request}");
-    };
-    let (index, rest): (usize, &str) = (index.parse()?, words.next().unwrap_or_default());
-    match verb {
-        "run" => {
-            let output = cluster
-                .guest(index)
-                .command(["/bin/bash", "-c", rest])
-                .timeout(PATIENCE)
-                .output()?;
-            let code = output.code.unwrap_or(-1);
-            return Ok(format!("{code} {}{}", output.text(), output.errors()));
-        }
-        "log" => return Ok(format!("0 {}", agents.log(index)?)),
-        "kill" => agents.kill(index)?,
-        "stop" => drop(agents.stop(index)?),
-        "start" => agents.start_with(index, &rest.split_whitespace().collect::<Vec<_>>())?,
-        "await-death" => agents.wait_for_death(index, PATIENCE)?,
-        "crash" => {
-            cluster.guest(index).assert_clean_log()?;
-            cluster.guest(index).kill_qemu();
-            cluster.guest(index).power_on_again()?;
-            agents.load(index)?;
-            agents.start(index)?;
-        }
-        "cut" => cluster.cut_link(index)?,
-        "restore" => cluster.restore_link(index)?,
-        _ => bail!("an unknown request: {request}"),
-    }
-    Ok("0 ".to_owned())
+    scenario::play(cluster, &agents(cluster)?, script).map(drop)
 }

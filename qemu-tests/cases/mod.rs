@@ -67,6 +67,7 @@ mod socket_states;
 mod sockets;
 mod specification;
 mod ssh;
+mod stock;
 mod strategies;
 mod system_containers;
 mod sysv;
@@ -104,6 +105,7 @@ pub(crate) fn all() -> Result<Vec<Case>> {
     cases.extend(specification::cases());
     // Long ones first: at the end most processors would have nothing to do beside them.
     cases.extend(endurance::cases());
+    cases.extend(stock::cases());
     cases.extend(file_states::cases());
     cases.extend(everyday::cases());
     cases.extend(features::cases());

@@ -10,6 +10,9 @@ use std::process::Command;
 /// The name of the kernel that `scripts/setup` has chosen.
 pub const DEFAULT_KERNEL: &str = "default";
 
+/// Debian 13's own kernel, which guests boot unless a test or the run chooses another.
+pub const STOCK_KERNEL: &str = "6.12-cloud";
+
 /// How a guest boots.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Boot {

@@ -114,6 +114,12 @@ impl Case {
         self.needs(Need::Packages)
     }
 
+    /// Needs [stock servers](crate::stock).
+    pub fn stock(mut self) -> Self {
+        self.shape = self.shape.stock();
+        self.needs(Need::Packages)
+    }
+
     /// Needs a build product that most tests do without.
     pub fn needs(mut self, need: Need) -> Self {
         self.needs.push(need);

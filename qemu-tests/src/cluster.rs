@@ -3,7 +3,7 @@
 //! A few guests on a network of their own.
 
 use crate::boot::Boot;
-use crate::boot::DEFAULT_KERNEL;
+use crate::boot::STOCK_KERNEL;
 use std::fs;
 use std::fs::File;
 use std::path::Path;
@@ -45,6 +45,8 @@ pub enum Mode {
     Fast,
     /// The distribution's own init, with its services, shutdown and reboot.
     Systemd,
+    /// The same without /shared, for [stock servers](crate::stock).
+    Stock,
 }
 
 /// What a cluster is to be like. Two clusters with equal shapes are as good as each other.
@@ -69,6 +71,16 @@ pub struct Shape {
 }
 
 impl Shape {
+    /// [Stock servers](crate::stock). With one CPU they take a third less time to emulate.
+    pub fn stock(self) -> Self {
+        Self {
+            mode: Mode::Stock,
+            cpus: 1,
+            most_cpus: vec![1],
+            ..self
+        }
+    }
+
     /// One guest whose time is that of the instructions it has executed.
     pub fn counting(self) -> Self {
         Self {
@@ -94,7 +106,7 @@ impl Default for Shape {
             memory_mib: 1024,
             nodes: vec![1],
             kernels: std::env::var("PMIG_KERNELS")
-                .unwrap_or(DEFAULT_KERNEL.to_owned())
+                .unwrap_or(STOCK_KERNEL.to_owned())
                 .split(',')
                 .map(str::to_owned)
                 .collect(),

@@ -451,7 +451,7 @@ impl Guest {
         match self.spec.mode {
             crate::Mode::Fast => link.send(&Request::Reset)?,
             // It may be gone before it can say that all went well.
-            crate::Mode::Systemd => drop(self.run("systemctl reboot")),
+            crate::Mode::Systemd | crate::Mode::Stock => drop(self.run("systemctl reboot")),
         }
         let soon = self.after(scaled(3 * boot_patience()));
         if link.wait_for_boot(boots + 1, soon).is_err() && restarts() > before {

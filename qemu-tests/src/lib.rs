@@ -43,7 +43,9 @@ pub mod protocol;
 pub mod qemu;
 pub mod report;
 pub mod rig;
+pub mod scenario;
 pub mod shell;
+pub mod stock;
 mod tidy;
 pub mod wire;
 

@@ -178,7 +178,7 @@ fn next(queue: &mut VecDeque<Case>, cluster: Option<&Cluster>, busy: &[Shape]) -
             !fits,
             !fits && busy.contains(&case.shape),
             !fits && is_usual,
-            !fits && case.shape.mode != Mode::Systemd,
+            !fits && case.shape.mode == Mode::Fast,
             !case.fresh,
             case.spoils,
             fits && case.shares_agents != has_agents,

@@ -104,6 +104,10 @@ impl Spec {
         self.socket("shell")
     }
 
+    pub fn monitor_socket(&self) -> PathBuf {
+        self.socket("monitor")
+    }
+
     pub fn console_log(&self) -> PathBuf {
         self.logs.join(format!("{}.console", self.name()))
     }
@@ -274,7 +278,7 @@ impl Spec {
         let initrd = self.initrd(&initramfs)?;
         let init = match self.mode {
             Mode::Fast => "/run/pmig-runner",
-            Mode::Systemd => "/sbin/init",
+            Mode::Systemd | Mode::Stock => "/sbin/init",
         };
         let number = self.index + 1;
         // The kernel counts ticks of its timer when it boots, and panics if there are too few: that is so on a busy machine, where
@@ -288,6 +292,9 @@ impl Spec {
                 network::address(self.index),
                 self.cpus,
                  self.append);
+        if self.mode == Mode::Stock {
+            line += " pmig.shared=no";
+        }
         if let Ok(more) = std::env::var("PMIG_GUEST_CMDLINE") {
             line += &format!(" {more}");
         }
@@ -373,6 +380,11 @@ impl Spec {
             &format!("socket,id=shared,path={}", self.socket("shared").display()),
         ]);
         args(&["-device", "vhost-user-fs-pci,chardev=shared,tag=shared"]);
+        let monitor = self.monitor_socket();
+        args(&[
+            "-monitor",
+            &format!("unix:{},server=on,wait=off", monitor.display()),
+        ]);
         let console = self.listen("console")?;
         args(&[
             "-chardev",

@@ -11,6 +11,7 @@ use crate::cluster::Cluster;
 use crate::cluster::Mode;
 use crate::command::Running;
 use crate::guest::Guest;
+use crate::stock;
 
 /// A complaint of a kernel is a failure, whatever the test says, and so is a task that is still frozen.
 pub(crate) fn with_log(outcome: Outcome, cluster: &Cluster) -> Outcome {
@@ -78,7 +79,15 @@ pub(crate) fn tidy(cluster: &Cluster) -> Result<()> {
 }
 
 fn tidy_guest(guest: &Guest, mode: Mode, agent: Option<u32>) -> Result<()> {
+    let tidied = ensure_nothing_frozen(guest).and_then(|()| guest.run_ok(&script(mode, agent)));
+    guest.pass_log()?;
+    tidied.with_context(|| format!("{} cannot be tidied up", guest.name()))?;
+    Ok(())
+}
+
+fn script(mode: Mode, agent: Option<u32>) -> String {
     let kill = match (mode, agent) {
+        (Mode::Stock, _) => return stock::TIDY.to_owned(),
         (Mode::Systemd, _) => String::new(),
         // All but init and the shell that says it.
         (Mode::Fast, None) => "kill -KILL -1".to_owned(),
@@ -95,17 +104,12 @@ fn tidy_guest(guest: &Guest, mode: Mode, agent: Option<u32>) -> Result<()> {
             while [ -d /sys/module/pmig ] && ! rmmod pmig; do sleep 0.1; done"
         ),
     };
-    let tidied = ensure_nothing_frozen(guest).and_then(|()| {
-        guest.run_ok(&format!(
-            "{kill}
-            tc qdisc del dev eth0 root 2>/dev/null
-            cd /
-            find /shared /tmp -mindepth 1 -delete
-            {remove}
-            true"
-        ))
-    });
-    guest.pass_log()?;
-    tidied.with_context(|| format!("{} cannot be tidied up", guest.name()))?;
-    Ok(())
+    format!(
+        "{kill}
+        tc qdisc del dev eth0 root 2>/dev/null
+        cd /
+        find /shared /tmp -mindepth 1 -delete
+        {remove}
+        true"
+    )
 }

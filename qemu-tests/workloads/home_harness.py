@@ -19,7 +19,7 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 JOB = f"{HERE}/home_job.py"
-TOOL = "/pmig/pmigctl"
+TOOL = os.environ.get("PMIGCTL", "/pmig/pmigctl")
 PATIENCE = 90 * int(os.environ.get("PMIG_TIMEOUT_SCALE", "1"))
 NOBODY = ["setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"]
 _numbers = itertools.count(1)
@@ -168,6 +168,19 @@ class Terminal:
 
 def shell(*prefix):
     terminal = Terminal(*prefix, "bash", "--norc", "-i")
+    terminal.expect("prompt> ")
+    return terminal
+
+
+def login():
+    """Returns the shell of `user` in an ssh login to this stock server."""
+    key = "/root/login-key"
+    if not Path(key).exists():
+        run(0, f"ssh-keygen -q -t ed25519 -N '' -f {key} && install -d -o user ~user/.ssh && systemctl start ssh")
+        run(0, f"install -o user {key}.pub ~user/.ssh/authorized_keys")
+    terminal = Terminal("ssh", "-q", "-i", key, "-o", "StrictHostKeyChecking=no", "user@localhost")
+    terminal.expect(r"\$ ")
+    terminal.type("PS1=prompt'> '\n")
     terminal.expect("prompt> ")
     return terminal
 

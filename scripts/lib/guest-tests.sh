@@ -18,7 +18,7 @@ guest_tests_build() {
 # guest_programs_build [PROGRAM…] builds the harness, and these programs with it, unoptimized.
 # shellcheck disable=SC2120 # scripts/test names some
 guest_programs_build() {
-	cargo_programs "$CARGO_TARGET_DIR/debug" qemu-tests guest-runner "$@" -- --workspace
+	cargo_programs "$CARGO_TARGET_DIR/debug" qemu-tests guest-runner servers "$@" -- --workspace
 }
 
 guest_files_build() {

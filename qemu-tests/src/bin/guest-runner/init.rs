@@ -120,7 +120,9 @@ pub(crate) fn prepare(is_init: bool) {
             complain(&format!("cannot set up the network: {error}"));
         }
     }
-    mount_one("shared", "/shared", "virtiofs", MsFlags::empty(), "");
+    if option("pmig.shared") != Some("no") {
+        mount_one("shared", "/shared", "virtiofs", MsFlags::empty(), "");
+    }
     mount_one("/dev/vdb", "/pmig", "ext4", MsFlags::MS_RDONLY, "");
 }
 

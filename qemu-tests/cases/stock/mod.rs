@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Real programs on [stock servers](qemu_tests::stock), started as people start them.
+
+use qemu_tests::scenario::play;
+use qemu_tests::Case;
+use qemu_tests::Cluster;
+
+mod containers;
+mod jobs;
+mod memory;
+mod rings;
+mod services;
+mod visitors;
+mod volumes;
+
+/// A case that plays a script. The next one gets the same servers, so it removes what root has created, or it `spoils()`.
+fn scenario(name: &str, script: &str) -> Case {
+    let script = script.to_owned();
+    let body = move |cluster: &Cluster| play(cluster, &cluster.stock_servers()?, &script).map(drop);
+    Case::new(name, body).stock().timeout(600)
+}
+
+pub(crate) fn cases() -> Vec<Case> {
+    let subjects = [
+        jobs::cases(),
+        visitors::cases(),
+        memory::cases(),
+        rings::cases(),
+        services::cases(),
+        volumes::cases(),
+        containers::cases(),
+    ];
+    subjects.into_iter().flatten().collect()
+}

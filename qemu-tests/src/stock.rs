@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Stock servers: guests with systemd and no shared file system, on which the package is installed as the README says.
+
+use anyhow::bail;
+use anyhow::Context;
+use anyhow::Result;
+
+use crate::agents::MODULE;
+use crate::agents::PORT;
+use crate::agents::TRUST;
+use crate::cluster::Cluster;
+use crate::guest::Guest;
+use crate::scenario::Supervisor;
+
+/// Ends the logins and jobs of the plain user, and removes his files.
+pub(crate) const TIDY: &str = "pkill -KILL -u user; tc qdisc del dev eth0 root 2>/dev/null
+    rm -rf /home/user/*; find /tmp -mindepth 1 -user user -delete; true";
+
+/// Emulated guests may stand still for seconds.
+const AGENT_OPTIONS: &str = "--peer-timeout 20";
+
+/// The agents of stock servers, which systemd runs.
+#[derive(Debug)]
+pub struct Servers<'cluster>(&'cluster Cluster);
+
+impl Cluster {
+    /// Installs pmig and joins the guests, unless an earlier test has.
+    pub fn stock_servers(&self) -> Result<Servers<'_>> {
+        let first = self.guest(0);
+        if first.run(&format!("[ -d {TRUST} ]"))?.success() {
+            return Ok(Servers(self));
+        }
+        // Without the module's package, whose depmod takes a minute under emulation.
+        let install = format!(
+            "set -e; mkdir -p /etc/modprobe.d; echo 'install pmig /sbin/insmod {MODULE}' >/etc/modprobe.d/pmig.conf
+            {}
+            dpkg --force-confold --install /pmig/packages/pmig_*.deb",
+            set_options("")
+        );
+        self.in_each_guest(|_, guest| guest.run_ok_within(180, &install))?;
+        let printed = first.run_ok("pmigctl trust init")?;
+        let join = printed.lines().last().context("no invitation")?;
+        wait_for_port(first)?;
+        for guest in &self.guests()[1..] {
+            guest.run_ok(join)?;
+            wait_for_port(guest)?;
+        }
+        self.in_each_guest(|_, guest| guest.sync())?;
+        Ok(Servers(self))
+    }
+}
+
+fn set_options(options: &str) -> String {
+    let usual = match options.contains("--peer-timeout") {
+        true => "",
+        false => AGENT_OPTIONS,
+    };
+    format!("echo 'PMIG_AGENT_OPTIONS=\"{usual} {options}\"' >/etc/default/pmig")
+}
+
+fn wait_for_port(guest: &Guest) -> Result<()> {
+    guest
+        .wait_until(60, &format!("[ -n \"$(ss -Htln sport {PORT})\" ]"))
+        .with_context(|| journal(guest).unwrap_or_else(|error| error.to_string()))
+}
+
+fn journal(guest: &Guest) -> Result<String> {
+    guest.run_ok("journalctl --unit pmig-agent --output cat --lines 150")
+}
+
+impl Supervisor for Servers<'_> {
+    fn tool(&self) -> &'static str {
+        "/usr/sbin/pmigctl"
+    }
+
+    fn log(&self, index: usize) -> Result<String> {
+        journal(self.0.guest(index))
+    }
+
+    /// The options of `start` hold for one agent: the one that systemd starts after its death has the usual ones.
+    fn control(&self, verb: &str, index: usize, options: &str) -> Result<()> {
+        let guest = self.0.guest(index);
+        let run = |script: &str| guest.run_ok_within(120, script).map(drop);
+        match verb {
+            "kill" => run("systemctl kill --kill-whom main --signal KILL pmig-agent"),
+            "stop" => run("systemctl stop pmig-agent"),
+            "start" => {
+                let restart = "systemctl reset-failed pmig-agent && systemctl restart pmig-agent";
+                run(&[&set_options(options), restart, &set_options("")].join(" && "))?;
+                wait_for_port(guest)
+            }
+            "await-death" => {
+                let restarts = "systemctl show --property NRestarts --value pmig-agent";
+                guest.wait_until(120, &format!("[ $({restarts}) != 0 ]"))?;
+                wait_for_port(guest)
+            }
+            "booted" => wait_for_port(guest),
+            _ => bail!("an unknown request: {verb}"),
+        }
+    }
+}
