@@ -86,6 +86,7 @@ impl Doubt {
         if let Err(failure) = self.thaw() {
             // It has not run, and once `aborted` is journaled it never will, so the source may resume its copy.
             tracing::warn!(migration = %self.migration, %failure, "the process could not be thawed");
+            self.last_error = failure.message;
             return self.give_up_here(agent);
         }
         if let Some(supply) = self.parked.take().and_then(|parked| parked.supply()) {

@@ -22,6 +22,7 @@ use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_state::resources::container;
+use pmig_state::undo_log::placement;
 use pmig_state::undo_log::UndoLog;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::process;
@@ -142,7 +143,7 @@ impl Parked for HostParked {
         received.map_err(failure(FailureCode::SystemError))?;
         let plugged = self.undo_log.plug_in();
         plugged.map_err(failure(FailureCode::SystemError))?;
-        self.undo_log.place();
+        placement::place_all(&self.undo_log).map_err(failure(FailureCode::RestoreFailed))?;
         // Processes that resume on the source have left no new stale copies.
         if self.arrives {
             if let Err(error) =

@@ -617,7 +617,9 @@ impl DestinationRun<'_> {
         let outcome = self.phases.run(Phase::Thaw, |_| doubt.run_here(agent))?;
         let thawed_at_ns = doubt.thawed_at_ns;
         if outcome != doubt::Outcome::OnDestination {
-            let message = "the restored process could not be thawed and was killed";
+            let cause = &doubt.last_error;
+            let message =
+                format!("the restored process could not be thawed and was killed: {cause}");
             return Err(Failure::new(FailureCode::RestoreFailed, message));
         }
         let entry = doubt.entry.clone();

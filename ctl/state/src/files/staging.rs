@@ -357,6 +357,7 @@ impl StagedFiles {
                 undo_log::files::place(one).and_then(|()| Stamp::of_path(&one.path))
             });
             one.before = placed.map_err(failed)?;
+            one.made = one.before;
         }
         if tree.system_container().is_none() {
             return Ok(());

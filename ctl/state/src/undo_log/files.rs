@@ -6,6 +6,7 @@ use nix::errno::Errno;
 use nix::fcntl::renameat2;
 use nix::fcntl::RenameFlags;
 use nix::fcntl::AT_FDCWD;
+use pmig_host::error::VesselError;
 use pmig_host::paths::path_of;
 use pmig_host::symlinks::Parent;
 use pmig_sys::file;
@@ -68,12 +69,22 @@ pub(crate) struct Entry {
     pub(crate) path: Vec<u8>,
     /// The file at the final path when staging began.
     pub(crate) before: Option<Stamp>,
-    /// Its own stamp, if others could create a file under its current name.
+    /// Its own stamp, if others could create a file under its current name, or if it was placed during the restore.
     #[serde(default)]
     pub(crate) made: Option<Stamp>,
 }
 
 impl Entry {
+    /// Returns whether it gets its final name only at the thaw.
+    pub(super) fn is_staged(&self) -> bool {
+        self.temporary != self.path && (self.made.is_none() || self.made != self.before)
+    }
+
+    /// Returns the name that the replaced file has until all files are placed.
+    pub(super) fn backup(&self) -> Vec<u8> {
+        [&self.temporary[..], b".old"].concat()
+    }
+
     /// Removes the file, unless another has replaced it.
     pub(super) fn remove(&self) {
         let is_it = |made: &Stamp| {
@@ -88,11 +99,34 @@ impl Entry {
 
 /// Removes a staged file or a stale copy.
 pub(crate) fn remove(path: &[u8]) {
+    if let Err(error) = unlink(path) {
+        tracing::warn!(%error, path = %path_of(path).display(), "a file could not be removed");
+    }
+}
+
+/// Removes a file, unless it is gone.
+pub(super) fn unlink(path: &[u8]) -> io::Result<()> {
     match Parent::of(path).and_then(|parent| fs::remove_file(parent.reach(path))) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            tracing::warn!(%error, path = %path_of(path).display(), "a file could not be removed");
-        }
-        _ => {}
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+/// Renames a file, unless the new name exists.
+pub(super) fn rename_new(old: &[u8], new: &[u8]) -> io::Result<()> {
+    let parents = (Parent::of(old)?, Parent::of(new)?);
+    let (from, to) = (parents.0.reach(old), parents.1.reach(new));
+    match renameat2(
+        AT_FDCWD,
+        &from,
+        AT_FDCWD,
+        &to,
+        RenameFlags::RENAME_NOREPLACE,
+    ) {
+        // The file system does not support the flag.
+        Err(Errno::EINVAL) if Stamp::of_path(new)?.is_none() => fs::rename(from, to),
+        Err(Errno::EINVAL) => Err(Errno::EEXIST.into()),
+        result => Ok(result?),
     }
 }
 
@@ -111,12 +145,8 @@ pub(crate) fn place(one: &Entry) -> io::Result<()> {
     if one.before.is_some() && Stamp::of_path(&one.path)? == one.before {
         return fs::rename(from, to);
     }
-    let how = RenameFlags::RENAME_NOREPLACE;
-    match renameat2(AT_FDCWD, &from, AT_FDCWD, &to, how) {
-        Ok(()) => Ok(()),
-        // The file system does not support `RENAME_NOREPLACE`.
-        Err(Errno::EINVAL) if Stamp::of_path(&one.path)?.is_none() => fs::rename(from, to),
-        Err(Errno::EEXIST | Errno::EINVAL) => {
+    match rename_new(&one.temporary, &one.path) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
             let mut aside = one.temporary.clone();
             aside.extend(b".other");
             tracing::error!(path = %path_of(&one.path).display(), now = %path_of(&aside).display(),
@@ -124,7 +154,7 @@ pub(crate) fn place(one: &Entry) -> io::Result<()> {
             fs::rename(&to, home.reach(&aside))?;
             fs::rename(from, to)
         }
-        Err(error) => Err(error.into()),
+        result => result,
     }
 }
 
@@ -144,16 +174,15 @@ impl DirectoryChanges {
     }
 
     /// Applies them. A directory that is not empty stays.
-    pub(crate) fn apply(&self) {
+    pub(crate) fn apply(&self) -> Result<(), VesselError> {
         for path in self.removed.iter().rev() {
             remove_directory(path);
         }
         for (path, access) in &self.updated {
-            if let Err(error) = update(path, *access) {
-                let path = path_of(path).display();
-                tracing::warn!(%error, %path, "cannot set the owner and mode of a directory");
-            }
+            let what = format!("set the owner and mode of {}", path_of(path).display());
+            update(path, *access).map_err(VesselError::agent(what))?;
         }
+        Ok(())
     }
 }
 

@@ -7,6 +7,7 @@
 
 pub(crate) mod files;
 pub mod network;
+pub mod placement;
 #[cfg(test)]
 mod tests;
 
@@ -313,8 +314,8 @@ impl UndoLog {
         Ok(())
     }
 
-    /// Renames the staged files into place and removes stale copies. The migration has committed, so this cannot fail:
-    /// a file that cannot be renamed keeps its temporary name, and a conflicting file is renamed aside.
+    /// Redoes the renames that a crash may have lost. Unlike with [`placement::place_all`], the processes have run, so there
+    /// is no way back: a file that cannot be renamed keeps its temporary name, and a conflicting file is renamed aside.
     pub fn place(&self) {
         as_user(self.file_user().as_ref(), || self.place_entries());
     }
@@ -334,7 +335,9 @@ impl UndoLog {
                     "cannot rename a staged file; it keeps its temporary name");
             }
         }
-        self.directory_changes.apply();
+        if let Err(error) = self.directory_changes.apply() {
+            tracing::error!(%error, "directories keep their owner and mode");
+        }
         self.transient
             .iter()
             .rev()

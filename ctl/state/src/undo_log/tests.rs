@@ -133,3 +133,48 @@ fn conflicting_files_are_renamed_aside() {
     assert_eq!(text(&scene, "1.other").as_deref(), Some("theirs"));
     assert_eq!(text(&scene, "2.other").as_deref(), Some("theirs too"));
 }
+
+#[test]
+fn placement_can_be_repeated_and_leaves_no_backup() {
+    let scene = scene();
+    for _ in 0..2 {
+        placement::place_all(&scene.undo_log).expect("placed");
+    }
+    assert_eq!(text(&scene, "made/fresh").as_deref(), Some("copy 1"));
+    assert_eq!(text(&scene, "old").as_deref(), Some("copy 2"));
+    assert_eq!(text(&scene, "2.old"), None);
+}
+
+#[test]
+fn a_file_that_cannot_be_placed_fails_the_thaw_and_restores_the_others() {
+    type Fault = fn(&Path) -> io::Result<()>;
+    let faults: [(Fault, _); 3] = [
+        (|root| fs::remove_dir(root.join("last")), None),
+        (|root| fs::remove_file(root.join("3")), None),
+        (
+            |root| fs::write(root.join("last/file"), "theirs"),
+            Some("theirs"),
+        ),
+    ];
+    for (fault, kept) in faults {
+        let mut scene = scene();
+        let root = scene.directory.path().to_owned();
+        fs::create_dir(root.join("last")).expect("made");
+        fs::write(root.join("3"), "copy 3").expect("written");
+        scene.undo_log.entries.push(Entry {
+            temporary: bytes(&root.join("3")),
+            path: bytes(&root.join("last/file")),
+            before: None,
+            made: None,
+        });
+        fault(&root).expect("a fault");
+        let error = placement::place_all(&scene.undo_log).expect_err("a failure");
+        assert!(error.to_string().contains("last/file"), "{error}");
+        scene.undo_log.discard();
+        assert_eq!(text(&scene, "old").as_deref(), Some("old"));
+        assert_eq!(text(&scene, "last/file").as_deref(), kept);
+        for gone in ["1", "2", "2.old", "3", "made"] {
+            assert!(!root.join(gone).exists(), "{gone}");
+        }
+    }
+}
