@@ -285,7 +285,7 @@ fn limits(cluster: &Cluster) -> Result<()> {
 fn stop_all(cluster: &Cluster) -> Result<()> {
     for guest in cluster.guests() {
         let script =
-            format!("systemctl stop {UNIT}; systemctl disable --now pmig-drain pmig-agent");
+            format!("systemctl stop {UNIT}; systemctl disable --now pmig-drain pmig-agent && rm -f /var/lib/redis/dump.rdb");
         guest.run_ok_within(60, &script)?;
     }
     Ok(())

@@ -12,6 +12,7 @@ use crate::engine::needs::Needs;
 use crate::engine::resource::Resource;
 use crate::engine::stage::Stage;
 use crate::image::tree::Tree;
+use crate::resources::accounts::resource::AccountsResource;
 use crate::resources::aio::resource::AioResource;
 use crate::resources::apparmor::resource::ApparmorResource;
 use crate::resources::bpf::resource::BpfResource;
@@ -78,6 +79,7 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     // After `files`, whose capture finds the unlinked files that have another name, and so are no ghost files.
     &GhostFilesResource,
     &VdsoResource,
+    &AccountsResource,
     &ServiceResource,
     &ContainerResource,
     &CgroupResource,

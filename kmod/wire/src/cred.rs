@@ -53,3 +53,17 @@ pub struct Credentials {
 }
 const _: () = assert!(size_of::<Credentials>() == 80);
 payload!(Credentials, Credentials, tail = true);
+
+/// A UID or GID of the processes or their files. The tail is its name on the source, or empty if it has none.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct Account {
+    /// The number.
+    pub id: U32,
+    /// 1 for a GID, 0 for a UID.
+    pub is_group: U32,
+}
+const _: () = assert!(size_of::<Account>() == 8);
+payload!(Account, Account, tail = true, critical = false);

@@ -337,11 +337,13 @@ pub enum Kind {
     Console = 237,
     /// [`crate::container::ContainerOutput`]
     ContainerOutput = 238,
+    /// [`crate::cred::Account`]
+    Account = 260,
 }
 
 impl Kind {
     /// Every kind, in numerical order.
-    pub const ALL: [Kind; 145] = [
+    pub const ALL: [Kind; 146] = [
         Kind::Process,
         Kind::Limits,
         Kind::Clocks,
@@ -487,6 +489,7 @@ impl Kind {
         Kind::Installed,
         Kind::Console,
         Kind::ContainerOutput,
+        Kind::Account,
     ];
 
     /// Returns the kind with this wire value.

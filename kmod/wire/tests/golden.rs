@@ -16,6 +16,7 @@ use pmig_wire::cgroup::OwnGroup;
 use pmig_wire::container::Console;
 use pmig_wire::container::Container;
 use pmig_wire::container::ContainerOutput;
+use pmig_wire::cred::Account;
 use pmig_wire::cred::Credentials;
 use pmig_wire::event::EpollEntry;
 use pmig_wire::event::EpollPolling;
@@ -355,6 +356,16 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                     nice: (-2).into(),
                 },
                 b"",
+            ),
+        ),
+        (
+            "account",
+            record(
+                &Account {
+                    id: half(1).into(),
+                    is_group: 1.into(),
+                },
+                b"redis",
             ),
         ),
         (

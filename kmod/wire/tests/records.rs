@@ -14,6 +14,7 @@ use pmig_wire::cgroup::OwnGroup;
 use pmig_wire::container::Console;
 use pmig_wire::container::Container;
 use pmig_wire::container::ContainerOutput;
+use pmig_wire::cred::Account;
 use pmig_wire::cred::Credentials;
 use pmig_wire::event::EpollEntry;
 use pmig_wire::event::EpollPolling;
@@ -272,6 +273,7 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::OwnNamespace => record.parse::<OwnNamespace>().map(drop),
         Kind::NetworkDevice => record.parse::<NetworkDevice>().map(drop),
         Kind::NetworkSetup => record.parse::<NetworkSetup>().map(drop),
+        Kind::Account => record.parse::<Account>().map(drop),
         Kind::Service => record.parse::<Service>().map(drop),
         Kind::Container => record.parse::<Container>().map(drop),
         Kind::ControlGroup => record.parse::<ControlGroup>().map(drop),
@@ -427,6 +429,7 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::OwnNamespace => of::<OwnNamespace>(),
         Kind::NetworkDevice => of::<NetworkDevice>(),
         Kind::NetworkSetup => of::<NetworkSetup>(),
+        Kind::Account => of::<Account>(),
         Kind::Service => of::<Service>(),
         Kind::Container => of::<Container>(),
         Kind::ControlGroup => of::<ControlGroup>(),

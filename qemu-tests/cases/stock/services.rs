@@ -4,6 +4,25 @@
 
 use qemu_tests::Case;
 
+use super::scenario;
+
 pub(super) fn cases() -> Vec<Case> {
-    vec![]
+    vec![
+        scenario(
+            "drain_moves_a_packaged_service: redis arrives with its memory and its dump",
+            "stock_services.py drain",
+        ),
+        scenario(
+            "service_data_is_whole_or_refused: PostgreSQL never runs on a mixture of two data directories",
+            "stock_services.py postgres",
+        ),
+        scenario(
+            "accounts_must_match: neither a service nor a visitor runs as a stranger",
+            "stock_services.py accounts",
+        ),
+        scenario(
+            "failed_placement_resumes_the_source: a staged file that cannot get its name fails the migration",
+            "stock_services.py placement",
+        ),
+    ]
 }

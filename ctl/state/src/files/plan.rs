@@ -163,7 +163,10 @@ pub(crate) struct Plan {
 pub(crate) fn check(tree: &Tree, capture_mode: CaptureMode, report: &mut Report) -> Plan {
     let mut plan = Plan::default();
     let uses = LazyCell::new(|| tree.uses());
-    let trees = TreePlan::new(tree);
+    let mut trees = TreePlan::new(tree);
+    if capture_mode == CaptureMode::Running {
+        trees.refuse_mixtures();
+    }
     for (obstacle, text) in &trees.findings {
         report.add(obstacle, text.clone());
     }

@@ -110,6 +110,11 @@ impl CopiedTrees {
 }
 
 impl Tree {
+    /// Returns whether the processes are a service whose data is in the host's directories.
+    pub(crate) fn is_plain_service(&self) -> bool {
+        !self.services.is_empty() && self.container.is_none() && !self.has_other_root()
+    }
+
     /// Returns the unprivileged user whose files alone are copied.
     pub(crate) fn owner_of_copies(&self) -> Option<FileCredentials> {
         // Processes with a user namespace have no such credentials, and are refused later.

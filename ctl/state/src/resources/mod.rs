@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! One folder for each kind of kernel state that moves with a process.
 
+pub mod accounts;
 pub mod aio;
 pub mod apparmor;
 pub mod bpf;

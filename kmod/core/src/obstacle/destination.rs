@@ -8,6 +8,9 @@ obstacles! {
     USER_MISSING, Refusal, Destination, "O18", "user-missing",
         "the user {object} does not exist on the destination",
         "ask its administrator for an account, or have root migrate the process";
+    ACCOUNT_DIFFERS, Refusal, Destination, "T17", "account-differs",
+        "the hosts have different accounts: {object}",
+        "give the account the same name and number on both hosts (usermod --uid, groupmod --gid, useradd), and chown its files";
     USER_RIGHTS, Refusal, Destination, "O18", "user-rights",
         "{object} needs more privileges than you have on the destination",
         "have root migrate the process; if you own all of it, compare your UID, groups and limits on both hosts";
@@ -145,6 +148,9 @@ obstacles! {
     FILE_REMOVED, Note, Destination, "F2", "file-removed",
         "{object} is removed on the destination: these processes left it there, and it has since been deleted here",
         "nothing to do unless other processes also use the file";
+    DATA_MIXED, Refusal, Destination, "F2", "data-mixed",
+        "the destination has data of its own in {object}, which the service's would be mixed with",
+        "rename that directory on the destination";
     FILE_KEPT, Note, Destination, "F2", "file-kept",
         "{object} is not copied: the program will find what the destination has there",
         "compare the two; --copy-files=replace or restore --overwrite replaces it, and --copy-dir refuses conflicts";

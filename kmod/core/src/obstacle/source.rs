@@ -65,6 +65,9 @@ obstacles! {
     FILE_NOT_COPIED, Note, Source, "F2", "file-not-copied",
         "{object} is not copied with its directory",
         "if the program needs it, create it on the destination; for a mount point, add --copy-dir";
+    DATA_STAYS, Refusal, Source, "F2", "data-stays",
+        "the service keeps data in {object}, which would stay on this host",
+        "run `pmigctl migrate` with --copy-dir for that directory";
     COPY_DIR_REFUSED, Refusal, Source, "F2", "copy-dir-refused",
         "--copy-dir cannot copy {object}",
         "name a directory that holds only the program's files, or copy it beforehand with rsync -a";

@@ -21,6 +21,7 @@ use pmig_state::compat::limits;
 use pmig_state::compat::limits::HostLimits;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::tree::Tree;
+use pmig_state::resources::accounts;
 use pmig_state::resources::container;
 use pmig_state::resources::homefs;
 use pmig_state::resources::mounts;
@@ -37,6 +38,11 @@ impl HostMachine {
     pub(crate) fn check_arrival(&self, survey: &Survey) -> Result<Vec<ObstacleReport>, Failure> {
         let mut tree = peer_tree(&survey.records)?;
         let mut all = limits::check(&tree, &HostLimits::read());
+        // The IDs of a visitor are those of its home node.
+        if !self.is_home_of(&tree) {
+            let differing = accounts::check::obstacles(&tree);
+            all.extend(differing.map_err(pmig_proto::system_error("the accounts"))?);
+        }
         let mut directories = None;
         for runtime in RUNTIMES {
             all.extend(runtime.check(&self.job(None, &tree, |_| None), &mut directories)?);
@@ -88,9 +94,12 @@ impl HostMachine {
     }
 
     pub(super) fn decide_homefs(&self, tree: &mut Tree, is_confined: bool) -> Vec<Found> {
+        homefs::restore::decide(tree, self.is_home_of(tree), is_confined)
+    }
+
+    fn is_home_of(&self, tree: &Tree) -> bool {
         let image = tree.homefs.image.as_ref();
-        let is_home = image.is_some_and(|image| ties::homefs::is_home(self.ties.as_deref(), image));
-        homefs::restore::decide(tree, is_home, is_confined)
+        image.is_some_and(|image| ties::homefs::is_home(self.ties.as_deref(), image))
     }
 }
 

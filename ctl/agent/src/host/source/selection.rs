@@ -26,6 +26,7 @@ use pmig_state::files::trees;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::error::ImageError;
 use pmig_state::image::tree::Tree;
+use pmig_state::resources::accounts;
 use pmig_state::resources::homefs;
 use pmig_state::resources::inet;
 use pmig_state::resources::mounts;
@@ -84,6 +85,7 @@ impl Selection for Selector<'_> {
         let (_user, copies_files) = (assume_user(tree)?, self.copies_files());
         self.found
             .extend(trees::select::select(tree, copies_files, self.options));
+        self.found.extend(trees::service_data::require(tree));
         self.found.extend(homefs::select::lost_directories(
             tree,
             copies_files,
@@ -103,7 +105,7 @@ impl HostMachine {
         tree: Option<Result<Tree, ImageError>>,
         vforked: &VforkChildren,
         (extras, options): (&MigrateExtras, &MigrateOptions),
-        still: Option<FreezeGuard>,
+        mut still: Option<FreezeGuard>,
     ) -> Result<Survey, Failure> {
         let pid = pids.first().copied().unwrap_or(0);
         let (mut is_odd, mut unsupported) = (matches!(tree, Some(Err(_))), None);
@@ -142,7 +144,7 @@ impl HostMachine {
                 options,
                 container: container.as_ref(),
             };
-            let Some(_view) = description.run(&mut tree, &mut selector)? else {
+            let Some(view) = description.run(&mut tree, &mut selector)? else {
                 let obstacles = selector.found.iter().map(Found::report).collect();
                 return Ok(Survey {
                     pid,
@@ -163,6 +165,9 @@ impl HostMachine {
                 .addresses
                 .map_or_else(find, Ok)
                 .map_err(failure(FailureCode::CaptureFailed))?;
+            drop((view, still.take()));
+            accounts::capture::describe(&mut tree)
+                .map_err(pmig_proto::system_error("the accounts"))?;
             records = tree.to_records();
         }
         drop(still);

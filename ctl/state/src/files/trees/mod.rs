@@ -11,6 +11,7 @@
 pub(crate) mod capture;
 pub(crate) mod restore;
 pub mod select;
+pub mod service_data;
 #[cfg(test)]
 mod tests;
 mod walk;

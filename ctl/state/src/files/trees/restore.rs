@@ -7,6 +7,7 @@ use crate::files::plan;
 use crate::files::plan::Verdict;
 use crate::files::stale_copies;
 use crate::files::stale_copies::restore::StaleCopies;
+use crate::files::trees::walk::walk;
 use crate::image::filesync::ManifestEntry;
 use crate::image::filesync::StaleCopy;
 use crate::image::mounts;
@@ -102,6 +103,39 @@ impl<'a> TreePlan<'a> {
             plan.findings.push((&destination::FILE_BUSY, text));
         }
         plan
+    }
+
+    /// Refuses each data directory of a service in which this host has a file that the service neither brings nor has left.
+    pub(crate) fn refuse_mixtures(&mut self) {
+        let tree = self.tree;
+        // Only a checkpoint has registers before the restore. The files that are here are then the service's own.
+        let mut threads = tree.processes.iter().flat_map(|image| &image.threads);
+        if !tree.is_plain_service() || threads.any(|thread| !thread.registers.is_empty()) {
+            return;
+        }
+        let brought: HashSet<&[u8]> = tree.files.iter().map(|file| &file.path[..]).collect();
+        for root in &tree.copied.roots {
+            if root.is_optional || root.is_shared || self.is_kept(&root.path) {
+                continue;
+            }
+            let walked = walk(&root.path, &HashSet::new(), None, |entry| {
+                let path = &entry.path[..];
+                let is_known = brought.contains(path)
+                    || tree.copied.has_node(path)
+                    || self.is_stale(path, &entry.status);
+                match is_known || entry.skipped.is_some() || entry.status.kind() == libc::S_IFDIR {
+                    true => Ok(()),
+                    false => Err(io::Error::other(path_of(path).display().to_string())),
+                }
+            });
+            if let Err(cause) = walked {
+                // Its single files would only repeat the cause.
+                let name = path_of(&root.path).display();
+                (self.findings).retain(|(_, text)| !text.starts_with(&format!("{name}/")));
+                let text = format!("{name} ({cause})");
+                self.findings.push((&destination::DATA_MIXED, text));
+            }
+        }
     }
 
     /// Like [`plan::judge`], but returns `None` for a closed file of a tree that is not copied.

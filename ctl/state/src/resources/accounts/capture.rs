@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Finds the names on the source.
+
+use crate::image::file::OpenFile;
+use crate::image::tree::Tree;
+use crate::resources::accounts::image::Accounts;
+use crate::resources::accounts::image::Id;
+use crate::resources::accounts::nss;
+use std::collections::BTreeSet;
+use std::io;
+
+/// Adds the names to a survey.
+pub fn describe(tree: &mut Tree) -> io::Result<()> {
+    let named = ids(tree).into_iter().map(|id| Ok((id, nss::name_of(id)?)));
+    *tree.parts.get_mut() = Accounts(named.collect::<io::Result<_>>()?);
+    Ok(())
+}
+
+/// Gives a capture the names of its survey, for the restore of a checkpoint.
+pub fn inherit(tree: &mut Tree, survey: &Tree) {
+    if let Some(accounts) = survey.parts.get::<Accounts>() {
+        tree.parts.get_mut::<Accounts>().clone_from(accounts);
+    }
+}
+
+fn ids(tree: &Tree) -> BTreeSet<Id> {
+    // The IDs in a container belong to the accounts of its image.
+    if tree.container.is_some() {
+        return tree.container_user().map(Id::User).into_iter().collect();
+    }
+    let (mut ids, mut owners) = (BTreeSet::new(), Vec::new());
+    let threads = tree.processes.iter().flat_map(|image| &image.threads);
+    for thread in threads.filter_map(|thread| thread.credentials.as_ref()) {
+        let cred = &thread.credentials;
+        owners.extend([
+            (cred.uid, cred.gid),
+            (cred.euid, cred.egid),
+            (cred.suid, cred.sgid),
+            (cred.fsuid, cred.fsgid),
+        ]);
+        ids.extend(thread.groups.iter().copied().map(Id::Group));
+    }
+    let is_data = |file: &OpenFile| file.is_writable() || tree.copied.contains(&file.path);
+    for offer in tree.offered() {
+        if offer.group.iter().any(|file| is_data(file)) {
+            owners.push((offer.contents.uid, offer.contents.gid));
+        }
+    }
+    let nodes = tree.copied.nodes.iter();
+    owners.extend(nodes.map(|entry| (entry.node.uid, entry.node.gid)));
+    for (uid, gid) in owners {
+        ids.extend([Id::User(uid.get()), Id::Group(gid.get())]);
+    }
+    ids.retain(|id| !matches!(id, Id::User(0) | Id::Group(0)));
+    ids
+}

@@ -1,0 +1,25 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The image of accounts.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// A UID or GID of the initial user namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Id {
+    User(u32),
+    Group(u32),
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::User(uid) => write!(f, "UID {uid}"),
+            Self::Group(gid) => write!(f, "GID {gid}"),
+        }
+    }
+}
+
+/// The name of each ID on the source, if it has one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Accounts(pub(super) BTreeMap<Id, Option<String>>);

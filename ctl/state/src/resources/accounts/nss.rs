@@ -1,0 +1,31 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Looks up this host's users and groups.
+
+use crate::resources::accounts::image::Id;
+use nix::errno::Errno;
+use nix::unistd::Group;
+use nix::unistd::User;
+use std::io;
+
+pub(super) fn name_of(id: Id) -> io::Result<Option<String>> {
+    Ok(match id {
+        Id::User(uid) => entry(User::from_uid(uid.into()))?.map(|user| user.name),
+        Id::Group(gid) => entry(Group::from_gid(gid.into()))?.map(|group| group.name),
+    })
+}
+
+/// Returns the ID of `name`, of the same type as `like`.
+pub(super) fn id_of(name: &str, like: Id) -> io::Result<Option<Id>> {
+    Ok(match like {
+        Id::User(_) => entry(User::from_name(name))?.map(|user| Id::User(user.uid.into())),
+        Id::Group(_) => entry(Group::from_name(name))?.map(|group| Id::Group(group.gid.into())),
+    })
+}
+
+fn entry<T>(result: nix::Result<Option<T>>) -> io::Result<Option<T>> {
+    match result {
+        // Some modules report a missing entry this way; see getpwnam_r(3).
+        Err(Errno::ENOENT | Errno::ESRCH) => Ok(None),
+        result => Ok(result?),
+    }
+}

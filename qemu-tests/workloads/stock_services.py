@@ -1,0 +1,119 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""An administrator who moves Debian's packaged services between stock servers."""
+
+import json
+import subprocess
+from pathlib import Path
+
+from home_harness import PATIENCE, ask, main, run, until, wait_for
+
+
+def is_refused(arguments, *texts):
+    code, text = ask("run", 0, f"pmigctl migrate {arguments} node2")
+    assert code == 4 and all(wanted in text for wanted in texts), (code, text)
+
+
+def main_pid(host, unit):
+    return int(run(host, f"systemctl show --value --property MainPID {unit}"))
+
+
+def runs_only_on(host, unit, pid):
+    wait_for(lambda: main_pid(host, unit) == pid, f"{unit} on node{host + 1}")
+    until(1 - host, f'test "$(systemctl is-active {unit})" = inactive && test ! -e /proc/{pid}')
+
+
+def drain():
+    unit = "redis-server"
+    run(0, f"systemctl start {unit} && redis-cli set saved 1 && redis-cli save && redis-cli set unsaved 2")
+    pid, dump = main_pid(0, unit), "sha256sum /var/lib/redis/dump.rdb"
+    saved = run(0, dump)
+    report = json.loads(run(0, f"pmigctl --json drain --to node2 --service {unit}"))
+    assert report["moved"] == 1, report
+    runs_only_on(1, unit, pid)
+    assert run(1, dump) == saved
+    assert run(1, "redis-cli mget saved unsaved").split() == ["1", "2"]
+    run(0, "pmigctl undrain")
+    run(1, f"systemctl stop {unit}")
+    for host in (0, 1):
+        run(host, "rm /var/lib/redis/dump.rdb /var/log/redis/*")
+
+
+def postgres():
+    version = run(0, "ls /usr/lib/postgresql")
+    unit, data = f"postgresql@{version}-main", f"/var/lib/postgresql/{version}/main"
+
+    def sql(host, statement):
+        return run(host, f'cd /; runuser -u postgres -- psql -Atqc "{statement}"')
+
+    # What the package does at its installation.
+    for host in (0, 1):
+        run(host, f"pg_createcluster {version} main --start")
+        sql(host, f"create table of_node{host + 1} as select generate_series(1, 1000) n")
+    sql(1, "create table more as select 1")
+    run(1, f"systemctl stop {unit}")
+    pid, theirs = main_pid(0, unit), "find . -type f -printf '%p %s %T@\\n' | sort | sha256sum"
+    before = run(1, f"cd {data}; {theirs}")
+
+    run(0, f"fallocate --length 1100M {data}/large")
+    is_refused(f"--copy-files=replace {unit}.service", "[data-stays]", data, "--copy-dir")
+    options = f"--copy-files=replace --copy-dir {data}"
+    is_refused(f"{options} {unit}.service", "[data-mixed]", data)
+    assert run(1, f"cd {data}; {theirs}") == before
+
+    run(1, f"mv {data} {data}.own")
+    for source in (0, 1):
+        run(source, f"pmigctl migrate {options} {unit}.service node{2 - source}")
+        runs_only_on(1 - source, unit, pid)
+        sql(1 - source, "insert into of_node1 values (1)")
+    run(0, f"systemctl restart {unit}")
+    assert sql(0, "select sum(n) from of_node1") == "500502"
+    for host in (0, 1):
+        run(host, f"pg_dropcluster --stop {version} main && rm -rf {data}.own")
+
+
+def accounts():
+    unit = "memcached"
+    uid = run(0, "id -u memcache")
+    run(1, f"usermod --uid 702 memcache && useradd --system --uid {uid} stranger")
+    run(0, f"systemctl start {unit}")
+    pid = main_pid(0, unit)
+    until(0, f'test "$(ps -o user= {pid})" = memcache')
+    cause = f"memcache has UID {uid} on the source and UID 702 on the destination"
+    is_refused(f"{unit}.service", "[account-differs]", cause)
+
+    pipe = subprocess.PIPE
+    visitor = subprocess.Popen(["cat"], user="memcache", cwd="/", stdin=pipe, stdout=pipe, stderr=pipe)
+    is_refused(visitor.pid, "[account-differs]", cause)
+    assert visitor.communicate(b"alive", PATIENCE)[0] == b"alive"
+
+    run(1, f"userdel stranger && usermod --uid {uid} memcache")
+    run(0, f"pmigctl migrate {unit}.service node2")
+    runs_only_on(1, unit, pid)
+    assert run(1, f"ps -o user= {pid}") == "memcache"
+    run(1, f"systemctl stop {unit}")
+
+
+def placement():
+    """The destination's directory becomes immutable after the commit."""
+    top = Path("/srv/placement")
+    for host in (1, 0):
+        run(host, f"mkdir -p {top}/{{a,b}} && echo node{host + 1} | tee {top}/{{a,b}}/file")
+    pid = run(0, f"cd {top}; setsid sleep infinity <a/file >>b/file 2>&1 & echo $!")
+    until(0, f"grep -qx sleep /proc/{pid}/comm")
+    ask("start", 1, "--fault destination:thaw:delay=8000")
+    command = ["pmigctl", "migrate", "--copy-files=replace", pid, "node2"]
+    migration = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    run(1, f"until pmigctl status | grep -qw thaw; do sleep 0.1; done; chattr +i {top}/b")
+    text = migration.communicate(timeout=PATIENCE)[0]
+    run(1, f"chattr -i {top}/b")
+    assert migration.returncode == 10 and f"{top}/b/file" in text, text
+    assert run(1, f"test ! -e /proc/{pid} && cat {top}/{{a,b}}/file").split() == ["node2"] * 2
+    run(0, f"kill {pid}")
+    until(0, f"test ! -e /proc/{pid}")
+    for host in (0, 1):
+        run(host, f"rm -r {top}")
+
+
+if __name__ == "__main__":
+    main({"drain": drain, "postgres": postgres, "accounts": accounts, "placement": placement})
