@@ -84,6 +84,7 @@ pub(crate) fn cases() -> Vec<Case> {
             dkms,
         )
         .kernels(&[DEFAULT_KERNEL])
+        .needs(Need::Packages)
         .needs(Need::Dkms)
         .thorough(),
         Case::new(
@@ -91,6 +92,7 @@ pub(crate) fn cases() -> Vec<Case> {
             secure_boot,
         )
         .kernels(&[DEFAULT_KERNEL])
+        .needs(Need::Packages)
         .needs(Need::Dkms)
         .thorough()
         .spoils()
@@ -129,7 +131,6 @@ pub(crate) fn with_previous(
         with_release(cluster, PREVIOUS_RELEASE, hosts, &body)
     })
     .needs(Need::PreviousRelease)
-    .kernels(&[DEFAULT_KERNEL])
     .timeout(300)
 }
 

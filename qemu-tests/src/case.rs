@@ -26,11 +26,13 @@ pub enum Tier {
     Thorough,
 }
 
-/// A build product that `scripts/test` makes only if a selected test needs it.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+/// A build product that `scripts/test` makes only if a selected test needs it, in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Need {
     /// An optimized `pmigctl`, for tests that count instructions or depend on its speed.
     Optimized,
+    /// Another kernel than that of `scripts/setup`, with its module.
+    Kernel,
     /// The Debian packages, in /pmig/packages.
     Packages,
     /// The programs and the module of the previous release, in /pmig/previous.
@@ -39,8 +41,6 @@ pub enum Need {
     FirstRelease,
     /// The module as DKMS builds it, and firmware for Secure Boot, in /pmig/dkms.
     Dkms,
-    /// Another kernel, with its module.
-    Kernel(String),
 }
 
 impl fmt::Display for Need {
@@ -51,7 +51,7 @@ impl fmt::Display for Need {
             Self::PreviousRelease => f.write_str("previous-release"),
             Self::FirstRelease => f.write_str("first-release"),
             Self::Dkms => f.write_str("dkms"),
-            Self::Kernel(name) => write!(f, "kernel={name}"),
+            Self::Kernel => f.write_str("kernel"),
         }
     }
 }
@@ -233,11 +233,17 @@ impl Case {
         self.tier
     }
 
-    /// All that has to be built for it.
-    pub fn products(&self) -> impl Iterator<Item = Need> + '_ {
-        let others = (self.shape.kernels.iter()).filter(|name| *name != DEFAULT_KERNEL);
-        let kernels = others.cloned().map(Need::Kernel);
-        self.needs.iter().cloned().chain(kernels)
+    /// All that has to be built for it, and for which kernel.
+    pub fn products(&self) -> Vec<(Need, Option<&str>)> {
+        let mut all = Vec::new();
+        for kernel in self.shape.kernels.iter().map(String::as_str) {
+            all.extend((kernel != DEFAULT_KERNEL).then_some((Need::Kernel, Some(kernel))));
+            for need in &self.needs {
+                let has_module = matches!(need, Need::Packages | Need::PreviousRelease);
+                all.push((*need, has_module.then_some(kernel)));
+            }
+        }
+        all
     }
 
     /// Its name.

@@ -36,6 +36,7 @@ pub mod extent;
 pub mod guest;
 pub mod kernel_log;
 pub mod kmemleak;
+pub mod last_passed;
 pub mod link;
 pub mod network;
 pub mod pool;

@@ -8,11 +8,13 @@ mod cases;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::ensure;
 use anyhow::Result;
 use clap::Parser;
 use qemu_tests::children;
+use qemu_tests::last_passed::LastPassed;
 use qemu_tests::pool;
 use qemu_tests::Case;
 use qemu_tests::Tier;
@@ -31,6 +33,9 @@ struct Arguments {
     /// Not those whose name contains one of these
     #[arg(long, value_name = "TEXT")]
     skip: Vec<String>,
+    /// Only those that have not passed for longest, for about this time
+    #[arg(long, value_name = "MINUTES")]
+    stale: Option<u32>,
     /// Print the names and end
     #[arg(long)]
     list: bool,
@@ -83,18 +88,33 @@ fn main() -> Result<ExitCode> {
             "no test has \"{text}\" in its name"
         );
     }
+    let jobs = arguments.jobs.unwrap_or_else(pool::fitting_jobs);
+    let table = LastPassed::of_repository(&cases::all()?)?;
+    let limit = arguments
+        .stale
+        .map(|minutes| Duration::from_secs(60) * minutes);
+    if let Some(limit) = limit {
+        selected = table.stalest(selected, limit, jobs)?;
+    }
     if arguments.list {
         selected.iter().for_each(|case| println!("{}", case.name()));
         return Ok(ExitCode::SUCCESS);
     }
     if arguments.needs {
         let needs: BTreeSet<_> = selected.iter().flat_map(Case::products).collect();
-        needs.iter().for_each(|need| println!("{need}"));
+        for need in needs {
+            match need {
+                (need, Some(kernel)) => println!("{need}={kernel}"),
+                (need, None) => println!("{need}"),
+            }
+        }
         return Ok(ExitCode::SUCCESS);
     }
     children::end_on_signals()?;
     let options = pool::Options {
-        jobs: arguments.jobs.unwrap_or_else(pool::fitting_jobs),
+        jobs,
+        limit,
+        table,
         fail_fast: arguments.fail_fast,
         may_skip: std::env::var_os("PMIG_GUEST_KERNEL").is_some(),
         summary: arguments.summary_file.clone(),

@@ -29,6 +29,7 @@ use crate::cluster::Mode;
 use crate::cluster::Shape;
 use crate::guest::Guest;
 use crate::kmemleak;
+use crate::last_passed::LastPassed;
 use crate::report;
 use crate::report::Report;
 use crate::rig::patience;
@@ -46,6 +47,10 @@ pub struct Options {
     pub summary: Option<PathBuf>,
     /// Any test may be skipped, because the kernel is not the stock one and lacks what it needs.
     pub may_skip: bool,
+    /// After this time no test begins.
+    pub limit: Option<Duration>,
+    /// Gets a row for each test that passes.
+    pub table: LastPassed,
 }
 
 /// How long it may take to make a cluster ready for the next test.
@@ -104,6 +109,7 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
             .iter()
             .any(|report| matches!(report.outcome, Outcome::Failed(_)))
     };
+    let is_over = || options.limit.is_some_and(|limit| begin.elapsed() > limit);
     thread::scope(|scope| {
         for number in 0..options.jobs.max(1) {
             let (queue, reports, logs, busy) = (&queue, &reports, &logs, &busy);
@@ -125,7 +131,7 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
                     }
                 };
                 loop {
-                    if options.fail_fast && failed(&lock(reports)) {
+                    if is_over() || options.fail_fast && failed(&lock(reports)) {
                         break;
                     }
                     let mut shapes = lock(busy);
@@ -135,12 +141,7 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
                     };
                     shapes.push(case.shape.clone());
                     drop(shapes);
-                    let mut report = worker.run(&case);
-                    if let Outcome::Skipped(reason) = &report.outcome {
-                        if case.tier != Tier::Thorough && !options.may_skip {
-                            report.outcome = Outcome::Failed(format!("it did not run: {reason}"));
-                        }
-                    }
+                    let report = conclude(worker.run(&case), &case, options);
                     let mut reports = lock(reports);
                     report.print(reports.len() + 1, total);
                     reports.push(report);
@@ -155,10 +156,25 @@ pub fn run(cases: Vec<Case>, options: &Options) -> Result<bool> {
     let mut reports = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
     reports.extend(lock(&queue).drain(..).map(|case| Report {
         name: case.name,
-        outcome: Outcome::Failed("it did not run: an earlier test has failed".into()),
+        outcome: match is_over() {
+            true => Outcome::Skipped("the time is up".into()),
+            false => Outcome::Failed("it did not run: an earlier test has failed".into()),
+        },
         time: Duration::ZERO,
     }));
     report::finish(&reports, begin.elapsed(), options.summary.as_deref())
+}
+
+/// Records a pass, and fails a test that may not be skipped.
+fn conclude(mut report: Report, case: &Case, options: &Options) -> Report {
+    match &report.outcome {
+        Outcome::Passed => report.outcome = options.table.record(case, report.time).into(),
+        Outcome::Skipped(reason) if case.tier != Tier::Thorough && !options.may_skip => {
+            report.outcome = Outcome::Failed(format!("it did not run: {reason}"));
+        }
+        _ => {}
+    }
+    report
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {

@@ -147,7 +147,7 @@ impl Spec {
         let existing = PRODUCTS
             .iter()
             .map(|name| match *name {
-                "packages" => self.other_kernel(kernel).join(name),
+                "packages" | "previous" => self.other_kernel(kernel).join(name),
                 "pmig.ko" if kernel != boot::DEFAULT_KERNEL => self.other_kernel(kernel).join(name),
                 _ => self.rig.products().join(name),
             })

@@ -14,6 +14,8 @@ use anyhow::bail;
 use anyhow::Context;
 use anyhow::Result;
 
+use crate::boot::DEFAULT_KERNEL;
+
 /// Paths that every cluster needs.
 #[derive(Clone, Debug)]
 pub struct Rig {
@@ -32,13 +34,7 @@ impl Rig {
     ///
     /// `PMIG_GUEST` names other guest files in the cache than `guest`.
     pub fn find() -> Result<Self> {
-        let cache = match std::env::var_os("PMIG_CACHE") {
-            Some(path) => PathBuf::from(path),
-            None => match std::env::var_os("XDG_CACHE_HOME") {
-                Some(path) => PathBuf::from(path).join("pmig"),
-                None => home()?.join(".cache/pmig"),
-            },
-        };
+        let cache = cache()?;
         let target = match std::env::var_os("PMIG_TARGET") {
             Some(path) => PathBuf::from(path),
             None => repository()?.join("target/pmig"),
@@ -161,6 +157,28 @@ pub fn extra_memory_mib() -> u32 {
     extra.and_then(|extra| extra.parse().ok()).unwrap_or(0)
 }
 
+/// Returns a name for a kernel that stays true when `scripts/setup` chooses a later series.
+pub(crate) fn kernel_label(name: &str) -> Result<String> {
+    if name != DEFAULT_KERNEL {
+        return Ok(name.to_owned());
+    }
+    let release = fs::read_to_string(cache()?.join("guest/release"));
+    let release = release.context("run scripts/setup first")?;
+    let series = Vec::from_iter(release.split(['.', '+', '-']).take(2)).join(".");
+    let flavour = std::env::var("DEBUG_KIND").unwrap_or("cloud".to_owned());
+    Ok(format!("{series}-{flavour}"))
+}
+
+fn cache() -> Result<PathBuf> {
+    Ok(
+        match ["PMIG_CACHE", "XDG_CACHE_HOME"].map(std::env::var_os) {
+            [Some(path), _] => PathBuf::from(path),
+            [_, Some(path)] => PathBuf::from(path).join("pmig"),
+            _ => home()?.join(".cache/pmig"),
+        },
+    )
+}
+
 fn home() -> Result<PathBuf> {
     std::env::var_os("HOME")
         .map(PathBuf::from)
@@ -168,7 +186,7 @@ fn home() -> Result<PathBuf> {
 }
 
 /// The repository: from where this is run, the first directory upwards that looks like it.
-fn repository() -> Result<PathBuf> {
+pub(crate) fn repository() -> Result<PathBuf> {
     let here = std::env::current_dir()?;
     for directory in here.ancestors() {
         if directory.join("qemu-tests/Cargo.toml").exists() && directory.join("scripts").is_dir() {

@@ -3,44 +3,56 @@
 #
 # Other builds of pmig that guest tests try. Source common.sh, chroot.sh, kernel.sh, guest.sh and libraries.sh first.
 #
-#   target/pmig/previous/       the programs and the module of the previous release
-#   target/pmig/0.2.0/          those of the first release
-#   target/pmig/dkms/           the module as DKMS builds it from the package, its key, and what Secure Boot needs
+#   target/pmig/kernels/NAME/previous/   the programs of the previous release, and its module for that kernel
+#   target/pmig/0.2.0/                   those of the first release
+#   target/pmig/dkms/                    the module as DKMS builds it from the package, its key, and what Secure Boot needs
 
 # The release that processes have to move to and from, and the first one, whose peers lack most features.
-PREVIOUS_RELEASE=0cc5f22af15ba0d7ee6b63b131909ad03ed682d3
+PREVIOUS_RELEASE=f51e775b288b508f4b31cbc675aadc750ed8447f
 FIRST_RELEASE=ffbccd01e965db16a3b8ddb3f07e99667d986d6a
 
-previous_build() { release_build "$PREVIOUS_RELEASE" previous; }
-first_build() { release_build "$FIRST_RELEASE" 0.2.0; }
+# previous_build KERNEL
+previous_build() {
+	local to=$PMIG_REPO/target/pmig/kernels/$1 cache=$PMIG_CACHE
+	[ "$1" = default ] || cache=$(readlink "$to/boot")
+	release_build "$PREVIOUS_RELEASE" "$cache" "$to/previous"
+}
 
-# release_build COMMIT NAME builds that commit, once for each kernel, and puts it into target/pmig/NAME.
+first_build() { release_build "$FIRST_RELEASE" "$PMIG_CACHE" "$PMIG_REPO/target/pmig/0.2.0"; }
+
+# release_build COMMIT CACHE TO puts the programs of that commit, and its module for the kernel of CACHE, into TO. Each is built once.
 release_build() {
-	local built tree program
-	built=$PMIG_CACHE/release-$1-$(cache_release)
-	tree=$built.new
-	if [ ! -d "$built" ]; then
+	local built=$PMIG_CACHE/release-$1 module tree program
+	module=$built/$(PMIG_CACHE=$2 cache_release)/pmig.ko
+	tree=$built/tree
+	if [ ! -d "$built/programs" ] || [ ! -f "$module" ]; then
 		need_commit "$1"
 		rm -rf "$tree"
-		mkdir -p "$tree"/{target,built}
+		mkdir -p "$tree"/{target,programs}
 		git -C "$PMIG_REPO" archive "$1" | tar -xm -C "$tree"
+	fi
+	if [ ! -d "$built/programs" ]; then
 		# With this tree's profiles, versions and features, the compiled libraries fit.
+		[ -d "$tree/scripts/features" ] || sed -i 's|^members = \[|&"scripts/features", |' "$tree/Cargo.toml"
 		(cd "$PMIG_REPO" && cp -a --parents .cargo Cargo.lock scripts/features "$tree/")
-		sed -i '/^\[profile\./,$d; s|^members = \[|&"scripts/features", |' "$tree/Cargo.toml"
+		sed -i '/^\[profile\./,$d' "$tree/Cargo.toml"
 		sed -n '/^\[profile\./,$p' "$PMIG_REPO/Cargo.toml" >>"$tree/Cargo.toml"
 		libraries_pack - debug | tar -x -C "$tree/target"
 		(cd "$tree" && CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build -p pmig-ctl -p pmig-features --bins) >&2
+		for program in "$tree"/target/debug/{pmigctl,pmig-relay}; do
+			[ ! -f "$program" ] || strip -o "$tree/programs/${program##*/}" "$program"
+		done
+		mv "$tree/programs" "$built/"
+	fi
+	if [ ! -f "$module" ]; then
 		# The prepared kernel tree has no tools for the BTF of a module.
 		sed -i 's|M=/pmig/repo |&CONFIG_DEBUG_INFO_BTF_MODULES= |' "$tree/scripts/lib/kernel.sh"
-		"$tree/scripts/build" module
-		cp "$tree/target/pmig/pmig.ko" "$tree/built/"
-		for program in "$tree"/target/debug/{pmigctl,pmig-relay}; do
-			[ ! -f "$program" ] || strip -o "$tree/built/${program##*/}" "$program"
-		done
-		mv "$tree/built" "$built"
-		rm -rf "$tree"
+		PMIG_CACHE=$2 "$tree/scripts/build" module
+		mkdir -p "${module%/*}"
+		mv "$tree/target/pmig/pmig.ko" "$module"
 	fi
-	install -D -t "$PMIG_REPO/target/pmig/$2" "$built"/*
+	rm -rf "$tree"
+	install -D -t "$3" "$built"/programs/* "$module"
 }
 
 # dkms_build installs the package in a copy of the tools chroot, then a kernel's headers as an upgrade does, and removes it.
