@@ -112,16 +112,32 @@ kernel_tree() {
 	' kernel_tree "$2" "$3" "$4"
 }
 
+# module_key prints what the module's objects are made from. Kbuild itself notices other flags.
+module_key() {
+	(cd "$PMIG_REPO" && stat -L -c '%i %Y' "$PMIG_CACHE"/{kernel/.config,tools/usr/bin/rustc} &&
+		find Kbuild kmod target/pmig/crates -type f ! -name '*.pyc' -exec sha256sum {} + | sort) | sha256sum | cut -c 1-12
+}
+
 # module_build DIR [MAKE-ARGUMENT…] builds the module, or only MODULE_GOAL, with its objects in target/pmig/DIR.
+# A new clone gets them from the cache if no source has changed.
 module_build() {
-	local dir=$1 quiet version
+	local dir=$1 objects=$PMIG_REPO/target/pmig/$1 quiet version cached
 	shift
 	need_setup
 	version=$("$PMIG_REPO/scripts/version")
 	python3 "$PMIG_REPO/kmod/build/copy_crates.py" "$PMIG_REPO/target/pmig/crates"
+	cached=$PMIG_CACHE/objects-$dir@$(module_key)
+	if [ ! -d "$objects" ] && [ -d "$cached" ]; then
+		cp -a "$cached" "$objects"
+		find "$objects" -type f -exec touch -d "$(date -Ins)" {} +
+	fi
 	[ "${V:-}" = 1 ] && quiet=(V=1) || quiet=(-s)
 	tools_run -- /pmig/repo/kmod/build/make-module /pmig/kernel /pmig/target/{crates,"$dir"} "${quiet[@]}" -j"$(nproc)" \
-		PMIG_VERSION="$version" "$@" "${MODULE_GOAL:-modules}" >&2
+		PMIG_VERSION="$version" "$@" "${MODULE_GOAL:-modules}" >&2 || return
+	[ ! -d "$cached" ] && [ "${cached##*@}" = "$(module_key)" ] || return 0
+	rm -rf "$PMIG_CACHE/objects-$dir@"*
+	cp -a "$objects" "$cached.new"
+	mv "$cached.new" "$cached"
 }
 
 # module_install DIR TO puts the module that was built in target/pmig/DIR into the directory TO.

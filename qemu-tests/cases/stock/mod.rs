@@ -9,6 +9,7 @@ use qemu_tests::Cluster;
 mod containers;
 mod jobs;
 mod memory;
+mod programs;
 mod rings;
 mod services;
 mod visitors;
@@ -24,6 +25,7 @@ fn scenario(name: &str, script: &str) -> Case {
 pub(crate) fn cases() -> Vec<Case> {
     let subjects = [
         jobs::cases(),
+        programs::cases(),
         visitors::cases(),
         memory::cases(),
         rings::cases(),
