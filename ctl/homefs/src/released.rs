@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The protocol as release 0.3.0 wrote it. A server or client of that release keeps running through an upgrade, and
+//! The protocol as releases wrote it. A server or client of an earlier release keeps running through an upgrade, and
 //! meets new ones when its process moves on.
 
 use crate::protocol;
 use crate::protocol::*;
+use pmig_relay::files::FileUser;
 use pmig_relay::files::LockOwner;
 use pmig_relay::files::LockRange;
 use pmig_relay::files::Place;
@@ -22,6 +23,18 @@ const RANGE: LockRange = LockRange {
     start: 101,
     last: 102,
     is_exclusive: true,
+};
+
+const ATTRIBUTES: Attributes = Attributes {
+    device: 201,
+    inode: 202,
+    mode: 0o100640,
+    links: 203,
+    owner: (204, 205),
+    special: 206,
+    size: 207,
+    blocks: 208,
+    times: [(-209, 210), (211, 212), (213, 214)],
 };
 
 /// Returns a stream, and the agent's end of its link.
@@ -53,7 +66,7 @@ fn assert_frames<T: Serialize + DeserializeOwned + Debug + PartialEq>(name: &str
         assert_eq!(parse(bytes), Some((id, Some((value, &b"data"[..])))));
     }
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let path = package.join("../tests/released/golden-0.3.0/homefs");
+    let path = package.join("../tests/released");
     let released = fs::read_to_string(path.join(name)).expect(name);
     assert_eq!(lines, released.lines().collect::<Vec<_>>());
 }
@@ -122,31 +135,107 @@ fn requests_keep_their_bytes() {
         Request::Cancel(11),
         Request::Locks(12),
     ];
-    assert_frames("requests.txt", all);
+    assert_frames("golden-0.3.0/homefs/requests.txt", all);
 }
 
 #[test]
 fn outcomes_keep_their_bytes() {
-    let attributes = Attributes {
-        device: 201,
-        inode: 202,
-        mode: 0o100640,
-        links: 203,
-        owner: (204, 205),
-        special: 206,
-        size: 207,
-        blocks: 208,
-        times: [(-209, 210), (211, 212), (213, 214)],
-    };
     let all = vec![
         Outcome::Done,
         Outcome::Failed(libc::ENOENT),
-        Outcome::Attributes(attributes),
+        Outcome::Attributes(ATTRIBUTES),
         Outcome::Written(301),
         Outcome::Entries(vec![(401, 402, libc::DT_REG, b"name".into())]),
         Outcome::Space([501, 502, 503, 504, 505, 506, 507]),
         Outcome::Conflict(RANGE),
         Outcome::Locks(vec![(LockOwner::Process(601), RANGE)]),
     ];
-    assert_frames("outcomes.txt", all);
+    assert_frames("golden-0.3.0/homefs/outcomes.txt", all);
+}
+
+#[test]
+fn requests_of_a_view_keep_their_bytes() {
+    let path = || Place {
+        root: 1,
+        path: b"a/b".into(),
+    };
+    let user = || FileUser {
+        uid: 201,
+        gid: 202,
+        groups: vec![203],
+    };
+    let with = |flag| {
+        Request::With(Context {
+            dentries: vec![(301, b"name".into(), 302)],
+            umask: 0o027,
+            wants_content: flag == 0,
+            is_restore: flag == 1,
+            is_write_back: flag == 2,
+        })
+    };
+    let listen = |address| SocketRequest::Listen((401, 2), Some((libc::SOCK_STREAM, address)));
+    let sockets = [
+        SocketRequest::Connect {
+            channel: 402,
+            kind: libc::SOCK_DGRAM,
+            address: Address::File(b"/socket".into()),
+            user: user(),
+        },
+        SocketRequest::Take(FIRST_ACCEPTED, true),
+        listen(Address::Tcp(([127, 0, 0, 1], 403).into())),
+        listen(Address::Abstract(b"name".into())),
+        SocketRequest::Close((404, 3)),
+        SocketRequest::Kill {
+            pid: -405,
+            signal: libc::SIGTERM,
+            user: user(),
+        },
+        SocketRequest::Sync,
+    ];
+    let mut all = vec![
+        Request::Hello,
+        Request::Create(path(), New::Socket(0o755, 5, (501, 4)), (502, 503)),
+        Request::Forget(vec![(504, 505)]),
+        Request::Prefetch(506),
+        Request::Names(path(), 507),
+        Request::SyncFs(508),
+        Request::Members(vec![509, 510]),
+    ];
+    all.extend([0, 1, 2].map(with));
+    all.extend(sockets.map(Request::Socket));
+    assert_frames("golden-0.4.0/homefs/requests.txt", all);
+}
+
+#[test]
+fn outcomes_of_a_view_keep_their_bytes() {
+    let status = |flag| Status {
+        number: Some(301),
+        attributes: ATTRIBUTES,
+        is_watched: flag == 0,
+        is_entry_watched: flag == 1,
+        is_exclusive: flag == 2,
+        has_writer: flag == 3,
+    };
+    let mut all = vec![
+        Outcome::Welcome(Some("text".into())),
+        Outcome::Stored(401, true),
+        Outcome::Prefetched(vec![(b"name".into(), status(0))]),
+        Outcome::Moved(vec![402, 403]),
+        Outcome::Changed(vec![
+            Change::Attributes(501),
+            Change::Data(502),
+            Change::Entry(503, b"name".into()),
+            Change::Directory(504, ATTRIBUTES),
+        ]),
+        Outcome::Connected([601, 602]),
+        Outcome::Accepted {
+            listener: (603, 2),
+            channel: 604,
+            peer_ids: [605, 606],
+        },
+        Outcome::Unbound,
+        Outcome::Signal(701, libc::SIGTERM),
+    ];
+    all.extend([1, 2, 3].map(status).map(Outcome::Node));
+    assert_frames("golden-0.4.0/homefs/outcomes.txt", all);
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Compatibility with earlier releases: their files, messages, JSON output and public Rust paths.
 //!
-//! Release 0.2.0 wrote everything in `golden/`, and 0.3.0 everything in `golden-0.3.0/`, which [`v0_3`] tests; see the
+//! Release 0.2.0 wrote everything in `golden/`, and each later one its `golden-VERSION/`, which [`v0_3`] and [`v0_4`] test; see the
 //! READMEs there. If a test here fails, fix the code, not the file.
 #![allow(deprecated)]
 
@@ -18,4 +18,5 @@ mod samples;
 mod trust;
 mod undo_log;
 mod v0_3;
+mod v0_4;
 mod verbs;

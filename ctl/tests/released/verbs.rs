@@ -44,7 +44,7 @@ impl Host {
     }
 
     /// Adds an agent that answers one request with `replies`.
-    fn with_agent(self, replies: impl Into<Vec<Reply>>) -> Self {
+    pub(crate) fn with_agent(self, replies: impl Into<Vec<Reply>>) -> Self {
         let replies = replies.into();
         let listener = UnixListener::bind(self.state.path().join("agent.sock")).expect("bound");
         thread::spawn(move || {

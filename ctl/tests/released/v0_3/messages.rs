@@ -30,7 +30,7 @@ use std::fmt::Debug;
 use std::fs::File;
 
 /// Later failure codes follow these.
-const CODES: usize = 52;
+pub(crate) const CODES: usize = 52;
 
 #[test]
 fn messages_between_agents_keep_their_bytes() {
@@ -60,20 +60,29 @@ fn messages_between_agents_keep_their_bytes() {
     golden::assert_lines(&file("messages/peers.txt"), &frames.0);
 }
 
-#[test]
-fn failures_keep_their_bytes_names_and_exit_codes() {
+pub(crate) fn assert_failures(file: &str, codes: &[FailureCode]) {
     let mut frames = Frames::default();
-    for code in &FailureCode::ALL[RELEASED_CODES..CODES] {
+    for code in codes {
         assert_eq!(json!(code), code.name());
         let failure = Failure::new(*code, "");
         let exit = failure.exit_status().number();
         frames.add(&format!("{code}/exit-{exit}"), Abort(failure));
     }
-    golden::assert_lines(&file("messages/failures.txt"), &frames.0);
+    golden::assert_lines(file, &frames.0);
+}
+
+#[test]
+fn failures_keep_their_bytes_names_and_exit_codes() {
+    let codes = &FailureCode::ALL[RELEASED_CODES..CODES];
+    assert_failures(&file("messages/failures.txt"), codes);
 }
 
 /// As [`Frames::add`], for values that cannot be compared.
-fn add_answer<T: Serialize + DeserializeOwned + Debug>(frames: &mut Frames, label: &str, value: T) {
+pub(crate) fn add_answer<T: Serialize + DeserializeOwned + Debug>(
+    frames: &mut Frames,
+    label: &str,
+    value: T,
+) {
     let answer = Answer(Ok(value));
     let bytes = frames.add_frame(label, &Frame::of(&answer).expect("encoded"));
     let read: Answer<T> = read_body(&mut bytes.as_slice()).expect(label);
@@ -227,12 +236,15 @@ fn host_facts_keep_their_keys() {
         kernel_features: Some(["feature".into()].into()),
         ..crate::messages::facts()
     };
-    let (all, name) = ([0, 1, 2, 3, 4].map(facts), file("messages/facts.json"));
+    assert_facts(&file("messages/facts.json"), &[0, 1, 2, 3, 4].map(facts));
+}
+
+pub(crate) fn assert_facts(name: &str, all: &[HostFacts]) {
     let encode = |one: &HostFacts| String::from_utf8(one.to_bytes().expect("encoded"));
     let written = all.iter().map(|one| encode(one).expect("UTF-8"));
     let written = written.map(|text| golden::json(&text)).collect();
-    golden::assert_json(&name, &written, &[]);
-    let released = golden::json(&golden::text(&name));
+    golden::assert_json(name, &written, &[]);
+    let released = golden::json(&golden::text(name));
     for (index, one) in all.iter().enumerate() {
         let read = HostFacts::from_bytes(released[index].to_string().as_bytes());
         assert_eq!(&read.expect("decoded"), one);

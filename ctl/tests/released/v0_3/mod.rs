@@ -3,13 +3,13 @@
 
 mod checkpoints;
 mod gossip;
-mod messages;
-mod names;
+pub(crate) mod messages;
+pub(crate) mod names;
 mod paths;
-mod relay;
-mod samples;
-mod stored;
-mod verbs;
+pub(crate) mod relay;
+pub(crate) mod samples;
+pub(crate) mod stored;
+pub(crate) mod verbs;
 
 /// Returns the name by which [`crate::golden`] finds a file of this release.
 fn file(name: &str) -> String {

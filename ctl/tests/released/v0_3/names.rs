@@ -8,7 +8,7 @@ use clap::CommandFactory;
 use pmig_core::obstacle;
 use pmig_ctl::cli::Cli;
 
-fn list(verb: &str, command: &Command, lines: &mut Vec<String>) {
+pub(crate) fn list(verb: &str, command: &Command, lines: &mut Vec<String>) {
     lines.push(verb.to_owned());
     for argument in command.get_arguments() {
         lines.extend(argument.get_short().map(|short| format!("{verb} -{short}")));

@@ -87,7 +87,7 @@ fn channels() -> Vec<ChannelSpec> {
     (1..).zip(endpoints).map(channel).collect()
 }
 
-pub(super) fn deputy_setup() -> DeputySetup {
+pub(crate) fn deputy_setup() -> DeputySetup {
     DeputySetup {
         name: b"job".into(),
         channels: channels(),
@@ -149,7 +149,7 @@ const JOB: Job = Job {
     foreground: 803,
 };
 
-fn user() -> FileUser {
+pub(crate) fn user() -> FileUser {
     FileUser {
         uid: 901,
         gid: 902,
@@ -249,11 +249,11 @@ fn frames_keep_their_bytes() {
 
 /// Lines of a label, the message on the socket, and the contents of its memfd.
 #[derive(Default)]
-struct Mail(Vec<String>);
+pub(crate) struct Mail(pub(crate) Vec<String>);
 
 impl Mail {
     /// Sends `value` with one file descriptor, and also asserts that it is received as it was sent.
-    fn add<T: Serialize + DeserializeOwned + Debug>(&mut self, label: &str, value: T) {
+    pub(crate) fn add<T: Serialize + DeserializeOwned + Debug>(&mut self, label: &str, value: T) {
         let (from, to) = mailbox::pair().expect("a pair");
         for _ in 0..2 {
             mailbox::send(from.as_fd(), &value, &[from.as_fd()]).expect("sent");
@@ -342,7 +342,10 @@ fn orders_and_their_answers_keep_their_bytes() {
 }
 
 /// Also asserts that the bytes decode to `value`.
-fn encoded<T: Serialize + DeserializeOwned + Debug + PartialEq>(label: &str, value: T) -> String {
+pub(crate) fn encoded<T: Serialize + DeserializeOwned + Debug + PartialEq>(
+    label: &str,
+    value: T,
+) -> String {
     let bytes = postcard::to_stdvec(&value).expect("encoded");
     assert_eq!(postcard::take_from_bytes(&bytes), Ok((value, &[][..])));
     format!("{label} {}", golden::hex(&bytes))

@@ -52,14 +52,14 @@ pub(super) fn target() -> Target {
     Target::Container("web".into())
 }
 
-pub(super) fn migrate(host: &str) -> MigrateRequest {
+pub(crate) fn migrate(host: &str) -> MigrateRequest {
     MigrateRequest {
         host: host.into(),
         ..MigrateRequest::of(target())
     }
 }
 
-pub(super) fn options(home: HomeMode, copy_dirs: &[&str]) -> MigrateOptions {
+pub(crate) fn options(home: HomeMode, copy_dirs: &[&str]) -> MigrateOptions {
     MigrateOptions {
         home,
         copy_dirs: copy_dirs.iter().map(Into::into).collect(),
@@ -89,7 +89,7 @@ pub(super) fn migrated() -> MigrationReport {
     report
 }
 
-pub(super) fn ties() -> Vec<TieReport> {
+pub(crate) fn ties() -> Vec<TieReport> {
     let tie = |pid, is_home: bool, kind: &str| TieReport {
         pid,
         is_home,

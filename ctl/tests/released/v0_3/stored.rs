@@ -5,6 +5,7 @@ use super::file;
 use crate::golden;
 use crate::samples::id;
 use pmig_net::trust::Trust;
+use pmig_proto::MigrationId;
 use pmig_state::undo_log::UndoLog;
 use std::fs;
 
@@ -19,14 +20,19 @@ fn the_seed_of_a_node_keeps_its_bytes() {
     assert_eq!(written, golden::text(&file("trust/seed")));
 }
 
-/// It has transient directories, and changes to others. It is only loaded and written here, never replayed.
+/// It has transient directories, and changes to others.
 #[test]
 fn the_undo_log_is_read_and_written_with_the_same_keys() {
-    let copies = golden::copy(&file("state/copies"));
-    let log = UndoLog::load(copies.path(), id(1)).expect("loaded");
-    let path = copies.path().join(id(1).to_string());
+    assert_undo_log(&file("state/copies"), id(1));
+}
+
+/// The log is only loaded and written here, never replayed.
+pub(crate) fn assert_undo_log(directory: &str, migration: MigrationId) {
+    let copies = golden::copy(directory);
+    let log = UndoLog::load(copies.path(), migration).expect("loaded");
+    let path = copies.path().join(migration.to_string());
     fs::remove_file(&path).expect("removed");
     log.write().expect("written");
     let written = golden::json(&fs::read_to_string(path).expect("read"));
-    golden::assert_json(&file(&format!("state/copies/{}", id(1))), &written, &[]);
+    golden::assert_json(&format!("{directory}/{migration}"), &written, &[]);
 }

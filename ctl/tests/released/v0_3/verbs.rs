@@ -24,7 +24,7 @@ use std::process::Stdio;
 use std::sync::mpsc;
 use std::thread;
 
-fn frame(body: impl Body) -> Frame {
+pub(crate) fn frame(body: impl Body) -> Frame {
     Frame::of(&body).expect("encoded")
 }
 
@@ -32,11 +32,11 @@ fn failed(code: FailureCode) -> Frame {
     frame(Reply::Failed(Failure::new(code, "message")))
 }
 
-/// Compares the output of `command` with `verbs/<name>.json`, while an agent answers each connection with the next of
+/// Compares the output of `command` with `file`, while an agent answers each connection with the next of
 /// `replies`. Returns the requests.
-fn check_on(
+pub(crate) fn check_file(
     host: &Host,
-    name: &str,
+    file: &str,
     command: &str,
     replies: impl Into<Vec<Frame>>,
     variable: &[&str],
@@ -54,8 +54,20 @@ fn check_on(
         }
         refuse_later_requests(&listener);
     });
-    host.check_file(&file(&format!("verbs/{name}.json")), command, variable);
+    host.check_file(file, command, variable);
     requests.try_iter().collect()
+}
+
+/// The same for `verbs/<name>.json`.
+fn check_on(
+    host: &Host,
+    name: &str,
+    command: &str,
+    replies: impl Into<Vec<Frame>>,
+    variable: &[&str],
+) -> Vec<Request> {
+    let file = file(&format!("verbs/{name}.json"));
+    check_file(host, &file, command, replies, variable)
 }
 
 /// The same for a command that makes one request.
