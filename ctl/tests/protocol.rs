@@ -543,3 +543,26 @@ fn one_process_is_moved_once_at_a_time_and_not_too_many_at_all() {
     });
     settle("limits", &a, &b);
 }
+
+#[test]
+fn the_agent_waits_for_a_slow_client() {
+    use pmig_agent::api::Reply;
+    use pmig_agent::api::Request;
+    use pmig_agent::requests::LocalSocket;
+    use std::io::ErrorKind;
+    use std::os::unix::net::UnixStream;
+    let host = Host::new(&Network::default(), "a", &[]);
+    let (agent, path) = (host.agent.clone(), host.dir.path().join("agent.sock"));
+    let socket = LocalSocket::listen(&path).expect("a socket");
+    thread::spawn(move || agent.serve_requests(&socket));
+    let mut client = UnixStream::connect(path).expect("connected");
+    client
+        .set_read_timeout(Some(Duration::from_secs(6)))
+        .expect("set");
+    let idle = std::io::Read::read(&mut client, &mut [0]);
+    assert_eq!(idle.expect_err("no hang-up").kind(), ErrorKind::WouldBlock);
+    client.set_read_timeout(None).expect("set");
+    pmig_proto::write_body(&mut client, &Request::Status).expect("sent");
+    let reply: Reply = pmig_proto::read_body(&mut client).expect("a reply");
+    assert!(matches!(reply, Reply::Status(_)), "{reply:?}");
+}

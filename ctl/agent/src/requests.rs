@@ -48,6 +48,7 @@ use crate::users::denied;
 use crate::watch::watched;
 
 const ACCEPT_LIMIT: Duration = Duration::from_millis(200);
+/// How long a client that is over its limit is waited for, and how often an idle stream of events checks its client.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 /// Concurrent requests beyond this are dropped.
 const MAX_REQUESTS: usize = 1024;
@@ -144,12 +145,10 @@ fn answer(
 ) -> Result<(), Failure> {
     let lost = pmig_proto::system_error("the request");
     stream.set_nonblocking(false).map_err(&lost)?;
-    stream
-        .set_read_timeout(Some(REQUEST_LIMIT))
-        .map_err(&lost)?;
-    stream
-        .set_write_timeout(Some(REQUEST_LIMIT))
-        .map_err(&lost)?;
+    // A client may be stopped or starved for any time. `MAX_PER_USER` bounds the threads that wait for one.
+    let patience = is_over_limit.then_some(REQUEST_LIMIT);
+    stream.set_read_timeout(patience).map_err(&lost)?;
+    stream.set_write_timeout(patience).map_err(&lost)?;
     let reply = match (read_body::<Request>(&mut stream)?, uid) {
         (request, _) if is_over_limit => {
             // Its sender would get `EPIPE` instead of the reply.
@@ -209,6 +208,8 @@ removed.and_then(list).map(Reply::Schedules)
             None,
         ) => agent.resolve(&migration, decision).map(Reply::Resolved),
     };
+    // No process waits for this write, unlike those of `watched`.
+    stream.set_write_timeout(patience).map_err(&lost)?;
     Ok(write_body(
         &mut stream,
         &reply.unwrap_or_else(Reply::Failed),

@@ -21,6 +21,8 @@ use std::time::Instant;
 
 /// How often a running migration checks that its client is still connected.
 const WATCH_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a report of progress waits for a client that does not read.
+const PROGRESS_LIMIT: Duration = Duration::from_secs(5);
 
 /// Runs `work` while another thread watches the client and the timeout.
 pub(crate) fn watched<T>(
@@ -34,6 +36,9 @@ pub(crate) fn watched<T>(
     let cancel = Cancel::new();
     let is_over = AtomicBool::new(false);
     let limit = timeout_ms.map(Duration::from_millis);
+    stream
+        .set_write_timeout(Some(PROGRESS_LIMIT))
+        .map_err(&lost)?;
     thread::scope(|scope| {
         scope.spawn(|| watch(&watched, &cancel, limit, &is_over));
         let observer = |progress: Progress| {
