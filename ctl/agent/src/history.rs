@@ -200,6 +200,8 @@ struct Departures {
     /// The inode of the current file, and how many of its bytes are parsed.
     read: Option<(u64, u64)>,
     all: Vec<HistoryRecord>,
+    /// The last update has failed, and that is logged.
+    is_unreadable: bool,
 }
 
 impl Departures {
@@ -281,8 +283,13 @@ impl History {
 
     fn departures(&self) -> MutexGuard<'_, Departures> {
         let mut known = self.1.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(Err(error)) = self.0.as_deref().map(|path| known.update(path)) {
-            tracing::debug!(%error, "estimating without the latest history");
+        if let Some(path) = &self.0 {
+            let is_logged = known.is_unreadable;
+            let updated = known.update(path);
+            known.is_unreadable = updated.is_err();
+            if let (Err(error), false) = (updated, is_logged) {
+                tracing::warn!(%error, path = %path.display(), "cannot read the history: estimates use older lines or defaults");
+            }
         }
         known
     }

@@ -59,3 +59,18 @@ fn unreadable_lines_are_reported_and_kept() {
     assert_eq!(read.expect("read"), [left, failed]);
     assert_eq!(fs::read(&path).expect("read"), bytes);
 }
+
+#[test]
+fn estimates_warn_once_of_an_unreadable_history() {
+    let state = tempfile::tempdir().expect("a directory");
+    let [path, log] = ["history", "log"].map(|name| state.path().join(name));
+    std::os::unix::fs::symlink(&path, &path).expect("a loop");
+    let writer = fs::File::create(&log).expect("created");
+    let subscriber = tracing_subscriber::fmt().with_writer(writer).finish();
+    let history = History::new(state.path());
+    let rates = tracing::subscriber::with_default(subscriber, || [history.rate(), history.rate()]);
+    assert_eq!(rates, [None, None]);
+    let log = fs::read_to_string(log).expect("read");
+    assert_eq!(log.matches("WARN").count(), 1, "{log}");
+    assert!(log.contains(&path.display().to_string()), "{log}");
+}
