@@ -2,7 +2,10 @@
 //! The command line without an agent or a module: exit codes, help, and the use of stdout and stderr.
 
 use assert_cmd::Command;
+use pmig_agent::api::Reply;
 use pmig_proto::ExitStatus;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_proto::Frame;
 use predicates::prelude::*;
 use predicates::str::contains;
@@ -170,6 +173,45 @@ fn an_agent_that_goes_away_leaves_a_migration_in_doubt() {
         .code(code(ExitStatus::InDoubt))
         .stderr(contains("process: unknown"));
     answering.join().expect("no panic");
+}
+
+#[test]
+fn run_says_that_a_busy_agent_keeps_the_program_here() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let path = dir.path().join("agent.sock");
+    let listener = UnixListener::bind(&path).expect("a socket");
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().expect("a caller");
+        Frame::read(&mut stream).expect("a request");
+        let busy = Reply::Failed(Failure::new(FailureCode::Busy, "no slot"));
+        pmig_proto::write_body(&mut stream, &busy).expect("sent");
+    });
+    pmigctl()
+        .env("PMIG_SOCKET", &path)
+        .args(["run", "echo", "done"])
+        .assert()
+        .success()
+        .stdout("done\n")
+        .stderr("pmigctl: running here: no slot [busy]\n");
+}
+
+#[test]
+fn run_says_that_a_setuid_program_stays_here() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let program = dir.path().join("echo");
+    Command::new("install")
+        .args(["-m4700", "/bin/echo"])
+        .arg(&program)
+        .assert()
+        .success();
+    pmigctl()
+        .arg("run")
+        .arg(program)
+        .arg("done")
+        .assert()
+        .success()
+        .stdout("done\n")
+        .stderr(contains("running here").and(contains("setuid")));
 }
 
 #[test]

@@ -102,7 +102,8 @@ def make():
             Path(top, name).write_text(text)
         user(top, "make -j2 CC=gcc && mv main alone && rm *.o")
         text = user(top, f"make -j8 CC='{TOOL} run -- gcc' && cmp main alone && ./main", 108)
-        assert "pmigctl:" not in text, text
+        # Eight jobs at once may find an agent busy.
+        assert all("running here" in line and "busy" in line for line in text.splitlines() if "pmigctl:" in line), text
     assert {one["peer"] for one in decisions(0) if not one["failure"]} == {"node2", "node3"}, decisions(0)
 
 

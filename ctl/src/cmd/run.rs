@@ -30,7 +30,6 @@ use pmig_agent::client::Client;
 use pmig_agent::cluster::api::Placement;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
-use pmig_proto::FailureCode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::Owner;
 use pmig_proto::Target;
@@ -82,8 +81,8 @@ pub(super) fn run(context: &Context, arguments: &RunArgs) -> anyhow::Result<Exit
     let streams = Streams::new(&mut new)?;
     let child = match spawn_stopped(new, mask) {
         Ok(child) => child,
-        Err(error) if may_stay => {
-            tracing::info!(%error, "running here");
+        Err(error) if may_stay && error.kind() != io::ErrorKind::NotFound => {
+            eprintln!("pmigctl: running here: cannot start the program stopped: {error}");
             mask.thread_set_mask()?;
             cannot_execute(arguments, &command(arguments).exec())
         }
@@ -155,15 +154,14 @@ fn place(context: &Context, arguments: &RunArgs, child: Pid) -> Result<(), Failu
     Ok(())
 }
 
-/// Says why a program was not placed, unless the cluster is only busy.
+/// Says why a program was not placed.
 fn report(failure: &Failure) {
     let refusal = failure.obstacles.iter().find(|one| one.refuses());
     let (text, code) = refusal.map_or((&failure.message, failure.code.name()), |one| {
         (&one.message, &one.code)
     });
-    match (failure.code, failure.owner) {
-        (FailureCode::Busy, _) => tracing::info!("running here: {text}"),
-        (_, Owner::SourceRunning) => eprintln!("pmigctl: running here: {text} [{code}]"),
+    match failure.owner {
+        Owner::SourceRunning => eprintln!("pmigctl: running here: {text} [{code}]"),
         _ => eprintln!("pmigctl: {text} [{code}]"),
     }
 }

@@ -122,7 +122,7 @@ pub(super) struct Place<'a> {
     pub(super) demand: Demand,
     /// Whether a host is a candidate.
     pub(super) may_use: &'a dyn Fn(&Node) -> bool,
-    /// Whether the caller runs the job here after a failure, and tells the user unless that is `busy`.
+    /// Whether the caller runs the job here after a failure, and tells the user.
     pub(super) has_fallback: bool,
 }
 
@@ -205,7 +205,7 @@ impl Place<'_> {
 
     /// Returns whether the job would otherwise run here without a word about a host that has failed.
     fn must_tell(&self, failures: &BTreeMap<String, Failure>) -> bool {
-        self.has_fallback && failures.values().any(|one| one.code != FailureCode::Busy)
+        self.has_fallback && !failures.is_empty()
     }
 
     fn no_destination(&self, nodes: &[Node], failures: BTreeMap<String, Failure>) -> Failure {
