@@ -16,11 +16,13 @@ use pmig_host::paths::is_below;
 use pmig_sys::file::Status;
 use pmig_sys::file::STATX_MASK;
 use pmig_sys::file::STATX_SIZE;
+use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
 use std::collections::HashMap;
 use std::collections::HashSet;
+use std::fs;
 use std::sync::Arc;
 
 /// Files with one of these flags wait for the freeze. An early `open` for writing would reach the running process:
@@ -35,8 +37,9 @@ enum FirstUse {
     Mapping { pid: u32, address: u64 },
 }
 
-/// Size, link count and ctime: another program that changes, renames or removes a file changes one of them.
-type Stamp = (u64, u32, i64, u32);
+/// Size, link count, ctime and path: another program that changes, renames or removes a file, or renames a directory
+/// above it, changes one of them.
+type Stamp = (u64, u32, i64, u32, Vec<u8>);
 
 #[derive(Debug)]
 struct PreopenedFile {
@@ -114,7 +117,8 @@ fn candidates<'a>(
     })
 }
 
-/// Returns the stamps of the helper's `fds` as this host's kernel knows them. No file server is asked.
+/// Returns the stamps of the helper's `fds` as this host's kernel knows them. No file server is asked. A file without
+/// a stamp is opened again in the freeze.
 fn stamps(helper: &Vessel, fds: &[u32]) -> Result<Vec<Option<Stamp>>, VesselError> {
     const FLAGS: i32 = libc::AT_EMPTY_PATH | libc::AT_STATX_DONT_SYNC;
     let mut all = Vec::with_capacity(fds.len());
@@ -131,13 +135,17 @@ fn stamps(helper: &Vessel, fds: &[u32]) -> Result<Vec<Option<Stamp>>, VesselErro
         };
         let calls: Vec<_> = some.iter().map(stat).collect();
         let answers = helper.run(&list)?;
-        all.extend(calls.into_iter().map(|(call, room)| {
+        all.extend(calls.into_iter().zip(some).map(|((call, room), fd)| {
+            let link = fs::read_link(procfs::path::fd(helper.pid(), *fd)).ok()?;
+            let path = link.as_os_str().as_encoded_bytes();
             let own = Status::from_bytes(answers.bytes(room, STATX_SIZE))?;
             let stamp = (
                 own.size,
                 own.links,
                 own.ctime_seconds,
                 own.ctime_nanoseconds,
+                // A dentry that FUSE has merely invalidated has this suffix too (`d_unlinked()`).
+                path.strip_suffix(b" (deleted)").unwrap_or(path).to_vec(),
             );
             (answers.of(call) == 0).then_some(stamp)
         }));
@@ -209,7 +217,7 @@ impl PreopenedFiles {
         let fds: Vec<u32> = found.iter().map(|(_, old)| old.fd).collect();
         let mut kept = Vec::with_capacity(found.len());
         for ((of, old), stamp) in found.into_iter().zip(stamps(helper, &fds)?) {
-            match stamp == Some(old.stamp) {
+            match stamp.as_ref() == Some(&old.stamp) {
                 true => kept.push((of, old)),
                 false => stale.push(old.fd),
             }

@@ -121,7 +121,13 @@ fn unchanged_files_are_kept_and_the_others_reopened() {
 #[ignore = "needs root"]
 fn a_preopened_file_that_only_the_destination_changes_is_refused() {
     require_root();
-    let changes: [fn(&Path); 2] = [
+    let changes: [fn(&Path); 3] = [
+        |path| {
+            let parent = path.parent().expect("a directory");
+            fs::rename(parent, parent.with_extension("old")).expect("renamed");
+            fs::create_dir(parent).expect("created");
+            fs::write(path, "in another directory").expect("written");
+        },
         |path| fs::write(path, "another text").expect("written"),
         |path| {
             fs::remove_file(path).expect("removed");
@@ -130,9 +136,10 @@ fn a_preopened_file_that_only_the_destination_changes_is_refused() {
     ];
     for change in changes {
         let directory = directory();
-        let path = directory.path().join("input");
+        let path = directory.path().join("data/input");
+        fs::create_dir(directory.path().join("data")).expect("created");
         fs::write(&path, "input").expect("written");
-        let tree = holding(free_pid(1), directory.path(), &[(3, "input", 0)]);
+        let tree = holding(free_pid(1), directory.path(), &[(3, "data/input", 0)]);
         let mut vessel = vessel(&tree, &SpawnOptions::default());
         vessel.0.preopen(&tree).expect("preopened");
         assert_eq!(Vec::from_iter(of_helper(&vessel).keys()), ["input"]);
