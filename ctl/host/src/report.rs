@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The findings of the admission checks on the destination.
 
+use pmig_core::obstacle::destination::CHECK_FAILED;
 use pmig_core::obstacle::Obstacle;
 use std::fmt::Debug;
+use std::io;
 
 /// An obstacle to a migration, or a note about it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,5 +30,12 @@ impl Report {
             object,
             message,
         });
+    }
+
+    /// Returns the `answer` to a question about `subject`. An error is neither yes nor no, and adds a refusal.
+    pub fn checked<T>(&mut self, subject: &str, answer: io::Result<T>) -> Option<T> {
+        answer
+            .map_err(|error| self.add(&CHECK_FAILED, format!("{subject}: {error}")))
+            .ok()
     }
 }

@@ -51,6 +51,9 @@ obstacles! {
     KERNEL_FEATURE, Refusal, Destination, "O21", "kernel-feature",
         "the destination's kernel lacks a feature that the process uses: {object}",
         "choose a host with the same or a newer kernel";
+    CHECK_FAILED, Refusal, Destination, "O21", "check-failed",
+        "the destination cannot check {object}",
+        "remove the cause of that error on the destination, and try again";
     PAGE_SIZE, Refusal, Both, "O16", "page-size",
         "the two hosts have different page sizes: {object}",
         "use hosts of the same architecture";
