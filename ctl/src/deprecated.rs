@@ -114,10 +114,16 @@ pub mod host {
         pub use pmig_host::addresses::add;
         pub use pmig_host::addresses::all;
         pub use pmig_host::addresses::interface_for;
-        pub use pmig_host::addresses::interface_index as interface_named;
-        pub use pmig_host::addresses::interface_name;
         pub use pmig_host::addresses::remove;
         pub use pmig_host::addresses::InterfaceAddress;
+
+        pub fn interface_named(name: &[u8]) -> Option<u32> {
+            pmig_host::addresses::interface_index(name).ok()?
+        }
+
+        pub fn interface_name(number: u32) -> Option<Vec<u8>> {
+            pmig_host::addresses::interface_name(number).ok()?
+        }
     }
 
     pub mod admission {

@@ -16,14 +16,14 @@ use neli::rtnl::RtattrBuilder;
 use neli::types::Buffer;
 use neli::types::RtBuffer;
 use neli::utils::Groups;
-use nix::net::if_::if_indextoname;
+use nix::errno::Errno;
+use nix::net::if_::if_nameindex;
 use nix::net::if_::if_nametoindex;
 use pmig_sys::rtnetlink::consistent;
 use pmig_sys::rtnetlink::netlink_error;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::HashSet;
-use std::ffi::CString;
 use std::io;
 use std::net::IpAddr;
 
@@ -152,13 +152,21 @@ pub fn remove(one: &InterfaceAddress) -> io::Result<()> {
 }
 
 /// Returns the name of the interface with this index in the calling thread's network namespace.
-pub fn interface_name(number: u32) -> Option<Vec<u8>> {
-    if_indextoname(number).ok().map(CString::into_bytes)
+pub fn interface_name(number: u32) -> io::Result<Option<Vec<u8>>> {
+    // nix's `if_indextoname` returns an empty name instead of any error.
+    let all = if_nameindex()?;
+    let found = all.iter().find(|interface| interface.index() == number);
+    Ok(found.map(|interface| interface.name().to_bytes().to_vec()))
 }
 
 /// Returns the index of the interface with this name in the calling thread's network namespace.
-pub fn interface_index(name: &[u8]) -> Option<u32> {
-    if_nametoindex(name).ok()
+pub fn interface_index(name: &[u8]) -> io::Result<Option<u32>> {
+    match if_nametoindex(name) {
+        Err(Errno::ENODEV) => Ok(None),
+        // glibc reports any failure of `socket()` so. The listing gives the true cause.
+        Err(Errno::ENOENT) => Err(if_nameindex().err().unwrap_or(Errno::ENOENT).into()),
+        index => Ok(Some(index?)),
+    }
 }
 
 /// Returns whether `address` is in the subnet of `own`.

@@ -93,7 +93,9 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
         };
         end.options = found.get(&whose).cloned().unwrap_or_default();
         for (group, name) in &mut end.groups {
-            *name = addresses::interface_name(group.interface.get()).unwrap_or_default();
+            *name = addresses::interface_name(group.interface.get())
+                .map_err(io("look up an interface"))?
+                .unwrap_or_default();
         }
     }
     Ok(())

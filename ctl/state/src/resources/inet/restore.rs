@@ -87,14 +87,16 @@ fn socket_address(address: SocketAddr, interface: u32) -> Vec<u8> {
 }
 
 /// Returns this host's ifindex of the interface that a socket is bound to, or 0.
-fn interface_of(end: &InetSocketImage) -> u32 {
+fn interface_of(end: &InetSocketImage) -> io::Result<u32> {
     if end.socket.interface.get() == 0 {
-        return 0;
+        return Ok(0);
     }
     let mut options = end.options.iter();
     let device = options.find(|one| one.is(libc::SOL_SOCKET, libc::SO_BINDTODEVICE));
     let name = device.and_then(|one| one.value.split(|byte| *byte == 0).next());
-    name.and_then(addresses::interface_index).unwrap_or(0)
+    Ok(name
+        .map_or(Ok(None), addresses::interface_index)?
+        .unwrap_or(0))
 }
 
 /// How a socket is bound on this host.
@@ -130,6 +132,7 @@ struct Builder<'a> {
     list: List,
     end: &'a InetSocketImage,
     socket: Call,
+    interface: u32,
     filter: Option<Filter>,
 }
 
@@ -196,10 +199,10 @@ impl Builder<'_> {
     }
 
     /// Joins the multicast groups. Admission has checked that the interfaces exist.
-    fn groups(&mut self) {
+    fn groups(&mut self) -> io::Result<()> {
         for (group, name) in &self.end.groups {
             // With 0 the kernel would choose one. This index fails with `ENODEV`.
-            let interface = addresses::interface_index(name).unwrap_or(i32::MAX as u32);
+            let interface = addresses::interface_index(name)?.unwrap_or(i32::MAX as u32);
             let address = address_of(group.family.get(), group.address);
             let level = match address {
                 IpAddr::V4(_) => libc::IPPROTO_IP,
@@ -228,11 +231,12 @@ impl Builder<'_> {
                 &request,
             );
         }
+        Ok(())
     }
 
     /// Returns the arguments of `bind()` or `connect()` for `address`.
     fn with_address(&mut self, address: SocketAddr) -> [Argument; 3] {
-        let address = socket_address(address, interface_of(self.end));
+        let address = socket_address(address, self.interface);
         let place = self.list.data(&address);
         *args![self.socket, place, address.len()]
     }
@@ -366,13 +370,16 @@ fn make_one(
         list,
         end,
         socket: made,
+        interface: interface_of(end).map_err(VesselError::agent("look up an interface"))?,
         filter: None,
     };
     builder.options();
     if borrows_reuseport {
         builder.set_number("set SO_REUSEPORT", REUSEPORT, 1);
     }
-    builder.groups();
+    builder
+        .groups()
+        .map_err(VesselError::agent("look up an interface"))?;
     builder.allow_nonlocal_address(true);
     let is_closed = end.kind() == libc::SOCK_STREAM as u32
         && restorer
@@ -564,7 +571,7 @@ fn attempt(end: &InetSocketImage, port: Port) -> io::Result<()> {
         _ => (libc::IPPROTO_IP, libc::IP_FREEBIND),
     };
     net::set_option(socket.as_fd(), freebind, &1i32.to_ne_bytes())?;
-    let interface = interface_of(end);
+    let interface = interface_of(end)?;
     match port {
         Port::None => Ok(()),
         Port::Fixed(own) => net::bind(socket.as_fd(), &socket_address(own, interface)),
@@ -632,7 +639,9 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     if tree.inet_sockets.is_empty() {
         return;
     }
-    let here = setns::outside(addresses::all).unwrap_or_default();
+    let Some(here) = report.checked("its addresses", setns::outside(addresses::all)) else {
+        return;
+    };
     for one in tree.host_addresses() {
         let address = address_of(one.family.get(), one.address);
         if here.iter().any(|own| own.address == address) {
@@ -642,7 +651,8 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         }
     }
     for (group, name) in tree.inet_sockets.iter().flat_map(|end| &end.groups) {
-        if addresses::interface_index(name).is_none() && !tree.brings_device(name) {
+        let index = report.checked("its interfaces", addresses::interface_index(name));
+        if index == Some(None) && !tree.brings_device(name) {
             let address = address_of(group.family.get(), group.address);
             let text = format!("{address} on {}", String::from_utf8_lossy(name));
             report.add(&destination::ADDRESS_HOMELESS, text);

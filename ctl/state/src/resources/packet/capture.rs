@@ -64,11 +64,12 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
 }
 
 /// Returns the NUL-padded name of an interface; `None` if it has been removed.
-fn name_of(interface: u32) -> Option<[u8; 16]> {
-    let name = addresses::interface_name(interface)?;
-    let mut padded = [0; 16];
-    padded.get_mut(..name.len())?.copy_from_slice(&name);
-    Some(padded)
+fn name_of(interface: u32) -> std::io::Result<Option<[u8; 16]>> {
+    Ok(addresses::interface_name(interface)?.and_then(|name| {
+        let mut padded = [0; 16];
+        padded.get_mut(..name.len())?.copy_from_slice(&name);
+        Some(padded)
+    }))
 }
 
 fn read(
@@ -87,21 +88,22 @@ fn read(
         .map_or(0, |bytes| u32::from_ne_bytes(*bytes));
     let name = match interface {
         0 => Some([0; 16]),
-        interface => name_of(interface),
+        interface => name_of(interface)?,
     };
     let member = |one: &Membership| {
-        Some(PacketMembership {
+        Ok(name_of(one.interface)?.map(|name| PacketMembership {
             socket: id.into(),
             kind: u32::from(one.kind).into(),
             count: one.count.into(),
             length: u32::from(one.length).into(),
             address: one.address,
             interface: one.interface.into(),
-            name: name_of(one.interface)?,
-        })
+            name,
+        }))
     };
     let memberships = facts.map(|facts| facts.memberships.iter().map(member));
-    let memberships: Option<Vec<_>> = memberships.and_then(|all| all.collect());
+    let memberships: Option<Vec<_>> =
+        memberships.map_or(Ok(None), Iterator::collect::<std::io::Result<_>>)?;
     let is_odd = facts.is_none_or(|facts| facts.has_ring)
         || name.is_none()
         || memberships.is_none()

@@ -95,7 +95,14 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     });
     let is_other = |(number, name): &(u32, &[u8; 16])| {
         let comes = tree.brings_device(device_name(name));
-        *number != 0 && !comes && addresses::interface_index(device_name(name)) != Some(*number)
+        *number != 0
+            && !comes
+            && report
+                .checked(
+                    "its interfaces",
+                    addresses::interface_index(device_name(name)),
+                )
+                .is_some_and(|index| index != Some(*number))
     };
     let others: BTreeSet<(u32, &[u8; 16])> = interfaces.filter(is_other).collect();
     for (number, name) in others {

@@ -50,7 +50,9 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         if let Some(device) = &one.device {
             let number = device.index.get();
             let is_there = one.has(TUN_STAYS | TUN_INSIDE);
-            if !is_there && addresses::interface_name(number).is_none() {
+            let holder = addresses::interface_name(number)
+                .map_err(VesselError::agent("look up an interface"))?;
+            if !is_there && holder.is_none() {
                 let number = list.data(&number.to_ne_bytes());
                 let what = "set the ifindex of a TUN device";
                 list.call(what, libc::SYS_ioctl, args![made, TUNSETIFINDEX, number]);
@@ -103,10 +105,10 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         }
         let Some(device) = &one.device else { continue };
         let name = device_name(&device.name);
-        let is_here = addresses::interface_index(name).is_some();
-        let obstacle = match (one.has(TUN_STAYS), is_here) {
-            (true, false) => &destination::INTERFACE_MISSING,
-            (false, true) => &destination::TUN_TAKEN,
+        let index = report.checked("its interfaces", addresses::interface_index(name));
+        let obstacle = match (one.has(TUN_STAYS), index) {
+            (true, Some(None)) => &destination::INTERFACE_MISSING,
+            (false, Some(Some(_))) => &destination::TUN_TAKEN,
             _ => continue,
         };
         report.add(obstacle, String::from_utf8_lossy(name).into_owned());
