@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests that a capture without file descriptors fails, and does not find that nothing is there.
 
+use crate::compat::kernel_features;
+use crate::compat::vdso_code::Code;
 use crate::files::manifest;
 use crate::files::stale_copies;
 use crate::files::trees::restore::written_files_except;
@@ -10,8 +12,10 @@ use crate::resources::membership;
 use crate::resources::namespaces;
 use crate::resources::sysv;
 use crate::restorer::testing;
+use pmig_host::addresses;
 use pmig_host::namespaces::HostNamespaces;
 use pmig_host::process_tree;
+use pmig_host::report::Report;
 use pmig_proto::CopyMode;
 use pmig_sys::process;
 use pmig_wire::file::open;
@@ -58,6 +62,29 @@ fn capture_without_file_descriptors() {
     assert_emfile(ownership::describe(&mut tree));
     assert_emfile(written_files_except(&[], &[]));
     assert_emfile(process::try_possible_cpus());
+    assert_emfile(addresses::interface_index(b"lo"));
+    assert_emfile(addresses::interface_name(1));
+    assert_emfile(Code::own());
+    assert_emfile(kernel_features::probe());
+    for feature in [
+        kernel_features::PASS_RIGHTS,
+        kernel_features::PIDFD_STATUS,
+        kernel_features::THP_IF_ADVISED,
+    ] {
+        let mut report = Report::default();
+        assert!(!feature.require(true, &mut report));
+        let codes: Vec<_> = report.0.iter().map(|finding| finding.code).collect();
+        assert_eq!(codes, ["check-failed"]);
+    }
+
+    // No error is cached, and absence is no error.
+    process::set_limit(0, resource, hard, hard).expect("set");
+    assert!(Code::own().expect("read").is_some());
+    (kernel_features::PASS_RIGHTS.is_here)().expect("probed");
+    let indexes = [&b"lo"[..], b"absent"].map(addresses::interface_index);
+    assert_eq!(indexes.map(Result::unwrap), [Some(1), None]);
+    let names = [1, u32::MAX].map(addresses::interface_name);
+    assert_eq!(names.map(Result::unwrap), [Some(b"lo".to_vec()), None]);
 }
 
 #[test]

@@ -144,6 +144,10 @@ impl HostFacts {
         }
         let vdso = vdso()?;
         let digest = |bytes: &[u8]| hex(&Sha256::digest(bytes));
+        let unread = |what: &str| {
+            let path = what.to_owned();
+            |source| HostError::Read { path, source }
+        };
         let found = Self {
             release: read(&procfs::path::sysctl("kernel/osrelease"))?,
             build_id: build_id()?,
@@ -161,12 +165,14 @@ impl HostFacts {
             has_homefs: true,
             has_view: true,
             stages_memory: true,
-            redirects_vdso: Code::own().is_some(),
+            redirects_vdso: Code::own().map_err(unread("the vDSO"))?.is_some(),
             takes_private_copies: true,
             knows_engines: true,
             knows_system_containers: true,
             knows_rootless_containers: true,
-            kernel_features: Some(kernel_features::probe()),
+            kernel_features: Some(
+                kernel_features::probe().map_err(unread("the kernel's features"))?,
+            ),
             ..Self::default()
         };
         Ok(LASTING.get_or_init(|| found))

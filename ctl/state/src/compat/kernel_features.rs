@@ -6,54 +6,63 @@
 use linux_raw_sys::net as options;
 use pmig_core::obstacle::destination::KERNEL_FEATURE;
 use pmig_host::report::Report;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::memory;
 use pmig_sys::net;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use std::collections::BTreeSet;
 use std::fs;
+use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 /// A feature of the kernel.
 #[derive(Clone, Copy)]
 pub(crate) struct Feature {
     name: &'static str,
-    pub(crate) is_here: fn() -> bool,
+    pub(crate) is_here: fn() -> io::Result<bool>,
 }
 
 impl Feature {
-    const fn new(name: &'static str, is_here: fn() -> bool) -> Self {
+    const fn new(name: &'static str, is_here: fn() -> io::Result<bool>) -> Self {
         Self { name, is_here }
     }
 
     /// Refuses processes that need it if this host lacks it. Returns whether they need it and can have it.
     pub(crate) fn require(self, is_needed: bool, report: &mut Report) -> bool {
-        let is_met = is_needed && (self.is_here)();
-        if is_needed && !is_met {
-            report.add(&KERNEL_FEATURE, self.name.to_owned());
-        }
-        is_met
+        is_needed && require(self.name, (self.is_here)(), report)
     }
+}
+
+/// Refuses unless the `probe` has found the feature `name`. Returns whether it has.
+pub(crate) fn require(name: &str, probe: io::Result<bool>, report: &mut Report) -> bool {
+    let is_here = report.checked(name, probe);
+    if is_here == Some(false) {
+        report.add(&KERNEL_FEATURE, name.to_owned());
+    }
+    is_here == Some(true)
 }
 
 pub(crate) const AIO: Feature = Feature::new("AIO", || has_sysctl("fs/aio-max-nr"));
 pub(crate) const GUARD_REGIONS: Feature =
-    Feature::new("MADV_GUARD_INSTALL", memory::has_guard_regions);
+    Feature::new("MADV_GUARD_INSTALL", || Ok(memory::has_guard_regions()));
 pub(crate) const PASS_RIGHTS: Feature = Feature::new("SO_PASSRIGHTS", || {
-    static IS_HERE: LazyLock<bool> =
-        LazyLock::new(|| has_option(libc::AF_UNIX, (libc::SOL_SOCKET, options::SO_PASSRIGHTS)));
-    *IS_HERE
+    static IS_HERE: OnceLock<bool> = OnceLock::new();
+    if let Some(known) = IS_HERE.get() {
+        return Ok(*known);
+    }
+    let is_here = has_option(libc::AF_UNIX, (libc::SOL_SOCKET, options::SO_PASSRIGHTS))?;
+    Ok(*IS_HERE.get_or_init(|| is_here))
 });
 pub(crate) const PIDFD_STATUS: Feature = Feature::new("PIDFD_INFO_EXIT", || {
-    let own = process::pidfd_open(std::process::id());
-    own.is_ok_and(|own| process::has_pidfd_info(own.as_fd()))
+    let own = process::pidfd_open(std::process::id())?;
+    Ok(process::has_pidfd_info(own.as_fd()))
 });
-pub(crate) const RESTORE_TIMER_IDS: Feature = Feature::new(
-    "PR_TIMER_CREATE_RESTORE_IDS",
-    process::has_timer_restore_ids,
-);
+pub(crate) const RESTORE_TIMER_IDS: Feature = Feature::new("PR_TIMER_CREATE_RESTORE_IDS", || {
+    Ok(process::has_timer_restore_ids())
+});
 pub(crate) const THP_IF_ADVISED: Feature = Feature::new("PR_THP_DISABLE_EXCEPT_ADVISED", || {
     is_supported("THP_EXCEPT_ADVISED")
 });
@@ -64,8 +73,8 @@ pub(crate) const DOMAINS: Feature =
     Feature::new("Landlock as of Linux 7.2", || is_supported("Landlock"));
 
 /// Returns whether a mapping without `VM_MAYBE_GUARD` may have guard regions, as in Linux 6.18.
-pub(crate) fn has_unmarked_guards() -> bool {
-    (GUARD_REGIONS.is_here)() && !is_supported("VM_MAYBE_GUARD")
+pub(crate) fn has_unmarked_guards() -> io::Result<bool> {
+    Ok((GUARD_REGIONS.is_here)()? && !is_supported("VM_MAYBE_GUARD")?)
 }
 
 /// The options of IP sockets that migrate and are newer than Linux 6.12.
@@ -82,44 +91,58 @@ pub(crate) const SOCKET_OPTIONS: [(&str, (i32, u32)); 4] = [
     ),
 ];
 
-fn has_sysctl(name: &str) -> bool {
-    Path::new(&procfs::path::sysctl(name)).exists()
+fn has_sysctl(name: &str) -> io::Result<bool> {
+    Path::new(&procfs::path::sysctl(name)).try_exists()
 }
 
 /// Modules of 0.3.0 and before lack the parameter, and support all.
-fn is_supported(name: &str) -> bool {
-    let all = fs::read_to_string("/sys/module/pmig/parameters/unsupported").unwrap_or_default();
-    all.split_whitespace().all(|one| one != name)
+fn is_supported(name: &str) -> io::Result<bool> {
+    let all = fs::read_to_string("/sys/module/pmig/parameters/unsupported").unless_gone()?;
+    Ok(all.is_none_or(|all| all.split_whitespace().all(|other| other != name)))
 }
 
-/// Only the kernel's own denial counts: after any other error, setting the option fails aloud.
-pub(crate) fn has_option(family: i32, (level, name): (i32, u32)) -> bool {
+/// Returns whether the kernel knows a socket option, from the `result` of using it.
+fn is_known<T>(result: io::Result<T>) -> io::Result<bool> {
+    match result {
+        Err(error) if error.raw_os_error() == Some(libc::ENOPROTOOPT) => Ok(false),
+        result => result.map(|_| true),
+    }
+}
+
+pub(crate) fn has_option(family: i32, (level, name): (i32, u32)) -> io::Result<bool> {
     let read = net::socket(family, libc::SOCK_STREAM, 0)
         .and_then(|socket| net::number_option(socket.as_fd(), (level, name as i32)));
-    !read.is_err_and(|error| error.raw_os_error() == Some(libc::ENOPROTOOPT))
+    is_known(read)
 }
 
 /// Only `setsockopt` knows this option (`unix_setsockopt()`, net/unix/af_unix.c).
-fn has_rights_notrunc() -> bool {
+fn has_rights_notrunc() -> io::Result<bool> {
     const SO_RIGHTS_NOTRUNC: (i32, i32) = (libc::SOL_SOCKET, 85);
     let set = net::socket(libc::AF_UNIX, libc::SOCK_STREAM, 0)
         .and_then(|socket| net::set_option(socket.as_fd(), SO_RIGHTS_NOTRUNC, &[0; 4]));
-    !set.is_err_and(|error| error.raw_os_error() == Some(libc::ENOPROTOOPT))
+    is_known(set)
 }
 
 /// Returns the names of the features that hosts compare, which are part of the protocol.
 /// A further one would count as lacking on a host of an earlier release.
-pub(crate) fn probe() -> BTreeSet<String> {
+pub(crate) fn probe() -> io::Result<BTreeSet<String>> {
     let all = [
         AIO,
-        Feature::new("AppArmor", || Path::new("/sys/module/apparmor").exists()),
+        Feature::new("AppArmor", || {
+            Path::new("/sys/module/apparmor").try_exists()
+        }),
         Feature::new("io_uring", || has_sysctl("kernel/io_uring_disabled")),
         Feature::new("transparent huge pages", || {
-            Path::new("/sys/kernel/mm/transparent_hugepage").exists()
+            Path::new("/sys/kernel/mm/transparent_hugepage").try_exists()
         }),
-        Feature::new("fchroot", process::has_fchroot),
+        Feature::new("fchroot", || Ok(process::has_fchroot())),
         Feature::new("SO_RIGHTS_NOTRUNC", has_rights_notrunc),
     ];
-    let here = all.into_iter().filter(|one| (one.is_here)());
-    here.map(|one| one.name.to_owned()).collect()
+    let mut names = BTreeSet::new();
+    for feature in all {
+        if (feature.is_here)()? {
+            names.insert(feature.name.to_owned());
+        }
+    }
+    Ok(names)
 }

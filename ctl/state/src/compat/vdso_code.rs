@@ -19,8 +19,9 @@ use sha2::Digest;
 use sha2::Sha256;
 use std::collections::BTreeMap;
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt;
-use std::sync::LazyLock;
+use std::sync::OnceLock;
 
 /// The trampolines take this many bytes at the end of the last vvar page, of which the vDSO reads only the start.
 const JUMP_TABLE: usize = 1024;
@@ -40,26 +41,30 @@ pub(crate) struct Code {
 }
 
 impl Code {
-    /// Returns this kernel's.
-    pub(crate) fn own() -> Option<&'static Self> {
-        static OWN: LazyLock<Option<Code>> = LazyLock::new(|| {
-            let maps = procfs::maps::read(SELF).ok()?;
-            let find = |name| {
-                Some(
-                    procfs::maps::parse(&maps)
-                        .find(|one| one.name == name)?
-                        .range,
-                )
-            };
-            let (vvar, vdso) = (find("[vvar]")?, find("[vdso]")?);
-            let mut bytes = vec![0; (vdso.end - vdso.start) as usize];
-            File::open(procfs::path::mem(SELF))
-                .ok()?
-                .read_exact_at(&mut bytes, vdso.start)
-                .ok()?;
-            Code::parse(vdso.start.checked_sub(vvar.start)? as usize, &bytes)
-        });
-        OWN.as_ref()
+    /// Returns this kernel's, unless it has none that can be redirected.
+    pub(crate) fn own() -> io::Result<Option<&'static Self>> {
+        static OWN: OnceLock<Option<Code>> = OnceLock::new();
+        if let Some(known) = OWN.get() {
+            return Ok(known.as_ref());
+        }
+        let code = Self::read_own()?;
+        Ok(OWN.get_or_init(|| code).as_ref())
+    }
+
+    fn read_own() -> io::Result<Option<Self>> {
+        let maps = procfs::maps::read(SELF)?;
+        let find = |name| {
+            procfs::maps::parse(&maps)
+                .find(|vma| vma.name == name)
+                .map(|vma| vma.range)
+        };
+        let Some((vvar, vdso)) = find("[vvar]").zip(find("[vdso]")) else {
+            return Ok(None);
+        };
+        let mut bytes = vec![0; (vdso.end - vdso.start) as usize];
+        File::open(procfs::path::mem(SELF))?.read_exact_at(&mut bytes, vdso.start)?;
+        let vvar_length = vdso.start.checked_sub(vvar.start);
+        Ok(vvar_length.and_then(|length| Self::parse(length as usize, &bytes)))
     }
 
     /// Returns `None` if it is malformed, or if a jump at an entry would overwrite other code.
@@ -154,7 +159,7 @@ mod tests {
 
     #[test]
     fn each_entry_leads_to_the_new_function_or_keeps_its_code() {
-        let old = Code::own().unwrap();
+        let old = Code::own().unwrap().unwrap();
         let mut new = old.clone();
         new.entries.values_mut().for_each(|one| one.entry += 0x40);
         new.entries.remove("getcpu");
@@ -178,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_damaged_image_is_refused() {
-        let own = Code::own().unwrap();
+        let own = Code::own().unwrap().unwrap();
         assert!(Code::parse(0, &own.bytes).is_none());
         assert!(Code::parse(own.vvar_length, &own.bytes[..1000]).is_none());
     }

@@ -13,7 +13,6 @@ use crate::image::inet::InetSocketImage;
 use crate::resources::inet;
 use crate::resources::sockopt::capture::is_unprivileged_option;
 use crate::vessels::restore_plan::RestorePlan;
-use pmig_core::obstacle::destination::KERNEL_FEATURE;
 use pmig_core::obstacle::source;
 use pmig_wire::inet::property;
 use pmig_wire::inet::OUTSIDE;
@@ -105,8 +104,9 @@ fn check_options(tree: &Tree, check: &mut Check<'_>) {
     let options = tree.inet_sockets.iter().flat_map(|one| &one.options);
     for (name, (level, number)) in kernel_features::SOCKET_OPTIONS {
         let is_used = options.clone().any(|one| one.is(level, number as i32));
-        if is_used && !kernel_features::has_option(libc::AF_INET, (level, number)) {
-            check.report.add(&KERNEL_FEATURE, name.to_owned());
+        if is_used {
+            let probe = kernel_features::has_option(libc::AF_INET, (level, number));
+            kernel_features::require(name, probe, &mut check.report);
         }
     }
 }

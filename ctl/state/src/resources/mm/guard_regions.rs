@@ -2,6 +2,7 @@
 //! Captures guard regions (`MADV_GUARD_INSTALL`).
 
 use crate::compat::kernel_features;
+use crate::error::io;
 use crate::error::CaptureError;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::process::Image;
@@ -42,11 +43,11 @@ const GUARDED: ScanFilter = ScanFilter {
 };
 
 fn find(image: &Image) -> Result<Vec<GuardRegion>, CaptureError> {
-    let is_unmarked = kernel_features::has_unmarked_guards();
+    let is_unmarked = kernel_features::has_unmarked_guards().map_err(io("probe guard regions"))?;
     let may_hold = |flags: u64| {
         flags & vma::MAYBE_GUARD != 0 || is_unmarked && flags & (vma::SPECIAL | vma::HUGETLB) == 0
     };
-    if !(kernel_features::GUARD_REGIONS.is_here)()
+    if !(kernel_features::GUARD_REGIONS.is_here)().map_err(io("probe guard regions"))?
         || !image.vmas.iter().any(|one| may_hold(one.flags.get()))
     {
         return Ok(Vec::new());

@@ -47,7 +47,7 @@ pub(crate) fn are_needed(image: &Image) -> bool {
 /// Creates and arms all timers.
 pub(crate) fn set(vessel: &Vessel, tree: &Tree, image: &Image) -> Result<(), VesselError> {
     if !image.posix_timers.is_empty() {
-        match (RESTORE_TIMER_IDS.is_here)() {
+        match (RESTORE_TIMER_IDS.is_here)().map_err(VesselError::agent("probe timer IDs"))? {
             true => make(vessel, tree, &image.posix_timers, true)?,
             false => make_in_order(vessel, tree, image.posix_timers.clone())?,
         }

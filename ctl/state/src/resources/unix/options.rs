@@ -63,7 +63,10 @@ pub(super) fn settings(
     let on = |flag: u32| u32::from(end.has(flag)).to_le_bytes();
     set(list, libc::SO_PASSCRED, &on(property::PASS_CREDENTIALS));
     set(list, SO_PASSPIDFD, &on(property::PASS_PIDFD));
-    if !end.has(property::PASS_RIGHTS) || (kernel_features::PASS_RIGHTS.is_here)() {
+    if !end.has(property::PASS_RIGHTS)
+        || (kernel_features::PASS_RIGHTS.is_here)()
+            .map_err(VesselError::agent("probe SO_PASSRIGHTS"))?
+    {
         set(list, SO_PASSRIGHTS, &on(property::PASS_RIGHTS));
     }
     if end.has(property::TIME_STAMPS) {

@@ -25,7 +25,8 @@ const STACK_DEPTH: u64 = 1 << 20;
 /// empties it otherwise.
 pub fn describe(tree: &mut Tree, may_differ: bool) -> Result<(), CaptureError> {
     let calls = pending_calls(tree, may_differ)?;
-    match Code::own().filter(|_| may_differ || !calls.is_empty()) {
+    let own = Code::own().map_err(io("read the vDSO"))?;
+    match own.filter(|_| may_differ || !calls.is_empty()) {
         Some(code) => {
             tree.vdso.calls = calls;
             tree.vdso.code = Some((code.vvar_length as u32, code.bytes.clone()));

@@ -24,7 +24,8 @@ use std::ops::Range;
 /// Returns the source's vDSO and this host's.
 fn both(tree: &Tree) -> Option<(Code, &'static Code)> {
     let (vvar_length, bytes) = tree.vdso.code.as_ref()?;
-    Code::parse(*vvar_length as usize, bytes).zip(Code::own())
+    // The facts of this host have read it already, and `None` refuses.
+    Code::parse(*vvar_length as usize, bytes).zip(Code::own().ok()?)
 }
 
 /// Returns the offsets in `range` at which calls of the process `pid` are pending.
