@@ -145,7 +145,6 @@ fn send_range(
             address = address.saturating_add((taken as u64).saturating_mul(PAGE_SIZE));
         }
         if batch.len() == 0 {
-            // A hole, or the shared zero page.
             address = address.saturating_add(PAGE_SIZE);
             continue;
         }

@@ -15,7 +15,7 @@ const CAPACITY: usize = pmig_wire::pages::MAX_PAGES as usize;
 /// How the pages are accessed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Read existing contents; the shared zero page and holes are skipped.
+    /// Read, regardless of the protection.
     Read,
     /// Write, regardless of the protection of a private mapping.
     Write,
@@ -61,12 +61,6 @@ fn visit(mm: &Mm, address: u64, flags: u32) -> Result {
         unsafe { sys::pmig_put_page(page.assume_init()) };
     }
     Ok(())
-}
-
-/// Fails if the page at `address` cannot be read, because it is hwpoisoned or swap-in fails. `FOLL_DUMP` reports those
-/// like the zero page (mm/gup.c).
-fn ensure_readable(mm: &Mm, address: u64) -> Result {
-    visit(mm, address, bindings::FOLL_FORCE | bindings::FOLL_HWPOISON)
 }
 
 /// Write-faults the page at `address`, so that dirty tracking sees it as if the process had written to it.
@@ -146,23 +140,16 @@ impl PageBatch {
         self.vectors.clear();
     }
 
-    /// Adds up to `count` pages from `address` on and returns their count, which is 0 at a hole or the shared zero
-    /// page. Fails for an unreadable page.
+    /// Adds up to `count` pages from `address` on and returns their count. Fails for an unreadable page.
     pub(crate) fn take(&mut self, mm: &Mm, address: u64, count: usize) -> Result<usize> {
         let count = CAPACITY.saturating_sub(self.pages.len()).min(count);
         let room = self.pages.spare_capacity_mut().get_mut(..count);
         let flags = match self.access {
-            // FOLL_DUMP: the zero page is an error, and holes are not populated.
-            Access::Read => bindings::FOLL_FORCE | bindings::FOLL_DUMP,
+            // `FOLL_DUMP` would report a huge page that is being migrated as a hole (`follow_pmd_mask()`, mm/gup.c).
+            Access::Read => bindings::FOLL_FORCE | bindings::FOLL_HWPOISON,
             Access::Write => bindings::FOLL_FORCE | bindings::FOLL_WRITE,
         };
-        let taken = match get(mm, address, (self.access, flags), room.ok_or(EINVAL)?) {
-            Err(error) if error == EFAULT && self.access == Access::Read => {
-                ensure_readable(mm, address)?;
-                return Ok(0);
-            }
-            result => result?,
-        };
+        let taken = get(mm, address, (self.access, flags), room.ok_or(EINVAL)?)?;
         // SAFETY: `get` has initialized `taken` more elements, within the capacity.
         unsafe { self.pages.inc_len(taken) };
         Ok(taken)
