@@ -83,6 +83,9 @@ obstacles! {
     NOT_ENOUGH_MEMORY, Refusal, Destination, "O14", "not-enough-memory",
         "the destination has too little memory: {object}",
         "free memory on the destination, or choose another host";
+    CGROUP_MEMORY, Refusal, Destination, "O14", "cgroup-memory",
+        "the process does not fit below a memory limit on the destination: {object}",
+        "raise MemoryMax= or memory.max of that cgroup, or choose another host";
     PID_TAKEN, Note, Destination, "T3", "pid-taken",
         "the destination already uses PID or TID {object}: the process keeps it in a new PID namespace",
         "nothing to do: the process sees its old PIDs, while ps on the destination shows different ones";

@@ -157,6 +157,9 @@ obstacles! {
     HELPER_INCLUDED, Note, Source, "F1", "helper-included",
         "{object} is a detached helper that shares a file position with the process, and goes with it",
         "end it first if it must stay";
+    PRECOPY_FAILED, Note, Source, "O5", "precopy-failed",
+        "the checkpoint has paused the job for longer: {object}",
+        "nothing to do: the checkpoint is complete";
     FILE_UNSAVABLE, Refusal, Source, "O5", "file-unsavable",
         "{object} is written under two names or with a lease, so a checkpoint cannot put it back",
         "checkpoint with --stop";
