@@ -142,8 +142,8 @@ pub fn lineage(pid: u32) -> Vec<u32> {
 pub fn resident_bytes(pid: u32) -> u64 {
     let thread = first_alive(pid);
     let text = procfs::read_to_string(procfs::path::of(thread, "smaps_rollup")).unwrap_or_default();
-    // File-backed pages are already cached on the destination, or are read on demand.
-    let names = ["Pss_Anon:", "Pss_Shmem:", "SwapPss:"];
+    // File-backed pages are already cached on the destination, or are read on demand. Those that KSM has merged arrive unmerged.
+    let names = ["Pss_Anon:", "Pss_Shmem:", "SwapPss:", "KSM:"];
     names
         .into_iter()
         .filter_map(|name| procfs::size_field(&text, name))
