@@ -4,12 +4,17 @@
 use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
+use pmig_host::error::VesselError;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
+use pmig_sys::procfs::stat::Stat;
+use pmig_sys::procfs::tasks;
+use std::io;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How long a number without a task may take to be freed, before it counts as a PGID or SID.
-const RELEASE_TIMEOUT: Duration = Duration::from_millis(100);
+/// How long a number without a task, a process group or a session may take to be freed.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns whether a task of this host has this TID.
 fn in_use(tid: u32) -> bool {
@@ -20,23 +25,85 @@ fn in_use(tid: u32) -> bool {
     }
 }
 
-/// Returns whether `number` is a TID, PGID or SID on this host.
-pub(crate) fn is_taken(number: u32) -> bool {
-    in_use(number) || !wait_until_free([number], Instant::now() + RELEASE_TIMEOUT)
-}
-
-/// Returns whether `tids` are free by the `deadline`. An ending task frees its TID last, after it has woken `clear_child_tid`,
-/// its pidfd and its parent (`release_task()`, kernel/exit.c).
-pub(crate) fn wait_until_free(tids: impl IntoIterator<Item = u32>, deadline: Instant) -> bool {
-    for tid in tids {
-        // The first test needs no file descriptor.
-        while in_use(tid) || process::is_pid_allocated(tid) {
-            if Instant::now() >= deadline {
-                tracing::debug!(tid, "a TID stays allocated");
-                return false;
-            }
-            std::thread::sleep(Duration::from_micros(100));
+/// Returns whether a process has `number` as its PGID or SID.
+fn has_members(number: u32) -> io::Result<bool> {
+    for pid in tasks::processes()? {
+        let stat = Stat::read(pid?).unless_unreadable()?;
+        if stat.is_some_and(|stat| [stat.group(), stat.session()].contains(&Some(number))) {
+            return Ok(true);
         }
     }
-    true
+    Ok(false)
+}
+
+/// Returns the first of `numbers` that is a TID, PGID or SID on this host. Waits for those that an ending task has yet to free.
+pub(crate) fn first_taken(
+    numbers: impl IntoIterator<Item = u32>,
+) -> Result<Option<u32>, VesselError> {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    for number in numbers {
+        while is_allocated(number) {
+            if in_use(number)
+                || has_members(number).map_err(VesselError::agent("list the processes"))?
+            {
+                return Ok(Some(number));
+            }
+            pause(number, deadline)?;
+        }
+    }
+    Ok(None)
+}
+
+/// Fails unless `tids` are free by the `deadline`. An ending task frees its TID last, after it has woken `clear_child_tid`,
+/// its pidfd and its parent (`release_task()`, kernel/exit.c).
+pub(crate) fn wait_until_free(
+    tids: impl IntoIterator<Item = u32>,
+    deadline: Instant,
+) -> Result<(), VesselError> {
+    for tid in tids {
+        while is_allocated(tid) {
+            pause(tid, deadline)?;
+        }
+    }
+    Ok(())
+}
+
+fn is_allocated(number: u32) -> bool {
+    // The first test needs no file descriptor.
+    in_use(number) || process::is_pid_allocated(number)
+}
+
+fn pause(tid: u32, deadline: Instant) -> Result<(), VesselError> {
+    if Instant::now() >= deadline {
+        let what = format!("wait until TID {tid} is free");
+        return Err(VesselError::agent(what)(io::ErrorKind::TimedOut.into()));
+    }
+    std::thread::sleep(Duration::from_micros(100));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::process::CommandExt;
+    use std::process::Command;
+    use std::process::Stdio;
+
+    #[test]
+    fn a_pgid_is_taken_while_it_has_members_and_a_timeout_is_an_error() {
+        let spawn = |group| {
+            Command::new("cat")
+                .stdin(Stdio::piped())
+                .process_group(group)
+                .spawn()
+        };
+        let mut leader = spawn(0).expect("a leader");
+        let group = leader.id();
+        let mut member = spawn(group as i32).expect("a member");
+        leader.wait().expect("reaped");
+        assert_eq!(first_taken([group]).expect("an answer"), Some(group));
+        assert!(wait_until_free([group], Instant::now()).is_err());
+        member.wait().expect("reaped");
+        assert_eq!(first_taken([group]).expect("an answer"), None);
+    }
 }

@@ -228,7 +228,7 @@ impl Vessel {
             self.control.end(thread.slot, self.pidfd(), self.timeout)?;
         }
         let ended = ending.map(|(_, thread)| thread.host_tid);
-        wait_until_free(ended, Instant::now() + self.timeout);
+        wait_until_free(ended, Instant::now() + self.timeout)?;
         self.threads.retain(|tid, _| stays(tid));
         Ok(())
     }
@@ -456,8 +456,7 @@ impl Vessel {
         self.call("reap a process", libc::SYS_wait4, arguments)?;
         // Its PID may live on as a PGID or SID.
         let others = child.host_tids().filter(|tid| *tid != child.pid);
-        wait_until_free(others, Instant::now() + self.timeout);
-        Ok(())
+        wait_until_free(others, Instant::now() + self.timeout)
     }
 
     /// Returns the TIDs of all its threads on this host.

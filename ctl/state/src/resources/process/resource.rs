@@ -45,7 +45,8 @@ fn check_pids(tree: &Tree, check: &mut Check<'_>) {
         check.report.add(&destination::PID_LIMIT, large.to_string());
     } else if check.mode == CaptureMode::Running && !pids.contains(&1) {
         // After the freeze the PID namespace has already been chosen. A tree that includes PID 1 gets its own.
-        if let Some(taken) = pids.iter().find(|pid| tids::is_taken(**pid)) {
+        // The restore asks again, and fails on an error.
+        if let Ok(Some(taken)) = tids::first_taken(pids) {
             check.report.add(&destination::PID_TAKEN, taken.to_string());
         }
     }

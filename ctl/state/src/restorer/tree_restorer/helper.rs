@@ -23,7 +23,7 @@ use crate::vessels::spawn::HelperNamespaces;
 use crate::vessels::spawn::Spawned;
 use crate::vessels::spawn_options::PidNamespaceMode;
 use crate::vessels::spawn_options::SpawnOptions;
-use crate::vessels::tids::is_taken;
+use crate::vessels::tids::first_taken;
 use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
 use pmig_runtime::systemd::scope::is_for_arrival;
@@ -63,7 +63,7 @@ impl TreeRestorer {
         if index_of_init(tree).is_some() {
             return Self::spawn_at(tree, options, true);
         }
-        let inside = match (options.place, Self::taken(tree)) {
+        let inside = match (options.place, Self::taken(tree)?) {
             (PidNamespaceMode::Namespace, _) => true,
             (PidNamespaceMode::Auto, taken) => taken.is_some(),
             (PidNamespaceMode::Host, Some(tid)) => return Err(VesselError::PidTaken { tid }),
@@ -80,7 +80,7 @@ impl TreeRestorer {
 
     /// Returns an ID of the tree that is in use on this host. Waits for tasks that are about to exit, such as earlier
     /// vessels.
-    pub(super) fn taken(tree: &Tree) -> Option<u32> {
+    pub(super) fn taken(tree: &Tree) -> Result<Option<u32>, VesselError> {
         let deadline = Instant::now() + EXIT_TIMEOUT;
         let numbers = plan::numbers(tree);
         for number in &numbers {
@@ -88,7 +88,19 @@ impl TreeRestorer {
                 std::thread::sleep(Duration::from_millis(1));
             }
         }
-        numbers.into_iter().find(|number| is_taken(*number))
+        first_taken(numbers)
+    }
+
+    /// Notes that this restorer has replaced another during the freeze.
+    pub fn note_replacement(&mut self, reason: &VesselError) {
+        let namespace = if self.own.pid_namespace {
+            ", in a new PID namespace"
+        } else {
+            ""
+        };
+        self.notes.push(format!(
+            "the processes were created again during the pause{namespace}: {reason}"
+        ));
     }
 
     fn spawn_at(tree: &Tree, options: &SpawnOptions, inside: bool) -> Result<Self, VesselError> {
@@ -182,11 +194,10 @@ impl TreeRestorer {
         if self.prebuilt.has_terminal && !needs.helper_terminal {
             return Err(outgrown("it has given up its terminal"));
         }
-        let taken = plan::numbers(tree)
+        let needed = plan::numbers(tree)
             .into_iter()
-            .filter(|number| !self.own.pid_namespace && !prebuilt.contains(number))
-            .find(|number| is_taken(*number));
-        match taken {
+            .filter(|number| !self.own.pid_namespace && !prebuilt.contains(number));
+        match first_taken(needed)? {
             Some(tid) => Err(outgrown(&format!("its TID {tid} is in use here"))),
             None => Ok(()),
         }

@@ -480,7 +480,9 @@ impl TreeRestorer {
         let tids: Vec<u32> = all().flat_map(Vessel::host_tids).collect();
         self.release_spawner(abi::DISCARD);
         // A retry needs the same PIDs, which are free only once the processes are reaped.
-        wait_until_free(tids, deadline);
+        if let Err(error) = wait_until_free(tids, deadline) {
+            tracing::warn!(%error, "a killed vessel still has its PID");
+        }
         self.nodes.clear();
         self.prebuilt = Prebuilt::default();
         // A retry also needs what the resources hold, such as a pty index.

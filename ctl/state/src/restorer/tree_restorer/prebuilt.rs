@@ -115,7 +115,7 @@ impl TreeRestorer {
             self.dismantle(&HashSet::new(), &HashSet::new())?;
             return Err(error);
         }
-        let fds = self.prebuilt.files.fds();
+        let (fds, mut failure) = (self.prebuilt.files.fds(), None);
         for image in &survey.processes {
             let staging = self
                 .staged
@@ -133,11 +133,16 @@ impl TreeRestorer {
                 };
             match mappings::map(vessel, image, staged, (helper, &fds)) {
                 Ok(vmas) => drop(self.prebuilt.mappings.insert(image.host_pid(), vmas)),
-                Err(error) => tracing::info!(%error, "cannot map libraries before the freeze"),
+                Err(error) => failure = Some(error),
             }
             if let Some(one) = self.prebuilt.vessels.get_mut(&image.pid()) {
                 one.vessel.preset(image)?;
             }
+        }
+        if let Some(error) = failure {
+            tracing::warn!(%error, "cannot map libraries before the freeze");
+            self.notes
+                .push(format!("libraries were mapped during the pause: {error}"));
         }
         Ok(())
     }
@@ -155,7 +160,7 @@ impl TreeRestorer {
         };
         // An init forks the restore helper, which forks the others.
         if self.is_helper_init() != (first.pid == 1)
-            || (!self.own.pid_namespace && Self::taken(survey).is_some())
+            || (!self.own.pid_namespace && Self::taken(survey)?.is_some())
         {
             return Ok(());
         }

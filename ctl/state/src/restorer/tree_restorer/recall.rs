@@ -29,7 +29,7 @@ impl TreeRestorer {
         options: &SpawnOptions,
         launch: impl FnOnce([BorrowedFd<'_>; 2], Range<u64>) -> io::Result<()>,
     ) -> Result<Self, VesselError> {
-        if let Some(tid) = Self::taken(tree) {
+        if let Some(tid) = Self::taken(tree)? {
             return Err(VesselError::PidTaken { tid });
         }
         let needs = registry::needs(tree);
