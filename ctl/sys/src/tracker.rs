@@ -18,14 +18,20 @@ use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::ptr;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
 use zerocopy::FromBytes;
 use zerocopy::FromZeros;
 
-/// The page table invalidations since the last [`Tracker::reset`]. The ranges are unordered, and may cover too much.
+/// How long [`Tracker::take`] waits for a moment without an invalidation.
+const TAKE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The page table invalidations since the last [`Tracker::take`]. The ranges are unordered, and may cover too much.
 #[derive(Debug)]
 pub struct Invalidations {
-    /// Unmapped, or moved away.
-    pub unmapped: Vec<Range<u64>>,
+    /// May have lost their soft-dirty bits.
+    pub dirty: Vec<Range<u64>>,
     /// Invalidated for any other reason.
     pub other: Vec<Range<u64>>,
 }
@@ -47,20 +53,34 @@ impl Tracker {
         check_errno(result.into()).map(drop)
     }
 
-    /// Empties the log.
-    pub fn reset(&self) -> io::Result<()> {
-        self.request(tracker::RESET, 0)
+    /// Reads and empties the log, once all invalidations in it have ended.
+    pub fn take(&self) -> io::Result<Invalidations> {
+        let deadline = Instant::now() + TAKE_TIMEOUT;
+        loop {
+            match self.read_log(tracker::TAKE_LOG) {
+                Err(error)
+                    if error.kind() == io::ErrorKind::WouldBlock && Instant::now() < deadline =>
+                {
+                    thread::sleep(Duration::from_micros(20));
+                }
+                result => return result,
+            }
+        }
     }
 
-    /// Reads the log. Fails if soft-dirty bits have been cleared since the reset.
+    /// Reads the log. Fails if soft-dirty bits have been cleared since it was emptied.
     pub fn invalidations(&self) -> io::Result<Invalidations> {
+        self.read_log(tracker::READ_LOG)
+    }
+
+    fn read_log(&self, request: u32) -> io::Result<Invalidations> {
         let mut log = [[PageRange::new_zeroed(); SLOTS]; 2];
-        self.request(tracker::READ_LOG, ptr::from_mut(&mut log) as usize)?;
-        let [unmapped, other] = log.map(|half| {
+        self.request(request, ptr::from_mut(&mut log) as usize)?;
+        let [dirty, other] = log.map(|half| {
             let all = half.iter().map(|slot| slot.start.get()..slot.end.get());
             all.filter(|range| !range.is_empty()).collect()
         });
-        Ok(Invalidations { unmapped, other })
+        Ok(Invalidations { dirty, other })
     }
 
     /// Returns the pages of `range` that cannot be written without a page fault, one range per page.

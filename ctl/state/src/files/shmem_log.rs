@@ -12,8 +12,10 @@ use pmig_sys::tracker::ShmemTracker;
 use pmig_wire::mm::vma;
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd;
+use std::sync::OnceLock;
 
 /// Smaller files are not worth a tracker.
 pub(crate) const MIN_SIZE: u64 = 256 << 10;
@@ -25,6 +27,8 @@ pub(crate) struct ShmemLog {
     tracker: Option<ShmemTracker>,
     /// The windows with armed pages.
     windows: BTreeSet<u64>,
+    /// The first error.
+    pub(crate) failure: OnceLock<io::Error>,
 }
 
 /// Returns the windows that `parts` overlap.
@@ -62,12 +66,40 @@ impl ShmemLog {
         if is_sealable || is_locked || of.file.size.get() < MIN_SIZE || !is_reliable(tree) {
             return None;
         }
-        let tracker = ShmemTracker::new(kernel.track_shmem().ok()?);
-        tracker.clean(file.as_fd(), 0).ok()?;
-        Some(Self {
-            tracker: Some(tracker),
+        let tracker = kernel.track_shmem().map_err(|error| {
+            error
+                .errno()
+                .map_or_else(|| io::Error::other(error), io::Error::from_raw_os_error)
+        });
+        let bound = tracker
+            .map(ShmemTracker::new)
+            .and_then(|tracker| tracker.clean(file.as_fd(), 0).map(|_| tracker));
+        match bound {
+            Ok(tracker) => Some(Self {
+                tracker: Some(tracker),
+                windows: BTreeSet::new(),
+                failure: OnceLock::new(),
+            }),
+            // A file of hugetlbfs has seals too.
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => None,
+            Err(error) => Some(Self::failed(error)),
+        }
+    }
+
+    /// Returns a log in which all pages are dirty because of `error`.
+    pub(crate) fn failed(error: io::Error) -> Self {
+        Self {
+            tracker: None,
             windows: BTreeSet::new(),
-        })
+            failure: error.into(),
+        }
+    }
+
+    /// Returns the value, or records the error.
+    pub(crate) fn recorded<T>(&self, result: io::Result<T>) -> Option<T> {
+        result
+            .map_err(|error| self.failure.get_or_init(|| error))
+            .ok()
     }
 
     /// Arms the dirty pages of a window, and returns them. They count as sent from here on.
@@ -75,7 +107,7 @@ impl ShmemLog {
         let armed = self
             .tracker
             .as_ref()
-            .and_then(|tracker| tracker.arm(file.as_fd(), window).ok());
+            .and_then(|tracker| self.recorded(tracker.arm(file.as_fd(), window)));
         self.windows.insert(window);
         armed.unwrap_or_else(|| {
             self.stop();
@@ -85,7 +117,7 @@ impl ShmemLog {
 
     /// Returns the clean bytes below `size`. The result is exact only while all writers are frozen.
     pub(crate) fn clean(&self, file: &File, size: u64) -> Vec<Range<u64>> {
-        let of = |window: &u64| self.tracker.as_ref()?.clean(file.as_fd(), *window).ok();
+        let of = |window: &u64| self.recorded(self.tracker.as_ref()?.clean(file.as_fd(), *window));
         let clean = ranges::join(self.windows.iter().filter_map(of).flatten().collect());
         ranges::clip(&clean, &(0..size)).collect()
     }

@@ -13,6 +13,7 @@ use crate::kx::mm::Mm;
 use crate::kx::pages;
 use crate::kx::prelude::*;
 use crate::kx::task::Task;
+use crate::sys;
 use core::mem;
 use kernel::bindings;
 use kernel::error::to_result;
@@ -36,6 +37,8 @@ struct Log {
     slots: KVec<PageRange>,
     /// Soft-dirty bits have been cleared.
     is_stale: bool,
+    /// The invalidations that have started and not ended.
+    active: usize,
 }
 
 fn empty_slots() -> Result<KVec<PageRange>> {
@@ -59,7 +62,7 @@ struct Tracker {
 static NOTIFIER_OPERATIONS: bindings::mmu_notifier_ops = bindings::mmu_notifier_ops {
     invalidate_range_start: Some(invalidation_starts),
     // An invalidation that spans a reset must be in the new log too.
-    invalidate_range_end: Some(invalidated),
+    invalidate_range_end: Some(invalidation_ends),
     // SAFETY: The other fields are optional functions.
     ..unsafe { mem::zeroed() }
 };
@@ -83,6 +86,7 @@ pub(super) fn open(leader: Task) -> Result<FileRef> {
     let empty = Log {
         slots: empty_slots()?,
         is_stale: false,
+        active: 0,
     };
     let tracker = KBox::pin_init(
         pin_init!(Tracker {
@@ -118,6 +122,7 @@ impl Tracker {
                 Ok(())
             }
             tracker::READ_LOG => self.read_log(compat::user_pointer(argument)),
+            tracker::TAKE_LOG => self.take_log(compat::user_pointer(argument)),
             tracker::PROBE => probe(&mm, compat::user_pointer(argument)),
             tracker::SPLIT => pages::split_huge_mapping(&mm, argument as u64),
             tracker::MAPPINGS => mappings(&mm, compat::user_pointer(argument)),
@@ -138,6 +143,66 @@ impl Tracker {
         }
         let bytes = copy.as_slice().as_bytes();
         UserSlice::new(to, bytes.len()).writer().write_slice(bytes)
+    }
+
+    fn take_log(&self, to: UserPtr) -> Result {
+        let mut taken = empty_slots()?;
+        {
+            let mut log = self.log.lock();
+            if log.active != 0 {
+                return Err(EAGAIN);
+            }
+            mem::swap(&mut log.slots, &mut taken);
+            log.is_stale = false;
+        }
+        let bytes = taken.as_slice().as_bytes();
+        UserSlice::new(to, bytes.len()).writer().write_slice(bytes)
+    }
+
+    /// Logs the start or the end of an invalidation, which adds `step` to those that are active.
+    fn record(&self, range: &bindings::mmu_notifier_range, step: isize) {
+        let mut log = self.log.lock();
+        log.active = log.active.saturating_add_signed(step);
+        if range.event == bindings::mmu_notifier_event_MMU_NOTIFY_SOFT_DIRTY {
+            log.is_stale = true;
+            return;
+        }
+        let half = match may_lose_soft_dirty(range.event) {
+            true => log.slots.get_mut(..SLOTS),
+            false => log.slots.get_mut(SLOTS..),
+        };
+        if let Some(slots) = half {
+            tracker::record(slots, range.start as u64, range.end as u64);
+        }
+    }
+}
+
+/// Returns whether a written page may look clean after this invalidation by the current task.
+///
+/// The event alone does not tell. Swap, compaction and NUMA balancing send the same ones, for much memory, and keep the bits.
+fn may_lose_soft_dirty(event: bindings::mmu_notifier_event) -> bool {
+    // SAFETY: The current task is alive, and every task's stack has room for `pt_regs`. Another thread may change the name.
+    let (name, call) = unsafe {
+        let current = bindings::get_current();
+        (
+            (&raw const (*current).comm)
+                .cast::<[u8; 16]>()
+                .read_volatile(),
+            (*sys::pmig_task_pt_regs(current)).orig_ax as u32,
+        )
+    };
+    match event {
+        // `move_normal_pmd()`, mm/mremap.c, moves clean entries to another address.
+        bindings::mmu_notifier_event_MMU_NOTIFY_UNMAP => true,
+        // `replace_page()`, mm/ksm.c, and `map_anon_folio_pte_nopf()`, mm/memory.c, make entries without the bit.
+        bindings::mmu_notifier_event_MMU_NOTIFY_CLEAR => {
+            name.starts_with(b"ksmd\0") || name.starts_with(b"khugepaged\0")
+        }
+        // Under `VM_SOFTDIRTY` it makes clean entries writable, and on Linux 6.12 a merge of VMAs can then drop that flag.
+        bindings::mmu_notifier_event_MMU_NOTIFY_PROTECTION_VMA => {
+            [bindings::__NR_mprotect, bindings::__NR_pkey_mprotect].contains(&call)
+        }
+        _ => false,
     }
 }
 
@@ -189,35 +254,23 @@ impl PinnedDrop for Tracker {
 /// # Safety
 ///
 /// `notifier` must be that of a live [`Tracker`], and `range` valid.
-unsafe extern "C" fn invalidated(
+unsafe extern "C" fn invalidation_ends(
     notifier: *mut bindings::mmu_notifier,
     range: *const bindings::mmu_notifier_range,
 ) {
     // SAFETY: The caller promises both, and the notifier is the first field.
-    let (this, range) = unsafe { (&*notifier.cast::<Tracker>(), &*range) };
-    let mut log = this.log.lock();
-    let half = match range.event {
-        bindings::mmu_notifier_event_MMU_NOTIFY_SOFT_DIRTY => {
-            log.is_stale = true;
-            return;
-        }
-        bindings::mmu_notifier_event_MMU_NOTIFY_UNMAP => log.slots.get_mut(..SLOTS),
-        _ => log.slots.get_mut(SLOTS..),
-    };
-    if let Some(slots) = half {
-        tracker::record(slots, range.start as u64, range.end as u64);
-    }
+    unsafe { (*notifier.cast::<Tracker>()).record(&*range, -1) };
 }
 
 /// # Safety
 ///
-/// As for [`invalidated`].
+/// As for [`invalidation_ends`].
 unsafe extern "C" fn invalidation_starts(
     notifier: *mut bindings::mmu_notifier,
     range: *const bindings::mmu_notifier_range,
 ) -> ffi::c_int {
-    // SAFETY: The caller promises the same.
-    unsafe { invalidated(notifier, range) };
+    // SAFETY: The caller promises both, and the notifier is the first field.
+    unsafe { (*notifier.cast::<Tracker>()).record(&*range, 1) };
     0
 }
 

@@ -14,8 +14,8 @@ pub const NO_DEVICE: u32 = u32::MAX;
 
 /// Empties the log. No argument.
 pub const RESET: u32 = 0xe701;
-/// Copies the log to `[[PageRange; SLOTS]; 2]`: first the ranges that were unmapped or moved away since the reset, then those whose page
-/// table entries were invalidated for any other reason. Unused slots are zero. Fails with `ESTALE` if soft-dirty bits have been cleared
+/// Copies the log to `[[PageRange; SLOTS]; 2]`: first the ranges that may have lost their soft-dirty bits since the reset, then those whose
+/// page table entries were invalidated in any other way. Unused slots are zero. Fails with `ESTALE` if soft-dirty bits have been cleared
 /// since the reset.
 pub const READ_LOG: u32 = 0xe702;
 /// Fills in a [`Probe`].
@@ -25,6 +25,9 @@ pub const SPLIT: u32 = 0xe704;
 /// Lists the mappings. The argument points to a `u64`, which room for that many [`crate::mm::Vma`]s follows. It is replaced
 /// by the number of mappings, which may be larger. Only their addresses and flags are set.
 pub const MAPPINGS: u32 = 0xe705;
+/// [`READ_LOG`] and [`RESET`] in one step, also after soft-dirty bits have been cleared. Fails with `EAGAIN` during an invalidation, and
+/// with `ENOTTY` up to release 0.4.0.
+pub const TAKE_LOG: u32 = 0xe706;
 
 /// Ranges in each half of the log.
 pub const SLOTS: usize = 128;

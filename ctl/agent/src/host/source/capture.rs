@@ -185,13 +185,23 @@ impl HostSource {
         let later_bytes = later.map(length).sum();
         self.memory.has_postcopy = later_bytes != 0;
         self.files.contents = ghost_files::capture::contents(tree).map_err(&failed)?;
+        // Shared memory counts as that of the first process.
+        let first = tree.first().map_or(0, Image::host_pid);
         for shmem in &self.memory.shmem {
-            shmem.exclude(tree, &mut self.files.contents);
+            if let Err(error) = shmem.exclude(tree, &mut self.files.contents) {
+                self.memory.failures.add(first, &error);
+            }
         }
         let pages = tree.processes.iter().zip(&ranges);
-        let pages = pages.map(|(image, ranges)| page_scan::ordinary_bytes(image, ranges));
+        let pages = pages
+            .map(|(image, ranges)| (image.host_pid(), page_scan::ordinary_bytes(image, ranges)));
         let contents = self.files.contents.iter().map(Content::memory);
-        let memory_bytes = pages.chain(contents).fold(0, u64::saturating_add);
+        let left: Vec<_> = pages.chain(contents.map(|bytes| (first, bytes))).collect();
+        self.memory.failures.judge(&left)?;
+        let memory_bytes = left
+            .iter()
+            .map(|(_, bytes)| *bytes)
+            .fold(0, u64::saturating_add);
         let plan = RestorePlan::of(tree).map_err(failure(FailureCode::CaptureFailed))?;
         let of = |index: usize| {
             let pid = tree.processes.get(index).map_or(0, Image::host_pid);

@@ -191,6 +191,9 @@ impl Source for HostSource {
     }
 
     fn forget_ahead(&mut self) {
+        self.fail_precopy(&std::io::Error::other(
+            "the destination has discarded the pages, and has logged why",
+        ));
         self.memory.tracked.clear();
         self.memory.shmem.iter_mut().for_each(PrecopyShmem::forget);
     }

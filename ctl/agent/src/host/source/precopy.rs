@@ -12,7 +12,9 @@ use crate::host::streams::lost;
 use crate::machine::Rounds;
 use crate::machine::Source;
 use pmig_proto::Failure;
+use pmig_state::image::process::Image;
 use pmig_state::memory::digests::skip_unchanged_pages;
+use pmig_state::memory::precopy::failures::limitation;
 use pmig_state::memory::precopy::order::Order;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_state::memory::shmem::send::PrecopyShmem;
@@ -175,7 +177,8 @@ impl HostSource {
             let start = |tracker| PrecopyProcess::start(*pid, tracker, &frozen.pids, splits_all);
             let tracker = frozen.kernel.track(frozen.session, *pid);
             let tracker = tracker.map_err(|error| match error.errno() {
-                Some(libc::EAGAIN) => std::io::Error::other("it is stopped"),
+                Some(libc::EAGAIN) => limitation("it is stopped"),
+                Some(libc::ESRCH) => limitation("its main thread has exited"),
                 _ => std::io::Error::other(error),
             });
             match tracker.and_then(start) {
@@ -205,13 +208,19 @@ impl HostSource {
             Err(error) => {
                 let error =
                     std::io::Error::other(format!("cannot freeze for another round: {error}"));
-                for pid in &self.frozen.pids {
-                    self.memory.failures.add(*pid, &error);
-                }
+                self.fail_precopy(&error);
             }
         }
         self.thaw()?;
         Ok(frozen.is_ok())
+    }
+
+    /// Records a failure that affects all processes.
+    pub(super) fn fail_precopy(&mut self, error: &std::io::Error) {
+        let surveyed = self.survey.processes.iter().map(Image::host_pid);
+        for pid in surveyed.chain(self.memory.tracked.iter().map(|process| process.pid)) {
+            self.memory.failures.add(pid, error);
+        }
     }
 
     fn send_shmem(
@@ -303,6 +312,9 @@ impl HostSource {
     fn throttle(&mut self, deadline: Duration) -> Result<(), Failure> {
         self.freeze(deadline).or_else(|failure| {
             tracing::debug!(%failure, "cannot freeze to throttle the processes");
+            self.fail_precopy(&limitation(
+                "it cannot always be frozen, and so is throttled less",
+            ));
             self.thaw()
         })
     }

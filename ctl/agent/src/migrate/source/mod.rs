@@ -229,6 +229,7 @@ impl SourceRun<'_> {
             .unwrap_or_else(|| strategy::streams(bytes));
         self.streams = streams.clamp(1, strategy::MAX_STREAMS);
         let (mut source, copied, has_room) = self.prepare(peer, &survey)?;
+        let was_precopy = self.strategy.sends_ahead && bytes != 0;
         let (ahead, pages) = self.precopy(source.as_mut(), &peer.link, has_room)?;
         if self.strategy.may_serve() {
             self.server = Some(self.make_server(&peer.link)?);
@@ -252,7 +253,10 @@ impl SourceRun<'_> {
             .server
             .as_ref()
             .map(|own| (own, rebuilt.held.captured.later_bytes));
-        let notes = source.notes();
+        let mut notes = source.notes();
+        if was_precopy && !self.strategy.sends_ahead {
+            notes.push("the destination has too little free memory for pre-copy".to_owned());
+        }
         let thawed_at = self.decide(source, peer, served)?;
         let thawed_at = thawed_at.map_or_else(peer::realtime_ns, |time| {
             time.saturating_sub(peer.clock_offset_ns)

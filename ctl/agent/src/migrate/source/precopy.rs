@@ -99,7 +99,6 @@ impl SourceRun<'_> {
             // Later pages are not compressed, so the rate is based on the bytes on the wire.
             meter.bytes.set(sent.bytes);
             if wait()?.pages != sent.pages && !strategy.needs_store {
-                tracing::info!("the destination had no room for the pre-copied memory");
                 source.forget_ahead();
             }
             Ok((sent, pages))

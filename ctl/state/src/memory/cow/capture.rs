@@ -19,6 +19,8 @@ use std::os::unix::fs::FileExt;
 
 /// The bits of a `/proc/PID/pagemap` entry that locate a page: present, swapped, and the PFN or swap entry.
 const LOCATION_BITS: u64 = (1 << 63) | (1 << 62) | ((1 << 55) - 1);
+/// `PM_MMAP_EXCLUSIVE`. Two entries are read at different times, and compaction may give a frame to another page in between.
+const EXCLUSIVE: u64 = 1 << 56;
 /// Pagemap entries per read.
 const ENTRIES: usize = 4096;
 
@@ -101,11 +103,11 @@ fn compare(
                 break;
             }
             let place = |bytes: &[u8]| {
-                bytes
-                    .first_chunk::<8>()
-                    .map_or(0, |bytes| u64::from_le_bytes(*bytes) & LOCATION_BITS)
+                bytes.first_chunk::<8>().map_or(0, |bytes| {
+                    u64::from_le_bytes(*bytes) & (LOCATION_BITS | EXCLUSIVE)
+                })
             };
-            if place(old) == place(new) && place(new) != 0 {
+            if place(old) == place(new) && place(new) != 0 && place(new) & EXCLUSIVE == 0 {
                 *is_shared = true;
                 continue;
             }

@@ -3,15 +3,23 @@
 //!
 //! A userfaultfd would be simpler, but makes system calls of the process fail: a registered VMA does not merge with new ones
 //! (`is_mergeable_vma()`, mm/vma.c), cannot be moved together with others (`vma_multi_allowed()`, mm/mremap.c), and cannot be registered
-//! by the process itself. Soft-dirty bits have no such effect, but alone they are wrong in three ways:
+//! by the process itself. Soft-dirty bits have no such effect, but alone they are wrong:
 //!
-//! - All pages of a VMA look dirty once it has grown or merged with a new one (`VM_SOFTDIRTY`).
-//! - Pages look clean that `mremap` has moved together with their page table (`move_normal_pmd()`, mm/mremap.c).
-//! - All pages look clean after another write to `clear_refs`.
+//! | when | a page looks | correction |
+//! |---|---|---|
+//! | its VMA has grown or merged with a new one (`VM_SOFTDIRTY`) | dirty | it is clean if it is write-protected and was not invalidated |
+//! | such a VMA has merged into an older one, which on Linux 6.12 drops that flag | clean | the same test |
+//! | `mremap`, `mprotect`, KSM or khugepaged has changed its entry | clean | the tracker logs it as dirty |
+//! | compaction or a THP split had it in a migration entry, which `clear_refs` leaves writable | clean | it is dirty for that round |
+//! | it was pinned, so that `clear_refs` has skipped it | clean | it is sent only if it is write-protected |
+//! | another process has written to `clear_refs` | clean | the log is stale |
+//!
+//! Swap and NUMA balancing keep the bits. `MADV_DONTNEED`, `MADV_FREE` and the THP shrinker leave a hole or the zero page, which is never clean.
 
 use crate::image::limits::ADDRESS_END;
 use crate::image::process::Image;
 use crate::image::ranges;
+use crate::memory::precopy::failures::limitation;
 use crate::page_scan::Scanned;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::pagemap;
@@ -38,11 +46,14 @@ const DIRTY_SHARE: u64 = 16;
 /// Probing more bytes for write protection costs more than listing the VMAs.
 const PROBED_BYTES: u64 = 1 << 20;
 
-/// The size of a `/proc/PID/pagemap` entry, the bytes of memory looked up per read, and the bit in an entry's last byte
+/// The size of a `/proc/PID/pagemap` entry, the bytes of memory looked up per read, and the bit in an entry
 /// that marks an exclusively mapped page (`PM_MMAP_EXCLUSIVE`, fs/proc/task_mmu.c).
 const ENTRY: u64 = 8;
 const CHUNK: u64 = 64 << 20;
-const EXCLUSIVE: u8 = 1;
+const EXCLUSIVE: u64 = 1 << 56;
+/// The bits of an entry with a swap type from 16 on. Those of migration entries depend on the configuration, but are among the last
+/// of 32 (include/linux/swap.h).
+const NON_SWAP_ENTRY: u64 = (1 << 62) | 16;
 
 const DIRTY: ScanFilter = ScanFilter {
     all: pagemap::SOFT_DIRTY,
@@ -54,6 +65,11 @@ const MAPPED: ScanFilter = ScanFilter {
     ..pagemap::OWN
 };
 
+const NOT_PRESENT: ScanFilter = ScanFilter {
+    any: pagemap::SWAPPED,
+    ..MAPPED
+};
+
 /// Tells which pages of a process have not changed since the last [`DirtyLog::clear`].
 #[derive(Debug)]
 pub(crate) struct DirtyLog {
@@ -62,6 +78,10 @@ pub(crate) struct DirtyLog {
     /// The transparent huge pages that were split, and the others.
     split: Vec<Range<u64>>,
     whole: Vec<Range<u64>>,
+    /// The anonymous VMAs at the last clear.
+    mappings: Vec<Range<u64>>,
+    /// The pages that it may have left writable.
+    unprotected: Vec<Range<u64>>,
 }
 
 impl DirtyLog {
@@ -73,16 +93,35 @@ impl DirtyLog {
         split_limit: u64,
     ) -> io::Result<Self> {
         ensure_reliable(pid)?;
+        let (mut whole, mut unprotected) = (Vec::new(), Vec::new());
+        let file = File::open(procfs::path::pagemap(pid))?;
+        let wanted = ScanFilter {
+            any: pagemap::HUGE | pagemap::SWAPPED,
+            ..MAPPED
+        };
+        for part in ranges::join(mappings.clone()) {
+            let categories = wanted.any | pagemap::PRESENT;
+            crate::page_scan::visit(&file, part, &wanted, categories, |region| {
+                if region.categories & pagemap::SWAPPED != 0 {
+                    unprotected.push(region.start..region.end);
+                } else if region.categories & pagemap::PRESENT != 0 {
+                    whole.push(region.start..region.end);
+                }
+            })
+            .map_err(io::Error::other)?;
+        }
         let mut log = Self {
             pid,
             tracker,
             split: Vec::new(),
-            whole: scan(pid, mappings, &pagemap::OWN_HUGE)?,
+            whole: ranges::join(whole),
+            mappings,
+            unprotected,
         };
         if ranges::bytes(&log.whole) <= split_limit {
             log.split(log.whole.clone())?;
         }
-        log.clear()?;
+        log.clear(&[])?;
         Ok(log)
     }
 
@@ -123,48 +162,85 @@ impl DirtyLog {
         !self.whole.is_empty() && self.hot_huge_pages().is_ok_and(|hot| hot == self.whole)
     }
 
-    /// Begins the next round of the frozen process.
-    pub(crate) fn renew(&mut self) -> io::Result<()> {
+    /// Begins the next round of the frozen process, which has these anonymous `mappings` and `clean` pages.
+    pub(crate) fn renew(
+        &mut self,
+        mappings: Vec<Range<u64>>,
+        clean: &[Range<u64>],
+    ) -> io::Result<()> {
         self.split(ranges::join(
             [self.hot_huge_pages()?, self.collapsed()?].concat(),
         ))?;
-        self.clear()
+        self.mappings = mappings;
+        self.clear(clean)
     }
 
     pub(crate) fn vmas(&self) -> io::Result<Vec<Vma>> {
         self.tracker.mappings()
     }
 
-    /// Marks all pages of the frozen process as clean.
-    fn clear(&self) -> io::Result<()> {
+    /// Marks all pages of the frozen process as clean. Those that were `clean` before are write-protected already.
+    fn clear(&mut self, clean: &[Range<u64>]) -> io::Result<()> {
+        // A migration entry was there at the last clear, or was made by an invalidation.
+        let before = self
+            .tracker
+            .take()
+            .map_err(|error| match error.raw_os_error() {
+                Some(libc::ENOTTY) => limitation(
+                    "the loaded module is older than the agent and can miss writes; reload it",
+                ),
+                _ => error,
+            })?;
+        let suspects = [
+            before.dirty,
+            before.other,
+            std::mem::take(&mut self.unprotected),
+        ];
+        let suspects = ranges::intersect(&ranges::join(suspects.concat()), &self.mappings);
+        let absent = ranges::subtract(&scan(self.pid, suspects, &NOT_PRESENT)?, clean);
+        let migrating = with_bits(self.pid, &absent, NON_SWAP_ENTRY)?;
         fs::write(procfs::path::of(self.pid, "clear_refs"), "4")?;
-        self.tracker.reset()
+        let during = self.tracker.take()?;
+        let unprotected = ranges::join([migrating, during.dirty, during.other].concat());
+        self.unprotected = ranges::subtract(&unprotected, clean);
+        Ok(())
     }
 
-    /// Returns whether the log is complete and still refers to the process's address space.
-    pub(crate) fn is_valid(&self) -> bool {
-        self.tracker.invalidations().is_ok()
+    /// Returns those of the sorted `pages` that cannot be written without a page fault.
+    pub(crate) fn write_protected(&self, pages: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
+        let mut found = Vec::new();
+        for piece in ranges::pieces(pages, CHUNK) {
+            found.extend(ranges::join(self.tracker.write_protected(&piece)?));
+        }
+        Ok(ranges::join(found))
     }
 
-    /// Returns the clean pages among `candidates`, both in ascending order. The result is exact only while the process
-    /// is frozen.
+    /// Fails unless the log is complete and still refers to the process's address space.
+    pub(crate) fn ensure_valid(&self) -> io::Result<()> {
+        self.tracker.invalidations().map(drop)
+    }
+
+    /// Estimates the clean pages among `candidates`, both in ascending order.
     pub(crate) fn unchanged(&self, candidates: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
-        Ok(self.inspect(candidates)?.0)
+        Ok(self.inspect(candidates, &[])?.0)
     }
 
-    /// Like [`Self::unchanged`], and also returns all pages in and between the candidates. Outside anonymous mappings, those
-    /// include file pages.
+    /// Like [`Self::unchanged`], but exact for a frozen process with these anonymous `vmas`. Also returns all pages in and between the
+    /// candidates. Outside anonymous mappings, those include file pages.
     pub(crate) fn inspect(
         &self,
         candidates: &[Range<u64>],
+        vmas: &[Range<u64>],
     ) -> io::Result<(Vec<Range<u64>>, Scanned)> {
         let mut seen = Scanned::default();
         if candidates.is_empty() {
             // A stale log must not be renewed: that would make the log of a process with the same mm stale.
-            return self.tracker.invalidations().map(|_| (Vec::new(), seen));
+            return self.ensure_valid().map(|()| (Vec::new(), seen));
         }
         let (mut clean, mut dirty) = (Vec::new(), Vec::new());
         let file = File::open(procfs::path::pagemap(self.pid))?;
+        let mut grown = vmas.to_vec();
+        grown.retain(|vma| ranges::clip(&self.mappings, vma).next().as_ref() != Some(vma));
         // One scan for candidates that are close to each other.
         for near in candidates.chunk_by(|one, next| next.start - one.end < HUGE_PAGE / 2) {
             let span = near[0].start..near[near.len() - 1].end;
@@ -172,15 +248,19 @@ impl DirtyLog {
             seen.parts.push(span.clone());
             let scanned = crate::page_scan::visit(&file, span, &MAPPED, categories, |region| {
                 seen.own.push(region.start..region.end);
-                let parts = ranges::clip(near, &(region.start..region.end));
-                match region.categories & pagemap::SOFT_DIRTY {
-                    0 => clean.extend(parts),
-                    _ => dirty
-                        .extend(parts.map(|part| (part, region.categories & pagemap::HUGE != 0))),
+                let is_huge = region.categories & pagemap::HUGE != 0;
+                for part in ranges::clip(near, &(region.start..region.end)) {
+                    if region.categories & pagemap::SOFT_DIRTY == 0 {
+                        dirty.extend(ranges::clip(&grown, &part).map(|part| (part, is_huge)));
+                        clean.push(part);
+                    } else {
+                        dirty.push((part, is_huge));
+                    }
                 }
             });
             scanned.map_err(|error| io::Error::other(error.to_string()))?;
         }
+        let clean = ranges::subtract(&clean, &grown);
         // A page that looks dirty only because of `VM_SOFTDIRTY` is still write-protected, and always has been unless
         // the log says otherwise.
         let mut protected = Vec::new();
@@ -191,13 +271,13 @@ impl DirtyLog {
             > PROBED_BYTES
         {
             // A VMA with a clean page lacks that flag.
-            let mut exact: Vec<_> = self.vmas().iter().flatten().map(Image::range).collect();
+            let mut exact: Vec<_> = self.vmas()?.iter().map(Image::range).collect();
             exact.retain(|vma| ranges::clip(&clean, vma).next().is_some());
             dirty.retain(|(part, _)| ranges::clip(&exact, part).next().as_ref() != Some(part));
         }
         for (part, is_huge) in dirty {
             if !is_huge {
-                protected.extend(ranges::join(self.tracker.write_protected(&part)?));
+                protected.extend(self.write_protected(&[part])?);
                 continue;
             }
             for start in (part.start & !(HUGE_PAGE - 1)..part.end).step_by(HUGE_PAGE as usize) {
@@ -213,7 +293,8 @@ impl DirtyLog {
         // Read the log last: an invalidation is logged before it changes a page table.
         let log = self.tracker.invalidations()?;
         let protected = without(protected, log.other);
-        Ok((without([clean, protected].concat(), log.unmapped), seen))
+        let unknown = [log.dirty.as_slice(), &self.unprotected].concat();
+        Ok((without([clean, protected].concat(), unknown), seen))
     }
 
     /// Ends the tracking of a process that stays on this host, and collapses its huge pages again. This may take long.
@@ -222,7 +303,7 @@ impl DirtyLog {
             return;
         };
         // It may have exited or called `execve`.
-        for address in huge_pages(&self.split).take_while(|_| self.is_valid()) {
+        for address in huge_pages(&self.split).take_while(|_| self.ensure_valid().is_ok()) {
             let page = address..address + HUGE_PAGE;
             // A collapse copies, and so would unshare copy-on-write pages.
             if exclusive(self.pid, std::slice::from_ref(&page)).is_ok_and(|own| own.contains(&page))
@@ -236,14 +317,26 @@ impl DirtyLog {
 
 /// Returns the pages in `parts` that are mapped exclusively.
 pub(crate) fn exclusive(pid: u32, parts: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
+    with_bits(pid, parts, EXCLUSIVE)
+}
+
+/// Returns the pages in `parts` whose pagemap entries have all of `bits`.
+fn with_bits(pid: u32, parts: &[Range<u64>], bits: u64) -> io::Result<Vec<Range<u64>>> {
     let mut found = Vec::new();
+    if parts.is_empty() {
+        return Ok(found);
+    }
     let pagemap = File::open(procfs::path::pagemap(pid))?;
     for part in parts {
         for start in part.clone().step_by(CHUNK as usize) {
             let end = part.end.min(start + CHUNK);
             let mut entries = vec![0; ((end - start) / PAGE_SIZE * ENTRY) as usize];
             pagemap.read_exact_at(&mut entries, start / PAGE_SIZE * ENTRY)?;
-            let own = |entry: &[u8]| entry.last().is_some_and(|byte| byte & EXCLUSIVE != 0);
+            let own = |entry: &[u8]| {
+                entry
+                    .first_chunk()
+                    .is_some_and(|bytes| u64::from_le_bytes(*bytes) & bits == bits)
+            };
             let all = (start..end).step_by(PAGE_SIZE as usize);
             let all = all.zip(entries.chunks(ENTRY as usize));
             let own = all.filter(|(_, entry)| own(entry));
@@ -264,34 +357,25 @@ fn without(ranges: Vec<Range<u64>>, others: Vec<Range<u64>>) -> Vec<Range<u64>> 
 }
 
 /// Returns whether the kernel has `CONFIG_MEM_SOFT_DIRTY`. Without it all pages look clean, even the agent's.
-fn is_supported() -> bool {
+fn is_supported() -> io::Result<bool> {
     static SUPPORTED: OnceLock<bool> = OnceLock::new();
-    let own = || scan(std::process::id(), Some(0..ADDRESS_END), &DIRTY);
-    *SUPPORTED.get_or_init(|| own().is_ok_and(|dirty| !dirty.is_empty()))
+    if let Some(known) = SUPPORTED.get() {
+        return Ok(*known);
+    }
+    let dirty = scan(std::process::id(), Some(0..ADDRESS_END), &DIRTY)?;
+    Ok(*SUPPORTED.get_or_init(|| !dirty.is_empty()))
 }
 
-/// Fails if the process relies on its soft-dirty bits, as some garbage collectors do, or if KSM may drop them (`replace_page()`, mm/ksm.c).
+/// Fails if the process relies on its soft-dirty bits, as some garbage collectors do.
 pub(crate) fn ensure_reliable(pid: u32) -> io::Result<()> {
-    if !is_supported() {
-        return Err(io::Error::other("the kernel has no soft-dirty bits"));
+    if !is_supported()? {
+        return Err(limitation("the kernel has no soft-dirty bits"));
     }
     for link in fs::read_dir(procfs::path::fds(pid))? {
         let path = fs::read_link(link?.path()).unless_unreadable()?;
         if path.is_some_and(|path| path.ends_with("clear_refs")) {
-            return Err(io::Error::other(
-                "the process uses its soft-dirty bits itself",
-            ));
+            return Err(limitation("the process uses its soft-dirty bits itself"));
         }
-    }
-    // The kernel may lack `CONFIG_KSM`.
-    let has_line = |path: &str, wanted: &str| {
-        let text = procfs::read_to_string(path).unless_gone()?;
-        io::Result::Ok(text.is_some_and(|text| text.lines().any(|line| line == wanted)))
-    };
-    if has_line("/sys/kernel/mm/ksm/run", "1")?
-        && has_line(&procfs::path::of(pid, "ksm_stat"), "ksm_mergeable: yes")?
-    {
-        return Err(io::Error::other("KSM merges its pages"));
     }
     Ok(())
 }

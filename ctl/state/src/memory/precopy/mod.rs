@@ -6,14 +6,14 @@
 //! next round. The module's write tracker corrects the bits:
 //!
 //! - A page is clean if it is still write-protected and was not invalidated.
-//! - Whatever was unmapped or moved is dirty.
+//! - Whatever may have lost its bit is dirty; [`dirty_tracking`] lists the ways.
 //! - After a foreign write to `clear_refs`, the whole process is sent again.
 //! - Transparent huge pages are mapped by PTEs, so that one write dirties one small page. A large process keeps those
 //!   that it does not write to, which makes each pass 512 times shorter. An abort collapses them again.
 //!
 //! DMA bypasses the page tables, so the module dirties pinned pages itself. io_uring workers write while their process
 //! is frozen, so its bits are cleared only once. A process is not pre-copied if it is stopped, has `clear_refs` open,
-//! uses KSM, or reads a network file system with `O_DIRECT`, which pins nothing. See [`failures`].
+//! or reads a network file system with `O_DIRECT`, which pins nothing. See [`failures`].
 
 pub mod dirty_tracking;
 pub mod failures;

@@ -10,11 +10,13 @@ use crate::image::file::OpenFile;
 use crate::image::ranges;
 use crate::image::shmem::Inode;
 use crate::image::tree::Tree;
+use crate::memory::precopy::failures::limitation;
 use crate::memory::precopy::order::Order;
 use crate::resources::ghost_files::capture::travelling;
 use crate::resources::ghost_files::capture::Content;
 use pmig_sys::kernel::Kernel;
 use std::fs::File;
+use std::io;
 use std::os::unix::fs::FileExt;
 
 /// The pre-copy state of one shmem file.
@@ -28,6 +30,8 @@ pub struct PrecopyShmem {
     log: ShmemLog,
     /// Bytes that were due in this round and are not sent, as they cannot be tracked.
     unsent: u64,
+    /// Whether the destination may have some of its data.
+    has_sent: bool,
 }
 
 impl PrecopyShmem {
@@ -38,14 +42,20 @@ impl PrecopyShmem {
             let (inode, size) = (Inode::of(of), of.file.size.get());
             let link =
                 held::link(tree, &uses, &places, of).filter(|_| size >= shmem_log::MIN_SIZE)?;
-            let file = open_again(of, &link).ok()?;
-            let log = ShmemLog::start(kernel, (tree, &uses), of, &file)?;
+            let (log, file) = match open_again(of, &link) {
+                Ok(file) => (
+                    ShmemLog::start(kernel, (tree, &uses), of, &file)?,
+                    Some(file),
+                ),
+                Err(error) => (ShmemLog::failed(io::Error::other(error)), None),
+            };
             Some(Self {
                 inode,
                 size,
-                file: Some(file),
+                file,
                 log,
                 unsent: 0,
+                has_sent: false,
             })
         };
         travelling(tree, &uses)
@@ -59,7 +69,10 @@ impl PrecopyShmem {
         let Some(file) = &self.file else {
             return (Vec::new(), 0);
         };
-        let data = blocks::parts(file, self.size).unwrap_or_default();
+        let data = self
+            .log
+            .recorded(blocks::parts(file, self.size))
+            .unwrap_or_default();
         let dirty = ranges::subtract(&data, &self.log.clean(file, self.size));
         let untracked = std::mem::replace(&mut self.unsent, ranges::bytes(&dirty));
         (
@@ -76,14 +89,18 @@ impl PrecopyShmem {
         let mut rest = bytes.as_mut_slice();
         for part in &parts {
             let (own, next) = rest.split_at_mut((part.end - part.start) as usize);
-            // The file has shrunk.
-            if file.read_exact_at(own, part.start).is_err() {
+            if self
+                .log
+                .recorded(file.read_exact_at(own, part.start))
+                .is_none()
+            {
                 self.forget();
                 return None;
             }
             rest = next;
         }
         self.unsent = self.unsent.saturating_sub(bytes.len() as u64);
+        self.has_sent = true;
         (!parts.is_empty()).then_some(Order::Shmem(self.inode, parts))
     }
 
@@ -98,8 +115,8 @@ impl PrecopyShmem {
         self.log.stop();
     }
 
-    /// Removes the clean pages from `contents`, those of the frozen `tree`.
-    pub fn exclude(&self, tree: &Tree, contents: &mut [Content]) {
+    /// Removes the clean pages from `contents`, those of the frozen `tree`. Fails if an error has left more of them.
+    pub fn exclude(&self, tree: &Tree, contents: &mut [Content]) -> io::Result<()> {
         let is_it =
             |content: &&mut Content| tree.file(content.id()).map(Inode::of) == Some(self.inode);
         let size = if shmem_log::is_reliable(tree) {
@@ -107,8 +124,20 @@ impl PrecopyShmem {
         } else {
             0
         };
+        let mut left = 0;
         for content in contents.iter_mut().filter(is_it) {
-            content.exclude(|file| self.log.clean(file, size));
+            if self.has_sent {
+                content.exclude(|file| self.log.clean(file, size));
+            }
+            left += content.memory();
         }
+        let Some(error) = self.log.failure.get().filter(|_| left != 0) else {
+            return Ok(());
+        };
+        Err(match error.kind() {
+            io::ErrorKind::UnexpectedEof => limitation("shared memory has shrunk"),
+            io::ErrorKind::ResourceBusy => limitation("another migration tracks its shared memory"),
+            kind => io::Error::new(kind, format!("cannot track shared memory: {error}")),
+        })
     }
 }

@@ -88,7 +88,9 @@ impl StagingVessels {
         let limit = cgroup
             .and_then(|path| procfs::read_to_string(view::on_host(&path.join("pids.max"))).ok());
         let limit = limit.and_then(|text| text.trim().parse().ok());
-        tree.groups.len() <= 1
+        // They get their files by `pidfd_getfd`, which Yama can deny to all.
+        procfs::system::sysctl("kernel/yama/ptrace_scope") != Some(3)
+            && tree.groups.len() <= 1
             && !v1.any(|cgroup| cgroup.hierarchy.contains("memory") && cgroup.path != b"/")
             && limit.is_none_or(|limit: usize| limit >= 2 * tree.thread_count() + SPARE_TASKS / 8)
     }
@@ -133,6 +135,12 @@ impl StagingVessels {
             given: HashSet::new(),
         };
         vessels.root.relax_limits(0)?;
+        // If memory runs out during pre-copy, the migration must fail before another job does.
+        std::fs::write(
+            procfs::path::of(vessels.root.pid(), "oom_score_adj"),
+            "1000",
+        )
+        .map_err(VesselError::agent("set oom_score_adj of a staging vessel"))?;
         let mut list = List::new();
         let ignore = list.words(&[libc::SIG_IGN as u64, 0, 0, 0]);
         list.call(

@@ -5,6 +5,7 @@ use crate::image::process::Image;
 use crate::image::ranges;
 use crate::memory::cow::capture::shared_pages;
 use crate::memory::precopy::dirty_tracking::scan;
+use crate::memory::precopy::dirty_tracking::DirtyLog;
 use crate::memory::precopy::order::Layout;
 use crate::memory::precopy::rounds::PrecopyProcess;
 use crate::memory::staging::mappings;
@@ -13,15 +14,18 @@ use pmig_sys::pagemap;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use pmig_wire::pages::PageRange;
+use std::io;
 use std::ops::Range;
 
 impl PrecopyProcess {
     /// Returns the layout that must precede `pages`, those of this round, if the process is or becomes staged. Removes the
     /// pages that it has no room for. The processes `earlier` have had their turn.
     pub fn lay_out(&mut self, pages: &mut Vec<PageRange>, earlier: &[Self]) -> Option<Layout> {
-        let all = self.log.as_ref().and_then(|log| log.vmas().ok());
-        let (vmas, others): (Vec<Vma>, Vec<Vma>) =
-            all.into_iter().flatten().partition(mappings::is_stageable);
+        let all = self.log.as_ref().map_or(Ok(Vec::new()), DirtyLog::vmas);
+        let (vmas, others): (Vec<Vma>, Vec<Vma>) = self
+            .recorded(all)
+            .into_iter()
+            .partition(mappings::is_stageable);
         let mapped = ranges::join(vmas.iter().map(Image::range).collect());
         let due = ranges::from_wire(pages);
         let there = ranges::subtract(&self.sent, &due);
@@ -40,9 +44,9 @@ impl PrecopyProcess {
             layout.retained = ranges::intersect(&self.sent, &kept);
         } else {
             let parent = earlier.iter().find(|other| Some(other.pid) == self.parent);
-            layout.retained = parent
-                .and_then(|parent| parent.bequest(&self.shared, &vmas))
-                .unwrap_or_default();
+            let inherited =
+                parent.map_or(Ok(Vec::new()), |parent| parent.bequest(&self.shared, &vmas));
+            layout.retained = self.recorded(inherited);
             layout.parent = self.parent.filter(|_| !layout.retained.is_empty());
             layout.stored = ranges::intersect(&there, &mapped);
             let own = ranges::bytes(&layout.stored) + ranges::bytes(&due);
@@ -55,7 +59,8 @@ impl PrecopyProcess {
                 inherited_mappings: self.parent.map_or(0, |_| others.len() as u64),
             };
             if let Some(parent) = self.parent.filter(|_| footprint.is_worth_staging()) {
-                footprint.unshared += self.shared_file_bytes(parent, &others)?;
+                let bytes = self.shared_file_bytes(parent, &others).map(Some);
+                footprint.unshared += self.recorded(bytes)?;
             }
             if !footprint.is_worth_staging() {
                 return None;
@@ -71,18 +76,23 @@ impl PrecopyProcess {
     ///
     /// The child had the same page frames at some time in this round. So it has what was sent of them, if neither process
     /// has changed them since the round began.
-    fn bequest(&self, shared: &[Range<u64>], vmas: &[Vma]) -> Option<Vec<Range<u64>>> {
-        let kept = mappings::addresses(&mappings::kept(self.staged.as_ref()?, vmas));
+    fn bequest(&self, shared: &[Range<u64>], vmas: &[Vma]) -> io::Result<Vec<Range<u64>>> {
+        let (Some(staged), Some(log)) = (&self.staged, &self.log) else {
+            return Ok(Vec::new());
+        };
+        let kept = mappings::addresses(&mappings::kept(staged, vmas));
         let sent = ranges::intersect(&ranges::intersect(&self.sent, shared), &kept);
-        self.log.as_ref()?.unchanged(&sent).ok()
+        let current: Vec<_> = log.vmas()?.iter().map(Image::range).collect();
+        Ok(log.inspect(&sent, &current)?.0)
     }
 
     /// Returns how many bytes of its private file mappings, which are among `vmas`, it shares with `parent`.
-    fn shared_file_bytes(&self, parent: u32, vmas: &[Vma]) -> Option<u64> {
+    fn shared_file_bytes(&self, parent: u32, vmas: &[Vma]) -> io::Result<u64> {
         let private = vmas
             .iter()
             .filter(|vma| vma.flags.get() & (vma::SHARED | vma::SPECIAL) == 0);
-        let pages = scan(self.pid, private.map(Image::range), &pagemap::OWN).ok()?;
-        Some(ranges::bytes(&shared_pages(parent, self.pid, &pages).ok()?))
+        let pages = scan(self.pid, private.map(Image::range), &pagemap::OWN)?;
+        let shared = shared_pages(parent, self.pid, &pages).map_err(io::Error::other)?;
+        Ok(ranges::bytes(&shared))
     }
 }

@@ -91,6 +91,11 @@ fn mappings(pid: u32) -> io::Result<Vec<Range<u64>>> {
     Ok(anonymous(&text))
 }
 
+/// Returns whether a process with these `maps` can have I/O in flight, and so pinned pages, while it is frozen.
+fn has_async_io(maps: &str) -> bool {
+    maps.contains("[aio]") || maps.contains("[io_uring]")
+}
+
 fn anonymous(text: &str) -> Vec<Range<u64>> {
     // Special mappings that the kernel provides.
     let is_special = |name: &str| {
@@ -166,26 +171,40 @@ impl PrecopyProcess {
     /// Prepares the next round: dirty pages count as unsent, and the dirty bits are cleared. The process must be
     /// frozen, because soft-dirty bits cannot be read and cleared atomically.
     pub fn checkpoint(&mut self) {
-        // Check before reading the bits: no such writer can appear in a frozen process.
-        let may_clear = !dirty_tracking::has_unfrozen_writers(self.pid);
-        let renewed = self.unchanged().and_then(|unchanged| {
-            self.sent = unchanged;
-            let log = self.log.as_mut().filter(|_| may_clear);
-            log.map_or(Ok(()), DirtyLog::renew)
-        });
-        if let Err(error) = renewed {
-            self.failure.get_or_insert(error);
+        if let Err(error) = self.renew() {
+            self.fail(error);
             self.sent.clear();
             self.undo();
         }
     }
 
+    fn renew(&mut self) -> io::Result<()> {
+        // Check before reading the bits: no such writer can appear in a frozen process.
+        let may_clear = !dirty_tracking::has_unfrozen_writers(self.pid);
+        let vmas = mappings(self.pid)?;
+        self.sent = self.unchanged(&vmas)?;
+        let log = self.log.as_mut().filter(|_| may_clear);
+        log.map_or(Ok(()), |log| log.renew(vmas, &self.sent))
+    }
+
+    /// Records an error for [`clean_pages`]. If tracking has ended, that is its cause.
+    fn fail(&mut self, error: io::Error) {
+        let cause = self.log.as_ref().and_then(|log| log.ensure_valid().err());
+        self.failure.get_or_insert(cause.unwrap_or(error));
+    }
+
+    /// Returns the value, or records the error and returns an empty one.
+    fn recorded<T: Default>(&mut self, result: io::Result<T>) -> T {
+        result.unwrap_or_else(|error| {
+            self.fail(error);
+            T::default()
+        })
+    }
+
     /// Returns the pages to send in this round; none if the process has exited or called `execve`.
     pub fn advance(&mut self) -> Vec<PageRange> {
-        let found = self.unsent().unwrap_or_else(|error| {
-            self.failure.get_or_insert(error);
-            Vec::new()
-        });
+        let found = self.unsent();
+        let found = self.recorded(found);
         self.sent = ranges::join([self.sent.as_slice(), &found].concat());
         found.iter().map(ranges::wire).collect()
     }
@@ -196,8 +215,8 @@ impl PrecopyProcess {
         let clean = self
             .log
             .as_ref()
-            .and_then(|log| log.unchanged(&ranges::from_wire(all)).ok());
-        let clean = clean.unwrap_or_default();
+            .map_or(Ok(Vec::new()), |log| log.unchanged(&ranges::from_wire(all)));
+        let clean = self.recorded(clean);
         let written: Vec<PageRange> = ranges::subtract(all, &clean)
             .iter()
             .map(ranges::wire)
@@ -216,7 +235,9 @@ impl PrecopyProcess {
 
     /// Returns whether it is tracked, and still has the address space in which that began.
     pub fn is_tracked(&self) -> bool {
-        self.log.as_ref().is_some_and(DirtyLog::is_valid)
+        self.log
+            .as_ref()
+            .is_some_and(|log| log.ensure_valid().is_ok())
     }
 
     /// Returns whether the round should end early, so that [`Self::checkpoint`] splits the huge pages.
@@ -227,11 +248,16 @@ impl PrecopyProcess {
 
     fn unsent(&mut self) -> io::Result<Vec<Range<u64>>> {
         self.shared.clear();
-        if !self.is_tracked() {
+        let Some(log) = &self.log else {
             return Ok(Vec::new());
+        };
+        log.ensure_valid()?;
+        let maps = procfs::maps::read(self.pid)?;
+        let present = scan(self.pid, anonymous(&maps), &pagemap::OWN)?;
+        let mut unsent = ranges::subtract(&present, &self.sent);
+        if has_async_io(&maps) {
+            unsent = log.write_protected(&unsent)?;
         }
-        let present = scan(self.pid, mappings(self.pid)?, &pagemap::OWN)?;
-        let unsent = ranges::subtract(&present, &self.sent);
         // Pages still shared with the parent since `fork` are sent only once.
         if let Some(parent) = self.parent.filter(|_| self.staged.is_none()) {
             let shared = shared_pages(parent, self.pid, &unsent);
@@ -240,19 +266,23 @@ impl PrecopyProcess {
         Ok(ranges::subtract(&unsent, &self.shared))
     }
 
-    /// Returns the sent pages of the frozen process that are still clean.
-    fn unchanged(&self) -> io::Result<Vec<Range<u64>>> {
+    /// Returns the sent pages of the frozen process that are still clean. `vmas` are its anonymous ones.
+    fn unchanged(&self, vmas: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
         dirty_tracking::ensure_reliable(self.pid)?;
-        Ok(self.inspect(&ranges::join(mappings(self.pid)?))?.0)
+        Ok(self.inspect(&ranges::join(vmas.to_vec()), vmas)?.0)
     }
 
-    /// [Inspects](DirtyLog::inspect) the sent pages in its anonymous `mappings`. Those of a round were listed while the process
+    /// [Inspects](DirtyLog::inspect) the sent pages in `mappings`, parts of its anonymous `vmas`. Those of a round were listed while the process
     /// ran, so a file may have been mapped there before the pages were scanned.
-    fn inspect(&self, mappings: &[Range<u64>]) -> io::Result<(Vec<Range<u64>>, Scanned)> {
+    fn inspect(
+        &self,
+        mappings: &[Range<u64>],
+        vmas: &[Range<u64>],
+    ) -> io::Result<(Vec<Range<u64>>, Scanned)> {
         let Some(log) = &self.log else {
             return Ok(Default::default());
         };
-        log.inspect(&ranges::intersect(&self.sent, mappings))
+        log.inspect(&ranges::intersect(&self.sent, mappings), vmas)
     }
 
     /// Returns the valid pages of the frozen process, whose capture is `image`; `None` if there are none.
@@ -269,20 +299,19 @@ impl PrecopyProcess {
         let is_anonymous = |one: &&Vma| {
             one.flags.get() & (vma::SHARED | vma::FILE | vma::SPECIAL | vma::HUGETLB) == 0
         };
+        let vmas: Vec<_> = image
+            .vmas
+            .iter()
+            .filter(is_anonymous)
+            .map(Image::range)
+            .collect();
         let mappings = match &self.staged {
             Some(staged) => {
                 staging::mappings::addresses(&staging::mappings::kept(staged, &image.vmas))
             }
-            None => ranges::join(
-                image
-                    .vmas
-                    .iter()
-                    .filter(is_anonymous)
-                    .map(Image::range)
-                    .collect(),
-            ),
+            None => ranges::join(vmas.clone()),
         };
-        let (pages, scanned) = self.inspect(&mappings)?;
+        let (pages, scanned) = self.inspect(&mappings, &vmas)?;
         Ok((!pages.is_empty()).then(|| CleanPages {
             pages,
             is_staged: self.staged.is_some(),
@@ -301,7 +330,9 @@ impl PrecopyProcess {
 
     /// Stops tracking, and returns the sent pages of the frozen process that are still clean.
     pub fn finish(mut self) -> Vec<Range<u64>> {
-        let unchanged = self.unchanged().unwrap_or_default();
+        let unchanged = mappings(self.pid)
+            .and_then(|vmas| self.unchanged(&vmas))
+            .unwrap_or_default();
         in_background(self.log.take(), drop);
         unchanged
     }
@@ -330,18 +361,13 @@ pub fn clean_pages(
             |image: &&Image| image.host_pid() == one.pid && image.sharing.memory.get() == 0;
         let image = tree.processes.iter().find(is_own)?;
         // Otherwise the capture proves that the log is reliable, without a walk of procfs.
-        let is_doubtful = clears_refs
-            || image
-                .vmas
-                .iter()
-                .any(|vma| vma.flags.get() & vma::MERGEABLE != 0);
-        Some(one.find_clean(image, is_doubtful))
+        Some(one.find_clean(image, clears_refs))
     };
     failures.retain(tree);
     let mut found = HashMap::new();
     for (one, result) in all.iter().zip(parallel::map(all, clean)) {
         let Some(result) = result else { continue };
-        if let Some(error) = one.failure.as_ref().or(result.as_ref().err()) {
+        for error in one.failure.iter().chain(result.as_ref().err()) {
             failures.add(one.pid, error);
         }
         if let Ok(Some(pages)) = result {
