@@ -113,7 +113,7 @@ impl Save<'_> {
         }
         let _span = tracing::info_span!("checkpoint", %id, pid).entered();
         let mut phases = Phases::new(self.agent, Role::Source, id, self.cancel.clone(), observer);
-        let survey = phases.run(Phase::Admit, |_| self.admit())?;
+        let mut survey = phases.run(Phase::Admit, |_| self.admit())?;
         let (mut output, baseline) =
             Output::begin(sink, self.request, self.job, &self.agent.checkpoints)?;
         let owner = self.owner_for_restore(&output)?;
@@ -123,7 +123,7 @@ impl Save<'_> {
         {
             self.try_restore(own_tree(&survey.records)?, owner.as_ref())?;
         }
-        let written = self.write(id, &survey, &mut output, baseline, &mut phases);
+        let written = self.write(id, &mut survey, &mut output, baseline, &mut phases);
         let (bytes, downtime_us) = written.map_err(|failure| {
             self.cancel
                 .check()
@@ -233,11 +233,11 @@ impl Save<'_> {
         })
     }
 
-    /// Runs the phases from `prepare` on. Returns the size and the downtime.
+    /// Runs the phases from `prepare` on. Returns the size and the downtime, and adds its notes to `survey`.
     fn write(
         &self,
         id: MigrationId,
-        survey: &Survey,
+        survey: &mut Survey,
         output: &mut Output<'_>,
         baseline: Option<Baseline>,
         phases: &mut Phases<'_>,
@@ -278,6 +278,10 @@ impl Save<'_> {
         };
         summary.frozen_at_ns = freeze.run(source.as_mut(), phases, || Ok(()))?.frozen_at;
         let description = phases.run(Phase::Transfer, |_| source.save(&mut writer))?;
+        let note = |text| Found::new(&source::PRECOPY_FAILED, text).report();
+        survey
+            .obstacles
+            .extend(source.notes().into_iter().map(note));
         let frozen = if stops {
             Some(source)
         } else {
