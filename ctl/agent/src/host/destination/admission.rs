@@ -6,6 +6,7 @@ use crate::host::common::failure;
 use crate::host::common::found;
 use crate::host::common::peer_tree;
 use crate::host::common::reports;
+use crate::host::destination::memory_limits;
 use crate::host::machine::HostMachine;
 use crate::survey::Survey;
 use crate::ties;
@@ -56,6 +57,7 @@ impl HostMachine {
             );
             return Ok(reports(&all));
         }
+        all.extend(memory_limits::check(self, &tree, survey)?);
         if let Some(directories) = directories {
             drop_future_mounts(&mut tree, &directories);
         }

@@ -71,6 +71,8 @@ impl HostDestination {
         if obstacles.iter().any(Found::refuses) {
             return Err(Failure::not_movable(reports(&obstacles)));
         }
+        self.reservation
+            .confirm_frozen(&tree, captured.memory_bytes, needed)?;
         self.mode = CaptureMode::Frozen;
         self.copies.prepare(&tree, self.mode).map_err(&failed)?;
         if !self.build_at_home(&mut tree)? {
@@ -145,6 +147,7 @@ impl HostDestination {
                 tracing::info!(%reason, "the process has changed since the survey: replacing the vessels");
                 let is_taken = !matches!(reason, VesselError::Outgrown { .. });
                 self.replace(tree, is_taken)?;
+                self.vessels.restorer.note_replacement(&reason);
                 self.vessels.block_packets(tree)?;
                 let built = self.vessels.restorer.build(tree, &self.copies);
                 built.map_err(&failed)?;

@@ -3,6 +3,7 @@
 
 use crate::host::common::block_packets;
 use crate::host::common::failure;
+use crate::host::destination::memory_limits::Reservation;
 use crate::host::machine::HostMachine;
 use crate::host::streams::Streams;
 use crate::machine::Captured;
@@ -192,6 +193,10 @@ pub(crate) struct HostDestination {
     pub(crate) tree: Tree,
     /// Whether pre-copy is directed by orders.
     pub(crate) is_ordered: bool,
+    /// The first error that has left work for the freeze.
+    precopy_failure: Option<String>,
+    /// Their share of the memory limits of their cgroups.
+    reservation: Reservation,
     /// The pre-copied memory that is not staged.
     pub(crate) ahead: Arc<PrecopiedPages>,
     /// A post-copy handler for that memory, created before the freeze and not in use yet.
@@ -259,7 +264,11 @@ impl Destination for HostDestination {
 
     fn notes(&self) -> Vec<String> {
         let notes = self.vessels.restorer.notes().iter();
-        notes.chain(&self.note).cloned().collect()
+        let slow = self
+            .precopy_failure
+            .iter()
+            .map(|cause| format!("an error on the destination has lengthened the pause: {cause}"));
+        notes.chain(&self.note).cloned().chain(slow).collect()
     }
 
     fn fetch_private_copies(&mut self, ask: Ask<'_>) -> Result<(), Failure> {
@@ -319,6 +328,7 @@ impl Destination for HostDestination {
     }
 
     fn has_room(&self, bytes: u64) -> bool {
+        self.reservation.request(bytes);
         // Staged pages exist once, stored ones twice.
         PrecopiedPages::has_room(if self.can_stage() { bytes / 2 } else { bytes })
     }
@@ -362,7 +372,9 @@ impl Destination for HostDestination {
     fn prebuild(&mut self) {
         // The freeze repeats what is missing, and fails if that does.
         if let Err(error) = self.prebuild_survey() {
-            tracing::warn!(%error, "cannot build the processes before the freeze");
+            self.fail_precopy(format!(
+                "cannot build the processes before the freeze: {error}"
+            ));
         }
     }
 
@@ -445,6 +457,7 @@ mod build;
 mod cgroups;
 mod commit;
 mod homecoming;
+mod memory_limits;
 mod pages;
 mod prepare;
 mod staging;

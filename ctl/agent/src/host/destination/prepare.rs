@@ -8,6 +8,7 @@ use crate::host::common::found;
 use crate::host::common::reports;
 use crate::host::destination::cgroups;
 use crate::host::destination::hold_session;
+use crate::host::destination::memory_limits::Reservation;
 use crate::host::destination::spawn_options;
 use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;
@@ -88,6 +89,8 @@ impl HostDestination {
             .or(arrival.cgroup.clone())
             .or(allowance.cgroup.clone());
         let scope = cgroups::prepare_scope(&tree, &mut options)?;
+        let is_exclusive = options.cgroup != allowance.cgroup;
+        let reservation = Reservation::for_arrival(machine, &tree, &options, is_exclusive)?;
         let own = prepare_namespaces(&tree, &options)?;
         options.surroundings = own
             .or(homefs_mounts)
@@ -116,6 +119,8 @@ impl HostDestination {
             deputy: None,
             copies,
             ahead: Arc::default(),
+            precopy_failure: None,
+            reservation,
             spare: None,
             may_defer: false,
             is_ordered: false,

@@ -2,6 +2,7 @@
 //! Pre-copy on the destination: carries out the source's [`Order`]s.
 
 use crate::host::common::failure;
+use crate::host::destination::build_error;
 use crate::host::destination::receive_error;
 use crate::host::destination::HostDestination;
 use crate::host::streams::Stream;
@@ -14,11 +15,13 @@ use pmig_proto::Role;
 use pmig_state::image::ranges;
 use pmig_state::image::shmem::Inode;
 use pmig_state::image::tree::Tree;
+use pmig_state::memory::precopy::failures::ensure_short_pause;
 use pmig_state::memory::precopy::order::Layout;
 use pmig_state::memory::precopy::order::Order;
 use pmig_state::memory::precopy::receive::PrecopiedPages;
 use pmig_state::memory::precopy::receive::PrecopyReceiver;
 use pmig_state::memory::staging::vessels::StagingVessels;
+use pmig_state::memory::strategy::BULK_BYTES;
 use pmig_state::restorer::tree_restorer::precopied::StagedMemory;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::PAGE_SIZE;
@@ -62,10 +65,15 @@ impl HostDestination {
         &mut self,
         connection: &dyn Connection,
     ) -> Result<Option<(u64, PrecopiedPages)>, Failure> {
+        self.reservation.confirm()?;
         if self.is_ordered {
-            let vessels = self.can_stage().then(|| self.staging_vessels()).transpose();
-            let vessels = vessels.inspect_err(|error| tracing::info!(%error, "cannot stage memory; it is copied during the freeze"));
-            let vessels = vessels.ok().flatten();
+            let vessels = match self.can_stage().then(|| self.staging_vessels()).transpose() {
+                Ok(vessels) => vessels.flatten(),
+                Err(error) => {
+                    self.fail_precopy(format!("cannot stage memory: {}", error.message));
+                    None
+                }
+            };
             let has_cached = self.machine.page_cache.expects(&connection.identity());
             self.streams
                 .first()?
@@ -83,19 +91,25 @@ impl HostDestination {
             true => self.follow_orders(&receiver)?,
             false => self.receive_stored(&receiver)?,
         };
+        self.check_precopy(&receiver, pages)?;
         Ok(receiver.finish().map(|stored| (pages, stored)))
     }
 
-    fn staging_vessels(&self) -> Result<StagingVessels, Failure> {
+    fn staging_vessels(&self) -> Result<Option<StagingVessels>, Failure> {
         let mut kernel = self.machine.open_outside()?;
         // An older module, which stays loaded after an upgrade, knows neither this command nor `GiveMm`.
-        kernel.track_shmem()?;
+        match kernel.track_shmem() {
+            Err(error) if error.errno() == Some(libc::EOPNOTSUPP) => return Ok(None),
+            result => drop(result?),
+        }
         let session = kernel.session_new(Role::Destination.into(), self.migration)?;
         let cgroup = self
             .final_cgroup()
             .map_err(failure(FailureCode::SystemError))?;
         let vessels = StagingVessels::new(&self.tree, cgroup, kernel, session);
-        vessels.map_err(failure(FailureCode::RestoreFailed))
+        vessels
+            .map(Some)
+            .map_err(failure(FailureCode::RestoreFailed))
     }
 
     fn follow_orders(&mut self, receiver: &Arc<PrecopyReceiver>) -> Result<u64, Failure> {
@@ -121,19 +135,39 @@ impl HostDestination {
                     };
                 }
             }
-            let fits = receiver
+            receiver
                 .store()
-                .as_ref()
-                .is_some_and(|store| store.fits(self.allowance.memory()));
-            if !fits {
-                self.discard(receiver, "too little memory");
-            }
+                .take_if(|store| !store.fits(self.allowance.memory()));
+            self.check_precopy(receiver, pages)?;
         }
         self.streams.run(Stream::end_compression)?;
-        if let Err(error) = self.prebuild_survey() {
-            self.discard(receiver, error);
+        match self.prebuild_survey() {
+            Ok(()) => {}
+            // The source starts over.
+            Err(error @ VesselError::PidTaken { .. }) if pages * PAGE_SIZE >= BULK_BYTES => {
+                return Err(build_error(error))
+            }
+            Err(error) => self.discard(receiver, error),
         }
         Ok(pages)
+    }
+
+    /// Fails if an error has left too many of the `pages` so far for the freeze.
+    fn check_precopy(&mut self, receiver: &PrecopyReceiver, pages: u64) -> Result<(), Failure> {
+        if receiver.store().is_none() {
+            self.discard(receiver, "too little memory");
+        }
+        // Otherwise post-copy takes them.
+        let cause = self.precopy_failure.as_ref().filter(|_| !self.may_defer);
+        cause.map_or(Ok(()), |cause| ensure_short_pause(cause, pages * PAGE_SIZE))
+    }
+
+    /// Records the first error that leaves work for the freeze.
+    pub(super) fn fail_precopy(&mut self, cause: String) {
+        if self.precopy_failure.is_none() {
+            tracing::warn!(cause, "the pause will be longer");
+            self.precopy_failure = Some(cause);
+        }
     }
 
     /// Opens files ahead, and decides whether anything is prebuilt.
@@ -159,11 +193,10 @@ impl HostDestination {
         }
     }
 
-    /// Gives up all pre-copied memory. The rest is drained, and the source sends everything during the freeze.
+    /// Gives up all pre-copied memory. Unless that fails the migration, the source sends everything again.
     fn discard(&mut self, receiver: &PrecopyReceiver, reason: impl Display) {
-        if receiver.finish().is_some() {
-            tracing::warn!(%reason, "discarding the pre-copied memory");
-        }
+        drop(receiver.finish());
+        self.fail_precopy(format!("discarding the pre-copied memory: {reason}"));
         *self.vessels.restorer.staged() = StagedMemory::default();
     }
 
