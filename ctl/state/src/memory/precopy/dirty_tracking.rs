@@ -199,7 +199,8 @@ impl DirtyLog {
         let suspects = ranges::intersect(&ranges::join(suspects.concat()), &self.mappings);
         let absent = ranges::subtract(&scan(self.pid, suspects, &NOT_PRESENT)?, clean);
         let migrating = with_bits(self.pid, &absent, NON_SWAP_ENTRY)?;
-        fs::write(procfs::path::of(self.pid, "clear_refs"), "4")?;
+        fs::write(procfs::path::of(self.pid, "clear_refs"), "4")
+            .map_err(|error| io::Error::other(format!("cannot write to clear_refs: {error}")))?;
         let during = self.tracker.take()?;
         let unprotected = ranges::join([migrating, during.dirty, during.other].concat());
         self.unprotected = ranges::subtract(&unprotected, clean);
