@@ -113,7 +113,8 @@ def dropped_bits() -> None:
 
 
 def migrating_pages(moves: int) -> None:
-    job, before = Job("churn 0"), vmstat(0)
+    # The further memory is a huge page that the job does not split.
+    job, before = Job("churn 2"), vmstat(0)
     with ExitStack() as stack:
         for host in (0, 1):
             stack.enter_context(changed(host, ": >/run/churned.pid", "rm /run/churned.pid"))
