@@ -177,3 +177,31 @@ pub struct SpacePath {
 }
 const _: () = assert!(size_of::<SpacePath>() == 4);
 payload!(SpacePath, SpacePath, tail = true);
+
+/// An extended attribute of a [`MountNode`]. The tail is the node's path, the name, and the value.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct NodeXattr {
+    /// Length of the path.
+    pub path: U32,
+    /// Length of the name.
+    pub name: U32,
+}
+const _: () = assert!(size_of::<NodeXattr>() == 8);
+payload!(NodeXattr, NodeXattr, tail = true);
+
+/// What a container must find in a bind mount on the destination. Only a survey has it. The tail is the mount point.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct BindDigest {
+    /// The digest of its files; zero if it only must not be empty.
+    pub contents: [u8; 32],
+    /// The digest of their inode numbers and ctimes, by which the source notices a change.
+    pub inodes: [u8; 32],
+}
+const _: () = assert!(size_of::<BindDigest>() == 64);
+payload!(BindDigest, BindDigest, tail = true, critical = false);

@@ -337,13 +337,17 @@ pub enum Kind {
     Console = 237,
     /// [`crate::container::ContainerOutput`]
     ContainerOutput = 238,
+    /// [`crate::mount::NodeXattr`]
+    NodeXattr = 248,
+    /// [`crate::mount::BindDigest`]
+    BindDigest = 249,
     /// [`crate::cred::Account`]
     Account = 260,
 }
 
 impl Kind {
     /// Every kind, in numerical order.
-    pub const ALL: [Kind; 146] = [
+    pub const ALL: [Kind; 148] = [
         Kind::Process,
         Kind::Limits,
         Kind::Clocks,
@@ -489,6 +493,8 @@ impl Kind {
         Kind::Installed,
         Kind::Console,
         Kind::ContainerOutput,
+        Kind::NodeXattr,
+        Kind::BindDigest,
         Kind::Account,
     ];
 

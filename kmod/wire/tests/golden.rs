@@ -90,8 +90,10 @@ use pmig_wire::mm::Memory;
 use pmig_wire::mm::ProtectionKeys;
 use pmig_wire::mm::SentAhead;
 use pmig_wire::mm::Vma;
+use pmig_wire::mount::BindDigest;
 use pmig_wire::mount::Mount;
 use pmig_wire::mount::MountNode;
+use pmig_wire::mount::NodeXattr;
 use pmig_wire::mount::Space;
 use pmig_wire::mount::SpacePath;
 use pmig_wire::mqueue::Mqueue;
@@ -386,6 +388,26 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
         (
             "container-output",
             record(&ContainerOutput { stream: 2.into() }, b"line\n"),
+        ),
+        (
+            "node-xattr",
+            record(
+                &NodeXattr {
+                    path: 2.into(),
+                    name: 6.into(),
+                },
+                b"/duser.avalue",
+            ),
+        ),
+        (
+            "bind-digest",
+            record(
+                &BindDigest {
+                    contents: [1; 32],
+                    inodes: [2; 32],
+                },
+                b"/data",
+            ),
         ),
         (
             "ties",

@@ -82,8 +82,10 @@ use pmig_wire::mm::Memory;
 use pmig_wire::mm::ProtectionKeys;
 use pmig_wire::mm::SentAhead;
 use pmig_wire::mm::Vma;
+use pmig_wire::mount::BindDigest;
 use pmig_wire::mount::Mount;
 use pmig_wire::mount::MountNode;
+use pmig_wire::mount::NodeXattr;
 use pmig_wire::mount::Space;
 use pmig_wire::mount::SpacePath;
 use pmig_wire::mqueue::Mqueue;
@@ -222,6 +224,8 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::VdsoCall => record.parse::<VdsoCall>().map(drop),
         Kind::Console => record.parse::<Console>().map(drop),
         Kind::ContainerOutput => record.parse::<ContainerOutput>().map(drop),
+        Kind::NodeXattr => record.parse::<NodeXattr>().map(drop),
+        Kind::BindDigest => record.parse::<BindDigest>().map(drop),
         Kind::Installed => record.parse::<Installed>().map(drop),
         Kind::ProcessUsage => record.parse::<ProcessUsage>().map(drop),
         Kind::Memory => record.parse::<Memory>().map(drop),
@@ -378,6 +382,8 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::VdsoCall => of::<VdsoCall>(),
         Kind::Console => of::<Console>(),
         Kind::ContainerOutput => of::<ContainerOutput>(),
+        Kind::NodeXattr => of::<NodeXattr>(),
+        Kind::BindDigest => of::<BindDigest>(),
         Kind::Installed => of::<Installed>(),
         Kind::ProcessUsage => of::<ProcessUsage>(),
         Kind::Memory => of::<Memory>(),
