@@ -13,5 +13,6 @@ pub mod paths;
 pub mod process;
 pub mod process_tree;
 pub mod report;
+pub mod set_aside;
 pub mod symlinks;
 pub mod view;

@@ -1,0 +1,215 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Directories that pmig keeps for a time instead of deleting them.
+//!
+//! Each has a record `set-aside/ID.json` in the state directory, which is synced before the directory moves. It is renamed
+//! to `set-aside/ID`, or else to `.pmig-set-aside/ID` at the top of its own file system, or else copied to the former.
+//!
+//! The calling thread must be in the host's mount namespace.
+
+pub mod directory;
+#[cfg(test)]
+mod tests;
+
+use crate::set_aside::directory::Directory;
+use pmig_proto::MigrationId;
+use pmig_proto::Schema;
+use pmig_sys::gone::UnlessGone;
+use serde::Deserialize;
+use serde::Serialize;
+use std::fs;
+use std::fs::DirBuilder;
+use std::fs::File;
+use std::io;
+use std::io::Write;
+use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::time::Duration;
+use std::time::SystemTime;
+
+const SCHEMA: Schema = Schema(1);
+
+/// A directory to set aside.
+#[derive(Debug)]
+pub struct Candidate {
+    /// Where it is.
+    pub directory: Directory,
+    /// What it is to its owner, such as `volume data`.
+    pub role: String,
+    /// How many of its nearest ancestors cannot hold it, because another program manages or deletes them.
+    pub managed_ancestors: usize,
+    /// Whether it may be copied. Root must not copy a tree that a user can change meanwhile.
+    pub may_copy: bool,
+}
+
+/// The record of a directory that was set aside.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Its name in the store.
+    pub id: String,
+    /// Whose it was, as the command line names a target.
+    pub owner: String,
+    /// See [`Candidate::role`].
+    pub role: String,
+    /// Why it was set aside.
+    pub reason: String,
+    /// When, in seconds since the epoch.
+    pub time: u64,
+    /// Where it was.
+    pub origin: PathBuf,
+    /// Where it is.
+    pub path: PathBuf,
+}
+
+impl Entry {
+    /// Returns when it has been kept for `retention`, in seconds since the epoch.
+    pub fn expiry(&self, retention: Duration) -> u64 {
+        self.time.saturating_add(retention.as_secs())
+    }
+
+    fn directory(&self) -> io::Result<Directory> {
+        Directory::at(&self.path)?.require_private()
+    }
+}
+
+fn now() -> io::Result<u64> {
+    Ok(SystemTime::UNIX_EPOCH
+        .elapsed()
+        .map_err(io::Error::other)?
+        .as_secs())
+}
+
+fn create_private(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)?;
+    File::open(path.join(".."))?.sync_all()
+}
+
+/// The directories that a host has set aside.
+#[derive(Clone, Debug)]
+pub struct Store(PathBuf);
+
+impl Store {
+    /// Refers to the store in the agent's `state` directory.
+    pub fn new(state: &Path) -> Self {
+        Self(state.join("set-aside"))
+    }
+
+    fn record(&self, entry: &Entry) -> PathBuf {
+        self.0.join(&entry.id).with_extension("json")
+    }
+
+    /// Records that `entry` will be in `holder`.
+    fn announce(&self, entry: &mut Entry, holder: &Path) -> io::Result<Directory> {
+        create_private(holder)?;
+        entry.path = holder.join(&entry.id);
+        let (directory, new) = (entry.directory()?, self.record(entry).with_extension("new"));
+        let mut file = File::create(&new)?;
+        file.write_all(&serde_json::to_vec(&SCHEMA.tag(entry))?)?;
+        file.sync_all()?;
+        fs::rename(new, self.record(entry))?;
+        File::open(&self.0)?.sync_all()?;
+        Ok(directory)
+    }
+
+    /// Sets a directory aside, unless it is gone. If it had to be copied, the caller deletes the original.
+    pub fn add(&self, candidate: &Candidate, owner: &str, reason: &str) -> io::Result<()> {
+        let from = &candidate.directory;
+        let Some(device) = from.metadata()?.map(|status| status.dev()) else {
+            return Ok(());
+        };
+        create_private(&self.0)?;
+        let central = fs::canonicalize(&self.0)?;
+        let is_near = |path: &&Path| fs::metadata(path).is_ok_and(|status| status.dev() == device);
+        let top = from
+            .path
+            .ancestors()
+            .skip(1 + candidate.managed_ancestors)
+            .take_while(is_near)
+            .last();
+        let mut entry = Entry {
+            id: format!(
+                "{:.12}",
+                MigrationId::random().map_err(io::Error::other)?.to_string()
+            ),
+            owner: owner.to_owned(),
+            role: candidate.role.clone(),
+            reason: reason.to_owned(),
+            time: now()?,
+            origin: from.path.clone(),
+            path: PathBuf::new(),
+        };
+        let mut transfer = || {
+            for holder in [
+                Some(central.clone()),
+                top.map(|top| top.join(".pmig-set-aside")),
+            ]
+            .iter()
+            .flatten()
+            {
+                if from.rename(&self.announce(&mut entry, holder)?)? {
+                    return Ok(());
+                }
+            }
+            if !candidate.may_copy {
+                return Err(io::ErrorKind::CrossesDevices.into());
+            }
+            from.copy(&self.announce(&mut entry, &central)?)
+        };
+        let moved = transfer();
+        if moved.is_err() && !entry.path.try_exists()? {
+            fs::remove_file(self.record(&entry)).unless_gone()?;
+        }
+        moved
+    }
+
+    /// Returns all records, oldest first. After a crash, one may name a directory that has not moved.
+    pub fn entries(&self) -> io::Result<Vec<Entry>> {
+        let mut entries: Vec<Entry> = Vec::new();
+        for file in fs::read_dir(&self.0).unless_gone()?.into_iter().flatten() {
+            let path = file?.path();
+            if path.extension() != Some("json".as_ref()) {
+                continue;
+            }
+            if let Some(bytes) = fs::read(&path).unless_gone()? {
+                entries.push(SCHEMA.parse(&bytes).map_err(|error| error.in_file(&path))?);
+            }
+        }
+        entries.sort_by_key(|entry| (entry.time, entry.origin.clone()));
+        Ok(entries)
+    }
+
+    /// Moves a directory out of the store to the absolute path `to`, which must be missing or an empty directory.
+    pub fn restore(&self, entry: &Entry, to: &Path) -> io::Result<()> {
+        let (from, to) = (entry.directory()?, Directory::at(to)?);
+        if !from.rename(&to)? {
+            // He could swap the copy for a symlink while root fills it.
+            if to.ancestor_owners()?[0] != nix::unistd::geteuid().as_raw() {
+                return Err(io::Error::other(
+                    "it would have to be copied into another user's directory",
+                ));
+            }
+            from.copy(&to)?;
+        }
+        self.remove(entry)
+    }
+
+    /// Deletes a directory and its record.
+    pub fn remove(&self, entry: &Entry) -> io::Result<()> {
+        if let Some(directory) = entry.directory().unless_gone()? {
+            directory.delete()?;
+        }
+        fs::remove_file(self.record(entry)).unless_gone().map(drop)
+    }
+
+    /// Deletes what has been kept for `retention`. One failure does not keep the others.
+    pub fn expire(&self, retention: Duration) -> io::Result<()> {
+        let (now, mut result) = (now()?, Ok(()));
+        for entry in self.entries()? {
+            if entry.expiry(retention) <= now {
+                result = result.and(self.remove(&entry));
+            }
+        }
+        result
+    }
+}
