@@ -38,7 +38,7 @@ const TMPFS: u64 = 0x0102_1994;
 const HUGETLBFS_MAGIC: u64 = libc::HUGETLBFS_MAGIC as u64;
 
 /// `statx` attributes that a copy would lose: immutable, append-only, encrypted, verity.
-pub(super) const SPECIAL: u64 = (libc::STATX_ATTR_IMMUTABLE
+pub(crate) const SPECIAL: u64 = (libc::STATX_ATTR_IMMUTABLE
     | libc::STATX_ATTR_APPEND
     | libc::STATX_ATTR_ENCRYPTED
     | libc::STATX_ATTR_VERITY) as u64;

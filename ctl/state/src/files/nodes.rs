@@ -32,7 +32,7 @@ use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 
 /// Removes the contents of a directory.
-pub(crate) fn empty(inside: &mut Dir) -> nix::Result<()> {
+fn empty(inside: &mut Dir) -> nix::Result<()> {
     let names: Vec<CString> = inside
         .iter()
         .flatten()

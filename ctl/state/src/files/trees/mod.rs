@@ -14,4 +14,4 @@ pub mod select;
 pub mod service_data;
 #[cfg(test)]
 mod tests;
-mod walk;
+pub(crate) mod walk;

@@ -69,7 +69,7 @@ fn read(of: &OpenFile, link: &str) -> std::io::Result<Vec<FileAttribute>> {
 }
 
 /// Returns whether an extended attribute belongs to the file, rather than being assigned by each host's LSMs.
-fn belongs_to_file(name: &[u8]) -> bool {
+pub(crate) fn belongs_to_file(name: &[u8]) -> bool {
     const LSM_ATTRIBUTES: [&[u8]; 5] = [
         b"security.selinux",
         b"security.SMACK64",

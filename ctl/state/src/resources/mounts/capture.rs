@@ -137,8 +137,11 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
     if let Some(own) = container {
         mounts::container::mark(&mut tree.mounts, own);
     }
-    for one in tree.mounts.iter_mut() {
-        take_layers(one, tid, (&theirs, &own));
+    // An engine would mount the destination's lower layers, whatever they hold, and delete the upper one here.
+    if container.is_none_or(|own| own.image.engine.is_system() || own.image.engine.is_sandbox()) {
+        for one in tree.mounts.iter_mut() {
+            take_layers(one, tid, (&theirs, &own));
+        }
     }
     // These mounts mask something, and their contents cannot be inspected later.
     let root = PathBuf::from(procfs::path::root(tid));

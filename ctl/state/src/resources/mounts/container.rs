@@ -2,8 +2,9 @@
 //! The mounts of a container. Its engine creates them on the destination, except for those that a system container has
 //! made itself.
 
-use crate::files::nodes::empty;
 use crate::files::nodes::make_node;
+use crate::files::nodes::remove_all;
+use crate::image::file::OpenFile;
 use crate::image::mounts::MountPoint;
 use crate::image::namespaces::BOOT_ID_PATH;
 use crate::image::tree::Tree;
@@ -17,6 +18,7 @@ use crate::resources::mounts::restore::set_properties;
 use crate::resources::namespaces::users;
 use nix::dir::Dir;
 use nix::fcntl::OFlag;
+use nix::fcntl::AT_FDCWD;
 use nix::mount::mount as mount_new;
 use nix::mount::umount2;
 use nix::mount::MntFlags;
@@ -26,6 +28,7 @@ use nix::sched::unshare;
 use nix::sched::CloneFlags;
 use nix::sys::stat::Mode;
 use pmig_core::obstacle::destination;
+use pmig_core::obstacle::source;
 use pmig_host::error::VesselError;
 use pmig_host::found::Found;
 use pmig_host::paths::is_below;
@@ -38,6 +41,7 @@ use pmig_runtime::container::image::Storage;
 use pmig_sys::credentials;
 use pmig_sys::mount;
 use pmig_sys::procfs::mountinfo;
+use pmig_wire::file::open;
 use pmig_wire::mount::property;
 use pmig_wire::mount::MountSource;
 use std::collections::HashSet;
@@ -45,6 +49,7 @@ use std::ffi::CString;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 
 /// Marks the mounts whose files migrate with the container, and those whose source is in it.
@@ -79,6 +84,10 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container) {
             b"a part of the container's directory that its root mount does not show".to_vec(),
         )
     };
+    let is_volume_lost = container
+        .volumes
+        .iter()
+        .any(|point| !points.contains(point));
     for one in mounts {
         let is_its = |one: &MountPoint| {
             image.shares_ipc || String::from_utf8_lossy(&one.from).contains(&image.id)
@@ -96,7 +105,12 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container) {
             && one.path != b"/"
             && root != b"/"
             && is_below(&one.from, &root);
-        if one.path == b"/dev/shm" && image.shares_ipc && image.is_follower {
+        if one.path == b"/" && is_volume_lost {
+            (one.source, one.from) = (
+                MountSource::Other,
+                b"a volume has left its mount point meanwhile".to_vec(),
+            );
+        } else if one.path == b"/dev/shm" && image.shares_ipc && image.is_follower {
             (one.source, one.from) = (MountSource::Bind, one.path.clone());
         } else if migrates {
             (one.source, one.from) = (MountSource::Memory, Vec::new());
@@ -119,6 +133,33 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container) {
             (one.source, one.from) = hidden();
         }
     }
+}
+
+/// Returns the files in the volumes and the writable layer of a frozen container that its file manifest lacks.
+pub(super) fn uncopied_files(tree: &Tree) -> Vec<Found> {
+    if tree.container.is_none() {
+        return Vec::new();
+    }
+    let offered: HashSet<_> = tree
+        .offered()
+        .iter()
+        .map(|offer| offer.first.object())
+        .collect();
+    // Each file of the writable layer has a whiteout. The others in the root mount are the image's.
+    let changed: HashSet<_> = tree.nodes.iter().map(|node| &node.path).collect();
+    let is_lost = |file: &&OpenFile| {
+        file.can_be_offered()
+            && !offered.contains(&file.object())
+            && tree.is_private(&file.path)
+            && (file.has(open::FOLLOWS)
+                || changed.contains(&file.path)
+                || !tree.is_in_root_mount(&file.path))
+    };
+    tree.files
+        .iter()
+        .filter(is_lost)
+        .map(|file| Found::new(&source::VOLUME_NOT_COPIED, file.display()))
+        .collect()
 }
 
 /// Returns the devices that a system container has and this host lacks. Its engine would leave them out.
@@ -148,20 +189,28 @@ fn file_with(text: &[u8]) -> io::Result<OwnedFd> {
     mount::copy(c"/proc/file", false)
 }
 
-/// Returns whether the entire contents of a container mount migrate with the processes.
-fn is_whole(tree: &Tree, one: &MountPoint) -> bool {
-    let is_inside = |other: &MountPoint| other.path != one.path && is_below(&other.path, &one.path);
-    one.source == MountSource::Memory
-        && one.path != b"/"
-        && !is_covered(&one.path)
-        && !tree.mounts.iter().any(is_inside)
-}
-
-/// Removes what the engine has copied into a mount from the image.
-fn clear(one: &MountPoint) -> io::Result<()> {
+/// Removes what the engine has copied from the image into `path`, which is `name` in `parent`. The mount `points` stay.
+fn clear(
+    parent: BorrowedFd<'_>,
+    name: &[u8],
+    path: &[u8],
+    points: &HashSet<Vec<u8>>,
+) -> io::Result<()> {
     let how = OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    let mut inside = Dir::open(one.path.as_slice(), how, Mode::empty())?;
-    Ok(empty(&mut inside)?)
+    let mut directory = Dir::openat(parent, name, how, Mode::empty())?;
+    for entry in directory.iter().collect::<Result<Vec<_>, _>>()? {
+        let name = entry.file_name().to_bytes();
+        let path = [path, b"/", name].concat();
+        if matches!(name, b"." | b"..") || points.contains(&path) {
+            continue;
+        }
+        if points.iter().any(|point| is_below(point, &path)) {
+            clear(directory.as_fd(), name, &path, points)?;
+        } else {
+            remove_all(directory.as_fd(), name)?;
+        }
+    }
+    Ok(())
 }
 
 /// Restores the tree's mounts and their files in the mount namespace of the placeholder `pid`. `others` are its other
@@ -205,15 +254,27 @@ pub(crate) fn take_over(
                 &existing,
                 (&pids, users::owner_of(namespace.as_fd())?.as_ref()),
             )?,
-            None => refill(tree)?,
+            None => refill(tree, &existing)?,
         }
         Ok(namespace.into())
     });
     made.map_err(VesselError::agent("take over the mounts of a container"))
 }
 
-/// Replaces the contents of the mounts, which all exist.
-fn refill(tree: &Tree) -> io::Result<()> {
+/// Replaces the contents of the mounts, which must be among the `existing` mount points.
+fn refill(tree: &Tree, existing: &HashSet<Vec<u8>>) -> io::Result<()> {
+    // The root has the image's files, and `/dev` this host's devices.
+    let whole = tree.mounts.iter().filter(|mount| {
+        mount.source == MountSource::Memory
+            && !matches!(&mount.path[..], b"/" | b"/dev")
+            && !is_covered(&mount.path)
+    });
+    // A symlink may have led the engine elsewhere, and the files would miss their volume.
+    if let Some(mount) = whole.clone().find(|mount| !existing.contains(&mount.path)) {
+        return Err(at(mount)(io::Error::other(
+            "the engine has not mounted it here",
+        )));
+    }
     let is_closed = |one: &&MountPoint| {
         let is_here = one.source == MountSource::Memory && !is_covered(&one.path);
         is_here && one.flags & property::READ_ONLY != 0
@@ -227,12 +288,10 @@ fn refill(tree: &Tree) -> io::Result<()> {
     for path in &closed {
         mount::set_attributes(path, 0, libc::MOUNT_ATTR_RDONLY, 0)?;
     }
-    tree.confined(|| {
-        tree.mounts
-            .iter()
-            .filter(|one| is_whole(tree, one))
-            .try_for_each(clear)
-    })?;
+    for mount in whole {
+        tree.confined(|| clear(AT_FDCWD, &mount.path, &mount.path, existing))
+            .map_err(at(mount))?;
+    }
     make_nodes(tree, |_| false)?;
     closed
         .iter()

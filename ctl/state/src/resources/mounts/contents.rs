@@ -2,6 +2,7 @@
 //! Captures the contents of private mounts, whose files migrate with the tree.
 
 use crate::error::CaptureError;
+use crate::files::manifest::SPECIAL;
 use crate::files::stale_copies::capture::follower;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
@@ -239,7 +240,8 @@ impl Walk<'_> {
                 status => status.map_err(|error| odd(&error))?,
             };
             self.one(name, &status, is_point)?;
-            if kind == libc::S_IFDIR {
+            // What a mount hides would be applied to that mount.
+            if kind == libc::S_IFDIR && !is_point {
                 let entries = fs::read_dir(&above).map_err(|error| odd(&error))?;
                 for entry in entries {
                     paths.push(path.join(entry.map_err(|error| odd(&error))?.file_name()));
@@ -336,6 +338,9 @@ impl Walk<'_> {
         match status.kind() {
             _ if is_point && status.kind() != libc::S_IFDIR => mode = libc::S_IFREG | 0o600,
             libc::S_IFREG if status.links > 1 => return odd("a file with several hard links"),
+            libc::S_IFREG if status.attributes & SPECIAL != 0 => {
+                return odd("an immutable, append-only, encrypted or fs-verity file")
+            }
             libc::S_IFREG => {
                 if !self.open.contains(&(status.device, status.inode)) {
                     self.files.push(follower(*self.next, path.to_vec(), status));

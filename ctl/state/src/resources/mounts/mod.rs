@@ -9,6 +9,7 @@
 //! Paths in an image are as the processes see them. Agent threads resolve them in a copy of the namespace that has the
 //! host's `/proc` and `/sys` ([`pmig_host::view`]), and reach the host through `/proc/self/root`.
 
+pub mod binds;
 pub mod capture;
 pub mod codec;
 pub mod container;
@@ -17,3 +18,4 @@ pub mod nodes;
 pub mod overlay;
 pub mod resource;
 pub mod restore;
+mod xattrs;

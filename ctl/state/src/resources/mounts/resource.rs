@@ -11,10 +11,25 @@ pub(crate) struct MountsResource;
 impl Resource for MountsResource {
     fn codec(&self) -> Codec {
         Codec {
-            kinds: &[Kind::Mount, Kind::MountNode],
-            decode: |tree, _, record| mounts::codec::take(tree, record),
-            encode: |tree, out| mounts::codec::encode(&tree.mounts, &tree.nodes, out),
-            validate: mounts::codec::validate,
+            kinds: &[
+                Kind::Mount,
+                Kind::MountNode,
+                Kind::NodeXattr,
+                Kind::BindDigest,
+            ],
+            decode: |tree, _, record| match record.kind {
+                Kind::NodeXattr => mounts::xattrs::decode(tree, record),
+                Kind::BindDigest => mounts::binds::decode(tree, record),
+                _ => mounts::codec::take(tree, record),
+            },
+            encode: |tree, out| {
+                mounts::codec::encode(&tree.mounts, &tree.nodes, out);
+                mounts::xattrs::encode(tree, out);
+                mounts::binds::encode(tree, out);
+            },
+            validate: |tree| {
+                mounts::codec::validate(tree).and_then(|()| mounts::xattrs::validate(tree))
+            },
             ..Codec::NONE
         }
     }
@@ -24,6 +39,10 @@ impl Resource for MountsResource {
         found.add_if(
             "a mount",
             !tree.mounts.is_empty() && !user.is_in_container(),
+        );
+        found.add_if(
+            "a privileged extended attribute",
+            mounts::xattrs::is_any_privileged(tree),
         );
     }
 
@@ -36,7 +55,12 @@ impl Resource for MountsResource {
                 }
             }),
             CaptureFileList(|tree, capture| mounts::contents::contents(tree, capture.mode)),
-            AdmitTree(|tree, _, found| {
+            CaptureFileMetadata(|tree, _| mounts::xattrs::capture(tree)),
+            AdmitTree(|tree, mode, found| {
+                // While it runs, files are deleted between the walk and the manifest.
+                if mode == CaptureMode::Frozen && tree.unsupported_mounts().next().is_none() {
+                    found.extend(mounts::container::uncopied_files(tree));
+                }
                 for one in tree.unsupported_mounts() {
                     let [path, what] =
                         [&one.path, &one.from].map(|bytes| String::from_utf8_lossy(bytes));
@@ -50,6 +74,7 @@ impl Resource for MountsResource {
                     false => Ok(()),
                 },
             ),
+            RestorePrivileged(|tree, _| mounts::xattrs::restore(tree)),
             RestoreLimits(|tree, restore| {
                 mounts::restore::mount_nested_procfs(tree, |index| restore.pid(index))
             }),

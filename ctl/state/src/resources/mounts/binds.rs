@@ -1,0 +1,345 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Verifies that the bind mounts of a container, which are not copied, show it the same files on the destination.
+//!
+//! The survey has a digest of each. The destination compares it within the container that its engine has created, so the
+//! spelling of the host's path does not matter. At the freeze the source checks that the digests still hold.
+//!
+//! The calling thread must see the mounts of the container.
+
+use crate::engine::prelude::*;
+use crate::files::trees::walk::walk;
+use crate::image::mounts::MountPoint;
+use crate::image::references::invalid;
+use nix::fcntl::readlinkat;
+use nix::fcntl::OFlag;
+use nix::sys::stat::Mode;
+use pmig_core::obstacle::destination;
+use pmig_host::file_systems::is_shared;
+use pmig_host::paths::is_below;
+use pmig_host::paths::path_of;
+use pmig_host::paths::split;
+use pmig_sys::file;
+use pmig_sys::file::Status;
+use pmig_sys::procfs;
+use pmig_wire::mount::property;
+use pmig_wire::mount::BindDigest;
+use pmig_wire::mount::MountSource;
+use std::collections::BTreeMap;
+use std::collections::HashSet;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::io::ErrorKind;
+use std::io::Read;
+use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+
+/// Larger files are compared by size and mtime.
+const MAX_READ: u64 = 1 << 20;
+/// Stands for any directory that is not empty.
+const NOT_EMPTY: BindDigest = BindDigest {
+    contents: [0; 32],
+    inodes: [0; 32],
+};
+/// Paths of the host that have its devices, sockets and logs.
+const OF_THE_HOST: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/log"];
+/// Mount points that engines fill.
+const OF_THE_ENGINE: [&str; 6] = [
+    "/dev",
+    "/proc",
+    "/sys",
+    "/etc/hostname",
+    "/etc/hosts",
+    "/etc/resolv.conf",
+];
+/// Paths of the operating system. So is the rest of `/usr`, unless the container can write there.
+const SYSTEM: [&str; 8] = [
+    "/boot",
+    "/etc/ssl/certs",
+    "/usr/bin",
+    "/usr/lib",
+    "/usr/lib64",
+    "/usr/libexec",
+    "/usr/sbin",
+    "/usr/share/zoneinfo",
+];
+
+/// By mount point.
+type Digests = BTreeMap<Vec<u8>, BindDigest>;
+
+fn is_in(path: &[u8], directories: &[&str]) -> bool {
+    directories
+        .iter()
+        .any(|directory| is_below(path, directory.as_bytes()))
+}
+
+/// Returns whether each host has its own version of what is mounted.
+fn is_system(mount: &MountPoint, is_directory: bool) -> bool {
+    let from = &mount.from[..];
+    matches!(from, b"/" | b"/etc")
+        || is_in(from, &SYSTEM)
+        || is_below(from, b"/usr") && mount.flags & property::READ_ONLY != 0
+        || !is_directory && split(from).is_some_and(|(parent, _)| parent == b"/etc")
+}
+
+fn is_empty(directory: &[u8]) -> io::Result<bool> {
+    match fs::read_dir(path_of(directory)) {
+        // A file server may not trust root.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(false),
+        entries => Ok(entries?.next().is_none()),
+    }
+}
+
+/// Hashes what the container sees of a file. `handle` has `O_PATH`.
+fn hash_contents(name: &[u8], status: &Status, handle: &OwnedFd) -> io::Result<blake3::Hash> {
+    let mut hasher = blake3::Hasher::new();
+    hasher.update(
+        [status.mode, status.uid, status.gid]
+            .map(u32::to_le_bytes)
+            .as_flattened(),
+    );
+    hasher.update(name).update(&[0]);
+    match status.kind() {
+        libc::S_IFLNK => hasher.update(readlinkat(handle, "")?.as_bytes()),
+        libc::S_IFREG if status.size <= MAX_READ => {
+            let how = OFlag::O_NONBLOCK | OFlag::O_CLOEXEC;
+            let file = nix::fcntl::open(
+                procfs::path::own_fd(handle.as_raw_fd()).as_str(),
+                how,
+                Mode::empty(),
+            )?;
+            io::copy(&mut File::from(file).take(MAX_READ), &mut hasher)?;
+            &mut hasher
+        }
+        libc::S_IFREG => hasher
+            .update(&status.size.to_le_bytes())
+            .update(&status.mtime_seconds.to_le_bytes())
+            .update(&status.mtime_nanoseconds.to_le_bytes()),
+        _ => &mut hasher,
+    };
+    Ok(hasher.finalize())
+}
+
+/// Returns the digest of the regular files, directories and symlinks of the mount at `point`; without
+/// [`BindDigest::contents`] unless it `reads`.
+fn digest(point: &[u8], reads: bool) -> io::Result<BindDigest> {
+    let mut sum = NOT_EMPTY;
+    // The order of a directory differs between hosts.
+    let mix = |sum: &mut [u8; 32], hash: blake3::Hash| {
+        sum.iter_mut()
+            .zip(hash.as_bytes())
+            .for_each(|(sum, byte)| *sum ^= byte)
+    };
+    let mut add = |name: &[u8], status: &Status, handle: &OwnedFd| {
+        let version = match status.kind() {
+            _ if status.is_mount() && !name.is_empty() => return Ok(()),
+            // Its entries speak for it, and a temporary file is no change.
+            libc::S_IFDIR => None,
+            libc::S_IFREG | libc::S_IFLNK => Some((
+                status.inode,
+                status.size,
+                status.ctime_seconds,
+                status.ctime_nanoseconds,
+            )),
+            _ => return Ok(()),
+        };
+        let inode = format!("{:?}", (status.mode, status.uid, status.gid, version));
+        mix(
+            &mut sum.inodes,
+            blake3::hash(&[inode.as_bytes(), name].concat()),
+        );
+        if reads {
+            mix(&mut sum.contents, hash_contents(name, status, handle)?);
+        }
+        io::Result::Ok(())
+    };
+    let root = nix::fcntl::open(
+        point,
+        OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC,
+        Mode::empty(),
+    )?;
+    let status = file::status_of(root.as_fd())?;
+    if status.kind() == libc::S_IFDIR {
+        walk(point, &HashSet::new(), None, |entry| {
+            add(&entry.path[point.len()..], &entry.status, &entry.handle)
+        })?;
+    } else {
+        add(b"", &status, &root)?;
+    }
+    Ok(sum)
+}
+
+/// Returns what the destination must have in a bind mount, if anything.
+fn expectation(mount: &MountPoint) -> io::Result<Option<BindDigest>> {
+    let point = path_of(&mount.path);
+    let is_directory = fs::metadata(point)?.is_dir();
+    if is_system(mount, is_directory) || is_shared(point)? {
+        // An empty directory is a mount point without its file system.
+        return Ok((is_directory && !is_empty(&mount.path)?).then_some(NOT_EMPTY));
+    }
+    Ok(Some(digest(&mount.path, true)?).filter(|digest| *digest != NOT_EMPTY))
+}
+
+fn refusal(mount: &MountPoint, reason: impl std::fmt::Display) -> Found {
+    let [from, point] = [&mount.from, &mount.path].map(|path| path_of(path).display());
+    Found::new(
+        &destination::MOUNT_DIFFERS,
+        format!("of {from} on {point} ({reason})"),
+    )
+}
+
+/// Adds the digests to the survey of a container. Returns the refusals for what cannot be read.
+pub fn describe(tree: &mut Tree) -> Vec<Found> {
+    let Some(container) = tree
+        .container
+        .as_ref()
+        .filter(|own| !own.engine.is_sandbox())
+    else {
+        return Vec::new();
+    };
+    let is_users = |mount: &&MountPoint| {
+        mount.source == MountSource::Bind
+            && !is_in(&mount.from, &OF_THE_HOST)
+            && !is_in(&mount.path, &OF_THE_ENGINE)
+            && !path_of(&mount.from)
+                .ancestors()
+                .any(|path| path.ends_with(&container.id))
+    };
+    let (mut digests, mut found) = (Digests::new(), Vec::new());
+    for mount in tree.mounts.iter().skip(1).filter(is_users) {
+        match tree.confined(|| expectation(mount)) {
+            Ok(digest) => digests.extend(digest.map(|digest| (mount.path.clone(), digest))),
+            Err(error) => found.push(refusal(mount, format!("cannot compare it: {error}"))),
+        }
+    }
+    *tree.parts.get_mut() = digests;
+    found
+}
+
+/// Returns a refusal with this `reason` for each mount of a survey whose digest `differs`.
+fn verify(
+    survey: &Tree,
+    reason: &str,
+    differs: impl Fn(&MountPoint, &BindDigest) -> io::Result<bool>,
+) -> Vec<Found> {
+    let judge = |mount: &MountPoint| {
+        let expected = survey.parts.get::<Digests>()?.get(&mount.path)?;
+        match survey.confined(|| differs(mount, expected)) {
+            Ok(differs) => differs.then(|| refusal(mount, reason)),
+            Err(error) => Some(refusal(mount, format!("cannot compare it: {error}"))),
+        }
+    };
+    survey.mounts.iter().filter_map(judge).collect()
+}
+
+/// On the destination: returns the refusals for the mounts that have other files than on the source.
+pub fn differing(survey: &Tree) -> Vec<Found> {
+    verify(
+        survey,
+        "names, contents, owners or modes differ",
+        |mount, expected| {
+            if *expected == NOT_EMPTY {
+                return is_empty(&mount.path);
+            }
+            Ok(digest(&mount.path, true)?.contents != expected.contents)
+        },
+    )
+}
+
+/// On the source, at the freeze: returns the refusals for the writable mounts that have changed since the survey.
+pub fn changed(survey: &Tree) -> Vec<Found> {
+    verify(
+        survey,
+        "it was written to during the migration",
+        |mount, expected| {
+            let is_watched = *expected != NOT_EMPTY && mount.flags & property::READ_ONLY == 0;
+            Ok(is_watched && digest(&mount.path, false)?.inodes != expected.inodes)
+        },
+    )
+}
+
+pub(super) fn decode(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
+    let (digest, point) = record.parse::<BindDigest>().map_err(ImageError::Decode)?;
+    if !tree.mounts.iter().any(|mount| mount.path == point) {
+        return invalid(record.kind, 0, "it follows no such mount");
+    }
+    tree.parts
+        .get_mut::<Digests>()
+        .insert(point.to_vec(), *digest);
+    Ok(())
+}
+
+pub(super) fn encode(tree: &Tree, out: &mut Buffer) {
+    for (point, digest) in tree.parts.get::<Digests>().into_iter().flatten() {
+        out.record(digest, point);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_runtime::container::image::ContainerImage;
+    use std::process::Command;
+
+    /// Returns whether a mount of `from` differs, and whether it has changed, after the script `change`.
+    fn after(from: &str, change: &str) -> (bool, bool) {
+        let point = tempfile::tempdir().expect("a directory");
+        let shell = |script| {
+            let status = Command::new("sh")
+                .args(["-ec", script])
+                .current_dir(&point)
+                .status();
+            assert!(status.expect("a shell").success(), "{script}");
+        };
+        shell("mkdir sub; echo one >sub/file; ln -s one link; truncate -s 2M large; touch -d 2020-01-01 large");
+        let mount = |path: &[u8]| MountPoint {
+            source: MountSource::Bind,
+            flags: 0,
+            path: path.to_vec(),
+            from: from.into(),
+        };
+        let mut tree = Tree {
+            mounts: vec![mount(b"/"), mount(point.path().as_os_str().as_bytes())],
+            container: Some(ContainerImage {
+                id: "0f".repeat(32),
+                ..ContainerImage::default()
+            }),
+            ..Tree::default()
+        };
+        assert!(describe(&mut tree).is_empty());
+        shell(change);
+        (!differing(&tree).is_empty(), !changed(&tree).is_empty())
+    }
+
+    #[test]
+    fn any_other_file_in_a_bind_mount_is_noticed() {
+        for change in [
+            "rm -r *",
+            "touch new",
+            "mv sub/file .",
+            "sed -i s/one/two/ sub/file",
+            "chmod 1700 sub",
+            "ln -s two new; mv new link",
+            "echo >>large",
+        ] {
+            assert_eq!(after("/srv/data", change), (true, true), "{change}");
+        }
+        assert_eq!(
+            after("/srv/data", "mkfifo fifo; touch new; rm new"),
+            (false, false)
+        );
+        assert_eq!(
+            after("/srv/data", "cp sub/file new; mv new sub/file"),
+            (false, true)
+        );
+    }
+
+    #[test]
+    fn the_operating_system_only_has_to_be_there() {
+        assert_eq!(after("/usr/lib/modules", "touch new"), (false, false));
+        assert_eq!(after("/usr/lib/modules", "rm -r *"), (true, false));
+        assert_eq!(after("/etc/app", "touch new"), (true, true));
+    }
+}

@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The extended attributes, ACLs among them, of the directories and FIFOs in mounts whose contents migrate.
+
+use crate::engine::prelude::*;
+use crate::error;
+use crate::image::limits::MAX_FILES;
+use crate::image::mounts::Node;
+use crate::image::references::invalid;
+use crate::resources::ghost_files::xattr::belongs_to_file;
+use nix::fcntl::openat2;
+use nix::fcntl::OFlag;
+use nix::fcntl::OpenHow;
+use nix::fcntl::ResolveFlag;
+use nix::fcntl::AT_FDCWD;
+use pmig_host::paths::path_of;
+use pmig_host::view::is_covered;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
+use pmig_sys::xattr;
+use pmig_wire::mount::NodeXattr;
+use std::collections::BTreeSet;
+use std::ffi::CStr;
+use std::ffi::CString;
+use std::io;
+use std::os::fd::AsRawFd;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Xattr {
+    path: Vec<u8>,
+    name: CString,
+    value: Vec<u8>,
+}
+
+fn all(tree: &Tree) -> &[Xattr] {
+    tree.parts.get::<Vec<Xattr>>().map_or(&[], Vec::as_slice)
+}
+
+/// Returns the paths of the nodes that can have any.
+fn paths(tree: &Tree) -> BTreeSet<&[u8]> {
+    let can_have = |node: &&Node| {
+        matches!(
+            node.node.mode.get() & libc::S_IFMT,
+            libc::S_IFDIR | libc::S_IFIFO
+        )
+    };
+    let paths = tree
+        .nodes
+        .iter()
+        .filter(can_have)
+        .map(|node| &node.path[..]);
+    paths
+        .filter(|path| tree.is_private(path) && !is_covered(path))
+        .collect()
+}
+
+/// Runs `work` with a name for the node at `path` that no symlink can redirect.
+fn with_node<T>(path: &[u8], work: impl FnOnce(&CStr) -> io::Result<T>) -> io::Result<T> {
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
+    let node = openat2(AT_FDCWD, path, how)?;
+    work(&CString::new(procfs::path::own_fd(node.as_raw_fd()))?)
+}
+
+pub(super) fn capture(tree: &mut Tree) -> Result<(), CaptureError> {
+    // tar has copied those of its root file system.
+    if tree.system_container().is_some() {
+        return Ok(());
+    }
+    let mut found = Vec::new();
+    for path in paths(tree) {
+        let read = with_node(path, |node| {
+            for name in xattr::names(node)?
+                .split(|byte| *byte == 0)
+                .filter(|name| belongs_to_file(name))
+            {
+                let name = CString::new(name)?;
+                found.extend(xattr::value(node, &name)?.map(|value| Xattr {
+                    path: path.to_vec(),
+                    name,
+                    value,
+                }));
+            }
+            Ok(())
+        });
+        let what = format!(
+            "read the extended attributes of {}",
+            path_of(path).display()
+        );
+        read.unless_gone().map_err(error::io(what))?;
+    }
+    *tree.parts.get_mut() = found;
+    Ok(())
+}
+
+/// Must follow the creation of all files, which would inherit a default ACL.
+pub(super) fn restore(tree: &Tree) -> Result<(), VesselError> {
+    for Xattr { path, name, value } in all(tree) {
+        let what = format!(
+            "set {} of {}",
+            name.to_string_lossy(),
+            path_of(path).display()
+        );
+        let set = || with_node(path, |node| xattr::change(node, name, Some((value, 0))));
+        tree.confined(set).map_err(VesselError::agent(what))?;
+    }
+    Ok(())
+}
+
+/// Returns whether the owner of a node could not set one of them.
+pub(super) fn is_any_privileged(tree: &Tree) -> bool {
+    let mut names = all(tree).iter().map(|xattr| xattr.name.to_bytes());
+    names.any(|name| !name.starts_with(b"user.") && !name.starts_with(b"system.posix_acl_"))
+}
+
+pub(super) fn decode(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
+    let (lengths, tail) = record.parse::<NodeXattr>().map_err(ImageError::Decode)?;
+    let split = || {
+        let (path, rest) = tail.split_at_checked(lengths.path.get() as usize)?;
+        let (name, value) = rest.split_at_checked(lengths.name.get() as usize)?;
+        Some(Xattr {
+            path: path.to_vec(),
+            name: CString::new(name).ok()?,
+            value: value.to_vec(),
+        })
+    };
+    let Some(xattr) = split() else {
+        return invalid(record.kind, 0, "invalid path or name");
+    };
+    if all(tree).len() >= MAX_FILES {
+        return Err(ImageError::TooMany(record.kind));
+    }
+    tree.parts.get_mut::<Vec<Xattr>>().push(xattr);
+    Ok(())
+}
+
+pub(super) fn encode(tree: &Tree, out: &mut Buffer) {
+    for Xattr { path, name, value } in all(tree) {
+        let lengths = NodeXattr {
+            path: (path.len() as u32).into(),
+            name: (name.count_bytes() as u32).into(),
+        };
+        out.record(&lengths, &[path, name.to_bytes(), value].concat());
+    }
+}
+
+pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
+    let paths = std::cell::LazyCell::new(|| paths(tree));
+    match all(tree)
+        .iter()
+        .position(|xattr| !paths.contains(&xattr.path[..]))
+    {
+        Some(index) => invalid(
+            Kind::NodeXattr,
+            index as u64,
+            "it belongs to no directory or FIFO",
+        ),
+        None => Ok(()),
+    }
+}
