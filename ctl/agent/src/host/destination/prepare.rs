@@ -30,6 +30,7 @@ use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::container::renumber;
 use pmig_state::resources::homefs;
+use pmig_state::resources::mounts::binds;
 use pmig_state::resources::namespaces::prepare;
 use pmig_state::resources::namespaces::prepare::HostVethMode;
 use pmig_state::resources::netns;
@@ -166,6 +167,7 @@ fn check_container(tree: &Tree, pid: u32) -> Result<(), Failure> {
     let findings = restorer::check(tree, CaptureMode::Running, 0).into_iter();
     let obstacles: Vec<Found> = findings
         .map(found)
+        .chain(binds::differing(tree))
         .chain(network_mismatch(tree, pid))
         .collect();
     match obstacles.iter().any(Found::refuses) {

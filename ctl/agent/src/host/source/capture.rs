@@ -32,6 +32,7 @@ use pmig_state::resources::accounts;
 use pmig_state::resources::files;
 use pmig_state::resources::ghost_files;
 use pmig_state::resources::ghost_files::capture::Content;
+use pmig_state::resources::mounts::binds;
 use pmig_state::resources::pipe;
 use pmig_state::resources::vdso;
 use pmig_state::undo_log::network::HostVeth;
@@ -100,6 +101,11 @@ impl HostSource {
             export.find_locks(&tree).map_err(ties::failed)?;
         }
         require_complete(&tree)?;
+        // Without a view, admission refuses a mount.
+        let changed = self.view.as_ref().map(|_| binds::changed(&self.survey));
+        if let Some(changed) = changed.filter(|found| !found.is_empty()) {
+            return Err(Failure::not_movable(reports(&changed)));
+        }
         let (memory_bytes, later_bytes) = self.select_pages(&mut tree, clean, least)?;
         self.leftovers = Leftovers::of(&tree);
         self.memory.departing.of(&tree);

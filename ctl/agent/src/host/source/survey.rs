@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The survey: the admission scan of running processes.
 
+use crate::host::common::enter;
 use crate::host::common::failure;
 use crate::host::common::members;
 use crate::host::common::members_with;
 use crate::host::common::own_tree;
 use crate::host::machine::HostMachine;
+use crate::host::source::admission::view_of;
 use crate::host::source::admission_retries::SurveyRetries;
 use crate::host::source::frozen::FreezeGuard;
 use crate::host::source::frozen::Frozen;
@@ -26,6 +28,8 @@ use pmig_proto::Target;
 use pmig_state::admission::detached_helpers;
 use pmig_state::admission::records;
 use pmig_state::image::tree::Tree;
+use pmig_state::resources::container;
+use pmig_state::resources::mounts::binds;
 use pmig_sys::procfs::stat::Stat;
 use std::time::Duration;
 use std::time::Instant;
@@ -155,6 +159,9 @@ impl HostMachine {
                 survey.obstacles.extend(helpers.iter().map(included));
                 let resident = pids.iter().map(|pid| process_tree::resident_bytes(*pid));
                 survey.memory_bytes = resident.fold(0, u64::saturating_add);
+                if !options.is_checkpoint {
+                    describe_binds(&mut survey)?;
+                }
                 return Ok(survey);
             }
         }
@@ -187,6 +194,22 @@ impl HostMachine {
             }
         }
     }
+}
+
+/// Adds the digests of a container's bind mounts. That reads their files, so it is done once, and never in a freeze.
+fn describe_binds(survey: &mut Survey) -> Result<(), Failure> {
+    if survey.is_odd || container::codec::among(&survey.records).is_none() {
+        return Ok(());
+    }
+    let mut tree = own_tree(&survey.records)?;
+    if let Some(view) = view_of(&tree)? {
+        let _view = enter(Some(&view))?;
+        survey
+            .obstacles
+            .extend(binds::describe(&mut tree).iter().map(Found::report));
+        survey.records = tree.to_records();
+    }
+    Ok(())
 }
 
 /// Returns whether `note` names a tie that exists only because another process has a file open.
