@@ -354,6 +354,10 @@ pub trait Parked: Send + fmt::Debug {
     fn thaw(&mut self) -> Result<i64, Failure>;
     /// Kills it.
     fn kill(&mut self) -> Result<(), Failure>;
+    /// Returns a note on what [`Self::kill`] could not remove.
+    fn remains(&self) -> Option<ObstacleReport> {
+        None
+    }
     /// Returns its post-copy transfer, if it has missing pages after the thaw.
     fn supply(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {
         None

@@ -43,7 +43,7 @@ fn positive<'de, D: Deserializer<'de>>(from: D) -> Result<f32, D::Error> {
         .ok_or_else(|| Error::custom("not above zero"))
 }
 
-fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
+pub(super) fn time<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
     humantime::parse_duration(&String::deserialize(from)?).map_err(Error::custom)
 }
 

@@ -7,7 +7,7 @@ use pmig_proto::printable;
 const MAX_QUOTED: usize = 100;
 
 /// The expected type of each setting, with an example: by key, or by table where the keys are free-form.
-const FORMS: [(&str, &str, &str); 18] = [
+const FORMS: [(&str, &str, &str); 19] = [
     (
         "labels",
         "a list of labels",
@@ -31,6 +31,7 @@ const FORMS: [(&str, &str, &str); 18] = [
         "min-available-percent = 10",
     ),
     ("max-load", "a number", "max-load = 0.5"),
+    ("keep-set-aside", "a time", r#"keep-set-aside = "7d""#),
     ("idle", "a time", r#"idle = "15min""#),
     ("nodes", "a list of hosts", r#"nodes = ["node2", "node3"]"#),
     ("users", "a list of users", r#"users = ["alice"]"#),

@@ -19,6 +19,7 @@ use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::path::PathBuf;
+use std::time::Duration;
 
 /// The default path of the configuration file.
 pub const DEFAULT_PATH: &str = "/etc/pmig/pmig.toml";
@@ -39,6 +40,18 @@ pub struct Config {
     pub(crate) metrics: Option<SocketAddr>,
     pub(crate) balance: cluster::Balance,
     pub(crate) owner: Option<cluster::Owner>,
+    #[serde(rename = "keep-set-aside")]
+    retention: Retention,
+}
+
+/// How long directories stay set aside.
+#[derive(Debug, Deserialize)]
+struct Retention(#[serde(deserialize_with = "cluster::time")] Duration);
+
+impl Default for Retention {
+    fn default() -> Self {
+        Self(Duration::from_secs(7 * 24 * 60 * 60))
+    }
 }
 
 /// A key of `[addresses]`: the target that the addresses move with, in command-line syntax.
@@ -73,6 +86,11 @@ pub struct PeerPolicy {
 }
 
 impl Config {
+    /// Returns how long directories stay set aside.
+    pub fn retention(&self) -> Duration {
+        self.retention.0
+    }
+
     /// Returns each target with the IP addresses that move with it.
     pub fn addresses(&self) -> impl Iterator<Item = (&Target, &[IpAddr])> {
         self.addresses

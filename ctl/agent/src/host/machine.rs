@@ -103,6 +103,7 @@ impl HostMachine {
                 undo_log.settle();
             } else {
                 tracing::warn!(%migration, "removing staged files that the previous agent left behind");
+                self.resume_removal(&undo_log.runtime_entries());
                 undo_log.discard_outside();
             }
         }

@@ -8,5 +8,6 @@ pub mod machine;
 mod operations;
 pub mod parked;
 pub mod restart_probe;
+mod set_aside;
 pub mod source;
 pub mod streams;

@@ -213,6 +213,8 @@ impl Machine for HostMachine {
         let view = NamespaceView::to_write(tid)
             .map_err(pmig_proto::system_error("the mount namespace of a process"))?;
         Ok(Box::new(HostParked {
+            machine: self.clone(),
+            remains: None,
             kernel,
             session: session.session,
             pid: session.pid,

@@ -4,6 +4,8 @@
 use crate::host::common::enter;
 use crate::host::common::failure;
 use crate::host::common::own_tree;
+use crate::host::machine::HostMachine;
+use crate::host::set_aside;
 use crate::machine::Parked;
 use crate::peer::realtime_ns;
 use crate::ties::transition::Transition;
@@ -11,6 +13,7 @@ use pmig_host::process_tree;
 use pmig_host::view::NamespaceView;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::ObstacleReport;
 use pmig_runtime::runtime;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
@@ -75,6 +78,9 @@ fn wait_until_reaped(killed: &[(u32, OwnedFd)]) {
 /// Parked processes of this host that wait for the decision.
 #[derive(Debug)]
 pub(crate) struct HostParked {
+    pub(crate) machine: HostMachine,
+    /// See [`Parked::remains`].
+    pub(crate) remains: Option<ObstacleReport>,
     pub(crate) kernel: Box<dyn Kernel>,
     pub(crate) session: u32,
     /// The first process.
@@ -175,7 +181,6 @@ impl Parked for HostParked {
     fn kill(&mut self) -> Result<(), Failure> {
         PrecopyProcess::release(std::mem::take(&mut self.tracked));
         self.spent = None;
-        runtime::notify(Event::Killing, &mut self.supervisor);
         if let Some((id, _)) = &self.supervisor.left_container {
             // If this agent dies, the next one removes the container.
             self.undo_log.doom(id.clone());
@@ -183,6 +188,8 @@ impl Parked for HostParked {
         // Before the module unblocks packets: this host no longer knows the connections.
         self.undo_log
             .release_addresses(process_tree::first_alive(self.pid));
+        let removal = self.machine.begin_removal(&self.supervisor)?;
+        runtime::notify(Event::Killing, &mut self.supervisor);
         match enter(self.view.as_deref()) {
             // Only on the destination: the source's undo log is discarded after the kill.
             Ok(_view) if self.arrives => {
@@ -216,8 +223,14 @@ impl Parked for HostParked {
         wait_until_reaped(&killed);
         self.leftovers.remove();
         runtime::notify(Event::Killed, &mut self.supervisor);
+        let removal = removal.filter(|_| self.supervisor.left_container.is_some());
+        self.remains = removal.and_then(|removal| set_aside::report(removal.finish()));
         self.undo_log.discard();
         Ok(())
+    }
+
+    fn remains(&self) -> Option<ObstacleReport> {
+        self.remains.clone()
     }
 
     fn supply(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {

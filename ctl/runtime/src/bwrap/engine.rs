@@ -3,6 +3,7 @@
 
 use crate::bwrap::options;
 use crate::container::account::Account;
+use crate::container::data::Data;
 use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;
 use crate::container::image::Container;
@@ -239,6 +240,10 @@ impl Engine for Bubblewrap {
 
     fn watches(&self, monitor: u32, _: &str) -> io::Result<bool> {
         Ok(init_below(monitor)?.is_some())
+    }
+
+    fn data(&self, _: &str, _: &[String]) -> io::Result<Data> {
+        Ok(Data::default())
     }
 
     fn remove(&self, _: &str, _: &[String]) -> io::Result<()> {

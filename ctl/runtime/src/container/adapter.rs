@@ -187,10 +187,8 @@ impl Runtime for Containers {
                     }
                 }
             }
-            // Only after the kill, because engines wait for the container's processes to exit.
-            (Event::Killed, Some((engine, id, _)), _)
-            | (Event::Killed, _, Some((engine, id, _)))
-            | (Event::Orphaned, Some((engine, id, _)), _) => {
+            // Only after the kill, because engines wait for the container's processes to exit. One that leaves has a `Removal`.
+            (Event::Killed | Event::Orphaned, Some((engine, id, _)), None) => {
                 engine::remove(&*engine, id, &entries.volumes)
             }
             (Event::Settled, Some((engine, id, init)), _) => {

@@ -3,6 +3,7 @@
 
 use crate::bwrap::engine::Bubblewrap;
 use crate::container::attach::Foreground;
+use crate::container::data::Data;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
@@ -80,6 +81,12 @@ pub(crate) trait Engine {
     /// after a reboot even if its monitor had not seen it exit.
     fn restarts_at_boot(&self) -> bool;
 
+    /// Keeps a container that has left, and is not removed, from starting by itself. That is done already if it
+    /// [`Self::restarts_at_boot`].
+    fn forbid_restart(&self, _id: &str) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Starts a container that a reboot has left stopped because `policy` was off.
     fn revive(&self, _id: &str, _policy: &str) -> io::Result<()> {
         Ok(())
@@ -90,6 +97,9 @@ pub(crate) trait Engine {
 
     /// Acts on the monitor of a container that leaves.
     fn control(&self, _id: &str, _monitor: u32, _action: MonitorAction) {}
+
+    /// Returns the files that [`Self::remove`] would delete.
+    fn data(&self, id: &str, owned: &[String]) -> io::Result<Data>;
 
     /// Removes a container, and what it [owns](ContainerImage::owned) and no other container uses. Either may be gone already.
     fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()>;

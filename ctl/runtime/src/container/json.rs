@@ -76,10 +76,3 @@ pub(crate) fn ports(own: &Value, path: &str) -> Vec<SocketAddr> {
 pub(crate) fn is_named(id: &str, name: &str, wanted: &str) -> bool {
     name == wanted || (wanted.len() >= SHORT_ID && id.starts_with(wanted))
 }
-
-/// Returns where the volumes are mounted in the container.
-pub(crate) fn volume_points(own: &Value) -> Vec<Vec<u8>> {
-    mounts(own, "volume")
-        .map(|one| text(one, "/Destination").into())
-        .collect()
-}

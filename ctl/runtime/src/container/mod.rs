@@ -5,17 +5,20 @@
 //! streams and monitor. Only its init process is a *placeholder*, which runs no instruction of the program. The module
 //! turns that very process into the first vessel, so the engine supervises the restored init without being told.
 //!
-//! On the source the engine is kept from restarting the container before the commit, and removes it afterwards.
+//! On the source the engine is kept from restarting the container before the commit, and [removes](removal) it afterwards.
 
 pub(crate) mod account;
 pub(crate) mod adapter;
 pub mod attach;
 pub mod created;
+pub(crate) mod data;
 pub(crate) mod engine;
 pub(crate) mod http;
 pub mod image;
 pub(crate) mod json;
 pub mod oci;
+pub mod removal;
 pub mod transfer;
+pub(crate) mod volumes;
 pub mod workspace;
 pub mod wrapper;

@@ -2,6 +2,7 @@
 //! The [`Engine`] implementation for Docker.
 
 use crate::container::attach::Foreground;
+use crate::container::data::Data;
 use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;
@@ -24,6 +25,7 @@ use pmig_host::found::Found;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::stat::Stat;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -155,6 +157,26 @@ impl Engine for Docker {
 
     fn watches(&self, monitor: u32, id: &str) -> io::Result<bool> {
         Ok(shim::watched_id(monitor)?.as_deref() == Some(id))
+    }
+
+    fn data(&self, id: &str, owned: &[String]) -> io::Result<Data> {
+        let container = api::inspect(id)?;
+        // The anonymous ones too.
+        let mounted = container
+            .iter()
+            .flat_map(|own| json::mounts(own, "volume"))
+            .map(|mount| text(mount, "/Name"));
+        let names: BTreeSet<&str> = mounted.chain(owned.iter().map(String::as_str)).collect();
+        let mut volumes = Vec::new();
+        for name in names {
+            if api::containers("volume", name)?
+                .iter()
+                .all(|user| user["Id"] == id)
+            {
+                volumes.extend(api::call_if_known(&format!("GET /volumes/{name}"))?);
+            }
+        }
+        Ok(Data::layered(id, container.as_ref(), &volumes))
     }
 
     fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()> {

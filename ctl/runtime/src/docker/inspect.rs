@@ -11,6 +11,7 @@ use crate::container::json::list;
 use crate::container::json::text;
 use crate::container::json::NETWORKS;
 use crate::container::oci::State;
+use crate::container::volumes;
 use crate::docker::api;
 use crate::docker::create::PREVIOUS_ID;
 use crate::docker::image;
@@ -62,12 +63,6 @@ fn unsupported(own: &Value, monitor: u32) -> io::Result<Option<String>> {
         (
             !shim::has_default_namespace(monitor)?,
             "dockerd has userns-remap or its own containerd namespace",
-        ),
-        (
-            list(own, "/HostConfig/Mounts")
-                .iter()
-                .any(|one| !text(one, "/VolumeOptions/Subpath").is_empty()),
-            "it mounts a part of a volume",
         ),
         (
             text(own, "/Driver") != DRIVER,
@@ -147,7 +142,8 @@ fn has_client(own: &Value, monitor: u32) -> io::Result<bool> {
 }
 
 pub(super) fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
-    let (id, odd) = (text(own, "/Id"), unsupported(own, monitor)?);
+    let (volumes, uncopied) = volumes::locate(own)?;
+    let (id, odd) = (text(own, "/Id"), unsupported(own, monitor)?.or(uncopied));
     let [input, output, errors] = match odd {
         None => State::find(Some(Path::new(shim::RUNC_ROOT)), id)?.pipes()?,
         Some(_) => [0; 3],
@@ -178,7 +174,7 @@ pub(super) fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
             ..ContainerImage::default()
         },
         monitor,
-        volumes: json::volume_points(own),
+        volumes,
         log: None,
     })
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Engine`] implementation for Incus. The ID of a container is its directory.
 
+use crate::container::data::Data;
 use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;
 use crate::container::image::Container;
@@ -195,6 +196,25 @@ impl Engine for Incus {
 
     fn watches(&self, monitor: u32, id: &str) -> io::Result<bool> {
         Ok(monitor::directory_of(monitor)?.as_deref() == Some(Path::new(id)))
+    }
+
+    fn data(&self, id: &str, owned: &[String]) -> io::Result<Data> {
+        let instance = Instance::of(id)?;
+        let is_doomed = |own: &Value| {
+            owned == [Storage::Copied.name()] && instance::is_true(&own["config"][instance::MARK])
+        };
+        let Some(own) = instance.get()?.filter(is_doomed) else {
+            return Ok(Data::default());
+        };
+        if std::fs::read_dir(id)?.next().is_none() {
+            return Err(io::Error::other(format!("Incus has unmounted {id}")));
+        }
+        // `containers/NAME/rootfs` in its pool.
+        let data = Data::system(instance.name, Path::new(id).join(directory::ROOT), 2);
+        Ok(Data {
+            is_ephemeral: own["ephemeral"] == true,
+            ..data
+        })
     }
 
     fn remove(&self, id: &str, owned: &[String]) -> io::Result<()> {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Engine`] implementation for LXC. The ID of a container is its directory.
 
+use crate::container::data::Data;
 use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;
@@ -99,6 +100,10 @@ fn has_snapshots(directory: &Path) -> bool {
     ["snaps", "lxc_snapshots"]
         .iter()
         .any(|name| on_host(&directory.join(name)).exists())
+}
+
+fn has_uncopied_files(directory: &Path) -> io::Result<bool> {
+    Ok(has_snapshots(directory) || directory::copy_obstacle(directory)?.is_some())
 }
 
 fn describe(directory: &Path, init: u32) -> io::Result<ContainerImage> {
@@ -343,6 +348,20 @@ impl Engine for Lxc {
         Ok(monitor::directory_of(monitor)?.as_deref() == Some(Path::new(id)))
     }
 
+    fn data(&self, id: &str, owned: &[String]) -> io::Result<Data> {
+        let directory = Path::new(id);
+        let is_marked = config::read(directory)?.is_some_and(|(_, is_marked)| is_marked);
+        if owned != [Storage::Copied.name()] || !is_marked || has_uncopied_files(directory)? {
+            return Ok(Data::default());
+        }
+        let name = directory.file_name().unwrap_or_default().to_string_lossy();
+        Ok(Data {
+            // Its hooks and its AppArmor profile are in the directory.
+            cleanup: Some(|id| stop(Path::new(id))),
+            ..Data::system(&name, directory.to_owned(), 0)
+        })
+    }
+
     fn remove(&self, id: &str, owned: &[String]) -> io::Result<()> {
         let (directory, storage) = (
             Path::new(id),
@@ -361,8 +380,7 @@ impl Engine for Lxc {
         }
         stop(directory)?;
         let has_files = storage == Some(Storage::Copied) && is_marked.is_some();
-        if has_files && (has_snapshots(directory) || directory::copy_obstacle(directory)?.is_some())
-        {
+        if has_files && has_uncopied_files(directory)? {
             return Err(io::Error::other(
                 "it has got a snapshot or a mount meanwhile",
             ));

@@ -131,6 +131,32 @@ impl Podman {
         Ok(())
     }
 
+    /// Describes those of these volumes that exist, and that no other container than `id` uses.
+    pub(super) fn private_volumes(self, id: &str, names: &[String]) -> io::Result<Vec<Value>> {
+        if names.is_empty() {
+            return Ok(Vec::new());
+        }
+        let is_any_shared = |names: &[String]| {
+            let filters: Vec<String> = names
+                .iter()
+                .map(|name| format!("--filter=volume={name}"))
+                .collect();
+            let mut words = vec!["ps", "--all", "--quiet", "--no-trunc"];
+            words.extend(filters.iter().map(String::as_str));
+            io::Result::Ok(self.run(&words)?.lines().any(|user| user != id))
+        };
+        let (may_be_shared, mut private) = (is_any_shared(names)?, Vec::new());
+        for volume in
+            serde_json::from_str::<Vec<Value>>(&self.run(&["volume", "ls", "--format=json"])?)?
+        {
+            let name = text(&volume, "/Name").to_owned();
+            if names.contains(&name) && !(may_be_shared && is_any_shared(&[name])?) {
+                private.push(volume);
+            }
+        }
+        Ok(private)
+    }
+
     /// Removes a container and what it [owns](ContainerImage::owned). It may have removed itself.
     pub fn try_remove(self, id: &str, owned: &[String]) -> io::Result<()> {
         let (pods, known): (Vec<_>, Vec<_>) = owned
@@ -143,9 +169,12 @@ impl Podman {
         // podman fails once when it notices that conmon is gone.
         self.run(&words).or_else(|_| self.run(&words))?;
         let volumes = volumes.unwrap_or_else(|_| known.join("\n"));
-        for name in volumes.lines().filter(|name| !name.trim().is_empty()) {
-            // podman refuses to remove a volume that another container has started to use.
-            let _ = self.run(&["volume", "rm", "--", name]);
+        let names: Vec<String> = volumes.split_whitespace().map(str::to_owned).collect();
+        // By exact name, since `volume rm` takes that of a missing volume for a prefix.
+        let private = self.private_volumes(id, &names)?;
+        let private: Vec<&str> = private.iter().map(|volume| text(volume, "/Name")).collect();
+        if !private.is_empty() {
+            self.run(&[&["volume", "rm", "--"], &private[..]].concat())?;
         }
         pods.iter()
             .try_for_each(|name| self.remove_empty_pod(&name[POD_PREFIX.len()..]))

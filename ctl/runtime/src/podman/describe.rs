@@ -8,6 +8,7 @@ use crate::container::json;
 use crate::container::json::list;
 use crate::container::json::text;
 use crate::container::oci;
+use crate::container::volumes;
 use crate::podman::cli::Podman;
 use crate::podman::container;
 use crate::podman::foreground;
@@ -68,7 +69,10 @@ impl Podman {
         let odd = odd.or_else(|| {
             is_apart.then(|| "it has another IPC namespace or /dev/shm than its pod".to_owned())
         });
-        let odd = odd.or_else(|| self.unsupported_volume(own));
+        let (volumes, uncopied) = volumes::locate(own)?;
+        let odd = odd
+            .map_or_else(|| self.unsupported_volume(own), |odd| Ok(Some(odd)))?
+            .or(uncopied);
         let [input, output, errors] = match odd {
             None => self.with_state(id, |state| state.pipes())?,
             Some(_) => [0; 3],
@@ -104,33 +108,22 @@ impl Podman {
                 ..ContainerImage::default()
             },
             monitor,
-            volumes: json::volume_points(own),
+            volumes,
             log: None,
         })
     }
 
-    fn unsupported_volume(self, own: &Value) -> Option<String> {
-        container::volumes(own).iter().find_map(|name| {
-            let users = self.run(&[
-                "ps",
-                "--all",
-                "--quiet",
-                "--filter",
-                &format!("volume={name}"),
-            ]);
-            if !users.is_ok_and(|users| users.lines().count() == 1) {
+    fn unsupported_volume(self, own: &Value) -> io::Result<Option<String>> {
+        let names = container::volumes(own);
+        let private = self.private_volumes(text(own, "/Id"), &names)?;
+        Ok(names.iter().find_map(|name| {
+            let Some(volume) = private.iter().find(|volume| volume["Name"] == **name) else {
                 return Some(format!("its volume {name} is shared"));
-            }
-            let kind = self.run(&[
-                "volume",
-                "inspect",
-                "--format={{.Driver}} {{len .Options}}",
-                "--",
-                name,
-            ]);
-            let is_usual = kind.is_ok_and(|kind| kind.trim() == "local 0");
+            };
+            let is_usual =
+                volume["Driver"] == "local" && json::members(volume, "/Options").next().is_none();
             (!is_usual).then(|| format!("its volume {name} has a custom driver or options"))
-        })
+        }))
     }
 }
 

@@ -2,6 +2,7 @@
 //! The [`Engine`] implementation for podman.
 
 use crate::container::attach::Foreground;
+use crate::container::data::Data;
 use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::engine::Placeholder;
@@ -15,6 +16,7 @@ use crate::podman::container;
 use crate::podman::rootless;
 use crate::podman::unit;
 use pmig_host::found::Found;
+use serde_json::Value;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -103,6 +105,24 @@ impl Engine for Podman {
             MonitorAction::Resume => container::resume_monitor(id, monitor),
             MonitorAction::Abandon => container::abandon(id, monitor),
         }
+    }
+
+    fn forbid_restart(&self, id: &str) -> io::Result<()> {
+        self.run(&["container", "update", "--restart=no", id])
+            .map(drop)
+    }
+
+    fn data(&self, id: &str, owned: &[String]) -> io::Result<Data> {
+        let inspected = self.inspect_if_known(id, "json")?;
+        let inspected: Vec<Value> = serde_json::from_str(inspected.as_deref().unwrap_or("[]"))?;
+        let names = inspected
+            .first()
+            .map_or_else(|| owned.to_vec(), container::volumes);
+        Ok(Data::layered(
+            id,
+            inspected.first(),
+            &self.private_volumes(id, &names)?,
+        ))
     }
 
     fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()> {

@@ -47,6 +47,8 @@ impl HostDestination {
             created.release();
         }
         Ok(HostParked {
+            machine: self.machine.clone(),
+            remains: None,
             kernel,
             session,
             pid,

@@ -64,6 +64,8 @@ impl HostSource {
             ..
         } = self.memory;
         Ok(HostParked {
+            machine: self.machine,
+            remains: None,
             kernel,
             session,
             pid: pids.first().copied().unwrap_or(0),

@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Applies the configuration to the [`Store`] of directories that are set aside.
+
+use crate::host::machine::HostMachine;
+use crate::machine::Machine;
+use pmig_core::obstacle::source;
+use pmig_host::found::Found;
+use pmig_host::set_aside::Store;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::ObstacleReport;
+use pmig_runtime::container::removal::Removal;
+use pmig_runtime::runtime::Entries;
+use std::io;
+use std::thread;
+use std::time::Duration;
+
+/// How often expired directories are deleted.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
+
+impl HostMachine {
+    /// Returns the store, unless the configuration can be read and says to keep nothing.
+    fn store(&self) -> Option<Store> {
+        let is_off = self
+            .config
+            .read()
+            .is_ok_and(|config| config.retention().is_zero());
+        self.state_directory().filter(|_| !is_off).map(Store::new)
+    }
+
+    /// See [`Removal::begin`].
+    pub(super) fn begin_removal(&self, entries: &Entries) -> Result<Option<Removal>, Failure> {
+        if entries.left_container.is_none() {
+            return Ok(None);
+        }
+        Removal::begin(entries, self.store()).map_err(|error| {
+            let text = format!("the container has left, but its old copy stays frozen until its files can be set aside: {error}");
+            Failure::new(FailureCode::SystemError, text)
+        })
+    }
+
+    /// Removes a container that had left when an earlier agent died.
+    pub(super) fn resume_removal(&self, entries: &Entries) {
+        // `UndoLog::doom` has named it as both. Otherwise it may have to run here.
+        if entries.container.is_some() {
+            let removal = Removal::begin(entries, self.store());
+            report(removal.and_then(|removal| removal.map_or(Ok(()), Removal::finish)));
+        }
+    }
+
+    /// Starts the thread that deletes expired directories.
+    pub fn start_expiry(&self) -> io::Result<()> {
+        let (config, Some(store)) = (self.config.clone(), self.state_directory().map(Store::new))
+        else {
+            return Ok(());
+        };
+        let expire = move || loop {
+            let config = config.read().map_err(io::Error::other);
+            if let Err(error) = config.and_then(|config| store.expire(config.retention())) {
+                tracing::error!(%error, "cannot delete expired directories that were set aside");
+            }
+            thread::sleep(EXPIRY_INTERVAL);
+        };
+        thread::Builder::new()
+            .name("expiry".into())
+            .spawn(expire)
+            .map(drop)
+    }
+}
+
+/// Logs a failed removal, and returns the note for the user.
+pub(super) fn report(removed: io::Result<()>) -> Option<ObstacleReport> {
+    let note = Found::new(&source::CONTAINER_REMAINS, removed.err()?).report();
+    tracing::error!("{}", note.message);
+    Some(note)
+}

@@ -1,0 +1,95 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Removes a container that has left, after setting its files aside.
+//!
+//! Except under LXC they are set aside while it is still frozen: at its exit, an engine deletes those of `--rm`, and Incus
+//! unmounts them.
+
+use crate::container::data::Data;
+use crate::container::image::EngineKind;
+use crate::runtime::Entries;
+use pmig_host::set_aside::Store;
+use pmig_sys::setns;
+use std::io;
+
+/// The removal of a container whose processes run elsewhere, or are in a checkpoint.
+#[derive(Debug)]
+pub struct Removal {
+    kind: EngineKind,
+    id: String,
+    owned: Vec<String>,
+    data: Data,
+    store: Option<Store>,
+    /// Why its files are not all set aside.
+    failure: Option<io::Error>,
+}
+
+impl Removal {
+    /// Sets aside the files of the container that `entries` name as leaving, if there is a `store`. After an error the
+    /// container must stay frozen, because its exit may delete them.
+    pub fn begin(entries: &Entries, store: Option<Store>) -> io::Result<Option<Self>> {
+        let Some((qualified, _)) = &entries.left_container else {
+            return Ok(None);
+        };
+        let (kind, id) = EngineKind::split(qualified)?;
+        let data = store
+            .as_ref()
+            .map(|_| setns::outside(|| kind.engine().data(id, &entries.volumes)));
+        let data = data.transpose()?.unwrap_or_default();
+        let mut removal = Self {
+            kind,
+            id: id.to_owned(),
+            owned: entries.volumes.clone(),
+            data,
+            store,
+            failure: None,
+        };
+        if removal.data.cleanup.is_some() {
+            return Ok(Some(removal));
+        }
+        if let Err(error) = removal.set_aside() {
+            // A quadlet's unit removes its container, and a relay its deputy.
+            if removal.data.is_ephemeral
+                || entries.departs.is_some()
+                || entries.attached_to.is_some()
+            {
+                return Err(error);
+            }
+            kind.engine().forbid_restart(id)?;
+            removal.failure = Some(error);
+        }
+        Ok(Some(removal))
+    }
+
+    fn set_aside(&self) -> io::Result<()> {
+        let Some(store) = &self.store else {
+            return Ok(());
+        };
+        let owner = format!("container:{}/{}", self.kind.label(), self.data.name);
+        self.data.directories.iter().try_for_each(|directory| {
+            let added = setns::outside(|| {
+                let found = directory.open(self.kind.user())?;
+                found.map_or(Ok(()), |candidate| {
+                    store.add(&candidate, &owner, "migrated or checkpointed")
+                })
+            });
+            added.map_err(|error| {
+                io::Error::other(format!(
+                    "cannot set aside {}: {error}",
+                    directory.path.display()
+                ))
+            })
+        })
+    }
+
+    /// Has the engine remove the container, whose processes are dead, unless it still has files. An error says what remains.
+    pub fn finish(mut self) -> io::Result<()> {
+        let kept = match self.data.cleanup {
+            Some(wait) => wait(&self.id).and_then(|()| self.set_aside()),
+            None => self.failure.take().map_or(Ok(()), Err),
+        };
+        let removed = kept.and_then(|()| self.kind.engine().remove(&self.id, &self.owned));
+        removed.map_err(|error| {
+            io::Error::other(format!("{} {} ({error})", self.kind.label(), self.id))
+        })
+    }
+}
