@@ -307,7 +307,9 @@ impl Save<'_> {
         })?;
         self.cancel.seal()?;
         match frozen {
-            Some(source) => self.stop(id, source, output, phases)?,
+            Some(source) => survey
+                .obstacles
+                .extend(self.stop(id, source, output, phases)?),
             None => output.publish()?,
         }
         output.rotate(&agent.checkpoints, baseline);
@@ -390,7 +392,7 @@ impl Save<'_> {
         source: Box<dyn Source>,
         output: &mut Output<'_>,
         phases: &mut Phases<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<ObstacleReport>, Failure> {
         let store = &self.agent.checkpoints;
         if let Some(stop) = output.stop().map_err(unwritable)? {
             store
@@ -410,13 +412,14 @@ impl Save<'_> {
         });
         let Some(mut parked) = parked else {
             store.end_stop(id);
-            return committed;
+            return committed.map(|()| None);
         };
         // Recovery adopts it.
         committed.map_err(|failure| failure.owned_by(Owner::Unknown))?;
         let killed = phases.run(Phase::Release, |_| parked.kill());
         killed
             .map(|()| store.end_stop(id))
+            .map(|()| parked.remains())
             .map_err(|failure| failure.owned_by(Owner::Unknown))
     }
 }

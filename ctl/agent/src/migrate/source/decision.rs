@@ -136,6 +136,7 @@ impl SourceRun<'_> {
         self.phases.run(Phase::Release, |_| {
             if let Some(copy) = parked.as_mut() {
                 copy.kill()?;
+                self.remains = copy.remains();
             }
             *parked = None;
             agent.journal.write(

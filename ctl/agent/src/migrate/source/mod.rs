@@ -113,6 +113,7 @@ fn migrate_once(
         streams: 1,
         rate: None,
         page_wait_us: None,
+        remains: None,
         server: None,
         first_stream: None,
         has_private_copies: false,
@@ -139,6 +140,8 @@ struct SourceRun<'a> {
     rate: Option<f64>,
     /// For how long threads have waited for pages after the thaw, if that is known.
     page_wait_us: Option<u64>,
+    /// What the release could not remove.
+    remains: Option<ObstacleReport>,
     /// Whether the destination asks for private copies.
     has_private_copies: bool,
     /// Whether it asks for the image of their container.
@@ -176,6 +179,7 @@ impl SourceRun<'_> {
                 report.phases = self.phases.into_times();
                 let failures = ties::requests::notes(self.agent, self.migration);
                 report.notes.extend(failures);
+                report.obstacles.extend(self.remains);
                 if let Some(time) = self.page_wait_us.filter(|time| *time != 0) {
                     report.set_page_wait(time);
                 }
