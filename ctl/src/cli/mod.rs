@@ -11,6 +11,7 @@ mod names;
 pub(crate) mod obstacles;
 pub(crate) mod output;
 pub(crate) mod progress;
+pub(crate) mod set_aside;
 
 pub use checkpoint::CheckpointArgs;
 pub use checkpoint::InputArgs;
@@ -272,6 +273,8 @@ pub enum Command {
         #[arg(value_name = "PID")]
         pid: u32,
     },
+    /// List, give back or delete the files that this host has kept of containers that have left
+    SetAside(set_aside::SetAsideArgs),
     /// List past migrations from and to this host
     History(HistoryArgs),
     /// Decide an in-doubt migration by hand: resume or kill the frozen copy on this host

@@ -31,6 +31,7 @@ mod run_streams;
 mod runtime;
 mod schedules;
 mod self_test;
+mod set_aside;
 mod sever;
 mod slurm;
 mod squashed;
@@ -103,6 +104,7 @@ pub fn main() -> ExitCode {
         Command::Agent(arguments) => ("agent", agent::run(&context, &arguments)),
         Command::Explain(arguments) => ("explain", explain::run(&context, &arguments)),
         Command::History(arguments) => ("history", history::run(&context, &arguments)),
+        Command::SetAside(arguments) => ("set-aside", set_aside::run(&context, &arguments)),
         Command::Status => ("status", status::run(&context)),
         Command::Top => ("top", top::run(&context)),
         Command::Events => ("events", events::run(&context)),

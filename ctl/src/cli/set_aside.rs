@@ -1,0 +1,28 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Arguments of `set-aside`.
+
+use crate::cli::DEFAULT_STATE_DIR;
+use clap::Args;
+use std::path::PathBuf;
+
+/// Arguments of `set-aside`.
+#[derive(Args, Clone, Debug)]
+pub struct SetAsideArgs {
+    /// Move this directory back to where it was; nothing is overwritten
+    #[arg(long, value_name = "ID", conflicts_with = "remove")]
+    pub(crate) restore: Option<String>,
+    /// Move it to this new or empty directory instead
+    #[arg(
+        long,
+        value_name = "DIR",
+        requires = "restore",
+        conflicts_with = "remove"
+    )]
+    pub(crate) to: Option<PathBuf>,
+    /// Delete these directories now
+    #[arg(long, value_name = "ID", num_args = 1..)]
+    pub(crate) remove: Vec<String>,
+    /// The agent's state directory
+    #[arg(long, value_name = "DIR", env = "PMIG_STATE_DIR", default_value = DEFAULT_STATE_DIR)]
+    pub(crate) state_dir: PathBuf,
+}

@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: GPL-2.0
+//! `pmigctl set-aside`
+
+use crate::cli::output;
+use crate::cli::set_aside::SetAsideArgs;
+use crate::cmd::context::Context;
+use crate::cmd::table;
+use anyhow::Context as _;
+use pmig_host::set_aside::Entry;
+use pmig_host::set_aside::Store;
+use pmig_proto::printable;
+use pmig_proto::ExitStatus;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use serde_json::json;
+use std::io;
+use std::io::Write;
+use std::path::Path;
+use time::OffsetDateTime;
+
+const VERB: &str = "set-aside";
+
+/// Lists, restores or removes directories that were set aside. It needs no agent.
+pub(super) fn run(context: &Context, arguments: &SetAsideArgs) -> anyhow::Result<ExitStatus> {
+    if !nix::unistd::geteuid().is_root() {
+        return Err(Failure::new(
+            FailureCode::PermissionDenied,
+            "only root has access to what is set aside",
+        )
+        .into());
+    }
+    let store = Store::new(&arguments.state_dir);
+    let entries = store.entries()?;
+    let find = |id: &String| {
+        let found = entries.iter().find(|entry| entry.id == *id);
+        found.with_context(|| {
+            format!("nothing is set aside as {id}; `pmigctl set-aside` lists the IDs")
+        })
+    };
+    if let Some(entry) = arguments.restore.as_ref().map(find).transpose()? {
+        let to = std::path::absolute(arguments.to.as_ref().unwrap_or(&entry.origin))?;
+        restore(context, &store, entry, &to)?;
+    } else if arguments.remove.is_empty() {
+        list(context, &entries)?;
+    } else {
+        let doomed: Vec<&Entry> = arguments
+            .remove
+            .iter()
+            .map(find)
+            .collect::<Result<_, _>>()?;
+        for entry in &doomed {
+            store
+                .remove(entry)
+                .with_context(|| format!("cannot delete {}", entry.path.display()))?;
+        }
+        if context.json {
+            output::print_json(VERB, json!({ "removed": doomed }))?;
+        }
+    }
+    Ok(ExitStatus::Success)
+}
+
+fn restore(context: &Context, store: &Store, entry: &Entry, to: &Path) -> anyhow::Result<()> {
+    let name = printable(&to.to_string_lossy());
+    anyhow::ensure!(
+        to.parent().is_some_and(Path::exists),
+        "the parent of {name} does not exist: create the volume or container again, or name another directory with --to"
+    );
+    store
+        .restore(entry, to)
+        .with_context(|| format!("cannot move {} to {name}", entry.path.display()))?;
+    if context.json {
+        return Ok(output::print_json(
+            VERB,
+            json!({ "restored": entry, "to": to.to_string_lossy() }),
+        )?);
+    }
+    Ok(writeln!(io::stdout(), "restored to {name}")?)
+}
+
+fn date(seconds: u64) -> String {
+    let time = i64::try_from(seconds)
+        .ok()
+        .and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok());
+    time.map_or_else(
+        || "never".to_owned(),
+        |time| format!("{} {:02}:{:02}", time.date(), time.hour(), time.minute()),
+    )
+}
+
+fn list(context: &Context, entries: &[Entry]) -> anyhow::Result<()> {
+    let retention = context.config.read()?.retention();
+    if context.json {
+        let describe = |entry: &Entry| {
+            let mut object = json!(entry);
+            object["expires"] = entry.expiry(retention).into();
+            object
+        };
+        let directories: Vec<_> = entries.iter().map(describe).collect();
+        return Ok(output::print_json(
+            VERB,
+            json!({ "directories": directories }),
+        )?);
+    }
+    let row = |entry: &Entry| {
+        let [since, until] = [entry.time, entry.expiry(retention)].map(date);
+        let path = entry.path.display().to_string();
+        [&entry.id, &entry.owner, &entry.role, &since, &until, &path]
+            .map(|text| printable(text))
+            .to_vec()
+    };
+    let header = ["ID", "OWNER", "WHAT", "SINCE (UTC)", "EXPIRES", "PATH"];
+    Ok(table::print(&header, entries.iter().map(row))?)
+}
