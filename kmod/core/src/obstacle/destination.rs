@@ -210,10 +210,10 @@ obstacles! {
         "wait until no process on the destination has it open";
     MOUNT_MISSING, Refusal, Destination, "T19", "mount-missing",
         "{object} is needed for a mount of the process, but does not exist on the destination",
-        "copy it with its contents (`rsync -a`), mount its file system, or install the same services, on the destination";
+        "copy it to the destination with its contents (`rsync -a`), or mount or install there what provides it";
     MOUNT_DIFFERS, Refusal, Destination, "O19", "mount-differs",
         "the bind mount {object} would not show the container the same files on the destination",
-        "make both equal with `rsync -a` while nothing writes there, or keep the files in a volume or on a file system that both hosts mount";
+        "copy it with `rsync -a` while nothing writes to it, or use a volume or a network file system";
     SERVICE_MISSING, Note, Destination, "T20", "service-missing",
         "systemd on the destination cannot take over {object}: its processes will run outside the unit",
         "install the same service on the destination, and leave it stopped";

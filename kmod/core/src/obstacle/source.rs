@@ -97,7 +97,7 @@ obstacles! {
         "remove that setting (systemctl --user edit --full NAME), or run it as a system service with User=";
     CONTAINER_MOVES, Note, Source, "O19", "container-moves",
         "{object} is migrated: it and its volumes are removed from its engine here and added on the destination",
-        "nothing to do; `pmigctl set-aside` lists the copies that this host keeps, and logs in the journal stay here";
+        "nothing to do; `pmigctl set-aside` lists the files that this host keeps, and journal logs stay here";
     CONTAINER_REMAINS, Note, Source, "O19", "container-remains",
         "this host still has the stopped container or its volumes: {object}",
         "do not start it; remove it with its engine when you no longer need its files";
@@ -543,7 +543,7 @@ obstacles! {
         "such processes cannot be migrated together yet";
     MOUNT_KIND, Refusal, Source, "T19", "mount-kind",
         "the mount {object} cannot be recreated on another host",
-        "remove what the parentheses name, or unmount it; bind mounts and overlays of host directories, tmpfs, proc, sysfs, devpts and mqueue are supported";
+        "remove what the parentheses name, or unmount it; bind mounts, tmpfs, proc, sysfs, devpts and mqueue migrate";
     OVERLAY_MOVES, Note, Source, "T19", "overlay-moves",
         "the upper layer of the overlayfs at {object} is migrated, and kept in memory on the destination",
         "nothing to do unless it must outlive the processes; the upper directory on this host stays as it is now";
