@@ -2,8 +2,20 @@
 
 //! The mounts of containers, and the data that the source sets aside.
 
+use super::scenario;
 use qemu_tests::Case;
 
 pub(super) fn cases() -> Vec<Case> {
-    vec![]
+    vec![scenario("a_volume_moves_and_is_set_aside: podman, with a slash after its mount point", "stock_volumes.py volume_moves_and_is_kept"),
+scenario("partial_volumes_are_refused: subpath and overlays, also by a checkpoint", "stock_volumes.py partial_volumes_are_refused").thorough(),
+scenario("bind_mounts_must_be_equal: missing, empty, and then copied", "stock_volumes.py bind_mounts_must_be_equal"),
+scenario("nothing_is_deleted_without_a_store: stopped, or frozen until an agent can set it aside", "stock_volumes.py nothing_is_deleted_without_a_store"),
+scenario("random_mounts_arrive_or_are_refused: docker", "stock_volumes.py docker_random_mounts"),
+scenario("random_mounts_arrive_or_are_refused: podman", "stock_volumes.py podman_random_mounts"),
+scenario("files_are_set_aside_and_given_back: docker with --rm", "stock_volumes.py docker_rm_is_kept"),
+scenario("files_are_set_aside_and_given_back: podman with --rm", "stock_volumes.py podman_rm_is_kept").thorough(),
+scenario("files_are_set_aside_and_given_back: rootless with --rm", "stock_volumes.py rootless_rm_is_kept").spoils(),
+scenario("files_are_set_aside_and_given_back: lxc", "stock_volumes.py lxc_root_is_kept"),
+scenario("files_are_set_aside_and_given_back: incus", "stock_volumes.py incus_root_is_kept").spoils().thorough(),
+]
 }

@@ -358,8 +358,37 @@ fn complete(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::files::manifest;
+    use crate::image::capture_mode::CaptureMode;
+    use crate::resources::mounts::contents::contents;
+    use pmig_proto::CopyMode;
     use pmig_runtime::container::image::ContainerImage;
     use pmig_runtime::container::image::EngineKind;
+
+    #[test]
+    fn a_file_of_a_volume_must_be_in_the_manifest() {
+        let volume = tempfile::tempdir().expect("a directory");
+        std::fs::write(volume.path().join("closed"), "data").expect("written");
+        let mount = |source, path: &[u8]| MountPoint {
+            source,
+            flags: 0,
+            path: path.to_vec(),
+            from: Vec::new(),
+        };
+        let point = volume.path().as_os_str().as_encoded_bytes();
+        let mut tree = Tree {
+            mounts: vec![
+                mount(MountSource::Host, b"/"),
+                mount(MountSource::Memory, point),
+            ],
+            container: Some(ContainerImage::default()),
+            ..Tree::default()
+        };
+        contents(&mut tree, CaptureMode::Frozen).expect("walked");
+        assert_eq!(uncopied_files(&tree)[0].obstacle.code, "volume-not-copied");
+        manifest::describe(&mut tree, CopyMode::Memory, CaptureMode::Frozen).expect("described");
+        assert!(uncopied_files(&tree).is_empty());
+    }
 
     #[test]
     fn a_bind_mount_whose_changes_the_freeze_would_miss_is_refused() {
