@@ -12,7 +12,8 @@ from pathlib import Path
 
 from home_harness import HERE, TOOL, ask, main, run, until
 
-ROOTLESS = "env -C / choom -n 0 -- runuser -u user -- env XDG_RUNTIME_DIR=/run/user/1000 podman"
+# With the limits of a login, and not those of the harness.
+ROOTLESS = "env -C / prlimit --nofile=1024:524288 choom -n 0 -- runuser -u user -- env XDG_RUNTIME_DIR=/run/user/1000 podman"
 STORE = "/var/lib/pmig/set-aside"
 # The image has files in /m/N, and the symlinks /link/N and /above to it and to its parent.
 SPELLINGS = ["/m/{}", "/m/{}/", "//m/./{}", "/m/../m/{}", "/link/{}", "/above/{}/"]
@@ -219,7 +220,8 @@ def start_with_files(engine, options):
     owner = Path(root).stat()
     files = {"file": "layer", "data/file": "named", "tmp/file": "anonymous"}
     script = "; ".join(f"printf {text} >{path}" for path, text in files.items()) + "; setfattr -n user.note -v 1 data"
-    shell(f"cd {root}; {script}; chown {owner.st_uid}:{owner.st_gid} {' '.join(files)}")
+    # The host's root has no ID on the file systems of a rootless container.
+    shell(f"cd {root}; chmod u+w .; setpriv --reuid {owner.st_uid} --regid {owner.st_gid} --clear-groups sh -ec '{script}'")
     return sorted(files.values())
 
 
@@ -271,6 +273,7 @@ def root_file_system_is_kept(engine):
         mkdir sbin; printf '#!/bin/sh\\nexec /bin/sleep infinity' >sbin/init; chmod +x sbin/init"""
     if engine == "lxc":
         config = f"lxc.include = /usr/share/lxc/config/common.conf\nlxc.net.0.type = empty\nlxc.rootfs.path = dir:{directory}/rootfs"
+        config += "\nlxc.apparmor.profile = generated"
         shell(f"{fill}; echo '{config}' >../config")
         run(0, "lxc-start box")
     else:
