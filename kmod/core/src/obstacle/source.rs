@@ -104,6 +104,10 @@ obstacles! {
     VOLUME_NOT_COPIED, Refusal, Source, "O19", "volume-not-copied",
         "{object} is in a volume or the writable layer of the container, and cannot be copied",
         "release its write lease, or move the engine's storage to a local file system";
+        "nothing to do; logs that are in the journal stay on this host";
+    CONTAINER_SUPERVISED, Refusal, Source, "O19", "container-supervised",
+        "{object} waits for the container, and would restart and run a second copy here",
+        "set Restart=no (systemctl edit UNIT), which stops nothing; disable the unit too, or the next boot starts it";
     CONTAINER_KIND, Refusal, Source, "O19", "container-kind",
         "its engine cannot recreate the container {object} on another host",
         "run the container without the feature in parentheses";
@@ -169,6 +173,9 @@ obstacles! {
     FILE_UNSAVABLE, Refusal, Source, "O5", "file-unsavable",
         "{object} is written under two names or with a lease, so a checkpoint cannot put it back",
         "checkpoint with --stop";
+    FILE_UNRESTORABLE, Refusal, Source, "O5", "file-unrestorable",
+        "{object} is removed with its container or mount, and a restore could not create it again",
+        "checkpoint while the file is not used in that way; chattr -ia clears those attributes";
     INPUT_UNSAVED, Note, Source, "O5", "input-unsaved",
         "further input to {object} is not saved: once restored, it reads the stdin of `pmigctl restore`",
         "checkpoint the whole pipeline, or read the input from a file";
