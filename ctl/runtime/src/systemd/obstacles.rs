@@ -61,7 +61,7 @@ pub fn hooks_missing(all: &[ObstacleReport]) -> Option<ObstacleReport> {
 }
 
 /// Returns the user manager and the user service that a cgroup belongs to.
-fn user_service(cgroup: &str) -> Option<(Manager, String)> {
+pub(crate) fn user_service(cgroup: &str) -> Option<(Manager, String)> {
     // Managers in containers are not below `/user.slice`.
     let cgroup = cgroup.strip_prefix("/user.slice/")?;
     let mut units = cgroup.split('/').filter(|part| part.ends_with(".service"));
@@ -81,7 +81,7 @@ fn reacts_to_kill(unit: &Properties) -> Option<&'static str> {
 }
 
 /// Returns an obstacle for each unit that would start a second copy of the service.
-fn triggers(manager: Manager, unit: &Properties) -> io::Result<Vec<Found>> {
+pub(crate) fn triggers(manager: Manager, unit: &Properties) -> io::Result<Vec<Found>> {
     let lists = STARTERS.split(',').map(|name| word(unit, name));
     let names: Vec<&str> = lists.flat_map(str::split_whitespace).collect();
     let mut armed = manager.properties_of_each(&names, "ActiveState,Accept")?;
