@@ -41,6 +41,7 @@ const FORWARDED: [Signal; 4] = [
 pub(super) fn run(context: &Context, host: Option<&str>, id: &str) -> anyhow::Result<ExitStatus> {
     match host {
         Some(host) => attach::remove_after(id, |stop| at_home(context, host, id, stop))?,
+        None if id == attach::RESERVATION => attach::hold_reservation()?,
         None => process::exit(as_client(id)?.into()),
     }
     Ok(ExitStatus::Success)

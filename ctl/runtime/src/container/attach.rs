@@ -8,6 +8,7 @@
 use crate::container::account;
 use crate::container::engine;
 use crate::container::engine::MonitorAction;
+use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
@@ -18,6 +19,7 @@ use crate::systemd::scope;
 use nix::poll::poll;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
+use nix::poll::PollTimeout;
 use nix::sys::signal::Signal;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
@@ -37,9 +39,11 @@ use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixListener;
 use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
@@ -48,9 +52,11 @@ use std::thread;
 
 /// The pmigctl subcommand for both ends.
 pub const VERB: &str = "container-attach";
+/// Its argument, in place of an ID, for the process that [holds a reservation](hold_reservation).
+pub const RESERVATION: &str = "reservation";
 /// Part of the name of a deputy container.
 pub(crate) const DEPUTY_MARK: &str = "-pmig-deputy-";
-/// How long the destination keeps the output of a container for its client, in milliseconds.
+/// How long the output of a container may wait for its client, in milliseconds.
 const RESERVE_MS: u16 = 60_000;
 
 /// What an engine does for a client in the foreground.
@@ -58,7 +64,13 @@ pub(crate) trait Foreground: Sync {
     /// Returns what `inspect` prints.
     fn inspect(&self, id: &str) -> io::Result<Value>;
 
+    /// Returns whether there is a container `name`, running or not.
+    fn exists(&self, name: &str) -> io::Result<bool>;
+
     fn state(&self, id: &str) -> io::Result<State>;
+
+    /// Returns the PIDs of the clients that may end when the container does.
+    fn waiters(&self, container: &ContainerImage, monitor: u32) -> io::Result<Vec<u32>>;
 
     /// Renames a deputy container, disconnects it from its networks, and keeps it from being restarted.
     fn retire(&self, id: &str, name: &str, networks: &[&str]) -> io::Result<()>;
@@ -360,33 +372,60 @@ pub(crate) fn pass(mut from: impl Read, mut to: impl Write) -> io::Result<()> {
     }
 }
 
-/// Attaches to the frozen container `id`, so that its client, which comes after the thaw, misses nothing.
+/// Attaches to the frozen container `id`, so that its client, which comes after the thaw, misses nothing. A process that
+/// outlives the agent keeps the connection, because conmon closes the container's stdin with it.
 pub(crate) fn reserve(kind: EngineKind, id: &str, previous_id: &str) -> io::Result<()> {
     let (own, path) = (Attachment::new(kind, id)?, reservation(kind, previous_id));
     fs::remove_file(&path).unless_gone()?;
     let listener = UnixListener::bind(&path)?;
-    let serve = move || {
-        while poll(
-            &mut [PollFd::new(listener.as_fd(), PollFlags::POLLIN)],
-            RESERVE_MS,
-        )? != 0
-        {
-            let (client, _) = listener.accept()?;
-            if getsockopt(&client, PeerCredentials)?.uid() == 0 {
-                return rights::send(
-                    client.as_fd(),
-                    own.id.as_bytes(),
-                    &[own.streams.as_fd(), own.exit.as_fd()],
-                );
-            }
+    let (socket, holder_end) = UnixStream::pair()?;
+    let files = [listener.as_fd(), own.streams.as_fd(), own.exit.as_fd()];
+    rights::send(socket.as_fd(), id.as_bytes(), &files)?;
+    let mut child = setns::outside(|| {
+        Command::new(wrapper::program()?)
+            .args([VERB, RESERVATION])
+            .current_dir("/")
+            .process_group(0)
+            .stdin(OwnedFd::from(holder_end))
+            .stdout(Stdio::null())
+            .spawn()
+    })?;
+    let reap = move || {
+        if let Err(error) = scope::adopt_relay(child.id()) {
+            tracing::warn!(%error, "the reservation of a container stays in the agent's cgroup");
         }
-        Ok(())
+        child.wait()
     };
-    let thread = move || {
-        if let Err(error) = serve() {
-            tracing::warn!(%error, "cannot hand a container to its client");
+    thread::Builder::new().spawn(reap).map(drop)
+}
+
+/// Keeps the attachment that the agent has sent to stdin, and hands it to the client.
+pub fn hold_reservation() -> io::Result<()> {
+    let mut id = [0; 64];
+    let (_, files) = rights::receive(io::stdin().as_fd(), &mut id)?;
+    let [listener, streams, exit] =
+        <[OwnedFd; 3]>::try_from(files).map_err(|_| io::ErrorKind::UnexpectedEof)?;
+    let listener = UnixListener::from(listener);
+    let address = listener.local_addr()?;
+    let path = address.as_pathname().ok_or(io::ErrorKind::InvalidInput)?;
+    let inode = fs::metadata(path)?.ino();
+    let mut watched =
+        [listener.as_fd(), streams.as_fd()].map(|fd| PollFd::new(fd, PollFlags::POLLIN));
+    // A migration may be in doubt for any time. Only unread output can block the container.
+    poll(&mut watched, PollTimeout::NONE)?;
+    while poll(&mut watched[..1], RESERVE_MS)? != 0 {
+        let (client, _) = listener.accept()?;
+        if getsockopt(&client, PeerCredentials)?.uid() == 0 {
+            rights::send(client.as_fd(), &id, &[streams.as_fd(), exit.as_fd()])?;
+            break;
         }
-        let _ = fs::remove_file(path);
-    };
-    thread::Builder::new().spawn(thread).map(drop)
+    }
+    // After an abort, the path may be that of the next attempt.
+    if fs::metadata(path)
+        .unless_gone()?
+        .is_some_and(|status| status.ino() == inode)
+    {
+        fs::remove_file(path)?;
+    }
+    Ok(())
 }

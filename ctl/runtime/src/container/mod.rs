@@ -10,6 +10,7 @@
 pub(crate) mod account;
 pub(crate) mod adapter;
 pub mod attach;
+pub(crate) mod clients;
 pub mod created;
 pub(crate) mod data;
 pub(crate) mod engine;
@@ -18,6 +19,7 @@ pub mod image;
 pub(crate) mod json;
 pub mod oci;
 pub mod removal;
+pub mod supervisor;
 pub mod transfer;
 pub(crate) mod volumes;
 pub mod workspace;

@@ -4,9 +4,11 @@
 use crate::container::attach::pass;
 use crate::container::attach::Foreground;
 use crate::container::http;
+use crate::container::image::ContainerImage;
 use crate::container::json::text;
 use crate::container::oci::State;
 use crate::docker::api;
+use crate::docker::clients;
 use crate::docker::create::PREVIOUS_ID;
 use crate::docker::engine::Docker;
 use crate::docker::inspect;
@@ -30,8 +32,17 @@ impl Foreground for Docker {
         api::container(id)
     }
 
+    fn exists(&self, name: &str) -> io::Result<bool> {
+        let has_name = |container| text(&container, "/Name").trim_start_matches('/') == name;
+        Ok(api::is_running()? && api::inspect(name)?.is_some_and(has_name))
+    }
+
     fn state(&self, id: &str) -> io::Result<State> {
         State::find(Some(Path::new(shim::RUNC_ROOT)), id)
+    }
+
+    fn waiters(&self, container: &ContainerImage, monitor: u32) -> io::Result<Vec<u32>> {
+        clients::waiters(&api::container(&container.id)?, monitor)
     }
 
     fn retire(&self, id: &str, name: &str, networks: &[&str]) -> io::Result<()> {

@@ -13,13 +13,11 @@ use crate::container::json::NETWORKS;
 use crate::container::oci::State;
 use crate::container::volumes;
 use crate::docker::api;
-use crate::docker::create::PREVIOUS_ID;
+use crate::docker::clients::has_client;
 use crate::docker::image;
 use crate::docker::shim;
 use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
-use pmig_host::process_tree;
-use pmig_sys::procfs::tasks;
 use serde_json::Value;
 use std::io;
 use std::path::Path;
@@ -103,42 +101,6 @@ fn unsupported(own: &Value, monitor: u32) -> io::Result<Option<String>> {
         }
     }
     Ok(None)
-}
-
-/// Returns whether a `docker` command waits for the container. The API only tells that it was created for one.
-fn has_client(own: &Value, monitor: u32) -> io::Result<bool> {
-    let asks = |name: &&str| json::is_set(own, &format!("/Config/Attach{name}"));
-    // Compose always asks.
-    if !["Stdin", "Stdout", "Stderr"].iter().any(asks)
-        || text(own, "/Config/Labels/com.docker.compose.oneoff") == "False"
-    {
-        return Ok(false);
-    }
-    let (started, previous) = (
-        process_tree::start_time(monitor),
-        text(own, &format!("/Config/Labels/{PREVIOUS_ID}")),
-    );
-    let relayed = [
-        attach::VERB.to_owned(),
-        EngineKind::Docker.qualify(previous),
-    ];
-    for pid in tasks::processes()? {
-        let pid = pid?;
-        let words = shim::arguments(pid)?;
-        let is_docker = words
-            .first()
-            .is_some_and(|name| name.ends_with("docker") || name.ends_with("docker-compose"));
-        let has_started = is_docker
-            && words
-                .iter()
-                .any(|word| ["run", "start"].contains(&word.as_str()));
-        if (has_started && process_tree::start_time(pid) <= started)
-            || words.windows(2).any(|pair| pair == relayed)
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
 }
 
 pub(super) fn describe(own: &Value, monitor: u32) -> io::Result<Container> {

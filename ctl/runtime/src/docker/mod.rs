@@ -7,6 +7,7 @@
 //! client in the foreground [stays attached](crate::container::attach).
 
 mod api;
+mod clients;
 
 mod create;
 pub(crate) mod engine;

@@ -2,6 +2,9 @@
 //! The [`Foreground`] implementation for podman. Its clients talk to conmon (src/conn_sock.c, src/ctrl.c).
 
 use crate::container::attach::Foreground;
+use crate::container::clients;
+use crate::container::clients::CommandLine;
+use crate::container::image::ContainerImage;
 use crate::container::oci::State;
 use crate::podman::cli::Podman;
 use crate::podman::container;
@@ -23,6 +26,7 @@ use std::io::Read;
 use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::path::PathBuf;
@@ -36,30 +40,7 @@ const PACKET: usize = 64 << 10;
 
 /// Returns whether a client is connected to this conmon.
 pub(super) fn has_client(monitor: u32) -> io::Result<bool> {
-    let table = procfs::read(procfs::path::of(monitor, "net/unix"))?;
-    let sockets = accepted(&String::from_utf8_lossy(&table));
-    for entry in fs::read_dir(procfs::path::fds(monitor))? {
-        if fs::read_link(entry?.path())
-            .unless_gone()?
-            .is_some_and(|link| sockets.contains(&link))
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
-
-/// Returns the connected sockets named `attach` in `/proc/net/unix`, as links of fds show them.
-fn accepted(table: &str) -> Vec<PathBuf> {
-    let each = table.lines().filter_map(|line| {
-        match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
-            [_, _, _, _, _, "03", inode, path] if path.ends_with("/attach") => {
-                Some(format!("socket:[{inode}]").into())
-            }
-            _ => None,
-        }
-    });
-    each.collect()
+    Ok(!clients::peers(monitor, "/attach")?.is_empty())
 }
 
 impl Podman {
@@ -79,8 +60,27 @@ impl Foreground for Podman {
         Ok(all[0].clone())
     }
 
+    fn exists(&self, name: &str) -> io::Result<bool> {
+        Ok(self.inspect_if_known(name, "{{.Name}}")?.as_deref() == Some(name))
+    }
+
     fn state(&self, id: &str) -> io::Result<State> {
         self.with_state(id, Ok)
+    }
+
+    fn waiters(&self, container: &ContainerImage, monitor: u32) -> io::Result<Vec<u32>> {
+        let mut all = clients::peers(monitor, "/attach")?;
+        for command in CommandLine::all()? {
+            if command.is_of("podman") && command.names(&container.id, &container.name) {
+                // Each user has his own names.
+                let task = fs::metadata(procfs::path::task(command.pid)).unless_gone()?;
+                all.extend(
+                    task.filter(|task| task.uid() == self.user.unwrap_or(0))
+                        .map(|_| command.pid),
+                );
+            }
+        }
+        Ok(all)
     }
 
     fn retire(&self, id: &str, name: &str, networks: &[&str]) -> io::Result<()> {
@@ -171,20 +171,5 @@ impl Foreground for Podman {
     fn kill(&self, id: &str, signal: i32) -> io::Result<()> {
         self.run(&["container", "kill", &format!("--signal={signal}"), id])
             .map(drop)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_connection_to_the_attach_socket_is_a_client() {
-        let table = "Num RefCount Protocol Flags Type St Inode Path
-            0: 00000002 00000000 00010000 0005 01 71 /proc/self/fd/12/attach
-            0: 00000003 00000000 00000000 0005 03 72 /proc/self/fd/12/attach
-            0: 00000003 00000000 00000000 0001 03 73 /run/systemd/journal/stdout
-            0: 00000003 00000000 00000000 0005 03 74";
-        assert_eq!(accepted(table), [PathBuf::from("socket:[72]")]);
     }
 }
