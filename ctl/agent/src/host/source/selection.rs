@@ -18,6 +18,7 @@ use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_runtime::container::image::Container;
+use pmig_runtime::container::supervisor;
 use pmig_runtime::runtime::Supervised;
 use pmig_runtime::runtime::RUNTIMES;
 use pmig_runtime::systemd::image::ServiceImage;
@@ -110,6 +111,7 @@ impl HostMachine {
         let pid = pids.first().copied().unwrap_or(0);
         let (mut is_odd, mut unsupported) = (matches!(tree, Some(Err(_))), None);
         let mut copies = extras.copies;
+        let mut leaving = None;
         let mut selector = Selector {
             machine: self,
             kernel: None,
@@ -169,8 +171,14 @@ impl HostMachine {
             accounts::capture::describe(&mut tree)
                 .map_err(pmig_proto::system_error("the accounts"))?;
             records = tree.to_records();
+            leaving = container.filter(|_| !options.is_checkpoint);
         }
         drop(still);
+        if let Some(container) = leaving {
+            selector
+                .found
+                .extend(supervisor::obstacles(&container.image, pid)?);
+        }
         let mut obstacles = self.judge(&records, false)?;
         obstacles.extend(selector.found.iter().map(Found::report));
         // What is refused may be described in part. The destination would take such records for a protocol error.
