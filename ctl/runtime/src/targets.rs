@@ -46,7 +46,7 @@ fn find_init(name: &str) -> io::Result<Option<u32>> {
 }
 
 /// Returns each engine that runs a container `name`, with the PID of its init. `ENGINE/NAME` asks only that engine. Root's engines
-/// come before those of the users, and a user has only his own.
+/// come before those of the users, even with a stopped container, and a user has only his own.
 pub fn containers(name: &str) -> io::Result<Vec<(EngineKind, u32)>> {
     let find = |kinds: &mut dyn Iterator<Item = EngineKind>, name: &str| -> io::Result<Vec<_>> {
         let each = kinds.map(|kind| Ok(kind.engine().init_of(name)?.map(|pid| (kind, pid))));
@@ -63,13 +63,28 @@ pub fn containers(name: &str) -> io::Result<Vec<(EngineKind, u32)>> {
             name,
         );
     }
-    match find(&mut EngineKind::ALL.into_iter(), name)? {
-        none if none.is_empty() => find(
-            &mut rootless::users()?.into_iter().map(EngineKind::Rootless),
-            name,
-        ),
-        all => Ok(all),
+    let of_root = find(&mut EngineKind::ALL.into_iter(), name)?;
+    if !of_root.is_empty() {
+        return Ok(of_root);
     }
+    let of_users = find(
+        &mut rootless::users()?.into_iter().map(EngineKind::Rootless),
+        name,
+    )?;
+    if let Some((kind, _)) = of_users.first() {
+        for engine in EngineKind::ALL
+            .iter()
+            .filter_map(|kind| kind.engine().foreground())
+        {
+            if engine.exists(name)? {
+                return Err(io::Error::other(format!(
+                    "root's container {name} does not run; that of a user is container:{}/{name}",
+                    kind.label()
+                )));
+            }
+        }
+    }
+    Ok(of_users)
 }
 
 /// Like [`EngineKind::named`], and also takes `podman@NAME`. A user's `podman` is his own.
