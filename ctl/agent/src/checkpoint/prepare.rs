@@ -6,8 +6,10 @@ use crate::checkpoint::api::PEER;
 use crate::checkpoint::folder::act;
 use crate::checkpoint::restore::Restore;
 use crate::checkpoint::saved::Saved;
+use crate::host::common::allowed_tree;
 use crate::host::common::enter;
 use crate::host::common::failure;
+use crate::host::common::found;
 use crate::host::common::reports;
 use crate::machine::Captured;
 use crate::policy::Allowance;
@@ -20,11 +22,14 @@ use pmig_host::addresses;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_directory;
 use pmig_host::process_tree;
+use pmig_host::view::NamespaceView;
 use pmig_proto::listed;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
+use pmig_runtime::container::image::EngineKind;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::service;
 use pmig_state::checkpoint::put_back::Rewind;
@@ -33,12 +38,14 @@ use pmig_state::checkpoint::rewind::Policy;
 use pmig_state::checkpoint::unsaved_files;
 use pmig_state::compat::compare;
 use pmig_state::compat::cpu_use;
+use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::inet::address_of;
 use pmig_state::image::ranges;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::private_copies::checkpoint::SavedFiles;
 use pmig_state::resources::ties;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
+use pmig_state::restorer;
 use pmig_state::user::User;
 use pmig_sys::process;
 use pmig_sys::procfs;
@@ -84,19 +91,53 @@ static OF_THE_JOB: [&Obstacle; 17] = [
     &destination::UNIX_PATH_BUSY,
 ];
 
-/// Returns why a restore on this host would refuse a job that has not ended yet.
+/// Returns why a restore on this host would refuse the job `pid`, which has not ended yet.
 pub(super) fn trial(
     agent: &Agent,
     mut tree: Tree,
+    pid: u32,
     user: Option<&User>,
 ) -> Result<Vec<ObstacleReport>, Failure> {
     rewind::plan_unchanged(&mut tree);
     keep_own_addresses(&mut tree)?;
     SavedFiles::take(&mut tree);
     ties::checkpoint::reconnect(&mut tree, None);
-    let (.., mut all) = admit(agent, &tree, 0, user)?;
-    all.retain(|one| one.refuses() && OF_THE_JOB.iter().all(|own| own.code != one.code));
+    // Docker names only its first obstacle, which would be that these are taken.
+    if let Some(container) = tree
+        .container
+        .as_mut()
+        .filter(|container| container.engine == EngineKind::Docker)
+    {
+        container.name = format!("pmig-trial-{}", container.id);
+        container.volumes.clear();
+    }
+    let (records, allowance, mut all) = admit(agent, &tree, 0, user)?;
+    let lasts = |report: &ObstacleReport| {
+        report.refuses()
+            && OF_THE_JOB
+                .iter()
+                .all(|obstacle| obstacle.code != report.code)
+    };
+    if tree.container.is_some() && !all.iter().any(lasts) {
+        all.extend(check_in_container(&records, &allowance, pid)?);
+    }
+    all.retain(lasts);
     Ok(all)
+}
+
+/// Makes the checks for which a restore needs its new container in the old one, whose init is `pid`.
+/// [`pmig_state::checkpoint::unrestorable`] covers how the two differ.
+fn check_in_container(
+    records: &[u8],
+    allowance: &Allowance,
+    pid: u32,
+) -> Result<Vec<ObstacleReport>, Failure> {
+    let tree = allowed_tree(records, allowance, MigrationId::HIDDEN)?;
+    let view = NamespaceView::of(process_tree::first_alive(pid), true)
+        .map_err(system_error("the namespaces of the container"))?;
+    let _view = enter(view.as_ref())?;
+    let findings = restorer::check(&tree, CaptureMode::Running, 0).into_iter();
+    Ok(findings.map(|finding| found(finding).report()).collect())
 }
 
 /// Returns the records of `tree`, what they are allowed, and their obstacles on this host.

@@ -54,7 +54,10 @@ use pmig_proto::Owner;
 use pmig_proto::Progress;
 use pmig_proto::Role;
 use pmig_relay::program::FUSE_SUBTYPE;
+use pmig_runtime::container::supervisor;
 use pmig_state::checkpoint::rewind;
+use pmig_state::checkpoint::unrestorable;
+use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::process::Image;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::ties;
@@ -169,7 +172,7 @@ impl Save<'_> {
             .machine
             .survey_with(&request.target, &extras, &self.options())?;
         Ok(Survey {
-            obstacles: self.judge(&survey.records, survey.obstacles)?,
+            obstacles: self.judge(&survey.records, survey.obstacles, CaptureMode::Running)?,
             ..survey
         })
     }
@@ -179,6 +182,7 @@ impl Save<'_> {
         &self,
         records: &[u8],
         mut all: Vec<ObstacleReport>,
+        mode: CaptureMode,
     ) -> Result<Vec<ObstacleReport>, Failure> {
         all.retain(|one| one.refuses() || NOTES.iter().any(|note| note.code == one.code));
         // Records that form no tree have a refusal.
@@ -193,8 +197,12 @@ impl Save<'_> {
                 ties::checkpoint::has_piped_input(&tree)
                     .then(|| Found::process(&source::INPUT_UNSAVED).report()),
             );
+            all.extend(reports(&unrestorable::find(&tree, mode)));
             if !self.request.stops {
                 all.extend(reports(&rewind::unsaved(&tree)));
+            } else if let (Some(container), CaptureMode::Running) = (&tree.container, mode) {
+                all.extend(reports(&unrestorable::network(&tree)));
+                all.extend(reports(&supervisor::obstacles(container, self.job.pid)?));
             }
             if let Some(user) = self.user {
                 rewind::plan_unchanged(&mut tree);
@@ -274,7 +282,10 @@ impl Save<'_> {
             cancel: self.cancel,
             leaves_behind: None,
             group: None,
-            judge: &|records| self.judge(records, agent.machine.admit(records)?).map(drop),
+            judge: &|records| {
+                self.judge(records, agent.machine.admit(records)?, CaptureMode::Frozen)
+                    .map(drop)
+            },
         };
         summary.frozen_at_ns = freeze.run(source.as_mut(), phases, || Ok(()))?.frozen_at;
         let description = phases.run(Phase::Transfer, |_| source.save(&mut writer))?;
@@ -360,7 +371,7 @@ impl Save<'_> {
         });
         let mounts = mounts.map_err(system_error("the mount namespace of the job"))?;
         let _view = enter(mounts.as_ref().map(|own| own.view.as_ref()))?;
-        let mut refusals = prepare::trial(self.agent, tree, self.user.or(owner))?;
+        let mut refusals = prepare::trial(self.agent, tree, self.job.pid, self.user.or(owner))?;
         // The paths of a visitor are those of its home node, where it is to be restored.
         if !refusals.is_empty()
             && is_visitor(self.job.pid).map_err(system_error("the mounts of the job"))?
