@@ -228,6 +228,14 @@ pub enum Command {
     Restore(RestoreArgs),
     /// Verify a checkpoint and show what is in it
     Inspect(InputArgs),
+    /// Write the files of a checkpoint into a new directory, without restoring it
+    Extract {
+        /// The checkpoint.
+        #[command(flatten)]
+        input: InputArgs,
+        /// The directory to create. Saved files go below its `files`, and deleted ones into `deleted`
+        directory: PathBuf,
+    },
     /// List the processes that are checkpointed periodically
     Schedules {
         /// End the periodic checkpoints of this process

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Opens a checkpoint for `restore` and `inspect`. A stream or an encrypted file is read into a memfd, so that no plain text
+//! Opens a checkpoint for `restore`, `inspect` and `extract`. A stream or an encrypted file is read into a memfd, so that no plain text
 //! reaches a disk.
 
 use crate::cmd::checkpoint::parent_of;

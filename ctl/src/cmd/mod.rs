@@ -14,6 +14,7 @@ mod drain;
 mod drain_host;
 mod events;
 mod explain;
+mod extract;
 mod foreground;
 mod history;
 mod input;
@@ -99,6 +100,9 @@ pub fn main() -> ExitCode {
         }
         Command::Restore(arguments) => ("restore", restore::run(&context, &arguments, verbose)),
         Command::Inspect(arguments) => ("inspect", inspect::run(&context, &arguments, verbose)),
+        Command::Extract { input, directory } => {
+            ("extract", extract::run(&context, &input, &directory))
+        }
         Command::Schedules { remove } => ("schedules", schedules::run(&context, remove)),
         Command::Slurm(arguments) => ("slurm", slurm::run(&context, &arguments)),
         Command::Agent(arguments) => ("agent", agent::run(&context, &arguments)),
