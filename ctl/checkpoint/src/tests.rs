@@ -267,3 +267,26 @@ fn pruning_keeps_what_the_kept_ones_need() {
     }
     assert!(directory.path().join("1.full.pmig").exists());
 }
+
+#[test]
+fn the_index_of_release_0_4_0_is_read() -> Result<(), ReadError> {
+    let path = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/../tests/checkpoints/0.4.0/indexed.pmig.zst"
+    );
+    let file = tempfile::tempfile()?;
+    zstd::stream::copy_decode(File::open(path)?, &file)?;
+    let indexed = Checkpoint::open_lazily(vec![file.try_clone()?])?;
+    let mut total = 0;
+    Checkpoint::open(vec![file.try_clone()?])?.for_each(|object, start, bytes| {
+        let found = indexed.read(object, &(start..start + bytes.len() as u64));
+        assert!(found.expect("read") == bytes);
+        total += bytes.len() as u64;
+    })?;
+    assert!(total > index::MIN_DATA);
+    // Only a reader that uses the index gets past this.
+    file.write_all_at(b"damage", index::MIN_DATA / 2)?;
+    let damaged = Checkpoint::open_lazily(vec![file])?;
+    assert!(damaged.for_each(|_, _, _| {}).is_err());
+    Ok(())
+}

@@ -4,6 +4,8 @@
 //! The first release of a version wrote its directory, from a shell with a child, a log and a deleted file. Never regenerate
 //! one. The key is public test data.
 
+mod extract;
+
 use assert_cmd::Command;
 use pmig_agent::checkpoint::saved::Saved;
 use pmig_checkpoint::format::Object;

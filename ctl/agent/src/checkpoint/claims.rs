@@ -248,6 +248,14 @@ mod tests {
     }
 
     #[test]
+    fn the_ring_of_release_0_4_0_is_read() {
+        let ended: Ended = golden("../0.4.0/ended");
+        let inspected: serde_json::Value = golden("../0.4.0/tree.json");
+        assert_eq!(inspected["checkpoint"], ended.checkpoints[0].to_string());
+        assert_eq!(ended.checkpoints[1..], [MigrationId::HIDDEN; 1023]);
+    }
+
+    #[test]
     fn the_records_of_release_0_3_0_are_read_whole() {
         let id = "23b0fe6211d50d0f0a590e420792b0c9".parse().expect("an ID");
         let claim: Claim = crate::golden::whole(&format!("checkpoints/series/{}", claim_file(id)));

@@ -255,6 +255,19 @@ mod tests {
     }
 
     #[test]
+    fn the_archive_of_release_0_4_0_is_read_whole() -> io::Result<()> {
+        let bytes = fs::read(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/../tests/checkpoints/0.4.0/docker.archive"
+        ))?;
+        let archive: Archive = postcard::from_bytes(&bytes).map_err(io::Error::other)?;
+        assert_eq!(postcard::to_stdvec(&archive), Ok(bytes));
+        let new = request(&serde_json::from_str(&archive.container)?, "tiny", false)?;
+        assert_eq!(new["HostConfig"]["Binds"], json!(["data:/data"]));
+        Ok(())
+    }
+
+    #[test]
     fn every_address_needs_a_counterpart() {
         let changed = |new| changed_addresses(&on_bridge("172.17.0.2"), &on_bridge(new)).ok();
         assert_eq!(changed("172.17.0.2"), Some(Vec::new()));
