@@ -17,6 +17,7 @@ use pmig_net::transport::memory::Network;
 use pmig_proto::Decision;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
 use pmig_proto::Owner;
 use pmig_proto::Progress;
 use pmig_proto::Side;
@@ -440,6 +441,32 @@ fn an_administrator_hears_that_a_copy_could_not_be_started() {
     network.heal();
     settle("dead", &a, &b);
     assert!(runs_on_source("dead", &a, &b));
+}
+
+#[test]
+fn an_administrator_decides_a_whole_pod_and_nothing_else() {
+    let (_network, mut a, _b) = cut_at_the_decision();
+    a.kill();
+    let journal = Journal::open(a.dir.path()).expect("a journal");
+    let (migration, entry) = journal.entries().remove(0);
+    let [sibling, unrelated] = [0, 15].map(|index| {
+        let mut bytes = *migration.as_bytes();
+        bytes[index] ^= 1;
+        let id = MigrationId::from_bytes(bytes);
+        journal.write(id, entry.clone()).expect("written");
+        id
+    });
+    drop(journal);
+    a.start(&[]);
+    a.agent
+        .resolve(&sibling.to_string(), Decision::RunHere)
+        .expect("resolved");
+    assert_eq!(a.fake.running(IDENTITY), 1);
+    let left = a.agent.status().expect("a status").in_doubt;
+    assert_eq!(
+        Vec::from_iter(left.iter().map(|doubt| doubt.migration)),
+        [unrelated]
+    );
 }
 
 #[test]

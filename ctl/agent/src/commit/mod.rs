@@ -5,3 +5,4 @@ pub mod doubt;
 mod outcome;
 pub mod recovery;
 pub mod resolution;
+pub(crate) mod siblings;

@@ -8,6 +8,7 @@ use crate::commit::doubt::Doubt;
 use crate::commit::doubt::Outcome;
 use crate::commit::doubt::SharedDoubt;
 use crate::commit::recovery;
+use crate::commit::siblings;
 use crate::journal::Entry;
 use crate::peer;
 use crate::peer::ANSWER_LIMIT;
@@ -243,7 +244,7 @@ fn contradict(role: Role, decision: Decision, answer: &Answer) -> Result<(), Fai
     Err(Failure::new(FailureCode::NotResolvable, message).owned_by(owner))
 }
 
-/// Applies an administrator's decision to the copy on this host.
+/// Applies an administrator's decision to the copy on this host, and to the other containers of its pod.
 pub(crate) fn resolve(
     agent: &Agent,
     name: &str,
@@ -265,14 +266,34 @@ pub(crate) fn resolve(
         let doubt = lock(shared);
         (doubt.migration, doubt.entry.clone())
     };
+    let group: Vec<_> = lock(&agent.doubts.list)
+        .iter()
+        .filter(|((id, role), _)| *role == entry.role && siblings::are_together(*id, migration))
+        .map(|((id, _), doubt)| (*id, doubt.clone()))
+        .collect();
+    // A peer chooses its IDs, and must not have its processes decided with another's.
+    let group: Vec<_> = group
+        .into_iter()
+        .filter(|(_, doubt)| lock(doubt).entry.peer == entry.peer)
+        .collect();
     // Exactly one copy must run, so check with the peer. An unreachable peer is ignored: that is what `resolve` is for.
-    if let Ok((answer, _)) = ask(agent, migration, &entry) {
-        contradict(entry.role, decision, &answer)?;
+    for (id, _) in &group {
+        if let Ok((answer, _)) = ask(agent, *id, &entry) {
+            contradict(entry.role, decision, &answer)?;
+        }
     }
+    for (_, doubt) in &group {
+        decide(agent, doubt, decision)?;
+    }
+    Ok(migration)
+}
+
+fn decide(agent: &Agent, shared: &Mutex<Doubt>, decision: Decision) -> Result<(), Failure> {
     let mut doubt = lock(shared);
     if doubt.outcome.is_some() {
-        return Ok(migration);
+        return Ok(());
     }
+    let (migration, entry) = (doubt.migration, doubt.entry.clone());
     tracing::warn!(%migration, role = %entry.role, ?decision, "an administrator decides");
     let outcome = match (entry.role, decision) {
         (Role::Source, Decision::RunHere) => doubt.never_ran_there(agent)?,
@@ -282,7 +303,7 @@ pub(crate) fn resolve(
             // The journal stays at `committed`: a destination that waits for the decision must still get it.
             doubt.kill()?;
             doubt.parked = None;
-            return Ok(migration);
+            return Ok(());
         }
     };
     agent.doubts.settled(&mut doubt, outcome);
@@ -292,7 +313,7 @@ pub(crate) fn resolve(
             "the copy here could not be thawed and was killed: the one on the source may run";
         return Err(Failure::new(FailureCode::RestoreFailed, message).owned_by(Owner::Unknown));
     }
-    Ok(migration)
+    Ok(())
 }
 
 /// Lets the agent at `address`, which cannot connect to this one, query its in-doubt migrations.

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Migrations that succeed or fail together: those of the containers of a pod.
 //!
-//! Each is an ordinary migration on its own thread, and the destination does not know of the others. They keep in step
+//! Each is an ordinary migration on its own thread, and the destination knows the others only as [`siblings`]. They keep in step
 //! by [`Group::agree`], and the source records all their decisions with one atomic write of its journal.
 
 use crate::commit::doubt::lock;
+use crate::commit::siblings;
 use crate::journal::Entry;
 use crate::journal::Journal;
 use crate::migrate::driver::Unrecorded;
@@ -28,6 +29,8 @@ const TICK: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 struct State {
+    /// The ID of the member that has joined first.
+    first: Option<MigrationId>,
     /// The answers to the present question.
     votes: Vec<bool>,
     /// The outcome of each earlier one. The first is whether all are admitted.
@@ -106,6 +109,11 @@ impl Group {
             }
         }
         Err(first)
+    }
+
+    /// Turns the random `id` into that of a member.
+    pub(super) fn join(&self, id: MigrationId) -> MigrationId {
+        siblings::join(id, *lock(&self.state).first.get_or_insert(id))
     }
 
     /// Returns the number of its members.
@@ -225,8 +233,10 @@ mod tests {
                     peer,
                     peer_journal: journal.id(),
                 };
-                let recorded =
-                    group.record(&journal, (MigrationId::random().expect("an ID"), entry));
+                let recorded = group.record(
+                    &journal,
+                    (group.join(MigrationId::random().expect("an ID")), entry),
+                );
                 recorded
                     .map(|()| MigrationReport::default())
                     .map_err(|unrecorded| unrecorded.failure)
@@ -234,13 +244,15 @@ mod tests {
         );
         let found = Journal::open(directory.path())
             .expect("a journal")
-            .entries()
-            .len();
+            .entries();
+        assert!(found
+            .iter()
+            .all(|(id, _)| siblings::are_together(*id, found[0].0)));
         (
             result
                 .map(|all| all.len())
                 .map_err(|failure| failure.message),
-            found,
+            found.len(),
         )
     }
 

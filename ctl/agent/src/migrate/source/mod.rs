@@ -81,6 +81,7 @@ fn migrate_once(
             format!("getrandom failed: {error}"),
         )
     })?;
+    let migration = group.map_or(migration, |group| group.join(migration));
     // The survey reports a target that has no processes.
     let pid = first_pid(&request.target).unwrap_or(0);
     agent.registry.wait_for_rollback(Role::Source, pid);
