@@ -31,7 +31,7 @@ const RECORD: &str = ".pmig-allocation-";
 /// How often an allocation looks for a later one.
 pub(super) const POLL: Duration = Duration::from_secs(2);
 /// After this time without an answer, an earlier allocation is taken to have died with its node.
-const SILENCE: Duration = Duration::from_secs(20);
+pub(super) const SILENCE: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Record {
@@ -199,8 +199,9 @@ impl Allocation {
         Ok(())
     }
 
-    /// Waits until the earlier allocations have ended or stay silent. `started` is when Slurm began this one.
-    pub(super) fn take_over(&self, started: SystemTime) -> io::Result<()> {
+    /// Waits until the earlier allocations have ended or stay silent, and returns whether all have ended. `started` is when
+    /// Slurm began this one.
+    pub(super) fn take_over(&self, started: SystemTime, silence: Duration) -> io::Result<bool> {
         let earlier = || {
             io::Result::Ok(
                 records(&self.directory)?
@@ -209,18 +210,19 @@ impl Allocation {
             )
         };
         let (begin, mut has_waited) = (Instant::now(), false);
-        while earlier()?.any(|one| !one.has_ended) && begin.elapsed() < SILENCE {
+        while earlier()?.any(|one| !one.has_ended) && begin.elapsed() < silence {
             has_waited = true;
             thread::sleep(POLL / 4);
         }
         if has_waited {
             self.remove_checkpoints_since(started)?;
         }
-        earlier()?.try_for_each(|one| {
-            fs::remove_file(self.path(one.restart))
-                .unless_gone()
-                .map(drop)
-        })
+        let mut have_ended = true;
+        for record in earlier()? {
+            have_ended &= record.has_ended;
+            fs::remove_file(self.path(record.restart)).unless_gone()?;
+        }
+        Ok(have_ended)
     }
 
     /// Slurm has truncated the output under the old copy, so its last checkpoints lack that.
@@ -326,12 +328,19 @@ mod tests {
         assert!(!old.is_superseded(&of_old).unwrap());
         let new = begin(top.path(), "a", "7", 1);
         thread::scope(|scope| {
-            let waits = scope.spawn(|| new.take_over(SystemTime::now()));
+            let waits = scope.spawn(|| new.take_over(SystemTime::now(), SILENCE));
             assert!(old.is_superseded(&of_old).unwrap() && !waits.is_finished());
             old.end(false).unwrap();
-            waits.join().unwrap().unwrap();
+            assert!(waits.join().unwrap().unwrap());
         });
         assert_eq!(records(&new.directory).unwrap(), [new.record]);
+    }
+
+    #[test]
+    fn a_silent_allocation_is_not_said_to_have_ended() {
+        let top = tempfile::tempdir().unwrap();
+        let [_silent, new] = [0, 1].map(|restart| begin(top.path(), "a", "7", restart));
+        assert!(!new.take_over(SystemTime::now(), Duration::ZERO).unwrap());
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod job;
 mod program;
 mod spool;
 
+use crate::cli::obstacles;
 use crate::cli::output;
 use crate::cli::Progress;
 use crate::cli::SlurmArgs;
@@ -101,9 +102,10 @@ pub(super) fn run(context: &Context, arguments: &SlurmArgs) -> anyhow::Result<Ex
     let started = std::env::var("SLURM_JOB_START_TIME")
         .ok()
         .and_then(|seconds| seconds.parse().ok());
-    allocation.take_over(started.map_or(SystemTime::now(), |seconds| {
+    let started = started.map_or(SystemTime::now(), |seconds| {
         SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
-    }))?;
+    });
+    let is_only_copy = allocation.take_over(started, allocation::SILENCE)?;
     let spool = job.step.as_ref().map(|_| Spool::new(&allocation.directory));
     let status = Batch {
         context,
@@ -113,6 +115,12 @@ pub(super) fn run(context: &Context, arguments: &SlurmArgs) -> anyhow::Result<Ex
         spool,
     }
     .run()?;
+    // Only now: the restore rewrites the output, and the program may be in the middle of a line.
+    if !is_only_copy {
+        let note = "the previous allocation did not confirm its end; if its node was alive, both copies may have written";
+        // `srun` may have closed it.
+        let _ = obstacles::write_obstacles(&mut std::io::stderr(), &[], &[note.to_owned()]);
+    }
     status
         .signal()
         .inspect(|signal| pmig_sys::job::suffer(*signal, false));
