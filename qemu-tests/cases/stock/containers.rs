@@ -5,5 +5,42 @@
 use qemu_tests::Case;
 
 pub(super) fn cases() -> Vec<Case> {
-    vec![]
+    vec![
+        super::scenario(
+            "docker_stop_is_restorable: what a restore would refuse is refused while the container runs",
+            "stock_containers.py docker_stop_is_restorable",
+        ),
+        super::scenario(
+            "podman_stop_is_restorable: likewise for podman",
+            "stock_containers.py podman_stop_is_restorable",
+        ),
+        super::scenario(
+            "stop_needs_the_host: a missing bind source and a configurable network keep a container from ending",
+            "stock_containers.py stop_needs_the_host",
+        ),
+        super::scenario(
+            "compose_unit: a unit that runs `docker compose up` starts no second copy",
+            "stock_containers.py compose_unit",
+        ),
+        super::scenario(
+            "docker_client_units: units that restart `run`, `start -a` and `wait` are named",
+            "stock_containers.py docker_client_units",
+        ),
+        super::scenario(
+            "podman_client_units: likewise for podman",
+            "stock_containers.py podman_client_units",
+        ),
+        super::scenario(
+            "sdk_client: a client of Docker's API stays attached",
+            "stock_containers.py sdk_client",
+        ),
+        super::scenario(
+            "stdin_outlives_agent: the stdin of `podman run -i` stays open when the destination's agent dies",
+            "stock_containers.py stdin_outlives_agent",
+        ),
+        super::scenario(
+            "damage_kills_orphans: a job with a damaged checkpoint is killed whole",
+            "stock_containers.py damage_kills_orphans",
+        ),
+    ]
 }

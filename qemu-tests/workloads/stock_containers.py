@@ -1,0 +1,193 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""Checkpoints, supervisors and clients of containers."""
+
+import contextlib
+import functools
+import json
+import shlex
+import subprocess
+from pathlib import Path
+
+from engines import has_nothing, move
+from home_harness import HERE, PATIENCE, TOOL, ask, main, run, until, wait_for
+
+WORK = Path("/srv/containers")
+# Runs each line that is written to a FIFO.
+SERVE = "trap exit TERM; mkfifo /data/in; exec 9<>/data/in; while read -r line <&9; do eval $line; done"
+COMPOSE = {"services": {"box": {"image": "tools", "container_name": "box", "network_mode": "none", "command": "sleep 9999"}}}
+SDK = """
+import socket, subprocess, sys
+subprocess.run("docker create --name box --network none tools sleep 9999".split(), check=True, stdout=subprocess.DEVNULL)
+api = socket.socket(socket.AF_UNIX)
+api.connect("/run/docker.sock")
+api.sendall(b"POST /containers/box/attach?stream=1&stdout=1 HTTP/1.1\\r\\nHost: docker\\r\\n\\r\\n")
+subprocess.run("docker start box".split(), check=True)
+sys.stdout.buffer.write(api.makefile("rb").read())
+"""
+
+
+@contextlib.contextmanager
+def image(engine, hosts=(0,)):
+    """Provides the image `tools`, which is the same on all hosts."""
+    try:
+        run(0, f"{HERE}/make_root.sh {WORK}/root bash mkfifo sleep sqlite3")
+        for host in hosts if engine == "docker" else ():
+            run(host, "systemctl start docker")
+        run(0, f"tar -C {WORK}/root -c . | {engine} import - tools")
+        if engine == "podman" and 1 in hosts:
+            run(0, f"podman save --quiet tools >{WORK}/tools.tar")
+            with subprocess.Popen(["busybox", "httpd", "-f", "-p", "8099", "-h", WORK]) as server:
+                code, text = ask("run", 1, "curl --silent --retry 9 --retry-connrefused node1:8099/tools.tar | podman load --quiet")
+                server.kill()
+            assert code == 0, text
+        yield
+    finally:
+        for host in hosts:
+            ask("run", host, f"{engine} kill box; {engine} rm --force box; {engine} volume rm data; {engine} rmi --force tools; rm -rf {WORK}")
+
+
+def refused(arguments, code, *objects):
+    """There must be no other refusal."""
+    status, text = ask("run", 0, f"{TOOL} --json {arguments} 2>/dev/null")
+    document = json.loads(text)
+    found = [obstacle for obstacle in document.get("error", document)["obstacles"] if obstacle["severity"] == "refusal"]
+    assert status != 0 and sorted((obstacle["code"], obstacle["object"].split()[0]) for obstacle in found) == [(code, name) for name in objects], text
+
+
+def stop_is_restorable(engine):
+    def tell(line):
+        (volume / "in").write_text(f"{line}; : >/data/done\n")
+        wait_for((volume / "done").exists, line)
+        (volume / "done").unlink()
+
+    def query(statement):
+        tell(f'echo "{statement};" >&7; read -r answer <&8; echo $answer >/data/answer')
+        return (volume / "answer").read_text().strip()
+
+    with image(engine):
+        run(0, f"{engine} run --detach --name box --volume data:/data tools bash -c {shlex.quote(SERVE)}")
+        volume, saved = Path(run(0, f"{engine} volume inspect --format '{{{{.Mountpoint}}}}' data")), WORK / "box.pmig"
+        stop = f"checkpoint --stop container:{engine}/box {saved}"
+        wait_for((volume / "in").exists, "the container")
+        tell("coproc sqlite3 /data/db 2>&1; exec 7>&${COPROC[1]} 8<&${COPROC[0]}")
+        assert query("create table t(n); insert into t values(1); select sum(n) from t") == "1"
+        refused(stop, "sqlite-inode", "/data/db")
+        assert query("pragma journal_mode=wal") == "wal"
+        tell("echo kept >/data/fixed; exec 3</etc/hosts 4</data/fixed")
+        run(0, f"chattr +i {volume}/fixed")
+        try:
+            refused(stop, "file-unrestorable", "/data/fixed", "/etc/hosts")
+        finally:
+            run(0, f"chattr -i {volume}/fixed")
+        assert not saved.exists()
+        tell("exec 3<&-")
+        assert query("insert into t values(2); select sum(n) from t") == "3"
+        run(0, f"{TOOL} {stop} && {TOOL} extract {saved} {WORK}/out")
+        assert run(0, f"cd {WORK}/out/files/data; cat fixed; sqlite3 db 'select sum(n) from t'") == "kept\n3"
+        run(0, f"{TOOL} restore --detach {saved}")
+        assert query("insert into t values(4); select sum(n) from t") == "7"
+
+
+def stop_needs_the_host():
+    with image("docker"):
+        run(0, f"docker run --detach --name box --network none --volume {WORK}/old:/data tools sleep 9999; mv {WORK}/old {WORK}/new")
+        refused(f"checkpoint --stop container:docker/box {WORK}/box.pmig", "mount-missing", f"{WORK}/old")
+    with image("podman"):
+        run(0, "podman run --detach --name box --network none --cap-add NET_ADMIN tools sleep 9999")
+        refused(f"checkpoint --stop container:podman/box {WORK}/box.pmig", "container-kind", "box")
+
+
+@contextlib.contextmanager
+def unit(engine, command):
+    Path("/run/systemd/system/box.service").write_text(f"[Service]\nRestart=always\nKillSignal=KILL\nWorkingDirectory={WORK}\nExecStart={command}\n")
+    try:
+        run(0, "systemctl daemon-reload; systemctl start box")
+        until(0, f'pgrep -fx "sleep 9999" && {engine} ps | grep -w box')
+        yield
+    finally:
+        run(0, "systemctl stop box; rm -r /{etc,run}/systemd/system/box.service*; systemctl reset-failed box; true")
+
+
+def compose_unit():
+    with image("docker", (0, 1)):
+        (WORK / "compose.yaml").write_text(json.dumps(COMPOSE))
+        with unit("docker", "docker compose up"):
+            refused("migrate container:docker/box node2", "container-supervised", "box.service")
+            refused(f"checkpoint --stop container:docker/box {WORK}/box.pmig", "container-supervised", "box.service")
+            run(0, r"printf '[Service]\nRestart=no\n' | systemctl edit --stdin box.service")
+            move(0)
+            run(1, "docker exec box bash -c 'echo from node2 >/proc/1/fd/1'")
+            until(0, 'journalctl -u box -I -o cat | grep "from node2"')
+            run(0, "systemctl is-active box && ! pgrep -fx 'sleep 9999'")
+            run(1, "docker kill box")
+            until(0, "! systemctl is-active box")
+            has_nothing("docker", 0)
+
+
+def client_units(engine):
+    with image(engine):
+        commands = [f"{engine} run --name box --network none tools sleep 9999", f"sh -c '{engine} start -a box; exit'"]
+        for command in [*commands, f"sh -c '{engine} start box; exec {engine} wait box'"]:
+            with unit(engine, command):
+                refused(f"explain container:{engine}/box", "container-supervised", "box.service")
+            ask("run", 0, f"{engine} kill box; {engine} stop -t 0 box")
+
+
+def sdk_client():
+    with image("docker", (0, 1)):
+        client = subprocess.Popen(["python3", "-c", SDK], stdout=subprocess.PIPE, bufsize=0)
+        assert client.stdout is not None and client.stdout.readline() == b"box\n"
+        move(0)
+        run(1, "docker exec box bash -c 'echo from node2 >/proc/1/fd/1'")
+        until(1, "! ls /run/pmig/attach-*")
+        run(1, "docker kill box")
+        assert b"from node2" in client.communicate(timeout=PATIENCE)[0]
+        has_nothing("docker", 0)
+
+
+def stdin_outlives_agent():
+    with image("podman", (0, 1)):
+        words = [*shlex.split("podman run -i --name box --network none tools bash -c"), "echo ready; read -r line; echo got $line; exit 9"]
+        client = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
+        assert client.stdout is not None and client.stdout.readline() == b"ready\n"
+        ask("start", 1, "--fault destination:commit:end:kill")
+        # The agent that systemd starts next must not have it.
+        run(1, "sed -i 's/--fault [a-z:]*//' /etc/default/pmig")
+        told = ask("run", 0, f"{TOOL} migrate container:podman/box node2")
+        assert run(1, "systemctl show -P NRestarts pmig-agent") == "1", told
+        output, _ = client.communicate(b"more\n", timeout=PATIENCE)
+        assert (output, client.returncode) == (b"got more\n", 9), (output, client.returncode, told)
+        assert run(1, "podman wait box") == "9"
+        has_nothing("podman", 0)
+
+
+def damage_kills_orphans():
+    job = f"import os, time; os.system('sleep 9999 &'); data = os.urandom(20 << 20); open('{WORK}/ready', 'w'); time.sleep(9999)"
+    saved = WORK / "job.pmig"
+    WORK.mkdir()
+    try:
+        # The file position that they share makes the orphan a part of the job.
+        pid = run(0, f"cd /; setsid python3 -c {shlex.quote(job)} </dev/null >/dev/null 2>&1 3>{WORK}/log & echo $!")
+        wait_for((WORK / "ready").exists, "the job")
+        run(0, f"{TOOL} checkpoint --stop {pid} {saved} && ! pgrep -fx 'sleep 9999'")
+        data = bytearray(saved.read_bytes())
+        data[len(data) // 2] ^= 1
+        saved.write_bytes(data)
+        for options in ("--detach", ""):
+            code, text = ask("run", 0, f"{TOOL} restore --clone {options} {saved}")
+            assert code != 0 and "the job is killed" in text, text
+            until(0, '! pgrep -fx "sleep 9999"')
+    finally:
+        run(0, f"rm -r {WORK}")
+
+
+if __name__ == "__main__":
+    main(
+        {scenario.__name__: scenario for scenario in (stop_needs_the_host, compose_unit, sdk_client, stdin_outlives_agent, damage_kills_orphans)}
+        | {
+            f"{engine}_{scenario.__name__}": functools.partial(scenario, engine)
+            for engine in ("docker", "podman")
+            for scenario in (stop_is_restorable, client_units)
+        }
+    )
