@@ -167,10 +167,9 @@ def damage_kills_orphans():
     saved = WORK / "job.pmig"
     WORK.mkdir()
     try:
-        # The file position that they share makes the orphan a part of the job.
-        pid = run(0, f"cd /; setsid python3 -c {shlex.quote(job)} </dev/null >/dev/null 2>&1 3>{WORK}/log & echo $!")
+        pid = run(0, f"cd /; setsid python3 -c {shlex.quote(job)} </dev/null >/dev/null 2>&1 & echo $!")
         wait_for((WORK / "ready").exists, "the job")
-        run(0, f"{TOOL} checkpoint --stop {pid} {saved} && ! pgrep -fx 'sleep 9999'")
+        run(0, f"{TOOL} checkpoint --stop session:{pid} {saved} && ! pgrep -fx 'sleep 9999'")
         data = bytearray(saved.read_bytes())
         data[len(data) // 2] ^= 1
         saved.write_bytes(data)
