@@ -174,7 +174,8 @@ def damage_kills_orphans():
         data[len(data) // 2] ^= 1
         saved.write_bytes(data)
         for options in ("--detach", ""):
-            code, text = ask("run", 0, f"{TOOL} restore --clone {options} {saved}")
+            # In the foreground the agent writes the cause, which may be after the exit.
+            code, text = ask("run", 0, f"set -o pipefail; {TOOL} restore --clone {options} {saved} 2>&1 | cat")
             assert code != 0 and "the job is killed" in text, text
             until(0, '! pgrep -fx "sleep 9999"')
     finally:
