@@ -14,6 +14,16 @@ use serde::Serialize;
 use std::io;
 use std::marker::PhantomData;
 
+/// Overrides the permissions of files.
+pub const DAC_OVERRIDE: u64 = 1 << uapi::CAP_DAC_OVERRIDE;
+/// Overrides those to read and to search.
+pub const DAC_READ_SEARCH: u64 = 1 << uapi::CAP_DAC_READ_SEARCH;
+/// Allows any UID.
+pub const SETUID: u64 = 1 << uapi::CAP_SETUID;
+/// Allows any GID and groups.
+pub const SETGID: u64 = 1 << uapi::CAP_SETGID;
+/// Allows privileged ports.
+pub const NET_BIND_SERVICE: u64 = 1 << uapi::CAP_NET_BIND_SERVICE;
 /// Overrides disk quotas.
 const QUOTAS: u64 = 1 << uapi::CAP_SYS_RESOURCE;
 /// `CAP_FS_SET` (include/linux/capability.h).
@@ -69,6 +79,24 @@ fn capabilities(call: libc::c_long, sets: &mut [u32; 6]) -> io::Result<()> {
     check_errno(unsafe { libc::syscall(call, header.as_mut_ptr(), sets.as_mut_ptr()) }).map(drop)
 }
 
+/// Returns the effective capabilities of the calling thread.
+pub fn effective_capabilities() -> io::Result<u64> {
+    let mut sets = [0; 6];
+    capabilities(libc::SYS_capget, &mut sets)?;
+    Ok(u64::from(sets[3]) << 32 | u64::from(sets[0]))
+}
+
+/// Sets the effective capabilities of the calling thread, as far as they are permitted.
+pub fn set_effective_capabilities(effective: u64) -> io::Result<()> {
+    let mut sets = [0; 6];
+    capabilities(libc::SYS_capget, &mut sets)?;
+    (sets[0], sets[3]) = (
+        effective as u32 & sets[1],
+        (effective >> 32) as u32 & sets[4],
+    );
+    capabilities(libc::SYS_capset, &mut sets)
+}
+
 impl FileCredentials {
     /// Returns the same IDs with other privileges.
     pub fn with(self, privileges: Privileges) -> Self {
@@ -87,9 +115,7 @@ impl FileCredentials {
 
     /// Sets the IDs, and then the `effective` set as far as it is permitted. Returns the former one.
     fn set(&self, effective: u64) -> io::Result<u64> {
-        let mut sets = [0; 6];
-        capabilities(libc::SYS_capget, &mut sets)?;
-        let before = u64::from(sets[3]) << 32 | u64::from(sets[0]);
+        let before = effective_capabilities()?;
         set_thread_groups(&self.groups)?;
         unistd::setfsgid(self.gid.into());
         unistd::setfsuid(self.uid.into());
@@ -101,11 +127,7 @@ impl FileCredentials {
         if now != (self.uid.into(), self.gid.into()) {
             return Err(io::ErrorKind::PermissionDenied.into());
         }
-        (sets[0], sets[3]) = (
-            effective as u32 & sets[1],
-            (effective >> 32) as u32 & sets[4],
-        );
-        capabilities(libc::SYS_capset, &mut sets).map(|()| before)
+        set_effective_capabilities(effective).map(|()| before)
     }
 }
 

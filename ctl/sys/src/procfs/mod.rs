@@ -71,7 +71,7 @@ fn first_number(text: &str) -> Option<u64> {
 }
 
 /// Parses a list of PIDs or UIDs.
-fn numbers(text: &str) -> Vec<u32> {
+pub fn numbers(text: &str) -> Vec<u32> {
     let words = text.split_ascii_whitespace();
     words.filter_map(|word| word.parse().ok()).collect()
 }
