@@ -17,6 +17,15 @@ pub struct FileUser {
     pub groups: Vec<u32>,
 }
 
+/// The credentials that the tasks of a job have, or can take without a setuid program.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct JobRights {
+    /// The IDs that need no capability.
+    pub users: Vec<FileUser>,
+    /// Bit n is capability n.
+    pub capabilities: u64,
+}
+
 /// The first message for one end of homefs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum FilesSetup {

@@ -12,6 +12,7 @@
 use crate::doorbell;
 use crate::doorbell::Doorbell;
 use crate::files::Grant;
+use crate::files::JobRights;
 use crate::files::StandIn;
 use crate::spec::Origin;
 use crate::spec::Setup;
@@ -106,6 +107,8 @@ pub enum Order {
     Direct(u32),
     /// To a file client: the processes are frozen and change no more files, so the restore may use its cache.
     Frozen,
+    /// To a file server: no request gets more than these rights.
+    Limit(JobRights),
 }
 
 /// Creates a socket pair that keeps the boundaries of messages.
