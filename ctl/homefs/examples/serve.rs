@@ -23,6 +23,7 @@ fn main() -> Result<ExitCode, Box<dyn std::error::Error>> {
     let rig = rig::Rig::start(rig::Setup {
         programs: [server.as_ref(), client.as_ref()],
         uid: uid.parse()?,
+        rights: None,
         tmpfs: None,
         link: link::Link::default(),
         view: None,

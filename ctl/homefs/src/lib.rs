@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Both ends are the program `pmig-relay`, and talk over its reliable stream. So each request is carried out once, and
-//! they outlive either agent. The server has the user's credentials, and resolves paths only beneath the directories.
+//! they outlive either agent. The server acts with each caller's credentials, and only beneath the directories.
 //! It has one session for each client: during a further migration the old and the new one overlap.
 //!
 //! The client's kernel caches entries, attributes and data that the server watches, until it is told of a change. That

@@ -7,6 +7,7 @@
 //! A [`Place`] is a path below a served directory. After [`Request::Hello`] the server also numbers each inode that it
 //! describes, and such a node can be the root of a place. It tells of each [`Change`] before it answers a later request.
 
+use crate::credentials::Credentials;
 use nix::errno::Errno;
 use pmig_relay::files::FileUser;
 use pmig_relay::files::LockOwner;
@@ -30,6 +31,9 @@ pub(crate) const CACHE_TIME: Duration = Duration::from_secs(10);
 /// The ID of requests that need no answer, and of what the server says unasked. FUSE never uses it.
 pub(crate) const NO_REPLY: u64 = 0;
 
+/// `__FMODE_EXEC`, among the flags of an open by `execve` (include/linux/fs.h).
+pub(crate) const OPEN_FOR_EXEC: i32 = 0x20;
+
 /// Names an inode of the server, as a [`Place::root`]. A served directory has its index.
 pub(crate) type NodeNumber = u32;
 
@@ -46,7 +50,7 @@ pub(crate) enum Target {
 /// Seconds and nanoseconds, as in `struct timespec`.
 pub(crate) type Time = (i64, i64);
 
-/// The UID and GID of the task that creates a file. Only a server of root applies them.
+/// The UID and GID of the task that creates a file. A server of root applies them if it is not given [`Request::As`].
 pub(crate) type Creator = (u32, u32);
 
 /// The result of `stat`.
@@ -165,7 +169,7 @@ pub(crate) enum Address {
     File(Vec<u8>),
 }
 
-/// What the server of a view does beside files. Only one of root applies a `user`.
+/// What the server of a view does beside files. [`Request::As`] overrides a `user`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SocketRequest {
     Connect {
@@ -267,6 +271,8 @@ pub(crate) enum Request {
     SyncFs(Handle),
     /// The processes of the client that are alive, of those that it has restored.
     Members(Vec<u32>),
+    /// The credentials of the caller, once the server has said [`Outcome::Impersonates`]. Its bytes begin with [`Self::With`].
+    As(Credentials),
 }
 
 impl Request {
@@ -335,6 +341,19 @@ impl Request {
         }
     }
 
+    /// Returns whether its result depends on who makes it. That of a write does by quotas and setuid bits.
+    pub(crate) fn needs_credentials(&self) -> bool {
+        !matches!(
+            self,
+            Self::Read(..)
+                | Self::List(..)
+                | Self::Sync(..)
+                | Self::Flush(..)
+                | Self::Lock(_)
+                | Self::Locks(_)
+        )
+    }
+
     /// Returns whether it changes and locks nothing.
     pub(crate) fn only_reads(&self) -> bool {
         match self {
@@ -392,6 +411,9 @@ pub(crate) enum Outcome {
     Unbound,
     /// The stand-in of one of the [`Request::Members`] has got this signal.
     Signal(u32, i32),
+    /// Before [`Self::Welcome`]: the server takes [`Request::As`]. The flag says whether tasks with the user's UID and GID can
+    /// differ in their rights.
+    Impersonates(bool),
 }
 
 impl Outcome {
@@ -436,15 +458,24 @@ pub(crate) fn send(stream: &mut Stream, id: u64, value: &impl Serialize, data: &
     stream.send_with(&Message::File, &bytes);
 }
 
-/// Sends a request with its context.
+/// Sends a request with its caller's credentials and its context.
 pub(crate) fn send_with(
     stream: &mut Stream,
     id: u64,
-    context: Context,
+    (credentials, context): (Option<Credentials>, Context),
     request: &Request,
     data: &[u8],
 ) {
-    send(stream, id, &(Request::With(context), request), data);
+    match credentials {
+        Some(caller) => send(
+            stream,
+            id,
+            &(Request::As(caller), Request::With(context), request),
+            data,
+        ),
+        None if context == Context::default() => send(stream, id, request, data),
+        None => send(stream, id, &(Request::With(context), request), data),
+    }
 }
 
 /// A value and its bytes; `None` for one of a later version.

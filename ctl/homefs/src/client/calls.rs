@@ -4,9 +4,11 @@
 use crate::client::intercept::listeners;
 use crate::client::nodes::Entry;
 use crate::client::nodes::NodeId;
+use crate::client::permissions::ACCESS_ACL;
 use crate::client::queue::Sender;
 use crate::client::replies::attributes;
 use crate::client::replies::errno;
+use crate::client::replies::reply_xattr;
 use crate::client::replies::Reply;
 use crate::client::Answered;
 use crate::client::Caller;
@@ -35,8 +37,8 @@ pub(super) const NO_CACHE: Duration = Duration::ZERO;
 pub(super) const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 pub(super) const GENERATION: Generation = Generation(0);
 
-/// The file system, as fuser sees it.
-pub(super) struct Requests(pub(super) Sender);
+/// The file system, as fuser sees it, and [`Client::checks_permissions`].
+pub(super) struct Requests(pub(super) Sender, pub(super) bool);
 
 pub(super) fn creator(request: &Request) -> (u32, u32) {
     (request.uid().unwrap_or(0), request.gid().unwrap_or(0))
@@ -144,7 +146,7 @@ impl Requests {
         request: &Request,
         work: impl FnOnce(&mut Client, Caller) + Send + 'static,
     ) {
-        let caller = (request.request_id().0, request.pid());
+        let caller = Caller::of(request);
         self.0.run(move |client| work(client, caller));
     }
 
@@ -178,7 +180,7 @@ impl Requests {
             }
             if let Some(id) = client
                 .take_prefetched(&entry)
-                .filter(|_| !client.retries.contains(caller.1))
+                .filter(|_| !client.retries.contains(caller.tid))
             {
                 return reply_entry(client, id, reply);
             }
@@ -345,18 +347,16 @@ impl Requests {
         if name.is_some_and(|name| name == "security.capability") {
             return reply.error(errno(libc::ENODATA));
         }
+        if self.1 && name.is_some_and(|name| name == ACCESS_ACL) {
+            return self.with(request, move |client, caller| {
+                client.get_acl(caller, node.0, size, reply)
+            });
+        }
         let name = name.map(|name| name.as_bytes().to_vec());
         let make = move |client: &mut Client| Some(Call::GetXattr(client.target(node.0)?, name));
-        self.call(
-            (request, &[]),
-            reply,
-            make,
-            move |_, Answered { data: value, .. }, reply| match size {
-                0 => reply.size(value.len() as u32),
-                _ if value.len() > size as usize => reply.error(Errno::ERANGE),
-                _ => reply.data(&value),
-            },
-        );
+        self.call((request, &[]), reply, make, move |_, answer, reply| {
+            reply_xattr(Ok(answer.data), size, reply)
+        });
     }
 
     pub(super) fn change_xattr(

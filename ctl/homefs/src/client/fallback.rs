@@ -9,6 +9,7 @@
 
 use crate::client::nodes::Side;
 use crate::client::opens::OpenFile;
+use crate::client::permissions::ACCESS_ACL;
 use crate::client::Client;
 use crate::protocol::failed;
 use crate::protocol::Answer;
@@ -63,6 +64,10 @@ impl Client {
         let node = match &self.pending.get(&id)?.request {
             Request::Stat(Target::Path(place)) => self.nodes.at(place),
             Request::Stat(Target::Open(handle)) => self.nodes.get(self.files.get(handle)?.node),
+            // The kernel goes on to the caller's capabilities.
+            Request::GetXattr(_, Some(name)) if name == ACCESS_ACL.as_bytes() => {
+                return Some(failed(Errno::EACCES))
+            }
             _ => None,
         };
         Some((Outcome::Attributes(node?.attributes), Vec::new()))
@@ -147,7 +152,7 @@ impl Client {
 
     /// Gives up the server.
     pub(super) fn sever(&mut self) {
-        self.is_severed = true;
+        (self.is_severed, self.is_overdue) = (true, false);
         self.channels.reset();
         self.send_writes();
         for place in self

@@ -6,17 +6,22 @@
 //! nodes are paths, entries never expire, and a directory is listed once. It also looks up each directory of the upper
 //! layer here, which is answered without the server. So nothing that this host has waits for the home node.
 
+use crate::client::callers::Caller;
+use crate::client::callers::Subject;
 use crate::client::calls::data;
 use crate::client::calls::sequel;
 use crate::client::calls::FOREVER;
 use crate::client::calls::GENERATION;
 use crate::client::notifier::Notifier;
 use crate::client::notifier::Stale;
+use crate::client::permissions::acl_of;
+use crate::client::permissions::ACCESS_ACL;
 use crate::client::queue::Sender;
 use crate::client::replies::attributes;
 use crate::client::replies::errno;
 use crate::client::replies::file_type;
 use crate::client::replies::placeholder;
+use crate::client::replies::reply_xattr;
 use crate::client::Answered;
 use crate::client::Client;
 use crate::client::Sequel;
@@ -27,6 +32,7 @@ use crate::protocol::Handle;
 use crate::protocol::Outcome;
 use crate::protocol::Request as Call;
 use crate::protocol::Target;
+use crate::protocol::OPEN_FOR_EXEC;
 use crate::store::paths;
 use fuser::Config;
 use fuser::Errno;
@@ -45,6 +51,7 @@ use fuser::ReplyDirectory;
 use fuser::ReplyEmpty;
 use fuser::ReplyEntry;
 use fuser::ReplyOpen;
+use fuser::ReplyXattr;
 use fuser::Request;
 use fuser::Session;
 use fuser::SessionACL;
@@ -169,8 +176,17 @@ impl Client {
 
     /// Sends a request for the task `tid`. The IDs of this FUSE connection could be those of the other one.
     fn call_for(&mut self, tid: u32, request: Call, sequel: Sequel) {
-        let (id, _) = self.own_caller();
-        self.call((id, tid), (request, Context::default()), &[], sequel);
+        // Names and attributes are cached for all tasks. overlayfs asks in root's name.
+        let subject = match request {
+            Call::Open { .. } => Subject::Task,
+            _ => Subject::Job,
+        };
+        let caller = Caller {
+            tid,
+            subject,
+            ..self.own_caller()
+        };
+        self.call(caller, (request, Context::default()), &[], sequel);
     }
 
     pub(super) fn list_ahead(&mut self) {
@@ -269,7 +285,7 @@ impl Client {
         self.list(tid, directory, Box::new(then));
     }
 
-    fn open_filled(&mut self, tid: u32, id: INodeNo, reply: ReplyOpen) {
+    fn open_filled(&mut self, tid: u32, id: INodeNo, flags: i32, reply: ReplyOpen) {
         let handle = self.new_handle();
         let Some(node) = self.filled(id) else {
             return reply.error(Errno::ENOENT);
@@ -278,7 +294,7 @@ impl Client {
         let request = Call::Open {
             handle,
             target: open.unwrap_or_else(|| Target::Path(place(&node.path))),
-            flags: libc::O_RDONLY,
+            flags: libc::O_RDONLY | (flags & OPEN_FOR_EXEC),
             mode: 0,
             creator: (0, 0),
         };
@@ -308,7 +324,8 @@ impl Filesystem for Requests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         let wanted = InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_AUTO_INVAL_DATA
-            | InitFlags::FUSE_CACHE_SYMLINKS;
+            | InitFlags::FUSE_CACHE_SYMLINKS
+            | InitFlags::FUSE_POSIX_ACL;
         let set = config.add_capabilities(wanted);
         set.map_err(|_| io::ErrorKind::Unsupported.into())
     }
@@ -327,6 +344,27 @@ impl Filesystem for Requests {
         });
     }
 
+    fn getxattr(&self, request: &Request, id: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
+        if name != ACCESS_ACL {
+            return reply.error(errno(libc::ENODATA));
+        }
+        let tid = request.pid();
+        self.0.push(move |client| {
+            let Some(node) = client
+                .filled(id)
+                .filter(|node| node.attributes != placeholder())
+            else {
+                return reply.error(errno(libc::ENODATA));
+            };
+            let get = Call::GetXattr(Target::Path(place(&node.path)), Some(ACCESS_ACL.into()));
+            client.call_for(
+                tid,
+                get,
+                Box::new(move |_, answer| reply_xattr(acl_of(answer), size, reply)),
+            );
+        });
+    }
+
     fn readlink(&self, request: &Request, id: INodeNo, reply: ReplyData) {
         let tid = request.pid();
         self.0.push(move |client| {
@@ -336,10 +374,10 @@ impl Filesystem for Requests {
         });
     }
 
-    fn open(&self, request: &Request, id: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
+    fn open(&self, request: &Request, id: INodeNo, flags: OpenFlags, _: bool, reply: ReplyOpen) {
         let tid = request.pid();
         self.0
-            .push(move |client| client.open_filled(tid, id, reply));
+            .push(move |client| client.open_filled(tid, id, flags.0, reply));
     }
 
     fn read(

@@ -73,9 +73,13 @@ use std::thread;
 use std::time::SystemTime;
 
 /// Starts the thread that reads `device`, until its last mount is gone.
-pub(super) fn start(device: OwnedFd, client: &Sender) -> io::Result<Notifier> {
+pub(super) fn start(
+    device: OwnedFd,
+    client: &Sender,
+    checks_permissions: bool,
+) -> io::Result<Notifier> {
     let sender = client.clone();
-    let requests = Requests(sender.clone());
+    let requests = Requests(sender.clone(), checks_permissions);
     let session = Session::from_fd(requests, device, SessionACL::All, Config::default())?;
     let notifier = Notifier::start(session.notifier(), &sender)?;
     thread::Builder::new().spawn(move || {
@@ -88,12 +92,13 @@ pub(super) fn start(device: OwnedFd, client: &Sender) -> io::Result<Notifier> {
 
 impl Filesystem for Requests {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        let wanted = InitFlags::FUSE_POSIX_LOCKS
+        let mut wanted = InitFlags::FUSE_POSIX_LOCKS
             | InitFlags::FUSE_FLOCK_LOCKS
             | InitFlags::FUSE_ATOMIC_O_TRUNC
             | InitFlags::FUSE_PARALLEL_DIROPS
             | InitFlags::FUSE_DONT_MASK
             | InitFlags::FUSE_AUTO_INVAL_DATA;
+        wanted.set(InitFlags::FUSE_POSIX_ACL, self.1);
         let is_set =
             config.add_capabilities(wanted).is_ok() && config.set_max_write(MAX_DATA).is_ok();
         is_set

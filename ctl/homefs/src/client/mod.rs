@@ -2,6 +2,7 @@
 //! The client: a FUSE daemon that ends with its mounts.
 
 mod cache;
+mod callers;
 mod calls;
 mod fallback;
 mod fill_in;
@@ -12,12 +13,15 @@ mod members;
 mod nodes;
 mod notifier;
 mod opens;
+mod permissions;
 mod pins;
 mod queue;
 mod replies;
 mod retries;
 mod writes;
 
+use crate::client::callers::Caller;
+use crate::client::callers::Subject;
 use crate::client::fill_in::FillIn;
 use crate::client::intercept::Interceptor;
 use crate::client::members::Members;
@@ -27,8 +31,11 @@ use crate::client::notifier::Notifier;
 use crate::client::opens::OpenFile;
 use crate::client::retries::Retries;
 use crate::client::writes::Writes;
+use crate::credentials;
+use crate::credentials::Credentials;
 use crate::protocol;
 use crate::protocol::failed;
+use crate::protocol::failure;
 use crate::protocol::Answer;
 use crate::protocol::Context;
 use crate::protocol::Handle;
@@ -70,11 +77,9 @@ use std::time::Instant;
 /// How much later than due the client may wake up.
 const TIMER_SLACK: Duration = Duration::from_millis(5);
 
-/// The FUSE request and the TID of its task.
-type Caller = (u64, u32);
-
-/// An answer, and where and when it was asked for.
+/// An answer, and by whom, where and when it was asked for.
 struct Answered {
+    credentials: Option<Credentials>,
     side: Side,
     asked_at: Instant,
     outcome: Outcome,
@@ -86,6 +91,7 @@ type Sequel = Box<dyn FnOnce(&mut Client, Answered) + Send>;
 
 struct Pending {
     tid: u32,
+    credentials: Option<Credentials>,
     request: Request,
     side: Side,
     asked_at: Instant,
@@ -113,6 +119,8 @@ struct Client {
     pending: BTreeMap<u64, Pending>,
     /// The requests among them that end after [`pins::PATIENCE`].
     impatient: Vec<u64>,
+    /// Whether one of those has ended so, and the server has been silent since.
+    is_overdue: bool,
     /// The number of requests so far that are not the kernel's.
     own_requests: u64,
     retries: Retries,
@@ -124,6 +132,8 @@ struct Client {
     unlinked_at: Option<Instant>,
     /// Whether the server has nodes, which one of 0.3.0 has not.
     is_welcome: bool,
+    /// See [`Outcome::Impersonates`], which a server of 0.4.0 does not say.
+    impersonation: Option<bool>,
     is_severed: bool,
     has_locked: bool,
     is_unmounted: bool,
@@ -146,9 +156,9 @@ pub(crate) fn run(
     // It has one end of each connection with the home node.
     let (_, most) = resource::getrlimit(Resource::RLIMIT_NOFILE)?;
     resource::setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
-    crate::credentials::become_user(&setup.user)?;
+    credentials::become_user(&setup.user)?;
     let (sender, queue) = queue::new()?;
-    let notifier = fuse::start(device, &sender)?;
+    let notifier = fuse::start(device, &sender, setup.user.uid == 0)?;
     let (view, fill_in) = view.unzip();
     let fill_in = fill_in.map(|device| FillIn::start(device, &sender));
     let mut client = Client {
@@ -170,6 +180,7 @@ pub(crate) fn run(
         writes: Writes::default(),
         pending: BTreeMap::new(),
         impatient: Vec::new(),
+        is_overdue: false,
         own_requests: 0,
         retries: Retries::default(),
         pruned_at: Instant::now(),
@@ -177,6 +188,7 @@ pub(crate) fn run(
         frozen_at: None,
         unlinked_at: None,
         is_welcome: false,
+        impersonation: None,
         is_severed: false,
         has_locked: false,
         is_unmounted: false,
@@ -292,7 +304,11 @@ impl Client {
     }
 
     fn next_own_caller(&self) -> Caller {
-        (2 * self.own_requests + 1, 0)
+        Caller {
+            id: 2 * self.own_requests + 1,
+            tid: 0,
+            subject: Subject::Job,
+        }
     }
 
     fn apply_locally(&mut self, id: u64, request: Request, data: &[u8]) -> Option<Answer> {
@@ -302,7 +318,7 @@ impl Client {
     /// Carries out a request where it belongs, after all writes so far.
     fn call(
         &mut self,
-        (id, tid): Caller,
+        caller: Caller,
         (mut request, mut context): (Request, Context),
         data: &[u8],
         sequel: Sequel,
@@ -316,20 +332,40 @@ impl Client {
             } if request.only_reads() && self.is_twin(place) => Side::Local,
             _ => file.map_or(self.side(), |file| file.side),
         };
-        let mut answer = None;
-        match side {
-            Side::Local => answer = self.apply_locally(id, request.clone(), data),
-            Side::Home if self.is_severed => answer = Some(failed(Errno::EIO)),
-            Side::Home => {
+        let Caller { id, tid, .. } = caller;
+        let credentials = self.credentials_for(caller, &request);
+        let answer = match (&credentials, side) {
+            (Err(error), _) => {
+                self.stream.report(&format!(
+                    "file access gives EIO: cannot read the credentials of a process: {error}"
+                ));
+                Some(failed(Errno::EIO))
+            }
+            (Ok(own), Side::Local) => {
+                // The client of a user's job has no more than his rights on this host.
+                let own = own.as_ref().filter(|_| self.checks_permissions());
+                credentials::with(own, || self.apply_locally(id, request.clone(), data))
+                    .unwrap_or_else(|error| Some(failure(&error)))
+            }
+            (_, Side::Home) if self.is_severed => Some(failed(Errno::EIO)),
+            (Ok(own), Side::Home) => {
                 context.dentries = self.dentries_of(tid, &mut request);
-                match self.is_welcome && context != Context::default() {
-                    true => protocol::send_with(&mut self.stream, id, context, &request, data),
+                match self.is_welcome {
+                    true => protocol::send_with(
+                        &mut self.stream,
+                        id,
+                        (own.clone(), context),
+                        &request,
+                        data,
+                    ),
                     false => protocol::send(&mut self.stream, id, &request, data),
                 }
+                None
             }
-        }
+        };
         let pending = Pending {
             tid,
+            credentials: credentials.unwrap_or_default(),
             request,
             side,
             asked_at: Instant::now(),
@@ -361,6 +397,7 @@ impl Client {
         }
         let outcome = self.retry_if_moved(&pending, outcome);
         let answered = Answered {
+            credentials: pending.credentials,
             side,
             asked_at: pending.asked_at,
             outcome,
@@ -389,7 +426,9 @@ impl Client {
     }
 
     fn handle(&mut self, id: u64, outcome: Outcome, data: &[u8]) {
+        self.is_overdue = false;
         match outcome {
+            Outcome::Impersonates(can_differ) => self.impersonation = Some(can_differ),
             Outcome::Welcome(trouble) => {
                 self.is_welcome = true;
                 if let Some(text) = trouble {

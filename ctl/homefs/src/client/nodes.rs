@@ -66,6 +66,8 @@ pub(super) struct Node {
     pub(super) attributes: Attributes,
     pub(super) cached: Cached,
     pub(super) pin: Option<Pin>,
+    /// If it is pinned: its ACL as last seen.
+    pub(super) acl: Option<Vec<u8>>,
     /// Whether a file of another device had its inode number when it was found.
     has_namesake: bool,
     /// Whether it is a served directory, whose number is its index on either side.

@@ -19,6 +19,7 @@ use crate::client::replies::attributes;
 use crate::client::Answered;
 use crate::client::Caller;
 use crate::client::Client;
+use crate::credentials::Credentials;
 use crate::protocol::Attributes;
 use crate::protocol::Context;
 use crate::protocol::Handle;
@@ -40,6 +41,7 @@ use std::ffi::OsStr;
 pub(super) struct OpenFile {
     pub(super) node: NodeId,
     pub(super) side: Side,
+    pub(super) opener: Option<Credentials>,
     /// What it was opened as, if only for reading.
     pub(super) read_only: Option<Attributes>,
     /// Whether it goes through the page cache.
@@ -122,6 +124,7 @@ impl Client {
         let file = OpenFile {
             node: id,
             side: answer.side,
+            opener: answer.credentials,
             read_only: (flags & (libc::O_ACCMODE | libc::O_CREAT | libc::O_TRUNC)
                 == libc::O_RDONLY)
                 .then_some(own),
@@ -250,7 +253,7 @@ impl Requests {
                 creator: (0, 0),
             };
             let may_retry =
-                flags & libc::O_ACCMODE != libc::O_WRONLY && !client.retries.contains(caller.1);
+                flags & libc::O_ACCMODE != libc::O_WRONLY && !client.retries.contains(caller.tid);
             let has_pages = client
                 .nodes
                 .get(node.0)
@@ -264,7 +267,7 @@ impl Requests {
                 if let Some(status) = answer.outcome.status() {
                     if may_retry
                         && client.has_grown(node.0, &status)
-                        && client.ask_for_retry(caller.1, status.number)
+                        && client.ask_for_retry(caller.tid, status.number)
                     {
                         client.tell(answer.side, Call::Close(handle));
                         return reply.error(Errno::ESTALE);

@@ -71,21 +71,24 @@ impl Client {
         self.call(caller, (stat, Context::default()), &[], Box::new(sequel));
     }
 
+    pub(super) fn is_away(&self) -> bool {
+        self.side() == Side::Home && !self.stream.is_linked()
+    }
+
     /// Gives `then` how long the kernel may keep the attributes of a pinned node, once it has the best ones to be had.
     pub(super) fn with_pinned(
         &mut self,
         id: NodeId,
         then: impl FnOnce(&mut Self, Duration) + Send + 'static,
     ) {
-        let is_away = self.side() == Side::Home && !self.stream.is_linked();
+        let is_away = self.is_away();
         match self.nodes.get(id).and_then(|node| node.pin) {
             Some(Pin::MountPoint) => then(self, CACHE_TIME),
             // Those of the placeholder must not outlast the mounting.
             _ if is_away && self.origin.is_none() => then(self, NO_CACHE),
             _ if is_away => then(self, PATIENCE),
             _ => {
-                let (id_of_request, _) = self.next_own_caller();
-                self.impatient.push(id_of_request);
+                self.impatient.push(self.next_own_caller().id);
                 let then = move |client: &mut Self| {
                     let known = client
                         .nodes
@@ -104,6 +107,7 @@ impl Client {
         let id = *self.impatient.first()?;
         let left = PATIENCE.saturating_sub(self.pending.get(&id)?.asked_at.elapsed());
         if left.is_zero() {
+            self.is_overdue = true;
             self.finish(
                 id,
                 Side::Home,

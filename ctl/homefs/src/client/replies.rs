@@ -40,6 +40,16 @@ pub(super) fn errno(number: i32) -> Errno {
     }
 }
 
+/// Replies with an extended attribute or an error number, to a caller with room for `size` bytes.
+pub(super) fn reply_xattr(value: Result<Vec<u8>, i32>, size: u32, reply: fuser::ReplyXattr) {
+    match value {
+        Err(number) => reply.error(errno(number)),
+        Ok(value) if size == 0 => reply.size(value.len() as u32),
+        Ok(value) if value.len() > size as usize => reply.error(Errno::ERANGE),
+        Ok(value) => reply.data(&value),
+    }
+}
+
 pub(super) fn file_type(mode: u32) -> FileType {
     match mode & libc::S_IFMT {
         libc::S_IFDIR => FileType::Directory,

@@ -5,6 +5,7 @@
 //! follow each other are sent as one. Every other request comes after them. An error is that of the next `write`, and until then of each
 //! `fsync` and `close`.
 
+use crate::client::callers::Subject;
 use crate::client::nodes::NodeId;
 use crate::client::nodes::Side;
 use crate::client::notifier::Stale;
@@ -136,7 +137,7 @@ impl Client {
         reply.written(length as u32);
     }
 
-    /// Clears the setuid and setgid bits of a file, which the home node's kernel leaves to a server of root.
+    /// Clears the setuid and setgid bits of a file, which the home node's kernel keeps if root has opened it.
     fn kill_suid(&mut self, handle: Handle) {
         let Some(file) = self.files.get(&handle) else {
             return;
@@ -217,9 +218,10 @@ impl Client {
         let total = write.data.len();
         (self.writes.held_until, self.writes.quiet_until) = (None, Some(Instant::now() + INTERVAL));
         self.writes.unanswered += total;
-        let caller = waiter
+        let mut caller = waiter
             .as_ref()
             .map_or_else(|| self.own_caller(), |waiter| waiter.0);
+        caller.subject = Subject::Opener;
         // This kernel does not know what others have appended.
         let request = Request::Write(write.handle, (!write.appends).then_some(write.offset));
         let context = Context {

@@ -5,18 +5,25 @@
 //! The restore finds and opens those by their paths. It gets nothing else beside them.
 
 use crate::credentials;
+use crate::server::rights::Rights;
 use crate::store::paths;
 use crate::store::paths::Inode;
 use nix::errno::Errno;
+use pmig_relay::files::FileUser;
 use pmig_relay::files::Grant;
+use pmig_sys::credentials::effective_capabilities;
+use pmig_sys::credentials::DAC_OVERRIDE;
+use pmig_sys::credentials::DAC_READ_SEARCH;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Grants {
+    /// What they come on top of.
+    pub(super) rights: Rights,
     /// By directory and name.
     entries: HashMap<(Inode, Vec<u8>), File>,
     /// Each with its access mode.
@@ -27,6 +34,16 @@ pub(super) struct Grants {
 }
 
 impl Grants {
+    pub(super) fn new(user: FileUser) -> Self {
+        Self {
+            rights: Rights::new(user),
+            entries: HashMap::new(),
+            opens: HashSet::new(),
+            passages: HashSet::new(),
+            own: HashSet::new(),
+        }
+    }
+
     pub(super) fn add(&mut self, all: Vec<Grant>, files: Vec<OwnedFd>) -> io::Result<()> {
         for (grant, file) in all.into_iter().zip(files.into_iter().map(File::from)) {
             let inode = paths::inode(&file)?;
@@ -60,7 +77,7 @@ impl Grants {
             let inode = paths::inode(directory)?;
             self.passages.contains(&inode) && !self.own.contains(&inode)
         };
-        match is_passage {
+        match is_passage && effective_capabilities()? & (DAC_OVERRIDE | DAC_READ_SEARCH) == 0 {
             true => Err(Errno::EACCES.into()),
             false => Ok(()),
         }

@@ -4,6 +4,7 @@
 mod grants;
 mod nodes;
 mod opens;
+mod rights;
 mod session;
 mod sockets;
 mod stand_ins;
@@ -11,7 +12,6 @@ pub(crate) mod suspend;
 mod tracker;
 mod watches;
 
-use crate::credentials;
 use crate::server::grants::Grants;
 use crate::server::session::Session;
 use crate::server::stand_ins::StandIns;
@@ -25,6 +25,7 @@ use nix::sys::resource::Resource;
 use nix::sys::signal::SigSet;
 use nix::sys::signal::Signal;
 use pmig_relay::files::FileUser;
+use pmig_relay::files::JobRights;
 use pmig_relay::files::Suspended;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Mailbox;
@@ -40,7 +41,6 @@ use std::os::fd::OwnedFd;
 const MAX_SESSIONS: usize = 64;
 
 struct Server {
-    user: FileUser,
     roots: Roots,
     store: Store,
     grants: Grants,
@@ -67,9 +67,19 @@ pub(crate) fn run(
 
 /// Goes on where a server has been suspended.
 pub(crate) fn resume(mailbox: &Mailbox, suspended: Suspended, root: OwnedFd) -> io::Result<()> {
-    let Saved::First { sessions, store } =
-        postcard::from_bytes(&suspended.state).map_err(io::Error::other)?;
+    let (sessions, store, rights) =
+        match postcard::from_bytes(&suspended.state).map_err(io::Error::other)? {
+            Saved::First { sessions, store } => (sessions, store, None),
+            Saved::Second {
+                sessions,
+                store,
+                rights,
+            } => (sessions, store, Some(rights)),
+        };
     let mut server = Server::new(suspended.user, true, vec![root])?;
+    if let Some(rights) = rights {
+        server.limit(rights)?;
+    }
     let root = server.roots.find(&crate::sockets::root())?;
     server.store = Store::resume(&root, store)?;
     for (id, saved) in sessions {
@@ -88,18 +98,23 @@ impl Server {
         // It has the open files of all processes.
         let (_, most) = resource::getrlimit(Resource::RLIMIT_NOFILE)?;
         resource::setrlimit(Resource::RLIMIT_NOFILE, most, most)?;
-        credentials::become_user(&user)?;
+        let grants = Grants::new(user);
+        grants.rights.usual().assume()?;
         Ok(Self {
-            user,
             roots: Roots::new((0..).zip(roots)),
             store: Store::default(),
-            grants: Grants::default(),
+            grants,
             sessions: BTreeMap::new(),
             lease: None,
             is_view,
             stand_ins: StandIns::new()?,
             yields: Vec::new(),
         })
+    }
+
+    fn limit(&mut self, rights: JobRights) -> io::Result<()> {
+        self.grants.rights.job = rights;
+        self.grants.rights.usual().assume()
     }
 
     fn run(mut self, mailbox: &Mailbox) -> io::Result<()> {
@@ -123,7 +138,7 @@ impl Server {
             )?;
             // Orders come first: they were sent before the requests that rely on them, and before the lease has ended.
             if entries.pop().is_some_and(|orders| orders.revents != 0) {
-                self.obey(mailbox);
+                self.obey(mailbox)?;
                 continue;
             }
             if self.lease.is_some() && entries.pop().is_some_and(|lease| lease.revents != 0) {
@@ -142,16 +157,21 @@ impl Server {
             sessions.extend(session.save(&root, &self.grants)?.map(|saved| (*id, saved)));
         }
         let store = self.store.save(&root)?;
+        let rights = self.grants.rights.job.clone();
         Ok(Suspended {
-            user: self.user.clone(),
-            state: postcard::to_stdvec(&Saved::First { sessions, store })
-                .map_err(io::Error::other)?,
+            user: self.grants.rights.user.clone(),
+            state: postcard::to_stdvec(&Saved::Second {
+                sessions,
+                store,
+                rights,
+            })
+            .map_err(io::Error::other)?,
         })
     }
 
-    fn obey(&mut self, mailbox: &Mailbox) {
+    fn obey(&mut self, mailbox: &Mailbox) -> io::Result<()> {
         let Some((order, mut files)) = mailbox.next_with_files() else {
-            return;
+            return Ok(());
         };
         match order {
             Order::Suspend => {
@@ -195,9 +215,11 @@ impl Server {
                 .sessions
                 .values_mut()
                 .for_each(|one| one.drop_locks(&mut self.store)),
+            Order::Limit(rights) => self.limit(rights)?,
             Order::Keep(_) => self.lease = None,
             _ => {}
         }
+        Ok(())
     }
 
     fn has_yielded(&self, what: &Order) -> bool {

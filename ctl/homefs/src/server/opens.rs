@@ -10,8 +10,6 @@ use crate::protocol::NodeNumber;
 use crate::store::paths;
 use crate::store::SessionId;
 use crate::store::Store;
-use nix::fcntl::AtFlags;
-use nix::unistd;
 use nix::unistd::AccessFlags;
 use pmig_sys::file;
 use std::collections::HashMap;
@@ -76,11 +74,12 @@ impl Opens {
         if file::may_be_shared(path.as_fd()) {
             return Ok(false);
         }
-        // The user may only be allowed to write it. Nothing is read.
+        // The user may only be allowed to write or to execute it. Nothing is read.
         let open = || paths::reopen(path, libc::O_RDONLY);
         let probe = open().or_else(|error| {
-            let how = AtFlags::AT_EACCESS | AtFlags::AT_EMPTY_PATH;
-            unistd::faccessat(path, "", AccessFlags::W_OK, how).map_err(|_| error)?;
+            paths::check_access(path, AccessFlags::W_OK)
+                .or_else(|_| paths::check_access(path, AccessFlags::X_OK))
+                .map_err(|_| error)?;
             credentials::as_root(open)
         })?;
         Ok(has_conflict(&probe, false) == Some(true))

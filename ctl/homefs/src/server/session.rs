@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The stream of one client: the order of its requests and answers, and back-pressure.
 
+use crate::credentials;
+use crate::credentials::Credentials;
 use crate::protocol;
 use crate::protocol::failed;
 use crate::protocol::failure;
@@ -9,6 +11,7 @@ use crate::protocol::Context;
 use crate::protocol::New;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
+use crate::protocol::SocketRequest;
 use crate::protocol::NO_REPLY;
 use crate::server::grants::Grants;
 use crate::server::nodes::SavedNodes;
@@ -43,6 +46,7 @@ pub(super) struct Session {
     id: SessionId,
     roots: Roots,
     stream: Stream,
+    /// A [`Request::As`] applies to the one after it.
     deferred: VecDeque<(u64, Request)>,
     /// `None` unless it is of a view.
     pub(super) sockets: Option<Sockets>,
@@ -225,9 +229,19 @@ impl Session {
                 return false;
             }
         }
+        let mut caller = None;
         while let Some((id, request)) = self.has_room().then(|| self.deferred.pop_front()).flatten()
         {
-            self.apply((store, grants), id, Context::default(), request, &[]);
+            match request {
+                Request::As(claimed) => caller = Some(claimed),
+                request => self.apply_as(
+                    (store, grants),
+                    id,
+                    (caller.take(), Context::default()),
+                    request,
+                    &[],
+                ),
+            }
         }
         true
     }
@@ -280,6 +294,12 @@ impl Session {
         let Some((id, body)) = protocol::parse(bytes) else {
             return;
         };
+        let (caller, body) = match body {
+            Some((Request::As(caller), rest)) => {
+                (Some(caller), postcard::take_from_bytes(rest).ok())
+            }
+            body => (None, body),
+        };
         let (mut context, body) = match body {
             Some((Request::With(context), rest)) => (context, postcard::take_from_bytes(rest).ok()),
             body => (Context::default(), body),
@@ -287,7 +307,7 @@ impl Session {
         context.wants_content &= self.has_room();
         match body {
             None => self.answer(id, &failed(Errno::EOPNOTSUPP)),
-            Some((Request::Hello, _)) => self.welcome(),
+            Some((Request::Hello, _)) => self.welcome(grants),
             Some((Request::Members(all), _)) => {
                 (self.members, self.has_new_members) = (all.into_iter().collect(), true)
             }
@@ -299,20 +319,48 @@ impl Session {
                 | Request::Prefetch(_)),
                 _,
             )) if !self.has_room() || !self.deferred.is_empty() => {
+                self.deferred
+                    .extend(caller.map(|caller| (id, Request::As(caller))));
                 self.deferred.push_back((id, request));
             }
-            Some((request, data)) => self.apply((store, grants), id, context, request, data),
+            Some((request, data)) => {
+                self.apply_as((store, grants), id, (caller, context), request, data)
+            }
         }
     }
 
-    fn welcome(&mut self) {
+    fn welcome(&mut self, grants: &Grants) {
         match Tracker::new(self.id, &self.roots) {
             Ok((tracker, trouble)) => {
                 self.tracker.get_or_insert(tracker);
+                let offer = Outcome::Impersonates(grants.rights.can_differ());
+                protocol::send(&mut self.stream, NO_REPLY, &offer, &[]);
                 let outcome = Outcome::Welcome(trouble.map(|error| error.to_string()));
                 protocol::send(&mut self.stream, NO_REPLY, &outcome, &[]);
             }
             Err(error) => self.error = Some(error),
+        }
+    }
+
+    /// Carries out a request with the credentials of its caller, so that this host's kernel decides as it would have.
+    fn apply_as(
+        &mut self,
+        (store, grants): (&mut Store, &Grants),
+        id: u64,
+        (caller, context): (Option<Credentials>, Context),
+        request: Request,
+        data: &[u8],
+    ) {
+        let caller = caller.or_else(|| match &request {
+            Request::Socket(
+                SocketRequest::Connect { user, .. } | SocketRequest::Kill { user, .. },
+            ) => Some(user.clone().into()),
+            _ => None,
+        });
+        let caller = caller.map(|claimed| grants.rights.bound(claimed));
+        let apply = || self.apply((store, grants), id, context, request, data);
+        if let Err(error) = credentials::with(caller.as_ref(), apply) {
+            self.answer(id, &failure(&error));
         }
     }
 

@@ -1,10 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The home node's ends of a visitor's connections, and its listeners here.
 //!
-//! A connection is relayed once the client has said that it has the other end. What may block or needs other credentials has
-//! a thread of its own.
+//! A connection is relayed once the client has said that it has the other end. What may block or needs another real UID has
+//! a thread of its own, which inherits the caller's credentials.
 
-use crate::credentials;
 use crate::protocol;
 use crate::protocol::failure;
 use crate::protocol::Address;
@@ -23,7 +22,6 @@ use nix::sys::socket;
 use nix::sys::socket::sockopt;
 use nix::sys::socket::Backlog;
 use pmig_relay::channel_set::ChannelSet;
-use pmig_relay::files::FileUser;
 use pmig_relay::mailbox;
 use pmig_relay::message::Event;
 use pmig_relay::message::Message;
@@ -91,14 +89,6 @@ fn bind(kind: i32, address: &Address) -> io::Result<OwnedFd> {
     Ok(socket)
 }
 
-/// Gives the calling thread the IDs of a task of root's tree that has dropped its privileges.
-fn act_for(user: &FileUser) -> io::Result<()> {
-    match nix::unistd::geteuid().is_root() {
-        true => credentials::become_user(user),
-        false => Ok(()),
-    }
-}
-
 fn effective_ids() -> [u32; 2] {
     [
         nix::unistd::geteuid().as_raw(),
@@ -149,11 +139,10 @@ impl Sockets {
                 channel,
                 kind,
                 address,
-                user,
+                ..
             } => {
                 let root = roots.find(&sockets::root())?;
                 return self.start(id, move || {
-                    act_for(&user)?;
                     let socket = match &address {
                         Address::File(path) => {
                             sockets::connect_to_file(kind, &paths::resolve(&root, path)?)?
@@ -163,9 +152,9 @@ impl Sockets {
                     Ok(Some((channel, (socket, effective_ids()))))
                 });
             }
-            SocketRequest::Kill { pid, signal, user } => {
+            SocketRequest::Kill { pid, signal, .. } => {
                 return self.start(id, move || {
-                    act_for(&user)?;
+                    nix::sys::prctl::set_keepcaps(true)?;
                     // The real UID counts too.
                     process::set_thread_real_uid(nix::unistd::geteuid().as_raw())?;
                     // 0 would be the process group of this program.

@@ -11,6 +11,7 @@ use crate::store::SavedStore;
 use crate::store::SessionId;
 use nix::errno::Errno;
 use nix::sys::statfs;
+use pmig_relay::files::JobRights;
 use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
@@ -28,6 +29,11 @@ pub(super) enum Saved {
     First {
         sessions: Vec<(SessionId, SavedSession)>,
         store: SavedStore,
+    },
+    Second {
+        sessions: Vec<(SessionId, SavedSession)>,
+        store: SavedStore,
+        rights: JobRights,
     },
 }
 
@@ -112,7 +118,6 @@ mod tests {
         let stored: Suspended = postcard::from_bytes(golden).expect("it parses");
         let saved: Saved = postcard::from_bytes(&stored.state).expect("it parses");
         assert_eq!(postcard::to_stdvec(&saved).ok(), Some(stored.state));
-        let Saved::First { sessions, .. } = saved;
-        assert_eq!(sessions.len(), 1);
+        assert!(matches!(saved, Saved::First { sessions, .. } if sessions.len() == 1));
     }
 }

@@ -4,6 +4,9 @@
 //! A node is watched before it is described, and events are collected before that. So a [`Change`] that precedes an answer
 //! is older than it, and every later change follows it.
 
+use crate::credentials;
+use crate::credentials::Credentials;
+use crate::credentials::ALL_CAPABILITIES;
 use crate::protocol::Answer;
 use crate::protocol::Change;
 use crate::protocol::Context;
@@ -14,6 +17,7 @@ use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Status;
 use crate::protocol::Target;
+use crate::protocol::OPEN_FOR_EXEC;
 use crate::server::grants::Grants;
 use crate::server::nodes::Nodes;
 use crate::server::nodes::SavedNodes;
@@ -26,6 +30,7 @@ use crate::store::SessionId;
 use crate::store::Store;
 use nix::sys::stat::umask;
 use nix::sys::stat::Mode;
+use nix::unistd::AccessFlags;
 use pmig_relay::files::Place;
 use pmig_sys::file;
 use pmig_sys::gone::is_gone;
@@ -52,6 +57,8 @@ pub(super) struct Tracker {
     opens: Opens,
     watches: Watches,
     expired_at: Instant,
+    /// See [`super::rights::Rights::can_share_entries`].
+    can_share_entries: bool,
 }
 
 /// Returns the directory and the name of a place that is an entry of a node.
@@ -76,6 +83,7 @@ impl Tracker {
             opens: Opens::default(),
             watches,
             expired_at: Instant::now(),
+            can_share_entries: false,
         };
         Ok((tracker, trouble))
     }
@@ -143,6 +151,7 @@ impl Tracker {
         data: &[u8],
     ) -> io::Result<Option<Answer>> {
         self.collect(None);
+        self.can_share_entries = grants.rights.can_share_entries();
         let is_lookup = request.looked_up().is_some();
         let moved = self.moved(if is_lookup { &[] } else { &context.dentries })?;
         match &request {
@@ -188,6 +197,15 @@ impl Tracker {
             .and_then(|()| match request {
                 Request::Write(handle, Some(start)) if context.is_write_back => {
                     store.write_back((self.session, handle), start, data)
+                }
+                Request::Open {
+                    handle,
+                    ref target,
+                    flags,
+                    ..
+                } if flags & OPEN_FOR_EXEC != 0 => {
+                    let program = open_program(&store.find(&roots, self.session, target)?, grants)?;
+                    store.insert(self.session, handle, program)
                 }
                 _ => store.execute(&roots, (self.session, id), request.clone(), data),
             });
@@ -383,7 +401,9 @@ impl Tracker {
         // A client checks one entry for each node, and does not know which symlinks its kernel has followed.
         let has_one_entry = attributes.is_directory()
             || (attributes.links == 1 && attributes.mode & libc::S_IFMT != libc::S_IFLNK);
-        let entry = place.and_then(entry).filter(|_| has_one_entry);
+        let entry = place
+            .and_then(entry)
+            .filter(|_| has_one_entry && self.can_share_entries);
         Ok(Status {
             number: Some(number),
             attributes,
@@ -452,6 +472,19 @@ impl Tracker {
         }
         Ok(Outcome::Prefetched(all))
     }
+}
+
+/// Opens a file for `execve`. The caller need not be allowed to read it, but the job must: its host gets the content.
+fn open_program(file: &File, grants: &Grants) -> io::Result<File> {
+    paths::check_access(file, AccessFlags::X_OK)?;
+    let open = || paths::reopen(file, libc::O_RDONLY);
+    open().or_else(|_| {
+        let widest = grants.rights.bound(Credentials {
+            capabilities: ALL_CAPABILITIES,
+            ..grants.rights.usual()
+        });
+        credentials::with(Some(&widest), open)?
+    })
 }
 
 /// Returns the content of a file that has just been opened, if the client should get it.

@@ -306,6 +306,19 @@ impl Store {
         Ok(self.files.get(&(session, handle)).ok_or_else(missing)?)
     }
 
+    /// The result may have `O_PATH`.
+    pub(crate) fn find(
+        &self,
+        roots: &Roots,
+        session: SessionId,
+        target: &Target,
+    ) -> io::Result<File> {
+        match target {
+            Target::Path(place) => roots.find(place),
+            Target::Open(handle) => self.file(session, *handle)?.try_clone(),
+        }
+    }
+
     fn attempt(
         &mut self,
         roots: &Roots,
@@ -314,11 +327,7 @@ impl Store {
         data: &[u8],
     ) -> io::Result<Done> {
         let file = |handle: &Handle| self.file(session, *handle);
-        // The result may have `O_PATH`.
-        let find = |target: &Target| match target {
-            Target::Path(place) => roots.find(place),
-            Target::Open(handle) => file(handle)?.try_clone(),
-        };
+        let find = |target: &Target| self.find(roots, session, target);
         let done = |()| Outcome::Done;
         let mut bytes = Vec::new();
         let outcome = match request {
@@ -330,8 +339,7 @@ impl Store {
             }
             Request::Access(target, mask) => {
                 let mask = AccessFlags::from_bits_truncate(*mask);
-                let how = fcntl::AtFlags::AT_EACCESS | fcntl::AtFlags::AT_EMPTY_PATH;
-                unistd::faccessat(find(target)?, "", mask, how).map(done)?
+                paths::check_access(&find(target)?, mask).map(done)?
             }
             Request::ReadLink(target) => {
                 bytes = fcntl::readlinkat(find(target)?, "")?.into_vec();
@@ -449,6 +457,7 @@ impl Store {
             | Request::Socket(_)
             | Request::Members(_)
             | Request::With(_)
+            | Request::As(_)
             | Request::Forget(_)
             | Request::Prefetch(_) => return Err(Errno::EOPNOTSUPP.into()),
         };

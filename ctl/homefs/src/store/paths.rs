@@ -25,6 +25,7 @@ use nix::sys::stat::UtimensatFlags;
 use nix::sys::statfs;
 use nix::sys::time::TimeSpec;
 use nix::unistd;
+use nix::unistd::AccessFlags;
 use nix::unistd::UnlinkatFlags;
 use pmig_relay::files::Place;
 use pmig_sys::net;
@@ -109,6 +110,27 @@ pub(crate) fn resolve(root: &File, path: &[u8]) -> io::Result<File> {
     }
 }
 
+/// Fails unless this thread may access a file so.
+pub(crate) fn check_access(file: &File, how: AccessFlags) -> io::Result<()> {
+    Ok(unistd::faccessat(
+        file,
+        "",
+        how,
+        AtFlags::AT_EACCESS | AtFlags::AT_EMPTY_PATH,
+    )?)
+}
+
+/// Returns whether a new mode only drops the bits that a write of this thread drops.
+fn precedes_write(file: &File, mode: Mode) -> io::Result<bool> {
+    let old = Mode::from_bits_truncate(stat(file)?.mode);
+    let is_writable =
+        fcntl::fcntl(file, fcntl::FcntlArg::F_GETFL)? & libc::O_ACCMODE != libc::O_RDONLY;
+    Ok(old != mode
+        && old.contains(mode)
+        && (Mode::S_ISUID | Mode::S_ISGID).contains(old - mode)
+        && (is_writable || check_access(file, AccessFlags::W_OK).is_ok()))
+}
+
 pub(super) fn change(file: &File, changes: &Changes) -> io::Result<()> {
     let link = link(file)?;
     let link = link.as_c_str();
@@ -120,7 +142,11 @@ pub(super) fn change(file: &File, changes: &Changes) -> io::Result<()> {
         )?;
     }
     if let Some(mode) = changes.mode.map(Mode::from_bits_truncate) {
-        stat::fchmodat(AT_FDCWD, link, mode, FchmodatFlags::FollowSymlink)?;
+        match stat::fchmodat(AT_FDCWD, link, mode, FchmodatFlags::FollowSymlink) {
+            // The client's kernel asks for that in the writer's name (`fuse_setattr()`). This one does it in the write.
+            Err(Errno::EPERM) if precedes_write(file, mode)? && !stat(file)?.is_directory() => {}
+            changed => changed?,
+        }
     }
     if let Some(size) = changes.size {
         let size = i64::try_from(size).map_err(|_| Errno::EFBIG)?;
@@ -135,7 +161,8 @@ pub(super) fn change(file: &File, changes: &Changes) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives a new file to its creator, if that is a task of root's tree that has dropped its privileges.
+/// Gives a new file to its creator, if that is a task of root's tree that has dropped its privileges, and whose
+/// client sends no credentials.
 fn give(file: &File, (uid, gid): Creator) -> io::Result<()> {
     if uid != 0 && unistd::geteuid().is_root() {
         let has_inherited = stat(file)?.owner.1 != unistd::getegid().as_raw();

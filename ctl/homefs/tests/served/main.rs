@@ -8,6 +8,7 @@ mod locks;
 mod names;
 mod outages;
 mod rig;
+mod rights;
 mod sockets;
 mod stand_ins;
 mod view;
@@ -49,6 +50,7 @@ impl Served {
         let mut setup = Setup {
             programs: [Path::new(env!("CARGO_BIN_EXE_pmig_test_relay")); 2],
             uid: NOBODY,
+            rights: None,
             tmpfs: None,
             link: Link::default(),
             view: None,

@@ -9,6 +9,7 @@ use pmig_proto::MigrationId;
 use pmig_relay::files::ClientSetup;
 use pmig_relay::files::FileUser;
 use pmig_relay::files::FilesSetup;
+use pmig_relay::files::JobRights;
 use pmig_relay::files::Suspended;
 use pmig_relay::files::ViewSetup;
 use pmig_relay::filter;
@@ -43,6 +44,8 @@ pub(crate) struct Setup<'a> {
     pub(crate) programs: [&'a Path; 2],
     /// The user, who has a group of the same number.
     pub(crate) uid: u32,
+    /// The job's, if they are not just the user's. Scripts then start as root.
+    pub(crate) rights: Option<JobRights>,
     /// The options of a tmpfs for the served directory.
     pub(crate) tmpfs: Option<&'a str>,
     pub(crate) link: Link,
@@ -199,6 +202,9 @@ impl Rig {
         server
             .start(role, &[open(&home), theirs])
             .expect("a server");
+        if let Some(rights) = &setup.rights {
+            order(&server, &Order::Limit(rights.clone()));
+        }
         let own = ClientSetup {
             user,
             roots: vec![0],
@@ -234,7 +240,7 @@ impl Rig {
             client,
             server,
             starter,
-            uid: setup.uid,
+            uid: setup.rights.map_or(setup.uid, |_| 0),
             program: setup.programs[0].to_owned(),
             children: [first, second],
             _top: top,

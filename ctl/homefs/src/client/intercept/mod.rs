@@ -10,6 +10,8 @@ mod job;
 pub(super) mod listeners;
 mod overlays;
 
+use crate::client::callers::Caller;
+use crate::client::callers::Subject;
 use crate::client::intercept::job::Job;
 use crate::client::intercept::listeners::Listeners;
 use crate::client::intercept::overlays::Overlays;
@@ -149,9 +151,13 @@ impl Interceptor {
                 // The receiver waits for it.
                 let _ = sender.send((!client.is_severed).then_some(answer.outcome));
             };
-            let (id, _) = client.own_caller();
+            let caller = Caller {
+                tid,
+                subject: Subject::Task,
+                ..client.own_caller()
+            };
             client.call(
-                (id, tid),
+                caller,
                 (Request::Socket(request), Context::default()),
                 &[],
                 Box::new(sequel),

@@ -101,8 +101,10 @@ impl Export {
         self.server.pid
     }
 
-    /// Lets the restore of `tree` open what the processes have open.
+    /// Limits the server to the rights of `tree`, and lets the restore open what the processes have open.
     pub fn grant(&self, tree: &Tree) -> io::Result<()> {
+        let limit = Order::Limit(grants::rights_of(tree));
+        mailbox::send(self.server.mailbox.as_fd(), &limit, &[])?;
         let Some(image) = tree
             .homefs
             .image

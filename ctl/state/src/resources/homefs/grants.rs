@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds the served files that the processes have open, and that their user could not open by name.
+//! Finds the rights of the processes: their credentials, and the served files that they have open and that their user
+//! could not open by name.
 
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
@@ -17,28 +18,70 @@ use pmig_host::paths::split;
 use pmig_host::view;
 use pmig_relay::files::FileUser;
 use pmig_relay::files::Grant;
+use pmig_relay::files::JobRights;
+use pmig_sys::credentials;
+use pmig_sys::credentials::DAC_OVERRIDE;
+use pmig_sys::credentials::SETUID;
 use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
 use pmig_sys::setns;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use pmig_wire::thread::NO_NEW_PRIVS;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 
+/// Returns the credentials that the processes have or can take.
+pub(super) fn rights_of(tree: &Tree) -> JobRights {
+    let (mut users, mut capabilities) = (Vec::new(), 0);
+    for thread in tree.processes.iter().flat_map(|image| &image.threads) {
+        let Some(own) = &thread.credentials else {
+            continue;
+        };
+        let ids = &own.credentials;
+        let uids = [ids.fsuid, ids.euid, ids.uid, ids.suid].map(u32::from);
+        for uid in uids {
+            for gid in [ids.fsgid, ids.egid, ids.gid, ids.sgid].map(u32::from) {
+                let user = FileUser {
+                    uid,
+                    gid,
+                    groups: own.groups.clone(),
+                };
+                if !users.contains(&user) {
+                    users.push(user);
+                }
+            }
+        }
+        capabilities |= ids.permitted.get();
+        // Root gets these with its next `execve` (capabilities(7)).
+        if (uids.contains(&0) || ids.permitted.get() & SETUID != 0)
+            && ids.securebits.get() & libc::SECBIT_NOROOT as u32 == 0
+            && thread.thread.flags.get() & NO_NEW_PRIVS == 0
+        {
+            capabilities |= ids.bounding.get() | ids.inheritable.get();
+        }
+    }
+    JobRights {
+        users,
+        capabilities,
+    }
+}
+
 fn as_user<T: Send>(user: &FileUser, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     setns::outside(|| {
         process::set_thread_groups(&user.groups)?;
         process::set_thread_effective_ids(user.uid, user.gid)?;
+        credentials::set_effective_capabilities(0)?;
         work()
     })
 }
 
 /// Returns the grants, each with its file.
 pub(super) fn find(tree: &Tree, user: &FileUser) -> io::Result<Vec<(Grant, OwnedFd)>> {
-    if user.uid == 0 {
+    if user.uid == 0 && rights_of(tree).capabilities & DAC_OVERRIDE != 0 {
         return Ok(Vec::new());
     }
     let kinds = [FileKind::Regular, FileKind::Directory, FileKind::Path];
