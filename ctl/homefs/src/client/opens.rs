@@ -151,7 +151,11 @@ impl Client {
         let is_watched = !node.cached.attributes_time().is_zero();
         let before = std::mem::replace(&mut node.cached.pages, is_watched.then(|| stamp(&own)));
         node.cached.content = Some(answer.data).filter(|content| is_watched && !content.is_empty());
-        match before.is_some() && before == node.cached.pages {
+        // The server merges a mapped page only if it was read while the file was writable.
+        match before.is_some()
+            && before == node.cached.pages
+            && flags & libc::O_ACCMODE == libc::O_RDONLY
+        {
             true => FopenFlags::FOPEN_KEEP_CACHE,
             false => FopenFlags::empty(),
         }

@@ -24,6 +24,7 @@ use crate::protocol::MAX_DATA;
 use fuser::Errno;
 use fuser::ReplyEmpty;
 use fuser::ReplyWrite;
+use std::io;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -229,12 +230,18 @@ impl Client {
             ..Context::default()
         };
         let sequel = move |client: &mut Self, answer: Answered| {
-            client.written(node, total, answer.outcome, waiter)
+            client.written(node, (total, write.is_write_back), answer.outcome, waiter)
         };
         self.call(caller, (request, context), &write.data, Box::new(sequel));
     }
 
-    fn written(&mut self, id: NodeId, total: usize, outcome: Outcome, waiter: Option<Waiter>) {
+    fn written(
+        &mut self,
+        id: NodeId,
+        (total, is_write_back): (usize, bool),
+        outcome: Outcome,
+        waiter: Option<Waiter>,
+    ) {
         self.writes.unanswered -= total;
         let (count, error, is_exclusive) = match outcome {
             Outcome::Stored(count, is_exclusive) => (count as usize, libc::ENOSPC, is_exclusive),
@@ -261,10 +268,30 @@ impl Client {
                 .into_iter()
                 .for_each(|(_, reply, length)| reply.written(length as u32));
         }
+        // The process may never call `fsync` or `close` again.
+        if (is_write_back || count < delayed) && !self.is_severed {
+            let path = self
+                .nodes
+                .path(id)
+                .map(|place| format!("/{}", String::from_utf8_lossy(&place.path)));
+            let cause = match error {
+                libc::EBUSY if is_write_back => {
+                    "a process there has written to the same page of the mapping".to_owned()
+                }
+                _ => io::Error::from_raw_os_error(error).to_string(),
+            };
+            self.stream.report(&format!(
+                "a write to {} has not reached the home node: {cause}",
+                path.as_deref().unwrap_or("a removed file")
+            ));
+        }
         // The page cache has what the file lacks.
         self.notifier.invalidate(id, Stale::Pages);
         match waiter {
-            Some((_, reply, _)) if count > delayed => reply.written((count - delayed) as u32),
+            // The kernel ignores the count of a write-back (`fuse_writepage_end()`).
+            Some((_, reply, _)) if count > delayed && !is_write_back => {
+                reply.written((count - delayed) as u32)
+            }
             Some((_, reply, _)) => reply.error(errno(error)),
             None => {}
         }

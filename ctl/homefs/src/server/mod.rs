@@ -11,6 +11,7 @@ mod stand_ins;
 pub(crate) mod suspend;
 mod tracker;
 mod watches;
+mod writers;
 
 use crate::server::grants::Grants;
 use crate::server::session::Session;

@@ -7,16 +7,23 @@
 use crate::credentials;
 use crate::protocol::Handle;
 use crate::protocol::NodeNumber;
+use crate::server::writers;
 use crate::store::paths;
 use crate::store::SessionId;
 use crate::store::Store;
 use nix::unistd::AccessFlags;
 use pmig_sys::file;
+use pmig_sys::gone::UnlessGone;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::time::Duration;
+use std::time::Instant;
+
+/// The least time between two searches for the writers of a mapped file.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 struct OpenNode {
@@ -25,6 +32,7 @@ struct OpenNode {
     is_exclusive: Option<bool>,
     /// Whether another process had it open for writing when that could last be told.
     has_writer: bool,
+    searched_at: Option<Instant>,
     /// Keeps the node open.
     _path: Arc<File>,
 }
@@ -35,15 +43,18 @@ pub(super) struct Opens {
     by_handle: HashMap<Handle, NodeNumber>,
 }
 
-/// Returns `None` for a file system without leases.
-fn has_conflict(file: &File, is_writable: bool) -> Option<bool> {
+/// Returns `None` if a lease cannot tell. A file system may have none, and NFS and SMB refuse one without a delegation.
+fn has_conflict(file: &File, is_writable: bool) -> io::Result<Option<bool>> {
     let probe = || file::has_conflicting_open(file.as_fd(), is_writable);
-    match probe() {
+    let found = match probe() {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            credentials::as_root(probe).ok()
+            credentials::as_root(probe)
         }
-        found => found.ok(),
-    }
+        found => found,
+    };
+    Ok(found
+        .unless_unreadable()?
+        .filter(|is_refused| !is_refused || !file::may_be_shared(file.as_fd())))
 }
 
 impl Opens {
@@ -55,12 +66,13 @@ impl Opens {
         self.nodes.contains_key(&number)
     }
 
-    /// Before an open: returns whether another process has the file `path` open for writing.
+    /// Before an open with `flags`: returns whether another process has the file `path` open for writing.
     pub(super) fn has_writer(
         &self,
         store: &Store,
         number: NodeNumber,
         path: &File,
+        flags: i32,
     ) -> io::Result<bool> {
         if let Some(node) = self.nodes.get(&number) {
             // The client's own writers look like any other.
@@ -70,10 +82,11 @@ impl Opens {
                 return Ok(node.has_writer);
             }
         }
-        // On NFS no lease says nothing of writers.
-        if file::may_be_shared(path.as_fd()) {
-            return Ok(false);
-        }
+        // Without `O_RDWR` the client cannot store to a mapping, which is not worth a search.
+        let search = || {
+            Ok(flags & libc::O_ACCMODE == libc::O_RDWR
+                && writers::find(path, &store.frozen)?.is_some())
+        };
         // The user may only be allowed to write or to execute it. Nothing is read.
         let open = || paths::reopen(path, libc::O_RDONLY);
         let probe = open().or_else(|error| {
@@ -81,8 +94,37 @@ impl Opens {
                 .or_else(|_| paths::check_access(path, AccessFlags::X_OK))
                 .map_err(|_| error)?;
             credentials::as_root(open)
-        })?;
-        Ok(has_conflict(&probe, false) == Some(true))
+        });
+        match probe.unless_unreadable()? {
+            Some(probe) => has_conflict(&probe, false)?.map_or_else(search, Ok),
+            None => search(),
+        }
+    }
+
+    /// After a write-back: returns a process that writes the file too, unless the client locks it. No open has found one that
+    /// came later, or that had the file open at a migration.
+    pub(super) fn find_rival(
+        &mut self,
+        store: &Store,
+        session: SessionId,
+        handle: Handle,
+    ) -> io::Result<Option<u32>> {
+        let file = store.file(session, handle)?;
+        let node = self
+            .by_handle
+            .get(&handle)
+            .and_then(|number| self.nodes.get_mut(number));
+        let Some(node) = node.filter(|node| {
+            node.searched_at
+                .is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL)
+        }) else {
+            return Ok(None);
+        };
+        if store.has_lock_holder(file)? || has_conflict(file, true)? == Some(false) {
+            return Ok(None);
+        }
+        node.searched_at = Some(Instant::now());
+        writers::find(file, &store.frozen)
     }
 
     pub(super) fn add(
@@ -96,6 +138,7 @@ impl Opens {
             handles: Vec::new(),
             is_exclusive: None,
             has_writer,
+            searched_at: None,
             _path: path,
         });
         node.handles.push(handle);
@@ -135,7 +178,7 @@ impl Opens {
         *node.is_exclusive.get_or_insert_with(|| {
             node.handles.first().is_some_and(|(handle, is_writable)| {
                 let file = store.file(session, *handle);
-                file.is_ok_and(|file| has_conflict(file, *is_writable) == Some(false))
+                file.is_ok_and(|file| matches!(has_conflict(file, *is_writable), Ok(Some(false))))
             })
         })
     }

@@ -382,6 +382,7 @@ impl Session {
                 Err(error) => self.answer(id, &failure(&error)),
             };
         }
+        let mapped = request.handle().filter(|_| context.is_write_back);
         let listener = match request {
             Request::Create(_, New::Socket(.., listener), _) => Some(listener),
             _ => None,
@@ -396,6 +397,14 @@ impl Session {
             (store.bound.take(), listener, &mut self.sockets)
         {
             sockets.add_bound(listener, socket);
+        }
+        if let Some((tracker, handle)) = self.tracker.as_mut().zip(mapped) {
+            match tracker.check_mapping(store, handle) {
+                Ok(text) => text.iter().for_each(|text| self.report(text)),
+                Err(error) => self.report(&format!(
+                    "cannot find the writers of a mapped file: {error}"
+                )),
+            }
         }
         self.send_changes();
         if let Some(answer) = answer {

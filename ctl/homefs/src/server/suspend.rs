@@ -7,6 +7,7 @@
 use crate::credentials;
 use crate::server::session::SavedSession;
 use crate::store::paths;
+use crate::store::paths::path_of;
 use crate::store::SavedStore;
 use crate::store::SessionId;
 use nix::errno::Errno;
@@ -16,12 +17,9 @@ use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
 use serde::Serialize;
-use std::ffi::OsStr;
-use std::fs;
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::path::PathBuf;
 
 /// It is stored, and may be read by a later release. So variants are only ever added.
 #[derive(Debug, Serialize, Deserialize)]
@@ -45,10 +43,6 @@ pub(crate) struct Trail {
     inode: u64,
     /// Its file handle, which has the generation.
     handle: Option<(i32, Vec<u8>)>,
-}
-
-fn path_of(file: &File) -> io::Result<PathBuf> {
-    fs::read_link(OsStr::from_bytes(paths::link(file)?.as_bytes()))
 }
 
 fn handle_of(file: &File) -> io::Result<Option<(i32, Vec<u8>)>> {

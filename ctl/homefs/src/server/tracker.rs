@@ -141,6 +141,19 @@ impl Tracker {
         std::mem::take(&mut self.watches.changes)
     }
 
+    /// After a write-back: returns what the user has to be told of the file.
+    pub(super) fn check_mapping(
+        &mut self,
+        store: &Store,
+        handle: Handle,
+    ) -> io::Result<Option<String>> {
+        let Some(pid) = self.opens.find_rival(store, self.session, handle)? else {
+            return Ok(None);
+        };
+        let path = paths::path_of(store.file(self.session, handle)?)?;
+        Ok(Some(format!("{} is not shared memory with process {pid} of the home node, which has it open for writing: migrate the job home if they need that", path.display())))
+    }
+
     /// Like [`Store::apply`].
     pub(super) fn apply(
         &mut self,
@@ -247,7 +260,7 @@ impl Tracker {
                 let opened = self.opened(store, &file, (handle, flags), places.first(), has_writer);
                 let answer = opened.and_then(|status| {
                     // The base of a merge follows only reads.
-                    let bytes = match store.has_lock_holder(&file)? {
+                    let bytes = match store.has_base(self.session, &file)? {
                         true => Vec::new(),
                         false => content(&file, &status, context)?,
                     };
@@ -364,9 +377,10 @@ impl Tracker {
                 .filter(|number| self.nodes.contains(*number)),
         };
         match number.filter(|_| flags & libc::O_DIRECTORY == 0) {
-            Some(number) => self
-                .opens
-                .has_writer(store, number, &*self.nodes.open(number)?),
+            Some(number) => {
+                self.opens
+                    .has_writer(store, number, &*self.nodes.open(number)?, *flags)
+            }
             None => Ok(false),
         }
     }

@@ -37,7 +37,6 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::FileExt;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -73,6 +72,8 @@ pub(crate) struct Store {
     lost: HashSet<(SessionId, Handle)>,
     locks: Locks,
     bases: Bases,
+    /// The frozen copies of the processes, which have their files open for a while.
+    pub(crate) frozen: Vec<u32>,
     /// The socket of the last [`crate::protocol::New::Socket`], until the caller takes it.
     pub(crate) bound: Option<OwnedFd>,
     waiting: Vec<(SessionId, u64, Request)>,
@@ -87,6 +88,7 @@ fn offset(number: u64) -> io::Result<i64> {
 impl Store {
     /// Takes the open files through which the frozen processes `pids` hold locks.
     pub(crate) fn borrow(&mut self, pids: Vec<u32>, files: Vec<OwnedFd>) {
+        self.frozen.clone_from(&pids);
         self.locks.borrow(pids, files);
     }
 
@@ -118,7 +120,7 @@ impl Store {
         data: &[u8],
     ) -> io::Result<Done> {
         let done = self.attempt(roots, session, &request, data)?;
-        self.update_bases(session, &request, data, &done)?;
+        self.update_base(session, &request, data, &done)?;
         if matches!(done, Done::Waiting) {
             if self.waiting.len() >= MAX_WAITING {
                 return Err(Errno::ENOLCK.into());
@@ -126,74 +128,6 @@ impl Store {
             self.waiting.push((session, id, request));
         }
         Ok(done)
-    }
-
-    /// Follows the client's page cache of a locked file.
-    fn update_bases(
-        &mut self,
-        session: SessionId,
-        request: &Request,
-        data: &[u8],
-        done: &Done,
-    ) -> io::Result<()> {
-        if self.bases.is_empty() && !self.locks.has_any() {
-            return Ok(());
-        }
-        self.bases.retain(|inode| self.locks.has_holder(inode));
-        let (file, known) = match (request, done) {
-            (Request::Read(handle, start, _), Done::Answer((_, bytes))) => {
-                (self.file(session, *handle)?, Some((*start, &bytes[..])))
-            }
-            (Request::Write(handle, Some(start)), Done::Answer((Outcome::Written(count), _))) => (
-                self.file(session, *handle)?,
-                data.get(..*count as usize).map(|data| (*start, data)),
-            ),
-            (Request::Write(handle, None) | Request::Allocate(handle, ..), _) => {
-                (self.file(session, *handle)?, None)
-            }
-            (Request::Open { flags, .. }, Done::File(file)) if flags & libc::O_TRUNC != 0 => {
-                (file, None)
-            }
-            (Request::Change(_, changes), Done::File(file)) if changes.size.is_some() => {
-                (file, None)
-            }
-            _ => return Ok(()),
-        };
-        let inode = paths::inode(file)?;
-        match known {
-            Some((start, bytes)) if self.locks.has_holder(inode) => {
-                self.bases.note((session, inode), start, bytes)
-            }
-            _ => self.bases.retain(|other| other != inode),
-        }
-        if let (Request::Read(.., size), Some((start, bytes))) = (request, known) {
-            if bytes.len() < *size as usize {
-                self.bases
-                    .truncate((session, inode), start + bytes.len() as u64);
-            }
-        }
-        Ok(())
-    }
-
-    /// Carries out a write that comes from a shared mapping.
-    pub(crate) fn write_back(
-        &mut self,
-        (session, handle): (SessionId, Handle),
-        start: u64,
-        data: &[u8],
-    ) -> io::Result<Done> {
-        self.note_write_back(session, handle)?;
-        self.bases.retain(|inode| self.locks.has_holder(inode));
-        let file = self.file(session, handle)?.try_clone()?;
-        let inode = paths::inode(&file)?;
-        let count = match self.locks.has_holder(inode) {
-            true => self
-                .bases
-                .write_back((session, inode), &file, start, data)
-                .map(|()| data.len())?,
-            false => file::write_at(file.as_fd(), data, Some(start))?,
-        };
-        Ok(Done::Answer((Outcome::Written(count as u32), Vec::new())))
     }
 
     /// Returns when [`Self::retry`] is due.
@@ -275,6 +209,7 @@ impl Store {
         file: File,
     ) -> io::Result<Done> {
         let found = file.try_clone()?;
+        self.add_base(session, handle, &file)?;
         self.files.insert((session, handle), file);
         Ok(Done::File(found))
     }
@@ -283,6 +218,7 @@ impl Store {
     pub(crate) fn end(&mut self, session: SessionId) {
         self.files.retain(|(own, _), _| *own != session);
         self.lost.retain(|(own, _)| *own != session);
+        self.bases.retain(|(own, _), _| *own != session);
         self.waiting.retain(|(own, ..)| *own != session);
         self.locks.end(session);
     }
@@ -383,12 +319,13 @@ impl Store {
             Request::Close(handle) => {
                 self.files.remove(&(session, *handle));
                 self.lost.remove(&(session, *handle));
+                self.remove_base(session, *handle);
                 self.locks.close(session, *handle);
                 Outcome::Done
             }
             Request::Read(handle, start, size) => {
                 bytes = vec![0; MAX_DATA.min(*size) as usize];
-                let count = file(handle)?.read_at(&mut bytes, *start)?;
+                let count = paths::read_at(file(handle)?, &mut bytes, *start)?;
                 bytes.truncate(count);
                 Outcome::Done
             }

@@ -37,7 +37,9 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The open flags that apply here. Each write says whether it appends, and the buffers are not aligned for `O_DIRECT`.
@@ -78,6 +80,10 @@ pub(crate) fn link(file: &File) -> io::Result<CString> {
     Ok(CString::new(procfs::path::own_fd(file.as_raw_fd()))?)
 }
 
+pub(crate) fn path_of(file: &File) -> io::Result<PathBuf> {
+    std::fs::read_link(procfs::path::own_fd(file.as_raw_fd()))
+}
+
 /// Opens a regular file or a directory again. Opening a device or a FIFO could block, or do more.
 pub(crate) fn reopen(file: &File, flags: i32) -> io::Result<File> {
     if ![libc::S_IFREG, libc::S_IFDIR].contains(&(stat(file)?.mode & libc::S_IFMT)) {
@@ -85,6 +91,19 @@ pub(crate) fn reopen(file: &File, flags: i32) -> io::Result<File> {
     }
     let flags = OFlag::from_bits_retain(flags & FLAGS) | OFlag::O_CLOEXEC;
     Ok(fcntl::open(link(file)?.as_c_str(), flags, Mode::empty())?.into())
+}
+
+/// Fills `buffer` as far as the file goes, and returns the count. The client's kernel takes a short read for the end of the
+/// file, but one also comes before an error.
+pub(crate) fn read_at(file: &File, buffer: &mut [u8], start: u64) -> io::Result<usize> {
+    let mut count = 0;
+    while count < buffer.len() {
+        match file.read_at(&mut buffer[count..], start + count as u64)? {
+            0 => break,
+            more => count += more,
+        }
+    }
+    Ok(count)
 }
 
 /// Opens what is at `path` beneath `root`, with `O_PATH`.

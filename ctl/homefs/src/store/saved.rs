@@ -77,7 +77,7 @@ impl Store {
             }
             if is_whole {
                 mapped.extend(one.is_mapped.then_some(one.key));
-                store.files.insert(one.key, file);
+                store.insert(one.key.0, one.key.1, file)?;
             } else {
                 store.locks.close(one.key.0, one.key.1);
                 store.lost.insert(one.key);

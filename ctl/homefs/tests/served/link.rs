@@ -3,6 +3,7 @@
 
 use pmig_relay::frame::Frame;
 use pmig_relay::frame::Kind;
+use pmig_relay::frame::Notice;
 use std::io::BufReader;
 use std::io::Write;
 use std::net::Shutdown;
@@ -15,7 +16,7 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct State {
     /// In each direction.
     pub(crate) latency: Duration,
@@ -26,6 +27,8 @@ pub(crate) struct State {
     /// The messages of the client, and the bytes of the server.
     pub(crate) requests: usize,
     pub(crate) answered_bytes: usize,
+    /// What either end has reported.
+    pub(crate) failures: Vec<String>,
 }
 
 #[derive(Default)]
@@ -65,6 +68,9 @@ impl Link {
             while let Ok(frame) = Frame::read(&mut from) {
                 let (mut state, mut bytes) =
                     (shared.0.lock().expect("a lock"), frame.bytes().to_vec());
+                if let Some(Notice::Failed(text)) = frame.notice() {
+                    state.failures.push(text);
+                }
                 if !is_request {
                     state.answered_bytes += bytes.len();
                 } else if frame.kind() == Kind::Message {

@@ -5,6 +5,7 @@ mod caching;
 mod lease;
 mod link;
 mod locks;
+mod mappings;
 mod names;
 mod outages;
 mod rig;
@@ -105,6 +106,14 @@ def until(is_true):
         assert time.monotonic() < deadline
         time.sleep(0.002)";
         self.run(&format!("python3 -I - <<'END'{PRELUDE}\n{program}\nEND"))
+    }
+
+    #[track_caller]
+    fn wait_for_report(&self, text: &str) {
+        until(|| {
+            self.link
+                .with(|link| link.failures.iter().any(|failure| failure.contains(text)))
+        });
     }
 
     /// Returns the requests and the answered bytes that `work` causes.

@@ -24,7 +24,7 @@ impl Served {
         assert!(status.expect("a shell").success(), "{script}");
     }
 
-    fn mount_at_home(&self, kind: &str, path: &str) {
+    pub(crate) fn mount_at_home(&self, kind: &str, path: &str) {
         let (path, none) = (self.home.join(path), None::<&str>);
         fs::create_dir_all(&path).expect("made");
         nix::mount::mount(none, &path, Some(kind), MsFlags::empty(), none).expect("mounted");
