@@ -58,6 +58,7 @@ use fuser::SessionACL;
 use pmig_relay::files::Place;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
+use std::collections::HashSet;
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -76,6 +77,9 @@ const LISTED_AHEAD: [&str; 8] = [
     "usr/sbin",
     "usr/share/locale",
 ];
+
+/// The file types that it shows. A device could be taken for a whiteout.
+const KINDS: [u8; 4] = [libc::DT_DIR, libc::DT_LNK, libc::DT_REG, libc::DT_UNKNOWN];
 
 /// The names of a directory at home, each with its inode number and `d_type`.
 type Listing = BTreeMap<Vec<u8>, (u64, u8)>;
@@ -98,6 +102,8 @@ pub(super) struct FillIn {
     nodes: Vec<Node>,
     by_path: HashMap<Vec<u8>, u64>,
     listings: HashMap<Vec<u8>, Arc<Listing>>,
+    /// The directories that the user may not read. Their listings are empty, but he may be allowed to search them.
+    unreadable: HashSet<Vec<u8>>,
 }
 
 fn place(path: &[u8]) -> Place {
@@ -126,6 +132,7 @@ impl FillIn {
             nodes: Vec::new(),
             by_path: HashMap::new(),
             listings: HashMap::new(),
+            unreadable: HashSet::new(),
         };
         new.add(Vec::new(), placeholder());
         thread::Builder::new().spawn(move || session.run())?;
@@ -159,7 +166,9 @@ impl FillIn {
     fn listing(&self, path: &[u8]) -> Option<Arc<Listing>> {
         let slash = path.iter().rposition(|byte| *byte == b'/');
         let is_missing = slash.is_some_and(|slash| {
-            let parent = self.listing(&path[..slash]);
+            let parent = self
+                .listing(&path[..slash])
+                .filter(|_| !self.unreadable.contains(&path[..slash]));
             parent.is_some_and(|parent| !parent.contains_key(&path[slash + 1..]))
         });
         match is_missing {
@@ -215,16 +224,19 @@ impl Client {
             match answer.outcome {
                 Outcome::Entries(some) => {
                     let next = some.last().map(|(_, next, ..)| *next);
-                    // A device could be taken for a whiteout.
-                    let kinds = [libc::DT_DIR, libc::DT_LNK, libc::DT_REG, libc::DT_UNKNOWN];
-                    let some = some.into_iter().filter(|one| kinds.contains(&one.2));
+                    let some = some.into_iter().filter(|one| KINDS.contains(&one.2));
                     all.extend(some.map(|(inode, _, kind, name)| (name, (inode, kind))));
                     if let Some(next) = next.filter(|_| !answer.data.is_empty()) {
                         return client.list_from(tid, (path, next), all, then);
                     }
                 }
                 // The user has no such directory at home.
-                Outcome::Failed(libc::ENOENT | libc::ENOTDIR | libc::ELOOP | libc::EACCES) => {}
+                Outcome::Failed(libc::ENOENT | libc::ENOTDIR | libc::ELOOP) => {}
+                Outcome::Failed(libc::EACCES) => {
+                    if let Some(own) = &mut client.fill_in {
+                        own.unreadable.insert(path.clone());
+                    }
+                }
                 Outcome::Failed(number) => return then(client, Err(number)),
                 _ => return then(client, Err(libc::EIO)),
             }
@@ -269,15 +281,31 @@ impl Client {
             Ok(false) => {}
             Err(error) => return reply.error(errno(error.raw_os_error().unwrap_or(libc::EIO))),
         }
+        let listed = directory.clone();
+        let is_unreadable = move |client: &Self| {
+            client
+                .fill_in
+                .iter()
+                .any(|own| own.unreadable.contains(&listed))
+        };
         let then = move |client: &mut Self, listing: Result<Arc<Listing>, i32>| match listing {
-            Ok(all) if all.contains_key(&name) => {
+            Ok(all) if all.contains_key(&name) || is_unreadable(client) => {
                 let stat = Call::Stat(Target::Path(place(&path)));
-                let then = move |client: &mut Self, answer: Answered, reply| {
-                    if let Some(status) = answer.outcome.status() {
-                        found(client, path, status.attributes, reply);
+                let then = move |client: &mut Self, answer: Answered| match (
+                    answer.outcome.status(),
+                    answer.outcome,
+                ) {
+                    (Some(status), _)
+                        if KINDS.contains(&((status.attributes.mode >> 12) as u8)) =>
+                    {
+                        found(client, path, status.attributes, reply)
                     }
+                    // The user has no such file at home, and a setuid program of this host may be looking.
+                    (Some(_), _) | (_, Outcome::Failed(libc::EACCES)) => reply.error(Errno::ENOENT),
+                    (_, Outcome::Failed(number)) => reply.error(errno(number)),
+                    _ => reply.error(Errno::EIO),
                 };
-                client.call_for(tid, stat, sequel(reply, then));
+                client.call_for(tid, stat, Box::new(then));
             }
             Ok(_) => reply.error(Errno::ENOENT),
             Err(number) => reply.error(errno(number)),

@@ -10,11 +10,16 @@ use crate::client::queue::Sender;
 use crate::client::queue::Work;
 use crate::client::Client;
 use fuser::INodeNo;
+use pmig_sys::gone::is_shortage;
 use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::mpsc;
 use std::thread;
+use std::time::Duration;
+
+/// The pause before a notification is sent again.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
 /// What is out of date in an inode. Its attributes always are.
 #[derive(Clone, Copy, Debug)]
@@ -24,19 +29,44 @@ pub(super) enum Stale {
     Pages,
 }
 
-/// Its calls fail only for what the kernel has forgotten, or after the unmount.
+/// Its threads end only with it, so sending to them cannot fail.
 pub(super) struct Notifier {
     entries: mpsc::Sender<Entry>,
     inodes: mpsc::Sender<(NodeId, Stale, Option<Work>)>,
 }
 
+/// Sends a notification until the kernel has taken it, or has nothing that it could be about.
+fn deliver(mut notify: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    loop {
+        let Err(error) = notify() else {
+            return Ok(());
+        };
+        match error.raw_os_error() {
+            // The node is forgotten, its ID is that of a file by now, or the file system is unmounted.
+            Some(libc::ENOENT | libc::ENOTDIR | libc::ENODEV | libc::EINVAL) => return Ok(()),
+            _ if is_shortage(&error) => thread::sleep(RETRY_PAUSE),
+            _ => return Err(error),
+        }
+    }
+}
+
+fn report(client: &Sender, result: io::Result<()>) {
+    if let Err(error) = result {
+        let text =
+            format!("a change at home may not be seen: cannot invalidate the cache: {error}");
+        client.push(move |client| client.stream.report(&text));
+    }
+}
+
 impl Notifier {
     pub(super) fn start(kernel: fuser::Notifier, client: &Sender) -> io::Result<Self> {
         let ((entries, expired), own) = (mpsc::channel(), kernel.clone());
+        let sender = client.clone();
         thread::Builder::new().spawn(move || {
             for Entry { parent, name } in expired {
                 // An invalidated dentry would show as deleted in `/proc/PID/fd`, even if its name is still right.
-                let _ = own.expire_entry(INodeNo(parent), OsStr::from_bytes(&name));
+                let expire = || own.expire_entry(INodeNo(parent), OsStr::from_bytes(&name));
+                report(&sender, deliver(expire));
             }
         })?;
         let ((inodes, all), client) = (
@@ -46,7 +76,10 @@ impl Notifier {
         thread::Builder::new().spawn(move || {
             for (node, stale, then) in all {
                 let start = if matches!(stale, Stale::Pages) { 0 } else { -1 };
-                let _ = kernel.inval_inode(INodeNo(node), start, 0);
+                report(
+                    &client,
+                    deliver(|| kernel.inval_inode(INodeNo(node), start, 0)),
+                );
                 then.into_iter().for_each(|work| client.push(work));
             }
         })?;
@@ -68,5 +101,27 @@ impl Notifier {
         then: impl FnOnce(&mut Client) + Send + 'static,
     ) {
         let _ = self.inodes.send((node, stale, Some(Box::new(then))));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_notification_is_repeated_after_a_shortage_and_fails_for_an_unknown_error() {
+        for (last, expected) in [(libc::ENOENT, None), (libc::EIO, Some(libc::EIO))] {
+            let mut errors = [libc::ENOMEM, last]
+                .into_iter()
+                .map(io::Error::from_raw_os_error);
+            let result = deliver(|| errors.next().map_or(Ok(()), Err));
+            assert_eq!(
+                (
+                    result.err().and_then(|error| error.raw_os_error()),
+                    errors.len()
+                ),
+                (expected, 0)
+            );
+        }
     }
 }

@@ -4,17 +4,16 @@
 //! The kernel may have walked dentries whose invalidation is still on its way. So the server checks them first, and the
 //! call gets `ESTALE` if one has changed. The kernel then repeats it once, and looks up each component (`LOOKUP_REVAL`).
 
+use crate::client::callers;
 use crate::client::nodes::Entry;
 use crate::client::Client;
 use crate::client::Pending;
-use crate::credentials;
 use crate::protocol::Dentry;
 use crate::protocol::New;
 use crate::protocol::NodeNumber;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Target;
-use pmig_sys::procfs::tasks;
 use std::collections::HashMap;
 use std::time::Duration;
 use std::time::Instant;
@@ -58,20 +57,6 @@ impl Retries {
     }
 }
 
-/// Returns whether a task is in `open` or `execve`. `mkdir` and its kin are not repeated if their last lookup fails.
-fn is_opening(tid: u32) -> bool {
-    let all = [
-        libc::SYS_open,
-        libc::SYS_openat,
-        libc::SYS_openat2,
-        libc::SYS_creat,
-        libc::SYS_execve,
-        libc::SYS_execveat,
-    ];
-    let call = credentials::as_root(|| tasks::try_syscall(tid));
-    matches!(call, Ok(Some((number, _))) if all.contains(&number))
-}
-
 /// Returns whether a request ends a system call that has a path, and is repeated. `bind` is not.
 fn acts_by_name(request: &Request) -> bool {
     match request {
@@ -91,6 +76,26 @@ fn acts_by_name(request: &Request) -> bool {
 }
 
 impl Client {
+    /// Returns whether a task may be in `open` or `execve`. `mkdir` and its kin are not repeated if their last lookup fails.
+    fn is_opening(&mut self, tid: u32) -> bool {
+        let all = [
+            libc::SYS_open,
+            libc::SYS_openat,
+            libc::SYS_openat2,
+            libc::SYS_creat,
+            libc::SYS_execve,
+            libc::SYS_execveat,
+        ];
+        match callers::system_call(tid) {
+            Ok(call) => call.is_some_and(|(number, _)| all.contains(&number)),
+            // As with `kernel.yama.ptrace_scope=3`. An error is better than a missing file or an old size.
+            Err(error) => {
+                self.stream.report(&format!("mkdir may give ESTALE after a rename at home: cannot read the system call of a process: {error}"));
+                true
+            }
+        }
+    }
+
     /// Returns the cached entries that a request of `tid` may have come through.
     pub(super) fn dentries_of(&self, tid: u32, request: &mut Request) -> Vec<Dentry> {
         if request.looked_up().is_none() && !acts_by_name(request) {
@@ -124,7 +129,7 @@ impl Client {
 
     /// Returns whether a task would repeat its call after `ESTALE`, which it then has to get.
     pub(super) fn ask_for_retry(&mut self, tid: u32, node: Option<NodeNumber>) -> bool {
-        let would = is_opening(tid);
+        let would = self.is_opening(tid);
         if would {
             self.retries.note(tid, node.into_iter().collect());
         }
@@ -157,7 +162,7 @@ impl Client {
                 });
                 // After any error in revalidating a dentry, the kernel drops it and asks again.
                 let was_known = entry.is_some_and(|entry| self.nodes.removed(&entry));
-                match looked_up.is_some() && (was_known || !is_opening(tid)) {
+                match looked_up.is_some() && (was_known || !self.is_opening(tid)) {
                     true => (last.map(|retry| retry.nodes), Outcome::Failed(libc::ENOENT)),
                     false => (Some(moved), Outcome::Failed(libc::ESTALE)),
                 }

@@ -71,6 +71,8 @@ pub(super) struct Sockets {
     accepted: ChannelId,
     /// When binding or accepting is tried again.
     retry_at: Option<Instant>,
+    /// Why an address that is free cannot be bound, until that is reported.
+    bind_error: Option<io::Error>,
     /// Whether the addresses are left to the processes, which come home.
     is_yielding: bool,
     /// The requests that have a thread.
@@ -104,6 +106,7 @@ impl Sockets {
             listeners: BTreeMap::new(),
             accepted: 0,
             retry_at: None,
+            bind_error: None,
             is_yielding: false,
             running: HashSet::new(),
             finished: mpsc::channel(),
@@ -216,10 +219,21 @@ impl Sockets {
             .values_mut()
             .filter(|one| one.socket.is_none() && !self.is_yielding)
         {
-            listener.socket = listener
+            match listener
                 .address
                 .as_ref()
-                .and_then(|(kind, address)| bind(*kind, address).ok());
+                .map(|(kind, address)| bind(*kind, address))
+                .transpose()
+            {
+                Ok(socket) => listener.socket = socket,
+                // It is taken, or this host has no IPv6.
+                Err(error)
+                    if matches!(
+                        error.raw_os_error(),
+                        Some(libc::EADDRINUSE | libc::EADDRNOTAVAIL | libc::EAFNOSUPPORT)
+                    ) => {}
+                Err(error) => self.bind_error = Some(error),
+            }
             if listener.socket.is_none() {
                 self.retry_at = Some(Instant::now() + BIND_INTERVAL);
             }
@@ -301,6 +315,9 @@ impl Sockets {
         let own = self.channels.serve(entries, stream);
         if self.timeout() == Some(Duration::ZERO) {
             self.bind_all();
+        }
+        if let Some(error) = self.bind_error.take() {
+            stream.report(&format!("the home node does not reach a listener: {error}"));
         }
         if own.iter().all(|entry| entry.revents == 0) {
             return;

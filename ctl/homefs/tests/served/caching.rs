@@ -198,3 +198,18 @@ os.sendfile(1, os.open('f', os.O_RDONLY), 0, 99)",
     );
     assert_eq!(found, "old and new");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn an_open_has_the_new_size_if_the_system_call_of_its_task_cannot_be_read() {
+    // With an /etc of its own, the client has a private mount namespace.
+    let rig = Served::with(|setup| (setup.uid, setup.etc) = (0, Some("")));
+    rig.link.with(|link| link.latency = 10 * crate::SLOW);
+    let client = rig.client.pid;
+    let found = rig.python(&format!("
+subprocess.run(f'nsenter -t {client} -m mount --bind /proc/{client}/clear_refs /proc/{{os.getpid()}}/syscall'.split(), check=True)
+open(H + '/f', 'w').write('old'); os.listdir(); os.stat('f'); open(H + '/f', 'a').write(' and new')
+os.sendfile(1, os.open('f', os.O_RDONLY), 0, 99)"));
+    assert_eq!(found, "old and new");
+    rig.wait_for_report("cannot read the system call");
+}

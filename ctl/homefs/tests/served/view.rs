@@ -244,3 +244,12 @@ fn a_file_that_only_home_has_can_be_open_twice() {
         "text\n"
     );
 }
+
+#[test]
+#[ignore = "needs root"]
+fn what_home_adds_is_found_in_a_directory_that_cannot_be_listed() {
+    let view = Served::view_of(
+        "mkdir -p etc/only-home/d; echo text >etc/only-home/d/f; chmod 711 etc/only-home",
+    );
+    assert_eq!(view.run("cat /etc/only-home/d/f"), "text\n");
+}

@@ -49,9 +49,14 @@ impl Interceptor {
         };
         let is_meant = self.job.serves(&link)?
             && kinds.contains(&file::status_of_cached(link.as_fd())?.kind());
-        is_meant
-            .then(|| Ok(job::copy((call.tid, fd))?.0))
-            .transpose()
+        match is_meant.then(|| job::copy((call.tid, fd))).transpose() {
+            // This host's kernel would let the call succeed, without any effect at home.
+            Err(error) if error.raw_os_error().is_none() => {
+                self.report("syncfs() and locks on directories give EIO", Err(error));
+                Err(io::Error::from_raw_os_error(libc::EIO))
+            }
+            copy => Ok(copy?.map(|(file, _)| file)),
+        }
     }
 
     pub(super) fn flock(&self, listener: &Listener, call: &Notification) -> io::Result<Verdict> {

@@ -48,10 +48,8 @@ pub(super) fn read_memory(tid: u32, address: u64, length: usize) -> io::Result<O
         inspecting(File::open(procfs::path::mem(tid)))?,
         vec![0; length],
     );
-    Ok(memory
-        .read_exact_at(&mut bytes, address)
-        .is_ok()
-        .then_some(bytes))
+    let read = memory.read_exact_at(&mut bytes, address);
+    Ok(read.unless_unreadable()?.map(|()| bytes))
 }
 
 /// Returns a copy of a file descriptor, and its inode number.
@@ -74,11 +72,7 @@ pub(super) fn socket_at((task, fd): Holder) -> io::Result<Option<u64>> {
 }
 
 fn numbers(status: &Status, key: &str) -> Vec<u32> {
-    let words = status
-        .field(key)
-        .unwrap_or_default()
-        .split_ascii_whitespace();
-    words.filter_map(|word| word.parse().ok()).collect()
+    procfs::numbers(status.field(key).unwrap_or_default())
 }
 
 /// Returns the effective IDs of a task.

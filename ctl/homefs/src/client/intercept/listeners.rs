@@ -3,6 +3,7 @@
 //!
 //! A socket is known by its inode number, and never kept open: the processes may close it at any time.
 
+use crate::client::callers;
 use crate::client::intercept::connect::loopback;
 use crate::client::intercept::job;
 use crate::client::intercept::job::Holder;
@@ -20,7 +21,6 @@ use pmig_relay::spec::ChannelId;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
 use pmig_sys::process;
-use pmig_sys::procfs::tasks;
 use pmig_sys::seccomp::Notification;
 use std::collections::HashMap;
 use std::fs::File;
@@ -32,11 +32,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::MutexGuard;
 use std::sync::PoisonError;
-use std::time::Duration;
-use std::time::Instant;
 
-/// How long a task that has sent a FUSE request may take to wait for it.
-const SLEEP_LIMIT: Duration = Duration::from_secs(5);
 /// The UID and GID that stand for another user in a confined view.
 const OVERFLOW_ID: u32 = 65534;
 
@@ -61,15 +57,8 @@ pub(super) struct Listeners {
 /// since no socket can be bound to an existing file.
 pub(in crate::client) fn new_socket(tid: u32, mode: u32) -> io::Result<New> {
     credentials::as_root(|| {
-        // procfs has the call only once the task sleeps, which it is about to.
-        let deadline = Instant::now() + SLEEP_LIMIT;
-        let fd = loop {
-            match tasks::try_syscall(tid)? {
-                Some((libc::SYS_bind, [fd, _])) => break fd,
-                Some(_) => return Ok(New::Node(mode)),
-                None if Instant::now() >= deadline => return Err(io::ErrorKind::TimedOut.into()),
-                None => std::thread::sleep(Duration::from_micros(200)),
-            }
+        let Some((libc::SYS_bind, [fd, _])) = callers::system_call(tid)? else {
+            return Ok(New::Node(mode));
         };
         let (socket, inode) = job::copy((tid, fd as u32))?;
         Ok(

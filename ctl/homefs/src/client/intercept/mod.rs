@@ -23,6 +23,8 @@ use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::SocketRequest;
 use nix::errno::Errno;
+use nix::sys::socket::setsockopt;
+use nix::sys::socket::sockopt;
 use pmig_relay::files::ViewSetup;
 use pmig_relay::spec::ChannelId;
 use pmig_sys::process;
@@ -177,9 +179,25 @@ impl Interceptor {
     /// Relays a connection that the server has, or without a `socket` closes it. The IDs are those of its peer at home.
     fn take(&self, channel: ChannelId, socket: Option<(OwnedFd, [u32; 2])>) {
         self.client.push(move |client| {
+            if let Some((own, _)) = socket.as_ref().filter(|_| client.is_severed) {
+                // A reset, where a close would be the end of the peer's data. Every socket takes this option.
+                let _ = setsockopt(
+                    own,
+                    sockopt::Linger,
+                    &libc::linger {
+                        l_onoff: 1,
+                        l_linger: 0,
+                    },
+                );
+            }
             let socket = socket.filter(|_| !client.is_severed);
-            let is_taken = socket
-                .is_some_and(|(own, ids)| client.channels.add_socket(channel, own, ids).is_ok());
+            let added = socket.map(|(own, ids)| client.channels.add_socket(channel, own, ids));
+            if let Some(Err(error)) = &added {
+                client.stream.report(&format!(
+                    "a connection with the home node was closed: {error}"
+                ));
+            }
+            let is_taken = matches!(added, Some(Ok(())));
             client.has_connected |= is_taken;
             client.tell(
                 client.side(),
