@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The server on the home node. It ends with its last session.
 
+mod automount;
 mod grants;
 mod nodes;
 mod opens;

@@ -7,6 +7,7 @@
 use crate::credentials;
 use crate::protocol::Attributes;
 use crate::protocol::NodeNumber;
+use crate::server::automount;
 use crate::server::grants::Grants;
 use crate::server::suspend::Trail;
 use crate::store::paths;
@@ -21,6 +22,7 @@ use std::collections::HashMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Weak;
 use std::time::Duration;
@@ -70,6 +72,8 @@ pub(super) struct Nodes {
     /// The `O_PATH` file descriptors of nodes with a file handle, and when each was last used.
     held: HashMap<NodeNumber, (Arc<File>, Instant)>,
     mounts: HashMap<u64, Weak<File>>,
+    /// The directories of autofs, each with its path.
+    triggers: HashMap<NodeNumber, PathBuf>,
     last: NodeNumber,
 }
 
@@ -129,8 +133,7 @@ impl Nodes {
             if let Some((file, _)) = trail.follow(root)? {
                 let own = paths::stat(&file)?;
                 let identity = identity(&file, &own)?;
-                let anchor = self.anchor_of(&file, &own, identity.0)?;
-                self.insert(number, identity, anchor);
+                self.bind(number, &file, &own, identity)?;
                 self.all
                     .entry(number)
                     .and_modify(|node| node.references = references);
@@ -139,18 +142,48 @@ impl Nodes {
         Ok(())
     }
 
-    fn anchor_of(&mut self, file: &File, own: &Attributes, mount_id: u64) -> io::Result<Anchor> {
-        Ok(match self.handle_of(file, own, mount_id)? {
+    /// Makes `number` the node of a file. It keeps its references.
+    fn bind(
+        &mut self,
+        number: NodeNumber,
+        file: &File,
+        own: &Attributes,
+        identity: Identity,
+    ) -> io::Result<()> {
+        let anchor = match self.handle_of(file, own, identity.0)? {
             Some(handle) => Anchor::Handle(handle),
             None => Anchor::File(path_of(file)?),
-        })
+        };
+        match matches!(anchor, Anchor::File(_))
+            && own.is_directory()
+            && automount::is_trigger(file)?
+        {
+            true => self.triggers.insert(number, paths::path_of(file)?),
+            false => self.triggers.remove(&number),
+        };
+        self.insert(number, identity, anchor);
+        Ok(())
+    }
+
+    /// Before a node is used as a directory: has it mounted, if it is an automount point.
+    pub(super) fn enter(&mut self, number: NodeNumber) -> io::Result<()> {
+        if !self.triggers.contains_key(&number) {
+            return Ok(());
+        }
+        let mounted = automount::mount(&*self.open(number)?)?;
+        let own = paths::stat(&mounted)?;
+        self.bind(number, &mounted, &own, identity(&mounted, &own)?)
     }
 
     fn insert(&mut self, number: NodeNumber, identity: Identity, anchor: Anchor) {
+        let old = self.all.remove(&number);
+        if let Some(old) = &old {
+            self.by_identity.remove(&old.identity);
+        }
         let node = Node {
             identity,
             anchor,
-            references: 0,
+            references: old.map_or(0, |old| old.references),
         };
         self.all.insert(number, node);
         self.by_identity.insert(identity, number);
@@ -217,11 +250,21 @@ impl Nodes {
         if self.all.len() >= MAX_NODES {
             return Err(Errno::ENFILE.into());
         }
-        let anchor = self.anchor_of(file, own, identity.0)?;
+        // A process at home may have triggered an automount.
+        if own.is_directory() && !self.triggers.is_empty() {
+            let path = paths::path_of(file).unless_unreadable()?;
+            if let Some((&number, _)) = self
+                .triggers
+                .iter()
+                .find(|(_, point)| Some(*point) == path.as_ref())
+            {
+                return self.bind(number, file, own, identity).map(|()| number);
+            }
+        }
         loop {
             self.last = self.last.wrapping_add(1).max(FIRST_NUMBER);
             if !self.all.contains_key(&self.last) {
-                self.insert(self.last, identity, anchor);
+                self.bind(self.last, file, own, identity)?;
                 return Ok(self.last);
             }
         }
@@ -284,6 +327,7 @@ impl Nodes {
         }
         self.all.remove(&number);
         self.held.remove(&number);
+        self.triggers.remove(&number);
         true
     }
 

@@ -5,6 +5,7 @@
 //! their paths, and only if they are the same inodes.
 
 use crate::credentials;
+use crate::server::automount;
 use crate::server::session::SavedSession;
 use crate::store::paths;
 use crate::store::paths::path_of;
@@ -87,14 +88,19 @@ impl Trail {
                 .unless_gone()?,
             found => found,
         };
-        let Some(file) = found else {
+        let Some(mut file) = found else {
             return Ok(None);
         };
+        // It was mounted before the reboot, since autofs has no file handles.
+        if self.handle.is_some() && automount::is_trigger(&file)? {
+            file = automount::mount(&file)?;
+        }
         let own = paths::stat(&file)?;
-        // /run and /tmp are new at each boot.
+        // /run, /tmp and autofs are new at each boot.
         let is_renewed = || {
-            let is_tmpfs = statfs::fstatfs(&file)?.filesystem_type() == statfs::TMPFS_MAGIC;
-            io::Result::Ok(is_tmpfs && is_reached && own.is_directory())
+            let kind = statfs::fstatfs(&file)?.filesystem_type();
+            let is_new = [statfs::TMPFS_MAGIC, statfs::AUTOFS_SUPER_MAGIC].contains(&kind);
+            io::Result::Ok(is_new && is_reached && own.is_directory())
         };
         let is_same = own.inode == self.inode && handle_of(&file)? == self.handle;
         Ok((is_same || is_renewed()?).then_some((file, is_same)))

@@ -18,6 +18,7 @@ use crate::protocol::Request;
 use crate::protocol::Status;
 use crate::protocol::Target;
 use crate::protocol::OPEN_FOR_EXEC;
+use crate::server::automount;
 use crate::server::grants::Grants;
 use crate::server::nodes::Nodes;
 use crate::server::nodes::SavedNodes;
@@ -184,6 +185,11 @@ impl Tracker {
             .collect();
         let mut roots = Roots::default();
         for place in &places {
+            if !place.path.is_empty()
+                || matches!(request, Request::Open { .. } | Request::StatFs(_))
+            {
+                self.nodes.enter(place.root)?;
+            }
             // A place without its root gives `ENOENT`.
             roots.0.extend(
                 self.nodes
@@ -219,6 +225,9 @@ impl Tracker {
                 } if flags & OPEN_FOR_EXEC != 0 => {
                     let program = open_program(&store.find(&roots, self.session, target)?, grants)?;
                     store.insert(self.session, handle, program)
+                }
+                Request::Stat(Target::Path(ref place)) if is_lookup => {
+                    automount::look_up(&roots, place).map(Done::File)
                 }
                 _ => store.execute(&roots, (self.session, id), request.clone(), data),
             });

@@ -117,11 +117,14 @@ pub(crate) fn resolve(root: &File, path: &[u8]) -> io::Result<File> {
             .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | more);
         fcntl::openat2(root, path, how).map(File::from)
     };
-    let file = match open(ResolveFlag::RESOLVE_NO_XDEV) {
-        Err(Errno::EXDEV) => open(ResolveFlag::empty())?,
-        found => return Ok(found?),
-    };
-    // procfs lets a process do more to itself than its user may.
+    match open(ResolveFlag::RESOLVE_NO_XDEV) {
+        Err(Errno::EXDEV) => unless_procfs(open(ResolveFlag::empty())?),
+        found => Ok(found?),
+    }
+}
+
+/// procfs lets a process do more to itself than its user may.
+pub(crate) fn unless_procfs(file: File) -> io::Result<File> {
     match statfs::fstatfs(&file).map(|own| own.filesystem_type()) {
         Ok(statfs::PROC_SUPER_MAGIC) => Err(Errno::EACCES.into()),
         // Another file system may refuse the call.
