@@ -112,12 +112,41 @@ mod tests {
     use super::*;
     use pmig_relay::files::Suspended;
 
-    #[test]
-    fn version_1_opens_whole() {
-        let golden = include_bytes!("../../tests/suspended-1");
+    /// Returns the state in a golden file, all of which must be written the same again.
+    fn parse(golden: &[u8]) -> Saved {
         let stored: Suspended = postcard::from_bytes(golden).expect("it parses");
         let saved: Saved = postcard::from_bytes(&stored.state).expect("it parses");
         assert_eq!(postcard::to_stdvec(&saved).ok(), Some(stored.state));
+        saved
+    }
+
+    #[test]
+    fn version_1_opens_whole() {
+        let saved = parse(include_bytes!("../../tests/suspended-1"));
         assert!(matches!(saved, Saved::First { sessions, .. } if sessions.len() == 1));
+    }
+
+    #[test]
+    fn the_view_that_release_0_4_0_has_saved_keeps_its_meaning() {
+        let text = format!("{:?}", parse(include_bytes!("../../tests/suspended-0.4.0")));
+        for part in [
+&format!("path: {:?}", b"work/log"),
+&format!("(1, Abstract({:?}))", b"pmig-golden"),
+"(1, Tcp(127.0.0.1:",
+"trail: None",
+"is_whole: false, range: LockRange { start: 2, last: 4, is_exclusive: false }, action: Try }], is_mapped: true",
+"is_exclusive: true }, action: Wait }",
+"has_failed: false",
+] { assert!(text.contains(part), "no {part} in {text}"); }
+    }
+
+    #[test]
+    fn version_2_has_the_rights_of_the_job() {
+        let saved = parse(include_bytes!("../../tests/suspended-2"));
+        let Saved::Second { rights, .. } = saved else {
+            panic!("{saved:?}");
+        };
+        let uids: Vec<_> = rights.users.iter().map(|user| user.uid).collect();
+        assert_eq!((uids, rights.capabilities), (vec![0], 0xc0));
     }
 }
