@@ -12,6 +12,7 @@
 //! For a service with exit hooks ([`hooks`]), the drop-ins change only while its processes are frozen: on the source at
 //! the commit, and on the destination before the thaw. So it cannot exit while its hooks are disabled.
 
+pub mod accounting;
 pub(crate) mod adapter;
 mod dbus;
 pub mod drop_in;

@@ -2,6 +2,7 @@
 //! Transient systemd scopes (systemd.scope(5)). Whatever must outlive the agent gets one, because `systemctl kill` and
 //! the end of a login session reach every process in the agent's cgroup. systemd removes a scope once it is empty.
 
+use crate::systemd::accounting::Accounting;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Setting;
 use crate::systemd::service::is_managed;
@@ -94,16 +95,25 @@ pub fn is_for_arrival(directory: &Path) -> bool {
 
 /// Starts the scope whose cgroup is `directory`, and waits until the process `pid` is in it.
 pub fn start(directory: &Path, pid: u32, purpose: Purpose) -> io::Result<()> {
+    start_with(directory, pid, purpose, Vec::new())
+}
+
+fn start_with(directory: &Path, pid: u32, purpose: Purpose, more: Vec<Setting>) -> io::Result<()> {
     let mut names = directory.iter().rev().map(|name| name.to_string_lossy());
     let (name, slice) =
         Option::zip(names.next(), names.next()).ok_or(io::ErrorKind::InvalidInput)?;
     let mut settings = vec![
         ("PIDs", vec![pid].into()),
-        ("Slice", slice.into_owned().into()),
+        // systemd puts an underscore before a name that could be taken for a file of the kernel.
+        (
+            "Slice",
+            slice.strip_prefix('_').unwrap_or(&slice).to_owned().into(),
+        ),
         ("TasksMax", INFINITY.into()),
         ("CollectMode", "inactive-or-failed".into()),
     ];
     settings.extend(purpose.settings());
+    settings.extend(more);
     Manager::System.start_transient(&name, purpose.job_mode(), &settings)?;
     match cgroup_directory(pid)? == directory {
         true => Ok(()),
@@ -126,9 +136,20 @@ pub struct Adoption(Option<JoinHandle<io::Result<()>>>);
 impl Adoption {
     /// Begins it.
     pub fn start(pid: u32) -> io::Result<Self> {
-        let spawn = |directory: PathBuf| {
+        Self::charged_to(pid, &Accounting::default())
+    }
+
+    /// Begins it for a relay that works for a job.
+    pub fn charged_to(pid: u32, job: &Accounting) -> io::Result<Self> {
+        let spawn = |mut directory: PathBuf| {
+            let mut settings = job.settings();
+            if let Some((slice, name)) = job.slice().zip(directory.file_name()) {
+                directory = slice.join(name);
+                // A shutdown stops the slice, and the agent must have suspended the server by then.
+                settings.push(("Before", vec![AGENT_UNIT].into()));
+            }
             let thread = thread::Builder::new().name("scope".into());
-            thread.spawn(move || start(&directory, pid, Purpose::Relay))
+            thread.spawn(move || start_with(&directory, pid, Purpose::Relay, settings))
         };
         let thread = Purpose::Relay.new_directory()?.map(spawn);
         thread.transpose().map(Self)
