@@ -8,9 +8,12 @@ use crate::ties::table::TieTable;
 use pmig_relay::files::Suspended;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
+use pmig_runtime::systemd::accounting::Accounting;
 use pmig_runtime::systemd::manager;
 use pmig_state::resources::homefs::export;
 use pmig_sys::gone::UnlessGone;
+use serde::Deserialize;
+use serde::Serialize;
 use std::fs;
 use std::fs::File;
 use std::io;
@@ -24,6 +27,12 @@ use std::time::Duration;
 
 /// How long a server may take to describe all its files.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+
+/// What follows the [`Suspended`] in the file, except in one of 0.4.0. Variants are only ever added.
+#[derive(Serialize, Deserialize)]
+enum Trailer {
+    First(Accounting),
+}
 
 fn path(table: &TieTable, record: &Record) -> PathBuf {
     table
@@ -53,6 +62,7 @@ pub(super) fn is_due(record: &Record) -> io::Result<bool> {
 
 /// Stores the state of a server, which exits.
 pub(super) fn suspend(table: &TieTable, record: &Record, server: BorrowedFd<'_>) -> io::Result<()> {
+    let trailer = Trailer::First(Accounting::of(record.process.pid)?);
     let (own, theirs) = mailbox::pair()?;
     mailbox::send(server, &Order::Suspend, &[theirs.as_fd()])?;
     drop(theirs);
@@ -60,7 +70,8 @@ pub(super) fn suspend(table: &TieTable, record: &Record, server: BorrowedFd<'_>)
         return Err(io::ErrorKind::TimedOut.into());
     }
     let state = mailbox::receive::<Result<Suspended, String>>(own.as_fd())?.0;
-    let bytes = postcard::to_stdvec(&state.map_err(io::Error::other)?).map_err(io::Error::other)?;
+    let bytes = postcard::to_stdvec(&(state.map_err(io::Error::other)?, trailer))
+        .map_err(io::Error::other)?;
     let path = path(table, record);
     let temporary = path.with_extension("unfinished");
     let mut file = File::options()
@@ -84,7 +95,12 @@ pub(super) fn resume(table: &TieTable, mut record: Record) -> io::Result<Record>
     };
     // An earlier agent may have got as far as the record.
     if record.process.find()?.is_none() {
-        let pid = export::resume(postcard::from_bytes(&bytes).map_err(io::Error::other)?)?;
+        let (state, rest) = postcard::take_from_bytes(&bytes).map_err(io::Error::other)?;
+        let Trailer::First(job) = match rest {
+            [] => Trailer::First(Accounting::default()),
+            _ => postcard::from_bytes(rest).map_err(io::Error::other)?,
+        };
+        let pid = export::resume(state, &job)?;
         record.process = Process::of(pid)?;
         table.update(record.key(), true, |own| {
             own.process = record.process.clone()

@@ -121,9 +121,9 @@ impl HostMachine {
             return Ok(None);
         };
         let table = self.ties.as_deref().ok_or(io::ErrorKind::Unsupported)?;
-        let export = Export::start(image)?;
-        export.grant(tree)?;
         let root = tree.first().map_or(0, |image| image.host_pid());
+        let export = Export::start(image, root)?;
+        export.grant(tree)?;
         ties::homefs::add_server(table, image, migration, [export.pid(), root])?;
         Ok(Some(export))
     }

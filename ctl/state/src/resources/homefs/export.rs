@@ -16,9 +16,11 @@ use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::program::Spawned;
 use pmig_relay::program::FILE_SERVER;
+use pmig_runtime::systemd::accounting::Accounting;
 use pmig_runtime::systemd::scope::Adoption;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
+use pmig_sys::procfs;
 use pmig_sys::procfs::tasks;
 use pmig_wire::file::LockKind;
 use std::collections::HashSet;
@@ -54,15 +56,16 @@ pub(super) fn open_all(image: &HomefsImage) -> io::Result<Vec<OwnedFd>> {
         .collect()
 }
 
-fn spawn() -> io::Result<(Spawned, Adoption)> {
+fn spawn(job: &Accounting) -> io::Result<(Spawned, Adoption)> {
     let server = Spawned::new(FILE_SERVER)?;
-    server.exempt_from_oom_killer()?;
-    Adoption::start(server.pid).map(|adoption| (server, adoption))
+    // The OOM killer takes it last. If it were exempt, it would spin in a page fault once files fill its cgroup.
+    fs::write(procfs::path::of(server.pid, "oom_score_adj"), "-999")?;
+    Adoption::charged_to(server.pid, job).map(|adoption| (server, adoption))
 }
 
 /// Starts the server of a view again, and returns its PID. The calling thread must be in the host's mount namespace.
-pub fn resume(suspended: Suspended) -> io::Result<u32> {
-    let (server, mut adoption) = spawn()?;
+pub fn resume(suspended: Suspended, job: &Accounting) -> io::Result<u32> {
+    let (server, mut adoption) = spawn(job)?;
     adoption.wait()?;
     let root = File::open("/")?.into();
     server.start(FilesSetup::Resumed(suspended), &[root])?;
@@ -70,12 +73,12 @@ pub fn resume(suspended: Suspended) -> io::Result<u32> {
 }
 
 impl Export {
-    /// Starts the server. The calling thread must be in the host's mount namespace.
-    pub fn start(image: &HomefsImage) -> io::Result<Self> {
+    /// Starts the server for the process `root`. The calling thread must be in the host's mount namespace.
+    pub fn start(image: &HomefsImage, root: u32) -> io::Result<Self> {
         let (lease, theirs) = mailbox::pair()?;
         let mut files = open_all(image)?;
         files.push(theirs);
-        let (server, adoption) = spawn()?;
+        let (server, adoption) = spawn(&Accounting::of(root)?)?;
         let setup = match image.view {
             Some(_) => FilesSetup::ViewServer(image.user.clone()),
             None => FilesSetup::Server(image.user.clone()),
