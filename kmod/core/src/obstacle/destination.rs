@@ -235,6 +235,9 @@ obstacles! {
     CONTAINER_NETWORK, Refusal, Destination, "O19", "container-network",
         "the engine on the destination cannot give {object} the same network as on this host",
         "create a network with the same name and subnet on the destination";
+    RELAY_FORBIDDEN, Refusal, Destination, "F5", "relay-forbidden-there",
+        "the destination cannot take a process that has a home node: {object}",
+        "choose another destination";
     RELAY_MISSING, Refusal, Destination, "F5", "relay-missing-there",
         "the destination cannot relay ties: {object}",
         "install pmig-relay there, beside pmigctl or in /usr/libexec/pmig, and reload the module";

@@ -19,6 +19,9 @@ obstacles! {
     PMIG_ITSELF, Refusal, Source, "O1", "pmig-itself",
         "{object} is pmig itself, or an ancestor of pmig",
         "run pmigctl from a shell that is not being migrated";
+    MIGRATED, Refusal, Source, "O1", "migrated-already",
+        "{object} only stands in for a migrated job, or relays for one",
+        "name the job on the host where it runs, which `pmigctl ties` shows, or bring it home first";
     EXITING, Refusal, Source, "O1", "exiting",
         "{object} is exiting, dumping core, or a zombie",
         "there is nothing left to migrate";

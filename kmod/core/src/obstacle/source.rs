@@ -182,6 +182,12 @@ obstacles! {
     PARENT_WAITS, Refusal, Source, "P2", "parent-waits",
         "the parent of {object} would see it killed: ssh, own namespaces, AppArmor or several parents rule out a deputy",
         "migrate the parent too, or accept this with --home=never";
+    TIE_UNCONFIRMED, Note, Source, "F5", "tie-unconfirmed",
+        "{object} could not be surveyed at rest, so a pipe or socket may only seem to be a tie",
+        "if it must not depend on this host, migrate it from here with --home=never";
+    RELAY_FORBIDDEN, Refusal, Source, "F5", "relay-forbidden",
+        "{object} needs a home node, which kernel.yama.ptrace_scope=3 on this host rules out",
+        "let the process emigrate instead, with --home=never";
     RELAY_MISSING, Refusal, Source, "F5", "relay-missing",
         "{object} has ties, but this host lacks a static pmig-relay that starts, or has an older pmig.ko loaded",
         "install pmig-relay beside pmigctl or in /usr/libexec/pmig and reload the module, or use --home=never";
