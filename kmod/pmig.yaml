@@ -395,6 +395,7 @@ operations:
       value: 10
       doc: >-
         Applies the records to the frozen vessel (threads, registers, restart blocks, pending signals, timers, usage).
+        With socket, it takes the file lock in ranges through that file instead, although another owner holds it.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -403,6 +404,9 @@ operations:
             - session
             - pid
             - records
+            - socket
+            - ranges
+            - control
     -
       name: commit
       value: 11
@@ -590,7 +594,9 @@ operations:
     -
       name: in-flight
       value: 25
-      doc: Returns a file descriptor for the file in flight at this index in a unix socket. The message stays queued.
+      doc: >-
+        Returns a file descriptor for the file in flight at this index in a unix socket. The message stays queued.
+        With pid, it returns the file that this process has mapped at the address in bytes instead.
       attribute-set: pmig
       flags: [ admin-perm ]
       do:
@@ -598,6 +604,8 @@ operations:
           attributes:
             - socket
             - kind
+            - pid
+            - bytes
         reply:
           attributes:
             - socket

@@ -11,6 +11,7 @@ use crate::kx::host;
 use crate::kx::inet;
 use crate::kx::label;
 use crate::kx::landlock;
+use crate::kx::lock;
 use crate::kx::mm::Mm;
 use crate::kx::netlink::Dump;
 use crate::kx::netlink::Failure;
@@ -34,6 +35,7 @@ use crate::stream::Counts;
 use kernel::sync::Arc;
 use pmig_core::validate;
 use pmig_core::validate::Span;
+use pmig_wire::file::FileLock;
 use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Command;
 use pmig_wire::netlink::Role;
@@ -300,6 +302,25 @@ fn in_flight(request: &Request<'_>) -> Result<(), Failure> {
         .send()?)
 }
 
+fn mapped_file(request: &Request<'_>) -> Result<(), Failure> {
+    let file = memory(&task(request)?)?.mapped_file(request.u64(Attribute::Bytes)?)?;
+    let reply = Reply::new(request, 64)?;
+    Ok(reply
+        .put(Attribute::Socket, &file.receive()?.to_ne_bytes())?
+        .send()?)
+}
+
+fn duplicate_lock(request: &Request<'_>) -> Result<(), Failure> {
+    let wanted = FileLock::ref_from_bytes(request.blob(Attribute::Ranges)?)
+        .map_err(|_| Failure::new(EINVAL, format_args!("malformed lock")))?;
+    let file = FileRef::of_caller(request.u32(Attribute::Socket)?)?;
+    let scratch = FileRef::of_caller(request.u32(Attribute::Control)?)?;
+    let (session, task) = (session(request)?, task(request)?);
+    let inner = session.inner.lock();
+    let held = inner.frozen(&task)?.parks.first().ok_or(ESRCH)?.hold()?;
+    Ok(lock::duplicate(&held, &file, wanted, &scratch)?)
+}
+
 fn deputy(request: &Request<'_>) -> Result<(), Failure> {
     let program = request.u32(Attribute::Program)?;
     let socket = request.u32(Attribute::Socket)?;
@@ -417,6 +438,9 @@ impl Handler for Channel {
             Command::Thaw => session(request)?.thaw(),
             Command::SendPages => send_pages(request),
             Command::ReceivePages => receive_pages(request),
+            Command::Restore if request.bytes(Attribute::Socket).is_some() => {
+                duplicate_lock(request)
+            }
             Command::Restore => restore_records(request),
             Command::Commit => session(request)?.commit(),
             Command::Kill => session(request)?.kill(),
@@ -439,6 +463,7 @@ impl Handler for Channel {
             Command::Watch => watch(request),
             Command::Keep => keep(request),
             Command::Kept => kept(request),
+            Command::InFlight if request.bytes(Attribute::Pid).is_some() => mapped_file(request),
             Command::InFlight => in_flight(request),
             Command::Deputy => deputy(request),
             Command::Stay => {

@@ -286,6 +286,20 @@ impl Mm {
         usize::try_from(read_once!(self.fields(), map_count)).unwrap_or(0)
     }
 
+    /// Returns the open file of the mapping that starts at `start`.
+    pub(crate) fn mapped_file(&self, start: u64) -> Result<FileRef> {
+        let _lock = self.read_lock()?;
+        // SAFETY: The lock keeps the mapping, and that its file.
+        unsafe {
+            let found = bindings::find_vma(self.as_ptr(), start as usize).as_ref();
+            let found =
+                found.filter(|vma| vma.__bindgen_anon_1.__bindgen_anon_1.vm_start as u64 == start);
+            found
+                .and_then(|vma| FileRef::count(vma.vm_file))
+                .ok_or(ENOENT)
+        }
+    }
+
     /// All mappings in ascending order.
     pub(crate) fn mappings(&self) -> Result<KVVec<Mapping>> {
         let mut mappings =

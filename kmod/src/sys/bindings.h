@@ -6,6 +6,7 @@
 
 #include <linux/anon_inodes.h>
 #include <linux/crc32.h>
+#include <linux/filelock.h>
 #include <linux/filter.h>
 #include <linux/fs_struct.h>
 #include <linux/ipc_namespace.h>
@@ -27,6 +28,9 @@
 /* Macros that bindgen cannot evaluate, or that kernel::bindings does not include. */
 const unsigned int PMIG_EPOLLHUP = EPOLLHUP;
 const unsigned int PMIG_EPOLLIN = EPOLLIN;
+const unsigned int PMIG_FL_FLOCK = FL_FLOCK;
+const unsigned int PMIG_FL_OFDLCK = FL_OFDLCK;
+const unsigned int PMIG_FL_POSIX = FL_POSIX;
 const fmode_t PMIG_FMODE_PATH = FMODE_PATH;
 const unsigned long PMIG_MAP_ANONYMOUS = MAP_ANONYMOUS;
 const unsigned long PMIG_MAP_PRIVATE = MAP_PRIVATE;

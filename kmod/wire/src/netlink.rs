@@ -55,6 +55,8 @@ pub enum Command {
     /// With `Pages` it fails when the session has received more than that over all its streams. Reply: `Pages`, `Bytes`.
     ReceivePages = 9,
     /// Applies `Records` to the frozen vessel `Pid` of `Session`: threads, registers, restart blocks, pending signals.
+    /// With `Socket` instead, in a session of either role: takes the [`crate::file::FileLock`] in `Ranges` through that file,
+    /// although another owner holds it. A POSIX lock becomes that of `Pid`. `Control` is a new memfd.
     Restore = 10,
     /// The point of no return: `Session` outlives its owner from here on.
     Commit = 11,
@@ -95,6 +97,7 @@ pub enum Command {
     Kept = 24,
     /// Returns the open file at index `Kind` among those in flight in the unix socket `Socket` or in its pending
     /// connections. The message stays queued. Reply: `Socket`, a file descriptor.
+    /// With `Pid` instead: returns the open file of its mapping that starts at the address `Bytes`.
     InFlight = 25,
     /// As `Kill`, but the process `Pid` of the committed source `Session` executes `Program` with `Arguments` instead
     /// of dying. It has all signals blocked, no seccomp filter, and `Socket` at the fd that [`DEPUTY_VARIABLE`] names.

@@ -14,6 +14,7 @@ pub mod request;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
+use pmig_wire::file::FileLock;
 use pmig_wire::netlink::Command;
 use pmig_wire::netlink::Role;
 use pmig_wire::netlink::SessionState;
@@ -128,6 +129,20 @@ pub trait Kernel: Send + fmt::Debug {
         _file: BorrowedFd<'_>,
         _is_last: bool,
         _bytes: &[u8],
+    ) -> Result<(), KernelError> {
+        Err(io::Error::from(io::ErrorKind::Unsupported).into())
+    }
+    /// Returns the open file of the mapping at `start`. See [`Command::InFlight`].
+    fn mapped_file(&mut self, _pid: u32, _start: u64) -> Result<OwnedFd, KernelError> {
+        Err(io::Error::from(io::ErrorKind::Unsupported).into())
+    }
+    /// Takes a lock for a frozen process, although another owner holds it. See [`Command::Restore`].
+    fn duplicate_lock(
+        &mut self,
+        _session: u32,
+        _pid: u32,
+        _file: BorrowedFd<'_>,
+        _lock: &FileLock,
     ) -> Result<(), KernelError> {
         Err(io::Error::from(io::ErrorKind::Unsupported).into())
     }

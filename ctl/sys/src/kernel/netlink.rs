@@ -21,6 +21,7 @@ use neli::consts::socket::NlFamily;
 use neli::socket::NlSocket;
 use neli::utils::Groups;
 use pmig_proto::MigrationId;
+use pmig_wire::file::FileLock;
 use pmig_wire::netlink::Attribute;
 use pmig_wire::netlink::Command;
 use pmig_wire::netlink::Role;
@@ -34,6 +35,7 @@ use pmig_wire::ABI_VERSION;
 use std::fmt;
 use std::io;
 use std::ops::Range;
+use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::FromRawFd;
@@ -445,6 +447,27 @@ impl Kernel for NetlinkKernel {
             true => request.attribute(Attribute::Last, Vec::new()),
             false => request,
         })
+    }
+
+    fn mapped_file(&mut self, pid: u32, start: u64) -> Result<OwnedFd, KernelError> {
+        let request = Request::new(Command::InFlight).u32(Attribute::Pid, pid);
+        self.call_for_descriptor(request.u64(Attribute::Bytes, start))
+    }
+
+    fn duplicate_lock(
+        &mut self,
+        session: u32,
+        pid: u32,
+        file: BorrowedFd<'_>,
+        lock: &FileLock,
+    ) -> Result<(), KernelError> {
+        let scratch = crate::memory::memfd(c"pmig-lock", false)?;
+        let request = Request::session(Command::Restore, session)
+            .u32(Attribute::Pid, pid)
+            .u32(Attribute::Socket, descriptor_number(file))
+            .u32(Attribute::Control, descriptor_number(scratch.as_fd()))
+            .attribute(Attribute::Ranges, lock.as_bytes().to_vec());
+        self.execute(request)
     }
 
     fn track_shmem(&mut self) -> Result<OwnedFd, KernelError> {
