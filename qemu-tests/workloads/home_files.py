@@ -154,13 +154,11 @@ def locks():
     job("whole, posix, ofd, later = (open(name, 'w+') for name in ('whole', 'posix', 'ofd', 'later'))")
     job("fcntl.flock(whole, fcntl.LOCK_EX); fcntl.lockf(posix, fcntl.LOCK_EX, 2, 1); fcntl.lockf(posix, fcntl.LOCK_SH, 0, 9)")
     job("_ = fcntl.fcntl(ofd, fcntl.F_OFD_SETLK, struct.pack('hhqqq', fcntl.F_WRLCK, 0, 0, 0, 0))")
-    with (JOB / "posix").open():
-        is_refused(0, f"{job.pid} node2", "relay-busy")
     # It would get the lock if that were free for a moment.
     rival = subprocess.Popen(["flock", JOB / "whole", "true"])
     for host in (1, 2):
         job.move(host, *TIES)
-        # A POSIX lock is the server's once the frozen copy has ended.
+        # This waits until the frozen copy has ended.
         job("fcntl.lockf(posix, fcntl.LOCK_EX | fcntl.LOCK_NB, 2, 1)")
         held = is_locked("posix", fcntl.lockf), is_locked("ofd", fcntl.lockf), rival.poll() is None
         assert all(held), (held, Path("/proc/locks").read_text())
@@ -177,8 +175,8 @@ def locks():
         job("signal.setitimer(signal.ITIMER_REAL, 0.5); fcntl.lockf(later, fcntl.LOCK_SH)", "ENOENT")
         job.tell("fcntl.lockf(later, fcntl.LOCK_SH)")
         until(2, f"grep -q -e fuse_setlk -e fuse_file_lock /proc/{job.pid}/stack")
-        # It comes home while it waits, and its locks stay the server's.
-        job.move(0, *TIES)
+        # It comes home while it waits.
+        job.come_home()
     assert job.answer() is None and is_locked("later", fcntl.lockf)
     job.end()
     wait_for(lambda: not is_locked("later", fcntl.lockf), "the lock to end with its process")

@@ -162,18 +162,16 @@ class TiedJob(Evaluator):
 def away(first):
     """Both hosts have the previous release, and are upgraded while a job and a small shell are away.
 
-    A job that has locked a served file comes home beside its deputy. So if the home node is first, the job has locks and the
-    shell takes the place of its old deputy. Otherwise the job does that, and the shell ends while it is away.
+    The job takes the place of its old deputy, and its locks from the old file server. If the home node is first, the shell comes
+    home too. Otherwise it ends while it is away.
     """
     job = TiedJob()
-    if first == 0:
-        job.lock()
+    job.lock()
     job.migrate(1)
     null = subprocess.DEVNULL
     child = subprocess.Popen(["sh", "-c", "read -r code; exit $code"], cwd="/", stdin=subprocess.PIPE, stdout=null, stderr=null)
     wait_for(lambda: Path(f"/proc/{child.pid}/syscall").read_text().startswith("0 0x0 "), "the shell to read")
     small = Moved(child.pid)
-    small.visits = False
     small.move(1, "parent", "pipe")
 
     def listed(host):
@@ -189,11 +187,8 @@ def away(first):
         small.come_home()
     child.communicate(b"43\n", PATIENCE)
     assert child.returncode == 43
-    if first == 0:
-        job.migrate(0)
-    else:
-        job.come_home().send()
-        job.check()
+    job.come_home().send()
+    job.check()
     job.end()
 
 

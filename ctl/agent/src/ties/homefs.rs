@@ -107,6 +107,7 @@ pub(crate) fn add_server(
         peer: String::new(),
         is_view: image.view.is_some(),
         is_temporary: image.view.as_ref().is_some_and(|view| view.is_temporary),
+        reclaimed: None,
     };
     insert(table, image.export, pid, end).map(drop)
 }

@@ -18,6 +18,7 @@ mod home;
 pub(crate) mod homecoming;
 pub(crate) mod homefs;
 mod liveness;
+pub(crate) mod locks;
 pub(crate) mod recall;
 mod record;
 mod remote;

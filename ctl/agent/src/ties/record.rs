@@ -6,6 +6,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_proto::Schema;
 use pmig_relay::spec::Origin;
+use pmig_state::resources::homefs::locks::reclaim::ServerFile;
 use pmig_state::resources::ties::deputy::DeputyPlan;
 use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
@@ -83,6 +84,9 @@ pub(super) enum End {
         is_view: bool,
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         is_temporary: bool,
+        /// The last homecoming with locks, and the files that its thaw unlocks.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        reclaimed: Option<(MigrationId, Vec<ServerFile>)>,
     },
     /// Its [`Record::migration`] is random.
     FileClient {
@@ -183,7 +187,7 @@ mod tests {
         let kinds: Vec<_> = all.iter().map(|one| (one.key().1, one.is_active)).collect();
         let relays = [(Role::Destination, true), (Role::Source, false)];
         let homefs = [(Role::Source, true), (Role::Destination, true)];
-        let recalled = [(Role::Source, true)];
+        let recalled = [(Role::Source, true); 2];
         assert_eq!(kinds, [&relays[..], &homefs, &recalled].concat());
         let directory = tempfile::tempdir().expect("a directory");
         for record in &all {
@@ -194,6 +198,33 @@ mod tests {
             };
             assert_eq!(json(directory.path()), json(Path::new(GOLDEN)));
         }
+    }
+
+    /// Those of both hosts after `drain --temporary`.
+    #[test]
+    fn the_records_of_release_0_4_0_are_read_whole() {
+        let read = |id: &str, role| {
+            crate::golden::whole::<Record>(&format!(
+                "../golden-0.4.0/state/ties/{}.{role}.json",
+                id.repeat(16)
+            ))
+            .end
+        };
+        assert!(matches!(
+            read("a1", Role::Source),
+            End::FileServer {
+                is_view: true,
+                is_temporary: true,
+                ..
+            }
+        ));
+        assert!(matches!(
+            read("b2", Role::Destination),
+            End::FileClient {
+                is_recallable: true,
+                ..
+            }
+        ));
     }
 
     /// Those of both hosts for a job with served directories, and those of a restore in the foreground.

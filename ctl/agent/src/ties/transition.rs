@@ -17,6 +17,7 @@ use crate::ties::homecoming::recalled_by;
 use crate::ties::homefs;
 use crate::ties::liveness;
 use crate::ties::liveness::Liveness;
+use crate::ties::locks;
 use crate::ties::record::End;
 use crate::ties::record::Key;
 use crate::ties::record::Record;
@@ -269,6 +270,9 @@ impl Transition {
 
     /// Before the copy on this host is thawed.
     pub(crate) fn before_thaw(&self) -> io::Result<()> {
+        if let (Some(table), (migration, Role::Destination)) = (&self.table, self.key) {
+            locks::release(table, migration);
+        }
         if let Some((table, deputy)) = self.recalled() {
             return table.update(deputy.key(), false, |record| record.is_active = false);
         }

@@ -151,6 +151,48 @@ fn a_lock_is_never_free_between_two_sessions() {
 }
 
 #[test]
+fn a_restored_reader_takes_over_no_lock_of_another_owner() {
+    let (top, mut store) = store();
+    let read_locks = |starts: &[i64]| {
+        let file = File::open(top.path().join("job/data")).expect("opened");
+        for start in starts {
+            let lock = libc::flock {
+                l_type: libc::F_RDLCK as i16,
+                l_whence: 0,
+                l_start: *start,
+                l_len: 1,
+                l_pid: 0,
+            };
+            nix::fcntl::fcntl(&file, nix::fcntl::FcntlArg::F_OFD_SETLK(&lock)).expect("locked");
+        }
+        file.into()
+    };
+    store
+        .0
+        .borrow(Vec::new(), vec![read_locks(&[0, 2]), read_locks(&[0])]);
+    outcome(&mut store, 1, open("data", libc::O_RDONLY));
+    let range = LockRange {
+        start: 0,
+        last: 0,
+        is_exclusive: false,
+    };
+    let lock = Lock {
+        handle: 1,
+        owner: 5,
+        pid: 9,
+        is_whole: false,
+        range,
+        action: LockAction::Restore,
+    };
+    outcome(&mut store, 1, Request::Lock(lock));
+    let own = (pmig_relay::files::LockOwner::Process(9), range);
+    assert_eq!(
+        outcome(&mut store, 1, Request::Locks(1)),
+        Some(Outcome::Locks(vec![own]))
+    );
+}
+
+#[test]
 fn a_wait_for_a_lock_can_be_cancelled() {
     let (top, mut store) = store();
     let other = File::open(top.path().join("job/data")).expect("opened");

@@ -62,7 +62,7 @@ impl HostMachine {
             drop_future_mounts(&mut tree, &directories);
         }
         let _yielded = self.yield_to_homecoming(&tree, &Order::Yield)?;
-        all.extend(self.decide_homefs(&mut tree, false));
+        all.extend(self.decide_homefs(&mut tree, false)?);
         self.return_listeners(&mut tree)?;
         let mut findings = mounts::restore::check_mounts(&tree);
         // The files can only be checked if the mounts can be restored.
@@ -95,8 +95,16 @@ impl HostMachine {
         yielded.map_err(pmig_proto::system_error("the file server"))
     }
 
-    pub(super) fn decide_homefs(&self, tree: &mut Tree, is_confined: bool) -> Vec<Found> {
-        homefs::restore::decide(tree, self.is_home_of(tree), is_confined)
+    pub(super) fn decide_homefs(
+        &self,
+        tree: &mut Tree,
+        is_confined: bool,
+    ) -> Result<Vec<Found>, Failure> {
+        if let Some(table) = &self.ties {
+            ties::locks::check(table, tree)
+                .map_err(pmig_proto::system_error("the locks of the file server"))?;
+        }
+        Ok(homefs::restore::decide(tree, self.is_home_of(tree), is_confined))
     }
 
     fn is_home_of(&self, tree: &Tree) -> bool {

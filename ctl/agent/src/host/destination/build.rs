@@ -46,6 +46,7 @@ impl HostDestination {
         if let Some(created) = &self.arrival.container {
             renumber::apply(&mut tree, created.addresses());
         }
+        self.claim_locks(&mut tree)?;
         // What is mounted was decided from the survey.
         tree.homefs = self.tree.homefs.clone();
         self.machine.return_listeners(&mut tree)?;

@@ -7,6 +7,7 @@ use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;
 use crate::host::machine::HostMachine;
 use crate::ties::homecoming::AwaitedDeputy;
+use crate::ties::locks;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -41,6 +42,15 @@ impl HostMachine {
 }
 
 impl HostDestination {
+    /// If the view of the frozen `tree` ends here, claims the locks that its file server holds.
+    pub(super) fn claim_locks(&self, tree: &mut Tree) -> Result<(), Failure> {
+        match (&self.machine.ties, &self.tree.homefs.image) {
+            (Some(table), None) => locks::claim(table, tree, self.migration)
+                .map_err(failure(FailureCode::RestoreFailed)),
+            _ => Ok(()),
+        }
+    }
+
     /// Builds the frozen `tree` in its deputy's place, if that is here. Returns whether it has.
     pub(super) fn build_at_home(&mut self, tree: &mut Tree) -> Result<bool, Failure> {
         let Some(mut deputy) = self
@@ -92,9 +102,13 @@ impl HostDestination {
         let is_plain = self.options.surroundings.is_none() && tree.guest.is_none();
         let image = tree.ties.image.as_ref().filter(|_| is_plain);
         let image = image.ok_or_else(|| {
-            io::Error::other(
-                "it has mounts of its own, or comes from a peer that is restricted to users",
-            )
+            io::Error::other(match (&tree.guest, &tree.homefs.image) {
+                (Some(_), _) => "it comes from a peer that is restricted to users",
+                (_, Some(image)) if image.has_locked => {
+                    "the file server holds a lock for it on a network file system"
+                }
+                _ => "it has mounts of its own",
+            })
         });
         let homecoming = image.and_then(|image| Homecoming::begin(tree, image, deputy.pid));
         let homecoming = homecoming.map_err(refused)?;

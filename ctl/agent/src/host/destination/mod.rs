@@ -37,6 +37,7 @@ use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::precopy::receive::PrecopiedPages;
 use pmig_state::resources::cgroup::prepare::PreparedCgroup;
+use pmig_state::resources::homefs::locks::reclaim;
 use pmig_state::resources::homefs::restore::NewClient;
 use pmig_state::resources::private_copies::transfer::Ask;
 use pmig_state::resources::private_copies::transfer::Fetcher;
@@ -422,6 +423,8 @@ impl Destination for HostDestination {
         restorer.finish(&self.tree).map_err(&failed)?;
         let pids = restorer.pids(&self.tree);
         kernel.freeze(*session, &pids, VESSEL_DEADLINE)?;
+        reclaim::restore(&self.tree, &pids, kernel.as_mut(), *session)
+            .map_err(pmig_proto::system_error("the locks of the file server"))?;
         let uses = self.tree.uses();
         for (place, pid) in pids.iter().enumerate() {
             let records = restorer.restore_records(&self.tree, &uses, place);

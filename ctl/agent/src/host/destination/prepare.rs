@@ -54,7 +54,7 @@ impl HostDestination {
     ) -> Result<Self, Failure> {
         let mut tree = allowed_tree(survey, allowance, migration)?;
         let pids = machine.yield_to_homecoming(&tree, &Order::YieldPids)?;
-        machine.decide_homefs(&mut tree, allowance.unprivileged.is_some());
+        machine.decide_homefs(&mut tree, allowance.unprivileged.is_some())?;
         machine.return_listeners(&mut tree)?;
         let mounted = tree
             .homefs

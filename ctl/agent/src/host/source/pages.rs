@@ -15,7 +15,6 @@ use pmig_state::files::stream;
 use pmig_state::image::ranges;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::postcopy::request::ProcessMemory;
-use pmig_state::resources::homefs::export::Export;
 use pmig_sys::kernel::PageTotals;
 
 impl HostSource {
@@ -27,10 +26,11 @@ impl HostSource {
     ) -> Result<PageTotals, Failure> {
         let lost = pmig_proto::system_error("the page connection");
         self.memory.departing.to(connection.identity());
-        self.export
-            .iter()
-            .try_for_each(Export::lend_locks)
-            .map_err(ties::failed)?;
+        if let Some(export) = &mut self.export {
+            export
+                .lend_locks(self.frozen.kernel.as_mut(), self.frozen.session)
+                .map_err(ties::failed)?;
+        }
         let mut totals = PageTotals::default();
         let mut stream = connection.try_clone().map_err(&lost)?;
         for content in &self.files.contents {

@@ -5,6 +5,7 @@
 //! POSIX locks. So once a client writes back a page while it holds such a lock, the server locks the whole file until the
 //! client holds none. Meanwhile the client's owners lock a memfd instead, where they still exclude each other.
 
+use crate::store::locks::conflict;
 use crate::store::locks::held;
 use crate::store::locks::raw;
 use crate::store::locks::Holder;
@@ -96,6 +97,10 @@ impl Locks {
             }
         }
         if all.iter().all(|(_, ranges)| ranges.is_empty()) {
+            return Ok(());
+        }
+        // The frozen copy is about to end, and is no process at home.
+        if conflict(&all[0].0, WHOLE)?.is_some_and(|(_, pid)| self.frozen.contains(&pid)) {
             return Ok(());
         }
         let shadow = File::from(memory::memfd(c"pmig-locks", false)?);

@@ -4,8 +4,9 @@
 //! Each lock owner has an open file of its own here, with OFD or `flock` locks. A restored owner shares the open file of
 //! its predecessor: that of an earlier session, or the frozen process's own. So no lock is free in between.
 //!
-//! The POSIX locks of a frozen process end with it instead. For a write lock a thread waits in the kernel, which queues
-//! later waiters behind it (`__locks_insert_block()`, fs/locks.c).
+//! For the POSIX locks of a frozen process the agent lends an open file that holds them too. A network file system does not
+//! allow that. There a thread waits for each write lock in the kernel, which queues later waiters behind it
+//! (`__locks_insert_block()`, fs/locks.c).
 
 pub(super) mod deadlock;
 mod mapped;
@@ -268,22 +269,36 @@ impl Locks {
     /// Returns the open file that holds exactly this lock for the owner's predecessor.
     fn predecessor(&mut self, key: Key, range: LockRange) -> Option<Arc<File>> {
         let locked = self.shadow(key).map_or(Ok(key.inode), paths::inode).ok()?;
-        let has_it = |file: &Arc<File>| {
-            paths::inode(file).is_ok_and(|inode| inode == locked)
-                && held(file, key.is_whole).is_ok_and(|all| all.contains(&range))
+        // Several owners may have a read lock. The one with the fewest others brings none that this owner lacks.
+        let lock_count = |file: &Arc<File>| {
+            paths::inode(file).ok().filter(|inode| *inode == locked)?;
+            let all = held(file, key.is_whole).ok()?;
+            all.contains(&range).then_some(all.len())
         };
-        if let Some(own) = self.holders.get(&key).filter(|own| has_it(&own.file)) {
+        if let Some(own) = self
+            .holders
+            .get(&key)
+            .filter(|own| lock_count(&own.file).is_some())
+        {
             return Some(own.file.clone());
         }
-        if let Some(index) = self.borrowed.iter().position(has_it) {
-            return Some(self.borrowed.swap_remove(index));
+        let borrowed = self.borrowed.iter().enumerate();
+        if let Some((_, index)) = borrowed
+            .filter_map(|(index, file)| Some((lock_count(file)?, index)))
+            .min()
+        {
+            return Some(self.borrowed.remove(index));
         }
         let is_taken = |file: &Arc<File>| {
             let mut all = self.holders.iter();
             all.any(|(other, own)| other.session == key.session && Arc::ptr_eq(&own.file, file))
         };
-        let mut all = self.holders.values().map(|holder| &holder.file);
-        all.find(|file| !is_taken(file) && has_it(file)).cloned()
+        let all = self.holders.values().map(|holder| &holder.file);
+        let free = all
+            .filter(|file| !is_taken(file))
+            .filter_map(|file| Some((lock_count(file)?, file)));
+        free.min_by_key(|(count, _)| *count)
+            .map(|(_, file)| file.clone())
     }
 
     /// Releases the POSIX locks of an owner on a file.

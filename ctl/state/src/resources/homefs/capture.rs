@@ -3,8 +3,10 @@
 
 use crate::error::io;
 use crate::error::CaptureError;
+use crate::image::file::OpenFile;
 use crate::image::homefs::HomefsImage;
 use crate::image::tree::Tree;
+use crate::resources::homefs::locks::Reference;
 use crate::resources::mounts::capture::host_path;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
@@ -18,14 +20,17 @@ use pmig_relay::program;
 use pmig_relay::view;
 use pmig_sys::file;
 use pmig_sys::gone::is_gone;
-use pmig_sys::process;
+use pmig_sys::kernel::netlink::Netlink;
+use pmig_sys::kernel::Device;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
+use pmig_sys::setns;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::file::FileLock;
 use pmig_wire::file::LockKind;
 use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 use zerocopy::FromZeros;
 
@@ -112,7 +117,6 @@ pub(super) fn served(tree: &Tree) -> Result<Option<(HomefsImage, bool)>, Capture
         HomefsImage::from_bytes(&outline.image).ok_or(std::io::ErrorKind::InvalidData.into());
     let image = HomefsImage {
         home: outline.origin.map(|origin| (origin.host, origin.port)),
-        // A lock that is taken after the survey fails the restore at home, where the server has it.
         has_locked: outline.locked_files != 0,
         ..image.map_err(io("read the state of the homefs client"))?
     };
@@ -138,19 +142,36 @@ pub(super) fn locks(tree: &mut Tree) -> Result<(), CaptureError> {
         return Ok(());
     }
     let (uses, mut found, mut count) = (tree.uses(), Vec::new(), 0);
+    let mut detached = Vec::new();
     let kinds = [FileKind::Regular, FileKind::Directory];
-    for of in tree
-        .files
-        .iter()
-        .filter(|of| kinds.contains(&of.kind()) && !of.has(open::PATH))
-    {
+    let is_lockable = |of: &&OpenFile| kinds.contains(&of.kind()) && !of.has(open::PATH);
+    let mut files: Vec<_> = tree.files.iter().filter(is_lockable).collect();
+    // Each costs round trips, and few that are only mapped have a lock.
+    files.sort_by_key(|of| {
+        (
+            !tree.homefs.serves(&of.path),
+            uses.descriptors(of.id()).is_empty(),
+        )
+    });
+    let kernel = setns::outside(|| Netlink.open().map_err(std::io::Error::other));
+    let mut kernel = kernel.map_err(io("open the module"))?;
+    for of in files {
         let holders = uses.descriptors(of.id());
-        let Some(first) = holders.first() else {
+        let Some(first) =
+            Reference::first(tree, &uses, of.id()).filter(|_| count < outline.locked_files)
+        else {
             continue;
         };
-        let held = held(first.name()).map_err(io(format!("read the locks of {}", of.display())))?;
+        let held = first
+            .duplicate(kernel.as_mut())
+            .and_then(|file| held(&file));
+        let held = held.map_err(io(format!("read the locks of {}", of.display())))?;
         count += u32::from(held.is_some());
         for (owner, range) in held.into_iter().flatten() {
+            if holders.is_empty() {
+                detached.push(record(of.id(), owner, range));
+                continue;
+            }
             let is_owner = |place: &usize| match owner {
                 LockOwner::Process(pid) => tree
                     .processes
@@ -164,9 +185,10 @@ pub(super) fn locks(tree: &mut Tree) -> Result<(), CaptureError> {
         }
     }
     if count < outline.locked_files {
-        let text = "a locked file of the home node has no file descriptor in these processes";
+        let text = "a locked file of the home node is neither open nor mapped in these processes";
         return Err(CaptureError::Lost(text.to_owned()));
     }
+    tree.detached_locks.extend(detached);
     for (place, lock) in found {
         if let Some(image) = tree.processes.get_mut(place) {
             image.locks.push(lock);
@@ -175,9 +197,8 @@ pub(super) fn locks(tree: &mut Tree) -> Result<(), CaptureError> {
     Ok(())
 }
 
-/// Returns the locks that were taken through a file descriptor, if it is of homefs.
-fn held(descriptor: (u32, u32)) -> std::io::Result<HeldLocks> {
-    let copy = process::copy_descriptor(descriptor)?;
+/// Returns the locks that were taken through an open file, if it is of homefs.
+fn held(copy: &OwnedFd) -> std::io::Result<HeldLocks> {
     if !file::may_be_shared(copy.as_fd()) {
         return Ok(None);
     }
@@ -189,7 +210,7 @@ fn held(descriptor: (u32, u32)) -> std::io::Result<HeldLocks> {
         l_pid: 0,
     };
     // It shows the client which lock owner the open file is.
-    fcntl(&copy, FcntlArg::F_OFD_GETLK(&mut probe))?;
+    fcntl(copy, FcntlArg::F_OFD_GETLK(&mut probe))?;
     match file::homefs_locks(copy.as_fd()) {
         Err(error) if error.raw_os_error() == Some(libc::ENOTTY) => Ok(None),
         bytes => postcard::from_bytes(&bytes?).map_err(std::io::Error::other),

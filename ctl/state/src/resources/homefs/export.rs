@@ -4,9 +4,9 @@
 use crate::error::io;
 use crate::error::CaptureError;
 use crate::image::homefs::HomefsImage;
-use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::resources::homefs::grants;
+use crate::resources::homefs::locks::lend::Loan;
 use crate::resources::homefs::stand_ins;
 use pmig_host::paths::path_of;
 use pmig_relay::files::FilesSetup;
@@ -25,13 +25,12 @@ use pmig_sys::procfs::tasks;
 use pmig_wire::file::LockKind;
 use std::collections::HashSet;
 use std::fs;
+use pmig_sys::kernel::Kernel;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
-use std::path::PathBuf;
 
 /// A server, which ends when this is dropped unless it is [kept](Self::keep).
 #[derive(Debug)]
@@ -39,9 +38,7 @@ pub struct Export {
     adoption: Adoption,
     server: Spawned,
     _lease: OwnedFd,
-    /// The file descriptors through which the frozen processes hold locks, and those processes.
-    locked: Vec<(u32, u32)>,
-    pids: Vec<u32>,
+    locks: Loan,
     stand_ins: Vec<StandIn>,
 }
 
@@ -88,8 +85,7 @@ impl Export {
             adoption,
             server,
             _lease: lease,
-            locked: Vec::new(),
-            pids: Vec::new(),
+            locks: Loan::default(),
             stand_ins: Vec::new(),
         })
     }
@@ -132,78 +128,26 @@ impl Export {
             self.stand_ins =
                 stand_ins::describe(tree).map_err(io("read the arguments of the processes"))?;
         }
-        let uses = tree.uses();
-        self.pids = tree.processes.iter().map(Image::host_pid).collect();
-        self.locked.clear();
-        let tables = tree.processes.iter().flat_map(Image::tables);
-        let (mut seen, mut written) = (HashSet::new(), HashSet::new());
-        let is_served = |id: u32| tree.file(id).filter(|of| tree.homefs.serves(&of.path));
-        for lock in tables.flat_map(|table| table.locks) {
-            let Some(of) = is_served(lock.file.get()) else {
-                continue;
-            };
-            if lock.kind.get() == LockKind::Process as u32 {
-                written.extend((lock.exclusive.get() != 0).then(|| path_of(&of.path)));
-            } else if seen.insert(of.id()) {
-                self.locked
-                    .extend(uses.descriptors(of.id()).first().map(|one| one.name()));
-            }
-        }
-        // A POSIX lock is free for a moment when the frozen process ends.
-        match self
-            .other_user(&written)
-            .map_err(io("find the users of locked files"))?
-        {
-            Some((pid, path)) => Err(CaptureError::Busy(format!(
-                "{} is locked for writing, and process {pid} has it open",
-                path.display()
-            ))),
-            None => Ok(()),
-        }
-    }
-
-    /// Finds another process that has one of `paths` open.
-    fn other_user(&self, paths: &HashSet<&Path>) -> io::Result<Option<(u32, PathBuf)>> {
-        if paths.is_empty() {
-            return Ok(None);
-        }
-        for pid in tasks::processes()? {
-            let pid = pid?;
-            // The server has the files that the destination has opened ahead.
-            if self.pids.contains(&pid) || [std::process::id(), self.server.pid].contains(&pid) {
-                continue;
-            }
-            for link in tasks::fd_links(pid)? {
-                let path = fs::read_link(link).unless_unreadable()?;
-                if let Some(path) = path.filter(|path| paths.contains(path.as_path())) {
-                    return Ok(Some((pid, path)));
-                }
-            }
-        }
-        Ok(None)
+        self.locks = Loan::new(tree, self.server.pid)?;
+        Ok(())
     }
 
     /// Lends the server the open files that hold locks. No capture may follow: it would count them as another process's.
-    pub fn lend_locks(&self) -> Result<(), CaptureError> {
-        let lend = || {
-            let copies = self
-                .locked
-                .iter()
-                .map(|name| process::copy_descriptor(*name));
-            let copies = copies.collect::<io::Result<Vec<_>>>()?;
-            let copies: Vec<_> = copies.iter().map(AsFd::as_fd).collect();
-            mailbox::send(
-                self.server.mailbox.as_fd(),
-                &Order::Lend(self.pids.clone()),
-                &copies,
-            )
-        };
-        lend().map_err(io("give the file server the locks"))
+    pub fn lend_locks(
+        &mut self,
+        kernel: &mut dyn Kernel,
+        session: u32,
+    ) -> Result<(), CaptureError> {
+        let sent = self
+            .locks
+            .send(self.server.mailbox.as_fd(), kernel, session);
+        sent.map_err(io("give the file server the locks"))
     }
 
     /// Lets the server outlive this value and this agent.
     pub fn keep(mut self) -> io::Result<()> {
         self.wait_for_scope()?;
+        self.locks.keep();
         mailbox::send(
             self.server.mailbox.as_fd(),
             &Order::StandIns(self.stand_ins),

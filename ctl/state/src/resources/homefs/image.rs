@@ -74,7 +74,7 @@ pub struct HomefsImage {
     pub user: FileUser,
     /// None is below another.
     pub directories: Vec<ServedDirectory>,
-    /// Whether the server may hold locks for them, so that they need it even at home.
+    /// Whether the server may hold locks for them. The home node clears it if they can take those back.
     pub has_locked: bool,
     /// Its bytes follow those of the rest.
     #[serde(skip)]

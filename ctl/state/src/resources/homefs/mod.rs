@@ -13,6 +13,7 @@ mod expected;
 pub mod export;
 mod grants;
 pub(crate) mod intercept;
+pub mod locks;
 mod network;
 pub mod resource;
 pub mod restore;

@@ -75,6 +75,11 @@ fn of_descriptor(
     if capture_mode == CaptureMode::Running && inode != Some(of.file.inode.get()) {
         return Ok(Vec::new());
     }
+    parse(&text, fd)
+}
+
+/// Returns the locks in the fdinfo `text` of `fd`.
+pub(crate) fn parse(text: &str, fd: u32) -> Result<Vec<FileLock>, CaptureError> {
     text.lines()
         .filter_map(|line| line.strip_prefix("lock:"))
         .map(|line| {
