@@ -301,6 +301,15 @@ impl Nodes {
         Ok(file)
     }
 
+    /// Keeps the node of a removed directory, which may still be a working directory. Its file handle no longer opens.
+    pub(super) fn keep_removed(&mut self, directory: File) -> Option<NodeNumber> {
+        // On NFS it is stale at once, as it would be for the process at home.
+        let identity = paths::stat(&directory).and_then(|own| identity(&directory, &own));
+        let number = *self.by_identity.get(&identity.ok()?)?;
+        self.all.get_mut(&number)?.anchor = Anchor::File(Arc::new(directory));
+        Some(number)
+    }
+
     /// Returns whether the entry `name` of `parent` leads to the node `child`.
     pub(super) fn leads_to(
         &mut self,

@@ -205,6 +205,14 @@ impl Tracker {
         if let (Request::Read(..), Some(number)) = (&request, node) {
             self.watches.cache(number, true);
         }
+        // If this fails, so does the request.
+        let removed = match &request {
+            Request::Remove {
+                place,
+                is_directory: true,
+            } => roots.find(place).ok(),
+            _ => None,
+        };
         // The new name of a rename too: the client's kernel moves the dentry with the time that it has left.
         let mut untracked = self.track_entries(&roots, &places)?;
 
@@ -241,7 +249,10 @@ impl Tracker {
         match (&done, &request) {
             (Err(_), _) => {}
             (Ok(_), Request::Remove { .. }) => {
-                untracked = places.iter().filter_map(entry).collect()
+                untracked = places.iter().filter_map(entry).collect();
+                // inotify does not report its new link count.
+                let number = removed.and_then(|directory| self.nodes.keep_removed(directory));
+                self.watches.changes.extend(number.map(Change::Attributes));
             }
             (Ok(_), _) => untracked.clear(),
         }

@@ -7,6 +7,14 @@ use std::os::unix::fs::PermissionsExt;
 
 #[test]
 #[ignore = "needs root"]
+fn a_removed_working_directory_has_no_links() {
+    let rig = Served::new();
+    let found = rig.python("os.mkdir('d'); os.chdir('d'); os.stat('.'); os.rmdir('../d'); print(os.stat('.').st_nlink)");
+    assert_eq!(found, "0\n");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_working_directory_follows_its_rename_at_home() {
     let rig = Served::slow();
     let found = rig.python(
