@@ -83,7 +83,10 @@ fn removed(tree: &Tree, path: &[u8]) -> Directory {
         let is_it = of.kind() == FileKind::Directory && of.path == path;
         is_it.then(|| (of.file.mode.get(), contents.uid, contents.gid))
     });
-    let (mode, uid, gid) = open.unwrap_or((libc::S_IFDIR | 0o755, 0.into(), 0.into()));
+    // A file server has only the user's rights, and could neither give it to root nor create files in it then.
+    let user = tree.file_credentials().unwrap_or_default();
+    let (mode, uid, gid) =
+        open.unwrap_or((libc::S_IFDIR | 0o755, user.uid.into(), user.gid.into()));
     Directory {
         mode: (mode | DIRECTORY_REMOVED).into(),
         uid,

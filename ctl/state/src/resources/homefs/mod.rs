@@ -8,6 +8,7 @@
 //! Earlier releases know no view, and are served single directories (`directories`).
 
 pub mod capture;
+mod deleted;
 mod directories;
 mod expected;
 pub mod export;

@@ -13,6 +13,7 @@ use crate::image::records::once;
 use crate::image::records::parse;
 use crate::image::references::invalid;
 use crate::resources::homefs::capture;
+use crate::resources::homefs::deleted;
 use crate::resources::homefs::intercept;
 use pmig_core::obstacle::source;
 use pmig_host::paths::ancestor_directories;
@@ -55,6 +56,7 @@ impl Resource for HomefsResource {
                 CaptureMode::Running => Ok(()),
             }),
             AdmitTree(|tree, _, found| {
+                found.extend(deleted::refusals(tree));
                 if has_only_served_locks(tree) {
                     withdraw(found, &[&source::FILE_LOCK_LEAVES]);
                 }

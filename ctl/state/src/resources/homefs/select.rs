@@ -163,7 +163,7 @@ fn uses_local_files(tree: &Tree) -> bool {
         .any(is_local)
 }
 
-fn refusal(object: impl std::fmt::Display, reason: &str) -> Found {
+pub(super) fn refusal(object: impl std::fmt::Display, reason: &str) -> Found {
     Found::new(&source::VISIT_IMPOSSIBLE, format!("{object} ({reason})"))
 }
 
