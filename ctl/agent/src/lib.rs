@@ -23,6 +23,7 @@ pub mod host;
 pub mod journal;
 pub mod machine;
 pub mod migrate;
+mod migrate_order;
 pub mod options;
 pub mod peer;
 pub mod peers;

@@ -39,6 +39,7 @@ use crate::cluster::residents::JobInfo;
 use crate::commit::resolution;
 use crate::journal::Entry;
 use crate::migrate::destination;
+use crate::migrate_order;
 use crate::peer;
 use crate::policy;
 use crate::registry::Channel;
@@ -197,6 +198,10 @@ pub(crate) fn answer(
         Purpose::Direct(migration, epoch) => {
             welcome(agent, connection.as_mut(), false)?;
             ties::direct::answer(agent, connection.as_ref(), migration, epoch)
+        }
+        migrate_order::FORWARD => {
+            welcome(agent, connection.as_mut(), false)?;
+            migrate_order::answer(agent, connection)
         }
         Purpose::Recall(export) => {
             welcome(agent, connection.as_mut(), false)?;

@@ -34,18 +34,16 @@ use pmig_sys::net::rights;
 
 use crate::agent::Agent;
 use crate::api::Event;
-use crate::api::MigrateRequest;
 use crate::api::Reply;
 use crate::api::Request;
 use crate::checkpoint;
 use crate::checkpoint::schedules;
 use crate::cluster;
+use crate::migrate_order::MigrateOrder;
 use crate::peers;
 use crate::ties;
 use crate::ties::requests::Attachment;
-use crate::users;
 use crate::users::denied;
-use crate::watch::watched;
 
 const ACCEPT_LIMIT: Duration = Duration::from_millis(200);
 /// How long a client that is over its limit is waited for, and how often an idle stream of events checks its client.
@@ -157,13 +155,9 @@ fn answer(
             }
             Err(Failure::new(FailureCode::Busy, format!("you already have {MAX_PER_USER} requests open")))
         }
-        (Request::Migrate(request), uid) => {
-            migrate_for(agent, uid, request, &MigrateOptions::default(), &stream)
-        }
-        (Request::MigrateWith(request, options), uid) => {
-            migrate_for(agent, uid, request, &options, &stream)
-        }
-        (Request::Place(request, options, placement), uid) => cluster::requests::place(agent, uid, (request, options), &placement, &stream),
+        (Request::Migrate(request), uid) => MigrateOrder::new(uid, request, MigrateOptions::default(), None).run(agent, &stream),
+        (Request::MigrateWith(request, options), uid) => MigrateOrder::new(uid, request, options, None).run(agent, &stream),
+        (Request::Place(request, options, placement), uid) => MigrateOrder::new(uid, request, options, Some(placement)).run(agent, &stream),
         (Request::Cluster(query), uid) => return cluster::requests::query(agent, uid, &query, &mut stream),
         (Request::Attach(pid), uid) => match ties::requests::attach(pid, uid) {
             Ok(attachment) => return lend(agent, attachment, &mut stream),
@@ -184,7 +178,7 @@ removed.and_then(list).map(Reply::Schedules)
         )),
         (Request::MigrateWithoutView(request), None) => {
             let options = MigrateOptions { without_view: true, without_homefs: true, ..MigrateOptions::default() };
-            migrate_for(agent, None, request, &options, &stream)
+            MigrateOrder::new(None, request, options, None).run_here(agent, &stream)
         }
         (Request::Ties, None) => Ok(Reply::Ties(ties::requests::list(agent))),
         (Request::RelayFailures, None) => Ok(Reply::RelayFailures(ties::requests::failures(agent))),
@@ -247,37 +241,4 @@ fn stream_events(agent: &Agent, stream: &mut UnixStream) -> Result<Reply, Failur
         }
     }
     Err(Failure::new(FailureCode::NoAgent, "the agent has stopped"))
-}
-
-/// Runs a migration for the user `uid`, or for root if `None`.
-fn migrate_for(
-    agent: &Agent,
-    uid: Option<u32>,
-    request: MigrateRequest,
-    options: &MigrateOptions,
-    stream: &UnixStream,
-) -> Result<Reply, Failure> {
-    let Some(uid) = uid else {
-        return migrate(agent, &request, options, stream);
-    };
-    let user = users::for_migration(agent, uid, &request)?;
-    let (mut request, mut options) = (request, options.clone());
-    users::confine(&user, &mut request, &mut options)?;
-    migrate(agent, &request, &options, stream)
-}
-
-fn migrate(
-    agent: &Agent,
-    request: &MigrateRequest,
-    options: &MigrateOptions,
-    stream: &UnixStream,
-) -> Result<Reply, Failure> {
-    watched(stream, request.timeout_ms, |cancel, observer| {
-        let _slot = agent
-            .shares
-            .take(request.user.as_ref().map(|user| user.uid), cancel)?;
-        agent
-            .migrate_with(request, options, cancel, observer)
-            .map(Reply::Migrated)
-    })
 }

@@ -4,12 +4,13 @@
 use crate::migrate::phases::Observer;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::tcp::wait_readable;
+use pmig_net::transport::unix::UnixConnection;
+use pmig_net::transport::Connection;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Progress;
-use std::io::Read;
-use std::os::fd::AsFd;
+use std::io;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
@@ -24,15 +25,36 @@ const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a report of progress waits for a client that does not read.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(5);
 
+/// `pmigctl`, or the agent that has forwarded its request.
+pub(crate) trait Requester {
+    /// Returns another handle to its connection.
+    fn connection(&self) -> io::Result<Box<dyn Connection>>;
+}
+
+impl Requester for UnixStream {
+    fn connection(&self) -> io::Result<Box<dyn Connection>> {
+        Ok(Box::new(UnixConnection {
+            stream: self.try_clone()?,
+            peer: String::new(),
+        }))
+    }
+}
+
+impl Requester for Box<dyn Connection> {
+    fn connection(&self) -> io::Result<Box<dyn Connection>> {
+        self.try_clone()
+    }
+}
+
 /// Runs `work` while another thread watches the client and the timeout.
 pub(crate) fn watched<T>(
-    stream: &UnixStream,
+    stream: &dyn Requester,
     timeout_ms: Option<u64>,
     work: impl FnOnce(&Cancel, Observer<'_>) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
     let lost = pmig_proto::system_error("the request");
-    let watched = stream.try_clone().map_err(&lost)?;
-    let writer = Mutex::new(Some(stream.try_clone().map_err(&lost)?));
+    let mut watched = stream.connection().map_err(&lost)?;
+    let writer = Mutex::new(Some(stream.connection().map_err(&lost)?));
     let cancel = Cancel::new();
     let is_over = AtomicBool::new(false);
     let limit = timeout_ms.map(Duration::from_millis);
@@ -40,7 +62,7 @@ pub(crate) fn watched<T>(
         .set_write_timeout(Some(PROGRESS_LIMIT))
         .map_err(&lost)?;
     thread::scope(|scope| {
-        scope.spawn(|| watch(&watched, &cancel, limit, &is_over));
+        scope.spawn(|| watch(watched.as_mut(), &cancel, limit, &is_over));
         let observer = |progress: Progress| {
             let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
             // A client that does not read has exited or is stopped; the watcher detects the former. Frozen processes
@@ -57,7 +79,12 @@ pub(crate) fn watched<T>(
 }
 
 /// Cancels the migration when the client disconnects or the timeout expires.
-fn watch(stream: &UnixStream, cancel: &Cancel, limit: Option<Duration>, is_over: &AtomicBool) {
+fn watch(
+    stream: &mut dyn Connection,
+    cancel: &Cancel,
+    limit: Option<Duration>,
+    is_over: &AtomicBool,
+) {
     let begin = Instant::now();
     while !is_over.load(Ordering::Acquire) {
         if limit.is_some_and(|limit| begin.elapsed() >= limit) {
@@ -67,9 +94,9 @@ fn watch(stream: &UnixStream, cancel: &Cancel, limit: Option<Duration>, is_over:
             ));
             return;
         }
-        match wait_readable(stream.as_fd(), WATCH_INTERVAL) {
+        match wait_readable(stream.socket(), WATCH_INTERVAL) {
             Ok(false) => continue,
-            Ok(true) if (&*stream).read(&mut [0]).is_ok_and(|length| length > 0) => continue,
+            Ok(true) if stream.read(&mut [0]).is_ok_and(|length| length > 0) => continue,
             _ => {}
         }
         cancel.trip(Failure::new(

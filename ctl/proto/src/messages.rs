@@ -49,6 +49,7 @@ pub enum Purpose {
     /// A query for the processes that have migrated to the callee.
     Processes,
     /// A request to migrate the job that has the file server with this ID to its home node.
+    /// With [`MigrationId::HIDDEN`], the next message says which job to migrate, and where.
     Recall(MigrationId),
     /// A second connection beside that for [`Self::Tie`], which both agents hand to their ends of the relay.
     Direct(MigrationId, u32),

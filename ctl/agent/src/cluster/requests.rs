@@ -16,6 +16,7 @@ use crate::cluster::selection::Selection;
 use crate::users;
 use crate::users::denied;
 use crate::watch::watched;
+use crate::watch::Requester;
 use pmig_cluster::balancer::LOAD_MARGIN;
 use pmig_cluster::offer::Node;
 use pmig_cluster::placement::Demand;
@@ -59,7 +60,7 @@ pub(crate) fn place(
     uid: Option<u32>,
     (mut request, mut options): (MigrateRequest, MigrateOptions),
     placement: &Placement,
-    stream: &UnixStream,
+    stream: &dyn Requester,
 ) -> Result<Reply, Failure> {
     let config = agent.options.config.read()?;
     let admitted = uid

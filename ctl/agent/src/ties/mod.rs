@@ -27,3 +27,4 @@ pub(crate) mod service;
 mod suspend;
 pub mod table;
 pub(crate) mod transition;
+pub(crate) mod whereabouts;

@@ -9,8 +9,8 @@ use crate::peer;
 use crate::ties::record::End;
 use crate::ties::record::Record;
 use crate::ties::table::TieTable;
+use crate::ties::whereabouts;
 use pmig_net::cancel::Cancel;
-use pmig_net::transport::address::PeerAddress;
 use pmig_proto::read_body;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
@@ -60,15 +60,7 @@ fn one(agent: &Agent, table: &TieTable, record: &Record, deadline: Instant) -> O
         return None;
     };
     let ask = || {
-        let nodes = agent.cluster.candidates().unwrap_or_default();
-        let address = nodes
-            .iter()
-            .find(|node| node.name == host)
-            .map(|node| node.address.into());
-        let address = address.unwrap_or_else(|| PeerAddress {
-            host: host.clone(),
-            port: agent.port(),
-        });
+        let address = whereabouts::address_of(agent, &host);
         let mut connection = peer::call(
             agent.transport.as_ref(),
             &address,
