@@ -87,7 +87,7 @@ def signals():
     own = int(re.search(r"Anonymous:\s+(\d+) kB", rollup)[1])
     print(f"the deputy has {own} KiB of anonymous memory")
     assert own < 1024, rollup
-    assert "[pmig-itself]" in ask("run", 0, f"{TOOL} migrate {child.pid} node2")[1]
+    assert "[migrated-already]" in ask("run", 0, f"{TOOL} explain {child.pid}")[1]
 
     moved.wait_for_read()
     child.send_signal(signal.SIGUSR1)

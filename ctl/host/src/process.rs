@@ -144,8 +144,9 @@ impl ProcessFacts {
             &selection::KERNEL_THREAD
         } else if self.pid == 1 || self.is_keeper() {
             &selection::INIT
+        } else if program::is_relay(&self.executable) {
+            &selection::MIGRATED
         } else if own.line.contains(&self.pid)
-            || program::is_relay(&self.executable)
             || (self.executable == own.executable
                 && self.executable.is_absolute()
                 && !self.is_self_test())

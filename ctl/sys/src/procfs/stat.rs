@@ -92,11 +92,6 @@ impl Stat {
         (14..=15).map(|number| self.field::<u64>(number)).sum()
     }
 
-    /// Returns the minor faults of the children that the process has waited for (`cminflt`).
-    pub fn reaped_faults(&self) -> Option<u64> {
-        self.field(11)
-    }
-
     fn comm_end(&self) -> Option<usize> {
         self.0.iter().rposition(|byte| *byte == b')')
     }
@@ -140,6 +135,5 @@ mod tests {
         assert_eq!(own.ppid(), other.ppid.try_into().ok());
         assert_eq!(own.session(), other.session.try_into().ok());
         assert_eq!(own.start_time(), Some(other.starttime));
-        assert_eq!(own.reaped_faults(), Some(other.cminflt));
     }
 }

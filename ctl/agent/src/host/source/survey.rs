@@ -25,6 +25,7 @@ use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
+use pmig_relay::program;
 use pmig_state::admission::detached_helpers;
 use pmig_state::admission::records;
 use pmig_state::image::tree::Tree;
@@ -50,6 +51,15 @@ impl HostMachine {
         let mut vforked = VforkChildren::new();
         let mut retries = SurveyRetries::new();
         let (mut last, mut helpers) = (members(target)?, Vec::new());
+        let obstacles = relays_among(&last);
+        if !obstacles.is_empty() {
+            return Ok(Survey {
+                pid: last[0],
+                obstacles,
+                is_odd: true,
+                ..Survey::default()
+            });
+        }
         let mut frozen_limit = FROZEN_LIMITS.0;
         loop {
             let is_last = !retries.next();
@@ -74,7 +84,6 @@ impl HostMachine {
             if are_frozen && !are_settled {
                 retries.count_failed_freeze();
             }
-            let reaped = reaped_faults(&pids);
             let records = self.open()?.survey(&pids);
             // A child may have been forked unseen and have exited by now.
             let are_others = std::mem::replace(&mut last, pids.clone()) != pids
@@ -115,20 +124,22 @@ impl HostMachine {
                 survey => survey?,
             };
             // A child that the listing has missed makes what it inherits look shared with an outsider. Such a tie would bind the
-            // job to this host for good.
-            if !are_frozen && survey.obstacles.iter().any(is_shared_channel) {
-                let has_forked = || {
-                    Ok::<_, Failure>(
-                        members_with(target, &helpers)? != pids || reaped_faults(&pids) != reaped,
-                    )
-                };
-                if !are_settled || (are_others && has_forked()?) {
-                    // A job whose tie is real must move even if it cannot be surveyed frozen.
-                    if is_early {
-                        continue;
-                    }
-                    tracing::warn!("a tie is unconfirmed: the processes fork, and were not frozen for the survey");
+            // job to this host for good. One that is reaped automatically leaves no trace but its PID, so any new PID counts.
+            let may_have_forked = || {
+                let has_changed =
+                    are_others || born.is_none() || members_with(target, &helpers)? != pids;
+                Ok::<_, Failure>(has_changed && !pids.iter().copied().all(is_stopped))
+            };
+            if survey.obstacles.iter().any(is_shared_channel)
+                && (!are_settled || (!are_frozen && may_have_forked()?))
+            {
+                // A job whose tie is real must move even if it cannot be surveyed frozen.
+                if is_early || (are_frozen && !is_last) {
+                    continue;
                 }
+                survey
+                    .obstacles
+                    .push(Found::process(&obstacle::source::TIE_UNCONFIRMED).report());
             }
             let is_shared =
                 |one: &ObstacleReport| one.code == obstacle::source::DESCRIPTION_SHARED.code;
@@ -221,10 +232,18 @@ fn is_shared_channel(note: &ObstacleReport) -> bool {
     .contains(&&*note.code)
 }
 
-/// Returns numbers that change when one of the processes waits for a child. One that is reaped automatically is missed.
-fn reaped_faults(pids: &[u32]) -> Vec<Option<u64>> {
-    let faults = |pid| Stat::read(pid).ok()?.reaped_faults();
-    pids.iter().map(faults).collect()
+/// Returns the refusals for the deputies and other relays among `pids`. Their own files would mean nothing to the user.
+fn relays_among(pids: &[u32]) -> Vec<ObstacleReport> {
+    // After an error the full survey still refuses a relay.
+    let is_relay = |pid: u32| matches!(program::is_run_by(pid), Ok(true));
+    let has_relay_parent = |pid| {
+        process_tree::parent(pid).is_some_and(|parent| pids.contains(&parent) && is_relay(parent))
+    };
+    let all = pids
+        .iter()
+        .filter(|pid| is_relay(**pid) && !has_relay_parent(**pid));
+    all.map(|pid| Found::new(&obstacle::selection::MIGRATED, format!("process {pid}")).report())
+        .collect()
 }
 
 /// Drops the exiting processes, except for the first. They stay on this host.

@@ -46,10 +46,11 @@ const TRANSIENT_OBSTACLES: [&str; 5] = [
     destination::FILE_KIND_DIFFERS.code,
 ];
 /// The obstacles of processes that are never migrated.
-const PROTECTED: [&str; 3] = [
+const PROTECTED: [&str; 4] = [
     selection::KERNEL_THREAD.code,
     selection::INIT.code,
     selection::PMIG_ITSELF.code,
+    selection::MIGRATED.code,
 ];
 
 impl SourceRun<'_> {
