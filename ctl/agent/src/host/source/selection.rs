@@ -72,7 +72,16 @@ impl Selection for Selector<'_> {
     fn outside_view(&mut self, tree: &mut Tree) -> Result<bool, Failure> {
         let failed = failure(FailureCode::CaptureFailed);
         mounts::capture::refuse_common(tree, self.pids);
-        self.addresses = lift_ties(tree, self.extras, self.options).map_err(&failed)?;
+        self.addresses = match lift_ties(tree, self.extras, self.options) {
+            Err(CaptureError::Io { source, .. })
+                if source.raw_os_error() == Some(libc::EPERM) && ties::deputy::is_forbidden() =>
+            {
+                self.found
+                    .push(Found::process(&obstacle::source::RELAY_FORBIDDEN));
+                return Ok(false);
+            }
+            lifted => lifted.map_err(&failed)?,
+        };
         self.misleads_parent =
             self.options.protects_parent() && ties::capture::misleads_parent(tree);
         let _user = assume_user(tree)?;

@@ -4,6 +4,7 @@
 use crate::image::process::Image;
 use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
+use crate::resources::ptrace;
 use crate::vessels::opener::access;
 use nix::sys::resource::Resource;
 use object::elf::FileHeader64;
@@ -71,6 +72,11 @@ pub fn check_host() -> io::Result<()> {
     asked
         .map(drop)
         .map_err(|error| io::Error::other(format!("pmig.ko: {error}")))
+}
+
+/// Returns whether Yama denies the `pidfd_getfd` that new relays and views need.
+pub fn is_forbidden() -> bool {
+    procfs::system::sysctl(ptrace::restore::SCOPE) >= Some(ptrace::restore::NOBODY)
 }
 
 /// Returns the set of signals that are pending for a process.

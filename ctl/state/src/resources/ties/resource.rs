@@ -52,6 +52,11 @@ impl Resource for TiesResource {
     fn stages(&self) -> &'static [Stage] {
         &[
             AdmitTree(obstacles),
+            AdmitTree(|tree, mode, found| {
+                found.extend(
+                    is_forbidden(tree, mode).then(|| Found::process(&source::RELAY_FORBIDDEN)),
+                );
+            }),
             CheckHost(check_host),
             RestorePrebuild(|tree, restore| ties::restore::open_proxy_terminal(restore, tree)),
             OpenChannels(
@@ -97,7 +102,18 @@ fn obstacles(tree: &Tree, mode: CaptureMode, found: &mut Vec<Found>) {
     }
 }
 
+/// Returns whether the processes have a home node, which this host forbids.
+fn is_forbidden(tree: &Tree, mode: CaptureMode) -> bool {
+    mode == CaptureMode::Running
+        && (tree.ties.image.is_some() || tree.homefs.image.is_some())
+        && ties::deputy::is_forbidden()
+}
+
 fn check_host(tree: &Tree, check: &mut Check<'_>) {
+    if is_forbidden(tree, check.mode) {
+        let text = "kernel.yama.ptrace_scope is 3".to_owned();
+        return check.report.add(&destination::RELAY_FORBIDDEN, text);
+    }
     let (Some(image), CaptureMode::Running) = (&tree.ties.image, check.mode) else {
         return;
     };
