@@ -281,10 +281,20 @@ impl Client {
 
     /// Returns the recent failures of this host's relays.
     pub fn relay_failures(self) -> Result<Vec<RelayFailure>, Failure> {
+        let address = self
+            .stream
+            .peer_addr()
+            .map_err(|error| gone(error.into()))?;
+        // Such an agent keeps none, and closes the connection.
+        let is_too_old = || {
+            let status = address
+                .as_pathname()
+                .map(|path| Self::connect(path)?.status());
+            matches!(status, Some(Ok(status)) if ["0.2.", "0.3."].iter().any(|old| status.agent.starts_with(old)))
+        };
         match self.ask(&Request::RelayFailures) {
             Ok(Reply::RelayFailures(all)) => Ok(all),
-            // An agent of an earlier release keeps none, and closes the connection.
-            Err(failure) if failure.code == FailureCode::NoAgent => Ok(Vec::new()),
+            Err(failure) if failure.code == FailureCode::NoAgent && is_too_old() => Ok(Vec::new()),
             other => Err(unexpected(other?)),
         }
     }
@@ -363,5 +373,43 @@ pub(crate) fn unexpected(reply: Reply) -> Failure {
             FailureCode::ProtocolError,
             "the agent sent an unexpected reply",
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::net::UnixListener;
+
+    /// Asks an agent of `version` that hangs up on the request.
+    fn relay_failures(version: &'static str) -> Result<Vec<RelayFailure>, Failure> {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("agent");
+        let listener = UnixListener::bind(&path).expect("bound");
+        std::thread::spawn(move || {
+            drop(listener.accept());
+            let (mut stream, _) = listener.accept().expect("a client");
+            Frame::read(&mut stream).expect("a request");
+            let status = StatusReport {
+                agent: version.to_owned(),
+                stopping: false,
+                drained: false,
+                available_bytes: 0,
+                active: Vec::new(),
+                in_doubt: Vec::new(),
+                sessions: Vec::new(),
+            };
+            write_body(&mut stream, &Reply::Status(status)).expect("sent");
+        });
+        Client::connect(&path)?.relay_failures()
+    }
+
+    #[test]
+    fn only_an_older_agent_has_no_relay_failures_when_it_hangs_up() {
+        assert_eq!(relay_failures("0.3.0"), Ok(Vec::new()));
+        assert_eq!(
+            relay_failures(crate::VERSION).map_err(|failure| failure.code),
+            Err(FailureCode::NoAgent)
+        );
     }
 }

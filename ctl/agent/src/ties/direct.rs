@@ -33,6 +33,8 @@ const MIN_FRAMES: u64 = 64;
 const MAX_BYTES: u64 = 1 << 34;
 /// The first and the longest pause after a failure. The program of a relay may be too old for a direct link.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(600)];
+/// So many failures in a row are reported. Each migration of the process causes one.
+const MAX_QUIET_FAILURES: u32 = 3;
 
 /// Hands a call to the deputy or file server, whose link must be from the same host.
 pub(crate) fn answer(
@@ -81,6 +83,8 @@ pub(super) struct DirectLink<'a> {
     state: State,
     not_before: Instant,
     pause: Duration,
+    /// Since a link has last carried data.
+    failures: u32,
 }
 
 impl<'a> DirectLink<'a> {
@@ -92,12 +96,13 @@ impl<'a> DirectLink<'a> {
             state: State::Closed(0),
             not_before: Instant::now(),
             pause: PAUSES[0],
+            failures: 0,
         }
     }
 
     /// Opens or replaces it if that is due, given the `frames` that the agents have carried since the last call. Returns
-    /// its own frames, as far as TCP shows them, and bytes since then.
-    pub(super) fn update(&mut self, frames: u64) -> [u64; 2] {
+    /// its own frames, as far as TCP shows them, and bytes since then. A failure that lasts goes to `report`.
+    pub(super) fn update(&mut self, frames: u64, report: impl FnOnce(&str)) -> [u64; 2] {
         let mut traffic = [0; 2];
         let next = match std::mem::replace(&mut self.state, State::Closed(0)) {
             State::Closed(before)
@@ -110,8 +115,15 @@ impl<'a> DirectLink<'a> {
             State::Connecting(call) => Ok(State::Connecting(call)),
             State::Open(connection, counted) => self.watch(connection, counted, &mut traffic),
         };
+        if matches!(next, Ok(State::Open(_, [frames, _])) if frames >= MIN_FRAMES) {
+            self.failures = 0;
+        }
         self.state = next.unwrap_or_else(|failure| {
             tracing::info!(%failure, home = self.origin.host, "a relay has no direct link; the agents carry its data");
+            self.failures += 1;
+            if self.failures == MAX_QUIET_FAILURES {
+                report(&format!("the relay is slower, since the agents carry its data until it gets a direct link: {}", failure.message));
+            }
             self.not_before = Instant::now() + self.pause;
             self.pause = (2 * self.pause).min(PAUSES[1]);
             State::Closed(0)

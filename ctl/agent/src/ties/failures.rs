@@ -48,13 +48,20 @@ impl Failures {
             };
             text.lines().map(parse).collect::<io::Result<Vec<_>>>()
         };
-        let log = |error: &io::Error| tracing::warn!(%error, "cannot read the earlier failures of relays");
-        let all = read().inspect_err(log).ok();
-        Self {
-            path: all.is_some().then_some(path),
-            all: Mutex::new(all.unwrap_or_default()),
+        let (all, error) = match read() {
+            Ok(all) => (all, None),
+            Err(error) => (Vec::new(), Some(error)),
+        };
+        let failures = Self {
+            path: error.is_none().then(|| path.clone()),
+            all: Mutex::new(all),
             agent: OnceLock::new(),
+        };
+        if let Some(error) = error {
+            let text = format!("earlier failures are not listed, and new ones not stored, until {} is repaired or removed and the agent restarted: {error}", path.display());
+            failures.report(MigrationId::HIDDEN, 0, &text);
         }
+        failures
     }
 
     /// Makes further failures events of `agent`.
@@ -119,6 +126,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_list_of_release_0_4_0_is_read_whole() {
+        let failure: RelayFailure =
+            crate::golden::whole("../golden-0.4.0/state/relay-failures.jsonl");
+        assert_eq!(
+            failure.message,
+            "the deputy was killed, and so is its process"
+        );
+    }
+
+    #[test]
     fn a_failure_is_listed_once_and_outlives_the_agent() {
         let directory = tempfile::tempdir().expect("a directory");
         let load = || Failures::load(directory.path().join("failures"));
@@ -133,12 +150,16 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_cannot_be_read_is_kept() {
+    fn a_list_that_cannot_be_read_is_kept_and_named() {
         let file = tempfile::NamedTempFile::new().expect("a file");
         fs::write(&file, "{").expect("written");
         let failures = Failures::load(file.path().to_owned());
         failures.report(MigrationId::random().expect("an ID"), 7, "lost");
-        assert_eq!(failures.list().len(), 1);
+        let all = failures.list();
+        assert!(
+            matches!(&all[..], [unread, new] if unread.message.contains("not listed") && new.message == "lost"),
+            "{all:?}"
+        );
         assert_eq!(fs::read(&file).expect("read"), b"{");
     }
 }

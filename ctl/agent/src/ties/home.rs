@@ -48,6 +48,8 @@ const WITNESS_LIMIT: Duration = Duration::from_secs(5);
 const FLUSH_LIMIT: Duration = Duration::from_secs(10);
 /// How much later than a deputy the agent may notice the signal of a shutdown.
 const SHUTDOWN_LIMIT: Duration = Duration::from_millis(500);
+/// How long a deputy may take to read the order to sever.
+const SEVER_LIMIT: Duration = Duration::from_secs(3);
 /// How long the locks of a killed process wait for its host.
 const LOCK_LIMIT: Duration = Duration::from_secs(10);
 
@@ -259,9 +261,31 @@ fn wake(pidfd: BorrowedFd<'_>) {
 /// Makes a deputy close its files. It stays until a signal ends it.
 pub(super) fn sever(deputy: &Process) -> io::Result<()> {
     let pidfd = deputy.find()?.ok_or(io::ErrorKind::NotFound)?;
-    mailbox::send(mailbox::of(deputy.pid)?.as_fd(), &Order::Sever, &[])?;
-    wake(pidfd.as_fd());
-    Ok(())
+    order_to_sever(deputy.pid, pidfd.as_fd(), mailbox::of(deputy.pid)?.as_fd())
+}
+
+/// Wakes a deputy until it has taken the order. One that is just about to stop discards a `SIGCONT`.
+fn order_to_sever(pid: u32, pidfd: BorrowedFd<'_>, mailbox: BorrowedFd<'_>) -> io::Result<()> {
+    // A deputy of any release closes a file that comes with the order.
+    let (receipt, theirs) = mailbox::pair()?;
+    mailbox::send(mailbox, &Order::Sever, &[theirs.as_fd()])?;
+    drop(theirs);
+    let deadline = Instant::now() + SEVER_LIMIT;
+    while Instant::now() < deadline {
+        wake(pidfd);
+        if mailbox::wait(&[receipt.as_fd(), pidfd], INTERVAL)?
+            || process::pidfd_wait(pidfd, Duration::ZERO)
+        {
+            return Ok(());
+        }
+    }
+    // One that sleeps has failed, and takes no orders any more.
+    match Stat::read(pid)?.state() {
+        Some('S') => Ok(()),
+        _ => Err(io::Error::other(
+            "the deputy has not taken the order yet: try again",
+        )),
+    }
 }
 
 impl Deputy<'_> {
@@ -404,8 +428,7 @@ impl Deputy<'_> {
             carrier.send(&[Frame::of(&Notice::Severed)]);
         }
         // If this fails, the shutdown kills it.
-        let _ = mailbox::send(self.mailbox.as_fd(), &Order::Sever, &[]);
-        wake(self.pidfd.as_fd());
+        let _ = order_to_sever(self.pid, self.pidfd.as_fd(), self.mailbox.as_fd());
     }
 
     fn unlink(&mut self) {
@@ -494,5 +517,28 @@ impl Deputy<'_> {
             self.signs.read(mailbox);
         }
         self.signs.is_alone || !self.signs.is_closed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::process::Command;
+    use std::process::Stdio;
+
+    #[test]
+    fn a_deputy_that_stops_after_its_wake_up_gets_the_order_to_sever() -> io::Result<()> {
+        let (own, theirs) = mailbox::pair()?;
+        let mut deputy = Command::new("sh")
+            .args(["-c", "kill -STOP $$; kill -STOP $$; exec head -c1"])
+            .stdin(theirs)
+            .stdout(Stdio::null())
+            .spawn()?;
+        let pidfd = process::pidfd_open(deputy.id())?;
+        order_to_sever(deputy.id(), pidfd.as_fd(), own.as_fd())?;
+        process::pidfd_wait(pidfd.as_fd(), Duration::from_secs(10));
+        deputy.kill()?;
+        assert!(deputy.wait()?.success());
+        Ok(())
     }
 }

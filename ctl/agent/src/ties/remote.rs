@@ -298,7 +298,8 @@ impl Proxy<'_> {
             let traffic @ [frames, _] = carrier.take_traffic();
             self.table.count_traffic(self.key, traffic);
             if let Some(direct) = direct.as_mut().filter(|_| carrier.takes_direct_links()) {
-                self.table.count_traffic(self.key, direct.update(frames));
+                let traffic = direct.update(frames, |text| self.table.report(self.record, text));
+                self.table.count_traffic(self.key, traffic);
             }
         }
         self.is_home_done = carrier.has_heard_end();

@@ -309,6 +309,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_directory_that_cannot_be_listed_is_reported_and_severs_nothing() -> io::Result<()> {
+        let state = tempfile::tempdir()?;
+        let directory = state.path().join("ties");
+        std::fs::write(&directory, "")?;
+        let table = TieTable::load(&directory);
+        assert!(
+            matches!(&table.failures.list()[..], [failure] if failure.message.contains("cannot be resumed"))
+        );
+        let key = (MigrationId::random().expect("an ID"), Role::Source);
+        assert!(table.queue(key, Duration::ZERO).is_err());
+        Ok(())
+    }
+
+    #[test]
     fn a_record_that_cannot_be_read_does_not_sever_its_process() -> io::Result<()> {
         let state = tempfile::tempdir()?;
         let directory = state.path().join("ties");
