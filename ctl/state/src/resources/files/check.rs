@@ -7,6 +7,7 @@ use crate::files::identity::Difference;
 use crate::files::plan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
+use crate::image::homefs::is_system;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
@@ -146,7 +147,9 @@ fn path(
         Some(Difference::Build(text)) => {
             return report.add(&destination::BUILD_DIFFERS, format!("{object} ({text})"));
         }
+        // A visitor that comes home has written to this very file.
         None if of.kind() == FileKind::Regular
+            && (!tree.homefs.is_back || is_system(&of.path))
             && uses.is_mapped_for_writing(of.id())
             && is_tmpfs(&path) =>
         {
