@@ -31,9 +31,13 @@ pub(crate) fn is_in_own_cgroups(tree: &Tree, path: &[u8]) -> bool {
         }
         (None, None) => tree.container.is_some(),
     };
-    !tree.groups.is_empty()
-        && path.starts_with(CGROUPS)
-        && (is_own || tree.cgroup_namespace.is_some())
+    // systemd creates the cgroup of a service, so the image has no record of one without children.
+    let is_created = if tree.groups.is_empty() {
+        is_own && tree.service().is_some()
+    } else {
+        is_own || tree.cgroup_namespace.is_some()
+    };
+    is_created && path.starts_with(CGROUPS)
 }
 
 /// The cgroups that were created for a tree.
