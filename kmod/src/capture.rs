@@ -30,10 +30,10 @@ use crate::resources::creds;
 use crate::resources::files::Files;
 use crate::resources::hugetlb;
 use crate::resources::inet;
-#[cfg(MOVES_IO_URING)]
+#[cfg(CONFIG_IO_URING)]
 use crate::resources::io_uring;
 use crate::resources::kernel_files;
-#[cfg(MOVES_LANDLOCK)]
+#[cfg(CONFIG_SECURITY_LANDLOCK)]
 use crate::resources::landlock;
 use crate::resources::mempolicy;
 use crate::resources::mm;
@@ -96,8 +96,8 @@ pub(crate) fn capture(
     }
     pidns::capture(&mut sections, &leaders, &relations)?;
     let mut records = Records::new();
-    #[cfg(MOVES_IO_URING)]
-    io_uring::add_registered(&mut files)?;
+    #[cfg(CONFIG_IO_URING)]
+    io_uring::add_registered(&mut files, is_frozen)?;
     unix::add_in_flight(&mut files)?;
     files.finish(&mut records)?;
     kernel_files::capture(&mut records, &files, is_frozen)?;
@@ -106,14 +106,14 @@ pub(crate) fn capture(
     tty::capture(&mut records, &files, is_frozen)?;
     unix::capture(&mut records, &files, is_frozen)?;
     let moving = inet::capture(&mut records, &files, is_frozen, holds, staying)?;
-    #[cfg(MOVES_IO_URING)]
+    #[cfg(CONFIG_IO_URING)]
     io_uring::capture(&mut records, &files, is_frozen, &retry_budget)?;
     sysv::capture(&mut records, &files, &owners)?;
     mqueue::capture(&mut records, &files, is_frozen)?;
     bpf::capture(&mut records, &files)?;
     labels.files(&mut records, &files)?;
     labels.finish(&mut records)?;
-    #[cfg(MOVES_LANDLOCK)]
+    #[cfg(CONFIG_SECURITY_LANDLOCK)]
     landlock::capture(&mut records, &leaders, &relations, &files)?;
     audit::capture(&mut records, &leaders, &relations)?;
     if let Some(park) = subjects.iter().find_map(|(_, parks)| (*parks)?.first()) {

@@ -11,7 +11,12 @@
 #![recursion_limit = "512"]
 // Some helpers serve only optional parts of the kernel.
 #![cfg_attr(
-    not(all(CONFIG_AIO, MOVES_IO_URING, CONFIG_SECURITY_APPARMOR, MOVES_LANDLOCK)),
+    not(all(
+        CONFIG_AIO,
+        CONFIG_IO_URING,
+        CONFIG_SECURITY_APPARMOR,
+        CONFIG_SECURITY_LANDLOCK
+    )),
     allow(unused)
 )]
 

@@ -15,10 +15,10 @@ use crate::resources::aio;
 use crate::resources::apparmor;
 use crate::resources::apparmor::Labels;
 use crate::resources::audit;
-#[cfg(MOVES_IO_URING)]
+#[cfg(CONFIG_IO_URING)]
 use crate::resources::io_uring;
 use crate::resources::kernel_files;
-#[cfg(MOVES_LANDLOCK)]
+#[cfg(CONFIG_SECURITY_LANDLOCK)]
 use crate::resources::landlock;
 use crate::resources::mm;
 use crate::resources::pidfd;
@@ -75,9 +75,9 @@ pub(crate) fn restore(
             Kind::ThreadLabel => apparmor::restore_thread(&mut finder, labels, &record),
             #[cfg(CONFIG_SECURITY_APPARMOR)]
             Kind::FileLabel => apparmor::restore_file(labels, &record),
-            #[cfg(MOVES_LANDLOCK)]
+            #[cfg(CONFIG_SECURITY_LANDLOCK)]
             Kind::LandlockThread => landlock::restore_domain(&mut finder, &record),
-            #[cfg(MOVES_LANDLOCK)]
+            #[cfg(CONFIG_SECURITY_LANDLOCK)]
             Kind::LandlockFile => landlock::restore_file(&record),
             Kind::Login => audit::restore_login(&mut finder, &record),
             Kind::PendingSignal => signals::restore_pending(&mut finder, &record),
@@ -89,13 +89,13 @@ pub(crate) fn restore(
             Kind::KernelFile => kernel_files::restore_opener(&mut finder, &record),
             Kind::KernelText => kernel_files::restore_text(&mut finder, &record),
             Kind::PidfdInode => pidfd::restore_inode(&mut finder, &record),
-            #[cfg(MOVES_IO_URING)]
+            #[cfg(CONFIG_IO_URING)]
             Kind::Ring => io_uring::restore_ring(&mut finder, &record),
-            #[cfg(MOVES_IO_URING)]
+            #[cfg(CONFIG_IO_URING)]
             Kind::RingData => io_uring::restore_data(&mut finder, &record),
-            #[cfg(MOVES_IO_URING)]
+            #[cfg(CONFIG_IO_URING)]
             Kind::RingGroup => io_uring::restore_group(&mut finder, &record),
-            #[cfg(MOVES_IO_URING)]
+            #[cfg(CONFIG_IO_URING)]
             Kind::RingCredentials => io_uring::restore_credentials(&mut finder, &record),
             #[cfg(CONFIG_AIO)]
             Kind::AioContext => aio::restore_context(&mut finder, &record),

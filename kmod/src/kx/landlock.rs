@@ -14,11 +14,14 @@ use crate::kx::base::atomic::Atomic;
 use crate::kx::base::atomic::Relaxed;
 use crate::kx::base::references::Credential;
 use crate::kx::base::string::as_char_ptr;
+use crate::kx::compat::landlock as compat;
 use crate::kx::compat::landlock::handled_masks;
 use crate::kx::compat::landlock::rules;
 use crate::kx::compat::landlock::Domain;
+use crate::kx::compat::landlock::FileLog;
 use crate::kx::compat::ARef;
 use crate::kx::cred;
+use crate::kx::live::Live;
 use crate::kx::prelude::*;
 use crate::sys;
 use crate::sys::btf;
@@ -31,6 +34,7 @@ use kernel::error::from_err_ptr;
 use pmig_wire::landlock as wire;
 use pmig_wire::landlock::Access;
 use pmig_wire::landlock::MAX_LAYERS;
+use zerocopy::FromZeros;
 
 unsafe extern "C" {
     /// See include/linux/exportfs.h; a `struct fid` is an array of words.
@@ -46,9 +50,9 @@ unsafe extern "C" {
 /// `LANDLOCK_MASK_ACCESS_FS`
 const ALL_FS: u32 = (1 << btf::access_masks::FS_BITS.end) - 1;
 /// `LANDLOCK_ACCESS_FS_TRUNCATE`
-const TRUNCATE: u32 = 1 << 14;
+const TRUNCATE: u64 = 1 << 14;
 /// `LANDLOCK_ACCESS_FS_IOCTL_DEV`
-const IOCTL_DEV: u32 = 1 << 15;
+const IOCTL_DEV: u64 = 1 << 15;
 
 /// `FMODE_WRITE`
 const WRITABLE: u32 = 2;
@@ -105,8 +109,8 @@ fn access(masks: &btf::access_masks) -> Access {
 
 /// The layer that one `landlock_restrict_self` added.
 pub(crate) struct Layer {
-    /// The kernel's ID of the domain that this layer has completed.
-    pub(crate) id: u64,
+    /// Identifies the domain that this layer has completed, for as long as the credentials are kept.
+    pub(crate) key: usize,
     pub(crate) handled: Access,
     pub(crate) quiet: Access,
     /// Bits of [`wire::domain`].
@@ -133,6 +137,14 @@ pub(crate) struct Rule<'a> {
 ///
 /// Their security blob begins with a `struct landlock_cred_security`.
 pub(crate) struct Cred(NonNull<bindings::cred>);
+
+impl Clone for Cred {
+    fn clone(&self) -> Self {
+        // SAFETY: This value keeps the credentials.
+        unsafe { sys::pmig_get_cred(self.0.as_ptr()) };
+        Self(self.0)
+    }
+}
 
 impl Drop for Cred {
     fn drop(&mut self) {
@@ -175,25 +187,8 @@ impl Cred {
 
     /// Returns the audit logging state; the domain is left 0.
     pub(crate) fn subject(&self) -> wire::Subject {
-        let own = self.security();
         // SAFETY: By the invariant; published credentials do not change.
-        let (same_exec, off) = unsafe {
-            (
-                (*own).domain_exec,
-                btf::landlock_cred_security::log_subdomains_off(own),
-            )
-        };
-        wire::Subject {
-            domain: 0.into(),
-            domain_fd: 0.into(),
-            same_exec: same_exec.into(),
-            flags: if off == 0 {
-                0
-            } else {
-                wire::LOG_SUBDOMAINS_OFF
-            }
-            .into(),
-        }
+        compat::log_state(unsafe { &*self.security() })
     }
 
     /// The layers of the domain, the outermost first.
@@ -213,24 +208,14 @@ impl Cred {
             if node.is_null() {
                 return Err(EINVAL);
             }
-            // SAFETY: The domain keeps its hierarchy, each node its parent, and it has `num_layers` masks. Only `log_status` changes,
-            // and never from or to `LOG_DISABLED`.
+            // SAFETY: The domain keeps its hierarchy, each node its parent, and it has `num_layers` masks.
             let layer = unsafe {
                 let masks = handled_masks(Domain::layers(domain));
-                let is_logged =
-                    ptr::read_volatile(&raw const (*node).log_status) != btf::LANDLOCK_LOG_DISABLED;
-                let flag = |bit: u32, flag: u32| if is_logged && bit != 0 { flag } else { 0 };
                 let layer = Layer {
-                    id: (*node).id,
+                    key: node.addr(),
                     handled: access(&*masks.add(index)),
-                    quiet: access(&(*node).quiet_masks),
-                    flags: flag(
-                        btf::landlock_hierarchy::log_same_exec(node),
-                        wire::domain::LOG_SAME_EXEC,
-                    ) | flag(
-                        btf::landlock_hierarchy::log_new_exec(node),
-                        wire::domain::LOG_NEW_EXEC,
-                    ),
+                    quiet: compat::quiet_masks(node).map_or(Access::new_zeroed(), access),
+                    flags: compat::log_flags(node),
                 };
                 node = (*node).parent;
                 layer
@@ -286,13 +271,11 @@ impl Cred {
                     // SAFETY: A rule for an inode keeps its object, and `self` keeps the rule.
                     false => unsafe { Inode::of(key) }.map(Key::Inode),
                 };
-                // SAFETY: The reference is valid for reads.
-                let is_quiet = unsafe { btf::landlock_layer_flags::quiet(&layer.flags) } != 0;
                 if let Some(key) = key {
                     visit(Rule {
                         key,
                         access: layer.access.into(),
-                        is_quiet,
+                        is_quiet: compat::is_quiet(layer),
                     })?;
                 }
             }
@@ -317,12 +300,8 @@ impl Cred {
             // SAFETY: Only this thread has the two copies. Each still holds one reference to the domain that it points to.
             unsafe { ((*own).domain, (*lent.security()).domain) = domains };
         }
-        let is_off = subject.flags.get() & wire::LOG_SUBDOMAINS_OFF != 0;
         // SAFETY: Only this thread has the copy.
-        unsafe {
-            (*own).domain_exec = subject.same_exec.get();
-            btf::landlock_cred_security::set_log_subdomains_off(own, is_off.into());
-        }
+        compat::set_log_state(unsafe { &mut *own }, subject);
         Ok(new)
     }
 
@@ -374,7 +353,8 @@ impl Inode<'_> {
         let inode = self.0.as_ptr();
         // SAFETY: The inode and its superblock are alive; single words are read.
         unsafe {
-            rule.object.set((*inode).i_ino);
+            #[allow(clippy::unnecessary_cast)] // It is a `long` in older kernels.
+            rule.object.set((*inode).i_ino as u64);
             rule.device
                 .set(sys::pmig_encode_dev((*(*inode).i_sb).s_dev));
             rule.mode.set(u32::from((*inode).i_mode) & bindings::S_IFMT);
@@ -444,15 +424,15 @@ pub(crate) fn describe_file(file: &FileRef, record: &mut wire::LandlockFile) {
     }
     // SAFETY: The file keeps its blob, which begins with Landlock's part. Only the owner's domain changes after `open`; it is
     // compared with null, and not followed.
-    let (allowed, layers, quiet, owner) = unsafe {
+    let (allowed, log, owner) = unsafe {
         let own = (*file.as_ptr())
             .f_security
             .cast::<btf::landlock_file_security>();
-        let owner = (&raw const (*own).fown_subject.domain).cast::<[u8; 8]>();
+        const { assert!(offset_of!(btf::landlock_cred_security, domain) == 0) };
+        let owner = (&raw const (*own).fown_subject).cast::<[u8; 8]>();
         (
-            (*own).allowed_access,
-            (*own).deny_masks,
-            (*own).quiet_optional_accesses,
+            u64::from((*own).allowed_access),
+            FileLog::of(Live::new(NonNull::new_unchecked(own))),
             ptr::read_volatile(owner),
         )
     };
@@ -460,13 +440,13 @@ pub(crate) fn describe_file(file: &FileRef, record: &mut wire::LandlockFile) {
     let mut flags = 0;
     if allowed & TRUNCATE == 0 && kind == bindings::S_IFREG && file.mode() & WRITABLE != 0 {
         flags |= wire::file::NO_TRUNCATE;
-        record.truncate_layer = layers & 0xf;
+        record.truncate_layer = log.deny_masks & 0xf;
     }
     if allowed & IOCTL_DEV == 0 && matches!(kind, bindings::S_IFCHR | bindings::S_IFBLK) {
         flags |= wire::file::NO_IOCTL;
-        record.ioctl_layer = layers >> 4;
+        record.ioctl_layer = log.deny_masks >> 4;
     }
-    record.quiet.set(u16::from(quiet) & flags);
+    record.quiet.set(u16::from(log.quiet) & flags);
     if owner != [0; 8] {
         flags |= wire::file::SCOPED_OWNER;
     }
@@ -481,7 +461,7 @@ pub(crate) fn confine_file(file: &FileRef, donor: &Cred, record: &wire::Landlock
     if usize::from(layer) >= donor.layers()?.len() || (flags | quiet) & !OPTIONAL != 0 {
         return Err(EINVAL);
     }
-    let denied = |flag: u16, right: u32| if flags & flag == 0 { 0 } else { right };
+    let denied = |flag: u16, right: u64| if flags & flag == 0 { 0 } else { right };
     let denied =
         denied(wire::file::NO_TRUNCATE, TRUNCATE) | denied(wire::file::NO_IOCTL, IOCTL_DEV);
     let old = Cred::of_file(file).ok_or(EOPNOTSUPP)?;
@@ -493,9 +473,15 @@ pub(crate) fn confine_file(file: &FileRef, donor: &Cred, record: &wire::Landlock
         ptr::write_volatile(&raw mut (*file).f_cred, new.into_raw());
         sys::pmig_put_cred(old.0.as_ptr());
         let own = (*file).f_security.cast::<btf::landlock_file_security>();
-        (*own).deny_masks = record.truncate_layer | (record.ioctl_layer << 4);
-        (*own).quiet_optional_accesses = quiet as u8;
-        (*own).allowed_access &= !denied;
+        let log = FileLog {
+            deny_masks: record.truncate_layer | (record.ioctl_layer << 4),
+            quiet: quiet as u8,
+        };
+        log.set(own);
+        // The width of `access_mask_t` differs between kernels.
+        (*own).allowed_access = (u64::from((*own).allowed_access) & !denied)
+            .try_into()
+            .unwrap_or(0);
     }
     Ok(())
 }

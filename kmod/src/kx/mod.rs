@@ -31,7 +31,7 @@ pub(crate) mod io_context;
 pub(crate) mod isolation;
 #[cfg_attr(not(CONFIG_SECURITY_APPARMOR), path = "compat/without/label.rs")]
 pub(crate) mod label;
-#[cfg_attr(not(MOVES_LANDLOCK), path = "compat/without/landlock.rs")]
+#[cfg_attr(not(CONFIG_SECURITY_LANDLOCK), path = "compat/without/landlock.rs")]
 pub(crate) mod landlock;
 mod list;
 mod live;
@@ -45,6 +45,7 @@ mod net;
 pub(crate) mod netlink;
 pub(crate) mod pages;
 pub(crate) mod park;
+mod percpu;
 pub(crate) mod policy;
 pub(crate) mod prelude;
 mod print;
@@ -52,7 +53,7 @@ pub(crate) mod regset;
 pub(crate) mod relations;
 pub(crate) mod requeue;
 pub(crate) mod restart;
-#[cfg_attr(not(MOVES_IO_URING), path = "compat/without/ring.rs")]
+#[cfg_attr(not(CONFIG_IO_URING), path = "compat/without/ring.rs")]
 pub(crate) mod ring;
 pub(crate) mod rseq;
 pub(crate) mod seccomp;
@@ -77,3 +78,4 @@ pub(crate) mod usage;
 pub(crate) mod user;
 pub(crate) mod vdso;
 pub(crate) mod watch;
+mod xarray;

@@ -103,6 +103,7 @@ impl MutexGuard {
     /// # Safety
     ///
     /// As for [`MutexGuard::lock`].
+    #[allow(dead_code)] // Only some kernels need it.
     pub(super) unsafe fn lock_nested(lock: *mut bindings::mutex) -> Self {
         // SAFETY: The caller vouches for `lock`.
         unsafe { sys::pmig_mutex_lock_nested(lock) };

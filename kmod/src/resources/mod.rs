@@ -19,10 +19,10 @@ pub(crate) mod creds;
 pub(crate) mod files;
 pub(crate) mod hugetlb;
 pub(crate) mod inet;
-#[cfg(MOVES_IO_URING)]
+#[cfg(CONFIG_IO_URING)]
 pub(crate) mod io_uring;
 pub(crate) mod kernel_files;
-#[cfg(MOVES_LANDLOCK)]
+#[cfg(CONFIG_SECURITY_LANDLOCK)]
 pub(crate) mod landlock;
 pub(crate) mod mempolicy;
 pub(crate) mod mm;

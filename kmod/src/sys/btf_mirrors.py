@@ -75,6 +75,7 @@ POINTER_SIZE = 8
 # Members that a later kernel has renamed, by type and old name. Mirrors have the new name for all kernels.
 RENAMED: dict[tuple[str, str], str] = {
     ("landlock_domain", "handled_masks"): "layers",
+    ("landlock_file_security", "fown_domain"): "fown_subject",
     ("landlock_ruleset", "access_masks"): "layers",
 }
 KEYWORD = re.compile(

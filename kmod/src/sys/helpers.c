@@ -469,12 +469,10 @@ unsigned long pmig_page_size(struct page *page)
 	return page_size(page);
 }
 
-#ifdef MOVES_IO_URING
 pgoff_t pmig_page_pgoff(const struct page *page)
 {
 	return page_pgoff(page_folio(page), page);
 }
-#endif
 
 const char *pmig_release(void)
 {

@@ -10,10 +10,10 @@ use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::mm::Mm;
+use crate::kx::percpu;
 use crate::kx::sync::SpinGuard;
 use crate::sys;
 use crate::sys::btf;
-use core::ptr;
 use kernel::bindings;
 use kernel::page::PAGE_SHIFT;
 use kernel::page::PAGE_SIZE;
@@ -80,24 +80,10 @@ impl<'a> Context<'a> {
 
     /// Counts the requests in flight. Only a hint, unless nobody can submit any.
     pub(super) fn in_flight(self) -> u32 {
-        /// Added to the atomic count while a `percpu_ref` is in per-CPU mode (lib/percpu-refcount.c).
-        const PERCPU_COUNT_BIAS: usize = 1 << (usize::BITS - 1);
         /// References to `reqs` that a context has without any request (`ioctx_alloc()`).
         const IDLE: isize = 2;
-        // SAFETY: The context is valid, and `free_ioctx()` frees the counters with it. They exist for each possible CPU.
-        let count = unsafe {
-            let reqs = &raw mut (*self.as_ptr()).reqs;
-            let mut count = sys::pmig_atomic64_read(&raw const (*(*reqs).data).count) as usize;
-            let mut counters = ptr::null_mut();
-            if sys::pmig_ref_is_percpu(reqs, &mut counters) {
-                count = count.wrapping_sub(PERCPU_COUNT_BIAS);
-                for cpu in (0..sys::pmig_nr_cpu_ids()).filter(|cpu| sys::pmig_cpu_possible(*cpu)) {
-                    let counter = sys::pmig_per_cpu_ptr(counters.cast(), cpu).cast::<usize>();
-                    count = count.wrapping_add(counter.read_volatile());
-                }
-            }
-            count
-        };
+        // SAFETY: The context is valid, and `free_ioctx()` frees the counters with it.
+        let count = unsafe { percpu::ref_count(&raw mut (*self.as_ptr()).reqs) };
         (count as isize).wrapping_sub(IDLE).max(0) as u32
     }
 

@@ -5,17 +5,20 @@
 
 pub(super) mod alloc;
 pub(super) mod errno;
-#[cfg(MOVES_LANDLOCK)]
+#[cfg(CONFIG_SECURITY_LANDLOCK)]
 pub(super) mod landlock;
 #[cfg(CONFIG_SECURITY_APPARMOR)]
 pub(super) mod lsm;
 pub(super) mod net;
+#[cfg(CONFIG_IO_URING)]
+pub(super) mod ring;
 pub(super) mod rseq;
+#[cfg(CONFIG_IO_URING)]
+pub(super) mod rsrc;
 pub(super) mod task;
 pub(super) mod timer;
 pub(super) mod vvar;
 
-use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::sys;
 use crate::sys::btf;
@@ -54,19 +57,10 @@ pub(super) const fn this_module() -> *mut bindings::module {
     (&raw const __this_module).cast_mut().cast()
 }
 
-/// Returns whether a ring remembers a running `IOSQE_IO_DRAIN` request.
-#[cfg(MOVES_IO_URING)]
-pub(super) fn has_drain_request(_ring: Live<'_, btf::io_ring_ctx>) -> bool {
-    #[cfg(HAS_DRAIN_REQ)]
-    return !read_once!(_ring, drain_req).is_null();
-    #[cfg(not(HAS_DRAIN_REQ))]
-    false
-}
-
 /// Returns whether only one program may use a BPF map.
 pub(super) fn is_exclusive(_map: Live<'_, bindings::bpf_map>) -> bool {
     #[cfg(HAS_EXCLUSIVE_MAPS)]
-    return !read_once!(_map, excl_prog_sha).is_null();
+    return !crate::kx::live::read_once!(_map, excl_prog_sha).is_null();
     #[cfg(not(HAS_EXCLUSIVE_MAPS))]
     false
 }

@@ -56,6 +56,10 @@
 #define hrtimer_setup(timer, callback, clock, mode) (hrtimer_init(timer, clock, mode), (timer)->function = (callback))
 #endif
 
+#ifndef HAS_PAGE_PGOFF
+#define page_pgoff(folio, page) ((folio)->index + folio_page_idx(folio, page))
+#endif
+
 #ifndef HAS_ECN_MODES
 #define TCP_ECN_MODE_RFC3168 TCP_ECN_OK
 #define TCP_ECN_MODE_ACCECN 0

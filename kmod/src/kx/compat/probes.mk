@@ -48,6 +48,21 @@ pmig_has := \
 	$(call pmig_probe,TIMER_RESTORE_IDS,timer_create_restore_ids,include/linux/sched/signal.h) \
 	$(call pmig_probe,ARMED_SIGEV_NONE,sig_none || timr->it_status,kernel/time/posix-timers.c) \
 	$(call pmig_probe,DRAIN_REQ,drain_req,include/linux/io_uring_types.h) \
+	$(call pmig_probe,RING_INT_FLAGS,int_flags,include/linux/io_uring_types.h) \
+	$(call pmig_probe,RING_REGIONS,ring_region,include/linux/io_uring_types.h) \
+	$(call pmig_probe,RING_FILTERS,bpf_filters,include/linux/io_uring_types.h) \
+	$(call pmig_probe,RING_BPF_OPS,bpf_ops,include/linux/io_uring_types.h) \
+	$(call pmig_probe,REQUEST_COUNT,nr_req_allocated,include/linux/io_uring_types.h) \
+	$(call pmig_probe,CQ_EXTRA,cq_extra,include/linux/io_uring_types.h) \
+	$(call pmig_probe,RSRC_NODES,buf_table,include/linux/io_uring_types.h) \
+	$(call pmig_probe,HPAGE_ACCT,hpage_acct,include/linux/io_uring_types.h) \
+	$(call pmig_probe,NAPI_MODES,napi_track_mode,include/linux/io_uring_types.h) \
+	$(call pmig_probe,ZCRX,zcrx_ctxs,include/linux/io_uring_types.h) \
+	$(call pmig_probe,SPLIT_RESTRICTIONS,op_registered,include/linux/io_uring_types.h) \
+	$(call pmig_probe,INHERITED_RESTRICTIONS,IO_RING_F_RESTRICT_INHERITED,include/linux/io_uring_types.h) \
+	$(call pmig_probe,EVENTFD_TAIL,last_cq_tail,io_uring/eventfd.c) \
+	$(call pmig_probe,MIN_LEFT,min_left_sub_one,io_uring/kbuf.h) \
+	$(call pmig_probe,PAGE_PGOFF,page_pgoff,include/linux/pagemap.h) \
 	$(call pmig_probe,ECN_MODES,TCP_ECN_MODE_RFC3168,include/net/tcp.h) \
 	$(call pmig_probe,MAX_WINDOW_SEQ,rcv_mwnd_seq,include/linux/tcp.h) \
 	$(call pmig_probe,SK_RETRANSMIT_TIMER,tcp_retransmit_timer,include/net/sock.h) \
@@ -63,12 +78,25 @@ pmig_has := \
 	$(call pmig_probe,PEER_LASTUPDATE,peer_lastupdate,security/apparmor/include/net.h) \
 	$(call pmig_probe,LANDLOCK_DOMAIN,struct landlock_domain,security/landlock/cred.h)
 
-# io_uring and Landlock are moved where they have the structures that the module knows, and refused elsewhere.
-pmig_rings := $(and $(CONFIG_IO_URING),$(call pmig_probe,RINGS,hpage_acct,include/linux/io_uring_types.h))
-pmig_domains := $(and $(CONFIG_SECURITY_LANDLOCK),$(call pmig_probe,DOMAINS,quiet_masks,security/landlock/domain.h))
-pmig_has += $(if $(pmig_rings),MOVES_IO_URING) $(if $(pmig_domains),MOVES_LANDLOCK)
-pmig_unsupported := $(if $(pmig_rings),,io_uring) $(if $(pmig_domains),,Landlock) \
-	$(if $(filter HAS_THP_EXCEPT_ADVISED,$(pmig_has)),,THP_EXCEPT_ADVISED) \
+ifneq ($(CONFIG_AUDIT)$(CONFIG_SECURITY_LANDLOCK_LOG),)
+pmig_has += \
+	$(call pmig_probe,LANDLOCK_LOG,domain_exec,security/landlock/cred.h) \
+	$(call pmig_probe,LANDLOCK_QUIET,quiet_masks,security/landlock/domain.h)
+endif
+
+# The provided buffers of io_uring are moved where they have the structures that the module knows, and refused elsewhere.
+pmig_has += $(if $(and $(filter HAS_RING_REGIONS,$(pmig_has)),$(call pmig_probe,NBUFS,nbufs,io_uring/kbuf.h)),MOVES_PROVIDED_BUFFERS)
+
+# What the agent must not try to restore (ctl/state/src/compat/kernel_features.rs).
+pmig_undefined = $(foreach name,$(2),$(if $(call pmig_probe,NAME,$(name),include/uapi/linux/$(1)),,$(name)))
+pmig_unsupported := $(if $(CONFIG_IO_URING),,io_uring) $(if $(CONFIG_SECURITY_LANDLOCK),,Landlock) \
+	$(call pmig_undefined,io_uring.h,IORING_SETUP_HYBRID_IOPOLL IORING_SETUP_CQE_MIXED IORING_SETUP_SQE_MIXED \
+		IORING_SETUP_SQ_REWIND IORING_ENTER_NO_IOWAIT IO_URING_NAPI_TRACKING_STATIC) \
+	$(call pmig_undefined,landlock.h,LANDLOCK_ACCESS_FS_RESOLVE_UNIX LANDLOCK_ACCESS_NET_BIND_UDP \
+		LANDLOCK_ACCESS_NET_CONNECT_SEND_UDP) \
+	$(if $(filter MOVES_PROVIDED_BUFFERS,$(pmig_has)),,PROVIDED_BUFFERS) \
+	$(foreach name,MIN_LEFT SPLIT_RESTRICTIONS LANDLOCK_LOG LANDLOCK_QUIET THP_EXCEPT_ADVISED, \
+		$(if $(filter HAS_$(name),$(pmig_has)),,$(name))) \
 	$(if $(call pmig_probe,MAYBE_GUARD,VM_MAYBE_GUARD,include/linux/mm.h),,VM_MAYBE_GUARD)
 
 pmig_compat := $(addprefix --cfg=,$(pmig_has))

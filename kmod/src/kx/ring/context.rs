@@ -6,13 +6,12 @@
 //! as long as it likes: it is never waited for without a limit.
 
 use crate::kx::compat;
+use crate::kx::compat::rsrc::Tables;
 use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::sys;
 use crate::sys::btf;
-use core::ffi::c_void;
-use core::iter::from_fn;
 use core::ptr::NonNull;
 use kernel::bindings;
 
@@ -34,27 +33,6 @@ pub(super) fn retry<T>(mut try_lock: impl FnMut() -> Option<T>) -> Option<T> {
         pause();
     }
     try_lock()
-}
-
-/// The entries of an XArray from index `first` on, with their indices.
-///
-/// # Safety
-///
-/// `array` is valid for as long as the result is used.
-pub(super) unsafe fn xa_entries(
-    array: *mut bindings::xarray,
-    first: usize,
-) -> impl Iterator<Item = (usize, NonNull<c_void>)> {
-    let mut next = Some(first);
-    from_fn(move || {
-        let mut index = next?;
-        // SAFETY: The caller keeps the array, and `xa_find()` takes the RCU read lock itself.
-        let entry = NonNull::new(unsafe {
-            bindings::xa_find(array, &mut index, usize::MAX, bindings::XA_PRESENT)
-        })?;
-        next = index.checked_add(1);
-        Some((index, entry))
-    })
 }
 
 /// A ring that is not freed during `'a`.
@@ -107,6 +85,12 @@ impl RingGuard<'_> {
         self.0
     }
 
+    /// Its registered files and buffers.
+    pub(super) fn tables(&self) -> Tables<'_> {
+        // SAFETY: The result borrows this guard.
+        unsafe { Tables::new(self.0) }
+    }
+
     /// The heads and tails of its queues, which the program can write to.
     pub(super) fn rings(&self) -> Live<'_, btf::io_rings> {
         // SAFETY: A ring that has a file has its queues, and `io_register_resize_rings()` replaces them only under `uring_lock`.
@@ -115,8 +99,6 @@ impl RingGuard<'_> {
 
     /// Whether it has requests in flight, or submissions or completions that are not yet in their queue.
     pub(super) fn is_busy(&self) -> bool {
-        // Never set on a ring that can be restored, or only while it has work.
-        const DRAINS: u32 = btf::IO_RING_F_DRAIN_NEXT | btf::IO_RING_F_DRAIN_ACTIVE;
         let (ring, rings) = (self.0, self.rings());
         // SAFETY: The ring is valid, and only the heads of the lists are read.
         let has_backlog = unsafe {
@@ -125,8 +107,7 @@ impl RingGuard<'_> {
         };
         let sq_head = read_once!(ring, cached_sq_head);
         !self.are_all_requests_free()
-            || read_once!(ring, int_flags) & DRAINS != 0
-            || compat::has_drain_request(ring)
+            || compat::ring::is_draining(ring)
             || has_backlog
             || !read_once!(ring, submit_state.link.head).is_null()
             || !read_once!(ring, submit_state.compl_reqs.first).is_null()
@@ -137,7 +118,7 @@ impl RingGuard<'_> {
     /// Completed requests are cached on a free list, so one that is allocated and not there is in flight.
     fn are_all_requests_free(&self) -> bool {
         let mut node = read_once!(self.0, submit_state.free_list.next);
-        for _ in 0..read_once!(self.0, nr_req_allocated) {
+        for _ in 0..compat::ring::allocated_requests(self.0) {
             if node.is_null() {
                 return false;
             }

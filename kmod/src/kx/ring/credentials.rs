@@ -2,7 +2,6 @@
 
 //! The credentials that a ring submits with: its personalities by ID, and under the ID 0 those of its SQPOLL thread.
 
-use super::context::xa_entries;
 use super::RingRef;
 use crate::kx::base::atomic::atomic_store;
 use crate::kx::base::atomic::Release;
@@ -11,6 +10,7 @@ use crate::kx::live::read_once;
 use crate::kx::park::FrozenTask;
 use crate::kx::prelude::*;
 use crate::kx::sync::MutexGuard;
+use crate::kx::xarray::xa_entries;
 use crate::sys;
 use crate::sys::btf;
 use kernel::bindings;

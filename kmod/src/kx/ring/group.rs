@@ -2,17 +2,18 @@
 
 //! Groups of provided buffers (io_uring/kbuf.c): a buffer ring, or a legacy list that the kernel keeps.
 
-use super::context::xa_entries;
 use super::context::RingGuard;
 use super::memory::Region;
 use super::RingRef;
 use crate::kx::compat::container_of;
+use crate::kx::compat::ring::min_left;
 use crate::kx::list;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::prelude::*;
 use crate::kx::sync::MutexGuard;
 use crate::kx::task::Task;
+use crate::kx::xarray::xa_entries;
 use crate::sys;
 use crate::sys::btf;
 use kernel::alloc::flags::GFP_KERNEL_ACCOUNT;
@@ -45,7 +46,7 @@ const _: () = assert!(size_of::<Provided>() == PROVIDED);
 
 /// A group of a locked ring.
 #[derive(Clone, Copy)]
-pub(super) struct Group<'a> {
+struct Group<'a> {
     raw: Live<'a, btf::io_buffer_list>,
     guard: &'a RingGuard<'a>,
 }
@@ -56,11 +57,16 @@ impl<'a> Group<'a> {
     }
 
     /// The memory of its buffer ring. `None` for a legacy list.
-    pub(super) fn ring(self) -> Option<Region<'a>> {
+    fn ring(self) -> Option<Region<'a>> {
         self.has(btf::IOBL_BUF_RING).then(|| {
             // SAFETY: The group belongs to the ring that `guard` locks.
-            unsafe { Region::new(read_once!(self.raw, region), self.guard) }
+            unsafe { Region::new(read_once!(self.raw, region).into(), self.guard) }
         })
+    }
+
+    /// Whether that memory is the program's, not allocated by the kernel.
+    fn is_user_provided(self) -> bool {
+        read_once!(self.raw, region.flags) & btf::IO_REGION_F_USER_PROVIDED != 0
     }
 
     /// The size of its buffer ring, or 0 for a legacy list.
@@ -98,7 +104,14 @@ impl<'a> Group<'a> {
 }
 
 impl RingGuard<'_> {
-    pub(super) fn group(&self, id: u32) -> Option<Group<'_>> {
+    /// The buffer ring of a group, if the kernel has allocated it.
+    pub(super) fn group_region(&self, id: u32) -> Option<Region<'_>> {
+        self.group(id)
+            .filter(|group| !group.is_user_provided())?
+            .ring()
+    }
+
+    fn group(&self, id: u32) -> Option<Group<'_>> {
         // SAFETY: `uring_lock` protects `io_bl_xa`, which holds `struct io_buffer_list`.
         let raw = unsafe {
             Live::from_ptr(
@@ -150,18 +163,13 @@ impl RingRef<'_> {
         };
         record.entries.set(group.entries());
         record.head.set(read_once!(group.raw, head).into());
-        record
-            .least
-            .set(match read_once!(group.raw, min_left_sub_one) {
-                0 => 0,
-                less => less.wrapping_add(1),
-            });
+        record.least.set(min_left(group.raw));
         let mut flags = if group.has(btf::IOBL_INC) {
             GROUP_INCREMENTAL
         } else {
             0
         };
-        match ring.is_user_provided() {
+        match group.is_user_provided() {
             true => record.address.set(ring.address_in(task).unwrap_or(0)),
             false => flags |= GROUP_MAPPED,
         }

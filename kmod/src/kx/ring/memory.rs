@@ -7,12 +7,13 @@ use super::context::RingGuard;
 use super::RingRef;
 use crate::kx::base::mm::MmapReadGuard;
 use crate::kx::base::mm::VmaRef;
+use crate::kx::compat::ring as compat;
+use crate::kx::compat::ring::MappedRegion;
 use crate::kx::live::read_once;
 use crate::kx::mm::Mm;
 use crate::kx::prelude::*;
 use crate::kx::task::Task;
 use crate::sys;
-use crate::sys::btf;
 use core::iter::successors;
 use core::marker::PhantomData;
 use core::ops::Range;
@@ -92,29 +93,23 @@ fn gup_flags(vma: VmaRef<'_>) -> u32 {
 }
 
 /// A region of a ring whose lock is held during `'a`.
-pub(super) struct Region<'a>(btf::io_mapped_region, PhantomData<&'a ()>);
+pub(super) struct Region<'a>(MappedRegion, PhantomData<&'a ()>);
 
 impl<'a> Region<'a> {
     /// # Safety
     ///
     /// `region` is a copy of a region of the ring that `_guard` locks.
-    pub(super) unsafe fn new(region: btf::io_mapped_region, _guard: &'a RingGuard<'_>) -> Self {
+    pub(super) unsafe fn new(region: MappedRegion, _guard: &'a RingGuard<'_>) -> Self {
         Self(region, PhantomData)
-    }
-
-    /// Whether its memory is the program's, not allocated by the kernel.
-    pub(super) fn is_user_provided(&self) -> bool {
-        self.0.flags & btf::IO_REGION_F_USER_PROVIDED != 0
     }
 
     /// The address of the byte at `offset`, and how many bytes there are from it on.
     fn bytes_from(&self, offset: u64) -> Option<(*mut u8, usize)> {
-        let size = (self.0.nr_pages as usize).saturating_mul(PAGE_SIZE);
+        let size = self.0.nr_pages.saturating_mul(PAGE_SIZE);
         let left = size
             .checked_sub(offset as usize)
             .filter(|left| *left != 0)?;
-        (!self.0.ptr.is_null())
-            .then(|| (self.0.ptr.cast::<u8>().wrapping_add(offset as usize), left))
+        (!self.0.ptr.is_null()).then(|| (self.0.ptr.wrapping_add(offset as usize), left))
     }
 
     /// Where the process of `task` maps this user-provided region. `None` unless it still maps all of it.
@@ -128,7 +123,7 @@ impl<'a> Region<'a> {
             return None;
         }
         // SAFETY: `uring_lock` keeps the region, which has `nr_pages` pinned pages.
-        let pages = unsafe { slice::from_raw_parts(self.0.pages, self.0.nr_pages as usize) };
+        let pages = unsafe { slice::from_raw_parts(self.0.pages, self.0.nr_pages) };
         // SAFETY: The page is pinned.
         let pgoff = unsafe { sys::pmig_page_pgoff(*pages.first()?) };
         let size = pages.len().saturating_mul(PAGE_SIZE);
@@ -157,14 +152,9 @@ impl RingGuard<'_> {
     /// The queues, the SQEs, or the kernel-allocated ring of a buffer group.
     fn region(&self, (region, group): (u32, u32)) -> Option<Region<'_>> {
         let own = match region {
-            REGION_QUEUES => read_once!(self.raw(), ring_region),
-            REGION_SUBMISSIONS => read_once!(self.raw(), sq_region),
-            _ => {
-                return self
-                    .group(group)?
-                    .ring()
-                    .filter(|ring| !ring.is_user_provided())
-            }
+            REGION_QUEUES => compat::ring_region(self.raw()),
+            REGION_SUBMISSIONS => compat::sq_region(self.raw()),
+            _ => return self.group_region(group),
         };
         // SAFETY: It was just read from this ring.
         Some(unsafe { Region::new(own, self) })

@@ -6,6 +6,7 @@
 
 mod context;
 mod credentials;
+#[cfg_attr(not(MOVES_PROVIDED_BUFFERS), path = "../compat/without/ring_group.rs")]
 mod group;
 mod memory;
 mod poller;
@@ -22,7 +23,7 @@ use kernel::bindings;
 
 pub(crate) use poller::pollers;
 pub(crate) use state::Facts;
-pub(crate) use task::handle_of;
+pub(crate) use task::handles;
 pub(crate) use task::has_requests;
 pub(super) use task::has_work;
 pub(super) use task::workers;

@@ -5,6 +5,8 @@
 use super::context::RingGuard;
 use super::RingRef;
 use crate::kx::base::rcu;
+use crate::kx::compat::ring as compat;
+use crate::kx::compat::ring::Restricted;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
@@ -82,10 +84,9 @@ impl RingRef<'_> {
         record.cq_entries.set(read_once!(ring, cq_entries));
         record.sq_head.set(read_once!(ring, cached_sq_head));
         record.cq_tail.set(read_once!(ring, cached_cq_tail));
-        let is_compat = read_once!(ring, int_flags) & btf::IO_RING_F_COMPAT != 0;
         facts.mark(
             state::SPECIAL,
-            unknown != 0 || is_compat || self.has_odd_poller(),
+            unknown != 0 || compat::is_compat(ring) || self.has_odd_poller(),
         );
         // SAFETY: The ring holds a reference to its user.
         if let Some(user) = unsafe { Live::from_ptr(read_once!(ring, user)) } {
@@ -97,7 +98,10 @@ impl RingRef<'_> {
             facts.mark(state::CHARGED, true);
         }
         if let Some(guard) = guard {
-            facts.mark(state::REGISTERED, guard.has_unsupported_registration());
+            facts.mark(
+                state::REGISTERED,
+                compat::has_unsupported_registration(ring),
+            );
             guard.read_tables(task, &mut facts);
             guard.read_rules(&mut facts);
         }
@@ -133,23 +137,19 @@ impl RingRef<'_> {
             && read_once!(ring, cq_entries) == from.cq_entries.get()
             && read_once!(ring, flags) & !IGNORED == setup
             && (!read_once!(ring, user).is_null() || from.state.get() & state::CHARGED == 0)
-            && !guard.has_unsupported_registration()
-            && read_once!(ring, nr_req_allocated) == 0
+            && !compat::has_unsupported_registration(ring)
+            && compat::allocated_requests(ring) == 0
             && (!self.0.is_polled() || read_once!(rings, sq.tail) == sq_head);
         if !fits {
             return Err(EINVAL);
         }
-        guard.set_rules(from);
-        let charge = guard.pinned_pages() as i64;
+        guard.set_rules(from)?;
+        let charge = guard.tables().charged_pages() as i64;
         let raw = guard.as_ptr();
-        // SAFETY: `uring_lock` is held, which also keeps `io_ev_fd`, and the ring has no request that could complete. It holds a
+        // SAFETY: `uring_lock` is held, and the ring has no request that could complete. It holds a
         // `mmgrab()` reference to `mm_account` (`io_uring_create()`), which is exchanged for another.
         unsafe {
-            (*raw).cached_sq_head = sq_head;
-            (*raw).cached_cq_tail = cq_tail;
-            if let Some(eventfd) = guard.eventfd() {
-                (*eventfd.as_ptr()).last_cq_tail = cq_tail;
-            }
+            compat::set_positions(raw, sq_head, cq_tail);
             // Makes the kernel look for free CQEs anew.
             (*raw).cqe_cached = ptr::null_mut();
             (*raw).cqe_sentinel = ptr::null_mut();
@@ -191,42 +191,20 @@ impl RingGuard<'_> {
         unsafe { Live::from_ptr(read_once!(self.raw(), io_ev_fd)) }
     }
 
-    /// Whether something is registered that no record describes.
-    fn has_unsupported_registration(&self) -> bool {
-        let ring = self.raw();
-        // Static NAPI tracking names network devices of this host.
-        #[cfg(CONFIG_NET_RX_BUSY_POLL)]
-        if u32::from(read_once!(ring, napi_track_mode)) == btf::IO_URING_NAPI_TRACKING_STATIC {
-            // SAFETY: The ring is valid, and only the list's head is read.
-            if !unsafe { crate::kx::list::is_empty(&raw const (*self.as_ptr()).napi_list) } {
-                return true;
-            }
-        }
-        read_once!(ring, int_flags) & btf::IO_RING_F_RESTRICT_INHERITED != 0
-            || !read_once!(ring, restrictions.bpf_filters).is_null()
-            || read_once!(ring, param_region.nr_pages) != 0
-            || !read_once!(ring, bpf_ops).is_null()
-            || !read_once!(ring, zcrx_ctxs.xa_head).is_null()
-            || !read_once!(ring, loop_step).is_null()
-    }
-
     fn read_tables(&self, task: &Task, facts: &mut Facts) {
         let (ring, record) = (self.raw(), &mut facts.record);
         // SAFETY: The ring holds a reference to its submitter.
         if let Some(submitter) = unsafe { Live::from_ptr(read_once!(ring, submitter_task)) } {
             record.submitter.set(task.beside(submitter).own_tid());
         }
-        record.files.set(read_once!(ring, file_table.data.nr));
-        record.buffers.set(read_once!(ring, buf_table.nr));
+        record.files.set(self.tables().file_slots());
+        record.buffers.set(self.tables().buffer_slots());
         record.choice_start.set(read_once!(ring, file_alloc_start));
         record.choice_end.set(read_once!(ring, file_alloc_end));
         record.workers = read_once!(ring, iowq_limits).map(Into::into);
         if let Some(eventfd) = self.eventfd() {
             facts.has_eventfd = true;
-            facts.mark(
-                state::EVENTFD_ASYNC,
-                read_once!(eventfd, eventfd_async) != 0,
-            );
+            facts.mark(state::EVENTFD_ASYNC, compat::is_async(eventfd));
         }
     }
 
@@ -254,9 +232,7 @@ impl RingGuard<'_> {
         record.clock.set(read_once!(ring, clockid) as u32);
         #[cfg(CONFIG_NET_RX_BUSY_POLL)]
         {
-            record
-                .tracking
-                .set(read_once!(ring, napi_track_mode).into());
+            record.tracking.set(compat::napi_tracking(ring));
             record
                 .polling
                 .set((read_once!(ring, napi_busy_poll_dt) / crate::kx::time::NSEC_PER_USEC) as u32);
@@ -265,12 +241,13 @@ impl RingGuard<'_> {
                 read_once!(ring, napi_prefer_busy_poll),
             );
         }
-        facts.mark(state::FEW_OPERATIONS, restrictions.op_registered);
-        facts.mark(state::FEW_REGISTRATIONS, restrictions.reg_registered);
+        let restricted = Restricted::of(ring);
+        facts.mark(state::FEW_OPERATIONS, restricted.operations);
+        facts.mark(state::FEW_REGISTRATIONS, restricted.registrations);
     }
 
     /// Sets them, as `io_register_restrictions()`, `io_register_clock()` and `io_napi_register_napi()` do.
-    fn set_rules(&self, from: &Ring) {
+    fn set_rules(&self, from: &Ring) -> Result {
         let is = |flag: u32| from.state.get() & flag != 0;
         let word = |bitmap: &[zerocopy::little_endian::U64], index: usize, bits: u32| {
             clear_tail(bitmap.get(index).map_or(0, |word| word.get()), index, bits) as usize
@@ -286,14 +263,11 @@ impl RingGuard<'_> {
                 [word(&[from.registrations], 0, btf::IORING_REGISTER_LAST)];
             (*restrictions).sqe_flags_allowed = allowed;
             (*restrictions).sqe_flags_required = required;
-            (*restrictions).op_registered = is(state::FEW_OPERATIONS);
-            (*restrictions).reg_registered = is(state::FEW_REGISTRATIONS);
-            if is(state::FEW_OPERATIONS) {
-                (*raw).int_flags |= btf::IO_RING_F_OP_RESTRICTED;
-            }
-            if is(state::FEW_REGISTRATIONS) {
-                (*raw).int_flags |= btf::IO_RING_F_REG_RESTRICTED;
-            }
+            let restricted = Restricted {
+                operations: is(state::FEW_OPERATIONS),
+                registrations: is(state::FEW_REGISTRATIONS),
+            };
+            restricted.enforce(raw)?;
             (*raw).clockid = from.clock.get() as i32;
             (*raw).clock_offset = match from.clock.get() {
                 bindings::CLOCK_BOOTTIME => bindings::tk_offsets_TK_OFFS_BOOT,
@@ -305,8 +279,9 @@ impl RingGuard<'_> {
                     i64::from(from.polling.get()).saturating_mul(crate::kx::time::NSEC_PER_USEC);
                 (&raw mut (*raw).napi_busy_poll_dt).write_volatile(nanoseconds);
                 (&raw mut (*raw).napi_prefer_busy_poll).write_volatile(is(state::PREFERS_POLLING));
-                (&raw mut (*raw).napi_track_mode).write_volatile(from.tracking.get() as u8);
+                compat::set_napi_tracking(raw, from.tracking.get())?;
             }
         }
+        Ok(())
     }
 }

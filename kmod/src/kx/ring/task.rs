@@ -3,28 +3,48 @@
 //! The io_uring state of tasks: registered ring descriptors, the rings that a task has used, and io-wq workers.
 
 use super::context::pause;
-use super::context::xa_entries;
+use super::context::retry;
 use super::context::Context;
 use crate::kx::base::rcu;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
 use crate::kx::park::FrozenTask;
+use crate::kx::prelude::*;
+use crate::kx::sync::MutexGuard;
 use crate::kx::task::Task;
+use crate::kx::xarray::xa_entries;
 use crate::sys;
 use crate::sys::btf;
 use core::iter::successors;
 use kernel::bindings;
 use pmig_wire::io_uring::MAX_HANDLES;
 
-/// The ring that `task` has registered under `index` with `IORING_REGISTER_RING_FDS`.
-pub(crate) fn handle_of(task: &Task, index: u32) -> Option<FileRef> {
+/// The rings that `task` has registered with `IORING_REGISTER_RING_FDS`, by index. Fails with `EBUSY` during a long `execve`.
+pub(crate) fn handles(task: &Task) -> Result<[Option<FileRef>; MAX_HANDLES as usize]> {
+    if read_once!(task.raw(), io_uring).is_null() {
+        return Ok(Default::default());
+    }
+    // SAFETY: `signal` lives as long as the task, and `execve` holds this mutex (`prepare_bprm_creds()`).
+    unsafe {
+        let lock = &raw mut (*task.signal().as_ptr()).cred_guard_mutex;
+        let _exec = retry(|| MutexGuard::try_lock(lock)).ok_or(EBUSY)?;
+        Ok(core::array::from_fn(|index| handle_of(task, index as u32)))
+    }
+}
+
+/// The ring that `task` has registered under `index`.
+///
+/// # Safety
+///
+/// The task is not in `execve`, which frees its `io_uring_task` (`io_uring_cancel_generic()`), before 7.3 without a grace period.
+pub(super) unsafe fn handle_of(task: &Task, index: u32) -> Option<FileRef> {
     let _guard = rcu::read_lock();
     let own = read_once!(task.raw(), io_uring).cast::<btf::io_uring_task>();
     if own.is_null() || index >= MAX_HANDLES {
         return None;
     }
-    // SAFETY: An `io_uring_task` is freed after a grace period. `get_file_rcu()` returns null or a counted reference.
+    // SAFETY: The task keeps `own`. `get_file_rcu()` returns null or a counted reference.
     unsafe {
         let rings: *mut [_; MAX_HANDLES as usize] = &raw mut (*own).registered_rings;
         FileRef::from_counted(bindings::get_file_rcu(

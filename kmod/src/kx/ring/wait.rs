@@ -2,11 +2,11 @@
 
 //! Tasks that wait in `io_uring_enter`. The wait runs task work in the middle of the call, so a freeze does not end it.
 
-use super::handle_of;
+use super::task::handle_of;
 use super::RingRef;
-use crate::kx::base::rcu;
 use crate::kx::call::peek_registers;
 use crate::kx::call::registers;
+use crate::kx::compat::ring::is_restricted;
 use crate::kx::file::file_of;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
@@ -18,6 +18,8 @@ use core::mem::offset_of;
 use kernel::bindings;
 
 const REGISTERED_RING: usize = sys::IORING_ENTER_REGISTERED_RING as usize;
+/// `IORING_ENTER_NO_IOWAIT`, which 6.12 lacks.
+const NO_IOWAIT: u32 = 1 << 7;
 
 /// The registers of a task that sleeps in `io_uring_enter`. Only a hint, unless it is frozen.
 fn sleeping_call(task: &Task) -> Option<bindings::pt_regs> {
@@ -31,7 +33,7 @@ fn interrupted_result(task: &Task, regs: &bindings::pt_regs) -> Option<i64> {
         | sys::IORING_ENTER_SQ_WAKEUP
         | sys::IORING_ENTER_SQ_WAIT
         | sys::IORING_ENTER_REGISTERED_RING
-        | sys::IORING_ENTER_NO_IOWAIT
+        | NO_IOWAIT
         | sys::IORING_ENTER_EXT_ARG
         | sys::IORING_ENTER_ABS_TIMER;
     if regs.r10 & !(RESTARTABLE as usize) != 0 || task.is_traced() {
@@ -51,7 +53,7 @@ pub(crate) fn answer_elsewhere(held: &FrozenTask<'_>) -> Option<i64> {
 
 /// Whether a task has io_uring restrictions of its own, or is in an `io_uring_enter` that cannot be restarted.
 pub(in crate::kx) fn is_bound(task: &Task) -> bool {
-    !read_once!(task.raw(), io_uring_restrict).is_null()
+    is_restricted(task.raw())
         || sleeping_call(task).is_some_and(|regs| interrupted_result(task, &regs).is_none())
 }
 
@@ -74,7 +76,8 @@ fn file_of_call(current: &Task) -> Option<FileRef> {
     let number = u32::try_from(regs.di).ok()?;
     match regs.r10 & REGISTERED_RING {
         0 => file_of(current, number).ok(),
-        _ => handle_of(current, number),
+        // SAFETY: The task runs this, and not `execve`.
+        _ => unsafe { handle_of(current, number) },
     }
 }
 
@@ -83,10 +86,14 @@ pub(in crate::kx) fn awaited(current: &Task) -> Option<u32> {
     let file = file_of_call(current)?;
     let ring = RingRef::of(&file)?.0 .0;
     let min_complete = (registers().dx as u32).min(read_once!(ring, cq_entries));
-    let _guard = rcu::read_lock();
-    // SAFETY: `io_register_resize_rings()` frees the old queues after a grace period.
-    let head = unsafe { (&raw const (*read_once!(ring, rings_rcu)).cq.head).read_volatile() };
-    Some(head.wrapping_add(min_complete))
+    let source = read_once!(ring, rings).wrapping_byte_add(offset_of!(btf::io_rings, cq.head));
+    let mut head = 0u32;
+    // SAFETY: The copy survives a fault: another thread may free the queues (`io_register_resize_rings()`), in 6.18 without a grace
+    // period. A wrong head matches no wait.
+    let error = unsafe {
+        bindings::copy_from_kernel_nofault((&raw mut head).cast(), source.cast(), size_of::<u32>())
+    };
+    (error == 0).then(|| head.wrapping_add(min_complete))
 }
 
 /// Times out the wait for the CQ tail `awaited` that `current`, the current task, is in the middle of.

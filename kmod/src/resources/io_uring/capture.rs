@@ -2,6 +2,7 @@
 
 //! Captures io_uring instances: their setup, queue positions, registered resources and memory.
 
+use crate::kx::file::FileRef;
 use crate::kx::prelude::*;
 use crate::kx::ring;
 use crate::kx::ring::Facts;
@@ -33,12 +34,20 @@ use pmig_wire::io_uring::SLOT_LONE_FILE;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 
+/// Returns the rings that a thread has registered. A running thread may be in `execve`, which drops them.
+fn handles_of(thread: &Task, is_frozen: bool) -> Result<[Option<FileRef>; MAX_HANDLES as usize]> {
+    match ring::handles(thread) {
+        Err(error) if error == EBUSY && !is_frozen => Ok(Default::default()),
+        handles => handles,
+    }
+}
+
 /// Adds the files that are registered with rings, and the rings that threads have registered or are waiting on.
-pub(crate) fn add_registered(files: &mut Files) -> Result {
+pub(crate) fn add_registered(files: &mut Files, is_frozen: bool) -> Result {
     let mut found = KVVec::new();
     for first in files.firsts() {
         for thread in first.threads()? {
-            let handles = (0..MAX_HANDLES).filter_map(|index| ring::handle_of(&thread, index));
+            let handles = handles_of(&thread, is_frozen)?.into_iter().flatten();
             for file in Iterator::chain(handles, ring::waited_for(&thread)) {
                 found.push(file, GFP_KERNEL)?;
             }
@@ -279,11 +288,11 @@ fn foreign_pollers(records: &mut Records, files: &Files) -> Result {
 }
 
 /// Captures the rings that threads have registered (`IORING_REGISTER_RING_FDS`).
-fn handles(records: &mut Records, files: &Files) -> Result {
+fn handles(records: &mut Records, files: &Files, is_frozen: bool) -> Result {
     for first in files.firsts() {
         for thread in first.threads()? {
-            for index in 0..MAX_HANDLES {
-                if let Some(file) = ring::handle_of(&thread, index) {
+            for (index, handle) in (0..).zip(handles_of(&thread, is_frozen)?) {
+                if let Some(file) = handle {
                     records.add(&RingHandle {
                         file: U32::new(files.id_at(file.key())),
                         tid: U32::new(thread.own_tid()),
@@ -350,5 +359,5 @@ pub(crate) fn capture(
         id = id.saturating_add(1);
     }
     foreign_pollers(records, files)?;
-    handles(records, files)
+    handles(records, files, is_frozen)
 }

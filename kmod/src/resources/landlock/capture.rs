@@ -31,8 +31,8 @@ const HANDLE_WORDS: usize = 32;
 /// Captures each domain once, with its rules, when the first task or file refers to it.
 struct Domains<'a> {
     records: &'a mut Records,
-    /// The kernel's IDs, in the order of [`LandlockDomain::id`].
-    known: KVVec<u64>,
+    /// Each [`Layer::key`] with credentials that keep it unique, in the order of [`LandlockDomain::id`].
+    known: KVVec<(usize, Cred)>,
     rules: usize,
 }
 
@@ -95,7 +95,7 @@ impl Domains<'_> {
     fn subject(&mut self, cred: &Cred) -> Result<Subject> {
         let mut subject = cred.subject();
         for (index, layer) in cred.layers()?.iter().enumerate() {
-            let id = match self.known.iter().position(|id| *id == layer.id) {
+            let id = match self.known.iter().position(|(key, _)| *key == layer.key) {
                 Some(known) => u32::try_from(known.saturating_add(1))?,
                 None => self.domain(cred, index, layer, subject.domain.get())?,
             };
@@ -109,7 +109,7 @@ impl Domains<'_> {
         if self.known.len() >= MAX_DOMAINS {
             return Err(E2BIG);
         }
-        self.known.push(layer.id, GFP_KERNEL)?;
+        self.known.push((layer.key, cred.clone()), GFP_KERNEL)?;
         let id = u32::try_from(self.known.len())?;
         self.records.add(&LandlockDomain {
             id: id.into(),

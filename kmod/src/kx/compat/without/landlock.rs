@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Where Landlock is missing or unsupported, a domain counts as confinement by an unknown security module.
+//! Without `CONFIG_SECURITY_LANDLOCK` no task has a domain.
 
 pub(crate) fn learn() {}
 

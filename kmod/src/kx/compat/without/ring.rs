@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Without `CONFIG_IO_URING` no task has a ring, and where rings are unsupported a task that has used one is refused.
+//! Without `CONFIG_IO_URING` no task has a ring.
 
 use crate::kx::base::rcu;
 use crate::kx::live::Live;
@@ -26,14 +26,7 @@ pub(super) fn has_work(_: &Task) -> bool {
     false
 }
 
-pub(super) fn is_bound(_task: &Task) -> bool {
-    #[cfg(all(CONFIG_IO_URING, HAS_TASK_RESTRICTIONS))]
-    if !crate::kx::live::read_once!(_task.raw(), io_uring_restrict).is_null() {
-        return true;
-    }
-    #[cfg(CONFIG_IO_URING)]
-    return !crate::kx::live::read_once!(_task.raw(), io_uring).is_null();
-    #[cfg(not(CONFIG_IO_URING))]
+pub(super) fn is_bound(_: &Task) -> bool {
     false
 }
 
