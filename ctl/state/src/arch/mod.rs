@@ -31,6 +31,12 @@ fn register(thread: &ThreadImage, offset: usize) -> Option<u64> {
     word(&general.bytes, offset)
 }
 
+/// Returns the fourth argument of a frozen thread's system call, if that is `call`.
+pub(crate) fn fourth_argument(thread: &ThreadImage, call: libc::c_long) -> Option<u64> {
+    let number = register(thread, offset_of!(libc::user_regs_struct, orig_rax))?;
+    register(thread, offset_of!(libc::user_regs_struct, r10)).filter(|_| number as i64 == call)
+}
+
 impl Context {
     /// Returns `None` for a thread that is not frozen.
     pub(crate) fn of(thread: &ThreadImage) -> Option<Self> {
