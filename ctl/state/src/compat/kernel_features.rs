@@ -66,11 +66,13 @@ pub(crate) const RESTORE_TIMER_IDS: Feature = Feature::new("PR_TIMER_CREATE_REST
 pub(crate) const THP_IF_ADVISED: Feature = Feature::new("PR_THP_DISABLE_EXCEPT_ADVISED", || {
     is_supported("THP_EXCEPT_ADVISED")
 });
-/// What the module cannot restore on every kernel that has it.
-pub(crate) const RINGS: Feature =
-    Feature::new("io_uring as of Linux 7.2", || is_supported("io_uring"));
-pub(crate) const DOMAINS: Feature =
-    Feature::new("Landlock as of Linux 7.2", || is_supported("Landlock"));
+/// What the module of 0.4.0, which stays loaded after an upgrade, cannot restore before Linux 7.2.
+pub(crate) const RINGS: Feature = Feature::new("io_uring in the loaded pmig module", || {
+    is_supported("io_uring")
+});
+pub(crate) const DOMAINS: Feature = Feature::new("Landlock in the loaded pmig module", || {
+    is_supported("Landlock")
+});
 
 /// Returns whether a mapping without `VM_MAYBE_GUARD` may have guard regions, as in Linux 6.18.
 pub(crate) fn has_unmarked_guards() -> io::Result<bool> {
@@ -95,8 +97,9 @@ fn has_sysctl(name: &str) -> io::Result<bool> {
     Path::new(&procfs::path::sysctl(name)).try_exists()
 }
 
+/// Asks the module, whose build has probed the kernel's source (kmod/src/kx/compat/probes.mk).
 /// Modules of 0.3.0 and before lack the parameter, and support all.
-fn is_supported(name: &str) -> io::Result<bool> {
+pub(crate) fn is_supported(name: &str) -> io::Result<bool> {
     let all = fs::read_to_string("/sys/module/pmig/parameters/unsupported").unless_gone()?;
     Ok(all.is_none_or(|all| all.split_whitespace().all(|other| other != name)))
 }

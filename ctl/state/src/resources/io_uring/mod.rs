@@ -11,5 +11,6 @@
 //! program is told that the thread sleeps, and wakes it.
 
 pub mod codec;
+mod features;
 pub mod resource;
 pub mod restore;

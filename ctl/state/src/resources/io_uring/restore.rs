@@ -77,7 +77,7 @@ const DISABLED: &str = "2";
 const LOWEST: u64 = 1 << 16;
 const PAGE: u64 = pmig_wire::PAGE_SIZE;
 
-/// Checks that io_uring is enabled and that the `SQPOLL` CPUs are available.
+/// Checks that io_uring is enabled with the features in use, and that the `SQPOLL` CPUs are available.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
     if tree.rings.is_empty() {
         return;
@@ -94,8 +94,8 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
             let object = format!("process {}", pid.map_or(0, Image::pid));
             report.add(&destination::IO_URING_DISABLED, object);
         }
-    } else {
-        kernel_features::RINGS.require(true, report);
+    } else if kernel_features::RINGS.require(true, report) {
+        super::features::check(tree, report);
     }
     let here = process::cpus(0).unwrap_or_default();
     let cpus = tree
@@ -197,6 +197,26 @@ pub(crate) fn make(restorer: &FileRestorer<'_>, of: &OpenFile) -> Result<(), Ves
     })
 }
 
+/// Zeroes the head and the tail of a submission queue in user memory. Linux 6.12 leaves that to the program
+/// (`io_allocate_scq_urings()`), and a new `SQPOLL` thread would run the old entries again.
+fn clear_submission_queue(vessel: &Vessel, address: u64) -> Result<(), VesselError> {
+    const SIZE: u64 = 8;
+    let mut list = List::new();
+    let zeros = list.words(&[0]);
+    // Each is a `struct iovec`.
+    let (from, to) = (list.words(&[0, SIZE]), list.words(&[address, SIZE]));
+    let pid = list.call("get the PID", libc::SYS_getpid, &[]);
+    let what = "clear the submission queue of an io_uring";
+    list.expect(
+        what,
+        libc::SYS_process_vm_writev,
+        args![pid, from, 1, to, 1, 0],
+        SIZE,
+    );
+    list.set_word(from, 0, list.address_of(zeros, vessel.list_address()));
+    vessel.run(&list).map(drop)
+}
+
 /// Has the process at index `place` create its bound rings, and passes them to the restore helper. `is_in_memory`
 /// selects the rings in user memory, whose pages must have arrived, or the others, which are yet to be mapped.
 pub(crate) fn make_bound(
@@ -229,6 +249,9 @@ pub(crate) fn make_bound(
         };
         let peer = tree.rings.iter().find(shares);
         let peer = peer.map(|peer| store.fd_of(peer.id())).transpose()?;
+        if let (Some(memory), Some(_)) = (&one.memory, &one.poller) {
+            clear_submission_queue(vessel, memory.queues.get())?;
+        }
         let mut list = List::new();
         let made = set_up(&mut list, one, &parameters(one, peer)?);
         let what = "move a file descriptor";

@@ -7,6 +7,7 @@ use crate::engine::fdstore::FdStore;
 use crate::engine::task::Task;
 use crate::files::credentials;
 use crate::files::plan::Plan;
+use crate::image::landlock::Landlock;
 use crate::image::landlock::RuleImage;
 use crate::image::tree::Tree;
 use crate::resources::cgroup;
@@ -29,6 +30,7 @@ use pmig_sys::procfs;
 use pmig_sys::setns;
 use pmig_wire::landlock::domain;
 use pmig_wire::landlock::rule;
+use pmig_wire::landlock::Access;
 use pmig_wire::landlock::LandlockDomain;
 use pmig_wire::landlock::LandlockFile;
 use pmig_wire::landlock::LandlockThread;
@@ -40,6 +42,49 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
+use zerocopy::FromZeros;
+
+/// Returns the features that the domains use and this kernel lacks. A domain is never restored without one of them.
+fn missing_features(all: &Landlock) -> Vec<&'static str> {
+    let any = |uses: fn(&LandlockDomain) -> bool| all.domains.iter().any(uses);
+    let rights = [
+        (
+            "LANDLOCK_ACCESS_FS_RESOLVE_UNIX",
+            any(|layer| layer.handled.fs.get() & (1 << 16) != 0),
+        ),
+        (
+            "LANDLOCK_ACCESS_NET_BIND_UDP",
+            any(|layer| layer.handled.net.get() & (1 << 2) != 0),
+        ),
+        (
+            "LANDLOCK_ACCESS_NET_CONNECT_SEND_UDP",
+            any(|layer| layer.handled.net.get() & (1 << 3) != 0),
+        ),
+    ];
+    let has_log_flags = any(|layer| layer.flags.get() != domain::LOG_SAME_EXEC)
+        || all
+            .threads
+            .iter()
+            .any(|thread| thread.subject.flags.get() != 0);
+    let logging = [
+        (
+            "LANDLOCK_LOG",
+            "LANDLOCK_RESTRICT_SELF_LOG_*",
+            has_log_flags,
+        ),
+        (
+            "LANDLOCK_QUIET",
+            "LANDLOCK_ADD_RULE_QUIET",
+            any(|layer| layer.quiet != Access::new_zeroed()),
+        ),
+    ];
+    let rights = rights.map(|(name, is_used)| (name, name, is_used));
+    let features = rights.into_iter().chain(logging);
+    features
+        .filter(|(name, _, is_used)| *is_used && !kernel_features::is_supported(name))
+        .map(|(_, description, _)| description)
+        .collect()
+}
 
 /// Reports access rights that this host cannot enforce, and rules whose files it lacks.
 pub(crate) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
@@ -48,7 +93,13 @@ pub(crate) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
         return;
     }
     let mut domains = all.domains.iter();
-    if let Some(error) = domains.find_map(|one| Ruleset::new(one.handled, one.quiet).err()) {
+    let missing = missing_features(all);
+    if !missing.is_empty() {
+        report.add(
+            &destination::LANDLOCK_MISSING,
+            format!("it lacks {}", missing.join(", ")),
+        );
+    } else if let Some(error) = domains.find_map(|one| Ruleset::new(one.handled, one.quiet).err()) {
         report.add(&destination::LANDLOCK_MISSING, error.to_string());
     } else if !landlock::is_first().unwrap_or(false) {
         let object = "it is not the first security module".to_owned();
