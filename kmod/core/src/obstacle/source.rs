@@ -203,8 +203,8 @@ obstacles! {
         "{object} runs 32-bit or x32 code",
         "only 64-bit programs can be migrated";
     LSM_LABEL, Refusal, Source, "T17", "lsm-label",
-        "{object} is confined by a security module such as SELinux or Smack, or by Landlock before Linux 7.2",
-        "such a label cannot be migrated; for Landlock on Linux 7.2 or later, put it first in the boot parameter lsm=";
+        "{object} is confined by a security module such as SELinux or Smack",
+        "such a label cannot be migrated; if it is Landlock, put it first in the boot parameter lsm=";
     LANDLOCK_RULE, Refusal, Source, "T17", "landlock-rule",
         "a Landlock rule refers to a file whose path is unknown: {object}",
         "if the file still has a name, look it up (find MOUNT -xdev -inum INODE -ls) and try again";
@@ -230,7 +230,7 @@ obstacles! {
         "{object} is blocked in a system call that cannot be restarted on another host",
         "try again after that system call has returned";
     IO_URING, Refusal, Source, "F19", "io-uring",
-        "{object} uses io_uring on Linux before 7.2, or has io_uring restrictions, a busy worker or an odd wait",
+        "{object} has io_uring restrictions, a busy worker or an odd wait",
         "try again when its io_uring is idle, or disable io_uring in the program";
     AIO, Refusal, Source, "F19", "aio",
         "{object} has an AIO ring (io_setup) that it has unmapped, or changed with mprotect or madvise",
@@ -446,13 +446,13 @@ obstacles! {
         "{object} is a userfaultfd",
         "userfaultfd is not supported yet; disable its use in the program";
     IO_URING_FILE, Refusal, Source, "F19", "io-uring-descriptor",
-        "{object} is an io_uring on Linux before 7.2, or one whose submitter has exited or has its own fd table",
+        "{object} is an io_uring whose submitter has exited or has its own fd table",
         "disable io_uring in the program, or on the host before it starts (sysctl kernel.io_uring_disabled=2)";
     IO_URING_BUSY, Refusal, Source, "F19", "io-uring-busy",
         "{object} is an io_uring with requests in flight",
         "try again when they have completed, or disable io_uring in the program";
     IO_URING_REGISTERED, Refusal, Source, "F19", "io-uring-registered",
-        "{object} is an io_uring with BPF filters, a registered memory region, or credentials that no thread has",
+        "{object} is an io_uring with BPF filters, a memory region, stale credentials, or provided buffers (on 6.12)",
         "disable io_uring in the program";
     IO_URING_SHARED, Refusal, Source, "F19", "io-uring-shared",
         "{object} is an io_uring that is shared between processes, partly mapped, or not in the process's fd table",
