@@ -53,6 +53,9 @@ impl LogService {
     }
 }
 
+/// The datagram socket of `sd_notify(3)`, which a service may stay connected to. A value of [`LogSocket::service`].
+pub const SERVICE_MANAGER: u32 = 4;
+
 /// A unix socket that is connected to a [`LogService`], and is reconnected on the destination. It follows its
 /// [`crate::unix::UnixSocket`].
 #[derive(
@@ -62,7 +65,7 @@ impl LogService {
 pub struct LogSocket {
     /// ID of its [`crate::file::File`].
     pub file: U32,
-    /// A [`LogService`].
+    /// A [`LogService`], or [`SERVICE_MANAGER`].
     pub service: U32,
 }
 const _: () = assert!(size_of::<LogSocket>() == 8);

@@ -1,14 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds unix sockets that are connected to the host's syslog or journald.
+//! Finds unix sockets that are connected to the host's syslog, journald or service manager.
 
 use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::tree::Tree;
 use crate::image::unix::UnixSocketImage;
+use crate::resources::syslog::codec::endpoint;
 use nix::sys::socket::getpeername;
 use nix::sys::socket::UnixAddr;
 use pmig_wire::syslog::LogService;
 use pmig_wire::syslog::LogSocket;
+use pmig_wire::syslog::SERVICE_MANAGER;
 use pmig_wire::unix::property;
 use std::cell::LazyCell;
 use std::os::fd::AsRawFd;
@@ -37,10 +39,15 @@ pub(crate) fn describe(tree: &mut Tree) {
         let copy =
             held::duplicate(tree.file(end.id())?, holder.name(), CaptureMode::Running).ok()?;
         let peer = getpeername::<UnixAddr>(copy.as_raw_fd()).ok()?;
-        let service = service(peer.path()?, end.socket.kind.get())?;
+        let (path, kind) = (peer.path()?, end.socket.kind.get());
+        let service = if endpoint(tree, SERVICE_MANAGER) == Some((path.to_str()?, kind)) {
+            SERVICE_MANAGER
+        } else {
+            service(path, kind)? as u32
+        };
         Some(LogSocket {
             file: end.socket.file,
-            service: (service as u32).into(),
+            service: service.into(),
         })
     };
     tree.logs = outside.filter_map(find).collect();

@@ -6,7 +6,17 @@ use crate::image::references::invalid;
 use crate::image::tree::Tree;
 use pmig_wire::record::Kind;
 use pmig_wire::syslog::LogService;
+use pmig_wire::syslog::SERVICE_MANAGER;
+use pmig_wire::unix::DATAGRAM;
 use std::collections::HashSet;
+
+/// Returns the path and the type of the socket that a record's `service` stands for. Only a service has a service manager.
+pub(super) fn endpoint(tree: &Tree, service: u32) -> Option<(&'static str, u32)> {
+    match service {
+        SERVICE_MANAGER => tree.service().map(|_| ("/run/systemd/notify", DATAGRAM)),
+        log => LogService::from_wire(log).map(|log| (log.path(), log.kind())),
+    }
+}
 
 /// Checks that each record names a unix socket that has no peer in the tree and the type that its log service needs.
 pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
@@ -17,13 +27,12 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
         if !seen.insert(id) {
             return Err(ImageError::Duplicate(Kind::LogSocket, id.into()));
         }
-        let (Some(end), Some(service)) = (
-            tree.unix_socket(id),
-            LogService::from_wire(own.service.get()),
-        ) else {
+        let (Some(end), Some((_, kind))) =
+            (tree.unix_socket(id), endpoint(tree, own.service.get()))
+        else {
             return wrong("unknown socket or log service");
         };
-        if end.peer() != 0 || end.socket.kind.get() != service.kind() {
+        if end.peer() != 0 || end.socket.kind.get() != kind {
             return wrong("the socket cannot be connected to this log service");
         }
     }

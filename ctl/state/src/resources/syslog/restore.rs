@@ -3,6 +3,7 @@
 
 use crate::engine::fdstore::FileRestorer;
 use crate::image::tree::Tree;
+use crate::resources::syslog::codec::endpoint;
 use crate::resources::unix::address::address;
 use crate::vessels::opener::Opener;
 use crate::vessels::syscall_list::args;
@@ -17,13 +18,12 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::FileTypeExt;
 
-fn service(own: &LogSocket) -> Option<LogService> {
-    LogService::from_wire(own.service.get())
-}
-
 /// Reports log sockets that this host lacks.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
-    let paths = tree.logs.iter().filter_map(service).map(LogService::path);
+    let paths = tree
+        .logs
+        .iter()
+        .filter_map(|own| Some(endpoint(tree, own.service.get())?.0));
     for path in paths.collect::<BTreeSet<_>>() {
         if !fs::metadata(path).is_ok_and(|found| found.file_type().is_socket()) {
             report.add(&destination::LOG_MISSING, path.to_owned());
@@ -50,15 +50,16 @@ pub(crate) fn connect(
     own: &LogSocket,
     number: u32,
 ) -> Result<(), VesselError> {
-    let Some(service) = service(own) else {
+    let Some((path, _)) = endpoint(restorer.tree, own.service.get()) else {
         return Ok(());
     };
+    let is_stream = own.service.get() == LogService::Lines as u32;
     let mut list = List::new();
-    let (place, length) = address(&mut list, service.path().as_bytes());
-    let what = format!("connect to {}", service.path());
+    let (place, length) = address(&mut list, path.as_bytes());
+    let what = format!("connect to {path}");
     // The journal attributes lines to the effective user that connected (`SO_PEERCRED`).
     let user = match restorer.opener_of(own.file.get())? {
-        Opener::User { uid, gid } if service == LogService::Lines => Some((uid, gid)),
+        Opener::User { uid, gid } if is_stream => Some((uid, gid)),
         _ => None,
     };
     if let Some((uid, gid)) = user {
@@ -70,7 +71,7 @@ pub(crate) fn connect(
         list.attempt("become root", libc::SYS_setresuid, args![-1, 0, -1]);
         list.attempt("become root", libc::SYS_setresgid, args![-1, 0, -1]);
     }
-    if service == LogService::Lines {
+    if is_stream {
         let text = stream_header(restorer.tree, own);
         let bytes = list.data(text.as_bytes());
         let arguments = args![number, bytes, text.len()];

@@ -22,6 +22,7 @@ use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 use pmig_wire::record::Record;
 use pmig_wire::syslog::LogSocket;
+use pmig_wire::syslog::SERVICE_MANAGER;
 use pmig_wire::tun::Tun;
 use pmig_wire::tun::TUN_EVERYWHERE;
 use pmig_wire::tun::TUN_INSIDE;
@@ -50,8 +51,10 @@ pub(super) fn of_socket(
         }
         Kind::LogSocket => {
             let (own, _) = item.parse::<LogSocket>()?;
-            let (pid, object) = named(records, own.file.get());
-            all(pid, &found::LOG_CHANGES, object);
+            if own.service.get() != SERVICE_MANAGER {
+                let (pid, object) = named(records, own.file.get());
+                all(pid, &found::LOG_CHANGES, object);
+            }
         }
         Kind::InetSocket => {
             let (socket, _) = item.parse::<InetSocket>()?;
