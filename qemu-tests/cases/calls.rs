@@ -109,11 +109,7 @@ fn blocked_calls(cluster: &Cluster, calls: &[&str], wait: u32) -> Result<()> {
     let agents = agents(cluster)?;
     let mut failures = Vec::new();
     let mut moved = Vec::new();
-    let unsupported = cluster
-        .guest(0)
-        .run_ok("cat /sys/module/pmig/parameters/unsupported")?;
-    let is_refused = |call: &str| call.starts_with("io_uring") && unsupported.contains("io_uring");
-    for call in calls.iter().filter(|call| !is_refused(call)) {
+    for call in calls {
         let command = format!("t5_blocked_call call={call} wait={wait} slack=30000 skew=3000");
         let workload = Workload::start(cluster.guest(0), &command)?;
         // In the middle of the first wait.

@@ -18,7 +18,7 @@ pub(crate) fn cases() -> Vec<Case> {
     ]
 }
 
-fn domains(cluster: &Cluster) -> Result<()> {
+pub(super) fn domains(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let workload = Workload::start(cluster.guest(0), "t17_landlock.py")?;
     migrate(cluster, &agents, &workload, 0, 1)?;

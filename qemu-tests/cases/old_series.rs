@@ -10,18 +10,10 @@ use qemu_tests::Case;
 type Feature = (&'static str, (u32, u32));
 
 const GUARD_REGIONS: Feature = ("MADV_GUARD_INSTALL", (6, 18));
-const IO_URING: Feature = ("io_uring", (7, 2));
-const LANDLOCK: Feature = ("Landlock", (7, 2));
+const MIN_LEFT: Feature = ("min_left of io_uring buffer rings", (7, 0));
 
 /// The beginnings of their names.
-const CASES: &[(&str, Feature)] = &[
-    ("m9_guards:", GUARD_REGIONS),
-    ("f19_rings:", IO_URING),
-    ("everyday: node", IO_URING),
-    ("t17_landlock_", LANDLOCK),
-    ("everyday: xz", LANDLOCK),
-    ("home_pipelines:", LANDLOCK),
-];
+const CASES: &[(&str, Feature)] = &[("m9_guards:", GUARD_REGIONS), ("f19_provided:", MIN_LEFT)];
 
 /// Marks those cases. Fails if an entry names none.
 pub(super) fn mark(cases: Vec<Case>) -> Result<Vec<Case>> {

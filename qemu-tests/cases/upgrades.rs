@@ -3,6 +3,7 @@
 
 use crate::cases::copies::number;
 use crate::cases::home;
+use crate::cases::landlock;
 use crate::cases::program_trees::told;
 use crate::cases::servers::start_postgres;
 use crate::cases::servers::SERVICE;
@@ -42,6 +43,8 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new("oldest_series_round_trip: a tree moves from 6.12 to 7.3 and back", |cluster| travel_with(cluster, &agents(cluster)?, "t2_tree", &[1, 0])).timeout(180),
         Case::new("oldest_series_state: so do blocked calls, timers and namespaces", |cluster| state(cluster, "6.12")).timeout(300),
         Case::new("oldest_series_vdso: so do calls and signal frames in the vDSO, also through a checkpoint", |cluster| vdso(cluster, 4)).timeout(300),
+        Case::new("oldest_series_rings: so do io_uring instances and what is registered with them", rings).timeout(300),
+        Case::new("oldest_series_landlock: Landlock domains allow and forbid the same on both", landlock::domains).timeout(180),
         home::case("oldest_series_features: what 6.12 lacks is refused by name, in both directions", "upgrade.py oldest"),
     ];
     all.extend(oldest.map(|case| case.kernels(&[OLDEST, DEFAULT_KERNEL])));
@@ -89,6 +92,19 @@ fn state(cluster: &Cluster, series: &str) -> Result<()> {
         "t19_namespaces",
     ] {
         travel_with(cluster, &agents, program, &[1, 0])?;
+    }
+    Ok(())
+}
+
+fn rings(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    for program in [
+        "f19_rings",
+        "f19_registered",
+        "f19_polled",
+        "t5_blocked_call call=io_uring wait=8000 slack=30000 skew=3000",
+    ] {
+        travel_with(cluster, &agents, program, &[1, 0]).context(program)?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@
 
 enum { LEFT = 3, PARTS = 5 };
 
-static struct ring loop, lazy, own;
+static struct ring loop, lazy, own, drained;
 static atomic_bool over;
 
 static void use(struct ring *ring, unsigned count)
@@ -90,6 +90,12 @@ int main(int argc, char **argv)
 	set = CHECK_CALL("epoll_create1", epoll_create1(EPOLL_CLOEXEC));
 	waits = CHECK_CALL("epoll_create1", epoll_create1(EPOLL_CLOEXEC));
 	CHECK_CALL("epoll_ctl", epoll_ctl(waits, EPOLL_CTL_ADD, lazy.fd, &event));
+	/* A result without an entry, which IOSQE_IO_DRAIN must not wait to be evened out. */
+	CHECK(ring_make(&drained, 4, 0, 0), "io_uring_setup: %s", strerror(errno));
+	ring_entry(&loop, IORING_OP_MSG_RING, drained.fd)->off = drained.sent++;
+	CHECK_EQUAL("io_uring_enter", ring_enter(&loop, 1, 1), 1);
+	ring_expect("sent message", &loop, 0);
+	ring_expect("received message", &drained, 0);
 	/* The positions begin to differ from the places in the queues. */
 	for (int i = 0; i < 300; i++)
 		use(&lazy, 1 + i % 8);
@@ -127,5 +133,8 @@ int main(int argc, char **argv)
 		ring_expect("entry that waited", &lazy, 0);
 	use(&lazy, 8);
 	ring_stands("ring that waited", &lazy, lazy.sent, lazy.seen);
+	ring_entry(&drained, IORING_OP_NOP, -1)->flags = IOSQE_IO_DRAIN;
+	CHECK_EQUAL("io_uring_enter", ring_enter(&drained, 1, 1), 1);
+	ring_expect("IOSQE_IO_DRAIN", &drained, 0);
 	check_done(turns);
 }

@@ -101,11 +101,13 @@ def features():
 
 def oldest():
     call = "ctypes.CDLL(None).syscall"
-    ring = f"assert {call}(425, 4, ctypes.create_string_buffer(120)) > 0"
-    landlock = f"assert {call}(446, {call}(444, struct.pack('Q', 1), 8, 0), 0) == 0"
+    ring = f"r = {call}(425, 4, ctypes.create_string_buffer(struct.pack('8xI', %d), 120)); assert r > 0"
+    provided = f"{ring % 0}; assert {call}(427, r, 22, struct.pack('QIHH24x', 0, 8, 1, 1), 1) == 0"
+    restricted = f"{ring % (1 << 6)}; assert {call}(427, r, 11, struct.pack('H14x', 1), 1) == 0"
     for code, feature in (
-        (ring, "io_uring as of Linux 7.2"),
-        (landlock, "Landlock as of Linux 7.2"),
+        (ring % (1 << 18), "IORING_SETUP_CQE_MIXED"),
+        (provided, "io_uring provided buffers as of Linux 6.18"),
+        (restricted, "io_uring restrictions of only requests or only registrations"),
         ("m = mmap.mmap(-1, 8192, mmap.MAP_PRIVATE); m.madvise(102, 0, 4096)", "MADV_GUARD_INSTALL"),
         ("s = socket.socket(socket.AF_UNIX); s.setsockopt(1, 83, 0)", "SO_PASSRIGHTS"),
         ("s = socket.socket(); s.setsockopt(6, 44, 5000)", "TCP_RTO_MAX_MS"),
@@ -113,11 +115,25 @@ def oldest():
         (f"assert {call}(157, 41, 1, 2, 0, 0) == 0", "PR_THP_DISABLE_EXCEPT_ADVISED"),
     ):
         error = ctl(1, f"migrate {waiting(code)} node1")["error"]
-        names = objects(error, "kernel-feature") or objects(error, "landlock-missing") and "Landlock as of Linux 7.2"
-        assert names == feature and error["phase"] == "admit", (feature, error)
-    for code, obstacle in ((ring, "io-uring"), (landlock, "lsm-label")):
-        error = ctl(0, f"migrate {waiting(code, 0)} node2")["error"]
-        assert obstacle in [one["code"] for one in error["obstacles"]] and error["phase"] in ("negotiate", "admit"), error
+        assert objects(error, "kernel-feature") == feature and error["phase"] == "admit", (feature, error)
+    for attributes, flags, feature in (
+        ((1 << 16, 0, 0, 0), 0, "LANDLOCK_ACCESS_FS_RESOLVE_UNIX"),
+        ((0, 1 << 2, 0, 0), 0, "LANDLOCK_ACCESS_NET_BIND_UDP"),
+        ((1, 0, 0, 1), 0, "LANDLOCK_ADD_RULE_QUIET"),
+        ((1, 0, 0, 0), 2, "LANDLOCK_RESTRICT_SELF_LOG_*"),
+    ):
+        code = f"assert {call}(446, r := {call}(444, struct.pack('4Q', *{attributes}), 32, 0), {flags}) == 0; os.close(r)"
+        error = ctl(1, f"migrate {waiting(code)} node1")["error"]
+        assert objects(error, "landlock-missing") == f"it lacks {feature}" and error["phase"] == "admit", error
+    error = ctl(0, f"migrate {waiting(provided, 0)} node2")["error"]
+    assert objects(error, "io-uring-registered") and error["phase"] in ("negotiate", "admit"), error
+
+    # Only the registers of a frozen thread show the flags of its wait.
+    pid = start(1, f'python3 -c "import ctypes, struct; {ring % 0}; {call}(426, r, 0, 1, 0x81, None, None)"')
+    until(1, f'grep -q "^426 " /proc/{pid}/syscall')
+    error = ctl(1, f"migrate {pid} node1")["error"]
+    assert objects(error, "kernel-feature") == "IORING_ENTER_NO_IOWAIT", error
+    until(1, f'grep -q "^426 " /proc/{pid}/syscall')
 
     # 6.12 cannot choose the ID of a timer, and would take long to count that far.
     create = f"assert {call}(222, 1, None, ctypes.byref(ctypes.c_int(%d))) == 0"
