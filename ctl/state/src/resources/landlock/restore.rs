@@ -45,7 +45,7 @@ use std::os::unix::fs::MetadataExt;
 use zerocopy::FromZeros;
 
 /// Returns the features that the domains use and this kernel lacks. A domain is never restored without one of them.
-fn missing_features(all: &Landlock) -> Vec<&'static str> {
+fn missing_features(all: &Landlock, report: &mut Report) -> Vec<&'static str> {
     let any = |uses: fn(&LandlockDomain) -> bool| all.domains.iter().any(uses);
     let rights = [
         (
@@ -81,7 +81,7 @@ fn missing_features(all: &Landlock) -> Vec<&'static str> {
     let rights = rights.map(|(name, is_used)| (name, name, is_used));
     let features = rights.into_iter().chain(logging);
     features
-        .filter(|(name, _, is_used)| *is_used && !kernel_features::is_supported(name))
+        .filter(|(name, _, is_used)| *is_used && report.checked(name, kernel_features::is_supported(name)) == Some(false))
         .map(|(_, description, _)| description)
         .collect()
 }
@@ -93,7 +93,7 @@ pub(crate) fn check(tree: &Tree, plan: &Plan, report: &mut Report) {
         return;
     }
     let mut domains = all.domains.iter();
-    let missing = missing_features(all);
+    let missing = missing_features(all, report);
     if !missing.is_empty() {
         report.add(
             &destination::LANDLOCK_MISSING,
