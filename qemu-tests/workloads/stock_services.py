@@ -28,7 +28,7 @@ def drain():
     run(0, f"systemctl start {unit} && redis-cli set saved 1 && redis-cli save && redis-cli set unsaved 2")
     pid, dump = main_pid(0, unit), "sha256sum /var/lib/redis/dump.rdb"
     saved = run(0, dump)
-    report = json.loads(run(0, f"pmigctl --json drain --to node2 --service {unit}"))
+    report = json.loads(run(0, f"pmigctl --json drain --copy-files --to node2 --service {unit}"))
     assert report["moved"] == 1, report
     runs_only_on(1, unit, pid)
     assert run(1, dump) == saved

@@ -21,13 +21,13 @@ use std::collections::BTreeSet;
 const STATE: [&[u8]; 3] = [b"/var/lib/private", b"/var/lib", b"/var/spool"];
 
 /// Refuses each data directory of a service that is not copied, and makes a conflict in the others a refusal. The trees must
-/// have been selected.
-pub fn require(tree: &mut Tree) -> Vec<Found> {
+/// have been selected. `copies_files` stands for `--copy-files`.
+pub fn require(tree: &mut Tree, copies_files: bool) -> Vec<Found> {
     if !tree.is_plain_service() || tree.copied.is_checkpoint {
         return Vec::new();
     }
     let mut found = Vec::new();
-    for path in directories(tree) {
+    for path in directories(tree, copies_files) {
         let roots = tree.copied.roots.iter_mut();
         for root in roots.filter(|root| is_below(&path, &root.path)) {
             root.is_optional = false;
@@ -40,14 +40,17 @@ pub fn require(tree: &mut Tree) -> Vec<Found> {
 }
 
 /// Returns the outermost directories in which the processes are seen to keep data.
-fn directories(tree: &Tree) -> Vec<Vec<u8>> {
+fn directories(tree: &Tree, copies_files: bool) -> Vec<Vec<u8>> {
     let is_own = |path: &&[u8]| match state_directory(path) {
         Some(_) => !is_system(path, Origin::Named),
         None => !is_system(path, Origin::Working) && !is_scratch(path) && !is_home(tree, path),
     };
     let working = Vec::from_iter(working_directories(tree).into_iter().filter(is_own));
     let is_state = |path: &&[u8]| state_directory(path).is_some();
-    let mut all: BTreeSet<&[u8]> = working.iter().copied().filter(is_state).collect();
+    let mut all = BTreeSet::new();
+    if copies_files {
+        all.extend(working.iter().copied().filter(is_state));
+    }
     let written = tree.files.iter();
     for file in written.filter(|file| file.can_be_offered() && file.is_writable()) {
         let Some((parent, _)) = split(&file.path) else {
@@ -104,6 +107,6 @@ mod tests {
             tree.files.push(OpenFile { file, path });
         }
         let expected = ["/srv/db", "/var/lib/influxdb", "/var/lib/private/app"];
-        assert_eq!(directories(&tree), expected.map(str::as_bytes));
+        assert_eq!(directories(&tree, false), expected.map(str::as_bytes));
     }
 }
