@@ -6,7 +6,7 @@ use anyhow::bail;
 use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::agents::TOOL;
-use qemu_tests::boot::DEFAULT_KERNEL;
+use qemu_tests::boot::NEWEST_KERNEL;
 use qemu_tests::case::skip;
 use qemu_tests::counted::Counted;
 use qemu_tests::Case;
@@ -49,7 +49,7 @@ pub(crate) fn cases() -> Vec<Case> {
     .counting()
     .needs(Need::Optimized)
     // The limits were counted on it.
-    .kernels(&[DEFAULT_KERNEL])
+    .kernels(&[NEWEST_KERNEL])
     .timeout(240)]
 }
 

@@ -42,10 +42,11 @@ const CASES: &[&str] = &[
     "one_copy_after_a_fault: one fault in each phase of the source",
     // The previous release, with a terminal, sockets and served files.
     "upgrade_keeps_ties_home_first:",
-    // Debian 13's own kernel.
+    // From Debian 13's own kernel to the newest, and back.
     "oldest_series_round_trip:",
-    // A real server, as a service, from the packages.
-    "t20_redis:",
+    // Stock servers: a drain of a real server, and a container.
+    "drain_moves_a_packaged_service:",
+    "a_volume_moves_and_is_set_aside:",
 ];
 
 /// Puts those cases into the merge tier. Fails unless each entry names exactly one, so that a rename drops none.

@@ -15,7 +15,7 @@ use anyhow::Result;
 use qemu_tests::agents::Agents;
 use qemu_tests::agents::TOOL;
 use qemu_tests::boot::Boot;
-use qemu_tests::boot::DEFAULT_KERNEL;
+use qemu_tests::boot::NEWEST_KERNEL;
 use qemu_tests::case::skip;
 use qemu_tests::extent::some_of;
 use qemu_tests::Case;
@@ -74,7 +74,7 @@ pub(crate) fn cases() -> Vec<Case> {
             &[1],
             restore_on_the_first,
         )
-        .kernels(&[OLDEST, DEFAULT_KERNEL]),
+        .kernels(&[OLDEST, NEWEST_KERNEL]),
         with_first(
             "first_release_takes_processes: processes without ties go to a host with release 0.2.0, and come back",
             first,
@@ -83,7 +83,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "dkms_module_loads: the module that DKMS has built loads, and moves processes",
             dkms,
         )
-        .kernels(&[DEFAULT_KERNEL])
+        .kernels(&[NEWEST_KERNEL])
         .needs(Need::Packages)
         .needs(Need::Dkms)
         .thorough(),
@@ -91,7 +91,7 @@ pub(crate) fn cases() -> Vec<Case> {
             "dkms_secure_boot: doctor names a rejected key, and after its enrolment processes move",
             secure_boot,
         )
-        .kernels(&[DEFAULT_KERNEL])
+        .kernels(&[NEWEST_KERNEL])
         .needs(Need::Packages)
         .needs(Need::Dkms)
         .thorough()
@@ -140,7 +140,7 @@ pub(crate) fn with_first(name: &str, body: fn(&Cluster) -> Result<()>) -> Case {
         with_release(cluster, FIRST_RELEASE, &[1], body)
     })
     .needs(Need::FirstRelease)
-    .kernels(&[DEFAULT_KERNEL])
+    .kernels(&[NEWEST_KERNEL])
     .timeout(300)
 }
 

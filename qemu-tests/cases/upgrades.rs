@@ -17,7 +17,7 @@ use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::agents::TOOL;
 use qemu_tests::boot::Boot;
-use qemu_tests::boot::DEFAULT_KERNEL;
+use qemu_tests::boot::NEWEST_KERNEL;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 
@@ -38,7 +38,7 @@ pub(crate) fn cases() -> Vec<Case> {
         home::case("older_series_features: what 7.2 lacks is refused only for a process that has it", "upgrade.py features"),
         home::case("older_series_libraries: a process keeps its program and libraries, and an upgraded host its own", "upgrade.py libraries").spoils(),
     ];
-    let mut all = Vec::from(pairs.map(|case| case.kernels(&[OLDER, DEFAULT_KERNEL])));
+    let mut all = Vec::from(pairs.map(|case| case.kernels(&[OLDER, NEWEST_KERNEL])));
     let oldest = [
         Case::new("oldest_series_round_trip: a tree moves from 6.12 to 7.3 and back", |cluster| travel_with(cluster, &agents(cluster)?, "t2_tree", &[1, 0])).timeout(180),
         Case::new("oldest_series_state: so do blocked calls, timers and namespaces", |cluster| state(cluster, "6.12")).timeout(300),
@@ -47,11 +47,11 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new("oldest_series_landlock: Landlock domains allow and forbid the same on both", landlock::domains).timeout(180),
         home::case("oldest_series_features: what 6.12 lacks is refused by name, in both directions", "upgrade.py oldest"),
     ];
-    all.extend(oldest.map(|case| case.kernels(&[OLDEST, DEFAULT_KERNEL])));
+    all.extend(oldest.map(|case| case.kernels(&[OLDEST, NEWEST_KERNEL])));
     all.push(
         Case::new("three_series: a JVM, PostgreSQL with clients and a shell job go from 6.12 over 7.0 to 7.3 and back", three_series)
             .guests(4)
-            .kernels(&[OLDEST, "7.0-cloud", DEFAULT_KERNEL])
+            .kernels(&[OLDEST, "7.0-cloud", NEWEST_KERNEL])
             .thorough()
             .timeout(3600),
     );
@@ -159,7 +159,7 @@ fn rolling(cluster: &Cluster) -> Result<()> {
         host.run_ok_within(600, &format!("{TOOL} drain --to {}", guest(next).name()))?;
         host.run_ok_within(300, &format!("{PROGRAMS}/upgrade_files.py {UPGRADED}"))?;
         agents.stop(index)?;
-        host.reboot_into(Boot::Default)?;
+        host.reboot_into(Boot::Newest)?;
         ensure!(host.run_ok("uname -r")?.starts_with("7.3."));
         agents.load(index)?;
         agents.start(index)?;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// The name of the kernel that `scripts/setup` has chosen.
-pub const DEFAULT_KERNEL: &str = "default";
+pub const NEWEST_KERNEL: &str = "newest";
 
 /// Debian 13's own kernel, which guests boot unless a test or the run chooses another.
 pub const STOCK_KERNEL: &str = "6.12-cloud";
@@ -17,7 +17,7 @@ pub const STOCK_KERNEL: &str = "6.12-cloud";
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Boot {
     /// QEMU loads the rig's kernel.
-    Default,
+    Newest,
     /// It loads the one of this name in `target/pmig/kernels`.
     Other(String),
     /// OVMF with Secure Boot, shim and GRUB load the rig's kernel.
@@ -28,7 +28,7 @@ impl Boot {
     /// Boots the kernel with this name.
     pub fn kernel(name: &str) -> Self {
         match name {
-            DEFAULT_KERNEL => Self::Default,
+            NEWEST_KERNEL => Self::Newest,
             other => Self::Other(other.to_owned()),
         }
     }

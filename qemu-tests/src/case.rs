@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::boot::DEFAULT_KERNEL;
+use crate::boot::NEWEST_KERNEL;
 use crate::cluster::Cluster;
 use crate::cluster::Mode;
 use crate::cluster::Shape;
@@ -237,7 +237,7 @@ impl Case {
     pub fn products(&self) -> Vec<(Need, Option<&str>)> {
         let mut all = Vec::new();
         for kernel in self.shape.kernels.iter().map(String::as_str) {
-            all.extend((kernel != DEFAULT_KERNEL).then_some((Need::Kernel, Some(kernel))));
+            all.extend((kernel != NEWEST_KERNEL).then_some((Need::Kernel, Some(kernel))));
             for need in &self.needs {
                 let has_module = matches!(need, Need::Packages | Need::PreviousRelease);
                 all.push((*need, has_module.then_some(kernel)));

@@ -62,7 +62,7 @@ pub struct Shape {
     pub memory_mib: u32,
     /// Memory nodes (NUMA), one number for each guest; the last one stands for the rest.
     pub nodes: Vec<u32>,
-    /// The name of each guest's kernel in `target/pmig/kernels`, or `default`; the last one stands for the rest.
+    /// The name of each guest's kernel in `target/pmig/kernels`, or `newest`; the last one stands for the rest.
     pub kernels: Vec<String>,
     /// More words for the kernel's command line.
     pub append: String,
@@ -228,7 +228,7 @@ impl Builder {
             let kernel = self.shape.kernels.get(index).or(self.shape.kernels.last());
             let guest = Guest::new(
                 spec,
-                kernel.map_or(Boot::Default, |name| Boot::kernel(name)),
+                kernel.map_or(Boot::Newest, |name| Boot::kernel(name)),
                 limit.clone(),
             );
             guest

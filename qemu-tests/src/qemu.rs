@@ -148,7 +148,7 @@ impl Spec {
             .iter()
             .map(|name| match *name {
                 "packages" | "previous" => self.other_kernel(kernel).join(name),
-                "pmig.ko" if kernel != boot::DEFAULT_KERNEL => self.other_kernel(kernel).join(name),
+                "pmig.ko" if kernel != boot::NEWEST_KERNEL => self.other_kernel(kernel).join(name),
                 _ => self.rig.products().join(name),
             })
             .filter(|path| path.exists());
@@ -212,9 +212,9 @@ impl Spec {
     pub fn power_on(&self, boot: &Boot) -> Result<Machine> {
         let other = match boot {
             Boot::Other(name) => Some(name.as_str()),
-            Boot::Default | Boot::Secure => None,
+            Boot::Newest | Boot::Secure => None,
         };
-        let kernel_name = other.unwrap_or(boot::DEFAULT_KERNEL);
+        let kernel_name = other.unwrap_or(boot::NEWEST_KERNEL);
         let products = self.products(kernel_name)?;
         // Without caching, so that a node sees at once what another has written.
         let shared = self.share(

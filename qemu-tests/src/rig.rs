@@ -14,7 +14,7 @@ use anyhow::bail;
 use anyhow::Context;
 use anyhow::Result;
 
-use crate::boot::DEFAULT_KERNEL;
+use crate::boot::NEWEST_KERNEL;
 
 /// Paths that every cluster needs.
 #[derive(Clone, Debug)]
@@ -159,7 +159,7 @@ pub fn extra_memory_mib() -> u32 {
 
 /// Returns a name for a kernel that stays true when `scripts/setup` chooses a later series.
 pub(crate) fn kernel_label(name: &str) -> Result<String> {
-    if name != DEFAULT_KERNEL {
+    if name != NEWEST_KERNEL {
         return Ok(name.to_owned());
     }
     let release = fs::read_to_string(cache()?.join("guest/release"));

@@ -172,11 +172,11 @@ debug_module_build() {
 		rm -rf "${to:?}/$file"
 		cp -a "$PMIG_REPO/target/pmig/$file" "$to/$file"
 	done
-	# Here the default kernel is this one, and so are its packages.
+	# Here the newest kernel is this one, and so are its packages.
 	rm -rf "$to/kernels"
 	mkdir "$to/kernels"
 	for file in "$PMIG_REPO"/target/pmig/kernels/*; do [ ! -d "$file" ] || ln -s "$file" "$to/kernels/"; done
-	ln -sfnT .. "$to/kernels/default"
+	ln -sfnT .. "$to/kernels/newest"
 	cp "$PMIG_REPO/target/pmig/kbuild-$DEBUG_KIND/pmig.ko" "$to/pmig.ko.new"
 	mv "$to/pmig.ko.new" "$to/pmig.ko"
 	PMIG_PRODUCTS=$to "$PMIG_REPO/scripts/package" --no-build

@@ -82,13 +82,13 @@ other_kernel_build() {
 	PMIG_CACHE=$(readlink "$to/boot") with_lock boot other_kernel_boot_files
 }
 
-# test_packages NAME packs this build for the guests that run the kernel NAME, or `default`. The packages stay out of
+# test_packages NAME packs this build for the guests that run the kernel NAME, or `newest`. The packages stay out of
 # target/pmig/packages, since their programs may be unoptimized, and uncompressed, since guests unpack slowly.
 test_packages() {
 	local to=$PMIG_REPO/target/pmig/kernels/$1
 	mkdir -p "$to"
 	ln -sf ../../{pmigctl,pmig-relay} "$to/"
-	[ "$1" != default ] || ln -sf ../../pmig.ko "$to/"
+	[ "$1" != newest ] || ln -sf ../../pmig.ko "$to/"
 	DPKG_DEB_COMPRESSOR_TYPE=none PMIG_PRODUCTS=$to "$PMIG_REPO/scripts/package" --no-build
 }
 

@@ -14,7 +14,7 @@ FIRST_RELEASE=ffbccd01e965db16a3b8ddb3f07e99667d986d6a
 # previous_build KERNEL
 previous_build() {
 	local to=$PMIG_REPO/target/pmig/kernels/$1 cache=$PMIG_CACHE
-	[ "$1" = default ] || cache=$(readlink "$to/boot")
+	[ "$1" = newest ] || cache=$(readlink "$to/boot")
 	release_build "$PREVIOUS_RELEASE" "$cache" "$to/previous"
 }
 
@@ -63,7 +63,7 @@ dkms_build() {
 	cp -a "$PMIG_CACHE/tools/" "$root"
 	# shellcheck disable=SC2016 # the inner shell expands
 	chroot_run "$root" --bind "$PMIG_REPO/target/pmig:/pmig/target" -- sh -euc '
-		apt-get -q install -y --no-install-recommends /pmig/target/kernels/default/packages/dkms/*.deb
+		apt-get -q install -y --no-install-recommends /pmig/target/kernels/newest/packages/dkms/*.deb
 		# DKMS does not sign in a chroot by default.
 		echo try_sign_modules=true >/etc/dkms/framework.conf.d/chroot.conf
 		apt-get -q install -y --no-install-recommends "linux-headers-$1"

@@ -22,7 +22,7 @@ use anyhow::Context;
 use anyhow::Result;
 use nix::sys::signal::raise;
 use nix::sys::signal::Signal;
-use qemu_tests::boot::DEFAULT_KERNEL;
+use qemu_tests::boot::NEWEST_KERNEL;
 use qemu_tests::children;
 use qemu_tests::cluster::Shape;
 use qemu_tests::rig::Rig;
@@ -106,7 +106,7 @@ fn serve(rig: &Rig, cluster: &Cluster, servers: &Servers<'_>, request: &str) -> 
     let kernels = &cluster.shape().kernels;
     cluster.in_each_guest(|index, guest| {
         let module = match kernels[index.min(kernels.len() - 1)].as_str() {
-            DEFAULT_KERNEL => "pmig.ko".to_owned(),
+            NEWEST_KERNEL => "pmig.ko".to_owned(),
             other => format!("kernels/{other}/pmig.ko"),
         };
         export(cluster, &rig.products().join(module), &guest.name())?;
