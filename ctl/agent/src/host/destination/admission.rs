@@ -104,7 +104,11 @@ impl HostMachine {
             ties::locks::check(table, tree)
                 .map_err(pmig_proto::system_error("the locks of the file server"))?;
         }
-        Ok(homefs::restore::decide(tree, self.is_home_of(tree), is_confined))
+        Ok(homefs::restore::decide(
+            tree,
+            self.is_home_of(tree),
+            is_confined,
+        ))
     }
 
     fn is_home_of(&self, tree: &Tree) -> bool {

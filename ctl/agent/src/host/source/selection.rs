@@ -95,7 +95,8 @@ impl Selection for Selector<'_> {
         let (_user, copies_files) = (assume_user(tree)?, self.copies_files());
         self.found
             .extend(trees::select::select(tree, copies_files, self.options));
-        self.found.extend(trees::service_data::require(tree, copies_files));
+        self.found
+            .extend(trees::service_data::require(tree, copies_files));
         self.found.extend(homefs::select::lost_directories(
             tree,
             copies_files,

@@ -81,7 +81,9 @@ fn missing_features(all: &Landlock, report: &mut Report) -> Vec<&'static str> {
     let rights = rights.map(|(name, is_used)| (name, name, is_used));
     let features = rights.into_iter().chain(logging);
     features
-        .filter(|(name, _, is_used)| *is_used && report.checked(name, kernel_features::is_supported(name)) == Some(false))
+        .filter(|(name, _, is_used)| {
+            *is_used && report.checked(name, kernel_features::is_supported(name)) == Some(false)
+        })
         .map(|(_, description, _)| description)
         .collect()
 }
