@@ -104,7 +104,6 @@ obstacles! {
     VOLUME_NOT_COPIED, Refusal, Source, "O19", "volume-not-copied",
         "{object} is in a volume or the writable layer of the container, and cannot be copied",
         "release its write lease, or move the engine's storage to a local file system";
-        "nothing to do; logs that are in the journal stay on this host";
     CONTAINER_SUPERVISED, Refusal, Source, "O19", "container-supervised",
         "{object} waits for the container, and would restart and run a second copy here",
         "set Restart=no (systemctl edit UNIT), which stops nothing; disable the unit too, or the next boot starts it";
