@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives the file server the locks of the frozen processes.
 
+use crate::compat::kernel_features::duplicates_locks;
 use crate::error::io;
 use crate::error::CaptureError;
 use crate::image::process::Image;
@@ -92,7 +93,9 @@ impl Loan {
                 // The server takes each kind of lock over by itself.
                 loan.owners
                     .extend(files.insert((of.id(), lock.kind.get())).then_some(owner));
-            } else if has_local_locks(&of.path) {
+            } else if has_local_locks(&of.path)
+                && duplicates_locks().map_err(io("read the module's version"))?
+            {
                 let index = *processes
                     .entry((tid, of.file.device.get(), of.file.inode.get()))
                     .or_insert_with(|| {
