@@ -103,6 +103,7 @@ impl StagedFiles {
     /// that they can still modify are staged too.
     pub fn prepare(&mut self, tree: &Tree, capture_mode: CaptureMode) -> Result<(), VesselError> {
         let uses = LazyCell::new(|| tree.uses());
+        self.undo_log.marks_placed = true;
         self.undo_log.user = tree.writer_credentials();
         let _user = tree
             .assume_user()

@@ -51,6 +51,9 @@ pub struct UndoLog {
     #[serde(skip)]
     file: Option<PathBuf>,
     pub(crate) entries: Vec<Entry>,
+    /// Whether an entry tells that it was placed during the restore. In a log of 0.4.0 it does not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) marks_placed: bool,
     /// Created directories, parents first.
     pub(crate) directories: Vec<Vec<u8>>,
     /// The directories that the source has removed. They exist only until the files in them are open and unlinked.

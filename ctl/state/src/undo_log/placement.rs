@@ -43,7 +43,9 @@ fn apply(log: &UndoLog) -> Result<(), VesselError> {
         })
     };
     for entry in log.entries.iter().filter(|entry| entry.is_staged()) {
-        step("put in place", &entry.path, &|| replace(entry))?;
+        step("put in place", &entry.path, &|| {
+            replace(entry, log.marks_placed)
+        })?;
     }
     for (path, stamp) in &log.removed {
         // Keep it if it was modified meanwhile.
@@ -57,12 +59,13 @@ fn apply(log: &UndoLog) -> Result<(), VesselError> {
     Ok(())
 }
 
-fn replace(entry: &Entry) -> io::Result<()> {
+fn replace(entry: &Entry, marks_placed: bool) -> io::Result<()> {
     let current = Stamp::of_path(&entry.path)?;
     let is_untouched = current.is_none() || current == entry.before;
     match (Stamp::of_path(&entry.temporary)?, is_untouched) {
         // The previous agent has placed it.
         (None, false) => return Ok(()),
+        (None, true) if current.is_some() && !marks_placed => return Ok(()),
         (None, true) => return Err(io::Error::other("its staged copy has been removed")),
         (Some(_), false) => return Err(io::Error::other("it was modified during the migration")),
         (Some(_), true) if current.is_none() => return rename_new(&entry.temporary, &entry.path),
