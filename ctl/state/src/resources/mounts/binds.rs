@@ -45,6 +45,8 @@ const NOT_EMPTY: BindDigest = BindDigest {
 };
 /// Paths of the host that have its devices, sockets and logs.
 const OF_THE_HOST: [&str; 5] = ["/dev", "/proc", "/run", "/sys", "/var/log"];
+/// The exceptions among those.
+const DATA_OF_USERS: [&str; 2] = ["/dev/shm", "/run/media"];
 /// Mount points that engines fill.
 const OF_THE_ENGINE: [&str; 6] = [
     "/dev",
@@ -201,7 +203,7 @@ pub fn describe(tree: &mut Tree) -> Vec<Found> {
     };
     let is_users = |mount: &&MountPoint| {
         mount.source == MountSource::Bind
-            && !is_in(&mount.from, &OF_THE_HOST)
+            && (!is_in(&mount.from, &OF_THE_HOST) || is_in(&mount.from, &DATA_OF_USERS))
             && !is_in(&mount.path, &OF_THE_ENGINE)
             && !path_of(&mount.from)
                 .ancestors()
