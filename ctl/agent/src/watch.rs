@@ -54,13 +54,14 @@ pub(crate) fn watched<T>(
 ) -> Result<T, Failure> {
     let lost = pmig_proto::system_error("the request");
     let mut watched = stream.connection().map_err(&lost)?;
-    let writer = Mutex::new(Some(stream.connection().map_err(&lost)?));
+    let writer = stream.connection().map_err(&lost)?;
+    writer
+        .set_write_timeout(Some(PROGRESS_LIMIT))
+        .map_err(&lost)?;
+    let writer = Mutex::new(Some(writer));
     let cancel = Cancel::new();
     let is_over = AtomicBool::new(false);
     let limit = timeout_ms.map(Duration::from_millis);
-    stream
-        .set_write_timeout(Some(PROGRESS_LIMIT))
-        .map_err(&lost)?;
     thread::scope(|scope| {
         scope.spawn(|| watch(watched.as_mut(), &cancel, limit, &is_over));
         let observer = |progress: Progress| {
