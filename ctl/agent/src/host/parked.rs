@@ -143,6 +143,11 @@ impl Parked for HostParked {
     }
 
     fn thaw(&mut self) -> Result<i64, Failure> {
+        // `kill` has begun: its files may be set aside, and its checkpoint restored elsewhere.
+        if self.undo_log.container.is_some() && self.undo_log.left_container.is_some() {
+            let text = "the container has left and cannot resume here; if its checkpoint was moved away, put that back";
+            return Err(Failure::new(FailureCode::NotResolvable, text));
+        }
         let _view = enter(self.view.as_deref())?;
         // First, while nothing else has changed: without its addresses the process would be unreachable.
         let received = self.undo_log.receive_addresses();

@@ -43,8 +43,7 @@ impl HostMachine {
     pub(super) fn resume_removal(&self, entries: &Entries) {
         // `UndoLog::doom` has named it as both. Otherwise it may have to run here.
         if entries.container.is_some() {
-            let removal = Removal::begin(entries, self.store());
-            report(removal.and_then(|removal| removal.map_or(Ok(()), Removal::finish)));
+            report(Removal::resume(entries, self.store()));
         }
     }
 

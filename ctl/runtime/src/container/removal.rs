@@ -60,6 +60,17 @@ impl Removal {
         Ok(Some(removal))
     }
 
+    /// Removes a container whose processes are dead already. After an error it remains, without its restart policy.
+    pub fn resume(entries: &Entries, store: Option<Store>) -> io::Result<()> {
+        let begun = Self::begin(entries, store);
+        if let (Err(cause), Some((qualified, _))) = (&begun, &entries.left_container) {
+            let (kind, id) = EngineKind::split(qualified)?;
+            let may_restart = |error| io::Error::other(format!("{cause}; it may restart: {error}"));
+            kind.engine().forbid_restart(id).map_err(may_restart)?;
+        }
+        begun?.map_or(Ok(()), Self::finish)
+    }
+
     fn set_aside(&self) -> io::Result<()> {
         let Some(store) = &self.store else {
             return Ok(());
