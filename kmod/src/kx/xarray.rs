@@ -23,8 +23,8 @@ pub(super) unsafe fn xa_entries(
     from_fn(move || {
         let mut index = next?;
         // SAFETY: The caller keeps the array, and `xa_find()` takes the RCU read lock itself.
-        let entry =
-            NonNull::new(unsafe { bindings::xa_find(array, &mut index, usize::MAX, XA_PRESENT) })?;
+        let entry = unsafe { bindings::xa_find(array, &mut index, usize::MAX, XA_PRESENT) };
+        let entry = NonNull::new(entry)?;
         next = index.checked_add(1);
         Some((index, entry))
     })
