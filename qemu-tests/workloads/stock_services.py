@@ -36,7 +36,7 @@ def drain():
     run(0, "pmigctl undrain")
     run(1, f"systemctl stop {unit}")
     for host in (0, 1):
-        run(host, "rm /var/lib/redis/dump.rdb /var/log/redis/*")
+        run(host, "rm /var/lib/redis/dump.rdb")
 
 
 def postgres():
