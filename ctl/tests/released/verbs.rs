@@ -91,10 +91,12 @@ impl Host {
     }
 }
 
-/// Closes each further connection, as a released agent does after a request that it does not know.
+/// Closes each further connection, as a released agent does after a request that it does not know. All know `Status`.
 pub(crate) fn refuse_later_requests(listener: &UnixListener) {
     for mut stream in listener.incoming().flatten() {
-        drop(Frame::read(&mut stream));
+        if let Ok(Request::Status) = read_body(&mut stream) {
+            write_body(&mut stream, &Reply::Status(samples::status(false))).expect("sent");
+        }
     }
 }
 
