@@ -9,9 +9,9 @@ from pathlib import Path
 from home_harness import PATIENCE, ask, main, run, until, wait_for
 
 
-def is_refused(arguments, *texts):
+def is_refused(arguments, obstacle, *texts):
     code, text = ask("run", 0, f"pmigctl migrate {arguments} node2")
-    assert code == 4 and all(wanted in text for wanted in texts), (code, text)
+    assert code == 4 and all(wanted in text for wanted in (f"[{obstacle}]", *texts)), (code, text)
 
 
 def main_pid(host, unit):
@@ -56,9 +56,9 @@ def postgres():
     before = run(1, f"cd {data}; {theirs}")
 
     run(0, f"fallocate --length 1100M {data}/large")
-    is_refused(f"--copy-files=replace {unit}.service", "[data-stays]", data, "--copy-dir")
+    is_refused(f"--copy-files=replace {unit}.service", "data-stays", data, "--copy-dir")
     options = f"--copy-files=replace --copy-dir {data}"
-    is_refused(f"{options} {unit}.service", "[data-mixed]", data)
+    is_refused(f"{options} {unit}.service", "data-mixed", data)
     assert run(1, f"cd {data}; {theirs}") == before
 
     run(1, f"mv {data} {data}.own")
@@ -80,11 +80,11 @@ def accounts():
     pid = main_pid(0, unit)
     until(0, f'test "$(ps -o user= {pid})" = memcache')
     cause = f"memcache has UID {uid} on the source and UID 702 on the destination"
-    is_refused(f"{unit}.service", "[account-differs]", cause)
+    is_refused(f"{unit}.service", "account-differs", cause)
 
     pipe = subprocess.PIPE
     visitor = subprocess.Popen(["cat"], user="memcache", cwd="/", stdin=pipe, stdout=pipe, stderr=pipe)
-    is_refused(visitor.pid, "[account-differs]", cause)
+    is_refused(visitor.pid, "account-differs", cause)
     assert visitor.communicate(b"alive", PATIENCE)[0] == b"alive"
 
     run(1, f"userdel stranger && usermod --uid {uid} memcache")

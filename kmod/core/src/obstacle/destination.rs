@@ -10,7 +10,7 @@ obstacles! {
         "ask its administrator for an account, or have root migrate the process";
     ACCOUNT_DIFFERS, Refusal, Destination, "T17", "account-differs",
         "the hosts have different accounts: {object}",
-        "give the account the same name and number on both hosts (usermod --uid, groupmod --gid, useradd), and chown its files";
+        "give the account the same name and number on both hosts (usermod, groupmod, useradd), and chown its files";
     USER_RIGHTS, Refusal, Destination, "O18", "user-rights",
         "{object} needs more privileges than you have on the destination",
         "have root migrate the process; if you own all of it, compare your UID, groups and limits on both hosts";
