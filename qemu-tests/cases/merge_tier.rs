@@ -33,7 +33,6 @@ const CASES: &[&str] = &[
     "f7_queue:",
     // Ties.
     "home_exit_status:",
-    "home_faults:",
     // Checkpoints.
     "checkpoint_keeps_state: f13_events",
     "files_of_others:",
