@@ -16,9 +16,9 @@
 
 enum { PAGE = 4096, WORDS = PAGE / 8, SMALL = 64, HUGE_PAGES = 512, RW = PROT_READ | PROT_WRITE };
 /* In the order of their addresses, in which pre-copy sends them. */
-enum { MERGED, UNMERGED, PROTECTED, SWAPPED, PLAIN, HUGE, SHARED, BALLAST, AREAS };
+enum { MERGED, UNMERGED, PROTECTED, SWAPPED, REJOINED, PLAIN, HUGE, SHARED, BALLAST, AREAS };
 
-static size_t sizes[AREAS] = { 4 * SMALL, SMALL, SMALL, SMALL, 4 * SMALL, HUGE_PAGES, SMALL };
+static size_t sizes[AREAS] = { 4 * SMALL, SMALL, SMALL, SMALL, SMALL, 4 * SMALL, HUGE_PAGES, SMALL };
 static uint32_t *versions[AREAS];
 static unsigned damaged;
 
@@ -99,10 +99,14 @@ static void write_unnoticed(void)
 	rewrite(PROTECTED, 1, SMALL);
 	protect(PROTECTED, 0, 1, RW);
 
-	grow_and_shrink(SWAPPED);
-	advise(SWAPPED, 1, SMALL - 1, MADV_PAGEOUT);
-	rewrite(SWAPPED, 1, SMALL);
-	advise(SWAPPED, 0, 1, MADV_DODUMP);
+	/* The second area is split only now, and so ends with the bounds that it had. */
+	advise(REJOINED, 0, 1, MADV_DONTDUMP);
+	for (int area = SWAPPED; area <= REJOINED; area++) {
+		grow_and_shrink(area);
+		advise(area, 1, SMALL - 1, MADV_PAGEOUT);
+		rewrite(area, 1, SMALL);
+		advise(area, 0, 1, MADV_DODUMP);
+	}
 }
 
 static void churn(void)

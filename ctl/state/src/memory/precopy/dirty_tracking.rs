@@ -9,6 +9,7 @@
 //! |---|---|---|
 //! | its VMA has grown or merged with a new one (`VM_SOFTDIRTY`) | dirty | it is clean if it is write-protected and was not invalidated |
 //! | such a VMA has merged into an older one, which on Linux 6.12 drops that flag | clean | the same test |
+//! | the same, and the VMA has its old bounds again | clean | the same test, for pages that swap or NUMA balancing may have made writable |
 //! | `mremap`, `mprotect`, KSM or khugepaged has changed its entry | clean | the tracker logs it as dirty |
 //! | compaction or a THP split had it in a migration entry, which `clear_refs` leaves writable | clean | it is dirty for that round |
 //! | it was pinned, so that `clear_refs` has skipped it | clean | it is sent only if it is write-protected |
@@ -82,6 +83,9 @@ pub(crate) struct DirtyLog {
     mappings: Vec<Range<u64>>,
     /// The pages that it may have left writable.
     unprotected: Vec<Range<u64>>,
+    /// The pages that a read fault may make writable under `VM_SOFTDIRTY` (`do_swap_page()` and `do_numa_page()`, mm/memory.c), besides
+    /// those in the log. `None` on a host without swap and NUMA balancing.
+    faulting: Option<Vec<Range<u64>>>,
 }
 
 impl DirtyLog {
@@ -116,6 +120,7 @@ impl DirtyLog {
             split: Vec::new(),
             whole: ranges::join(whole),
             mappings,
+            faulting: faulting_pages(&unprotected)?,
             unprotected,
         };
         if ranges::bytes(&log.whole) <= split_limit {
@@ -197,13 +202,16 @@ impl DirtyLog {
             std::mem::take(&mut self.unprotected),
         ];
         let suspects = ranges::intersect(&ranges::join(suspects.concat()), &self.mappings);
-        let absent = ranges::subtract(&scan(self.pid, suspects, &NOT_PRESENT)?, clean);
-        let migrating = with_bits(self.pid, &absent, NON_SWAP_ENTRY)?;
+        let absent = scan(self.pid, suspects, &NOT_PRESENT)?;
+        let migrating = with_bits(self.pid, &ranges::subtract(&absent, clean), NON_SWAP_ENTRY)?;
         fs::write(procfs::path::of(self.pid, "clear_refs"), "4")
             .map_err(|error| io::Error::other(format!("cannot write to clear_refs: {error}")))?;
         let during = self.tracker.take()?;
         let unprotected = ranges::join([migrating, during.dirty, during.other].concat());
         self.unprotected = ranges::subtract(&unprotected, clean);
+        if let Some(faulting) = &mut self.faulting {
+            *faulting = ranges::join([std::mem::take(faulting), absent, unprotected].concat());
+        }
         Ok(())
     }
 
@@ -226,6 +234,19 @@ impl DirtyLog {
         Ok(self.inspect(candidates, &[])?.0)
     }
 
+    /// Returns the parts of the anonymous `vmas` in which a write may have set no bit, under a `VM_SOFTDIRTY` that is gone.
+    fn doubtful(&self, vmas: &[Range<u64>]) -> io::Result<Vec<Range<u64>>> {
+        let mut found = vmas.to_vec();
+        found.retain(|vma| !is_within_one(&self.mappings, vma));
+        if let Some(faulting) = self.faulting.as_ref().filter(|_| !vmas.is_empty()) {
+            let log = self.tracker.invalidations()?;
+            let faulting = ranges::join([faulting.as_slice(), &log.other].concat());
+            let exposed = beside_new_memory(&self.mappings, vmas, &log.dirty);
+            found.extend(ranges::intersect(&exposed, &faulting));
+        }
+        Ok(ranges::join(found))
+    }
+
     /// Like [`Self::unchanged`], but exact for a frozen process with these anonymous `vmas`. Also returns all pages in and between the
     /// candidates. Outside anonymous mappings, those include file pages.
     pub(crate) fn inspect(
@@ -238,10 +259,9 @@ impl DirtyLog {
             // A stale log must not be renewed: that would make the log of a process with the same mm stale.
             return self.ensure_valid().map(|()| (Vec::new(), seen));
         }
-        let (mut clean, mut dirty) = (Vec::new(), Vec::new());
+        let (mut clean, mut dirty, mut unsure) = (Vec::new(), Vec::new(), Vec::new());
         let file = File::open(procfs::path::pagemap(self.pid))?;
-        let mut grown = vmas.to_vec();
-        grown.retain(|vma| ranges::clip(&self.mappings, vma).next().as_ref() != Some(vma));
+        let doubtful = self.doubtful(vmas)?;
         // One scan for candidates that are close to each other.
         for near in candidates.chunk_by(|one, next| next.start - one.end < HUGE_PAGE / 2) {
             let span = near[0].start..near[near.len() - 1].end;
@@ -252,7 +272,7 @@ impl DirtyLog {
                 let is_huge = region.categories & pagemap::HUGE != 0;
                 for part in ranges::clip(near, &(region.start..region.end)) {
                     if region.categories & pagemap::SOFT_DIRTY == 0 {
-                        dirty.extend(ranges::clip(&grown, &part).map(|part| (part, is_huge)));
+                        unsure.extend(ranges::clip(&doubtful, &part).map(|part| (part, is_huge)));
                         clean.push(part);
                     } else {
                         dirty.push((part, is_huge));
@@ -261,7 +281,7 @@ impl DirtyLog {
             });
             scanned.map_err(|error| io::Error::other(error.to_string()))?;
         }
-        let clean = ranges::subtract(&clean, &grown);
+        let clean = ranges::subtract(&clean, &doubtful);
         // A page that looks dirty only because of `VM_SOFTDIRTY` is still write-protected, and always has been unless
         // the log says otherwise.
         let mut protected = Vec::new();
@@ -274,9 +294,9 @@ impl DirtyLog {
             // A VMA with a clean page lacks that flag.
             let mut exact: Vec<_> = self.vmas()?.iter().map(Image::range).collect();
             exact.retain(|vma| ranges::clip(&clean, vma).next().is_some());
-            dirty.retain(|(part, _)| ranges::clip(&exact, part).next().as_ref() != Some(part));
+            dirty.retain(|(part, _)| !is_within_one(&exact, part));
         }
-        for (part, is_huge) in dirty {
+        for (part, is_huge) in dirty.into_iter().chain(unsure) {
             if !is_huge {
                 protected.extend(self.write_protected(&[part])?);
                 continue;
@@ -314,6 +334,37 @@ impl DirtyLog {
             }
         }
     }
+}
+
+fn is_within_one(all: &[Range<u64>], part: &Range<u64>) -> bool {
+    ranges::clip(all, part).next().as_ref() == Some(part)
+}
+
+/// Returns the runs of adjacent VMAs that `VM_SOFTDIRTY` can have reached. It comes with new memory and spreads by merges, and that
+/// memory is either still there or has been `unmapped`.
+fn beside_new_memory(
+    before: &[Range<u64>],
+    now: &[Range<u64>],
+    unmapped: &[Range<u64>],
+) -> Vec<Range<u64>> {
+    let before = ranges::join(before.to_vec());
+    let mut runs = ranges::join(now.to_vec());
+    runs.retain(|run| {
+        let touches = |gone: &Range<u64>| gone.start <= run.end && run.start <= gone.end;
+        !is_within_one(&before, run) || unmapped.iter().any(touches)
+    });
+    runs
+}
+
+/// Returns the first value of [`DirtyLog::faulting`]. pagemap does not show which pages wait for a NUMA hinting fault.
+fn faulting_pages(swapped: &[Range<u64>]) -> io::Result<Option<Vec<Range<u64>>>> {
+    let balancing = procfs::read_to_string("/proc/sys/kernel/numa_balancing").unless_gone()?;
+    if balancing.is_some_and(|mode| mode.trim() != "0") {
+        return Ok(Some(std::iter::once(0..ADDRESS_END).collect()));
+    }
+    let swaps = procfs::read_to_string("/proc/swaps").unless_gone()?;
+    let has_swap = swaps.is_some_and(|table| table.lines().count() > 1);
+    Ok(has_swap.then(|| swapped.to_vec()))
 }
 
 /// Returns the pages in `parts` that are mapped exclusively.
@@ -407,4 +458,17 @@ pub(crate) fn scan(
         scanned.map_err(|error| io::Error::other(error.to_string()))?;
     }
     Ok(ranges::join(found))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn new_memory_exposes_all_adjacent_vmas() {
+        let before = [10..20, 20..30, 40..50, 60..70];
+        let now = [10..20, 20..30, 40..50, 50..51, 60..70];
+        let exposed = beside_new_memory(&before, &now, &[30..31, 71..72]);
+        assert_eq!(exposed, [10..30, 40..51]);
+    }
 }
