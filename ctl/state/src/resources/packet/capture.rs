@@ -40,7 +40,10 @@ pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(),
         {
             continue;
         }
-        let known = known.get_or_insert_with(|| sock_diag::all().unwrap_or_default());
+        let known = match &known {
+            Some(known) => known,
+            None => known.insert(sock_diag::all().map_err(io("list the packet sockets"))?),
+        };
         let facts = known.get(&of.file.inode.get());
         let (mut socket, memberships) = match read(copy.as_fd(), of.id(), facts) {
             Err(_) if capture_mode == CaptureMode::Running => continue,

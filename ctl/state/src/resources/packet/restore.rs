@@ -110,11 +110,16 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         let text = format!("{name} with ifindex {number}");
         report.add(&destination::INTERFACE_MISSING, text);
     }
-    let here = sock_diag::all().unwrap_or_default();
-    let here: BTreeSet<u16> = here.values().filter_map(|facts| facts.group).collect();
     let ends = tree.packet_sockets.iter();
     let groups = ends.filter(|end| end.socket.flags.get() & SHARES != 0);
     let groups: BTreeSet<u16> = groups.map(|end| end.socket.fanout.get() as u16).collect();
+    if groups.is_empty() {
+        return;
+    }
+    let Some(here) = report.checked("its packet fanout groups", sock_diag::all()) else {
+        return;
+    };
+    let here: BTreeSet<u16> = here.values().filter_map(|facts| facts.group).collect();
     for group in groups.intersection(&here) {
         let text = format!("of packet fanout group {group}");
         report.add(&destination::PORT_TAKEN, text);
