@@ -21,8 +21,13 @@ use kernel::bindings;
 use pmig_wire::io_uring::MAX_HANDLES;
 
 /// The rings that `task` has registered with `IORING_REGISTER_RING_FDS`, by index. Fails with `EBUSY` during a long `execve`.
-pub(crate) fn handles(task: &Task) -> Result<[Option<FileRef>; MAX_HANDLES as usize]> {
-    if read_once!(task.raw(), io_uring).is_null() {
+///
+/// None unless the task `is_frozen`: if its first use of a ring fails, `__io_uring_add_tctx_node()` frees the table without a grace period.
+pub(crate) fn handles(
+    task: &Task,
+    is_frozen: bool,
+) -> Result<[Option<FileRef>; MAX_HANDLES as usize]> {
+    if !is_frozen || read_once!(task.raw(), io_uring).is_null() {
         return Ok(Default::default());
     }
     // SAFETY: `signal` lives as long as the task, and `execve` holds this mutex (`prepare_bprm_creds()`).
@@ -37,7 +42,7 @@ pub(crate) fn handles(task: &Task) -> Result<[Option<FileRef>; MAX_HANDLES as us
 ///
 /// # Safety
 ///
-/// The task is not in `execve`, which frees its `io_uring_task` (`io_uring_cancel_generic()`), before 7.3 without a grace period.
+/// The task is neither in `execve` nor in its first use of a ring, which may free its `io_uring_task`.
 pub(super) unsafe fn handle_of(task: &Task, index: u32) -> Option<FileRef> {
     let _guard = rcu::read_lock();
     let own = read_once!(task.raw(), io_uring).cast::<btf::io_uring_task>();

@@ -22,7 +22,6 @@ use pmig_wire::io_uring::RingMemory;
 use pmig_wire::io_uring::RingPoller;
 use pmig_wire::io_uring::RingSlot;
 use pmig_wire::io_uring::GROUP_MAPPED;
-use pmig_wire::io_uring::MAX_HANDLES;
 use pmig_wire::io_uring::PIECE;
 use pmig_wire::io_uring::PROVIDED;
 use pmig_wire::io_uring::REGION_BUFFERS;
@@ -34,20 +33,12 @@ use pmig_wire::io_uring::SLOT_LONE_FILE;
 use zerocopy::little_endian::U32;
 use zerocopy::little_endian::U64;
 
-/// Returns the rings that a thread has registered. A running thread may be in `execve`, which drops them.
-fn handles_of(thread: &Task, is_frozen: bool) -> Result<[Option<FileRef>; MAX_HANDLES as usize]> {
-    match ring::handles(thread) {
-        Err(error) if error == EBUSY && !is_frozen => Ok(Default::default()),
-        handles => handles,
-    }
-}
-
 /// Adds the files that are registered with rings, and the rings that threads have registered or are waiting on.
 pub(crate) fn add_registered(files: &mut Files, is_frozen: bool) -> Result {
     let mut found = KVVec::new();
     for first in files.firsts() {
         for thread in first.threads()? {
-            let handles = handles_of(&thread, is_frozen)?.into_iter().flatten();
+            let handles = ring::handles(&thread, is_frozen)?.into_iter().flatten();
             for file in Iterator::chain(handles, ring::waited_for(&thread)) {
                 found.push(file, GFP_KERNEL)?;
             }
@@ -291,7 +282,7 @@ fn foreign_pollers(records: &mut Records, files: &Files) -> Result {
 fn handles(records: &mut Records, files: &Files, is_frozen: bool) -> Result {
     for first in files.firsts() {
         for thread in first.threads()? {
-            for (index, handle) in (0..).zip(handles_of(&thread, is_frozen)?) {
+            for (index, handle) in (0..).zip(ring::handles(&thread, is_frozen)?) {
                 if let Some(file) = handle {
                     records.add(&RingHandle {
                         file: U32::new(files.id_at(file.key())),
