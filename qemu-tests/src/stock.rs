@@ -25,19 +25,18 @@ const AGENT_OPTIONS: &str = "--peer-timeout 20";
 pub struct Servers<'cluster>(&'cluster Cluster);
 
 impl Cluster {
+    /// For a test that installs pmig itself.
+    pub fn bare_servers(&self) -> Servers<'_> {
+        Servers(self)
+    }
+
     /// Installs pmig and joins the guests, unless an earlier test has.
     pub fn stock_servers(&self) -> Result<Servers<'_>> {
         let first = self.guest(0);
         if first.run(&format!("[ -d {TRUST} ]"))?.success() {
             return Ok(Servers(self));
         }
-        // Without the module's package, whose depmod takes a minute under emulation.
-        let install = format!(
-            "set -e; mkdir -p /etc/modprobe.d; echo 'install pmig /sbin/insmod {MODULE}' >/etc/modprobe.d/pmig.conf
-            {}
-            dpkg --force-confold --install /pmig/packages/pmig_*.deb",
-            set_options("")
-        );
+        let install = install_script();
         self.in_each_guest(|_, guest| guest.run_ok_within(180, &install))?;
         let printed = first.run_ok("pmigctl trust init")?;
         let join = printed.lines().last().context("no invitation")?;
@@ -49,6 +48,16 @@ impl Cluster {
         self.in_each_guest(|_, guest| guest.sync())?;
         Ok(Servers(self))
     }
+}
+
+/// Returns a script that installs pmig, without the module's package, whose depmod takes a minute under emulation.
+pub fn install_script() -> String {
+    format!(
+        "set -e; mkdir -p /etc/modprobe.d; echo 'install pmig /sbin/insmod {MODULE}' >/etc/modprobe.d/pmig.conf
+        {}
+        dpkg --force-confold --install /pmig/packages/pmig_*.deb",
+        set_options("")
+    )
 }
 
 fn set_options(options: &str) -> String {

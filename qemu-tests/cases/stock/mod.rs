@@ -12,6 +12,7 @@ mod memory;
 mod programs;
 mod rings;
 mod services;
+mod tutorial;
 mod visitors;
 mod volumes;
 
@@ -32,6 +33,7 @@ pub(crate) fn cases() -> Vec<Case> {
         services::cases(),
         volumes::cases(),
         containers::cases(),
+        tutorial::cases(),
     ];
     subjects.into_iter().flatten().collect()
 }
