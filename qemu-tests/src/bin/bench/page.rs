@@ -5,6 +5,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use anyhow::bail;
 use anyhow::Context;
 use anyhow::Result;
 
@@ -17,6 +18,70 @@ use crate::Row;
 /// Between these lines of the page are the results.
 const BEGIN: &str = "<!-- scripts/bench writes what follows -->";
 const END: &str = "<!-- scripts/bench wrote what precedes -->";
+
+/// The figures of the page: how the row of [`table`] begins, its title on the page, and what it is compared with.
+const HEADLINES: [(&str, &str, &str); 12] = [
+    (
+        "migration | pause of a program that sweeps 128 MiB ÷ CRIU's after two pre-dumps",
+        "Pause of a program that keeps reading its 128 MiB",
+        "CRIU",
+    ),
+    (
+        "migration | pause of 32 forked processes of 8 MiB ÷ CRIU's after two pre-dumps",
+        "Pause of 32 processes of 8 MiB each",
+        "CRIU",
+    ),
+    (
+        "clients | PostgreSQL ÷ CRIU",
+        "Longest wait of a client of PostgreSQL",
+        "CRIU",
+    ),
+    (
+        "migration | pause for 2.5 GiB ÷ that for 256 MiB",
+        "Pause with 2.5 GiB of memory",
+        "256 MiB",
+    ),
+    (
+        "migration | pause for 40 processes ÷ that for 4",
+        "Pause with 40 processes",
+        "4 processes",
+    ),
+    (
+        "migration | pause for 1000 files ÷ that for 100",
+        "Pause with 1,000 open files",
+        "100 files",
+    ),
+    (
+        "migration | total time for 256 MiB by `auto` ÷ raw TCP",
+        "Total time for 256 MiB, without TLS",
+        "plain TCP",
+    ),
+    (
+        "migration | with TLS for pmig alone: total time for 256 MiB by `auto` ÷ raw TCP",
+        "Total time for 256 MiB, with TLS",
+        "plain TCP",
+    ),
+    (
+        "checkpoint | pause ÷ that of `criu dump --leave-running`",
+        "Pause for a live checkpoint of 256 MiB",
+        "`criu dump --leave-running`",
+    ),
+    (
+        "native | round trip over a relay ÷ that of TCP",
+        "Round trip over a relayed connection (native)",
+        "plain TCP",
+    ),
+    (
+        "files ÷ NFS | stat and read 200 files of 4 KiB",
+        "A visitor reads 200 files of 4 KiB",
+        "NFS",
+    ),
+    (
+        "files ÷ NFS | write 2,000 lines to a log",
+        "A visitor writes 2,000 lines to a log",
+        "NFS",
+    ),
+];
 
 fn interval(ratio: &Ratio) -> String {
     let digits = if ratio.median < 0.2 { 3 } else { 2 };
@@ -91,7 +156,7 @@ pub(crate) fn counted(results: &Results) -> String {
     text
 }
 
-/// The table of the page.
+/// All comparisons, for the terminal.
 pub(crate) fn table(results: &Results) -> String {
     let groups: [(&str, &[Comparison]); 9] = [
         ("migration", &results.pause),
@@ -138,6 +203,27 @@ pub(crate) fn table(results: &Results) -> String {
     text + &crate::balancing::rows(&results.balancing)
 }
 
+/// The table of the page.
+fn headlines(results: &Results) -> Result<String> {
+    let all = table(results);
+    let mut text =
+        String::from("| measurement | pmig | compared with | ratio |\n|---|---|---|---|\n");
+    for (start, title, rival) in HEADLINES {
+        let row = all
+            .lines()
+            .find(|row| row.starts_with(&format!("| {start} ")));
+        let cells: Vec<_> = row.unwrap_or_default().split('|').map(str::trim).collect();
+        let [.., value, baseline, ratio, _] = cells[..] else {
+            bail!("the results lack a figure of the page: {start}");
+        };
+        writeln!(
+            text,
+            "| {title} | {value} | {rival}: {baseline} | {ratio} |"
+        )?;
+    }
+    Ok(text)
+}
+
 /// Puts the results into the page.
 pub(crate) fn update(path: &Path, results: &Results) -> Result<()> {
     let page = std::fs::read_to_string(path).with_context(|| path.display().to_string())?;
@@ -147,7 +233,21 @@ pub(crate) fn update(path: &Path, results: &Results) -> Result<()> {
     let (_, after) = rest
         .split_once(END)
         .context("the place for results does not end")?;
-    let text = table(results);
+    let text = headlines(results)?;
     std::fs::write(path, format!("{before}{BEGIN}\n\n{text}\n{END}{after}"))?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_has_the_recorded_figures() -> Result<()> {
+        let recorded = include_str!("../../../../docs/performance/results.json");
+        let table = headlines(&serde_json::from_str(recorded)?)?;
+        let page = include_str!("../../../../docs/performance.md");
+        assert!(page.contains(&table), "{table}");
+        Ok(())
+    }
 }
