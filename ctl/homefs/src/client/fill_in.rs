@@ -5,6 +5,8 @@
 //! overlayfs answers `ESTALE` for good once a dentry of a layer has become invalid, and never revalidates a negative one. So
 //! nodes are paths, entries never expire, and a directory is listed once. It also looks up each directory of the upper
 //! layer here, which is answered without the server. So nothing that this host has waits for the home node.
+//!
+//! A visitor sees changes to this host's /usr and /etc within a minute, unless it has the file open or mapped.
 
 use crate::client::callers::Caller;
 use crate::client::callers::Subject;

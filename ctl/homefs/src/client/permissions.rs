@@ -3,6 +3,8 @@
 //!
 //! The server acts with the credentials that come with a request. But all tasks share the kernel's caches, so for root's job
 //! this host's kernel checks too, against the home node's modes and ACLs.
+//! So root's job is denied what only an NFSv4 ACL allows, and names are not cached for a user's job with capabilities or
+//! several IDs. Capabilities in the job's own user namespaces do not count, and a program must be readable to be executed.
 
 use crate::client::callers::Caller;
 use crate::client::callers::Subject;

@@ -4,6 +4,7 @@
 //! A process at home may have written to the same page. So the server keeps each page as the client's page cache has got it,
 //! as the base of a three-way merge. FUSE does not tell of `mmap`, so that goes for every file that is open with `O_RDWR`. Once
 //! there are many pages it keeps only their digests, which detect a conflict but cannot resolve it.
+//! Such a write-back fails with `EBUSY`. A page that is dirty across a reboot of this host is written whole.
 
 use crate::protocol::Handle;
 use crate::protocol::Outcome;

@@ -4,6 +4,10 @@
 //! It has the process's PID, parent, process group, session, cgroup and credentials, its `comm` and its arguments. It
 //! forwards signals, relays the files that stayed, and stops, continues and exits when the process does. It never ends
 //! because the other host is silent: a supervisor would start a second copy.
+//!
+//! Of the kernel's own signals it forwards only those of the terminal and of job control, and `SIGIO`. A message that it
+//! cannot deliver, as when `net.core.wmem_max` is too small, is dropped if it is a datagram, and ends a `SOCK_SEQPACKET`
+//! connection. Without systemd, a shutdown is recognized by a `SIGTERM` to the agent within half a second of the deputy's.
 
 mod listeners;
 mod recall;

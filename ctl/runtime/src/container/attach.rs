@@ -4,6 +4,9 @@
 //! The client waits for the container on the source, so that stays as a *deputy container*: renamed, without networks, and
 //! with a tiny program as its init. `pmigctl container-attach` takes over its streams, and starts itself on the destination
 //! as a job with a home node. There it is a client of the container, whose exit status finally ends the deputy.
+//!
+//! SIGINT, SIGQUIT, SIGUSR1 and SIGUSR2 are passed on, while SIGTERM ends only the client. What the container writes during
+//! pre-copy reaches the client, but not the destination's log.
 
 use crate::container::account;
 use crate::container::engine;

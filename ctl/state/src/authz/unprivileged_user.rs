@@ -1,5 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Confines incoming processes of an unprivileged user to the privileges and limits that the user has on this host.
+//!
+//! The engine of a rootless container runs as the user, so its answers, its placeholder and its mounts are not trusted.
+//! Each namespace that the restore changes must belong to a user namespace of that user, with the ID maps of the image. The
+//! module refuses a placeholder that is traced, has used io_uring or shares anything, and gives it a new mm before any
+//! privilege. Vessels resolve paths with the user's IDs and without `CAP_DAC_OVERRIDE`, and the agent changes files from a
+//! user namespace that maps only those IDs.
 
 use crate::authz::file_access;
 use crate::authz::privileges;

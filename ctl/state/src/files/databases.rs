@@ -4,6 +4,9 @@
 //! Before it opens a rollback journal, SQLite compares the inode number at the database's path with the one that it saw
 //! at `open`, and fails with `SQLITE_READONLY_DBMOVED` if they differ (`databaseIsUnmoved()`, pager.c). No file system
 //! lets a copy choose its number. With `journal_mode` WAL, MEMORY or OFF there is no such journal.
+//!
+//! The file does not record MEMORY or OFF. They are inferred once it was written over a second after the process started
+//! and its directory last changed.
 
 use crate::error::io;
 use crate::error::CaptureError;

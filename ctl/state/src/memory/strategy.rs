@@ -1,5 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Memory transfer strategies, and the choice of one for each migration.
+//!
+//! Throttling freezes a process for up to three quarters of the time, each time for at most as long as 3 MiB take to send.
+//! Under a downtime limit, the destination must be ready after nine tenths of it. Processes that share memory or
+//! copy-on-write pages, or use io_uring, get all their memory before the thaw with any strategy.
 
 use pmig_proto::StrategyName;
 use std::time::Duration;

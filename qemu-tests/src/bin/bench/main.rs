@@ -5,6 +5,20 @@
 //! First in one guest whose time is that of its instructions: that repeats, but knows nothing of waiting and of several processors. Then
 //! between two guests, where the two take turns (A B B A), because the speed of emulated guests drifts; only the ratio within such a pair
 //! counts. At last for the clients of real servers.
+//!
+//! docs/performance.md has the method of its own figures. The others have these setups:
+//!
+//! - One guest, and the plots of downtime: the guest is both hosts, and has one CPU on which each instruction takes 4 ns. A
+//!   further process is a sixteenth of the difference between 17 processes and one.
+//! - Service: `sleep` with `Restart=always`.
+//! - Container: three pairs. pmig's has a published port. Docker's has the host's network, since CRIU moves no conntrack
+//!   entries, and is created ahead. Nearly all of Docker's time is spent outside CRIU.
+//! - Ties: with TLS, and with the downtime that `pmigctl` reports.
+//! - Native: the relay does not encrypt, while ssh and sshfs do. The checkpoint holds the first 128 MiB of /usr/lib.
+//! - Make: one pair, of twelve C files. Each guest has one CPU, no ASLR and 0.6 of a core. Under TCG, compilers that share
+//!   a CPU take over twice the CPU time, which costs the single guest most. With six files, `run` gains little or nothing.
+//! - Balancing: one run on four guests, of which one gets 60 % of 104 jobs with Pareto-distributed CPU times. Slowdown is
+//!   wall time over CPU time. The ratio to `run` for every job varies twofold with the machine's speed.
 
 mod balancing;
 mod busy;

@@ -3,6 +3,10 @@
 //!
 //! Reading a task's memory or resolving its path may need the client's own file system. So each call has a thread, which
 //! has root's rights and asks the client's thread for what it needs of the server.
+//!
+//! A job cannot be frozen while it waits here for a lock on a directory, or for a connection at home. A signal just before
+//! the client has the call can fail it with `EINTR`. The filter keeps the job from installing a seccomp listener or
+//! entering strict mode. `kill` reaches at most 2,000 processes and groups at home, the user's first.
 
 mod connect;
 mod files;

@@ -14,6 +14,11 @@
 //! DMA bypasses the page tables, so the module dirties pinned pages itself. io_uring workers write while their process
 //! is frozen, so its bits are cleared only once. A process is not pre-copied if it is stopped, has `clear_refs` open,
 //! or reads a network file system with `O_DIRECT`, which pins nothing. See [`failures`].
+//! Nor is it after an `execve`, without its main thread, or if the destination has too little free memory.
+//!
+//! Pages are compressed with zstd, and duplicates sent once, if a sample of the first batch predicts that this saves a
+//! fifth of the time. Below 100 Mbit/s later batches are sampled too. Tracking makes the next write to a shared mapping
+//! fault, which updates the file's mtime.
 
 pub mod dirty_tracking;
 pub mod failures;

@@ -7,6 +7,8 @@
 //! vessel, which drops the stale pages and maps the rest. A clean page costs nothing in the downtime.
 //!
 //! Small processes are not staged, because a copy from [`super::precopy::receive`] is cheaper than an mm of their own.
+//! Nor are trees with child cgroups, a v1 memory cgroup or a tight `pids.max`, or those from an older host or a peer with
+//! `max-memory`. The destination needs their memory twice.
 
 pub(crate) mod huge_pages;
 pub(crate) mod mappings;

@@ -4,6 +4,12 @@
 //! Its parent waits for the deputy's task, so that very task has to become the process. The module recalls it: it executes
 //! the vessel program, and forks the restore helper. The processes get the deputy's files, and the thaw puts back what was
 //! [in transit](pmig_relay::homecoming). Until then the module can turn the task into a deputy with the same state again.
+//!
+//! The process runs beside its deputy instead, in a PID namespace, if one of its new PIDs, TIDs or pty numbers is taken, or
+//! if it has changed its real UID, session, process group or root directory. So does one that has locked a file which is
+//! served from a network file system, or whose source is restricted to users. Some things cannot be put back either: a
+//! signal, a new or ending connection or a file descriptor in transit, and unread input of a terminal, a UDP socket or a
+//! shared socket.
 
 use crate::image::process::Image;
 use crate::image::ties::DeputyPlace;
