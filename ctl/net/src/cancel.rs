@@ -3,10 +3,10 @@
 
 use crate::transport::Connection;
 use pmig_proto::Failure;
+use pmig_sys::sync::lock;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 
 /// A cancellation token, shared by the client, the timeout, the control link and agent shutdown. The first to trip it
 /// supplies the reason. After [`Cancel::seal`] it cannot be tripped.
@@ -31,7 +31,7 @@ impl Cancel {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner)
     }
 
     /// Returns a child token for the next attempt. Tripping this token trips the child, but not the other way round.

@@ -11,6 +11,7 @@ use pmig_proto::FailureCode;
 use pmig_proto::Frame;
 use pmig_proto::FrameError;
 use pmig_proto::Ping;
+use pmig_sys::sync::lock;
 use pmig_wire::message::MessageKind;
 use pmig_wire::message::MAX_BODY;
 use std::io;
@@ -21,7 +22,6 @@ use std::sync::mpsc::SyncSender;
 use std::sync::Arc;
 use std::sync::Condvar;
 use std::sync::Mutex;
-use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use std::thread;
 use std::time::Duration;
@@ -275,8 +275,4 @@ fn ping_until(closed: &Closed, writer: &Mutex<Box<dyn Connection>>, interval: Du
             flag = lock(&closed.flag);
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

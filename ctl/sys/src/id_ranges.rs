@@ -11,6 +11,7 @@ use crate::namespace;
 use crate::process;
 use crate::procfs;
 use crate::setns;
+use crate::sync::lock;
 use nix::sched::CloneFlags;
 use nix::sys::mman;
 use nix::sys::mman::MapFlags;
@@ -34,7 +35,6 @@ use std::process::Stdio;
 use std::ptr::NonNull;
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 
 /// How many namespaces are kept for reuse.
 const MAX_CACHED: usize = 64;
@@ -86,7 +86,7 @@ impl IdRanges {
 
     fn namespace(&self) -> io::Result<Arc<File>> {
         static CACHE: Mutex<BTreeMap<IdRanges, Arc<File>>> = Mutex::new(BTreeMap::new());
-        let mut cache = CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = lock(&CACHE);
         if let Some(known) = cache.get(self) {
             return Ok(known.clone());
         }

@@ -4,6 +4,7 @@
 //! Each function is safe to call: it takes borrowed descriptors and slices, and returns [`std::io::Result`].
 #![allow(unsafe_code)]
 
+pub mod atomic_file;
 pub mod bpf;
 pub mod command;
 pub mod credentials;
@@ -27,6 +28,7 @@ pub mod rtnetlink;
 pub mod seccomp;
 pub mod setns;
 pub mod spawn_stopped;
+pub mod sync;
 pub mod sysv;
 pub mod terminal;
 pub mod tracker;

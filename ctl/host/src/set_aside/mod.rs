@@ -13,6 +13,8 @@ mod tests;
 use crate::set_aside::directory::Directory;
 use pmig_proto::MigrationId;
 use pmig_proto::Schema;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
 use serde::Serialize;
@@ -20,7 +22,6 @@ use std::fs;
 use std::fs::DirBuilder;
 use std::fs::File;
 use std::io;
-use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -103,12 +104,8 @@ impl Store {
     fn announce(&self, entry: &mut Entry, holder: &Path) -> io::Result<Directory> {
         create_private(holder)?;
         entry.path = holder.join(&entry.id);
-        let (directory, new) = (entry.directory()?, self.record(entry).with_extension("new"));
-        let mut file = File::create(&new)?;
-        file.write_all(&serde_json::to_vec(&SCHEMA.tag(entry))?)?;
-        file.sync_all()?;
-        fs::rename(new, self.record(entry))?;
-        File::open(&self.0)?.sync_all()?;
+        let (directory, bytes) = (entry.directory()?, serde_json::to_vec(&SCHEMA.tag(entry))?);
+        atomic_file::replace(&self.record(entry), &bytes, 0o666, Durability::Full)?;
         Ok(directory)
     }
 

@@ -10,6 +10,7 @@ use nix::sys::socket::sockopt;
 use nix::sys::socket::sockopt::TlsCryptoInfo;
 use pmig_sys::net;
 use pmig_sys::net::tls;
+use pmig_sys::sync::lock;
 use rustls::crypto::tls13::OkmBlock;
 use rustls::CipherSuite;
 use rustls::ConnectionTrafficSecrets;
@@ -23,9 +24,7 @@ use std::net::TcpListener;
 use std::net::TcpStream;
 use std::os::fd::BorrowedFd;
 use std::sync::Mutex;
-use std::sync::MutexGuard;
 use std::sync::OnceLock;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 /// The ALPN protocol that both sides offer if they support key updates. Version 0.2 offers none, and would treat an
@@ -159,10 +158,6 @@ pub(crate) fn protocols() -> &'static [&'static [u8]] {
         Some(false) => &[],
         _ => &[ALPN],
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Collects the traffic secrets of one handshake. rustls hands out only the keys that it derives from them.

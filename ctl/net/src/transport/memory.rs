@@ -7,6 +7,7 @@ use crate::transport::ConnectError;
 use crate::transport::Connection;
 use crate::transport::Listener;
 use crate::transport::Transport;
+use pmig_sys::sync::lock;
 use std::collections::HashMap;
 use std::io;
 use std::net::Shutdown;
@@ -18,7 +19,6 @@ use std::sync::mpsc::Sender;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 /// Hosts and the links between them.
@@ -36,7 +36,7 @@ struct Wires {
 
 impl Network {
     fn wires(&self) -> MutexGuard<'_, Wires> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner)
     }
 
     /// Listens as the host `name`, replacing any earlier listener of that name.
@@ -132,7 +132,7 @@ pub struct MemoryListener {
 
 impl Listener for MemoryListener {
     fn accept(&self, timeout: Duration) -> io::Result<Option<Box<dyn Connection>>> {
-        let receiver = self.receiver.lock().unwrap_or_else(PoisonError::into_inner);
+        let receiver = lock(&self.receiver);
         match receiver.recv_timeout(timeout) {
             Ok(connection) => Ok(Some(Box::new(connection))),
             Err(RecvTimeoutError::Timeout) => Ok(None),

@@ -8,20 +8,18 @@ pub mod envelope;
 pub mod invitation;
 pub mod join;
 
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
+use pmig_sys::sync::lock;
 use std::fs;
 use std::fs::DirBuilder;
-use std::fs::File;
-use std::fs::OpenOptions;
 use std::io;
 use std::io::ErrorKind;
-use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::time::SystemTime;
 
 use rustls::client::Resumption;
@@ -156,14 +154,7 @@ impl Trust {
                 .recursive(true)
                 .mode(0o700)
                 .create(&self.directory)?;
-            let new = path.with_extension("new");
-            let mut options = OpenOptions::new();
-            let options = options.write(true).create(true).truncate(true).mode(0o600);
-            let mut file = options.open(&new)?;
-            file.write_all(content)?;
-            file.sync_all()?;
-            fs::rename(&new, &path)?;
-            File::open(&self.directory)?.sync_all()
+            atomic_file::replace(&path, content, 0o600, Durability::Full).map(drop)
         };
         write().map_err(|source| TrustError::File { path, source })
     }
@@ -172,7 +163,7 @@ impl Trust {
     pub fn identity(&self) -> Result<Identity, TrustError> {
         let stamp = |name| fs::metadata(self.path(name)).and_then(|file| file.modified());
         let stamps = [AUTHORITY, NODE, NODE_KEY, REVOKED].map(|name| stamp(name).ok());
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.known);
         if let Some((_, identity)) = known.as_ref().filter(|(of, _)| *of == stamps) {
             return Ok(identity.clone());
         }
@@ -264,7 +255,7 @@ impl Trust {
     /// Adopts a peer's revocation list if it is newer. Fails if the CA has not signed it.
     pub fn learn(&self, list: &[u8]) -> Result<(), TrustError> {
         // Serialised, or an older list could be written last.
-        let _known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let _known = lock(&self.known);
         let own = self.revoked()?;
         if list.is_empty() || list == own {
             return Ok(());

@@ -14,6 +14,7 @@ use pmig_host::process::cgroup_directory;
 use pmig_sys::namespace;
 use pmig_sys::process;
 use pmig_sys::procfs;
+use pmig_sys::sync::lock;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -28,7 +29,6 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 
 /// A created container that awaits its processes. It is removed on drop.
 #[derive(Debug)]
@@ -47,12 +47,7 @@ pub struct CreatedContainer {
 /// Returns the lock of an engine. That of a user may take for ever.
 fn creation_lock(engine: EngineKind) -> Arc<Mutex<()>> {
     static LOCKS: Mutex<BTreeMap<String, Arc<Mutex<()>>>> = Mutex::new(BTreeMap::new());
-    LOCKS
-        .lock()
-        .unwrap_or_else(PoisonError::into_inner)
-        .entry(engine.label())
-        .or_default()
-        .clone()
+    lock(&LOCKS).entry(engine.label()).or_default().clone()
 }
 
 impl CreatedContainer {
@@ -85,8 +80,7 @@ impl CreatedContainer {
         };
         // An engine takes an existing volume for a new one, a failure removes the pod of that name, and another container may have arrived since the admission.
         let creation = creation_lock(one.engine);
-        let lock = (!one.volumes.is_empty() || one.pod.is_some())
-            .then(|| creation.lock().unwrap_or_else(PoisonError::into_inner));
+        let lock = (!one.volumes.is_empty() || one.pod.is_some()).then(|| lock(&creation));
         let must_check = lock.is_some() || one.engine.is_system();
         if let Some(found) = must_check
             .then(|| one.engine.engine().obstacle(one))

@@ -4,13 +4,14 @@
 use crate::container::json;
 use pmig_host::process_tree;
 use pmig_host::view;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use serde_json::Value;
 use std::fs;
 use std::fs::File;
 use std::io;
 use std::io::Read;
-use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -110,10 +111,8 @@ impl State {
         let [number, time] = self.keys;
         self.value[number] = pid.into();
         self.value[time] = start.into();
-        let new = self.path.with_extension("new");
-        fs::remove_file(&new).unless_gone()?;
-        File::create_new(&new)?.write_all(&serde_json::to_vec(&self.value)?)?;
-        fs::rename(&new, &self.path)
+        let bytes = serde_json::to_vec(&self.value)?;
+        atomic_file::replace(&self.path, &bytes, 0o666, Durability::Volatile).map(drop)
     }
 }
 

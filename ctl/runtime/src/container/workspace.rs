@@ -6,13 +6,13 @@ use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::image::EngineKind;
 use pmig_host::view;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use std::fs;
 use std::fs::DirBuilder;
-use std::fs::File;
 use std::fs::Permissions;
 use std::io;
-use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -87,12 +87,8 @@ impl Workspace {
     }
 
     fn write(&self, name: &str, lines: &[String]) -> io::Result<()> {
-        let new = self.directory.join(name).with_extension("new");
-        let mut file = File::create(&new)?;
-        file.write_all(lines.join("\n").as_bytes())?;
-        file.sync_all()?;
-        fs::rename(new, self.directory.join(name))?;
-        File::open(&self.directory)?.sync_all()
+        let (path, text) = (self.directory.join(name), lines.join("\n"));
+        atomic_file::replace(&path, text.as_bytes(), 0o666, Durability::Full).map(drop)
     }
 
     /// Records sysctls and their values, before they are changed; none, once they have them again.

@@ -15,6 +15,7 @@ use crate::docker::image;
 use crate::docker::log;
 use crate::docker::shim;
 use pmig_sys::procfs;
+use pmig_sys::sync::lock;
 use serde::Deserialize;
 use serde::Serialize;
 use serde_json::json;
@@ -26,7 +27,6 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 
 /// The label with the ID that a container had on its last host.
 pub(super) const PREVIOUS_ID: &str = "pmig.previous-id";
@@ -145,7 +145,7 @@ fn with_nonlocal_bind<T>(
     let sysctl = |port| procfs::path::sysctl(&format!("net/{}/ip_nonlocal_bind", family(port)));
     let paths: std::collections::BTreeSet<String> =
         ports.iter().filter(comes).map(sysctl).collect();
-    let _lock = (!paths.is_empty()).then(|| LOCK.lock().unwrap_or_else(PoisonError::into_inner));
+    let _lock = (!paths.is_empty()).then(|| lock(&LOCK));
     let read = |path: &String| Ok((path.clone(), procfs::read_to_string(path)?));
     let before = paths.iter().map(read).collect::<io::Result<Vec<_>>>()?;
     workspace.will_change(&before)?;

@@ -25,6 +25,7 @@ use pmig_host::process_tree::is_ending;
 use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
+use pmig_sys::sync::lock;
 use std::fs;
 use std::fs::OpenOptions;
 use std::io;
@@ -34,7 +35,6 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
@@ -179,7 +179,7 @@ fn members(name: &str) -> io::Result<(Option<u32>, bool)> {
 static SERVICE_LOCK: Mutex<()> = Mutex::new(());
 
 fn lock_services() -> MutexGuard<'static, ()> {
-    SERVICE_LOCK.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&SERVICE_LOCK)
 }
 
 /// A service that waits for its processes. It is stopped on drop.

@@ -18,6 +18,7 @@ use pmig_core::obstacle::destination::CPU_STATE;
 use pmig_host::found::Found;
 use pmig_host::view;
 use pmig_sys::procfs;
+use pmig_sys::sync::lock;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use std::collections::BTreeMap;
@@ -29,7 +30,6 @@ use std::io::Seek;
 use std::io::SeekFrom;
 use std::ops::Range;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 
 /// `/proc/cpuinfo` flags that only affect speed, or whose instructions are no-ops on other CPUs.
 const HARMLESS: [&str; 6] = ["erms", "fsrm", "hle", "mpx", "ibt", "user_shstk"];
@@ -209,7 +209,7 @@ fn required_features(tree: &Tree, image: &Image, code: &Vma) -> io::Result<(Stri
         code.offset.get(),
         length,
     ];
-    let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let cache = || lock(&CACHE);
     if let Some(needed) = cache().get(&key) {
         return Ok((of.display(), needed.clone()));
     }

@@ -10,6 +10,7 @@ use object::read::elf::NoteIterator;
 use object::read::elf::ProgramHeader;
 use object::LittleEndian;
 use pmig_sys::file::Status;
+use pmig_sys::sync::lock;
 use pmig_wire::filesync::DIGEST;
 use pmig_wire::filesync::MAX_BUILD_ID;
 use sha2::Digest;
@@ -20,7 +21,6 @@ use std::io;
 use std::io::ErrorKind;
 use std::os::unix::fs::FileExt;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 
 type Header = elf::FileHeader64<LittleEndian>;
 type Segment = elf::ProgramHeader64<LittleEndian>;
@@ -63,7 +63,7 @@ pub fn identity_of(
     status: &Status,
     file: impl FnOnce() -> io::Result<File>,
 ) -> io::Result<Option<Identity>> {
-    let cache = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let cache = || lock(&CACHE);
     let key = (
         status.device,
         status.inode,

@@ -14,6 +14,7 @@ use crate::memory::precopy::rounds;
 use crate::memory::strategy::BULK_BYTES;
 use pmig_sys::memory::ReclaimableMemory;
 use pmig_sys::procfs::system::available_memory;
+use pmig_sys::sync::lock;
 use pmig_wire::pages::PageHeader;
 use std::collections::VecDeque;
 use std::io;
@@ -23,7 +24,6 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 use zerocopy::IntoBytes;
 
 /// Bytes read at a time before they are marked reclaimable.
@@ -124,7 +124,7 @@ impl PageCache {
     }
 
     fn all(&self) -> MutexGuard<'_, VecDeque<Arc<CacheEntry>>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.all)
     }
 
     /// Returns whether it has pages of a process that went to `host`.

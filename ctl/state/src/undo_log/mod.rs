@@ -28,6 +28,8 @@ use pmig_proto::Schema;
 use pmig_runtime::runtime;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
 use pmig_sys::credentials;
 use pmig_sys::credentials::CredentialsGuard;
 use pmig_sys::credentials::FileCredentials;
@@ -38,7 +40,6 @@ use std::fs;
 use std::fs::DirBuilder;
 use std::fs::File;
 use std::io;
-use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -174,15 +175,12 @@ impl UndoLog {
             .recursive(true)
             .mode(0o700)
             .create(directory)?;
-        let new = path.with_extension("new");
-        let mut file = File::create(&new)?;
-        file.write_all(&serde_json::to_vec(&SCHEMA.tag(self))?)?;
-        if !self.outlives_host() {
-            return fs::rename(&new, path);
-        }
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        File::open(directory)?.sync_all()
+        let durability = match self.outlives_host() {
+            true => Durability::Full,
+            false => Durability::Volatile,
+        };
+        let bytes = serde_json::to_vec(&SCHEMA.tag(self))?;
+        atomic_file::replace(path, &bytes, 0o666, durability).map(drop)
     }
 
     /// Returns whether the log names state that survives a reboot: files, or what other programs persist. Only then is

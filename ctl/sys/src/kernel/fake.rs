@@ -8,6 +8,7 @@ use crate::kernel::KernelError;
 use crate::kernel::ModuleInfo;
 use crate::kernel::PageTotals;
 use crate::kernel::SessionInfo;
+use crate::sync::lock;
 use pmig_core::session::Action;
 use pmig_core::session::Event;
 use pmig_core::session::Session;
@@ -27,7 +28,6 @@ use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 /// The state of a fake process.
@@ -74,7 +74,7 @@ struct FakeSession {
 
 impl FakeHost {
     fn world(&self) -> MutexGuard<'_, World> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner)
     }
 
     /// Starts a process.

@@ -22,6 +22,7 @@ use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
 use pmig_sys::process;
 use pmig_sys::seccomp::Notification;
+use pmig_sys::sync::lock;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
@@ -31,7 +32,6 @@ use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 
 /// The UID and GID that stand for another user in a confined view.
 const OVERFLOW_ID: u32 = 65534;
@@ -89,10 +89,7 @@ impl Known {
 
 impl Interceptor {
     fn listeners(&self) -> io::Result<MutexGuard<'_, Listeners>> {
-        let mut own = self
-            .listeners
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut own = lock(&self.listeners);
         if !own.is_complete {
             for (_, holder) in self.job.sockets()? {
                 self.add(&mut own, holder, false).unless_gone()?;

@@ -10,6 +10,7 @@
 //! ([`PostcopyReceiver::recover`]).
 
 use pmig_checkpoint::error::ReadError;
+use pmig_sys::sync::lock;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -91,7 +92,7 @@ struct Shared {
 
 impl Shared {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     fn notify(&self) {

@@ -12,6 +12,7 @@ use pmig_host::error::VesselError;
 use pmig_net::transport::compression::unpack;
 use pmig_sys::memory;
 use pmig_sys::procfs::system::available_memory;
+use pmig_sys::sync::lock;
 use pmig_wire::pages::PageHeader;
 use pmig_wire::pages::PageRange;
 use pmig_wire::pages::MAX_PAGES;
@@ -32,7 +33,6 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 use std::thread;
 use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
@@ -240,7 +240,7 @@ impl PrecopyReceiver {
 
     /// Locks the pages; `None` once they are discarded.
     pub fn store(&self) -> MutexGuard<'_, Option<PrecopiedPages>> {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.store)
     }
 
     /// Returns the received pages, or `None` if they were discarded for lack of memory.

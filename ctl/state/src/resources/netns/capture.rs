@@ -13,6 +13,7 @@ use crate::resources::netns::devices;
 use crate::resources::netns::devices::Device;
 use nix::sched::CloneFlags;
 use pmig_sys::setns;
+use pmig_sys::sync::lock;
 use pmig_wire::namespace::NetworkDevice;
 use pmig_wire::namespace::LOOPBACK_UP;
 use std::collections::BTreeMap;
@@ -21,7 +22,6 @@ use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 
 /// Maximum number of cached network namespaces.
 const MAX_CACHED: usize = 64;
@@ -81,7 +81,7 @@ pub(crate) fn describe(tid: u32, is_engines: bool) -> io::Result<Option<Namespac
     /// The last state and image of each network namespace, by inode number. The state is usually unchanged at the
     /// freeze, so the cache shortens the downtime.
     static CACHE: Mutex<BTreeMap<u64, (NetnsState, NamespaceImage)>> = Mutex::new(BTreeMap::new());
-    let last = || CACHE.lock().unwrap_or_else(PoisonError::into_inner);
+    let last = || lock(&CACHE);
     let network = setns::file(&tid.to_string(), CloneFlags::CLONE_NEWNET)?;
     let inode = network.metadata()?.ino();
     let inside = NetnsState::of(network.as_fd(), is_engines)?;

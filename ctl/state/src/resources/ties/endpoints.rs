@@ -26,6 +26,7 @@ use pmig_sys::procfs::path::THREAD_SELF;
 use pmig_sys::rtnetlink;
 use pmig_sys::rtnetlink::Rtnetlink;
 use pmig_sys::setns;
+use pmig_sys::sync::lock;
 use pmig_sys::terminal;
 use pmig_sys::terminal::Termios;
 use pmig_sys::terminal::Window;
@@ -41,7 +42,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 
 /// The default of `fs.pipe-max-size`. A relay has buffers of its own.
 const MAX_PIPE: u32 = 1 << 20;
@@ -156,7 +156,7 @@ pub(super) fn unix(kind: i32, names: &[Vec<u8>; 2], [uid, gid]: [u32; 2]) -> io:
 static SPARE_NETWORK: Mutex<Option<OwnedFd>> = Mutex::new(None);
 
 fn spare_network() -> MutexGuard<'static, Option<OwnedFd>> {
-    SPARE_NETWORK.lock().unwrap_or_else(PoisonError::into_inner)
+    lock(&SPARE_NETWORK)
 }
 
 /// Makes the namespace for the next [`enter_scratch_network`], which reports any failure.
