@@ -2,11 +2,11 @@
 //! Broadcasts the agent's events to subscribers.
 
 use crate::api::Event;
+use pmig_sys::sync::lock;
 use std::sync::mpsc::sync_channel;
 use std::sync::mpsc::Receiver;
 use std::sync::mpsc::SyncSender;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 
 /// How many events a subscriber may lag behind. A slower one is dropped, so that no frozen process waits for it.
 const BACKLOG: usize = 1024;
@@ -18,13 +18,13 @@ impl Events {
     /// Subscribes to all further events.
     pub(crate) fn listen(&self) -> Receiver<Event> {
         let (sender, receiver) = sync_channel(BACKLOG);
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         all.push(sender);
         receiver
     }
 
     pub(crate) fn tell(&self, event: &Event) {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         all.retain(|one| one.try_send(event.clone()).is_ok());
     }
 }

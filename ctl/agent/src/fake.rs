@@ -34,6 +34,7 @@ use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
 use pmig_sys::kernel::PageTotals;
 use pmig_sys::kernel::SessionInfo;
+use pmig_sys::sync::lock;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fmt;
@@ -44,7 +45,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 /// Bytes of memory of a fake process.
@@ -116,7 +116,7 @@ impl FakeMachine {
     }
 
     fn life(&self) -> MutexGuard<'_, Life> {
-        self.life.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.life)
     }
 
     /// Simulates the agent's death: closes its connections to the module, and makes all further calls fail.

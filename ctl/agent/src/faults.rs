@@ -6,9 +6,9 @@ use pmig_core::phase::Fault;
 use pmig_core::phase::FaultAction;
 use pmig_core::phase::Phase;
 use pmig_proto::Role;
+use pmig_sys::sync::lock;
 use std::fmt;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 
 /// Faults to inject, for tests. Each fires once.
 pub struct Faults {
@@ -45,7 +45,7 @@ impl Faults {
     }
 
     pub(crate) fn take(&self, role: Role, phase: Phase, edge: Edge) -> Option<FaultAction> {
-        let mut pending = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pending = lock(&self.pending);
         let index = pending.iter().position(|fault| {
             fault.role == role.into() && fault.phase == phase && fault.edge == edge
         })?;

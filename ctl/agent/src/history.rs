@@ -18,7 +18,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use pmig_proto::Failure;
@@ -30,6 +29,7 @@ use pmig_proto::Schema;
 use pmig_proto::SchemaError;
 use pmig_state::memory::strategy::BULK_BYTES;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::sync::lock;
 use serde::Deserialize;
 use serde::Serialize;
 use time::OffsetDateTime;
@@ -261,7 +261,7 @@ impl History {
 
     fn write(&self, entry: HistoryEntry) -> io::Result<()> {
         let Some(path) = &self.0 else { return Ok(()) };
-        let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = lock(&WRITING);
         let mut earlier = None;
         if fs::metadata(path).is_ok_and(|file| file.len() > ROTATE_BYTES) {
             let (totals, old) = (self.totals()?, path.with_extension("old"));
@@ -282,7 +282,7 @@ impl History {
     }
 
     fn departures(&self) -> MutexGuard<'_, Departures> {
-        let mut known = self.1.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = lock(&self.1);
         if let Some(path) = &self.0 {
             let is_logged = known.is_unreadable;
             let updated = known.update(path);

@@ -19,6 +19,10 @@
 //! | destination | `released` | the source will not query again |
 
 use pmig_core::commit::State;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::sync_directory;
+use pmig_sys::atomic_file::Durability;
+use pmig_sys::sync::lock;
 use std::os::unix::fs::FileExt;
 
 use pmig_net::transport::address::PeerAddress;
@@ -33,16 +37,13 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::fs::DirBuilder;
 use std::fs::File;
-use std::fs::OpenOptions;
 use std::io;
 use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 
 /// File name in the state directory.
 pub const FILE_NAME: &str = "journal";
@@ -197,7 +198,7 @@ impl Journal {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner)
     }
 
     /// Returns the journal's ID, which changes when the file is lost.
@@ -395,30 +396,10 @@ fn rewrite(path: &Path, id: JournalId, entries: &Entries) -> io::Result<(File, u
             entry: entry.clone(),
         })?);
     }
-    let new = path.with_extension("new");
-    match fs::remove_file(&new) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&new)?;
     let length = bytes.len();
     bytes.resize(length + PADDING, 0);
-    file.write_all(&bytes)?;
-    file.sync_all()?;
-    fs::rename(&new, path)?;
+    let file = atomic_file::replace(path, &bytes, 0o600, Durability::Contents)?;
     Ok((file, length as u64))
-}
-
-/// Makes the directory entry of `path` durable.
-fn sync_directory(path: &Path) -> io::Result<()> {
-    match path.parent() {
-        Some(directory) => File::open(directory)?.sync_all(),
-        None => Ok(()),
-    }
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use pmig_state::image::tree::Tree;
 use pmig_state::resources::container;
 use pmig_state::user::User;
 use pmig_state::vessels::spawn_options::PreparedNamespaces;
+use pmig_sys::sync::lock;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use std::collections::HashMap;
@@ -26,7 +27,6 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -57,7 +57,7 @@ impl Arrivals {
     /// Returns a permit, or fails if `peer` may send nothing or has reached a limit.
     pub(crate) fn permit(&self, peer: &str, policy: PeerPolicy) -> Result<Permit, Failure> {
         ensure_permitted(&policy)?;
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.0);
         all.retain(|_, one| {
             one.begun.retain(|begin| begin.elapsed() < MINUTE);
             !one.begun.is_empty() || Arc::strong_count(&one.active) > 1

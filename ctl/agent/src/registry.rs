@@ -22,6 +22,7 @@ use pmig_proto::Progress;
 use pmig_proto::Role;
 use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
 use pmig_state::memory::strategy::MAX_STREAMS;
+use pmig_sys::sync::lock;
 
 type Key = (MigrationId, Role);
 
@@ -112,7 +113,7 @@ impl Registry {
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.inner)
     }
 
     /// Registers a migration, unless the limit is reached, the process is already being migrated or the agent is

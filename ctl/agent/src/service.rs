@@ -5,7 +5,6 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 
 use pmig_cluster::offer::Node;
 use pmig_core::commit::State;
@@ -19,6 +18,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
 use pmig_proto::Progress;
 use pmig_proto::Role;
+use pmig_sys::sync::lock;
 
 use crate::agent::Agent;
 use crate::api::MigrateRequest;
@@ -150,7 +150,7 @@ impl Agent {
         observer: Observer<'_>,
     ) -> Result<MigrationReport, Failure> {
         let last = Mutex::new(None);
-        let name = || last.lock().unwrap_or_else(PoisonError::into_inner);
+        let name = || lock(&last);
         let result = source::attempts::migrate(self, order, cancel, &|progress| {
             if let Progress::Started(migration) = progress {
                 *name() = Some(migration);

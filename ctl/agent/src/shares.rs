@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The share that each unprivileged user has of an agent's migrations and checkpoints.
 
-use crate::commit::doubt::lock;
 use pmig_net::cancel::Cancel;
 use pmig_proto::Failure;
+use pmig_sys::sync::lock;
 use std::sync::Condvar;
 use std::sync::Mutex;
 use std::time::Duration;

@@ -10,12 +10,12 @@ use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Progress;
+use pmig_sys::sync::lock;
 use std::io;
 use std::os::unix::net::UnixStream;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
@@ -65,7 +65,7 @@ pub(crate) fn watched<T>(
     thread::scope(|scope| {
         scope.spawn(|| watch(watched.as_mut(), &cancel, limit, &is_over));
         let observer = |progress: Progress| {
-            let mut writer = writer.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut writer = lock(&writer);
             // A client that does not read has exited or is stopped; the watcher detects the former. Frozen processes
             // must not wait for the latter, so it gets no more progress, only the result.
             let heard = writer.as_mut().map(|to| write_body(to, &progress));

@@ -3,11 +3,11 @@
 //! each job's next incremental checkpoint is taken.
 
 use crate::checkpoint::folder::Folder;
-use crate::commit::doubt::lock;
 use pmig_checkpoint::baseline::Baseline;
 use pmig_proto::MigrationId;
 use pmig_state::user::User;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::sync::lock;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::HashMap;

@@ -18,6 +18,7 @@ use pmig_proto::Failure;
 use pmig_proto::MigrateOptions;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
+use pmig_sys::sync::lock;
 
 use crate::agent::Agent;
 use crate::api::MigrateRequest;
@@ -27,7 +28,6 @@ use crate::cluster::owner::Presence;
 use crate::cluster::place;
 use crate::cluster::residents::JobInfo;
 use crate::cluster::selection;
-use crate::cluster::state::lock;
 use crate::config::Config;
 use crate::history::MigrationTimes;
 

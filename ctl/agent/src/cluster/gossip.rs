@@ -16,11 +16,11 @@ use pmig_net::transport::bind;
 use pmig_net::transport::tcp::wait_readable;
 use pmig_net::trust::envelope::Envelopes;
 use pmig_net::trust::Trust;
+use pmig_sys::sync::lock;
 
 use crate::agent::Agent;
 use crate::cluster::sensor;
 use crate::cluster::sensor::Sensor;
-use crate::cluster::state::lock;
 use crate::cluster::state::Member;
 
 /// How often the certificates and this host's address are checked for changes.

@@ -7,7 +7,6 @@ use crate::cluster::api::MovedProcess;
 use crate::cluster::api::Processes;
 use crate::cluster::jobs::Usage;
 use crate::cluster::residents::Resident;
-use crate::cluster::state::lock;
 use crate::peer;
 use nix::unistd::User;
 use pmig_cluster::offer::Node;
@@ -21,6 +20,7 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Purpose;
 use pmig_proto::Role;
+use pmig_sys::sync::lock;
 use std::sync::Mutex;
 use std::thread;
 

@@ -9,7 +9,10 @@ use pmig_host::process_tree;
 use pmig_proto::MigrationId;
 use pmig_proto::Schema;
 use pmig_relay::program;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::sync::lock;
 use serde::Deserialize;
 use serde::Serialize;
 use serde_json::Map;
@@ -21,7 +24,6 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::UNIX_EPOCH;
 
@@ -132,7 +134,7 @@ impl Residents {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     pub(super) fn all(&self) -> Vec<Resident> {
@@ -215,9 +217,8 @@ impl Residents {
 
 /// The processes do not outlive a crash of the host, so nothing is synced.
 fn write(path: &Path, all: &[Resident]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    fs::write(&new, serde_json::to_vec(&SCHEMA.tag_all(all))?)?;
-    fs::rename(new, path)
+    let bytes = serde_json::to_vec(&SCHEMA.tag_all(all))?;
+    atomic_file::replace(path, &bytes, 0o666, Durability::Volatile).map(drop)
 }
 
 #[cfg(test)]

@@ -16,9 +16,9 @@ use pmig_cluster::offer::State;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::address::DEFAULT_PORT;
 use pmig_net::trust::Trust;
+use pmig_sys::sync::lock;
 
 use crate::agent::Agent;
-use crate::cluster::state::lock;
 
 /// One address per line.
 const FILE_NAME: &str = "seeds";

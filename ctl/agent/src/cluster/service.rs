@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use pmig_cluster::trader::Trader;
 use pmig_net::trust::Trust;
+use pmig_sys::sync::lock;
 
 use crate::agent::Agent;
 use crate::cluster::balance;
@@ -16,7 +17,6 @@ use crate::cluster::gossip;
 use crate::cluster::gossip::Gossip;
 use crate::cluster::metrics;
 use crate::cluster::seeds::Seeds;
-use crate::cluster::state::lock;
 use crate::peer;
 
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);

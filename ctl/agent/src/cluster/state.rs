@@ -10,9 +10,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::Arc;
 use std::sync::Condvar;
 use std::sync::Mutex;
-use std::sync::MutexGuard;
 use std::sync::OnceLock;
-use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -28,6 +26,7 @@ use pmig_net::trust::envelope::Envelopes;
 use pmig_net::trust::Trust;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_sys::sync::lock;
 
 use crate::cluster::residents::Residents;
 
@@ -39,10 +38,6 @@ const QUERY_BATCH: usize = 64;
 
 /// How long an agent that has just begun to gossip may take to find its peers.
 const JOIN_TIME: Duration = Duration::from_secs(5);
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The trader, with what it sends by.
 pub(super) struct Member {

@@ -13,11 +13,11 @@ use pmig_proto::InDoubtMigration;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_state::memory::postcopy::server::PageServer;
+use pmig_sys::sync::lock;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::Condvar;
 use std::sync::Mutex;
-use std::sync::MutexGuard;
 use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::Instant;
@@ -97,10 +97,6 @@ pub(crate) struct Doubts {
     pub(crate) list: Mutex<HashMap<(MigrationId, Role), SharedDoubt>>,
     /// Signalled when one is added or resolved.
     changed: Condvar,
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Doubts {

@@ -2,7 +2,6 @@
 //! Resolves in-doubt migrations: queries the peer, answers its queries, and applies an administrator's decision.
 
 use crate::agent::Agent;
-use crate::commit::doubt::lock;
 use crate::commit::doubt::Asked;
 use crate::commit::doubt::Doubt;
 use crate::commit::doubt::Outcome;
@@ -34,6 +33,7 @@ use pmig_proto::Query;
 use pmig_proto::Released;
 use pmig_proto::Role;
 use pmig_sys::kernel::SessionInfo;
+use pmig_sys::sync::lock;
 use pmig_wire::netlink::SessionState;
 use std::sync::Mutex;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `drain --deadline`: skips jobs whose estimated transfer time exceeds the time left.
 
-use crate::commit::doubt::lock;
 use indicatif::HumanBytes;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_sys::sync::lock;
 use std::io;
 use std::io::Write;
 use std::path::Path;

@@ -23,11 +23,11 @@ use pmig_proto::Owner;
 use pmig_proto::Side;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::manager::Properties;
+use pmig_sys::sync::lock;
 use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::thread;
 use std::time::Duration;
 
@@ -124,7 +124,7 @@ impl Work<'_> {
 
     /// Takes the next process that is planned for the destination `to`, or for none yet.
     fn next(&self, to: usize) -> Option<&mut Item> {
-        let mut rest = self.rest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut rest = lock(&self.rest);
         let place = rest.iter().position(|item| {
             item.planned
                 .map_or(!self.is_lost(to), |planned| planned == to)
@@ -322,7 +322,7 @@ impl Drain {
                 scope.spawn(move || work.run_worker(to));
             }
         });
-        let mut untried = work.rest.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut untried = lock(&work.rest);
         untried.iter_mut().for_each(|item| work.save(item));
     }
 }

@@ -4,11 +4,11 @@
 use pmig_net::transport::Connection;
 use pmig_proto::MigrationId;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
+use pmig_sys::sync::lock;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 type Known = HashMap<MigrationId, Arc<dyn PostcopyTransfer>>;
@@ -19,7 +19,7 @@ pub(crate) struct PostcopyTable(Mutex<Known>);
 
 impl PostcopyTable {
     pub(crate) fn list(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0)
     }
 
     pub(crate) fn add(&self, migration: MigrationId, supply: Box<dyn PostcopyTransfer>) {

@@ -7,7 +7,10 @@ use crate::api::RelayFailure;
 use crate::peer::realtime_ns;
 use pmig_proto::MigrationId;
 use pmig_proto::Schema;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::sync::lock;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
@@ -15,7 +18,6 @@ use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::OnceLock;
-use std::sync::PoisonError;
 use std::sync::Weak;
 
 const SCHEMA: Schema = Schema(1);
@@ -70,7 +72,7 @@ impl Failures {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<RelayFailure>> {
-        let mut all = self.all.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.all);
         all.retain(|one| one.time > now() - MAX_AGE);
         all
     }
@@ -115,9 +117,7 @@ impl Failures {
         }
         let unread = || io::Error::other("the earlier ones could not be read");
         let path = self.path.as_ref().ok_or_else(unread)?;
-        let temporary = path.with_extension("new");
-        fs::write(&temporary, text)?;
-        fs::rename(temporary, path)
+        atomic_file::replace(path, text.as_bytes(), 0o666, Durability::Volatile).map(drop)
     }
 }
 

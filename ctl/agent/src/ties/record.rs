@@ -8,6 +8,8 @@ use pmig_proto::Schema;
 use pmig_relay::spec::Origin;
 use pmig_state::resources::homefs::locks::reclaim::ServerFile;
 use pmig_state::resources::ties::deputy::DeputyPlan;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
 use serde::Serialize;
@@ -15,7 +17,6 @@ use std::fs;
 use std::fs::DirBuilder;
 use std::fs::File;
 use std::io;
-use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -125,17 +126,12 @@ impl Record {
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(directory)?;
         let path = path(directory, self.key());
-        let temporary = path.with_extension("new");
-        let mut file = File::create(&temporary)?;
-        file.write_all(&serde_json::to_vec(&SCHEMA.tag(self))?)?;
-        if sync {
-            file.sync_data()?;
-        }
-        fs::rename(temporary, path)?;
-        match sync {
-            true => File::open(directory)?.sync_all(),
-            false => Ok(()),
-        }
+        let durability = match sync {
+            true => Durability::Full,
+            false => Durability::Volatile,
+        };
+        let bytes = serde_json::to_vec(&SCHEMA.tag(self))?;
+        atomic_file::replace(&path, &bytes, 0o666, durability).map(drop)
     }
 
     /// Makes what has been written for `key` survive a crash of this host, unless it has been removed.

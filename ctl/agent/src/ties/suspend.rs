@@ -11,16 +11,16 @@ use pmig_relay::mailbox::Order;
 use pmig_runtime::systemd::accounting::Accounting;
 use pmig_runtime::systemd::manager;
 use pmig_state::resources::homefs::export;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fs;
 use std::fs::File;
 use std::io;
-use std::io::Write;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -73,16 +73,7 @@ pub(super) fn suspend(table: &TieTable, record: &Record, server: BorrowedFd<'_>)
     let bytes = postcard::to_stdvec(&(state.map_err(io::Error::other)?, trailer))
         .map_err(io::Error::other)?;
     let path = path(table, record);
-    let temporary = path.with_extension("unfinished");
-    let mut file = File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&temporary)?;
-    file.write_all(&bytes)?;
-    file.sync_data()?;
-    fs::rename(temporary, &path)?;
+    atomic_file::replace(&path, &bytes, 0o600, Durability::Contents)?;
     // It syncs the directory too.
     table.update(record.key(), true, |_| ())
 }

@@ -3,6 +3,7 @@
 
 use pmig_proto::MigrationId;
 use pmig_sys::procfs::stat::Stat;
+use pmig_sys::sync::lock;
 use std::collections::HashMap;
 use std::io;
 use std::path::Path;
@@ -82,7 +83,7 @@ impl TieTable {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.state)
     }
 
     /// Tells the user of a failure of the relay of `record`.

@@ -18,6 +18,7 @@ use pmig_state::vessels::spawn_options::SpawnOptions;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
+use pmig_sys::sync::lock;
 use pmig_wire::pages::PageRange;
 use std::cell::Cell;
 use std::io;
@@ -25,7 +26,6 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::sync::Weak;
 
 /// For page tables, one byte in this many is added to the memory of the processes.
@@ -237,7 +237,7 @@ impl Reservation {
             return Ok(());
         }
         let own = Arc::downgrade(&self.cgroup);
-        let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reserved = lock(&RESERVED);
         reserved.retain(|(other, _)| other.strong_count() != 0 && !other.ptr_eq(&own));
         let growth = self.cgroup.growth().map_err(&failed)?;
         // In a shared cgroup the growth may be another's, and no more is ours than pre-copy has brought.

@@ -4,7 +4,6 @@
 //! Each is an ordinary migration on its own thread, and the destination knows the others only as [`siblings`]. They keep in step
 //! by [`Group::agree`], and the source records all their decisions with one atomic write of its journal.
 
-use crate::commit::doubt::lock;
 use crate::commit::siblings;
 use crate::journal::Entry;
 use crate::journal::Journal;
@@ -15,6 +14,7 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
 use pmig_proto::Owner;
+use pmig_sys::sync::lock;
 use std::panic;
 use std::panic::AssertUnwindSafe;
 use std::sync::Condvar;
