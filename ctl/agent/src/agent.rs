@@ -17,19 +17,19 @@ use pmig_sys::procfs::system::available_memory;
 use pmig_wire::netlink::SessionState;
 
 use crate::api::Event;
-use crate::checkpoint::store::Store;
-use crate::cluster::state::Cluster;
-use crate::commit::doubt::Doubts;
 use crate::events::Events;
 use crate::faults::Faults;
 use crate::history::HistoryEntry;
 use crate::history::HistoryRecord;
 use crate::journal::Journal;
 use crate::machine::Machine;
-use crate::migrate::postcopy::PostcopyTable;
 use crate::options::Options;
 use crate::policy::Arrivals;
 use crate::registry::Registry;
+use crate::shared::checkpoints::Store;
+use crate::shared::cluster::Cluster;
+use crate::shared::doubt::Doubts;
+use crate::shared::postcopy::PostcopyTable;
 use crate::shares::Shares;
 
 /// The agent of one host.
@@ -44,7 +44,7 @@ pub struct Agent {
     pub(crate) doubts: Doubts,
     pub(crate) postcopy_table: PostcopyTable,
     pub(crate) arrivals: Arrivals,
-    pub(crate) events: Events,
+    pub(crate) events: Arc<Events>,
     pub(crate) checkpoints: Store,
     pub(crate) cluster: Cluster,
     pub(crate) shares: Shares,
@@ -54,7 +54,7 @@ pub struct Agent {
 
 impl Agent {
     /// Creates an agent that is not serving yet.
-    pub fn new(
+    pub(crate) fn on(
         machine: Arc<dyn Machine>,
         transport: Arc<dyn Transport>,
         journal: Journal,
@@ -75,7 +75,7 @@ impl Agent {
             doubts: Doubts::default(),
             postcopy_table: PostcopyTable::default(),
             arrivals: Arrivals::default(),
-            events: Events::default(),
+            events: Arc::default(),
             port: AtomicU16::new(DEFAULT_PORT),
             ended: AtomicBool::new(false),
         })

@@ -29,23 +29,23 @@ use pmig_wire::message::MessageKind;
 use serde::de::DeserializeOwned;
 use serde::Serialize;
 
+use crate::api::checkpoint::CheckpointReport;
+use crate::api::checkpoint::CheckpointRequest;
+use crate::api::checkpoint::RestoreReport;
+use crate::api::checkpoint::RestoreRequest;
+use crate::api::checkpoint::ScheduleReport;
+use crate::api::cluster::Answer;
+use crate::api::cluster::Placement;
+use crate::api::cluster::Plan;
+use crate::api::cluster::Processes;
+use crate::api::cluster::Query;
+use crate::api::cluster::Quote;
 use crate::api::Event;
 use crate::api::MigrateRequest;
 use crate::api::Recalled;
 use crate::api::RelayFailure;
 use crate::api::Reply;
 use crate::api::Request;
-use crate::checkpoint::api::CheckpointReport;
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::RestoreReport;
-use crate::checkpoint::api::RestoreRequest;
-use crate::checkpoint::api::ScheduleReport;
-use crate::cluster::api::Answer;
-use crate::cluster::api::Placement;
-use crate::cluster::api::Plan;
-use crate::cluster::api::Processes;
-use crate::cluster::api::Query;
-use crate::cluster::api::Quote;
 
 /// A connection to the local agent, for one request.
 #[derive(Debug)]

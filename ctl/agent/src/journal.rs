@@ -38,7 +38,6 @@ use std::fs;
 use std::fs::DirBuilder;
 use std::fs::File;
 use std::io;
-use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -271,6 +270,10 @@ impl Journal {
 
     /// Like [`Self::write`] for several migrations. No crash leaves only some of them on disk.
     pub(crate) fn write_all(&self, all: &[(MigrationId, Entry)]) -> Result<(), JournalError> {
+        // One line is atomic too, and much cheaper than a new file.
+        if let [(migration, entry)] = all {
+            return self.write(*migration, entry.clone());
+        }
         let (at, mut inner) = (|source| self.io_error(source), self.writable()?);
         let mut entries = inner.entries.clone();
         entries.extend(

@@ -5,38 +5,70 @@
 //! because calls into the kernel module block. Other threads reach a running migration only through its `Cancel`.
 #![forbid(unsafe_code)]
 
-pub mod agent;
-pub mod api;
-pub mod checkpoint;
-pub mod client;
-pub mod cluster;
-pub mod commit;
+// Each paragraph is a floor, which imports only from those before it.
+mod clock;
 pub mod config;
 pub mod drain;
-pub mod events;
-pub mod fake;
 pub mod faults;
-#[cfg(test)]
-mod golden;
 pub mod history;
-pub mod host;
-pub mod journal;
-pub mod machine;
-pub mod migrate;
-mod migrate_order;
-pub mod options;
-pub mod peer;
-pub mod peers;
-pub mod policy;
 mod process;
 pub mod registry;
-pub mod requests;
-mod service;
+mod retry;
 mod shares;
-pub mod survey;
-pub mod ties;
+mod siblings;
+mod survey;
+
+pub mod api;
+pub mod journal;
+pub mod options;
+pub mod policy;
+mod residents;
+
+pub mod client;
+pub mod events;
+pub mod outcome;
+mod plan;
+
+pub mod tie_table;
+
+mod machine;
+
+pub mod fake;
+mod shared;
+
+pub mod agent;
+
+mod loading;
+pub mod peer;
 mod users;
+
+pub mod commit;
+pub mod ties;
+
+pub mod host;
+
+pub mod migrate;
+
+mod recall;
 mod watch;
+
+pub mod checkpoint;
+
+pub mod cluster;
+
+mod migrate_order;
+
+pub mod peers;
+
+pub mod requests;
+
+pub mod released;
+mod service;
+
+#[cfg(test)]
+mod floors;
+#[cfg(test)]
+mod golden;
 
 /// The release and the commit of this build, such as `0.4.0+1234.g0123abcd`.
 pub const VERSION: &str = env!("PMIG_VERSION");

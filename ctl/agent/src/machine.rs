@@ -2,26 +2,27 @@
 //! The agent's operations on its host, as traits, so that the protocol runs unchanged on a real machine and on a fake
 //! one.
 //!
+//! Each side gets its whole plan when it is created. A phase has one method, or one for each stretch between two messages.
+//!
 //! Rollback is by drop. Dropping a [`Source`] resumes the process, and dropping a [`Destination`] kills its vessel.
 //! [`Source::commit`] and [`Destination::commit`] turn them into a [`Parked`] process, which waits for the decision
 //! even if dropped.
 
-use crate::policy::Allowance;
+use crate::outcome::Precopied;
+use crate::outcome::Rebuilt;
+use crate::plan::ArrivalPlan;
+use crate::plan::Plan;
 use crate::process::Process;
 use crate::survey::Survey;
-use crate::ties::table::TieTable;
+use crate::tie_table::table::TieTable;
 use pmig_checkpoint::format::Description;
-use pmig_checkpoint::reader::Checkpoint;
 use pmig_checkpoint::writer::Writer;
 use pmig_net::cancel::Cancel;
-use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use pmig_proto::MigrateExtras;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
+use pmig_proto::Prepared;
 use pmig_proto::Role;
 use pmig_proto::Target;
 use pmig_runtime::container::transfer::Parts;
@@ -30,7 +31,6 @@ use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_state::resources::private_copies::transfer::Ask;
-use pmig_state::user::User;
 use pmig_sys::kernel::PageTotals;
 use pmig_sys::kernel::SessionInfo;
 use std::fmt;
@@ -39,15 +39,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-fn no_checkpoints<T>() -> Result<T, Failure> {
-    Err(Failure::new(
-        FailureCode::SystemError,
-        "this machine takes no checkpoints",
-    ))
-}
-
 /// One host.
-pub trait Machine: Send + Sync + fmt::Debug {
+pub(crate) trait Machine: Send + Sync + fmt::Debug {
     /// Returns this host's encoded facts, for the peer to compare with its own.
     fn facts(&self) -> Result<Vec<u8>, Failure>;
     /// Returns the obstacles that arise from differences between this host, in `role`, and the peer with `facts`. The
@@ -57,88 +50,37 @@ pub trait Machine: Send + Sync + fmt::Debug {
     /// lacks.
     fn fit(&self, facts: &[u8], records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
     /// Surveys running processes, and the files and addresses that move with them.
-    fn survey(&self, target: &Target, extras: &MigrateExtras) -> Result<Survey, Failure>;
+    fn survey(&self, plan: &Plan) -> Result<Survey, Failure>;
     /// Returns the PIDs of the trees that must move together with `target`, itself among them; none if it is alone. The first
     /// brings what they share.
-    fn group(&self, _target: &Target) -> Result<Vec<u32>, Failure> {
-        Ok(Vec::new())
-    }
-    /// [`Machine::survey`] with other than the default options.
-    fn survey_with(
-        &self,
-        target: &Target,
-        extras: &MigrateExtras,
-        _options: &MigrateOptions,
-    ) -> Result<Survey, Failure> {
-        self.survey(target, extras)
-    }
+    fn group(&self, target: &Target) -> Result<Vec<u32>, Failure>;
     /// Returns the source's obstacles to the frozen processes in `records`.
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
     /// Returns the destination's obstacles to the processes in `survey`.
     fn receive(&self, survey: &Survey) -> Result<Vec<ObstacleReport>, Failure>;
-    /// Begins an outgoing migration of the processes in `survey`, without touching them yet.
+    /// Begins an outgoing migration or a checkpoint of the processes in `survey`, without touching them yet.
     fn source(
         &self,
         migration: MigrationId,
-        target: &Target,
+        plan: &Plan,
         survey: &Survey,
     ) -> Result<Box<dyn Source>, Failure>;
-    /// [`Machine::source`] for a checkpoint that `user` gets to see, and with which the processes end if it `stops`.
-    fn source_to_save(
-        &self,
-        _id: MigrationId,
-        _target: &Target,
-        _survey: &Survey,
-        _user: Option<&User>,
-        _stops: bool,
-    ) -> Result<Box<dyn Source>, Failure> {
-        no_checkpoints()
-    }
     /// Returns the facts that a checkpoint keeps of this host.
-    fn saved_facts(&self) -> Result<HostFacts, Failure> {
-        HostFacts::from_bytes(&self.facts()?)
-            .map_err(|error| Failure::new(FailureCode::SystemError, error.to_string()))
-    }
+    fn saved_facts(&self) -> Result<HostFacts, Failure>;
 
     /// Identifies a process for stored records.
-    fn identify(&self, pid: u32) -> io::Result<Process> {
-        Process::of(pid)
-    }
+    fn identify(&self, pid: u32) -> io::Result<Process>;
 
     /// Returns the agent's state directory, if it has one.
-    fn state_directory(&self) -> Option<&Path> {
-        None
-    }
-    /// Creates the vessels for the processes in `survey`. `container` is the source's [`Source::container`].
+    fn state_directory(&self) -> Option<&Path>;
+    /// Creates the container, the namespaces and the restore helper for the surveyed processes.
     fn destination(
         &self,
-        migration: MigrationId,
-        survey: &[u8],
-        clock_offset_ns: i64,
-        container: &[u8],
-        allowance: &Allowance,
-    ) -> Result<Box<dyn Destination>, Failure>;
-    /// Like [`Machine::destination`], for a container whose image the source may send.
-    fn destination_from(
-        &self,
-        migration: MigrationId,
-        survey: &[u8],
-        clock_offset_ns: i64,
+        plan: &ArrivalPlan<'_>,
         container: Parts<'_>,
-        allowance: &Allowance,
-    ) -> Result<Box<dyn Destination>, Failure> {
-        self.destination(
-            migration,
-            survey,
-            clock_offset_ns,
-            container.archive,
-            allowance,
-        )
-    }
+    ) -> Result<Box<dyn Destination>, Failure>;
     /// Returns this host's relays, if it can have any.
-    fn ties(&self) -> Option<Arc<TieTable>> {
-        None
-    }
+    fn ties(&self) -> Option<Arc<TieTable>>;
     /// Returns the module's sessions.
     fn sessions(&self) -> Result<Vec<SessionInfo>, Failure>;
     /// Adopts a committed session that has no owner.
@@ -149,219 +91,137 @@ pub trait Machine: Send + Sync + fmt::Debug {
 
 /// The captured state of frozen processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Captured {
+pub(crate) struct Captured {
     /// Their state, as a record stream.
-    pub records: Vec<u8>,
+    pub(crate) records: Vec<u8>,
     /// Bytes of memory that may have to be sent.
-    pub memory_bytes: u64,
+    pub(crate) memory_bytes: u64,
     /// Bytes of memory left for post-copy.
-    pub later_bytes: u64,
+    pub(crate) later_bytes: u64,
 }
 
 /// The parameters of the pre-copy rounds.
-pub struct Rounds<'a> {
-    /// The connection to send pages on; `None` for the page store.
-    pub connection: Option<&'a dyn Connection>,
+pub(crate) struct Rounds<'a> {
     /// Called at the start of each round with its number, from 1, and the bytes to send.
-    pub begun: &'a dyn Fn(u32, u64),
+    pub(crate) begun: &'a dyn Fn(u32, u64),
     /// Stops the rounds when tripped.
-    pub cancel: &'a Cancel,
+    pub(crate) cancel: &'a Cancel,
     /// How long a freeze may take.
-    pub deadline: Duration,
+    pub(crate) deadline: Duration,
     /// Whether to throttle processes that dirty memory faster than it is sent.
-    pub slows_down: bool,
+    pub(crate) slows_down: bool,
 }
 
-/// The processes of an outgoing migration.
-pub trait Source: Send + fmt::Debug {
-    /// Returns the archive from which the destination's container engine creates the container; empty if this is no
-    /// container.
-    fn container(&self) -> &[u8] {
-        &[]
-    }
-    /// Returns the next bytes of the container's image or root file system; none at their end.
-    fn read_image(&mut self) -> Result<Vec<u8>, Failure> {
-        Err(Failure::new(
-            FailureCode::ProtocolError,
-            "the peer asks for the image of what is no container",
-        ))
-    }
-    /// Returns notes on what has lengthened the pause.
-    fn notes(&self) -> Vec<String> {
-        Vec::new()
-    }
-    /// Sets the options with which the processes were surveyed.
-    fn use_options(&mut self, _options: &MigrateOptions) {}
-    /// Sets the destination's agent.
-    fn goes_to(&mut self, _destination: &PeerAddress) {}
+/// Where memory goes.
+pub(crate) enum Route<'a> {
+    /// To a host, on one or more page streams. Pre-copied and post-copy pages take the page store instead, if there is one.
+    Host(&'a [Box<dyn Connection>], Option<PageStore>),
+    /// Into a checkpoint, with the offered files.
+    Checkpoint(&'a mut Writer),
+}
 
-    /// Directs pre-copy by orders, which the destination understands.
-    fn use_orders(&mut self) {}
+/// The processes of an outgoing migration or a checkpoint.
+pub(crate) trait Source: Send + fmt::Debug {
+    /// Returns the archive from which the destination's engine creates the container; empty if this is no container.
+    fn container(&self) -> &[u8];
+    /// Returns the next bytes of the container's image or root file system; none at their end.
+    fn read_image(&mut self) -> Result<Vec<u8>, Failure>;
     /// Waits for the preparations that have run beside those of the destination.
-    fn finish_preparing(&mut self) -> Result<(), Failure> {
-        Ok(())
-    }
+    fn prepare(&mut self) -> Result<(), Failure>;
     /// Sends the `wanted` blocks of the files in `survey` while the processes run. Returns the number of bytes.
-    fn send_copies(
+    fn send_files(
         &mut self,
-        _survey: &Survey,
-        _wanted: &[u8],
-        _connection: &dyn Connection,
-    ) -> Result<u64, Failure> {
-        Ok(0)
-    }
-    /// Sets the parallel page streams. The connection passed to later calls is the first of them.
-    fn use_streams(&mut self, _connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
-        Ok(())
-    }
-    /// Pre-copies memory, after a brief freeze to start dirty tracking. Calls `progress` periodically with the totals.
-    /// [`Source::send_pages`] sends the pages dirtied afterwards, or all pages if they cannot be tracked.
-    fn send_ahead(
+        survey: &Survey,
+        wanted: &[u8],
+        connection: &dyn Connection,
+    ) -> Result<u64, Failure>;
+    /// Opens the `route`, and pre-copies memory if there are `rounds`. Calls `progress` periodically with the totals.
+    fn precopy(
         &mut self,
-        rounds: &Rounds<'_>,
+        route: Route<'_>,
+        rounds: Option<&Rounds<'_>>,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure>;
-    /// Sends pre-copied and post-copy pages to this page store instead of the destination.
-    fn use_shelf(&mut self, _page_store: PageStore) {}
-    /// Forgets the pre-copied pages, for which the destination had no room after all: all memory is sent again.
-    fn forget_ahead(&mut self);
+    /// Forgets the pre-copied pages, which the destination has discarded: all memory is sent again.
+    fn forget_precopy(&mut self);
     /// Freezes the processes.
     fn freeze(&mut self, deadline: Duration) -> Result<(), Failure>;
     /// Captures the frozen processes. Memory is left for post-copy if more than `least` bytes qualify, and never if
     /// `least` is `None`.
     fn capture(&mut self, least: Option<u64>) -> Result<Captured, Failure>;
-    /// Returns the memory left for post-copy, readable while the frozen processes live; `None` if there is none.
-    fn memory(&self) -> Result<Option<ProcessMemory>, Failure> {
-        Ok(None)
-    }
     /// Thaws the processes. They can be frozen again.
     fn thaw(&mut self) -> Result<(), Failure>;
-    /// Records which blocks of the files offered at the capture the destination needs. [`Source::send_pages`] sends
-    /// them too.
-    fn want(&mut self, _wanted: &[u8]) -> Result<(), Failure> {
-        Ok(())
-    }
-    /// Sends all pages of the captured processes and the end-of-stream marker. Calls `progress` periodically with the
-    /// totals.
-    fn send_pages(
+    /// Sends the `wanted` blocks of the captured files and the remaining pages. `connection` is the first page stream.
+    fn transfer(
         &mut self,
+        wanted: Option<&[u8]>,
         connection: &dyn Connection,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure>;
-    /// [`Source::send_ahead`] for a checkpoint, with the offered files.
-    fn save_ahead(
-        &mut self,
-        _rounds: &Rounds<'_>,
-        _writer: &mut Writer,
-        _progress: &mut dyn FnMut(PageTotals),
-    ) -> Result<(), Failure> {
-        no_checkpoints()
-    }
-    /// [`Source::send_pages`] for a checkpoint. Returns its description, without the summary.
-    fn save(&mut self, _writer: &mut Writer) -> Result<Description, Failure> {
-        no_checkpoints()
-    }
+    /// Writes the captured processes to a checkpoint. Returns its description, without the summary.
+    fn save(&mut self, writer: &mut Writer) -> Result<Description, Failure>;
+    /// Returns the memory left for post-copy, readable while the frozen processes live; `None` if there is none.
+    fn memory(&self) -> Result<Option<ProcessMemory>, Failure>;
+    /// Returns notes on what has lengthened the pause.
+    fn notes(&self) -> Vec<String>;
     /// Makes the frozen processes outlive this agent. From here on they wait for the decision.
     fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure>;
     /// Resumes the processes unchanged. Dropping does the same, but cannot report an error.
     fn abort(self: Box<Self>) -> Result<(), Failure>;
 }
 
-/// The processes of an incoming migration, while they are restored. Not `Send`: the creating thread may be in their
-/// mount namespace.
-pub trait Destination: fmt::Debug {
+/// What has arrived during the freeze.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Received {
+    pub(crate) totals: PageTotals,
+    /// Whether the processes will need post-copy from the source.
+    pub(crate) needs_postcopy: bool,
+}
+
+/// The processes of an incoming migration or a checkpoint, while they are restored. A restore has no `prepare` and no
+/// `precopy`. Not `Send`: the creating thread may be in their mount namespace.
+pub(crate) trait Destination: fmt::Debug {
     /// Returns the PID that the first process will have on this host.
     fn pid(&self) -> u32;
-    /// Sets the source's agent, which is the home node of ties that are new.
-    fn comes_from(&mut self, _source: &PeerAddress) {}
-
-    /// Begins to connect to the home node for the directories that it serves. Follows [`Self::comes_from`].
-    fn reach_home(&mut self) -> Result<(), Failure> {
-        Ok(())
-    }
-    /// Waits for that connection, which must not add to the downtime.
-    fn wait_for_home(&mut self) -> Result<(), Failure> {
-        Ok(())
-    }
-    /// Opens the files that need not wait for the freeze. Follows [`Self::reach_home`].
-    fn preopen(&mut self) -> Result<(), Failure> {
-        Ok(())
-    }
-    /// Returns notes on what will be different here.
-    fn notes(&self) -> Vec<String>;
-    /// Restores the part of `captured` that needs no pages. Creates new vessels if the processes have changed since the
-    /// survey, in which case [`Destination::pid`] may change too.
-    fn build(&mut self, captured: &Captured) -> Result<(), Failure>;
+    /// Begins to connect to the home node, opens files ahead, and decides whether there is room for pre-copy.
+    fn prepare(
+        &mut self,
+        plan: &ArrivalPlan<'_>,
+        store: Option<PageStore>,
+    ) -> Result<Prepared, Failure>;
     /// Fetches the private copies that the surveyed processes need.
-    fn fetch_private_copies(&mut self, _ask: Ask<'_>) -> Result<(), Failure> {
-        Ok(())
-    }
-
-    /// [`Destination::build`] after that. Fetches those that they have come to need since.
-    fn build_with(&mut self, captured: &Captured, _ask: Ask<'_>) -> Result<(), Failure> {
-        self.build(captured)
-    }
-
+    fn fetch_private_copies(&mut self, ask: Ask<'_>) -> Result<(), Failure>;
     /// Returns the blocks that this host needs of the files offered last: first by the survey, then by the capture.
-    /// Empty if it needs none.
-    fn wanted(&mut self) -> Result<Vec<u8>, Failure> {
-        Ok(Vec::new())
-    }
+    fn wanted(&mut self) -> Result<Vec<u8>, Failure>;
     /// Receives the file blocks requested before the freeze. Returns the number of bytes.
-    fn receive_copies(&mut self, _connection: &dyn Connection) -> Result<u64, Failure> {
-        Ok(0)
-    }
-    /// Expects the source to direct pre-copy by orders.
-    fn use_orders(&mut self) {}
-    /// Returns whether there is room for `bytes` of pre-copied memory.
-    fn has_room(&self, bytes: u64) -> bool;
-    /// Loads the `sent_ahead` pages from this checkpoint, after the thaw.
-    fn use_checkpoint(&mut self, _checkpoint: Arc<Checkpoint>) {}
-    /// Reads memory from this page store.
-    fn use_shelf(&mut self, _page_store: PageStore) {}
-    /// Sets the parallel page streams. The connection passed to later calls is the first of them.
-    fn use_streams(&mut self, _connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
-        Ok(())
-    }
-    /// Receives pre-copied memory. Returns the number of pages.
-    fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure>;
-    /// Builds what it can from the survey, if no memory is pre-copied. [`Self::receive_ahead`] does so itself.
-    fn prebuild(&mut self) {}
-    /// Sets up post-copy in advance, while the processes still run on the source.
-    fn expect_lack(&mut self) {}
-    /// Lets the processes resume before their pre-copied pages are installed.
-    fn allow_deferral(&mut self) {}
-
-    /// Returns whether the processes will need post-copy from the source.
-    fn is_supplied(&self) -> bool {
-        false
-    }
-    /// Adds a connection to the source for post-copy page requests.
-    fn connect(&mut self, _connection: Box<dyn Connection>) {}
-    /// Receives pages until the end of the stream.
-    fn receive_pages(&mut self, connection: &dyn Connection) -> Result<PageTotals, Failure>;
-    /// Restores the state that depends on the pages, and parks the processes as they were on the source.
-    fn finish(&mut self) -> Result<(), Failure>;
+    fn receive_files(&mut self, connection: &dyn Connection) -> Result<u64, Failure>;
+    /// Opens one or more page `streams`, receives memory if it is `prepared` to, and finishes all that can precede the freeze.
+    fn precopy(
+        &mut self,
+        streams: &[Box<dyn Connection>],
+        prepared: Prepared,
+    ) -> Result<Precopied, Failure>;
+    /// Restores the part of `captured` that needs no pages, and `ask`s for further private copies. Creates new vessels if the
+    /// processes have changed since the survey, in which case [`Self::pid`] may change too.
+    fn build(&mut self, captured: &Captured, ask: Option<Ask<'_>>) -> Result<(), Failure>;
+    /// Receives file data and pages. `connection` is the first page stream, and in a restore the only one.
+    fn transfer(&mut self, connection: &dyn Connection) -> Result<Received, Failure>;
+    /// Restores the state that depends on the pages, and parks the processes. They request missing pages on `postcopy`.
+    fn rebuild(&mut self, postcopy: Vec<Box<dyn Connection>>) -> Result<Rebuilt, Failure>;
     /// Makes the parked processes outlive this agent. From here on they wait for the decision.
     fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure>;
 }
 
 /// A parked process that outlives its agent. Dropping it changes nothing.
-pub trait Parked: Send + fmt::Debug {
+pub(crate) trait Parked: Send + fmt::Debug {
     /// Returns its PID on this host.
     fn pid(&self) -> u32;
     /// Thaws it. Returns the time of the thaw, in nanoseconds of `CLOCK_REALTIME`. On failure none of its threads runs.
     fn thaw(&mut self) -> Result<i64, Failure>;
-    /// Kills it.
-    fn kill(&mut self) -> Result<(), Failure>;
-    /// Returns a note on what [`Self::kill`] could not remove.
-    fn remains(&self) -> Option<ObstacleReport> {
-        None
-    }
+    /// Kills it. Returns a note on what could not be removed.
+    fn kill(&mut self) -> Result<Option<ObstacleReport>, Failure>;
     /// Returns its post-copy transfer, if it has missing pages after the thaw.
-    fn supply(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {
-        None
-    }
+    fn postcopy(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>>;
     /// Opens the memory of the frozen process.
     fn memory(&self) -> Result<ProcessMemory, Failure>;
 }

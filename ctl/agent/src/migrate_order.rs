@@ -2,13 +2,14 @@
 //! Carries out `pmigctl migrate`. The PID of a deputy or a stand-in names its job, so that request goes to the job's host.
 
 use crate::agent::Agent;
+use crate::api::cluster::Answer;
+use crate::api::cluster::Placement;
 use crate::api::MigrateRequest;
 use crate::api::Reply;
 use crate::client::unexpected;
 use crate::cluster;
-use crate::cluster::api::Answer;
-use crate::cluster::api::Placement;
 use crate::peer;
+use crate::plan::Plan;
 use crate::ties::whereabouts;
 use crate::users;
 use crate::watch::watched;
@@ -75,6 +76,10 @@ impl MigrateOrder {
         }
     }
 
+    fn plan(&self) -> Plan {
+        Plan::requested(self.request.clone(), self.options.clone())
+    }
+
     /// Migrates the job that the target names, wherever that runs.
     pub(crate) fn run(mut self, agent: &Agent, client: &dyn Requester) -> Result<Reply, Failure> {
         let (pid, failed) = (self.request.target.pid(), system_error("the relay"));
@@ -95,24 +100,18 @@ impl MigrateOrder {
 
     /// Migrates processes of this host.
     pub(crate) fn run_here(self, agent: &Agent, client: &dyn Requester) -> Result<Reply, Failure> {
-        let Self {
-            uid,
-            mut request,
-            mut options,
-            placement,
-        } = self;
-        if let Some(placement) = placement {
-            return cluster::requests::place(agent, uid, (request, options), &placement, client);
+        let (uid, mut plan) = (self.uid, self.plan());
+        if let Some(placement) = &self.placement {
+            return cluster::requests::place(agent, uid, plan, placement, client);
         }
         if let Some(uid) = uid {
-            let user = users::for_migration(agent, uid, &request)?;
-            users::confine(&user, &mut request, &mut options)?;
+            let user = users::for_migration(agent, uid, &plan)?;
+            users::confine(&user, &mut plan)?;
         }
-        watched(client, request.timeout_ms, |cancel, observer| {
+        watched(client, plan.timeout_ms, |cancel, observer| {
             let _slot = agent.shares.take(uid, cancel)?;
-            agent
-                .migrate_with(&request, &options, cancel, observer)
-                .map(Reply::Migrated)
+            let migrated = agent.migrate_to_host(plan, cancel, observer)?;
+            Ok(Reply::Migrated(migrated.encode()))
         })
     }
 
@@ -126,8 +125,8 @@ impl MigrateOrder {
     ) -> Result<Reply, Failure> {
         let (pid, lost) = (self.request.target.pid(), system_error("the connection"));
         match (self.uid, &self.placement) {
-            (Some(uid), None) => drop(users::for_migration(agent, uid, &self.request)?),
-            (Some(uid), Some(_)) => drop(users::for_placement(uid, &self.request)?),
+            (Some(uid), None) => drop(users::for_migration(agent, uid, &self.plan())?),
+            (Some(uid), Some(_)) => drop(users::for_placement(uid, &self.plan())?),
             (None, _) => {}
         }
         if host.is_empty() {

@@ -3,8 +3,6 @@
 
 use std::time::Duration;
 use std::time::Instant;
-use std::time::SystemTime;
-use std::time::UNIX_EPOCH;
 
 use pmig_core::commit::Answer;
 use pmig_net::cancel::Cancel;
@@ -38,6 +36,7 @@ use pmig_state::compat::facts::HostFacts;
 use crate::agent::Agent;
 use crate::api::Reply;
 use crate::client::unexpected;
+use crate::clock::realtime_ns;
 use crate::survey::Survey;
 
 /// The connect timeout.
@@ -116,16 +115,6 @@ pub(crate) fn query(
     write_body(connection.as_mut(), query)?;
     let answer = read_body(connection.as_mut())?;
     Ok((answer, connection))
-}
-
-/// Returns this host's `CLOCK_REALTIME` in nanoseconds.
-pub(crate) fn realtime_ns() -> i64 {
-    match SystemTime::now().duration_since(UNIX_EPOCH) {
-        Ok(since) => i64::try_from(since.as_nanos()).unwrap_or(i64::MAX),
-        Err(before) => {
-            i64::try_from(before.duration().as_nanos()).map_or(i64::MIN, i64::saturating_neg)
-        }
-    }
 }
 
 /// Measures the peer's real-time clock minus this host's, nanoseconds, as NTP does.
@@ -239,7 +228,7 @@ pub struct Inspection {
 
 /// Queries the agent at `address` for its host facts and, given a `survey`, its obstacles to that process. `facts` are
 /// this host's. Needs no local agent and changes nothing on either host.
-pub fn inspect(
+pub(crate) fn inspect(
     transport: &dyn Transport,
     address: &PeerAddress,
     facts: Vec<u8>,

@@ -33,16 +33,16 @@ use pmig_proto::Welcome;
 
 use crate::agent::Agent;
 use crate::api::Reply;
-use crate::cluster;
 use crate::cluster::processes;
-use crate::cluster::residents::JobInfo;
 use crate::commit::resolution;
 use crate::journal::Entry;
 use crate::migrate::destination;
 use crate::migrate_order;
 use crate::peer;
 use crate::policy;
+use crate::recall;
 use crate::registry::Channel;
+use crate::residents::JobInfo;
 use crate::ties;
 
 /// How often the listening thread checks whether the agent has stopped.
@@ -189,7 +189,10 @@ pub(crate) fn answer(
                 policy::ensure_permitted(&own)
                     .map(|()| processes::of_host(agent, own.users.as_deref()))
             });
-            Ok(write_body(connection.as_mut(), &cluster::api::Answer(all))?)
+            Ok(write_body(
+                connection.as_mut(),
+                &crate::api::cluster::Answer(all),
+            )?)
         }
         Purpose::Tie(migration, epoch) => {
             welcome(agent, connection.as_mut(), false)?;
@@ -207,13 +210,13 @@ pub(crate) fn answer(
             welcome(agent, connection.as_mut(), false)?;
             write_body(
                 connection.as_mut(),
-                &cluster::api::Answer(ties::recall::answer(agent, export)),
+                &crate::api::cluster::Answer(recall::answer(agent, export)),
             )
             .map_err(Into::into)
         }
         Purpose::Inspect => {
             welcome(agent, connection.as_mut(), true)?;
-            destination::inspect(agent, connection, &hello)
+            destination::admit::inspect(agent, connection, &hello)
         }
     }
 }

@@ -41,6 +41,7 @@ use crate::checkpoint::schedules;
 use crate::cluster;
 use crate::migrate_order::MigrateOrder;
 use crate::peers;
+use crate::recall;
 use crate::ties;
 use crate::ties::requests::Attachment;
 use crate::users::denied;
@@ -183,7 +184,7 @@ removed.and_then(list).map(Reply::Schedules)
         (Request::Ties, None) => Ok(Reply::Ties(ties::requests::list(agent))),
         (Request::RelayFailures, None) => Ok(Reply::RelayFailures(ties::requests::failures(agent))),
         (Request::Sever(pid), None) => ties::requests::sever(agent, pid).map(|()| Reply::Severed),
-        (Request::Recall, None) => Ok(Reply::Recalled(ties::recall::all(agent))),
+        (Request::Recall, None) => Ok(Reply::Recalled(recall::all(agent))),
         (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),
         (Request::Relay(peer), None) => {
             return peers::answer(

@@ -21,26 +21,26 @@ use pmig_state::resources::container;
 
 /// The result of surveying running processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Survey {
+pub(crate) struct Survey {
     /// The PID of the first process on its host, or 0 if unknown.
-    pub pid: u32,
+    pub(crate) pid: u32,
     /// Their state, as a record stream.
-    pub records: Vec<u8>,
+    pub(crate) records: Vec<u8>,
     /// The source's obstacles.
-    pub obstacles: Vec<ObstacleReport>,
+    pub(crate) obstacles: Vec<ObstacleReport>,
     /// Their resident memory in bytes, or 0 if unknown.
-    pub memory_bytes: u64,
+    pub(crate) memory_bytes: u64,
     /// Which of the offered files are copied; `None` if there are none.
-    pub copies: Option<CopyMode>,
+    pub(crate) copies: Option<CopyMode>,
     /// Whether the records fail to form a valid tree, as happens for some refused processes.
-    pub is_odd: bool,
+    pub(crate) is_odd: bool,
     /// The requesting user on the source; empty for root.
-    pub user: String,
+    pub(crate) user: String,
 }
 
 impl Survey {
     /// Returns whether it uses a feature that the destination may lack.
-    pub fn depends_on_peer(&self) -> bool {
+    pub(crate) fn depends_on_peer(&self) -> bool {
         InstalledFiles::has_deleted(&self.records)
             || select::has_selected(&self.obstacles)
             || TiesImage::among(&self.records).is_some()
@@ -71,7 +71,7 @@ impl Survey {
 
     /// Turns off in `options` what the destination at `address` with these `facts` cannot do. Returns whether this
     /// survey has used any of that, and must be repeated.
-    pub fn narrow(
+    pub(crate) fn narrow(
         &self,
         options: &mut MigrateOptions,
         address: &PeerAddress,

@@ -3,16 +3,15 @@
 //! only as far as the user's own processes require.
 
 use crate::agent::Agent;
-use crate::api::MigrateRequest;
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::PEER;
+use crate::api::checkpoint::CheckpointRequest;
+use crate::api::checkpoint::PEER;
 use crate::config::Config;
+use crate::plan::Plan;
 use pmig_host::process_tree;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
 use pmig_proto::Target;
 use pmig_runtime::targets;
 use pmig_state::user::User;
@@ -33,15 +32,12 @@ pub(crate) fn allowed_hosts<'a>(config: &'a Config, user: &'a User) -> impl Fn(&
 }
 
 /// Marks a migration as a user's, so that both hosts confine it.
-pub(crate) fn confine(
-    user: &User,
-    request: &mut MigrateRequest,
-    options: &mut MigrateOptions,
-) -> Result<(), Failure> {
+pub(crate) fn confine(user: &User, plan: &mut Plan) -> Result<(), Failure> {
+    let options = &mut plan.options;
     if !options.copy_dirs.is_empty() {
         return Err(denied("only root may copy directories"));
     }
-    request.user = Some(user.clone());
+    plan.user = Some(user.clone());
     (options.without_directories, options.without_homefs) = (true, true);
     Ok(())
 }
@@ -73,31 +69,26 @@ fn is_reaped(pid: u32) -> bool {
     procfs::stat::Stat::read(pid).is_err_and(|error| gone::is_gone(&error))
 }
 
-pub(crate) fn for_migration(
-    agent: &Agent,
-    uid: u32,
-    request: &MigrateRequest,
-) -> Result<User, Failure> {
-    check_migration(admit(agent, uid, &request.host)?, request)
+pub(crate) fn for_migration(agent: &Agent, uid: u32, plan: &Plan) -> Result<User, Failure> {
+    check_migration(admit(agent, uid, &plan.host)?, plan)
 }
 
 /// Like [`for_migration`], but the caller applies [`allowed_hosts`].
-pub(crate) fn for_placement(uid: u32, request: &MigrateRequest) -> Result<User, Failure> {
+pub(crate) fn for_placement(uid: u32, plan: &Plan) -> Result<User, Failure> {
     let user = User::with_uid(uid).map_err(system_error("the requesting user"))?;
-    check_migration(user, request)
+    check_migration(user, plan)
 }
 
-fn check_migration(user: User, request: &MigrateRequest) -> Result<User, Failure> {
-    let extras = &request.luggage;
-    if extras.copies.is_some()
-        || !extras.addresses.is_empty()
-        || request.store.is_some()
-        || matches!(request.target, Target::Container(_))
-        || PeerAddress::parse(&request.host, request.port).is_ok_and(|peer| peer.is_by_ssh())
+fn check_migration(user: User, plan: &Plan) -> Result<User, Failure> {
+    if plan.copies.is_some()
+        || !plan.addresses.is_empty()
+        || plan.store.is_some()
+        || matches!(plan.target, Target::Container(_))
+        || PeerAddress::parse(&plan.host, plan.port).is_ok_and(|peer| peer.is_by_ssh())
     {
         return Err(denied("only root may copy files, move addresses, use a page store or ssh, or have the agent look up a container"));
     }
-    ensure_own(&user, &request.target).map(|()| user)
+    ensure_own(&user, &plan.target).map(|()| user)
 }
 
 pub(crate) fn for_checkpoint(

@@ -7,7 +7,7 @@ use crate::cli::DoctorArgs;
 use crate::cmd::context::Context;
 use crate::cmd::self_test;
 use crate::cmd::table;
-use pmig_agent::peer;
+use pmig_agent::released;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
@@ -121,7 +121,7 @@ fn peer_checks(
     module: Option<&ModuleInfo>,
 ) -> anyhow::Result<Vec<Check>> {
     let here = HostFacts::collect(module)?;
-    let there = peer::inspect(
+    let there = released::inspect(
         context.transport().as_ref(),
         address,
         here.to_bytes()?,

@@ -13,9 +13,9 @@ use crate::cmd::ties;
 use crate::cmd::ties::Tie;
 use pmig_agent::client::Client;
 use pmig_agent::host::machine::HostMachine;
-use pmig_agent::machine::Machine;
-use pmig_agent::peer;
-use pmig_agent::survey::Survey;
+use pmig_agent::released;
+use pmig_agent::released::Machine;
+use pmig_agent::released::Survey;
 use pmig_host::found::Found;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
@@ -143,7 +143,7 @@ fn collect_obstacles(
     let address =
         address.map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
     let inspect = |address: &PeerAddress, survey: Option<&Survey>| {
-        peer::inspect(
+        released::inspect(
             context.transport().as_ref(),
             address,
             machine.facts()?,

@@ -10,8 +10,8 @@ use crate::cmd::context::Context;
 use crate::cmd::ties;
 use crate::cmd::ties::Tie;
 use pmig_agent::api::MigrateRequest;
-use pmig_agent::api::RelayFailure;
 use pmig_agent::client::Client;
+use pmig_agent::outcome::Migrated;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::ExitStatus;
 use pmig_proto::MigrateExtras;
@@ -79,8 +79,11 @@ pub(super) fn run(
         false => client.migrate_with(&request, &options, show),
     };
     progress.finish();
-    let mut report = result?;
-    let page_wait_us = report.take_page_wait().unwrap_or(0);
+    let Migrated {
+        report,
+        page_wait_us,
+        relay_failures,
+    } = Migrated::decode(result?);
     if context.json {
         #[derive(Serialize)]
         struct WithTies<'a> {
@@ -89,7 +92,7 @@ pub(super) fn run(
             page_wait_us: u64,
             ties: Vec<Tie>,
             #[serde(skip_serializing_if = "Vec::is_empty")]
-            relay_failures: Vec<&'a str>,
+            relay_failures: Vec<String>,
         }
         let ties = ties::among(&report.obstacles);
         output::print_json(
@@ -98,11 +101,7 @@ pub(super) fn run(
                 report: &report,
                 page_wait_us,
                 ties,
-                relay_failures: report
-                    .notes
-                    .iter()
-                    .filter_map(|note| note.strip_prefix(RelayFailure::NOTE))
-                    .collect(),
+                relay_failures,
             },
         )?;
     } else {

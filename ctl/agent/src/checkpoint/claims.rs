@@ -7,13 +7,13 @@
 //! Once its process has ended, a claim in the state directory shrinks to an entry in a ring of fixed size.
 
 use crate::agent::Agent;
-use crate::checkpoint::api::claim_file;
-use crate::checkpoint::api::claimed_id;
-use crate::checkpoint::api::RestoreRequest;
-use crate::checkpoint::api::JOB_FILE;
-use crate::checkpoint::folder::Folder;
+use crate::api::checkpoint::claim_file;
+use crate::api::checkpoint::claimed_id;
+use crate::api::checkpoint::RestoreRequest;
+use crate::api::checkpoint::JOB_FILE;
 use crate::checkpoint::saved::Saved;
 use crate::process::Process;
+use crate::shared::folder::Folder;
 use pmig_checkpoint::series;
 use pmig_proto::printable;
 use pmig_proto::system_error;
@@ -235,7 +235,7 @@ impl Drop for Claims {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkpoint::folder::golden;
+    use crate::shared::folder::golden;
 
     #[test]
     fn the_records_of_version_1_are_read() {

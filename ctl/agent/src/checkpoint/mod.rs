@@ -3,15 +3,14 @@
 //!
 //! `pmigctl` opens the files and passes them, and the agent writes beside them with the caller's IDs. Keys never reach it.
 
-pub mod api;
 mod claims;
-mod folder;
-pub(crate) mod loading;
 mod output;
 mod prepare;
 pub(crate) mod requests;
 mod restore;
+mod restore_order;
 mod save;
 pub mod saved;
 pub(crate) mod schedules;
-pub(crate) mod store;
+
+pub use crate::api::checkpoint as api;

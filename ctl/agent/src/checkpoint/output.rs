@@ -26,16 +26,16 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use tempfile::TempPath;
 
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::Place;
-use crate::checkpoint::api::JOB_FILE;
+use crate::api::checkpoint::CheckpointRequest;
+use crate::api::checkpoint::Place;
+use crate::api::checkpoint::JOB_FILE;
 use crate::checkpoint::claims;
-use crate::checkpoint::folder::act;
-use crate::checkpoint::folder::Folder;
-use crate::checkpoint::store::ChainStamp;
-use crate::checkpoint::store::Stop;
-use crate::checkpoint::store::Store;
 use crate::process::Process;
+use crate::shared::checkpoints::ChainStamp;
+use crate::shared::checkpoints::Stop;
+use crate::shared::checkpoints::Store;
+use crate::shared::folder::act;
+use crate::shared::folder::Folder;
 
 /// How many checkpoints of a series are kept by default.
 const KEEP: u32 = 3;

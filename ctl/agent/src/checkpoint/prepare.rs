@@ -2,9 +2,8 @@
 //! Fits the processes of a checkpoint to this host and to the caller, and finds the obstacles.
 
 use crate::agent::Agent;
-use crate::checkpoint::api::PEER;
-use crate::checkpoint::folder::act;
-use crate::checkpoint::restore::Restore;
+use crate::api::checkpoint::PEER;
+use crate::checkpoint::restore_order::Restore;
 use crate::checkpoint::saved::Saved;
 use crate::host::common::allowed_tree;
 use crate::host::common::enter;
@@ -13,6 +12,7 @@ use crate::host::common::found;
 use crate::host::common::reports;
 use crate::machine::Captured;
 use crate::policy::Allowance;
+use crate::shared::folder::act;
 use crate::survey::Survey;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::selection;

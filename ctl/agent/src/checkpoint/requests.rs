@@ -2,24 +2,24 @@
 //! `pmigctl checkpoint` and `restore`, in the agent.
 
 use crate::agent::Agent;
+use crate::api::checkpoint::CheckpointRequest;
+use crate::api::checkpoint::Place;
+use crate::api::checkpoint::RestoreRequest;
+use crate::api::checkpoint::Settings;
+use crate::api::checkpoint::PEER;
 use crate::api::Reply;
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::Place;
-use crate::checkpoint::api::RestoreRequest;
-use crate::checkpoint::api::Settings;
-use crate::checkpoint::api::PEER;
 use crate::checkpoint::claims;
-use crate::checkpoint::folder::act;
-use crate::checkpoint::folder::Folder;
-use crate::checkpoint::loading::await_memory;
 use crate::checkpoint::output::Sink;
-use crate::checkpoint::restore::Restore;
 use crate::checkpoint::restore::Restored;
+use crate::checkpoint::restore_order::Restore;
 use crate::checkpoint::save::Save;
 use crate::checkpoint::schedules;
 use crate::host::common::first_pid;
 use crate::host::common::members;
+use crate::loading::await_memory;
 use crate::process::Process;
+use crate::shared::folder::act;
+use crate::shared::folder::Folder;
 use crate::ties::caller;
 use crate::users;
 use crate::watch::watched;

@@ -2,67 +2,50 @@
 //! Restores one checkpoint. A failure changes nothing until the checkpoint is claimed (recorded as restored), directly
 //! before the thaw.
 
-use crate::agent::Agent;
-use crate::checkpoint::api::RestoreReport;
-use crate::checkpoint::api::RestoreRequest;
-use crate::checkpoint::api::PEER;
+use crate::api::checkpoint::RestoreReport;
+use crate::api::checkpoint::PEER;
 use crate::checkpoint::claims::Claims;
-use crate::checkpoint::folder::act;
-use crate::checkpoint::folder::Folder;
 use crate::checkpoint::prepare::prepare;
 use crate::checkpoint::prepare::Prepared;
+use crate::checkpoint::restore_order::Restore;
 use crate::checkpoint::saved::Saved;
 use crate::checkpoint::saved::Summary;
-use crate::commit::doubt::Doubt;
-use crate::commit::doubt::Outcome;
+use crate::clock::realtime_ns;
 use crate::host::common::failure;
 use crate::journal::Entry;
 use crate::machine::Destination;
 use crate::machine::Parked;
 use crate::migrate::phases::Observer;
 use crate::migrate::phases::Phases;
-use crate::peer::realtime_ns;
+use crate::outcome::Rebuilt;
+use crate::plan::ArrivalPlan;
 use crate::process::Process;
+use crate::shared::doubt::Doubt;
+use crate::shared::doubt::Outcome;
+use crate::shared::folder::act;
 use crate::ties::caller::CallerDeputy;
 use pmig_core::commit::State;
 use pmig_core::phase::Phase;
-use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::unix::UnixConnection;
 use pmig_net::transport::Connection;
-use pmig_proto::printable;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_runtime::container::transfer::Parts;
 use pmig_state::checkpoint::feed::feed;
 use pmig_state::checkpoint::put_back;
 use pmig_state::resources::private_copies::transfer::Server;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
-use pmig_state::user::User;
-use pmig_state::vessels::spawn_options::PreparedNamespaces;
 use pmig_sys::credentials;
 use std::fs::File;
 use std::io;
 use std::io::BufWriter;
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
-
-/// One checkpoint to restore.
-pub(super) struct Restore<'a> {
-    pub(super) agent: &'a Agent,
-    pub(super) request: &'a RestoreRequest,
-    pub(super) folder: Option<&'a Folder>,
-    pub(super) user: Option<&'a User>,
-    /// The `pmigctl` that asks.
-    pub(super) caller: &'a Process,
-    /// Its mount namespace, unless the job gets the host's.
-    pub(super) mounts: Option<Arc<PreparedNamespaces>>,
-    pub(super) cancel: &'a Cancel,
-}
 
 /// A job that runs again. Its memory may still be loading.
 pub(super) struct Restored {
@@ -96,8 +79,8 @@ impl Restore<'_> {
         let prepared = phases.run(Phase::Admit, |_| {
             prepare(self, &mut saved, claims.was_restored)
         })?;
-        let vessel = self.build(id, &saved, &prepared, &mut phases)?;
-        let mut notes: Vec<_> = vessel.notes().iter().map(|note| printable(note)).collect();
+        let (vessel, rebuilt) = self.build(id, &saved, &prepared, &mut phases)?;
+        let mut notes = rebuilt.describe();
         if self.request.caller.is_some() && prepared.caller.is_none() {
             notes.push(
                 "it runs detached: it is a service or a container, or has namespaces of its own"
@@ -162,7 +145,7 @@ impl Restore<'_> {
         saved: &Saved,
         prepared: &Prepared,
         phases: &mut Phases<'_>,
-    ) -> Result<Box<dyn Destination>, Failure> {
+    ) -> Result<(Box<dyn Destination>, Rebuilt), Failure> {
         let (
             agent,
             Prepared {
@@ -171,29 +154,34 @@ impl Restore<'_> {
                 ..
             },
         ) = (self.agent, prepared);
-        let container = &saved.checkpoint.description.container;
+        let container = Parts {
+            archive: &saved.checkpoint.description.container,
+            stream: None,
+        };
+        let plan = ArrivalPlan {
+            source: Some(PeerAddress {
+                host: prepared.hostname.clone(),
+                port: agent.port(),
+            }),
+            checkpoint: Some(saved.checkpoint.clone()),
+            may_defer: true,
+            ..ArrivalPlan::new(id, &captured.records, allowance)
+        };
         let mut vessel = phases.run(Phase::Prepare, |_| {
-            agent
-                .machine
-                .destination(id, &captured.records, 0, container, allowance)
+            agent.machine.destination(&plan, container)
         })?;
-        vessel.comes_from(&PeerAddress {
-            host: prepared.hostname.clone(),
-            port: agent.port(),
-        });
-        vessel.use_checkpoint(saved.checkpoint.clone());
         phases.run(Phase::Capture, |_| {
             if let Some(files) = &prepared.private_copies {
                 let open = |id| files.open(&saved.checkpoint, &saved.tree, id).map(Some);
                 let mut server = Server::default();
                 vessel.fetch_private_copies(&mut |request| server.reply(request, open))?;
             }
-            vessel.build(captured)
+            vessel.build(captured, None)
         })?;
         agent.registry.set_pid(id, Role::Destination, vessel.pid());
         phases.run(Phase::Transfer, |_| self.load(vessel.as_mut(), saved))?;
-        phases.run(Phase::Rebuild, |_| vessel.finish())?;
-        Ok(vessel)
+        let rebuilt = phases.run(Phase::Rebuild, |_| vessel.rebuild(Vec::new()))?;
+        Ok((vessel, rebuilt))
     }
 
     /// Gives the vessels their files and pages.
@@ -205,7 +193,6 @@ impl Restore<'_> {
             peer: String::new(),
         };
         let _guard = self.cancel.guard(&connection).map_err(&failed)?;
-        vessel.use_streams(&[connection.try_clone().map_err(&failed)?])?;
         thread::scope(|scope| {
             let feeder = scope.spawn(|| {
                 feed(
@@ -215,7 +202,7 @@ impl Restore<'_> {
                     &mut BufWriter::with_capacity(64 << 10, to),
                 )
             });
-            let received = vessel.receive_pages(&connection);
+            let received = vessel.transfer(&connection);
             connection.shutdown();
             self.cancel.check()?;
             match feeder.join() {

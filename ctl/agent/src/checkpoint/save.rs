@@ -4,29 +4,33 @@
 //! With `--stop`, the rename of the file is the commit point. Before it, the checkpoint must pass the admission of a restore.
 
 use crate::agent::Agent;
-use crate::checkpoint::api::CheckpointReport;
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::PEER;
+use crate::api::checkpoint::CheckpointReport;
+use crate::api::checkpoint::CheckpointRequest;
+use crate::api::checkpoint::PEER;
 use crate::checkpoint::output::unwritable;
 use crate::checkpoint::output::Output;
 use crate::checkpoint::output::Sink;
 use crate::checkpoint::prepare;
 use crate::checkpoint::saved::Saved;
 use crate::checkpoint::saved::Summary;
+use crate::clock::microseconds;
+use crate::clock::realtime_ns;
 use crate::host::common::enter;
 use crate::host::common::failure;
 use crate::host::common::own_tree;
 use crate::host::common::reports;
 use crate::machine::Rounds;
+use crate::machine::Route;
 use crate::machine::Source;
 use crate::migrate::driver;
 use crate::migrate::driver::Freeze;
-use crate::migrate::driver::Unrecorded;
+use crate::migrate::group::Group;
+use crate::migrate::group::Unrecorded;
 use crate::migrate::phases::Observer;
 use crate::migrate::phases::Phases;
 use crate::migrate::source::admit::refusal;
-use crate::migrate::source::microseconds;
-use crate::peer::realtime_ns;
+use crate::plan::Goal;
+use crate::plan::Plan;
 use crate::process::Process;
 use crate::survey::Survey;
 use crate::users;
@@ -46,7 +50,6 @@ use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
-use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
@@ -148,29 +151,32 @@ impl Save<'_> {
         })
     }
 
-    fn options(&self) -> MigrateOptions {
-        MigrateOptions {
+    fn plan(&self) -> Plan {
+        let options = MigrateOptions {
             home: HomeMode::Sever,
             copy_dirs: self.request.settings.copy_dirs.clone(),
             is_unprivileged: self.user.is_some(),
             without_homefs: true,
             is_checkpoint: true,
             ..MigrateOptions::default()
+        };
+        Plan {
+            goal: Goal::Checkpoint {
+                stops: self.request.stops,
+            },
+            copies: self.request.settings.copies.or(Some(CopyMode::Memory)),
+            options,
+            user: self.user.cloned(),
+            ..Plan::of(self.request.target.clone())
         }
     }
 
     fn admit(&self) -> Result<Survey, Failure> {
-        let (agent, request) = (self.agent, self.request);
+        let agent = self.agent;
         agent
             .postcopy_table
             .finish(agent, self.job.pid, self.cancel)?;
-        let extras = MigrateExtras {
-            copies: request.settings.copies.or(Some(CopyMode::Memory)),
-            addresses: Vec::new(),
-        };
-        let survey = agent
-            .machine
-            .survey_with(&request.target, &extras, &self.options())?;
+        let survey = agent.machine.survey(&self.plan())?;
         Ok(Survey {
             obstacles: self.judge(&survey.records, survey.obstacles, CaptureMode::Running)?,
             ..survey
@@ -263,12 +269,8 @@ impl Save<'_> {
             .and_then(|to| Writer::new(Box::new(to), id, baseline, cache));
         let mut writer = writer.map_err(unwritable)?;
         let (mut source, mut summary) = phases.run(Phase::Prepare, |_| {
-            let mut source =
-                agent
-                    .machine
-                    .source_to_save(id, &self.request.target, survey, self.user, stops)?;
-            source.use_options(&self.options());
-            source.finish_preparing()?;
+            let mut source = agent.machine.source(id, &self.plan(), survey)?;
+            source.prepare()?;
             Ok((source, self.summary(survey)?))
         })?;
         if !stops {
@@ -281,7 +283,7 @@ impl Save<'_> {
             deadline: agent.options.freeze_deadline,
             cancel: self.cancel,
             leaves_behind: None,
-            group: None,
+            group: &Group::new(vec![self.cancel.clone()]),
             judge: &|records| {
                 self.judge(records, agent.machine.admit(records)?, CaptureMode::Frozen)
                     .map(drop)
@@ -335,7 +337,6 @@ impl Save<'_> {
         phases: &Phases<'_>,
     ) -> Result<(), Failure> {
         let rounds = Rounds {
-            connection: None,
             begun: &|number, bytes| {
                 phases.report(Progress::Round {
                     number,
@@ -347,12 +348,13 @@ impl Save<'_> {
             deadline: self.agent.options.freeze_deadline,
             slows_down: false,
         };
-        source.save_ahead(&rounds, writer, &mut |sent| {
+        source.precopy(Route::Checkpoint(writer), Some(&rounds), &mut |sent| {
             phases.report(Progress::Bytes {
                 done: sent.bytes,
                 total: survey.memory_bytes.max(sent.bytes),
             });
-        })
+        })?;
+        Ok(())
     }
 
     /// Returns the user with whose rights root would restore the file: a file server that squashes root has given it to him.
@@ -429,8 +431,7 @@ impl Save<'_> {
         committed.map_err(|failure| failure.owned_by(Owner::Unknown))?;
         let killed = phases.run(Phase::Release, |_| parked.kill());
         killed
-            .map(|()| store.end_stop(id))
-            .map(|()| parked.remains())
+            .inspect(|_| store.end_stop(id))
             .map_err(|failure| failure.owned_by(Owner::Unknown))
     }
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! A decoded checkpoint.
 
-use crate::checkpoint::api::Settings;
+use crate::api::checkpoint::Settings;
 use crate::process::Process;
 use pmig_checkpoint::error::ReadError;
 use pmig_checkpoint::format::Object;

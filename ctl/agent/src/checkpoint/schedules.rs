@@ -2,17 +2,17 @@
 //! Periodic checkpoints: one record and one thread for each job, until it ends or leaves this host.
 
 use crate::agent::Agent;
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::Place;
-use crate::checkpoint::api::ScheduleReport;
-use crate::checkpoint::api::Settings;
-use crate::checkpoint::folder::Folder;
+use crate::api::checkpoint::CheckpointRequest;
+use crate::api::checkpoint::Place;
+use crate::api::checkpoint::ScheduleReport;
+use crate::api::checkpoint::Settings;
 use crate::checkpoint::output::ensure_own;
 use crate::checkpoint::output::unwritable;
 use crate::checkpoint::output::Sink;
 use crate::checkpoint::save::Save;
-use crate::peer::realtime_ns;
+use crate::clock::realtime_ns;
 use crate::process::Process;
+use crate::shared::folder::Folder;
 use crate::users;
 use pmig_net::cancel::Cancel;
 use pmig_proto::system_error;
@@ -329,7 +329,7 @@ impl Schedule {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkpoint::folder::golden;
+    use crate::shared::folder::golden;
 
     #[test]
     fn a_schedule_of_version_1_is_read() {

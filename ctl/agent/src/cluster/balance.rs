@@ -2,6 +2,7 @@
 //! The balancer's thread: feeds [`pmig_cluster::balancer`] and carries out its decisions.
 
 use crate::history::HistoryRecord;
+use crate::plan;
 use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
@@ -21,15 +22,14 @@ use pmig_proto::Target;
 use pmig_sys::sync::lock;
 
 use crate::agent::Agent;
-use crate::api::MigrateRequest;
-use crate::cluster::api::Plan;
+use crate::api::cluster::Plan;
 use crate::cluster::jobs::Scanner;
 use crate::cluster::owner::Presence;
 use crate::cluster::place;
-use crate::cluster::residents::JobInfo;
 use crate::cluster::selection;
 use crate::config::Config;
 use crate::history::MigrationTimes;
+use crate::residents::JobInfo;
 
 /// How often the configuration is read while balancing is off.
 const OFF_INTERVAL: Duration = Duration::from_secs(2);
@@ -138,20 +138,23 @@ impl BalanceLoop<'_> {
             // The refusal has brought a fresh offer.
             return balancer::INTERVAL;
         };
-        let request = MigrateRequest {
+        // The notes of a guest that came by hand have been read.
+        let options = MigrateOptions {
+            is_unattended: !info.is_pinned,
+            ..MigrateOptions::default()
+        };
+        let plan = plan::Plan {
+            options,
+            job: info,
             // Pre-copy would let it go on allocating.
             strategy: if decision.cause == Cause::Memory {
                 StrategyName::StopAndCopy
             } else {
                 StrategyName::Auto
             },
-            ..MigrateRequest::of(Target::Process(*pid))
+            ..plan::Plan::of(Target::Process(*pid))
         };
-        // The notes of a guest that came by hand have been read.
-        let options = MigrateOptions {
-            is_unattended: !info.is_pinned,
-            ..MigrateOptions::default()
-        };
+
         if let Err(failure) = &reservation {
             let record = HistoryRecord::of(*pid, &to.name, &Err(failure.clone()));
             agent.remember_with(record, Some(reason.clone()));
@@ -159,15 +162,7 @@ impl BalanceLoop<'_> {
         let result = reservation.and_then(|_reservation| {
             tracing::info!(pid, to = to.name, reason, "balancing");
             // A migration may leave its thread in other namespaces.
-            let migrate = || {
-                Ok(agent.migrate_to(
-                    to,
-                    (&request, &options, &info),
-                    reason,
-                    &Cancel::new(),
-                    &drop,
-                ))
-            };
+            let migrate = || Ok(agent.migrate_to_node(to, &plan, reason, &Cancel::new(), &drop));
             pmig_sys::setns::aside(migrate).map_err(pmig_proto::system_error("a thread"))?
         });
         let mut balancer = lock(&cluster.balancer);

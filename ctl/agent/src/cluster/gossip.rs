@@ -21,7 +21,7 @@ use pmig_sys::sync::lock;
 use crate::agent::Agent;
 use crate::cluster::sensor;
 use crate::cluster::sensor::Sensor;
-use crate::cluster::state::Member;
+use crate::shared::cluster::Member;
 
 /// How often the certificates and this host's address are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,12 +3,12 @@
 
 use crate::agent::Agent;
 use crate::checkpoint::schedules;
-use crate::cluster::residents::JobInfo;
-use crate::cluster::residents::Resident;
 use crate::cluster::selection;
 use crate::cluster::selection::Selection;
 use crate::config::cluster::Balance;
 use crate::config::Config;
+use crate::residents::JobInfo;
+use crate::residents::Resident;
 use pmig_cluster::balancer::Job;
 use pmig_cluster::placement;
 use pmig_cluster::placement::Demand;

@@ -4,7 +4,6 @@
 //! One thread gossips (`gossip`) and one balances (`balance`). Both only choose: every migration goes through the same
 //! admission and commit as one by hand, so stale or wrong gossip cannot lose or double a process.
 
-pub mod api;
 mod balance;
 mod gossip;
 mod jobs;
@@ -13,10 +12,9 @@ mod owner;
 mod place;
 pub(crate) mod processes;
 pub(crate) mod requests;
-pub(crate) mod residents;
 mod seeds;
 mod selection;
 mod sensor;
 mod service;
-pub(crate) mod state;
-pub(crate) mod unattended;
+
+pub use crate::api::cluster as api;

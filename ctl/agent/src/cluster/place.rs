@@ -2,11 +2,12 @@
 //! Chooses the destination of one request: reserves the cheapest host, and falls back to the next if that refuses.
 
 use crate::agent::Agent;
-use crate::api::MigrateRequest;
-use crate::cluster::api::Quote;
+use crate::api::cluster::Quote;
 use crate::cluster::jobs::Usage;
-use crate::cluster::residents::JobInfo;
 use crate::migrate::phases::Observer;
+use crate::outcome::Migrated;
+use crate::plan::Plan;
+use crate::residents::JobInfo;
 use pmig_cluster::balancer::reservation_seconds;
 use pmig_cluster::offer::Node;
 use pmig_cluster::packet::Bid;
@@ -17,8 +18,6 @@ use pmig_net::cancel::Cancel;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
-use pmig_proto::MigrationReport;
 use pmig_proto::Owner;
 use pmig_proto::Side;
 use pmig_proto::Target;
@@ -107,7 +106,8 @@ pub(super) fn may_work_elsewhere(failure: &Failure) -> bool {
         FailureCode::Cancelled => false,
         FailureCode::LinkLost => true,
         code => {
-            crate::drain::run::concerns_destination(code) || failure.side == Some(Side::Destination)
+            crate::drain::workers::concerns_destination(code)
+                || failure.side == Some(Side::Destination)
         }
     };
     is_destinations && failure.owner == Owner::SourceRunning
@@ -116,9 +116,7 @@ pub(super) fn may_work_elsewhere(failure: &Failure) -> bool {
 /// One request.
 pub(super) struct Place<'a> {
     pub(super) agent: &'a Agent,
-    pub(super) request: &'a MigrateRequest,
-    pub(super) options: &'a MigrateOptions,
-    pub(super) info: &'a JobInfo,
+    pub(super) plan: &'a Plan,
     pub(super) demand: Demand,
     /// Whether a host is a candidate.
     pub(super) may_use: &'a dyn Fn(&Node) -> bool,
@@ -132,7 +130,7 @@ impl Place<'_> {
         &self,
         cancel: &Cancel,
         observer: Observer<'_>,
-    ) -> Result<Option<MigrationReport>, Failure> {
+    ) -> Result<Option<Migrated>, Failure> {
         let (cluster, mut failures, mut bids) = (&self.agent.cluster, BTreeMap::new(), 0);
         let seconds = reservation_seconds(
             self.agent
@@ -172,13 +170,8 @@ impl Place<'_> {
                         cost.total,
                         ranked.len()
                     );
-                    self.agent.migrate_to(
-                        best,
-                        (self.request, self.options, self.info),
-                        &reason,
-                        cancel,
-                        observer,
-                    )
+                    self.agent
+                        .migrate_to_node(best, self.plan, &reason, cancel, observer)
                 }
                 Err(failure) => Err(failure),
             };
@@ -196,8 +189,8 @@ impl Place<'_> {
     }
 
     fn verb(&self) -> &'static str {
-        match self.options.home {
-            _ if self.info.is_new => "run",
+        match self.plan.options.home {
+            _ if self.plan.job.is_new => "run",
             mode if mode.is_drain() => "drain",
             _ => "to-best",
         }

@@ -2,12 +2,12 @@
 //! Lists the moved processes of the cluster. Each agent reports its own over TLS, because gossip is not encrypted.
 
 use crate::agent::Agent;
-use crate::cluster::api::Answer;
-use crate::cluster::api::MovedProcess;
-use crate::cluster::api::Processes;
+use crate::api::cluster::Answer;
+use crate::api::cluster::MovedProcess;
+use crate::api::cluster::Processes;
 use crate::cluster::jobs::Usage;
-use crate::cluster::residents::Resident;
 use crate::peer;
+use crate::residents::Resident;
 use nix::unistd::User;
 use pmig_cluster::offer::Node;
 use pmig_cluster::offer::State;

@@ -2,17 +2,17 @@
 //! Authorizes and answers the requests of `pmigctl` that concern the cluster. `uid` is the caller, unless that is root.
 
 use crate::agent::Agent;
-use crate::api::MigrateRequest;
+use crate::api::cluster::Answer;
+use crate::api::cluster::Placement;
+use crate::api::cluster::Query;
 use crate::api::Reply;
-use crate::cluster::api::Answer;
-use crate::cluster::api::Placement;
-use crate::cluster::api::Query;
 use crate::cluster::balance;
 use crate::cluster::place;
 use crate::cluster::place::Place;
 use crate::cluster::processes;
 use crate::cluster::selection;
 use crate::cluster::selection::Selection;
+use crate::plan::Plan;
 use crate::users;
 use crate::users::denied;
 use crate::watch::watched;
@@ -54,22 +54,22 @@ pub(crate) fn query(
     }?)
 }
 
-/// Migrates to the best host, or to the node that `request` names.
+/// Migrates to the best host, or to the node that `plan` names.
 pub(crate) fn place(
     agent: &Agent,
     uid: Option<u32>,
-    (mut request, mut options): (MigrateRequest, MigrateOptions),
+    mut plan: Plan,
     placement: &Placement,
     stream: &dyn Requester,
 ) -> Result<Reply, Failure> {
     let config = agent.options.config.read()?;
     let admitted = uid
-        .map(|uid| users::for_placement(uid, &request))
+        .map(|uid| users::for_placement(uid, &plan))
         .transpose()?;
-    let (mut demand, mut info) = place::describe(agent, &request.target, &placement.labels)?;
+    let (mut demand, mut info) = place::describe(agent, &plan.target, &placement.labels)?;
     let (mut is_selected, mut launch) = (false, None);
     if placement.is_new {
-        let facts = ProcessFacts::read(request.target.pid())
+        let facts = ProcessFacts::read(plan.target.pid())
             .map_err(system_error("the process"))?
             .unwrap_or_default();
         if selection::is_slurms(&facts).map_err(system_error("the process"))? {
@@ -85,7 +85,7 @@ pub(crate) fn place(
             info.labels.extend(config.balance.labels.iter().cloned());
         }
         (info.is_new, info.is_balanced, info.is_pinned) =
-            (true, is_selected, !request.host.is_empty());
+            (true, is_selected, !plan.host.is_empty());
         (info.home, info.moves, info.relay_cost) = (agent.cluster.name(), 0, 0.0);
         launch = Some([facts.parent, facts.pid]);
         // A migration is not free.
@@ -101,29 +101,29 @@ pub(crate) fn place(
             relay_cost: LOAD_MARGIN / cpus.max(1) as f32,
             ..demand
         };
-        options = MigrateOptions {
+        plan.options = MigrateOptions {
             is_unattended: true,
             ..MigrateOptions::default()
         };
     }
     // The balancer would move a selected process with the agent's rights too.
     if let Some(user) = admitted.as_ref().filter(|_| !is_selected) {
-        users::confine(user, &mut request, &mut options)?;
+        users::confine(user, &mut plan)?;
     }
-    let is_named = |node: &Node| request.host.is_empty() || request.host == node.name;
+    plan.job = info;
+    let is_named = |node: &Node| plan.host.is_empty() || plan.host == node.name;
     let is_known = || {
         agent
             .cluster
             .known()
             .is_ok_and(|all| all.iter().any(is_named))
     };
-    if !request.host.is_empty() && !is_known() && !agent.cluster.candidates()?.iter().any(is_named)
-    {
+    if !plan.host.is_empty() && !is_known() && !agent.cluster.candidates()?.iter().any(is_named) {
         return Err(Failure::new(
             FailureCode::UnknownHost,
             format!(
                 "the cluster has no node {}: see `pmigctl nodes --all`",
-                request.host
+                plan.host
             ),
         ));
     }
@@ -140,14 +140,12 @@ pub(crate) fn place(
     };
     let place = Place {
         agent,
-        request: &request,
-        options: &options,
-        info: &info,
+        plan: &plan,
         demand,
         may_use: &may_use,
-        has_fallback: placement.is_new && request.host.is_empty() && placement.labels.is_empty(),
+        has_fallback: placement.is_new && plan.host.is_empty() && placement.labels.is_empty(),
     };
-    let report = watched(stream, request.timeout_ms, |cancel, observer| {
+    let report = watched(stream, plan.timeout_ms, |cancel, observer| {
         let _slot = agent.shares.take(uid, cancel)?;
         if let Some(pids) = launch {
             // Without `CONFIG_SCHED_INFO` the launch stays in the load for a second.
@@ -158,5 +156,5 @@ pub(crate) fn place(
         }
         place.run(cancel, observer)
     })?;
-    Ok(report.map_or(Reply::Stayed, Reply::Migrated))
+    Ok(report.map_or(Reply::Stayed, |migrated| Reply::Migrated(migrated.encode())))
 }

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Resolves migrations whose outcome is unknown, after a lost link or an agent restart.
 
-pub mod doubt;
 mod outcome;
 pub mod recovery;
 pub mod resolution;
-pub(crate) mod siblings;

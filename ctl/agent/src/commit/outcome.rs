@@ -9,11 +9,11 @@ use pmig_proto::Purpose;
 use pmig_state::memory::postcopy::server::PageServer;
 
 use crate::agent::Agent;
-use crate::checkpoint::api::PEER;
-use crate::commit::doubt::Doubt;
-use crate::commit::doubt::Outcome;
+use crate::api::checkpoint::PEER;
 use crate::journal::Entry;
 use crate::peer::connect_for;
+use crate::shared::doubt::Doubt;
+use crate::shared::doubt::Outcome;
 
 impl Doubt {
     fn note(&self, agent: &Agent, state: State) -> Result<(), Failure> {
@@ -36,7 +36,9 @@ impl Doubt {
 
     /// Kills the local copy.
     pub(crate) fn kill(&mut self) -> Result<(), Failure> {
-        self.parked.as_mut().map_or(Ok(()), |parked| parked.kill())
+        self.parked
+            .as_mut()
+            .map_or(Ok(()), |parked| parked.kill().map(drop))
     }
 
     /// On the source: serves post-copy pages to the process, which runs on the destination.
@@ -89,7 +91,7 @@ impl Doubt {
             self.last_error = failure.message;
             return self.give_up_here(agent);
         }
-        if let Some(supply) = self.parked.take().and_then(|parked| parked.supply()) {
+        if let Some(supply) = self.parked.take().and_then(|parked| parked.postcopy()) {
             agent.postcopy_table.add(self.migration, supply);
         }
         if self.entry.peer.host != PEER {

@@ -25,10 +25,10 @@ use pmig_sys::kernel::SessionInfo;
 use pmig_wire::netlink::SessionState;
 
 use crate::agent::Agent;
-use crate::checkpoint::loading;
-use crate::commit::doubt::Doubt;
 use crate::journal::Entry;
+use crate::loading;
 use crate::machine::Parked;
+use crate::shared::doubt::Doubt;
 
 /// Recovers the migrations that the previous agent left unfinished.
 pub(crate) fn recover(agent: &Agent) -> Result<(), Failure> {
@@ -110,7 +110,7 @@ fn recover_session(
         }
         (Deed::LetGo, _) => parked
             .kill()
-            .map(|()| agent.checkpoints.end_stop(migration))?,
+            .map(|_| agent.checkpoints.end_stop(migration))?,
         (Deed::TakeBack, _) => parked
             .thaw()
             .map(|_| agent.checkpoints.end_stop(migration))?,

@@ -2,16 +2,16 @@
 //! Resolves in-doubt migrations: queries the peer, answers its queries, and applies an administrator's decision.
 
 use crate::agent::Agent;
-use crate::commit::doubt::Asked;
-use crate::commit::doubt::Doubt;
-use crate::commit::doubt::Outcome;
-use crate::commit::doubt::SharedDoubt;
 use crate::commit::recovery;
-use crate::commit::siblings;
 use crate::journal::Entry;
 use crate::peer;
 use crate::peer::ANSWER_LIMIT;
 use crate::peer::CONNECT_LIMIT;
+use crate::shared::doubt::Asked;
+use crate::shared::doubt::Doubt;
+use crate::shared::doubt::Outcome;
+use crate::shared::doubt::SharedDoubt;
+use crate::siblings;
 use pmig_core::commit;
 use pmig_core::commit::Answer;
 use pmig_core::commit::Deed;

@@ -11,3 +11,4 @@ pub(crate) mod logins;
 pub mod report;
 pub mod run;
 pub mod selection;
+pub(crate) mod workers;

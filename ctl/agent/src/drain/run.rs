@@ -11,184 +11,24 @@ use crate::drain::selection::trees;
 use crate::drain::selection::Choice;
 use crate::drain::selection::Criteria;
 use crate::drain::selection::LeftAlone;
-use pmig_core::obstacle::source::DIRECTORY_LOST;
+use crate::drain::workers::concerns_all;
+use crate::drain::workers::is_gone;
+use crate::drain::workers::Work;
 use pmig_host::found::Found;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
-use pmig_proto::Owner;
-use pmig_proto::Side;
-use pmig_runtime::systemd::manager;
-use pmig_runtime::systemd::manager::Properties;
 use pmig_sys::sync::lock;
-use std::io;
 use std::sync::atomic::AtomicBool;
-use std::sync::atomic::Ordering;
 use std::sync::Mutex;
 use std::thread;
-use std::time::Duration;
 
-/// How often, and after what pause, busy destinations are retried: in total a little longer than the `max-per-minute`
-/// window.
-const RETRIES: u32 = 13;
-const PAUSE: Duration = Duration::from_secs(5);
+pub use crate::drain::workers::Host;
 
 /// How many processes are placed at once: half of an agent's default limit.
 const MAX_PLACING: usize = 4;
-
-/// The operations that a drain needs from its host.
-pub trait Host: Sync {
-    /// Returns the refusals and notes for `process`.
-    fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure>;
-    /// Migrates the process to the destination with index `to`, or makes a dry run of that.
-    fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure>;
-
-    /// Checkpoints a process that no destination takes. Returns `None` if the drain takes no checkpoints.
-    fn save(&self, _pid: u32, _is_dry: bool) -> Option<Result<Outcome, Failure>> {
-        None
-    }
-    /// Returns whether [`Self::migrate`] ignores `to`, and tries the best hosts of the cluster itself.
-    fn chooses(&self) -> bool {
-        false
-    }
-
-    /// Returns whether a busy destination is worth waiting for.
-    fn has_time(&self) -> bool {
-        true
-    }
-    /// Returns the `wanted` properties of each of these systemd units, in order.
-    fn units(&self, names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
-        manager::properties_of_each(names, wanted)
-    }
-
-    /// Sleeps while all destinations are busy.
-    fn pause(&self) {
-        thread::sleep(PAUSE);
-    }
-}
-
-/// The state shared by the threads of a drain, one per destination.
-struct Work<'a> {
-    host: &'a dyn Host,
-    is_dry: bool,
-    /// For each destination, whether it has been given up.
-    lost: Vec<AtomicBool>,
-    /// The processes not tried yet.
-    rest: Mutex<Vec<&'a mut Item>>,
-}
-
-impl Work<'_> {
-    fn is_lost(&self, to: usize) -> bool {
-        let lost = self.lost.get(to);
-        lost.is_none_or(|lost| lost.load(Ordering::Relaxed))
-    }
-
-    fn lose(&self, which: impl Fn(usize) -> bool) {
-        let all = self.lost.iter().enumerate();
-        for (_, lost) in all.filter(|(to, _)| which(*to)) {
-            lost.store(true, Ordering::Relaxed);
-        }
-    }
-
-    /// Migrates one process after another to the destination `own`, falling back to the others.
-    fn run_worker(&self, own: usize) {
-        while let Some(item) = self.next(own) {
-            let others = (0..self.lost.len()).filter(|to| *to != own && !self.host.chooses());
-            self.offer(item, [own].into_iter().chain(others).collect());
-            self.save(item);
-        }
-    }
-
-    /// Checkpoints a process that is known to run here still, unless this host has refused it.
-    fn save(&self, item: &mut Item) {
-        // A checkpoint is restored where its directory is.
-        let bars = |one: &ObstacleReport| is_of_source(one) && one.code != DIRECTORY_LOST.code;
-        let is_due = match &item.outcome {
-            Outcome::Failed { failure } => failure.owner == Owner::SourceRunning,
-            other => other.stayed() && !item.obstacles.iter().any(bars),
-        };
-        match is_due
-            .then(|| self.host.save(item.pid, self.is_dry))
-            .flatten()
-        {
-            Some(Ok(outcome)) => item.outcome = outcome,
-            Some(Err(failure)) => {
-                (item.outcome, item.obstacles) = after(failure, std::mem::take(&mut item.obstacles))
-            }
-            None => {}
-        }
-    }
-
-    /// Takes the next process that is planned for the destination `to`, or for none yet.
-    fn next(&self, to: usize) -> Option<&mut Item> {
-        let mut rest = lock(&self.rest);
-        let place = rest.iter().position(|item| {
-            item.planned
-                .map_or(!self.is_lost(to), |planned| planned == to)
-        })?;
-        Some(rest.remove(place))
-    }
-
-    /// Offers a process to each destination in turn, and retries those that were busy.
-    fn offer(&self, item: &mut Item, mut left: Vec<usize>) {
-        for retry in (0..=RETRIES).take_while(|retry| *retry == 0 || self.host.has_time()) {
-            if retry > 0 && !left.is_empty() {
-                self.host.pause();
-            }
-            for to in std::mem::take(&mut left)
-                .into_iter()
-                .filter(|to| !self.is_lost(*to))
-            {
-                if !self.try_at(item, to) {
-                    return;
-                }
-                if matches!(&item.outcome, Outcome::Failed { failure }
-                    if (failure.code, failure.side) == (FailureCode::Busy, Some(Side::Destination)))
-                {
-                    left.push(to);
-                }
-            }
-        }
-        // Give up on those still busy, or every other process would wait as long.
-        self.lose(|to| left.contains(&to));
-    }
-
-    /// Tries one destination. Returns whether another should be tried.
-    fn try_at(&self, item: &mut Item, to: usize) -> bool {
-        let failure = match self.host.migrate(item.pid, to, self.is_dry) {
-            Err(failure) => failure,
-            Ok(migration) => {
-                item.planned = Some(to);
-                item.destination = Some(migration.destination);
-                item.outcome = Outcome::WouldMove;
-                // Replace the obstacles found for an earlier destination.
-                item.obstacles = migration.obstacles;
-                if self.is_dry {
-                    item.estimate_us = Some(migration.downtime_us);
-                } else {
-                    item.outcome = Outcome::Moved {
-                        destination_pid: migration.destination_pid,
-                        downtime_us: migration.downtime_us,
-                    };
-                }
-                return false;
-            }
-        };
-        let goes_on = failure.owner == Owner::SourceRunning
-            && !failure.obstacles.iter().any(is_of_source)
-            && !is_gone(failure.code);
-        if concerns_all(failure.code) && failure.side != Some(Side::Destination) {
-            self.lose(|_| true);
-        } else if concerns_all(failure.code) || concerns_destination(failure.code) {
-            self.lose(|one| one == to);
-        }
-        (item.outcome, item.obstacles) = after(failure, std::mem::take(&mut item.obstacles));
-        goes_on
-    }
-}
 
 /// A planned drain.
 #[derive(Debug)]
@@ -364,62 +204,15 @@ fn item(process: &ProcessFacts, outcome: Outcome, obstacles: Vec<ObstacleReport>
     }
 }
 
-/// Returns the outcome and obstacles to report for a failed migration.
-fn after(mut failure: Failure, known: Vec<ObstacleReport>) -> (Outcome, Vec<ObstacleReport>) {
-    match failure.code {
-        code if is_gone(code) => (Outcome::Gone, known),
-        FailureCode::NotMovable => (Outcome::Refused, std::mem::take(&mut failure.obstacles)),
-        FailureCode::NoDestination if !failure.obstacles.is_empty() => {
-            (Outcome::Refused, failure.obstacles)
-        }
-        _ => (Outcome::Failed { failure }, known),
-    }
-}
-
-fn is_of_source(one: &ObstacleReport) -> bool {
-    one.refuses() && one.side == Side::Source
-}
-
-fn is_gone(code: FailureCode) -> bool {
-    matches!(code, FailureCode::NoSuchProcess | FailureCode::ProcessDied)
-}
-
-/// Returns whether `code` means that the reporting host cannot migrate anything.
-fn concerns_all(code: FailureCode) -> bool {
-    matches!(
-        code,
-        FailureCode::NoAgent
-            | FailureCode::ModuleNotLoaded
-            | FailureCode::ModuleVersion
-            | FailureCode::PermissionDenied
-            | FailureCode::ShuttingDown
-            | FailureCode::NotTrusted
-            | FailureCode::BadConfig
-    )
-}
-
-/// Returns whether `code` means that nothing can be migrated to this destination.
-pub(crate) fn concerns_destination(code: FailureCode) -> bool {
-    matches!(
-        code,
-        FailureCode::UnknownHost
-            | FailureCode::CannotConnect
-            | FailureCode::PeerVersion
-            | FailureCode::CertificateMissing
-            | FailureCode::CertificateRevoked
-            | FailureCode::CertificateUnknown
-            | FailureCode::NotEncrypted
-            | FailureCode::Drained
-            | FailureCode::Forbidden
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use pmig_core::obstacle::destination;
     use pmig_core::obstacle::source;
     use pmig_proto::ExitStatus;
+    use pmig_proto::MigrationReport;
+    use pmig_proto::Owner;
+    use pmig_proto::Side;
 
     /// A fake host on which the PID determines the outcome.
     #[derive(Default)]

@@ -5,7 +5,7 @@ use crate::config::ConfigFile;
 use crate::host::common::failure;
 use crate::host::restart_probe;
 use crate::machine::Machine;
-use crate::ties::table::TieTable;
+use crate::tie_table::table::TieTable;
 use crate::ties::transition::Transition;
 use pmig_host::view;
 use pmig_proto::Failure;

@@ -14,15 +14,15 @@ use crate::machine::Destination;
 use crate::machine::Machine;
 use crate::machine::Parked;
 use crate::machine::Source;
-use crate::policy::Allowance;
+use crate::plan::ArrivalPlan;
+use crate::plan::Plan;
+use crate::process::Process;
 use crate::survey::Survey;
-use crate::ties::table::TieTable;
+use crate::tie_table::table::TieTable;
 use pmig_host::process_tree;
 use pmig_host::view::NamespaceView;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateExtras;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
@@ -36,8 +36,8 @@ use pmig_state::compat::facts::HostFacts;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::undo_log::UndoLog;
-use pmig_state::user::User;
 use pmig_sys::kernel::SessionInfo;
+use std::io;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -74,10 +74,6 @@ impl Machine for HostMachine {
         ))
     }
 
-    fn survey(&self, target: &Target, extras: &MigrateExtras) -> Result<Survey, Failure> {
-        self.survey_with(target, extras, &MigrateOptions::default())
-    }
-
     fn group(&self, target: &Target) -> Result<Vec<u32>, Failure> {
         let inits = match target {
             Target::Process(_) | Target::Container(_) => targets::roots(target)
@@ -87,23 +83,18 @@ impl Machine for HostMachine {
         inits.map_err(failure(FailureCode::CaptureFailed))
     }
 
-    fn survey_with(
-        &self,
-        target: &Target,
-        extras: &MigrateExtras,
-        options: &MigrateOptions,
-    ) -> Result<Survey, Failure> {
-        let mut extras = extras.clone();
+    fn survey(&self, plan: &Plan) -> Result<Survey, Failure> {
+        let mut plan = plan.clone();
         for (bearer, addresses) in self.config.read()?.addresses() {
             let own = targets::roots(bearer).map_err(failure(FailureCode::SystemError))?;
-            let moved = members(target)?;
+            let moved = members(&plan.target)?;
             let own = process_tree::below(&own).map_err(failure(FailureCode::SystemError))?;
             let first = own.first().copied();
             if first.is_some_and(|pid| moved.contains(&pid)) {
-                extras.addresses.extend(addresses);
+                plan.addresses.extend(addresses);
             }
         }
-        self.survey_until_stable(target, &extras, options)
+        self.survey_until_stable(&plan)
     }
 
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
@@ -113,25 +104,18 @@ impl Machine for HostMachine {
     fn source(
         &self,
         migration: MigrationId,
-        target: &Target,
+        plan: &Plan,
         survey: &Survey,
     ) -> Result<Box<dyn Source>, Failure> {
-        Ok(Box::new(HostSource::new(
-            self, migration, target, survey, true,
-        )?))
+        Ok(Box::new(HostSource::new(self, migration, plan, survey)?))
     }
 
-    fn source_to_save(
-        &self,
-        id: MigrationId,
-        target: &Target,
-        survey: &Survey,
-        user: Option<&User>,
-        stops: bool,
-    ) -> Result<Box<dyn Source>, Failure> {
-        let mut source = HostSource::new(self, id, target, survey, stops)?;
-        source.save_for(survey.pid, user)?;
-        Ok(Box::new(source))
+    fn saved_facts(&self) -> Result<HostFacts, Failure> {
+        HostFacts::from_bytes(&self.facts()?).map_err(failure(FailureCode::SystemError))
+    }
+
+    fn identify(&self, pid: u32) -> io::Result<Process> {
+        Process::of(pid)
     }
 
     fn state_directory(&self) -> Option<&Path> {
@@ -144,35 +128,10 @@ impl Machine for HostMachine {
 
     fn destination(
         &self,
-        migration: MigrationId,
-        survey: &[u8],
-        clock_offset_ns: i64,
-        container: &[u8],
-        allowance: &Allowance,
-    ) -> Result<Box<dyn Destination>, Failure> {
-        let parts = Parts {
-            archive: container,
-            stream: None,
-        };
-        self.destination_from(migration, survey, clock_offset_ns, parts, allowance)
-    }
-
-    fn destination_from(
-        &self,
-        migration: MigrationId,
-        survey: &[u8],
-        clock_offset_ns: i64,
+        plan: &ArrivalPlan<'_>,
         container: Parts<'_>,
-        allowance: &Allowance,
     ) -> Result<Box<dyn Destination>, Failure> {
-        Ok(Box::new(HostDestination::new(
-            self,
-            migration,
-            survey,
-            clock_offset_ns,
-            container,
-            allowance,
-        )?))
+        Ok(Box::new(HostDestination::new(self, plan, container)?))
     }
 
     fn ties(&self) -> Option<Arc<TieTable>> {
@@ -214,7 +173,6 @@ impl Machine for HostMachine {
             .map_err(pmig_proto::system_error("the mount namespace of a process"))?;
         Ok(Box::new(HostParked {
             machine: self.clone(),
-            remains: None,
             kernel,
             session: session.session,
             pid: session.pid,

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Parked processes: frozen copies on this host, which the module holds until the commit decision is known.
 
+use crate::clock::realtime_ns;
 use crate::host::common::enter;
 use crate::host::common::failure;
 use crate::host::common::own_tree;
 use crate::host::machine::HostMachine;
 use crate::host::set_aside;
 use crate::machine::Parked;
-use crate::peer::realtime_ns;
 use crate::ties::transition::Transition;
 use pmig_host::process_tree;
 use pmig_host::view::NamespaceView;
@@ -79,8 +79,6 @@ fn wait_until_reaped(killed: &[(u32, OwnedFd)]) {
 #[derive(Debug)]
 pub(crate) struct HostParked {
     pub(crate) machine: HostMachine,
-    /// See [`Parked::remains`].
-    pub(crate) remains: Option<ObstacleReport>,
     pub(crate) kernel: Box<dyn Kernel>,
     pub(crate) session: u32,
     /// The first process.
@@ -183,7 +181,7 @@ impl Parked for HostParked {
         Ok(thawed_at)
     }
 
-    fn kill(&mut self) -> Result<(), Failure> {
+    fn kill(&mut self) -> Result<Option<ObstacleReport>, Failure> {
         PrecopyProcess::release(std::mem::take(&mut self.tracked));
         self.spent = None;
         if let Some((id, _)) = &self.supervisor.left_container {
@@ -229,16 +227,12 @@ impl Parked for HostParked {
         self.leftovers.remove();
         runtime::notify(Event::Killed, &mut self.supervisor);
         let removal = removal.filter(|_| self.supervisor.left_container.is_some());
-        self.remains = removal.and_then(|removal| set_aside::report(removal.finish()));
+        let remains = removal.and_then(|removal| set_aside::report(removal.finish()));
         self.undo_log.discard();
-        Ok(())
+        Ok(remains)
     }
 
-    fn remains(&self) -> Option<ObstacleReport> {
-        self.remains.clone()
-    }
-
-    fn supply(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {
+    fn postcopy(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {
         let postcopy_receiver = self.postcopy_receiver?;
         postcopy_receiver.own(self.kernel, self.session);
         Some(Box::new(postcopy_receiver))

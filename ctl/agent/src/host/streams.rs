@@ -291,6 +291,10 @@ impl Streams {
         })
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.workers.is_empty()
+    }
+
     /// Returns the first stream, which also carries the orders of pre-copy. No job may be pending.
     pub(crate) fn first(&self) -> Result<MutexGuard<'_, Stream>, Failure> {
         let first = self

@@ -1,24 +1,19 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The freeze loop and the commit point of a source, whether its processes go to a host or to a checkpoint.
 
+use crate::clock::realtime_ns;
 use crate::machine::Captured;
 use crate::machine::Parked;
 use crate::machine::Source;
+use crate::migrate::group::Group;
+use crate::migrate::group::Unrecorded;
 use crate::migrate::phases::Phases;
-use crate::migrate::source::group::Group;
-use crate::peer::realtime_ns;
+use crate::retry::Retries;
+use crate::retry::Step;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
 use pmig_proto::Failure;
-use pmig_proto::FailureCode;
-use std::thread;
 use std::time::Duration;
-
-/// Freeze attempts for processes that passed the survey but are caught in a transient unmigratable state, such as
-/// reading a procfs file or having an exiting child.
-const ATTEMPTS: u32 = 5;
-/// How long they run after the first attempt. The pause doubles each time.
-const PAUSE: Duration = Duration::from_millis(10);
 
 /// How processes are frozen and captured.
 pub(crate) struct Freeze<'a> {
@@ -29,7 +24,7 @@ pub(crate) struct Freeze<'a> {
     /// Refuses the records of the frozen processes, whose state may have changed since the survey.
     pub(crate) judge: &'a dyn Fn(&[u8]) -> Result<(), Failure>,
     /// The migrations whose processes are frozen, captured and thawed together with these.
-    pub(crate) group: Option<&'a Group>,
+    pub(crate) group: &'a Group,
 }
 
 /// Frozen and captured processes.
@@ -49,7 +44,7 @@ impl Freeze<'_> {
         phases: &mut Phases<'_>,
         limit: impl Fn() -> Result<T, Failure>,
     ) -> Result<Held<T>, Failure> {
-        let mut pauses = (0..ATTEMPTS - 1).map(|number| PAUSE * (1 << number));
+        let mut retries = Retries::of(Step::Freeze);
         loop {
             let (frozen_at, limit) = (realtime_ns(), limit()?);
             phases.run(Phase::Freeze, |_| {
@@ -61,7 +56,7 @@ impl Freeze<'_> {
                 let captured = source.capture(self.leaves_behind)?;
                 (self.judge)(&captured.records).map(|()| captured)
             });
-            let pause = match captured {
+            match captured {
                 Ok(captured) if self.agree(true)? => {
                     return Ok(Held {
                         captured,
@@ -70,32 +65,22 @@ impl Freeze<'_> {
                     })
                 }
                 // The other fails at its last attempt.
-                Ok(_) => pauses.next().unwrap_or(PAUSE),
-                Err(failure) if failure.code == FailureCode::NotMovable => {
-                    let pause = pauses.next().ok_or(failure)?;
-                    self.agree(false).map(|_| pause)?
+                Ok(_) => {}
+                Err(failure) if retries.allow(&failure) => {
+                    self.agree(false)?;
                 }
                 Err(failure) => return Err(failure),
-            };
+            }
             drop(limit);
             source.thaw()?;
             self.agree(true)?;
-            thread::sleep(pause);
+            retries.back_off();
         }
     }
 
     fn agree(&self, vote: bool) -> Result<bool, Failure> {
-        self.group
-            .map_or(Ok(vote), |group| group.agree(vote, self.cancel))
+        self.group.agree(vote, self.cancel)
     }
-}
-
-/// A decision that could not be recorded.
-#[derive(Clone)]
-pub(crate) struct Unrecorded {
-    pub(crate) failure: Failure,
-    /// Whether the record may exist all the same.
-    pub(crate) may_exist: bool,
 }
 
 /// Passes the commit point: `record` writes the journal, or publishes the checkpoint. The processes are in `parked`

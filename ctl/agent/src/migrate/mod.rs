@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The phases of one migration, as its source and its destination run them.
 
+mod causes;
 mod container_image;
 pub mod destination;
 pub(crate) mod driver;
+pub(crate) mod group;
 pub mod page_link;
 pub mod phases;
-pub mod postcopy;
 mod postcopy_wait;
 mod private_copies;
 pub mod source;
-pub mod vfork;

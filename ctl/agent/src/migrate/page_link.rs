@@ -10,28 +10,30 @@ use pmig_proto::Failure;
 /// Keeps the page connections open until dropped, unless the migration is cancelled.
 #[derive(Debug)]
 pub(crate) struct PageLink {
-    /// The first connection, which also carries file data.
-    pub(crate) first: Box<dyn Connection>,
+    pub(crate) all: Vec<Box<dyn Connection>>,
     _guards: Vec<CancelGuard>,
 }
 
 impl PageLink {
-    /// Collects the connections and passes them to `user`, with `first` at index 0.
+    /// Collects the connections, with `first` at index 0.
     pub(crate) fn new(
         first: Box<dyn Connection>,
         others: impl Iterator<Item = Result<Box<dyn Connection>, Failure>>,
         cancel: &Cancel,
-        user: impl FnOnce(&[Box<dyn Connection>]) -> Result<(), Failure>,
     ) -> Result<Self, Failure> {
-        let mut all: Vec<_> = [Ok(first)]
+        let all: Vec<_> = [Ok(first)]
             .into_iter()
             .chain(others)
             .collect::<Result<_, _>>()?;
         let guards: Result<_, _> = all.iter().map(|one| cancel.guard(one.as_ref())).collect();
-        user(&all)?;
         Ok(Self {
-            first: all.swap_remove(0),
+            all,
             _guards: guards.map_err(system_error("the page connection"))?,
         })
+    }
+
+    /// Returns the first connection, which also carries file data.
+    pub(crate) fn first(&self) -> &dyn Connection {
+        self.all[0].as_ref()
     }
 }

@@ -2,7 +2,7 @@
 //! Waits for post-copy transfers to finish.
 
 use crate::agent::Agent;
-use crate::migrate::postcopy::PostcopyTable;
+use crate::shared::postcopy::PostcopyTable;
 use pmig_net::cancel::Cancel;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;

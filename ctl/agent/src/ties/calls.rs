@@ -1,16 +1,26 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Passes incoming relay connections from other agents to the local deputy or homefs server.
+//! Relay connections between agents: makes them, and passes incoming ones to the local deputy or homefs server.
 
 use crate::agent::Agent;
+use crate::peer;
 use crate::ties::carrier;
+use crate::ties::liveness;
 use crate::ties::record::End;
 use crate::ties::record::Record;
+use crate::ties::table::Caller;
+use crate::ties::table::TieTable;
+use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
+use pmig_proto::Purpose;
 use pmig_proto::Role;
 use pmig_relay::frame::Notice;
+use pmig_relay::spec::Origin;
+use std::io;
+use std::sync::mpsc::Receiver;
+use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 
 /// How long a call waits for its deputy to start, which it does after post-copy. The caller then tries again.
@@ -52,4 +62,47 @@ pub(crate) fn answer(
             "the process has left the caller's host",
         )),
     }
+}
+
+/// Repeats `attempt` on `what`, the relay of `record`, while the other host waits. Returns `None` if it is not to be served
+/// any more.
+pub(super) fn until_known<T>(
+    agent: &Agent,
+    table: &TieTable,
+    record: &Record,
+    callers: &Receiver<Caller>,
+    what: &str,
+    attempt: impl FnMut() -> io::Result<T>,
+) -> Option<T> {
+    // A caller calls again as soon as it is dropped.
+    let mut waiting = None;
+    let is_needed = || match callers.try_recv() {
+        Ok(caller) => {
+            waiting.replace(caller);
+            !agent.is_ended()
+        }
+        Err(error) => error == TryRecvError::Empty && !agent.is_ended(),
+    };
+    liveness::until_known(attempt, is_needed, |error| {
+        table.report(
+            record,
+            &format!("cannot reach {what}, and will retry: {error}"),
+        );
+    })
+}
+
+/// Connects to the agent of a home node.
+pub(super) fn call(
+    agent: &Agent,
+    origin: &Origin,
+    purpose: Purpose,
+) -> Result<Box<dyn Connection>, Failure> {
+    let address = PeerAddress {
+        host: origin.host.clone(),
+        port: origin.port,
+    };
+    let mut connection = agent.transport.connect(&address, peer::CONNECT_LIMIT)?;
+    let hello = peer::hello(agent, purpose, Vec::new());
+    peer::greet(connection.as_mut(), &hello, agent.options.link.silence)?;
+    Ok(connection)
 }

@@ -4,10 +4,10 @@
 //! The agents authenticate it and enable kTLS. A relay cannot renew its keys, so the proxy's agent replaces it in time.
 
 use crate::agent::Agent;
+use crate::ties::calls;
 use crate::ties::liveness;
 use crate::ties::liveness::Liveness;
 use crate::ties::record::End;
-use crate::ties::remote;
 use pmig_net::transport::Connection;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
@@ -134,7 +134,7 @@ impl<'a> DirectLink<'a> {
     fn connect(&self) -> Result<State, Failure> {
         let (agent, origin) = (self.agent.clone(), self.origin.clone());
         let call = move || {
-            remote::call(
+            calls::call(
                 &agent,
                 &origin,
                 Purpose::Direct(origin.migration, origin.epoch),

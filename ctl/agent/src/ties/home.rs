@@ -3,6 +3,7 @@
 
 use crate::agent::Agent;
 use crate::process::Process;
+use crate::ties::calls::until_known;
 use crate::ties::carrier;
 use crate::ties::carrier::Carrier;
 use crate::ties::homefs;
@@ -34,7 +35,6 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::sync::mpsc::Receiver;
 use std::sync::mpsc::RecvTimeoutError;
-use std::sync::mpsc::TryRecvError;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -183,33 +183,6 @@ pub(super) fn verdict(status: Option<ExitStatus>, is_alone: bool) -> (String, No
             Notice::Killed { is_alone },
         ),
     }
-}
-
-/// Repeats `attempt` on `what`, the relay of `record`, while the other host waits. Returns `None` if it is not to be served
-/// any more.
-pub(super) fn until_known<T>(
-    agent: &Agent,
-    table: &TieTable,
-    record: &Record,
-    callers: &Receiver<Caller>,
-    what: &str,
-    attempt: impl FnMut() -> io::Result<T>,
-) -> Option<T> {
-    // A caller calls again as soon as it is dropped.
-    let mut waiting = None;
-    let is_needed = || match callers.try_recv() {
-        Ok(caller) => {
-            waiting.replace(caller);
-            !agent.is_ended()
-        }
-        Err(error) => error == TryRecvError::Empty && !agent.is_ended(),
-    };
-    liveness::until_known(attempt, is_needed, |error| {
-        table.report(
-            record,
-            &format!("cannot reach {what}, and will retry: {error}"),
-        );
-    })
 }
 
 /// Waits until a recalled deputy is one again, or has died. Returns false if it is not to be served any more.

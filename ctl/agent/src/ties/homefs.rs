@@ -6,9 +6,9 @@
 
 use crate::agent::Agent;
 use crate::process::Process;
+use crate::ties::calls;
 use crate::ties::carrier;
 use crate::ties::carrier::Carrier;
-use crate::ties::home;
 use crate::ties::liveness;
 use crate::ties::liveness::Liveness;
 use crate::ties::record::End;
@@ -233,7 +233,7 @@ impl LinkedClient {
 /// Serves the server of `record` until it ends or the agent stops.
 pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &Receiver<Caller>) {
     let resume = || suspend::resume(table, record.clone());
-    let Some(record) = &home::until_known(
+    let Some(record) = &calls::until_known(
         agent,
         table,
         record,
@@ -245,7 +245,7 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
     };
     let open = || liveness::of(&record.process);
     let (watch, mailbox) =
-        match home::until_known(agent, table, record, callers, "the file server", open) {
+        match calls::until_known(agent, table, record, callers, "the file server", open) {
             Some(Liveness::Alive { pidfd, mailbox }) => (pidfd, mailbox),
             Some(Liveness::Ended(status)) => return outlive(agent, table, record, callers, status),
             None => return,

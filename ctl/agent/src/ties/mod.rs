@@ -6,25 +6,24 @@
 //! connects, and a [`carrier`] copies frames in both directions, unless they take a [`direct`] link.
 //! [`transition`] starts and ends relays at the commit,
 //! and [`homecoming`] suspends one whose process arrives.
-//! [`homefs`] does the same for served directories. Only [`liveness`] says that an end has died, and [`failures`] tells
+//! [`homefs`] does the same for served directories. Only [`liveness`] says that an end has died, and `failures` tells
 //! the user.
 
 pub(crate) mod caller;
 pub(crate) mod calls;
 mod carrier;
 pub(crate) mod direct;
-mod failures;
 mod home;
 pub(crate) mod homecoming;
 pub(crate) mod homefs;
 mod liveness;
 pub(crate) mod locks;
-pub(crate) mod recall;
-mod record;
 mod remote;
 pub(crate) mod requests;
 pub(crate) mod service;
 mod suspend;
-pub mod table;
 pub(crate) mod transition;
 pub(crate) mod whereabouts;
+
+use crate::tie_table::record;
+use crate::tie_table::table;

@@ -13,7 +13,6 @@ use std::time::Duration;
 use std::time::Instant;
 
 use nix::unistd::gethostname;
-use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::unix::UnixConnection;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
@@ -27,8 +26,8 @@ use pmig_relay::spec::Origin;
 use pmig_sys::process;
 
 use crate::agent::Agent;
-use crate::peer;
 use crate::ties::calls;
+use crate::ties::calls::call;
 use crate::ties::carrier;
 use crate::ties::carrier::Carrier;
 use crate::ties::direct::DirectLink;
@@ -45,22 +44,6 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(3)];
 /// How long the end of a relay is offered to a home node that does not answer.
 const PARTING_LIMIT: Duration = Duration::from_secs(7 * 24 * 3600);
-
-/// Connects to the agent of a home node.
-pub(super) fn call(
-    agent: &Agent,
-    origin: &Origin,
-    purpose: Purpose,
-) -> Result<Box<dyn Connection>, Failure> {
-    let address = PeerAddress {
-        host: origin.host.clone(),
-        port: origin.port,
-    };
-    let mut connection = agent.transport.connect(&address, peer::CONNECT_LIMIT)?;
-    let hello = peer::hello(agent, purpose, Vec::new());
-    peer::greet(connection.as_mut(), &hello, agent.options.link.silence)?;
-    Ok(connection)
-}
 
 struct Proxy<'a> {
     agent: &'a Arc<Agent>,

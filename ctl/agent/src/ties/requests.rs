@@ -48,13 +48,12 @@ pub(crate) fn failures(agent: &Agent) -> Vec<RelayFailure> {
     table.map(|table| table.failures.list()).unwrap_or_default()
 }
 
-/// Returns the failures of the relay that `migration` has made, as notes of its report.
-pub(crate) fn notes(agent: &Agent, migration: MigrationId) -> Vec<String> {
+/// Returns the failures of the relay that `migration` has made.
+pub(crate) fn failures_of(agent: &Agent, migration: MigrationId) -> Vec<String> {
     let own = failures(agent)
         .into_iter()
-        .filter(|one| one.migration == migration);
-    own.map(|one| format!("{}{}", RelayFailure::NOTE, one.message))
-        .collect()
+        .filter(|failure| failure.migration == migration);
+    own.map(|failure| failure.message).collect()
 }
 
 /// Returns the proxy that is `pid` or its nearest such ancestor.

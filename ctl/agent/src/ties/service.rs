@@ -2,6 +2,7 @@
 //! Starts the threads of the relays.
 
 use crate::agent::Agent;
+use crate::ties::calls;
 use crate::ties::home;
 use crate::ties::homefs;
 use crate::ties::record::End;
@@ -27,7 +28,7 @@ const SPAWN_PAUSE: Duration = Duration::from_secs(1);
 
 /// Gives each relay its thread, until the table is closed. Then waits for those of the deputies.
 pub(crate) fn serve(agent: &Arc<Agent>, table: &Arc<TieTable>) {
-    table.failures.publish_to(agent);
+    table.failures.publish_to(&agent.events);
     let mut deputies: Vec<JoinHandle<()>> = Vec::new();
     while let Some((record, callers)) = table.next_unserved() {
         deputies.retain(|thread| !thread.is_finished());
@@ -77,7 +78,7 @@ pub(crate) fn home_unreachable(
             migration: MigrationId::HIDDEN,
             epoch: 0,
         };
-        (port != 0).then(|| remote::call(agent, &origin, Purpose::Status).err())?
+        (port != 0).then(|| calls::call(agent, &origin, Purpose::Status).err())?
     };
     let failure = homes.into_iter().find_map(fails)?;
     Some(Found::new(&HOME_UNREACHABLE, failure.message).report())

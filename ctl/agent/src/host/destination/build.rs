@@ -28,7 +28,7 @@ use pmig_state::restorer::tree_restorer::TreeRestorer;
 use pmig_state::vessels::spawn_options::PidNamespaceMode;
 
 impl HostDestination {
-    /// See [`Destination::build_with`].
+    /// See [`crate::machine::Destination::build`].
     pub(super) fn build_frozen(
         &mut self,
         captured: &Captured,

@@ -48,7 +48,6 @@ impl HostDestination {
         }
         Ok(HostParked {
             machine: self.machine.clone(),
-            remains: None,
             kernel,
             session,
             pid,

@@ -65,7 +65,7 @@ impl HostDestination {
                 (self.vessels, self.deputy) = (vessels, Some(deputy));
                 // The processes stay in the deputy's cgroup.
                 self.group = None;
-                self.note = Some(pmig_proto::CAME_HOME.to_owned());
+                self.note = None;
                 Ok(true)
             }
             Err(reason)

@@ -5,36 +5,38 @@ use crate::host::common::block_packets;
 use crate::host::common::failure;
 use crate::host::destination::memory_limits::Reservation;
 use crate::host::machine::HostMachine;
+use crate::host::streams::lost;
 use crate::host::streams::Streams;
 use crate::machine::Captured;
 use crate::machine::Destination;
 use crate::machine::Machine;
 use crate::machine::Parked;
+use crate::machine::Received;
+use crate::outcome::Precopied;
+use crate::outcome::Rebuilt;
+use crate::plan::ArrivalPlan;
 use crate::policy::Allowance;
 use crate::ties::homecoming::AwaitedDeputy;
 use crate::ties::homefs::LinkedClient;
-use pmig_checkpoint::reader::Checkpoint;
 use pmig_core::obstacle::destination::PID_TAKEN;
 use pmig_host::error::VesselError;
 use pmig_host::found::Found;
-use pmig_host::paths::path_of;
 use pmig_host::view::NamespaceViewGuard;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
+use pmig_proto::Prepared;
 use pmig_proto::Role;
 use pmig_runtime::runtime::Arrival;
 use pmig_runtime::systemd::login;
 use pmig_state::compat::facts::HostClocks;
 use pmig_state::files::staging::StagedFiles;
 use pmig_state::image::capture_mode::CaptureMode;
-use pmig_state::image::file::OpenFile;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
-use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::precopy::receive::PrecopiedPages;
 use pmig_state::resources::cgroup::prepare::PreparedCgroup;
 use pmig_state::resources::homefs::locks::reclaim;
@@ -44,8 +46,6 @@ use pmig_state::resources::private_copies::transfer::Fetcher;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
 use pmig_state::vessels::spawn_options::SpawnOptions;
 use pmig_sys::kernel::Kernel;
-use pmig_sys::kernel::PageTotals;
-use pmig_wire::file::FileKind;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
@@ -54,8 +54,6 @@ use std::time::Duration;
 
 /// How long freezing an idle vessel may take.
 const VESSEL_DEADLINE: Duration = Duration::from_secs(10);
-
-const HOME_DIRECTORIES: &str = "the directories of the home node";
 
 /// Computes the time namespace offsets that make the processes' clocks continue from their values on the source.
 pub(crate) fn spawn_options(tree: &Tree, clock_offset_ns: i64) -> Result<SpawnOptions, Failure> {
@@ -220,56 +218,40 @@ pub(crate) struct HostDestination {
     pub(crate) _view: Option<NamespaceViewGuard>,
 }
 
-impl Destination for HostDestination {
-    fn pid(&self) -> u32 {
-        self.vessels.restorer.pid(0).unwrap_or(0)
-    }
-
-    fn comes_from(&mut self, source: &PeerAddress) {
-        self.source = Some(source.clone());
-    }
-
-    fn reach_home(&mut self) -> Result<(), Failure> {
-        let Some((client, image)) = self
-            .homefs_client
-            .take()
-            .zip(self.tree.homefs.image.as_ref())
-        else {
-            return Ok(());
-        };
-        let link = || {
-            let table = self.machine.ties.as_deref().zip(self.source.as_ref());
-            let (table, source) = table.ok_or(io::ErrorKind::Unsupported)?;
-            LinkedClient::new(table, client, image, source)
-        };
-        self.linked_client = Some(link().map_err(pmig_proto::system_error(HOME_DIRECTORIES))?);
-        Ok(())
-    }
-
-    fn wait_for_home(&mut self) -> Result<(), Failure> {
-        let Some((client, image)) = self
-            .linked_client
-            .as_mut()
-            .zip(self.tree.homefs.image.as_ref())
-        else {
-            return Ok(());
-        };
-        let mut wait = || {
-            // The client answers once it is linked.
-            let mut all = image.directories.iter();
-            all.try_for_each(|one| nix::sys::statvfs::statvfs(path_of(&one.path)).map(drop))?;
-            client.wait_for_scope()
-        };
-        wait().map_err(pmig_proto::system_error(HOME_DIRECTORIES))
-    }
-
-    fn notes(&self) -> Vec<String> {
+impl HostDestination {
+    /// Returns the outcome so far.
+    pub(crate) fn rebuilt(&self) -> Rebuilt {
         let notes = self.vessels.restorer.notes().iter();
         let slow = self
             .precopy_failure
             .iter()
             .map(|cause| format!("an error on the destination has lengthened the pause: {cause}"));
-        notes.chain(&self.note).cloned().chain(slow).collect()
+        Rebuilt {
+            pid: self.pid(),
+            notes: notes.chain(&self.note).cloned().chain(slow).collect(),
+            came_home: self.deputy.is_some(),
+        }
+    }
+}
+
+impl Destination for HostDestination {
+    fn pid(&self) -> u32 {
+        self.vessels.restorer.pid(0).unwrap_or(0)
+    }
+
+    fn prepare(
+        &mut self,
+        plan: &ArrivalPlan<'_>,
+        store: Option<PageStore>,
+    ) -> Result<Prepared, Failure> {
+        self.reach_home()?;
+        self.preopen()?;
+        self.page_store = store;
+        let ahead = plan.precopy_bytes != 0 && self.has_room(plan.precopy_bytes);
+        if plan.expects_postcopy && !ahead {
+            self.prepare_postcopy();
+        }
+        Ok(Prepared { ahead })
     }
 
     fn fetch_private_copies(&mut self, ask: Ask<'_>) -> Result<(), Failure> {
@@ -292,12 +274,28 @@ impl Destination for HostDestination {
             .map_err(failure(FailureCode::RestoreFailed))
     }
 
-    fn build(&mut self, captured: &Captured) -> Result<(), Failure> {
-        self.build_with(captured, &mut |_| Err(io::ErrorKind::NotConnected.into()))
+    fn precopy(
+        &mut self,
+        streams: &[Box<dyn Connection>],
+        prepared: Prepared,
+    ) -> Result<Precopied, Failure> {
+        self.open_streams(streams)?;
+        let precopied = match prepared.ahead {
+            true => self.receive_precopy(streams[0].as_ref())?,
+            false => {
+                self.prebuild();
+                Precopied::Pages(0)
+            }
+        };
+        self.wait_for_home()?;
+        Ok(precopied)
     }
 
-    fn build_with(&mut self, captured: &Captured, ask: Ask<'_>) -> Result<(), Failure> {
-        self.build_frozen(captured, ask)
+    fn build(&mut self, captured: &Captured, ask: Option<Ask<'_>>) -> Result<(), Failure> {
+        match ask {
+            Some(ask) => self.build_frozen(captured, ask),
+            None => self.build_frozen(captured, &mut |_| Err(io::ErrorKind::NotConnected.into())),
+        }
     }
 
     fn wanted(&mut self) -> Result<Vec<u8>, Failure> {
@@ -315,7 +313,7 @@ impl Destination for HostDestination {
         Ok(wanted)
     }
 
-    fn receive_copies(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
+    fn receive_files(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
         let mut stream = connection
             .try_clone()
             .map_err(pmig_proto::system_error("the page connection"))?;
@@ -324,89 +322,24 @@ impl Destination for HostDestination {
             .map_err(|error| receive_error(error.errno(), error))
     }
 
-    fn use_orders(&mut self) {
-        self.is_ordered = true;
-    }
-
-    fn has_room(&self, bytes: u64) -> bool {
-        self.reservation.request(bytes);
-        // Staged pages exist once, stored ones twice.
-        PrecopiedPages::has_room(if self.can_stage() { bytes / 2 } else { bytes })
-    }
-
-    fn use_checkpoint(&mut self, checkpoint: Arc<Checkpoint>) {
-        self.ahead = Arc::new(PrecopiedPages::in_checkpoint(checkpoint));
-        self.allow_deferral();
-    }
-
-    fn use_shelf(&mut self, page_store: PageStore) {
-        self.page_store = Some(page_store);
-    }
-
-    fn use_streams(&mut self, connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
-        self.streams = Streams::new(connections, || self.machine.open_outside())?;
-        Ok(())
-    }
-
-    fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
-        let Some((pages, all)) = self.receive_rounds(connection)? else {
-            // Any number but the source's own tells it so.
-            return Ok(u64::MAX);
-        };
-        self.ahead = Arc::new(all);
-        if self.may_defer {
-            self.expect_lack();
+    fn transfer(&mut self, connection: &dyn Connection) -> Result<Received, Failure> {
+        if self.streams.is_empty() {
+            self.open_streams(&[connection.try_clone().map_err(lost)?])?;
         }
-        Ok(pages)
-    }
-
-    fn preopen(&mut self) -> Result<(), Failure> {
-        // A vessel would time out before the client says why it has no link.
-        let is_served =
-            |of: &OpenFile| of.kind() == FileKind::Regular && self.tree.homefs.serves(&of.path);
-        if self.tree.files.iter().any(is_served) {
-            self.wait_for_home()?;
-        }
-        self.preopen_survey()
-    }
-
-    fn prebuild(&mut self) {
-        // The freeze repeats what is missing, and fails if that does.
-        if let Err(error) = self.prebuild_survey() {
-            self.fail_precopy(format!(
-                "cannot build the processes before the freeze: {error}"
-            ));
-        }
-    }
-
-    fn expect_lack(&mut self) {
-        self.spare = PostcopyReceiver::new(self.ahead.clone()).ok();
-    }
-
-    fn allow_deferral(&mut self) {
-        self.may_defer = true;
-    }
-
-    fn is_supplied(&self) -> bool {
-        let mut images = self.tree.processes.iter();
-        images.any(|image| !image.left_behind.is_empty())
-    }
-
-    fn connect(&mut self, connection: Box<dyn Connection>) {
-        if let Some(postcopy_receiver) = &self.postcopy_receiver {
-            postcopy_receiver.connect(connection);
-        }
-    }
-
-    fn receive_pages(&mut self, connection: &dyn Connection) -> Result<PageTotals, Failure> {
-        self.receive_frozen(connection)
+        Ok(Received {
+            totals: self.receive_frozen(connection)?,
+            needs_postcopy: self.needs_postcopy(),
+        })
     }
 
     fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure> {
         Ok(Box::new(self.park()?))
     }
 
-    fn finish(&mut self) -> Result<(), Failure> {
+    fn rebuild(&mut self, postcopy: Vec<Box<dyn Connection>>) -> Result<Rebuilt, Failure> {
+        for connection in postcopy {
+            self.connect(connection);
+        }
         self.prepare_proxy_cgroup()?;
         let failed = failure(FailureCode::RestoreFailed);
         let VesselSession {
@@ -431,14 +364,14 @@ impl Destination for HostDestination {
             let records = records.map_err(&failed)?;
             kernel.restore(*session, *pid, &records)?;
         }
-        Ok(())
+        Ok(self.rebuilt())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peer::realtime_ns;
+    use crate::clock::realtime_ns;
     use pmig_state::image::process::Image;
 
     #[test]
@@ -459,6 +392,7 @@ mod admission;
 mod build;
 mod cgroups;
 mod commit;
+mod home_link;
 mod homecoming;
 mod memory_limits;
 mod pages;

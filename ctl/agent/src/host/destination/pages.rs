@@ -5,6 +5,7 @@ use crate::host::common::failure;
 use crate::host::destination::build_error;
 use crate::host::destination::receive_error;
 use crate::host::destination::HostDestination;
+use crate::host::streams::Streams;
 use pmig_host::error::VesselError;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
@@ -12,6 +13,7 @@ use pmig_proto::FailureCode;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::missing_pages::MissingPages;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
+use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::precopy::receive::PrecopiedPages;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
 use pmig_sys::kernel::PageTotals;
@@ -22,7 +24,29 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 impl HostDestination {
-    /// See [`Destination::receive_pages`].
+    /// Starts a thread for each page stream.
+    pub(crate) fn open_streams(
+        &mut self,
+        connections: &[Box<dyn Connection>],
+    ) -> Result<(), Failure> {
+        self.streams = Streams::new(connections, || self.machine.open_outside())?;
+        Ok(())
+    }
+
+    /// Returns whether the processes will need post-copy from the source.
+    pub(crate) fn needs_postcopy(&self) -> bool {
+        let mut images = self.tree.processes.iter();
+        images.any(|image| !image.left_behind.is_empty())
+    }
+
+    /// Adds a connection for post-copy page requests.
+    pub(crate) fn connect(&mut self, connection: Box<dyn Connection>) {
+        if let Some(postcopy_receiver) = &self.postcopy_receiver {
+            postcopy_receiver.connect(connection);
+        }
+    }
+
+    /// See [`crate::machine::Destination::transfer`].
     pub(super) fn receive_frozen(
         &mut self,
         connection: &dyn Connection,

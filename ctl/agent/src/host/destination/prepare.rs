@@ -14,13 +14,12 @@ use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;
 use crate::host::machine::HostMachine;
 use crate::host::streams::Streams;
-use crate::policy::Allowance;
+use crate::plan::ArrivalPlan;
 use pmig_core::obstacle;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_directory;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrationId;
 use pmig_relay::mailbox::Order;
 use pmig_runtime::container::transfer::Parts;
 use pmig_runtime::runtime::Arrival;
@@ -28,6 +27,7 @@ use pmig_runtime::runtime::RUNTIMES;
 use pmig_state::files::staging::StagedFiles;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::tree::Tree;
+use pmig_state::memory::precopy::receive::PrecopiedPages;
 use pmig_state::resources::container::renumber;
 use pmig_state::resources::homefs;
 use pmig_state::resources::mounts::binds;
@@ -46,13 +46,11 @@ impl HostDestination {
     /// See [`crate::machine::Machine::destination`].
     pub(crate) fn new(
         machine: &HostMachine,
-        migration: MigrationId,
-        survey: &[u8],
-        clock_offset_ns: i64,
+        plan: &ArrivalPlan<'_>,
         mut container: Parts<'_>,
-        allowance: &Allowance,
     ) -> Result<Self, Failure> {
-        let mut tree = allowed_tree(survey, allowance, migration)?;
+        let (migration, allowance) = (plan.migration, plan.allowance);
+        let mut tree = allowed_tree(plan.survey, allowance, migration)?;
         let pids = machine.yield_to_homecoming(&tree, &Order::YieldPids)?;
         machine.decide_homefs(&mut tree, allowance.unprivileged.is_some())?;
         machine.return_listeners(&mut tree)?;
@@ -67,7 +65,7 @@ impl HostDestination {
         let (homefs_client, homefs_mounts) = mounted.unzip();
         // The commit needs it, and should not wait for logind.
         hold_session(&tree)?;
-        let mut options = spawn_options(&tree, clock_offset_ns)?;
+        let mut options = spawn_options(&tree, plan.clock_offset_ns)?;
         let mut arrival = Arrival::default();
         for runtime in RUNTIMES {
             runtime.arrive(
@@ -105,11 +103,12 @@ impl HostDestination {
         }
         let vessels = VesselSession::new(machine, migration, &tree, &options)?;
 
+        let saved = plan.checkpoint.clone().map(PrecopiedPages::in_checkpoint);
         let copies = StagedFiles::new(machine.copies.as_deref(), migration);
         Ok(Self {
             machine: machine.clone(),
             migration,
-            source: None,
+            source: plan.source.clone(),
             homefs_client,
             linked_client: None,
             prebuilds: false,
@@ -119,12 +118,12 @@ impl HostDestination {
             vessels,
             deputy: None,
             copies,
-            ahead: Arc::default(),
+            ahead: Arc::new(saved.unwrap_or_default()),
             precopy_failure: None,
             reservation,
             spare: None,
-            may_defer: false,
-            is_ordered: false,
+            may_defer: plan.may_defer,
+            is_ordered: plan.is_ordered,
             streams: Streams::default(),
             page_store: None,
             postcopy_receiver: None,

@@ -6,15 +6,18 @@ use crate::host::destination::build_error;
 use crate::host::destination::receive_error;
 use crate::host::destination::HostDestination;
 use crate::host::streams::Stream;
+use crate::outcome::Precopied;
 use pmig_host::error::VesselError;
 use pmig_host::process::cgroup_directory;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
+use pmig_state::image::file::OpenFile;
 use pmig_state::image::ranges;
 use pmig_state::image::shmem::Inode;
 use pmig_state::image::tree::Tree;
+use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::precopy::failures::ensure_short_pause;
 use pmig_state::memory::precopy::order::Layout;
 use pmig_state::memory::precopy::order::Order;
@@ -24,6 +27,7 @@ use pmig_state::memory::staging::vessels::StagingVessels;
 use pmig_state::memory::strategy::BULK_BYTES;
 use pmig_state::restorer::tree_restorer::precopied::StagedMemory;
 use pmig_sys::kernel::PageTotals;
+use pmig_wire::file::FileKind;
 use pmig_wire::PAGE_SIZE;
 use std::fmt::Display;
 use std::io;
@@ -41,6 +45,54 @@ fn broken(error: io::Error) -> Failure {
 }
 
 impl HostDestination {
+    /// Returns whether there is room for `bytes` of pre-copied memory.
+    pub(crate) fn has_room(&self, bytes: u64) -> bool {
+        self.reservation.request(bytes);
+        // Staged pages exist once, stored ones twice.
+        PrecopiedPages::has_room(if self.can_stage() { bytes / 2 } else { bytes })
+    }
+
+    /// Receives pre-copied memory, and prebuilds the processes.
+    pub(crate) fn receive_precopy(
+        &mut self,
+        connection: &dyn Connection,
+    ) -> Result<Precopied, Failure> {
+        let Some((pages, all)) = self.receive_rounds(connection)? else {
+            return Ok(Precopied::Discarded);
+        };
+        self.ahead = Arc::new(all);
+        if self.may_defer {
+            self.prepare_postcopy();
+        }
+        Ok(Precopied::Pages(pages))
+    }
+
+    /// Opens the files that need not wait for the freeze. Follows [`Self::reach_home`].
+    pub(crate) fn preopen(&mut self) -> Result<(), Failure> {
+        // A vessel would time out before the client says why it has no link.
+        let is_served =
+            |of: &OpenFile| of.kind() == FileKind::Regular && self.tree.homefs.serves(&of.path);
+        if self.tree.files.iter().any(is_served) {
+            self.wait_for_home()?;
+        }
+        self.preopen_survey()
+    }
+
+    /// Builds what it can from the survey, if no memory is pre-copied.
+    pub(crate) fn prebuild(&mut self) {
+        // The freeze repeats what is missing, and fails if that does.
+        if let Err(error) = self.prebuild_survey() {
+            self.fail_precopy(format!(
+                "cannot build the processes before the freeze: {error}"
+            ));
+        }
+    }
+
+    /// Sets up post-copy while the processes still run on the source.
+    pub(crate) fn prepare_postcopy(&mut self) {
+        self.spare = PostcopyReceiver::new(self.ahead.clone()).ok();
+    }
+
     /// Returns whether private memory can be staged. A limit on the peer's memory would count forked pages many times.
     pub(super) fn can_stage(&self) -> bool {
         self.is_ordered && self.may_build_ahead()

@@ -16,6 +16,7 @@ use crate::host::source::HostSource;
 use crate::machine::Captured;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::HomeMode;
 use pmig_proto::ObstacleReport;
 use pmig_state::admission::records;
 use pmig_state::capture;
@@ -49,6 +50,7 @@ struct Surveyed<'a> {
     survey: &'a Tree,
     kernel: &'a mut dyn Kernel,
     ties: Option<&'a mut SourceTies>,
+    home: HomeMode,
     is_checkpoint: bool,
     redirects_vdso: bool,
 }
@@ -59,7 +61,9 @@ impl Selection for Surveyed<'_> {
     }
 
     fn outside_view(&mut self, tree: &mut Tree) -> Result<bool, Failure> {
-        self.ties.iter_mut().try_for_each(|ties| ties.lift(tree))?;
+        self.ties
+            .iter_mut()
+            .try_for_each(|ties| ties.lift(tree, self.home))?;
         Ok(true)
     }
 
@@ -83,15 +87,16 @@ impl HostSource {
         let description = Description {
             mode: CaptureMode::Frozen,
             copies: self.files.copies,
-            options: &self.options,
+            options: &self.plan.options,
             container: self.departure.container.as_ref(),
         };
         let mut selection = Surveyed {
             survey: &self.survey,
             kernel: self.frozen.kernel.as_mut(),
             ties: self.ties.as_mut(),
+            home: self.plan.options.home,
             is_checkpoint: self.saver.is_some(),
-            redirects_vdso: self.options.redirects_vdso,
+            redirects_vdso: self.plan.options.redirects_vdso,
         };
         let unreadable = || Failure::new(FailureCode::CaptureFailed, "cannot inspect the files");
         let entered = description.run(&mut tree, &mut selection)?;
@@ -151,7 +156,7 @@ impl HostSource {
             block_packets(frozen.kernel.as_mut(), frozen.session, addresses)?;
         }
         if let Some(ties) = &mut self.ties {
-            ties.begin(&self.machine, frozen, addresses)?;
+            ties.begin(&self.machine, frozen, addresses, self.plan.options.home)?;
         }
         let mut tree = own_tree(&frozen.kernel.capture(frozen.session, &frozen.pids)?)?;
         tree.addresses = addresses.to_vec();

@@ -135,13 +135,13 @@ impl PageSink for CheckpointSink<'_> {
 }
 
 impl HostSource {
-    /// See [`crate::machine::Source::save_ahead`].
+    /// Pre-copies into a checkpoint, with the offered files.
     pub(super) fn save_rounds(
         &mut self,
         rounds: &Rounds<'_>,
         writer: &mut Writer,
         progress: &mut dyn FnMut(PageTotals),
-    ) -> Result<(), Failure> {
+    ) -> Result<PageTotals, Failure> {
         let view = enter(self.view.as_ref())?;
         self.saver
             .iter_mut()
@@ -153,7 +153,7 @@ impl HostSource {
             kernel: self.machine.open()?,
             writer,
         };
-        self.run_rounds(rounds, &mut sink, progress).map(drop)
+        self.run_rounds(None, rounds, &mut sink, progress)
     }
 
     /// See [`crate::machine::Source::save`].

@@ -23,7 +23,7 @@ use pmig_wire::inet::OUTSIDE;
 impl HostSource {
     /// See [`Source::commit`].
     pub(super) fn park(mut self) -> Result<HostParked, Failure> {
-        self.finish_preparing()?;
+        self.prepare()?;
         self.undo_log.leaving = self.leaving_addresses()?;
         let mut supervisor = Entries::default();
         let job = self.machine.job(None, &self.survey, |_| None);
@@ -38,7 +38,7 @@ impl HostSource {
             .as_ref()
             .is_some_and(|own| own.is_attached)
         {
-            supervisor.attached_to = self.destination.take();
+            supervisor.attached_to = self.plan.destination.as_ref().map(ToString::to_string);
         }
         self.undo_log.set_runtime_entries(supervisor.clone());
         let ties = self.machine.transition(self.frozen.migration, Role::Source);
@@ -65,7 +65,6 @@ impl HostSource {
         } = self.memory;
         Ok(HostParked {
             machine: self.machine,
-            remains: None,
             kernel,
             session,
             pid: pids.first().copied().unwrap_or(0),

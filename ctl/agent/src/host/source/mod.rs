@@ -15,6 +15,7 @@ mod prepare;
 mod selection;
 pub mod survey;
 pub(crate) mod ties;
+mod vfork;
 
 use crate::host::common::enter;
 use crate::host::common::failure;
@@ -27,18 +28,18 @@ use crate::host::streams::Streams;
 use crate::machine::Captured;
 use crate::machine::Parked;
 use crate::machine::Rounds;
+use crate::machine::Route;
 use crate::machine::Source;
+use crate::plan::Plan;
 use crate::survey::Survey;
 use pmig_checkpoint::format::Description;
 use pmig_checkpoint::writer::Writer;
 use pmig_host::process_tree;
 use pmig_host::view::NamespaceView;
-use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
 use pmig_runtime::runtime::Departure;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::checkpoint::file_data::FileSaver;
@@ -72,7 +73,7 @@ const BATCH_BYTES: u64 = 32 * 1024 * 1024;
 pub(crate) struct HostSource {
     machine: HostMachine,
     frozen: Frozen,
-    options: MigrateOptions,
+    pub(crate) plan: Plan,
     /// The surveyed processes.
     survey: Tree,
     /// The captured processes, if files are copied.
@@ -80,15 +81,13 @@ pub(crate) struct HostSource {
     files: SourceFiles,
     /// What is removed once they run elsewhere.
     leftovers: Leftovers,
-    memory: SourceMemory,
+    pub(crate) memory: SourceMemory,
     /// The undo log of what leaves this host.
     undo_log: UndoLog,
     /// Their namespaces, if they differ from the host's.
     view: Option<NamespaceView>,
     /// What their supervisor has prepared.
     departure: Departure,
-    /// The host that they go to.
-    destination: Option<String>,
     /// What they leave on this host.
     ties: Option<SourceTies>,
     /// The file server, if this host becomes their home node.
@@ -112,21 +111,19 @@ struct SourceFiles {
 
 /// The pages that are sent.
 #[derive(Debug)]
-struct SourceMemory {
+pub(crate) struct SourceMemory {
     /// The page ranges to send, by PID and in sending order.
     ranges: Vec<(u32, Vec<PageRange>)>,
     /// Whether any memory is left for post-copy.
     has_postcopy: bool,
     /// The page store, which takes the pages that would be left for post-copy.
-    page_store: Option<PageStore>,
+    pub(crate) page_store: Option<PageStore>,
     /// The dirty trackers of the pre-copied processes and shmem files.
     tracked: Vec<PrecopyProcess>,
     shmem: Vec<PrecopyShmem>,
     failures: PrecopyFailures,
     /// Whether dirty tracking sees all writes to their memory.
     is_trackable: bool,
-    /// Whether pre-copy is directed by orders.
-    is_ordered: bool,
     streams: Streams,
     /// Moves the memory to the page cache, in case the processes return.
     departing: DepartingProcesses,
@@ -147,22 +144,7 @@ impl Source for HostSource {
             .map_err(pmig_proto::system_error("the files of the container"))
     }
 
-    fn use_options(&mut self, options: &MigrateOptions) {
-        self.options = options.clone();
-        if let Some(ties) = &mut self.ties {
-            ties.mode = options.home;
-        }
-    }
-
-    fn goes_to(&mut self, destination: &PeerAddress) {
-        self.destination = Some(destination.to_string());
-    }
-
-    fn use_orders(&mut self) {
-        self.memory.is_ordered = true;
-    }
-
-    fn finish_preparing(&mut self) -> Result<(), Failure> {
+    fn prepare(&mut self) -> Result<(), Failure> {
         let scope = self.export.as_mut().map_or(Ok(()), Export::wait_for_scope);
         scope.map_err(pmig_proto::system_error("the file server"))?;
         let known = self
@@ -173,24 +155,27 @@ impl Source for HostSource {
         known.map_err(failure(FailureCode::SystemError))
     }
 
-    fn use_shelf(&mut self, page_store: PageStore) {
-        self.memory.page_store = Some(page_store);
-    }
-
-    fn use_streams(&mut self, connections: &[Box<dyn Connection>]) -> Result<(), Failure> {
-        self.memory.streams = Streams::new(connections, || self.machine.open())?;
-        Ok(())
-    }
-
-    fn send_ahead(
+    fn precopy(
         &mut self,
-        rounds: &Rounds<'_>,
+        route: Route<'_>,
+        rounds: Option<&Rounds<'_>>,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure> {
-        self.send_rounds(rounds, progress)
+        let sent = match route {
+            Route::Checkpoint(writer) => {
+                rounds.map(|rounds| self.save_rounds(rounds, writer, progress))
+            }
+            Route::Host(streams, store) => {
+                let first = store.is_none().then(|| streams[0].as_ref());
+                self.memory.page_store = store;
+                self.open_streams(streams)?;
+                rounds.map(|rounds| self.send_rounds(first, rounds, progress))
+            }
+        };
+        Ok(sent.transpose()?.unwrap_or_default())
     }
 
-    fn forget_ahead(&mut self) {
+    fn forget_precopy(&mut self) {
         self.fail_precopy(&std::io::Error::other(
             "the destination has discarded the pages, and has logged why",
         ));
@@ -212,15 +197,6 @@ impl Source for HostSource {
             )),
             None => Ok(()),
         }
-    }
-
-    fn save_ahead(
-        &mut self,
-        rounds: &Rounds<'_>,
-        writer: &mut Writer,
-        progress: &mut dyn FnMut(PageTotals),
-    ) -> Result<(), Failure> {
-        self.save_rounds(rounds, writer, progress)
     }
 
     fn save(&mut self, writer: &mut Writer) -> Result<Description, Failure> {
@@ -251,7 +227,7 @@ impl Source for HostSource {
         Ok(())
     }
 
-    fn send_copies(
+    fn send_files(
         &mut self,
         survey: &Survey,
         wanted: &[u8],
@@ -272,22 +248,19 @@ impl Source for HostSource {
         Ok(sent)
     }
 
-    fn want(&mut self, wanted: &[u8]) -> Result<(), Failure> {
-        let _view = enter(self.view.as_ref())?;
-        let rest = self.files.deltas.rest(&self.tree, wants(wanted)?);
-        self.files.rest = rest.map_err(failure(FailureCode::CaptureFailed))?;
-        Ok(())
-    }
-
     fn capture(&mut self, least: Option<u64>) -> Result<Captured, Failure> {
         self.capture_frozen(least)
     }
 
-    fn send_pages(
+    fn transfer(
         &mut self,
+        wanted: Option<&[u8]>,
         connection: &dyn Connection,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure> {
+        if let Some(wanted) = wanted {
+            self.select_blocks(wanted)?;
+        }
         self.send_frozen(connection, progress)
     }
 

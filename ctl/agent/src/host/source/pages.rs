@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Sends the file data and the pages of frozen processes.
 
+use crate::host::common::enter;
 use crate::host::common::failure;
 use crate::host::source::batches;
 use crate::host::source::page_sink::store_error;
 use crate::host::source::ties;
+use crate::host::source::wants;
 use crate::host::source::HostSource;
 use crate::host::source::BATCH_BYTES;
 use crate::host::streams::Stream;
+use crate::host::streams::Streams;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -18,7 +21,24 @@ use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_sys::kernel::PageTotals;
 
 impl HostSource {
-    /// See [`crate::machine::Source::send_pages`].
+    /// Starts a thread for each page stream.
+    pub(crate) fn open_streams(
+        &mut self,
+        connections: &[Box<dyn Connection>],
+    ) -> Result<(), Failure> {
+        self.memory.streams = Streams::new(connections, || self.machine.open())?;
+        Ok(())
+    }
+
+    /// Finds the blocks of copied files that remain to be sent.
+    pub(crate) fn select_blocks(&mut self, wanted: &[u8]) -> Result<(), Failure> {
+        let _view = enter(self.view.as_ref())?;
+        let rest = self.files.deltas.rest(&self.tree, wants(wanted)?);
+        self.files.rest = rest.map_err(failure(FailureCode::CaptureFailed))?;
+        Ok(())
+    }
+
+    /// See [`crate::machine::Source::transfer`].
     pub(super) fn send_frozen(
         &mut self,
         connection: &dyn Connection,

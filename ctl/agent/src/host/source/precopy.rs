@@ -11,6 +11,7 @@ use crate::host::source::BATCH_BYTES;
 use crate::host::streams::lost;
 use crate::machine::Rounds;
 use crate::machine::Source;
+use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_state::image::process::Image;
 use pmig_state::memory::digests::skip_unchanged_pages;
@@ -52,22 +53,24 @@ fn bytes_of(all: &Pages) -> u64 {
 }
 
 impl HostSource {
-    /// See [`Source::send_ahead`].
+    /// Pre-copies on the page streams, of which `connection` is the first, or else to the page store.
     pub(crate) fn send_rounds(
         &mut self,
+        connection: Option<&dyn Connection>,
         rounds: &Rounds<'_>,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure> {
         // The rounds borrow `self` to freeze and thaw, so the sink is taken out meanwhile.
         let mut streams = std::mem::take(&mut self.memory.streams);
         let mut store = self.memory.page_store.take();
-        let sent = match (rounds.connection, &mut store) {
+        let sent = match (connection, &mut store) {
             (Some(_), _) => self.run_rounds(
+                connection,
                 rounds,
-                &mut StreamSink::new(&mut streams, self.memory.is_ordered),
+                &mut StreamSink::new(&mut streams, self.plan.is_ordered),
                 progress,
             ),
-            (None, Some(store)) => self.run_rounds(rounds, store, progress),
+            (None, Some(store)) => self.run_rounds(connection, rounds, store, progress),
             (None, None) => Ok(PageTotals::default()),
         };
         (self.memory.streams, self.memory.page_store) = (streams, store);
@@ -76,18 +79,18 @@ impl HostSource {
 
     pub(super) fn run_rounds(
         &mut self,
+        connection: Option<&dyn Connection>,
         rounds: &Rounds<'_>,
         sink: &mut dyn PageSink,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure> {
         let mut state = RoundState::default();
-        let mut replies = rounds
-            .connection
+        let mut replies = connection
             .map(|connection| connection.try_clone())
             .transpose()
             .map_err(lost)?;
         let mut splits_all = self.saver.is_none();
-        if let Some(replies) = replies.as_mut().filter(|_| self.memory.is_ordered) {
+        if let Some(replies) = replies.as_mut().filter(|_| self.plan.is_ordered) {
             let mut flags = [0; 2];
             replies.read_exact(&mut flags).map_err(lost)?;
             // With cached pages, one write to a whole huge page would waste 511 of them.

@@ -11,13 +11,14 @@ use crate::host::source::HostSource;
 use crate::host::source::SourceFiles;
 use crate::host::source::SourceMemory;
 use crate::host::streams::Streams;
+use crate::plan::Goal;
+use crate::plan::Plan;
 use crate::survey::Survey;
 use crate::ties;
 use pmig_host::process_tree;
 use pmig_host::view::NamespaceView;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::Target;
 use pmig_runtime::runtime::Departure;
@@ -35,14 +36,14 @@ use pmig_state::user::User;
 use std::io;
 
 impl HostSource {
-    /// See [`crate::machine::Machine::source`]. The processes go on here unless `is_leaving`.
+    /// See [`crate::machine::Machine::source`].
     pub(crate) fn new(
         machine: &HostMachine,
         migration: MigrationId,
-        target: &Target,
+        plan: &Plan,
         survey: &Survey,
-        is_leaving: bool,
     ) -> Result<Self, Failure> {
+        let (target, is_leaving) = (&plan.target, plan.goal != Goal::Checkpoint { stops: false });
         let known = own_tree(&survey.records)?;
         let job = machine.job(Some(migration), &known, |index| {
             Some(known.processes.get(index)?.host_pid())
@@ -60,7 +61,7 @@ impl HostSource {
             .as_ref()
             .map(|directory| UndoLog::new(directory, migration));
         let is_trackable = !rounds::has_untracked_writes(&known);
-        Ok(Self {
+        let mut source = Self {
             ties: SourceTies::of(&known),
             export: machine
                 .export(migration, &known)
@@ -68,7 +69,7 @@ impl HostSource {
             view: view_of(&known)?,
             machine: machine.clone(),
             frozen,
-            options: MigrateOptions::default(),
+            plan: plan.clone(),
             survey: known,
             tree: Tree::default(),
             files: SourceFiles {
@@ -84,20 +85,22 @@ impl HostSource {
                 failures: Default::default(),
                 shmem: Vec::new(),
                 is_trackable,
-                is_ordered: false,
                 streams: Streams::default(),
                 departing: DepartingProcesses::new(machine.page_cache.clone()),
             },
             undo_log: undo_log.unwrap_or_default(),
             departure,
-            destination: None,
             saver: None,
             reader: None,
-        })
+        };
+        if plan.goal != Goal::Host {
+            source.save_for(survey.pid, plan.user.as_ref())?;
+        }
+        Ok(source)
     }
 
     /// Has the processes, whose first is `pid`, go into a checkpoint of `user`.
-    pub(crate) fn save_for(&mut self, pid: u32, user: Option<&User>) -> Result<(), Failure> {
+    fn save_for(&mut self, pid: u32, user: Option<&User>) -> Result<(), Failure> {
         self.saver = Some(FileSaver::new(user.cloned()));
         self.reader = user.cloned();
         let tid = process_tree::first_alive(pid);

@@ -6,7 +6,8 @@ use crate::host::machine::HostMachine;
 use crate::host::source::describe::Description;
 use crate::host::source::describe::Selection;
 use crate::host::source::frozen::FreezeGuard;
-use crate::migrate::vfork::VforkChildren;
+use crate::host::source::vfork::VforkChildren;
+use crate::plan::Plan;
 use crate::survey::Survey;
 use pmig_core::obstacle;
 use pmig_host::found::Found;
@@ -14,8 +15,6 @@ use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
-use pmig_proto::MigrateExtras;
-use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_runtime::container::image::Container;
 use pmig_runtime::container::supervisor;
@@ -41,8 +40,7 @@ struct Selector<'a> {
     machine: &'a HostMachine,
     kernel: Option<Box<dyn Kernel>>,
     pids: &'a [u32],
-    extras: &'a MigrateExtras,
-    options: &'a MigrateOptions,
+    plan: &'a Plan,
     /// The addresses that move, if finding the ties has needed them and they still hold.
     addresses: Option<Vec<MovedAddress>>,
     /// Whether the parent would take the move for an exit.
@@ -53,7 +51,7 @@ struct Selector<'a> {
 
 impl Selector<'_> {
     fn copies_files(&self) -> bool {
-        self.extras
+        self.plan
             .copies
             .is_some_and(|mode| mode != CopyMode::Memory)
     }
@@ -72,7 +70,7 @@ impl Selection for Selector<'_> {
     fn outside_view(&mut self, tree: &mut Tree) -> Result<bool, Failure> {
         let failed = failure(FailureCode::CaptureFailed);
         mounts::capture::refuse_common(tree, self.pids);
-        self.addresses = match lift_ties(tree, self.extras, self.options) {
+        self.addresses = match lift_ties(tree, self.plan) {
             Err(CaptureError::Io { source, .. })
                 if source.raw_os_error() == Some(libc::EPERM) && ties::deputy::is_forbidden() =>
             {
@@ -83,24 +81,27 @@ impl Selection for Selector<'_> {
             lifted => lifted.map_err(&failed)?,
         };
         self.misleads_parent =
-            self.options.protects_parent() && ties::capture::misleads_parent(tree);
+            self.plan.options.protects_parent() && ties::capture::misleads_parent(tree);
         let _user = assume_user(tree)?;
-        self.found =
-            homefs::select::select(tree, self.copies_files(), self.options).map_err(&failed)?;
+        self.found = homefs::select::select(tree, self.copies_files(), &self.plan.options)
+            .map_err(&failed)?;
         // Inspecting its files would wait for the home node, or take them for this host's.
         Ok(tree.homefs.client.is_none() || !self.found.iter().any(Found::refuses))
     }
 
     fn in_view(&mut self, tree: &mut Tree) -> Result<(), Failure> {
         let (_user, copies_files) = (assume_user(tree)?, self.copies_files());
-        self.found
-            .extend(trees::select::select(tree, copies_files, self.options));
+        self.found.extend(trees::select::select(
+            tree,
+            copies_files,
+            &self.plan.options,
+        ));
         self.found
             .extend(trees::service_data::require(tree, copies_files));
         self.found.extend(homefs::select::lost_directories(
             tree,
             copies_files,
-            self.options,
+            &self.plan.options,
         ));
         Ok(())
     }
@@ -115,19 +116,18 @@ impl HostMachine {
         mut records: Vec<u8>,
         tree: Option<Result<Tree, ImageError>>,
         vforked: &VforkChildren,
-        (extras, options): (&MigrateExtras, &MigrateOptions),
+        plan: &Plan,
         mut still: Option<FreezeGuard>,
     ) -> Result<Survey, Failure> {
         let pid = pids.first().copied().unwrap_or(0);
         let (mut is_odd, mut unsupported) = (matches!(tree, Some(Err(_))), None);
-        let mut copies = extras.copies;
+        let (mut copies, options) = (plan.copies, &plan.options);
         let mut leaving = None;
         let mut selector = Selector {
             machine: self,
             kernel: None,
             pids,
-            extras,
-            options,
+            plan,
             addresses: None,
             misleads_parent: false,
             found: Vec::new(),
@@ -172,7 +172,7 @@ impl HostMachine {
             let may_offer = pids.len() > 1 || !tree.offered().is_empty();
             let may_offer = may_offer || !tree.copied.roots.is_empty();
             copies = copies.or(may_offer.then_some(mode));
-            let find = || inet::capture::migrating_addresses(&tree, &extras.addresses);
+            let find = || inet::capture::migrating_addresses(&tree, &plan.addresses);
             tree.addresses = selector
                 .addresses
                 .map_or_else(find, Ok)
@@ -217,20 +217,16 @@ impl HostMachine {
 }
 
 /// Takes the ties out of a survey. Returns the addresses that move, if it had to find them and they still hold.
-fn lift_ties(
-    tree: &mut Tree,
-    extras: &MigrateExtras,
-    options: &MigrateOptions,
-) -> Result<Option<Vec<MovedAddress>>, CaptureError> {
-    if !ties::capture::may_have_ties(tree, options.home) {
+fn lift_ties(tree: &mut Tree, plan: &Plan) -> Result<Option<Vec<MovedAddress>>, CaptureError> {
+    if !ties::capture::may_have_ties(tree, plan.options.home) {
         return Ok(None);
     }
     let has_addresses = ties::capture::may_relay_connections(tree);
     if has_addresses {
-        tree.addresses = inet::capture::migrating_addresses(tree, &extras.addresses)?;
+        tree.addresses = inet::capture::migrating_addresses(tree, &plan.addresses)?;
     }
     let sockets = tree.inet_sockets.len();
-    ties::capture::lift_running(tree, options.home)?;
+    ties::capture::lift_running(tree, plan.options.home)?;
     let addresses = std::mem::take(&mut tree.addresses);
     Ok((has_addresses && tree.inet_sockets.len() == sockets).then_some(addresses))
 }

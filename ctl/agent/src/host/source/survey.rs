@@ -11,7 +11,8 @@ use crate::host::source::admission::view_of;
 use crate::host::source::admission_retries::SurveyRetries;
 use crate::host::source::frozen::FreezeGuard;
 use crate::host::source::frozen::Frozen;
-use crate::migrate::vfork::VforkChildren;
+use crate::host::source::vfork::VforkChildren;
+use crate::plan::Plan;
 use crate::survey::Survey;
 use pmig_core::obstacle;
 use pmig_host::found::Found;
@@ -20,8 +21,6 @@ use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateExtras;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
@@ -42,12 +41,8 @@ const FROZEN_LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::f
 
 impl HostMachine {
     /// Surveys the target, retrying until the result is stable.
-    pub(crate) fn survey_until_stable(
-        &self,
-        target: &Target,
-        extras: &MigrateExtras,
-        options: &MigrateOptions,
-    ) -> Result<Survey, Failure> {
+    pub(crate) fn survey_until_stable(&self, plan: &Plan) -> Result<Survey, Failure> {
+        let (target, options) = (&plan.target, &plan.options);
         let mut vforked = VforkChildren::new();
         let mut retries = SurveyRetries::new();
         let (mut last, mut helpers) = (members(target)?, Vec::new());
@@ -108,8 +103,7 @@ impl HostMachine {
             if is_doubtful && !pids.iter().copied().all(is_stopped) {
                 continue;
             }
-            let wanted = (extras, options);
-            let described = self.describe(&pids, records, tree, &vforked, wanted, still);
+            let described = self.describe(&pids, records, tree, &vforked, plan, still);
             // They may have resumed before the survey was complete.
             let are_frozen = has_expired.is_some_and(|has_expired| !has_expired());
             if !are_frozen {

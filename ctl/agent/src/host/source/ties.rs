@@ -22,7 +22,6 @@ use pmig_wire::inet::MovedAddress;
 /// The ties of processes that had some at the survey. Others cannot get any, and pay nothing.
 #[derive(Debug)]
 pub(crate) struct SourceTies {
-    pub(crate) mode: HomeMode,
     /// Whether they had IP sockets.
     has_connections: bool,
     /// While they are frozen.
@@ -45,7 +44,6 @@ impl SourceTies {
         let has_sockets =
             channels.any(|spec| spec.endpoint.is_inet()) || !survey.inet_sockets.is_empty();
         Some(Self {
-            mode: HomeMode::Auto,
             has_connections: has_sockets && capture::may_relay_connections(survey),
             finder: None,
             found: None,
@@ -58,9 +56,10 @@ impl SourceTies {
         machine: &HostMachine,
         frozen: &mut Frozen,
         addresses: &[MovedAddress],
+        mode: HomeMode,
     ) -> Result<(), Failure> {
         self.thaw();
-        let finder = TieFinder::frozen(&frozen.pids, self.mode).map_err(failed)?;
+        let finder = TieFinder::frozen(&frozen.pids, mode).map_err(failed)?;
         let finder = self.finder.insert(finder);
         if !self.has_connections {
             return Ok(());
@@ -72,11 +71,11 @@ impl SourceTies {
     }
 
     /// Takes the ties out of the captured processes.
-    pub(super) fn lift(&mut self, tree: &mut Tree) -> Result<(), Failure> {
+    pub(super) fn lift(&mut self, tree: &mut Tree, mode: HomeMode) -> Result<(), Failure> {
         let finder = self
             .finder
             .as_mut()
-            .filter(|_| capture::may_have_ties(tree, self.mode));
+            .filter(|_| capture::may_have_ties(tree, mode));
         let duty = finder
             .map(|finder| finder.lift(tree))
             .transpose()

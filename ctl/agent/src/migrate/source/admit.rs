@@ -2,13 +2,15 @@
 //! The source's `negotiate` and `admit` phases.
 
 use crate::agent::Agent;
-use crate::api::MigrateRequest;
-use crate::cluster::unattended;
 use crate::migrate::container_image;
 use crate::migrate::private_copies;
+use crate::migrate::source::unattended;
 use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
 use crate::peer;
+use crate::plan::Plan;
+use crate::retry::Retries;
+use crate::retry::Step;
 use crate::survey::Survey;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::selection;
@@ -20,7 +22,6 @@ use pmig_net::transport::Connection;
 use pmig_proto::listed;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Obstacles;
 use pmig_proto::Purpose;
@@ -33,18 +34,8 @@ use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How often admission is retried for file obstacles, since a running process may have removed or replaced the files.
-const ADMISSION_RETRIES: usize = 5;
 /// How old a connection that was opened during the survey may be.
 const EARLY_LIMIT: Duration = Duration::from_secs(2);
-/// The obstacles that such transient files cause, or a signal handler.
-const TRANSIENT_OBSTACLES: [&str; 5] = [
-    destination::VDSO_BUSY.code,
-    destination::BUILD_DIFFERS.code,
-    destination::FILE_MISSING.code,
-    destination::FILE_DIFFERS.code,
-    destination::FILE_KIND_DIFFERS.code,
-];
 /// The obstacles of processes that are never migrated.
 const PROTECTED: [&str; 4] = [
     selection::KERNEL_THREAD.code,
@@ -56,23 +47,24 @@ const PROTECTED: [&str; 4] = [
 impl SourceRun<'_> {
     /// Surveys the processes, connects to the destination and measures the clock offset.
     pub(super) fn negotiate(&mut self) -> Result<(Survey, Vec<ObstacleReport>, Peer), Failure> {
-        let (agent, cancel, info) = (self.agent, self.cancel, self.info);
+        let (agent, cancel) = (self.agent, self.cancel);
         let (migration, address) = (self.migration, self.address.clone());
-        let (request, options, first) = (self.request, &mut self.options, &mut self.pid);
+        let (plan, first) = (&mut self.plan, &mut self.pid);
         self.phases.run(Phase::Negotiate, |phases| {
             let connect = || agent.transport.connect(&address, peer::CONNECT_LIMIT);
             let begin = Instant::now();
             let (survey, early) = thread::scope(|scope| {
                 // The survey of a program that has not run yet is short, and hardly ever a refusal.
-                let early = info
+                let early = plan
+                    .job
                     .is_new
                     .then(|| thread::Builder::new().spawn_scoped(scope, connect));
-                let survey = survey_target(agent, request, options);
+                let survey = survey_target(agent, plan);
                 (survey, early.and_then(|thread| thread.ok()?.join().ok()))
             });
             let mut survey = survey?;
             while agent.postcopy_table.finish(agent, survey.pid, cancel)? {
-                survey = survey_target(agent, request, options)?;
+                survey = survey_target(agent, plan)?;
             }
             *first = survey.pid;
             agent.registry.set_pid(migration, Role::Source, survey.pid);
@@ -87,7 +79,7 @@ impl SourceRun<'_> {
             if own.iter().any(ObstacleReport::refuses) && survey.is_odd {
                 return Err(refusal(own));
             }
-            let facts = info.add_to(agent.machine.facts()?);
+            let facts = plan.job.add_to(agent.machine.facts()?);
             // The destination does not wait long for the greeting.
             let early = early.filter(|early| early.is_err() || begin.elapsed() < EARLY_LIMIT);
             let mut connection = early.unwrap_or_else(connect)?;
@@ -106,8 +98,8 @@ impl SourceRun<'_> {
             let differences = agent.machine.compare(&welcome.facts, Role::Source)?;
             let local = local_address(connection.as_ref());
             let link = Link::start(connection, agent.options.link, cancel.clone()).map_err(lost)?;
-            if survey.narrow(options, &address, &welcome.facts) {
-                survey = survey_target(agent, request, options)?;
+            if survey.narrow(&mut plan.options, &address, &welcome.facts) {
+                survey = survey_target(agent, plan)?;
                 own.clone_from(&survey.obstacles);
             }
             if let Some(unknown) = survey.unknown_container(&welcome.facts) {
@@ -135,9 +127,9 @@ impl SourceRun<'_> {
         mut survey: Survey,
         mut own: Vec<ObstacleReport>,
     ) -> Result<(Vec<ObstacleReport>, Survey), Failure> {
-        let (agent, request, options) = (self.agent, self.request, &self.options);
+        let (agent, plan) = (self.agent, &self.plan);
         self.phases.run(Phase::Admit, |_| {
-            let mut asked = 0;
+            let mut retries = Retries::of(Step::Offer);
             loop {
                 own.extend(agent.machine.fit(&welcome.facts, &survey.records)?);
                 peer::send_offer(link, &survey)?;
@@ -145,17 +137,22 @@ impl SourceRun<'_> {
                 self.has_private_copies = private_copies::are_needed(&theirs);
                 self.sends_image = container_image::is_needed(&theirs);
                 let mut all = both_sides(own, theirs);
-                if options.is_unattended {
+                if plan.options.is_unattended {
                     unattended::tighten(&mut all);
                 }
-                asked += 1;
                 if !all.iter().any(ObstacleReport::refuses) {
                     return Ok((listed(all), survey));
                 }
-                if asked > ADMISSION_RETRIES || !are_transient(&all) {
+                // All of them count, also those that a report has no room for.
+                let refused = Failure {
+                    obstacles: all.clone(),
+                    ..refusal(all.clone())
+                };
+                if !retries.allow(&refused) {
                     return Err(refusal(all));
                 }
-                let next = survey_target(agent, request, options)?;
+                retries.back_off();
+                let next = survey_target(agent, plan)?;
                 // The processes have not changed, so the answer would not either.
                 if next.records == survey.records {
                     return Err(refusal(all));
@@ -168,26 +165,10 @@ impl SourceRun<'_> {
     }
 }
 
-/// Returns whether all refusals are the destination's, about what a running process may since have left: a file or the vDSO.
-pub(super) fn are_transient(obstacles: &[ObstacleReport]) -> bool {
-    obstacles
-        .iter()
-        .filter(|obstacle| obstacle.refuses())
-        .all(|obstacle| {
-            obstacle.side == Side::Destination
-                && TRANSIENT_OBSTACLES.contains(&obstacle.code.as_str())
-        })
-}
-
 /// Surveys the running processes, and adds the obstacles that apply to an unprivileged requester.
-fn survey_target(
-    agent: &Agent,
-    request: &MigrateRequest,
-    options: &MigrateOptions,
-) -> Result<Survey, Failure> {
-    let machine = &agent.machine;
-    let mut survey = machine.survey_with(&request.target, &request.luggage, options)?;
-    if let Some(user) = &request.user {
+fn survey_target(agent: &Agent, plan: &Plan) -> Result<Survey, Failure> {
+    let mut survey = agent.machine.survey(plan)?;
+    if let Some(user) = &plan.user {
         survey.user.clone_from(&user.name);
         // Records that form no valid tree are refused anyway.
         if !survey.is_odd {

@@ -1,142 +1,90 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The attempts at a request, each of one migration or of a [`Group`].
+//! The attempts at a request, each by a [`Group`] of one or more migrations.
 
 use crate::agent::Agent;
-use crate::api::MigrateRequest;
+use crate::clock::microseconds;
 use crate::commit::resolution;
 use crate::host::common::first_pid;
+use crate::migrate::group::Group;
 use crate::migrate::phases::Observer;
-use crate::migrate::source::admit;
-use crate::migrate::source::group::Group;
-use crate::migrate::source::microseconds;
 use crate::migrate::source::migrate_once;
-use crate::migrate::source::Order;
-use pmig_core::obstacle::destination;
-use pmig_core::phase::Phase;
+use crate::outcome::Migrated;
+use crate::plan::Plan;
+use crate::retry::Retries;
+use crate::retry::Step;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
-use pmig_proto::Owner;
 use pmig_proto::Target;
 use std::time::Instant;
 
-/// Migration attempts for a process whose files or PIDs were available at the survey, but not at the freeze.
-const ATTEMPTS: u32 = 5;
-
-/// Migrates the target of `request`.
+/// Migrates the target of `plan`.
 pub(crate) fn migrate(
     agent: &Agent,
-    (request, options, info): Order<'_>,
+    plan: &Plan,
     cancel: &Cancel,
     observer: Observer<'_>,
-) -> Result<MigrationReport, Failure> {
+) -> Result<Migrated, Failure> {
     let begin = Instant::now();
-    let address = PeerAddress::parse(&request.host, request.port)
+    let address = PeerAddress::parse(&plan.host, plan.port)
         .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
     if address.is_by_ssh() {
         resolution::answer_queries(agent, &address)?;
     }
-    let (members, mut attempt) = (agent.machine.group(&request.target)?, 1);
+    let (members, named) = members(agent, plan)?;
+    let mut retries = Retries::of(Step::Migration);
     loop {
-        let wanted = (request, options, info);
-        let result = match members.is_empty() {
-            true => migrate_once(
-                agent,
-                wanted,
-                (&address, None),
-                &cancel.attempt()?,
-                observer,
-            ),
-            false => migrate_together(agent, wanted, (&address, &members), cancel, observer),
-        };
-        match result {
-            // Only a container is refused this late for its survey, and each attempt copies its files.
-            Err(failure)
-                if attempt > 1
-                    && failure.phase == Phase::Prepare.name()
-                    && failure.code == FailureCode::NotMovable =>
-            {
-                return Err(failure)
-            }
-            Err(failure) if attempt < ATTEMPTS && is_transient(&failure) => attempt += 1,
+        let attempt = Group::run(cancel.attempts(members.len())?, |group, index, cancel| {
+            let observer: Observer<'_> = if index == named { observer } else { &|_| {} };
+            migrate_once(agent, &members[index], &address, group, cancel, observer)
+        });
+        match attempt {
+            Err(failure) if retries.allow(&failure) => retries.back_off(),
             Err(failure) => return Err(failure),
-            Ok(report) => {
-                return Ok(MigrationReport {
-                    total_us: microseconds(begin.elapsed()),
-                    ..report
-                })
+            Ok(mut all) => {
+                let mut migrated = all.remove(named);
+                for other in all {
+                    add_to(&mut migrated.report, other.report);
+                }
+                migrated.report.total_us = microseconds(begin.elapsed());
+                return Ok(migrated);
             }
         }
     }
 }
 
-/// Returns whether a migration failed because of a file that the process had open only at the freeze, or a PID that was
-/// taken meanwhile.
-fn is_transient(failure: &Failure) -> bool {
-    let was_admitted =
-        ![Phase::Negotiate.name(), Phase::Admit.name()].contains(&failure.phase.as_str());
-    let may_pass = match failure.code {
-        FailureCode::NotMovable => admit::are_transient(&failure.obstacles),
-        FailureCode::RestoreFailed => failure
-            .obstacles
-            .iter()
-            .any(|one| one.code == destination::PID_TAKEN.code),
-        _ => false,
-    };
-    may_pass && was_admitted && failure.owner == Owner::SourceRunning
-}
-
-/// Migrates the trees `members`, of which the target of `request` is one, and returns the report of that.
-fn migrate_together(
-    agent: &Agent,
-    (request, options, info): Order<'_>,
-    (address, members): (&PeerAddress, &[u32]),
-    cancel: &Cancel,
-    observer: Observer<'_>,
-) -> Result<MigrationReport, Failure> {
-    let named = first_pid(&request.target)?;
-    let reports = Group::run(cancel.attempts(members.len())?, |group, index, cancel| {
-        let request = MigrateRequest {
-            target: Target::Process(members[index]),
-            ..request.clone()
-        };
-        let options = MigrateOptions {
-            is_follower: index != 0,
-            ..options.clone()
-        };
-        let observer: Observer<'_> = if members[index] == named {
-            observer
-        } else {
-            &|_| {}
-        };
-        migrate_once(
-            agent,
-            (&request, &options, info),
-            (address, Some(group)),
-            cancel,
-            observer,
-        )
-    })?;
-    let (mut own, others): (Vec<_>, Vec<_>) =
-        reports.into_iter().partition(|report| report.pid == named);
-    let mut report = own.pop().ok_or_else(|| {
+/// Returns the plans of all trees that move together, and the index of the one that `plan` names.
+fn members(agent: &Agent, plan: &Plan) -> Result<(Vec<Plan>, usize), Failure> {
+    let pids = agent.machine.group(&plan.target)?;
+    if pids.is_empty() {
+        return Ok((vec![plan.clone()], 0));
+    }
+    let first = first_pid(&plan.target)?;
+    let ended = || {
         Failure::new(
             FailureCode::NoSuchProcess,
-            format!("{} has ended", request.target),
+            format!("{} has ended", plan.target),
         )
-    })?;
-    for other in others {
-        report.downtime_us = report.downtime_us.max(other.downtime_us);
-        report.bytes = report.bytes.saturating_add(other.bytes);
-        let news: Vec<_> = other
-            .obstacles
-            .into_iter()
-            .filter(|one| !report.obstacles.contains(one))
-            .collect();
-        report.obstacles.extend(news);
-    }
-    Ok(report)
+    };
+    let named = pids
+        .iter()
+        .position(|pid| *pid == first)
+        .ok_or_else(ended)?;
+    let member = |(index, pid)| {
+        let mut plan = plan.clone();
+        (plan.target, plan.options.is_follower) = (Target::Process(pid), index != 0);
+        plan
+    };
+    Ok((pids.into_iter().enumerate().map(member).collect(), named))
+}
+
+fn add_to(report: &mut MigrationReport, mut other: MigrationReport) {
+    report.downtime_us = report.downtime_us.max(other.downtime_us);
+    report.bytes = report.bytes.saturating_add(other.bytes);
+    other
+        .obstacles
+        .retain(|note| !report.obstacles.contains(note));
+    report.obstacles.extend(other.obstacles);
 }

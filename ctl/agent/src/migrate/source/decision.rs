@@ -1,17 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The commit on the source, and the phases after it.
 
-use crate::commit::doubt::Doubt;
-use crate::commit::doubt::Outcome;
 use crate::journal::Entry;
 use crate::machine::Parked;
 use crate::machine::Source;
 use crate::migrate::driver;
-use crate::migrate::driver::Unrecorded;
 use crate::migrate::phases::Phases;
 use crate::migrate::source::roll_back;
 use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
+use crate::shared::doubt::Doubt;
+use crate::shared::doubt::Outcome;
 use pmig_core::commit::State;
 use pmig_core::phase::Phase;
 use pmig_net::link::Link;
@@ -85,14 +84,7 @@ impl SourceRun<'_> {
                 return Err(Failure::new(FailureCode::SystemError, "no process"));
             };
             driver::commit(source, &mut parked, || {
-                if let Some(group) = group {
-                    return group.record(&agent.journal, (migration, entry.clone()));
-                }
-                let written = agent.journal.write(migration, entry.clone());
-                written.map_err(|error| Unrecorded {
-                    failure: error.into(),
-                    may_exist: agent.journal.is_broken(),
-                })
+                group.record(&agent.journal, (migration, entry.clone()))
             })?;
             decided = true;
             Ok(())
@@ -135,8 +127,7 @@ impl SourceRun<'_> {
                 })?;
         self.phases.run(Phase::Release, |_| {
             if let Some(copy) = parked.as_mut() {
-                copy.kill()?;
-                self.remains = copy.remains();
+                self.remains = copy.kill()?;
             }
             *parked = None;
             agent.journal.write(

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The freeze of a migration: its checks, and the limit of the downtime.
 
-use crate::cluster::unattended;
+use crate::clock::realtime_ns;
 use crate::machine::Captured;
 use crate::machine::Source;
 use crate::migrate::driver::Freeze;
 use crate::migrate::driver::Held;
 use crate::migrate::source::admit::refusal;
+use crate::migrate::source::unattended;
 use crate::migrate::source::SourceRun;
-use crate::peer;
 use indicatif::HumanBytes;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
@@ -55,23 +55,18 @@ fn until_decision(downtime: Duration) -> Duration {
 }
 
 impl SourceRun<'_> {
-    /// Returns the user's downtime limit, if any.
-    pub(crate) fn downtime(&self) -> Option<Duration> {
-        self.request.max_downtime_ms.map(Duration::from_millis)
-    }
-
     /// Fails if the downtime so far, and the wait for all pages that are left to post-copy, exceed the user's limit.
     pub(crate) fn ensure_within_limit(
         &self,
         frozen_at: i64,
         captured: &Captured,
     ) -> Result<(), Failure> {
-        let Some(limit) = self.downtime().filter(|_| captured.later_bytes != 0) else {
+        let Some(limit) = self.plan.max_downtime.filter(|_| captured.later_bytes != 0) else {
             return Ok(());
         };
         let rate = self.rate.or_else(|| self.agent.options.history.rate());
         let wait = POST_COPY.page_wait(captured.later_bytes, rate);
-        let frozen = u64::try_from(peer::realtime_ns() - frozen_at).unwrap_or(0);
+        let frozen = u64::try_from(realtime_ns() - frozen_at).unwrap_or(0);
         if Duration::from_nanos(frozen) + wait <= until_decision(limit) {
             return Ok(());
         }
@@ -85,7 +80,7 @@ impl SourceRun<'_> {
     /// Returns how long the freeze may take.
     pub(crate) fn freeze_deadline(&self) -> Duration {
         let usual = self.agent.options.freeze_deadline;
-        let wanted = self.downtime().map(until_decision);
+        let wanted = self.plan.max_downtime.map(until_decision);
         wanted.map_or(usual, |wanted| usual.min(wanted))
     }
 
@@ -96,14 +91,14 @@ impl SourceRun<'_> {
         facts: &[u8],
         notes: &[ObstacleReport],
     ) -> Result<Held<Option<Limit>>, Failure> {
-        let (machine, user) = (&self.agent.machine, self.request.user.as_ref());
+        let (machine, user) = (&self.agent.machine, self.plan.user.as_ref());
         let judge = |records: &[u8]| {
             let mut obstacles = machine.admit(records)?;
             obstacles.extend(machine.fit(facts, records)?);
             if let Some(user) = user {
                 obstacles.extend(user.judge(records)?);
             }
-            if self.options.is_unattended {
+            if self.plan.options.is_unattended {
                 // They say what is served from the home node.
                 obstacles.extend_from_slice(notes);
                 unattended::tighten(&mut obstacles);
@@ -113,7 +108,7 @@ impl SourceRun<'_> {
                 false => Ok(()),
             }
         };
-        let (cancel, downtime) = (self.cancel, self.downtime());
+        let (cancel, downtime) = (self.cancel, self.plan.max_downtime);
         let freeze = Freeze {
             deadline: self.freeze_deadline(),
             cancel,

@@ -2,10 +2,11 @@
 //! The pre-copy phase on the source, which also measures the link's rate.
 
 use crate::machine::Rounds;
+use crate::machine::Route;
 use crate::machine::Source;
+use crate::migrate::causes::reason_or;
 use crate::migrate::page_link::PageLink;
 use crate::migrate::phases::Phases;
-use crate::migrate::source::reason_or;
 use crate::migrate::source::SourceRun;
 use crate::peer::connect_for;
 use pmig_core::phase::Phase;
@@ -60,20 +61,12 @@ impl SourceRun<'_> {
             };
         }
         let (strategy, streams, meter) = (self.strategy, self.streams, Meter::default());
-        let mut opened = self.first_stream.take();
-        let mut send = |phases: &Phases<'_>| {
+        let (opened, store) = (self.first_stream.take(), self.page_store.take());
+        let send = |phases: &Phases<'_>| {
             let connect = |purpose| connect_for(agent, &address, purpose, cancel);
-            let first = opened
-                .take()
-                .unwrap_or_else(|| connect(Purpose::Pages(migration)))?;
+            let first = opened.unwrap_or_else(|| connect(Purpose::Pages(migration)))?;
             let others = (1..streams).map(|_| connect(Purpose::Stripes(migration)));
-            let pages = PageLink::new(first, others, cancel, |all| source.use_streams(all))?;
-            // Wait before the freeze, so that data in flight and the start of the receiving threads add no downtime.
-            let wait = || link.receive::<PagesSent>(agent.options.step_limit);
-            if !strategy.sends_ahead {
-                wait()?;
-                return Ok((PageTotals::default(), pages));
-            }
+            let pages = PageLink::new(first, others, cancel)?;
             let begun = |number, bytes| {
                 meter.total.set(meter.bytes.get() + bytes);
                 meter.since.set(meter.since.get().or(Some(Instant::now())));
@@ -85,21 +78,24 @@ impl SourceRun<'_> {
                 });
             };
             let rounds = Rounds {
-                connection: Some(pages.first.as_ref()).filter(|_| !strategy.needs_store),
                 begun: &begun,
                 cancel,
                 deadline,
                 slows_down: strategy.slows_down,
             };
-            let sent = source.send_ahead(&rounds, &mut |sent| {
+            let has_route = store.is_some() || !strategy.needs_store;
+            let rounds = (strategy.sends_ahead && has_route).then_some(&rounds);
+            let sent = source.precopy(Route::Host(&pages.all, store), rounds, &mut |sent| {
                 meter.bytes.set(sent.bytes);
                 let (done, total) = (sent.bytes, meter.total.get().max(sent.bytes));
                 phases.report(Progress::Bytes { done, total });
             })?;
             // Later pages are not compressed, so the rate is based on the bytes on the wire.
             meter.bytes.set(sent.bytes);
-            if wait()?.pages != sent.pages && !strategy.needs_store {
-                source.forget_ahead();
+            // Wait before the freeze, so that data in flight and the start of the receiving threads add no downtime.
+            let received: PagesSent = link.receive(agent.options.step_limit)?;
+            if strategy.sends_ahead && received.pages != sent.pages && !strategy.needs_store {
+                source.forget_precopy();
             }
             Ok((sent, pages))
         };
@@ -115,7 +111,7 @@ impl SourceRun<'_> {
         })?;
         self.rate = meter.rate();
         if let Some(rate) = self.rate {
-            self.strategy = strategy.for_link(rate, self.downtime());
+            self.strategy = strategy.for_link(rate, self.plan.max_downtime);
         }
         Ok(sent)
     }

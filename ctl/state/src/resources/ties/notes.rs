@@ -48,18 +48,15 @@ pub fn kinds(image: &TiesImage) -> Vec<String> {
     all.map(|(_, kind, _)| (*kind).to_owned()).collect()
 }
 
-/// Returns the notes of the admission that still hold, given the `remarks` of the destination.
-pub fn remaining(mut notes: Vec<ObstacleReport>, remarks: &[String]) -> Vec<ObstacleReport> {
-    if remarks.iter().any(|remark| remark == pmig_proto::CAME_HOME) {
-        let others = [
-            &source::LOCAL_SERVICES,
-            &source::LISTENER_LEAVES,
-            &PID_TAKEN,
-        ];
-        let gone = || KINDS.iter().map(|(obstacle, ..)| obstacle).chain(&others);
-        notes.retain(|note| gone().all(|obstacle| obstacle.code != note.code));
-    }
-    notes
+/// Drops the notes of the admission that no longer hold for a process in its deputy's place.
+pub fn drop_after_homecoming(notes: &mut Vec<ObstacleReport>) {
+    let others = [
+        &source::LOCAL_SERVICES,
+        &source::LISTENER_LEAVES,
+        &PID_TAKEN,
+    ];
+    let gone = || KINDS.iter().map(|(obstacle, ..)| obstacle).chain(&others);
+    notes.retain(|note| gone().all(|obstacle| obstacle.code != note.code));
 }
 
 /// Returns a note for each tie, and notes on what the ties may make the user expect wrongly.

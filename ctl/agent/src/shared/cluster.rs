@@ -28,7 +28,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_sys::sync::lock;
 
-use crate::cluster::residents::Residents;
+use crate::residents::Residents;
 
 /// How long a live node may take to answer a packet.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
@@ -40,26 +40,26 @@ const QUERY_BATCH: usize = 64;
 const JOIN_TIME: Duration = Duration::from_secs(5);
 
 /// The trader, with what it sends by.
-pub(super) struct Member {
-    pub(super) trader: Trader,
-    pub(super) envelopes: Envelopes,
-    pub(super) socket: Arc<UdpSocket>,
-    pub(super) since: Instant,
+pub(crate) struct Member {
+    pub(crate) trader: Trader,
+    pub(crate) envelopes: Envelopes,
+    pub(crate) socket: Arc<UdpSocket>,
+    pub(crate) since: Instant,
 }
 
 pub(crate) struct Cluster {
     /// `None` while this host does not gossip.
-    pub(super) member: Mutex<Option<Member>>,
-    pub(super) trust: OnceLock<Arc<Trust>>,
+    pub(crate) member: Mutex<Option<Member>>,
+    pub(crate) trust: OnceLock<Arc<Trust>>,
     /// Notified when gossip starts, and for each packet that arrives.
-    pub(super) changed: Condvar,
-    pub(super) balancer: Mutex<Balancer>,
+    pub(crate) changed: Condvar,
+    pub(crate) balancer: Mutex<Balancer>,
     /// Peers of migrations. Nodes that joined before there was gossip have no other seed.
-    pub(super) callers: Mutex<BTreeSet<SocketAddr>>,
+    pub(crate) callers: Mutex<BTreeSet<SocketAddr>>,
     /// A node with a newer revocation list.
-    pub(super) newer_list: Mutex<Option<SocketAddr>>,
+    pub(crate) newer_list: Mutex<Option<SocketAddr>>,
     /// Whether the owner of this workstation is using it.
-    pub(super) is_in_use: AtomicBool,
+    pub(crate) is_in_use: AtomicBool,
     pub(crate) residents: Residents,
     epoch: Instant,
 }
@@ -85,12 +85,12 @@ impl Cluster {
         }
     }
 
-    pub(super) fn now(&self) -> Duration {
+    pub(crate) fn now(&self) -> Duration {
         self.epoch.elapsed()
     }
 
     /// Calls the trader, and sends its packets.
-    pub(super) fn trade<T>(&self, call: impl FnOnce(&mut Trader) -> T) -> Result<T, Failure> {
+    pub(crate) fn trade<T>(&self, call: impl FnOnce(&mut Trader) -> T) -> Result<T, Failure> {
         let mut member = lock(&self.member);
         let text = "this host's agent does not gossip: join a cluster (`pmigctl trust --help`), or see its log";
         let Member {
@@ -148,14 +148,14 @@ impl Cluster {
     }
 
     /// Returns all nodes by name, as gossip has left them.
-    pub(super) fn known(&self) -> Result<Vec<Node>, Failure> {
+    pub(crate) fn known(&self) -> Result<Vec<Node>, Failure> {
         let mut all = self.trade(|trader| [trader.others(None), vec![trader.local()]].concat())?;
         all.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(all)
     }
 
     /// Like [`Self::known`], after asking for the offers that are older than `max_age`.
-    pub(super) fn nodes(&self, max_age: Duration) -> Result<Vec<Node>, Failure> {
+    pub(crate) fn nodes(&self, max_age: Duration) -> Result<Vec<Node>, Failure> {
         // `trust join` may have just returned.
         let is_starting = |member: &mut Option<Member>| {
             member.is_none() && self.trust.get().is_some_and(|trust| trust.exists())
@@ -197,7 +197,7 @@ impl Cluster {
     }
 
     /// Reserves room for a job. Returns `None` if the host refuses.
-    pub(super) fn reserve(
+    pub(crate) fn reserve(
         &self,
         node: &Node,
         bid: Bid,
@@ -219,7 +219,7 @@ impl Cluster {
 }
 
 /// Releases a reservation when dropped.
-pub(super) struct ReservationGuard<'a>(&'a Cluster, Ticket);
+pub(crate) struct ReservationGuard<'a>(&'a Cluster, Ticket);
 
 impl Drop for ReservationGuard<'_> {
     fn drop(&mut self) {

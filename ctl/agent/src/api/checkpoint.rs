@@ -23,7 +23,7 @@ pub fn claim_file(checkpoint: MigrationId) -> String {
 }
 
 /// Returns the checkpoint that the file `name` claims, if it is such a file.
-pub(super) fn claimed_id(name: &str) -> Option<MigrationId> {
+pub(crate) fn claimed_id(name: &str) -> Option<MigrationId> {
     name.strip_prefix(".pmig-claim-")?.parse().ok()
 }
 

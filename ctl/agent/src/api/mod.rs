@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Requests and replies between `pmigctl` and the agent of its host.
 
-use crate::checkpoint::api::CheckpointReport;
-use crate::checkpoint::api::CheckpointRequest;
-use crate::checkpoint::api::RestoreReport;
-use crate::checkpoint::api::RestoreRequest;
-use crate::checkpoint::api::ScheduleReport;
-use crate::cluster::api::Placement;
-use crate::cluster::api::Query;
+pub mod checkpoint;
+pub mod cluster;
+
+use crate::api::checkpoint::CheckpointReport;
+use crate::api::checkpoint::CheckpointRequest;
+use crate::api::checkpoint::RestoreReport;
+use crate::api::checkpoint::RestoreRequest;
+use crate::api::checkpoint::ScheduleReport;
+use crate::api::cluster::Placement;
+use crate::api::cluster::Query;
 use crate::history::HistoryRecord;
 use pmig_proto::ActiveMigration;
 use pmig_proto::Body;

@@ -24,41 +24,41 @@ use std::path::PathBuf;
 const SCHEMA: Schema = Schema(1);
 
 /// Names a record: the migration that made the deputy or the proxy, and this host's role in it.
-pub(super) type Key = (MigrationId, Role);
+pub(crate) type Key = (MigrationId, Role);
 
 /// One end of a relay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Record {
-    pub(super) migration: MigrationId,
+pub(crate) struct Record {
+    pub(crate) migration: MigrationId,
     /// The deputy or the proxy.
-    pub(super) process: Process,
+    pub(crate) process: Process,
     /// Whether the migration has succeeded. Until then the record is removed if that is aborted. A recalled deputy is no
     /// longer active when its process is about to be thawed.
-    pub(super) is_active: bool,
+    pub(crate) is_active: bool,
     /// Whether it is the caller of a restore. Its user may control it, so it is never recalled.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_caller: bool,
+    pub(crate) is_caller: bool,
     /// The kinds of its ties, as in [`pmig_state::resources::ties::notes::KINDS`].
-    pub(super) ties: Vec<String>,
-    pub(super) end: End,
+    pub(crate) ties: Vec<String>,
+    pub(crate) end: End,
     /// Set from before a deputy is recalled until it is served again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) recall: Option<Recall>,
+    pub(crate) recall: Option<Recall>,
 }
 
 /// A deputy whose task may be a vessel.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Recall {
+pub(crate) struct Recall {
     /// The migration that brings its process home, unless that has failed.
-    pub(super) by: Option<MigrationId>,
+    pub(crate) by: Option<MigrationId>,
     /// The inode numbers of the mailboxes that it may have as a deputy.
-    pub(super) mailboxes: [u64; 2],
+    pub(crate) mailboxes: [u64; 2],
 }
 
 /// What differs between the two ends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum End {
+pub(crate) enum End {
     Deputy {
         /// How to make it, until it exists.
         plan: Option<DeputyPlan>,
@@ -105,7 +105,7 @@ fn path(directory: &Path, (migration, role): Key) -> PathBuf {
 }
 
 impl Record {
-    pub(super) fn key(&self) -> Key {
+    pub(crate) fn key(&self) -> Key {
         match self.end {
             End::Deputy { .. } | End::FileServer { .. } => (self.migration, Role::Source),
             End::Proxy { .. } | End::FileClient { .. } => (self.migration, Role::Destination),
@@ -113,7 +113,7 @@ impl Record {
     }
 
     /// Returns the PID by which the user knows the relay.
-    pub(super) fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         match &self.end {
             End::Deputy { .. } => self.process.pid,
             End::Proxy { root, .. } => root.pid,
@@ -122,7 +122,7 @@ impl Record {
     }
 
     /// Replaces its file atomically. With `sync` that outlives a crash of the host too.
-    pub(super) fn write(&self, directory: &Path, sync: bool) -> io::Result<()> {
+    pub(crate) fn write(&self, directory: &Path, sync: bool) -> io::Result<()> {
         let mut builder = DirBuilder::new();
         builder.recursive(true).mode(0o700).create(directory)?;
         let path = path(directory, self.key());
@@ -135,7 +135,7 @@ impl Record {
     }
 
     /// Makes what has been written for `key` survive a crash of this host, unless it has been removed.
-    pub(super) fn sync(directory: &Path, key: Key) -> io::Result<()> {
+    pub(crate) fn sync(directory: &Path, key: Key) -> io::Result<()> {
         match File::open(path(directory, key)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             file => file?
@@ -144,17 +144,17 @@ impl Record {
         }
     }
 
-    pub(super) fn remove(directory: &Path, key: Key) -> io::Result<()> {
+    pub(crate) fn remove(directory: &Path, key: Key) -> io::Result<()> {
         fs::remove_file(path(directory, key))
     }
 
     /// Returns whether there is a file for `key`, even one that cannot be read.
-    pub(super) fn exists(directory: &Path, key: Key) -> io::Result<bool> {
+    pub(crate) fn exists(directory: &Path, key: Key) -> io::Result<bool> {
         path(directory, key).try_exists()
     }
 
     /// Reads all records. A file that cannot be read is passed to `log`, and left as it is.
-    pub(super) fn all(directory: &Path, log: impl Fn(&io::Error) + Copy) -> Vec<Self> {
+    pub(crate) fn all(directory: &Path, log: impl Fn(&io::Error) + Copy) -> Vec<Self> {
         let entries = fs::read_dir(directory).unless_gone().inspect_err(log);
         let entries = entries.unwrap_or_default().into_iter().flatten();
         let entries = entries.filter_map(|entry| entry.inspect_err(log).ok());

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The whole protocol between two agents on fake machines: whatever fails, exactly one copy runs.
 
+#[path = "../common/mod.rs"]
 mod common;
+mod released_traits;
 
 use common::*;
 use pmig_agent::agent;

@@ -1,18 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Migrations that succeed or fail together: those of the containers of a pod.
+//! Migrations that succeed or fail together: those of the containers of a pod. Any other is a group of one.
 //!
 //! Each is an ordinary migration on its own thread, and the destination knows the others only as [`siblings`]. They keep in step
 //! by [`Group::agree`], and the source records all their decisions with one atomic write of its journal.
 
-use crate::commit::siblings;
 use crate::journal::Entry;
 use crate::journal::Journal;
-use crate::migrate::driver::Unrecorded;
+use crate::outcome::Migrated;
+use crate::siblings;
 use pmig_net::cancel::Cancel;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
-use pmig_proto::MigrationReport;
 use pmig_proto::Owner;
 use pmig_sys::sync::lock;
 use std::panic;
@@ -26,6 +25,14 @@ use std::time::Duration;
 
 /// How often a member that waits looks whether it has been cancelled.
 const TICK: Duration = Duration::from_millis(50);
+
+/// A decision that could not be recorded.
+#[derive(Clone)]
+pub(crate) struct Unrecorded {
+    pub(crate) failure: Failure,
+    /// Whether the record may exist all the same.
+    pub(crate) may_exist: bool,
+}
 
 #[derive(Default)]
 struct State {
@@ -49,16 +56,24 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Runs `migrate` for each of `tokens` at once, with its index. Returns their reports, or what has stopped them.
-    pub(super) fn run(
-        tokens: Vec<Cancel>,
-        migrate: impl Fn(&Self, usize, &Cancel) -> Result<MigrationReport, Failure> + Sync,
-    ) -> Result<Vec<MigrationReport>, Failure> {
-        let group = Self {
+    /// Creates a group with a member for each of `tokens`.
+    pub(crate) fn new(tokens: Vec<Cancel>) -> Self {
+        Self {
             tokens,
             state: Mutex::default(),
             changed: Condvar::new(),
-        };
+        }
+    }
+
+    /// Runs `migrate` for each of `tokens` at once, with its index. Returns their reports, or what has stopped them.
+    pub(super) fn run(
+        tokens: Vec<Cancel>,
+        migrate: impl Fn(&Self, usize, &Cancel) -> Result<Migrated, Failure> + Sync,
+    ) -> Result<Vec<Migrated>, Failure> {
+        let group = Self::new(tokens);
+        if let [token] = group.tokens.as_slice() {
+            return Ok(vec![migrate(&group, 0, token)?]);
+        }
         let panicked = |_| Failure::new(FailureCode::SystemError, "a thread has panicked");
         let member = |index, token| {
             let result = panic::catch_unwind(AssertUnwindSafe(|| migrate(&group, index, token)));
@@ -88,6 +103,7 @@ impl Group {
         let moved: Vec<String> = results
             .iter()
             .flatten()
+            .map(|migrated| &migrated.report)
             .filter(|one| !one.dry_run)
             .map(|one| format!("{} as {}", one.pid, one.destination_pid))
             .collect();
@@ -143,6 +159,9 @@ impl Group {
     /// Waits until all members have got here, and returns whether all say yes. Fails if one of them has failed, or `cancel` is
     /// tripped.
     pub(crate) fn agree(&self, vote: bool, cancel: &Cancel) -> Result<bool, Failure> {
+        if self.size() == 1 {
+            return Ok(vote);
+        }
         let mut state = lock(&self.state);
         let question = state.outcomes.len();
         state.votes.push(vote);
@@ -206,6 +225,7 @@ mod tests {
     use super::*;
     use pmig_core::commit::State;
     use pmig_net::transport::address::PeerAddress;
+    use pmig_proto::MigrationReport;
     use pmig_proto::Role;
 
     /// Has three members decide, unless one `fails` first. Returns the result, and how many decisions the next agent finds.
@@ -238,7 +258,7 @@ mod tests {
                     (group.join(MigrationId::random().expect("an ID")), entry),
                 );
                 recorded
-                    .map(|()| MigrationReport::default())
+                    .map(|()| Migrated::default())
                     .map_err(|unrecorded| unrecorded.failure)
             },
         );
@@ -270,11 +290,11 @@ mod tests {
             Group::run(
                 Cancel::new().attempts(2).expect("tokens"),
                 |_, index, _| match index {
-                    0 => Ok(MigrationReport {
+                    0 => Ok(Migrated::decode(MigrationReport {
                         pid: 5,
                         destination_pid: 7,
                         ..MigrationReport::default()
-                    }),
+                    })),
                     _ => Err(Failure::new(FailureCode::RestoreFailed, "not thawed")
                         .owned_by(Owner::SourceRunning)),
                 },

@@ -2,20 +2,20 @@
 //! `undrain --recall`: the home node asks the hosts of the jobs that `drain --temporary` has sent away to send them back.
 
 use crate::agent::Agent;
-use crate::api::MigrateRequest;
+use crate::api::cluster::Answer;
 use crate::api::Recalled;
-use crate::cluster::api::Answer;
+use crate::outcome::Migrated;
 use crate::peer;
-use crate::ties::record::End;
-use crate::ties::record::Record;
-use crate::ties::table::TieTable;
+use crate::plan::Plan;
+use crate::tie_table::record::End;
+use crate::tie_table::record::Record;
+use crate::tie_table::table::TieTable;
 use crate::ties::whereabouts;
 use pmig_net::cancel::Cancel;
 use pmig_proto::read_body;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
 use pmig_proto::Purpose;
@@ -97,17 +97,14 @@ pub(crate) fn answer(agent: &Agent, export: MigrationId) -> Result<MigrationRepo
         };
         let is_alive = || client_of(root).map_err(system_error("the process"));
         if origin.migration == export && root != 0 && is_alive()? == Some(record.process.pid) {
-            let request = MigrateRequest {
+            let plan = Plan {
                 host: origin.host,
                 port: origin.port,
-                ..MigrateRequest::of(Target::Process(root))
+                ..Plan::of(Target::Process(root))
             };
-            return agent.migrate_with(
-                &request,
-                &MigrateOptions::default(),
-                &Cancel::new(),
-                &|_| {},
-            );
+            return agent
+                .migrate_to_host(plan, &Cancel::new(), &|_| {})
+                .map(Migrated::encode);
         }
     }
     let text = "its first process has ended, or that host restricts this one to users: migrate it from there";

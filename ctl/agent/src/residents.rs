@@ -47,7 +47,7 @@ pub(crate) struct JobInfo {
     pub(crate) is_balanced: bool,
     /// Whether a person has named its host.
     pub(crate) is_pinned: bool,
-    /// See [`crate::cluster::api::Placement`].
+    /// See [`crate::api::cluster::Placement`].
     pub(crate) is_new: bool,
     pub(crate) labels: Vec<String>,
     /// As last measured. At home it cannot be, and the job would be sent away again.
@@ -80,7 +80,7 @@ pub(crate) struct Resident {
 }
 
 impl Resident {
-    pub(super) fn residence(&self) -> Duration {
+    pub(crate) fn residence(&self) -> Duration {
         UNIX_EPOCH
             .elapsed()
             .unwrap_or_default()
@@ -107,7 +107,7 @@ pub(crate) struct Residents {
 }
 
 impl Residents {
-    pub(super) fn load(state_directory: Option<&Path>) -> Self {
+    pub(crate) fn load(state_directory: Option<&Path>) -> Self {
         let mut path = state_directory.map(|directory| directory.join(FILE_NAME));
         let bytes = path.as_ref().map(|path| fs::read(path).unless_gone());
         let bytes = bytes.unwrap_or(Ok(None)).unwrap_or_else(|error| {
@@ -137,7 +137,7 @@ impl Residents {
         lock(&self.state)
     }
 
-    pub(super) fn all(&self) -> Vec<Resident> {
+    pub(crate) fn all(&self) -> Vec<Resident> {
         let mut state = self.lock();
         state.all.retain(Resident::is_here);
         state.all.clone()
@@ -164,7 +164,7 @@ impl Residents {
         )
     }
 
-    pub(super) fn set_relay_cost(&self, pid: u32, cost: f32) {
+    pub(crate) fn set_relay_cost(&self, pid: u32, cost: f32) {
         self.lock()
             .all
             .iter_mut()
@@ -227,7 +227,7 @@ mod tests {
 
     #[test]
     fn version_1_opens_whole() {
-        let golden = include_str!("../../tests/residents-1.json").trim_end();
+        let golden = include_str!("../tests/residents-1.json").trim_end();
         let all: Vec<Resident> = SCHEMA.parse_all(golden.as_bytes()).expect("it parses");
         assert_eq!(
             (all[0].process.pid, all[0].info.home.as_str()),

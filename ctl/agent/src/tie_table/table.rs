@@ -21,15 +21,15 @@ use pmig_net::transport::Connection;
 use pmig_proto::Role;
 use pmig_proto::TieReport;
 
-use crate::ties::failures::Failures;
-use crate::ties::record::End;
-use crate::ties::record::Key;
-use crate::ties::record::Record;
+use crate::tie_table::failures::Failures;
+use crate::tie_table::record::End;
+use crate::tie_table::record::Key;
+use crate::tie_table::record::Record;
 
 /// A connection from a proxy's agent, for the thread of its deputy, and the caller's [`Origin::epoch`].
 ///
 /// [`Origin::epoch`]: pmig_relay::spec::Origin::epoch
-pub(super) type Caller = (Box<dyn Connection>, u32);
+pub(crate) type Caller = (Box<dyn Connection>, u32);
 
 #[derive(Debug)]
 struct Entry {
@@ -55,7 +55,7 @@ pub struct TieTable {
     directory: PathBuf,
     state: Mutex<State>,
     changed: Condvar,
-    pub(super) failures: Failures,
+    pub(crate) failures: Failures,
 }
 
 impl TieTable {
@@ -87,43 +87,43 @@ impl TieTable {
     }
 
     /// Tells the user of a failure of the relay of `record`.
-    pub(super) fn report(&self, record: &Record, message: &str) {
+    pub(crate) fn report(&self, record: &Record, message: &str) {
         self.failures
             .report(record.migration, record.pid(), message);
     }
 
-    pub(super) fn records(&self) -> Vec<Record> {
+    pub(crate) fn records(&self) -> Vec<Record> {
         let state = self.lock();
         let all = state.entries.values();
         all.map(|entry| entry.record.clone()).collect()
     }
 
-    pub(super) fn get(&self, key: Key) -> Option<Record> {
+    pub(crate) fn get(&self, key: Key) -> Option<Record> {
         let state = self.lock();
         state.entries.get(&key).map(|entry| entry.record.clone())
     }
 
-    pub(super) fn directory(&self) -> &Path {
+    pub(crate) fn directory(&self) -> &Path {
         &self.directory
     }
 
     /// Returns `None` without such a record.
-    pub(super) fn is_linked(&self, key: Key) -> Option<bool> {
+    pub(crate) fn is_linked(&self, key: Key) -> Option<bool> {
         Some(self.lock().entries.get(&key)?.links != 0)
     }
 
-    pub(super) fn has(&self, key: Key) -> bool {
+    pub(crate) fn has(&self, key: Key) -> bool {
         self.lock().entries.contains_key(&key)
     }
 
-    pub(super) fn insert(&self, record: Record) -> io::Result<()> {
+    pub(crate) fn insert(&self, record: Record) -> io::Result<()> {
         record.write(&self.directory, false)?;
         self.lock().entries.insert(record.key(), Entry::new(record));
         Ok(())
     }
 
     /// Changes a record, if it exists. See [`Record::write`] for `sync`.
-    pub(super) fn update(
+    pub(crate) fn update(
         &self,
         key: Key,
         sync: bool,
@@ -138,7 +138,7 @@ impl TieTable {
     }
 
     /// Removes a record, which ends its thread.
-    pub(super) fn remove(&self, key: Key) {
+    pub(crate) fn remove(&self, key: Key) {
         let mut state = self.lock();
         if state.entries.remove(&key).is_some() {
             if let Err(error) = Record::remove(&self.directory, key) {
@@ -149,7 +149,7 @@ impl TieTable {
     }
 
     /// Lets a record be served.
-    pub(super) fn release(&self, key: Key) {
+    pub(crate) fn release(&self, key: Key) {
         if let Some(entry) = self.lock().entries.get_mut(&key) {
             entry.is_parked = false;
         }
@@ -157,33 +157,33 @@ impl TieTable {
     }
 
     /// Ends the thread of a record, which is not served until it is released again.
-    pub(super) fn withdraw(&self, key: Key) {
+    pub(crate) fn withdraw(&self, key: Key) {
         if let Some(entry) = self.lock().entries.get_mut(&key) {
             (entry.is_parked, entry.callers, entry.links) = (true, None, 0);
         }
     }
 
     /// Lets [`Self::next_unserved`] return a record again, which has got no thread.
-    pub(super) fn requeue(&self, key: Key) {
+    pub(crate) fn requeue(&self, key: Key) {
         if let Some(entry) = self.lock().entries.get_mut(&key) {
             entry.callers = None;
         }
     }
 
-    pub(super) fn set_linked(&self, key: Key, is_linked: bool) {
+    pub(crate) fn set_linked(&self, key: Key, is_linked: bool) {
         if let Some(entry) = self.lock().entries.get_mut(&key) {
             entry.links = is_linked.into();
         }
     }
 
     /// Counts a link of a file server, which may have several.
-    pub(super) fn count_link(&self, key: Key, change: i32) {
+    pub(crate) fn count_link(&self, key: Key, change: i32) {
         if let Some(entry) = self.lock().entries.get_mut(&key) {
             entry.links += change;
         }
     }
 
-    pub(super) fn count_traffic(&self, key: Key, more: [u64; 2]) {
+    pub(crate) fn count_traffic(&self, key: Key, more: [u64; 2]) {
         if let Some(entry) = self.lock().entries.get_mut(&key) {
             entry.traffic = [0, 1].map(|index| entry.traffic[index] + more[index]);
         }
@@ -222,7 +222,7 @@ impl TieTable {
     }
 
     /// Waits for a record that needs a thread. Returns `None` once the table is closed.
-    pub(super) fn next_unserved(&self) -> Option<(Record, Receiver<Caller>)> {
+    pub(crate) fn next_unserved(&self) -> Option<(Record, Receiver<Caller>)> {
         let mut state = self.lock();
         while !state.is_closed {
             let mut all = state.entries.values_mut();
@@ -242,7 +242,7 @@ impl TieTable {
 
     /// Returns the queue of a deputy's thread, waiting at most `limit` for the deputy to start. `Ok(None)` means that
     /// there is no such deputy.
-    pub(super) fn queue(&self, key: Key, limit: Duration) -> io::Result<Option<Sender<Caller>>> {
+    pub(crate) fn queue(&self, key: Key, limit: Duration) -> io::Result<Option<Sender<Caller>>> {
         let is_pending = |state: &mut State| {
             let entry = state.entries.get(&key);
             entry.is_some_and(|entry| entry.callers.is_none())

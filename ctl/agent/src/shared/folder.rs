@@ -33,7 +33,7 @@ const SCHEMA: Schema = Schema(1);
 const MAX_RECORD: u64 = 4 << 20;
 
 /// Runs `work` as `user`, or as root.
-pub(super) fn act<T: Send>(
+pub(crate) fn act<T: Send>(
     user: Option<&User>,
     work: impl FnOnce() -> io::Result<T> + Send,
 ) -> io::Result<T> {
@@ -45,20 +45,20 @@ pub(super) fn act<T: Send>(
 
 /// An open directory.
 #[derive(Clone, Debug)]
-pub(super) struct Folder {
+pub(crate) struct Folder {
     directory: Arc<OwnedFd>,
-    pub(super) user: Option<User>,
+    pub(crate) user: Option<User>,
 }
 
 impl Folder {
-    pub(super) fn new(directory: OwnedFd, user: Option<&User>) -> Self {
+    pub(crate) fn new(directory: OwnedFd, user: Option<&User>) -> Self {
         Self {
             directory: Arc::new(directory),
             user: user.cloned(),
         }
     }
 
-    pub(super) fn open(path: &Path, user: Option<&User>) -> io::Result<Self> {
+    pub(crate) fn open(path: &Path, user: Option<&User>) -> io::Result<Self> {
         let directory = act(user, || {
             File::options()
                 .read(true)
@@ -73,17 +73,17 @@ impl Folder {
     }
 
     /// Returns its path.
-    pub(super) fn path(&self) -> io::Result<PathBuf> {
+    pub(crate) fn path(&self) -> io::Result<PathBuf> {
         fs::read_link(self.link())
     }
 
     /// Returns its path for a message.
-    pub(super) fn shown(&self) -> PathBuf {
+    pub(crate) fn shown(&self) -> PathBuf {
         self.path().unwrap_or_default()
     }
 
     /// Returns the nearest mount point on its path that its user can see.
-    pub(super) fn mount_point(&self) -> io::Result<Option<OsString>> {
+    pub(crate) fn mount_point(&self) -> io::Result<Option<OsString>> {
         for path in self.path()?.ancestors() {
             let name = CString::new(path.as_os_str().as_bytes())?;
             match self
@@ -99,7 +99,7 @@ impl Folder {
     }
 
     /// Runs `work` as its user, with a path that leads to it from any mount namespace.
-    pub(super) fn act<T: Send>(
+    pub(crate) fn act<T: Send>(
         &self,
         work: impl FnOnce(&Path) -> io::Result<T> + Send,
     ) -> io::Result<T> {
@@ -107,7 +107,7 @@ impl Folder {
     }
 
     /// Creates a file with mode 0600, and removes those that a crash has left of earlier attempts for `purpose`.
-    pub(super) fn begin(&self, purpose: &OsStr) -> io::Result<NamedTempFile> {
+    pub(crate) fn begin(&self, purpose: &OsStr) -> io::Result<NamedTempFile> {
         let prefix = format!(
             "{}partial-{:08x}-",
             series::PREFIX,
@@ -136,7 +136,7 @@ impl Folder {
     }
 
     /// Gives a synced file its name, for good.
-    pub(super) fn publish(&self, file: TempPath, name: &OsStr, replaces: bool) -> io::Result<()> {
+    pub(crate) fn publish(&self, file: TempPath, name: &OsStr, replaces: bool) -> io::Result<()> {
         self.act(|path| {
             match replaces {
                 true => file.persist(path.join(name))?,
@@ -147,7 +147,7 @@ impl Folder {
     }
 
     /// Writes a record atomically. Unless it `replaces`, fails if there is one.
-    pub(super) fn write(
+    pub(crate) fn write(
         &self,
         name: &str,
         record: &impl Serialize,
@@ -165,7 +165,7 @@ impl Folder {
         self.publish(file.into_temp_path(), name.as_ref(), replaces)
     }
 
-    pub(super) fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
+    pub(crate) fn read<T: DeserializeOwned>(&self, name: &str) -> io::Result<Option<T>> {
         let mut bytes = Vec::new();
         match self.act(|path| {
             series::open(&path.join(name))?
@@ -182,7 +182,7 @@ impl Folder {
     }
 
     /// Returns the mtime and the name of each file, oldest first.
-    pub(super) fn list(&self) -> io::Result<Vec<(SystemTime, String)>> {
+    pub(crate) fn list(&self) -> io::Result<Vec<(SystemTime, String)>> {
         self.act(|path| {
             let mut all = Vec::new();
             for entry in fs::read_dir(path)? {
@@ -198,7 +198,7 @@ impl Folder {
         })
     }
 
-    pub(super) fn remove(&self, name: &str) {
+    pub(crate) fn remove(&self, name: &str) {
         let removed = self.act(|path| fs::remove_file(path.join(name)));
         if let Some(error) = removed
             .err()
@@ -211,7 +211,7 @@ impl Folder {
 
 /// Reads a record that version 1 has written.
 #[cfg(test)]
-pub(super) fn golden<T: DeserializeOwned>(name: &str) -> T {
+pub(crate) fn golden<T: DeserializeOwned>(name: &str) -> T {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/checkpoints/v1");
     Folder::open(path.as_ref(), None)
         .and_then(|folder| folder.read(name))

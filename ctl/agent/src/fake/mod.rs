@@ -2,50 +2,46 @@
 //! A fake machine on top of [`pmig_sys::kernel::fake`]. It runs the whole protocol without a kernel module, and can
 //! simulate a killed agent at any point.
 
-use crate::machine::Captured;
+pub(crate) mod destination;
+pub(crate) mod source;
+
+use crate::clock::realtime_ns;
+use crate::fake::destination::FakeDestination;
+use crate::fake::source::FakeSource;
 use crate::machine::Destination;
 use crate::machine::Machine;
 use crate::machine::Parked;
-use crate::machine::Rounds;
 use crate::machine::Source;
-use crate::peer::realtime_ns;
-use crate::policy::Allowance;
+use crate::plan::ArrivalPlan;
+use crate::plan::Plan;
 use crate::process::Process;
 use crate::survey::Survey;
-use pmig_checkpoint::format::Description;
-use pmig_checkpoint::writer::Writer;
-use pmig_net::transport::Connection;
+use crate::tie_table::table::TieTable;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrateExtras;
-use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_proto::Severity;
 use pmig_proto::Side;
 use pmig_proto::Target;
+use pmig_runtime::container::transfer::Parts;
 use pmig_state::compat::facts::HostFacts;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
-use pmig_state::user::User;
 use pmig_sys::kernel::fake::FakeHost;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
-use pmig_sys::kernel::PageTotals;
 use pmig_sys::kernel::SessionInfo;
 use pmig_sys::sync::lock;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fmt;
-use std::io::Read;
-use std::io::Write;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::time::Duration;
 
 /// Bytes of memory of a fake process.
 const MEMORY: u64 = 3 * 4096;
@@ -237,9 +233,20 @@ impl Machine for FakeMachine {
         Ok(Vec::new())
     }
 
-    fn survey(&self, target: &Target, _extras: &MigrateExtras) -> Result<Survey, Failure> {
-        let pid = target.pid();
-        let records = self.open()?.call(|kernel| kernel.survey(&[pid]))?;
+    fn group(&self, _target: &Target) -> Result<Vec<u32>, Failure> {
+        Ok(Vec::new())
+    }
+
+    fn ties(&self) -> Option<Arc<TieTable>> {
+        None
+    }
+
+    fn survey(&self, plan: &Plan) -> Result<Survey, Failure> {
+        let pid = plan.target.pid();
+        let mut records = self.open()?.call(|kernel| kernel.survey(&[pid]))?;
+        if plan.options.is_checkpoint {
+            records.clone_from(&self.checkpoints()?.records);
+        }
         Ok(Survey {
             pid,
             obstacles: self.obstacles(Side::Source),
@@ -249,19 +256,6 @@ impl Machine for FakeMachine {
             is_odd: false,
             user: String::new(),
         })
-    }
-
-    fn survey_with(
-        &self,
-        target: &Target,
-        extras: &MigrateExtras,
-        options: &MigrateOptions,
-    ) -> Result<Survey, Failure> {
-        let mut survey = self.survey(target, extras)?;
-        if options.is_checkpoint {
-            survey.records.clone_from(&self.checkpoints()?.records);
-        }
-        Ok(survey)
     }
 
     fn admit(&self, _records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
@@ -281,30 +275,10 @@ impl Machine for FakeMachine {
     fn source(
         &self,
         migration: MigrationId,
-        target: &Target,
-        _survey: &Survey,
-    ) -> Result<Box<dyn Source>, Failure> {
-        let pid = target.pid();
-        let kernel = self.open()?;
-        let session = kernel.call(|kernel| kernel.session_new(Role::Source.into(), migration))?;
-        Ok(Box::new(FakeSource {
-            kernel,
-            migration,
-            session,
-            pid,
-            captured: Vec::new(),
-        }))
-    }
-
-    fn source_to_save(
-        &self,
-        id: MigrationId,
-        target: &Target,
+        plan: &Plan,
         survey: &Survey,
-        _user: Option<&User>,
-        _stops: bool,
     ) -> Result<Box<dyn Source>, Failure> {
-        self.source(id, target, survey)
+        Ok(Box::new(FakeSource::new(self, migration, plan, survey)?))
     }
 
     fn saved_facts(&self) -> Result<HostFacts, Failure> {
@@ -321,27 +295,10 @@ impl Machine for FakeMachine {
 
     fn destination(
         &self,
-        migration: MigrationId,
-        _survey: &[u8],
-        _clock_offset_ns: i64,
-        container: &[u8],
-        _allowance: &Allowance,
+        plan: &ArrivalPlan<'_>,
+        container: Parts<'_>,
     ) -> Result<Box<dyn Destination>, Failure> {
-        self.step("vessel")?;
-        let kernel = self.open()?;
-        let session =
-            kernel.call(|kernel| kernel.session_new(Role::Destination.into(), migration))?;
-        let pid = (1000u32..)
-            .find(|pid| self.host.spawn_vessel(*pid, session))
-            .unwrap_or(0);
-        kernel.call(|kernel| kernel.vessel(session, pid, 0..4096))?;
-        Ok(Box::new(FakeDestination {
-            kernel,
-            session,
-            pid,
-            captured: container.to_vec(),
-            is_restore: !container.is_empty(),
-        }))
+        Ok(Box::new(FakeDestination::new(self, plan, container)?))
     }
 
     fn sessions(&self) -> Result<Vec<SessionInfo>, Failure> {
@@ -377,198 +334,6 @@ fn obstacle(code: &str, side: Side) -> ObstacleReport {
 }
 
 #[derive(Debug)]
-struct FakeSource {
-    kernel: Handle,
-    migration: MigrationId,
-    session: u32,
-    pid: u32,
-    captured: Vec<u8>,
-}
-
-impl Source for FakeSource {
-    fn send_ahead(
-        &mut self,
-        rounds: &Rounds<'_>,
-        _progress: &mut dyn FnMut(PageTotals),
-    ) -> Result<PageTotals, Failure> {
-        self.kernel.machine.step("send-ahead")?;
-        let lost = |error: std::io::Error| {
-            Failure::new(FailureCode::KernelError, format!("send_ahead: {error}"))
-        };
-        if let Some(connection) = rounds.connection {
-            let mut stream = connection.try_clone().map_err(lost)?;
-            stream.write_all(&[7]).map_err(lost)?;
-        }
-        Ok(PageTotals {
-            pages: 1,
-            ..PageTotals::default()
-        })
-    }
-
-    fn forget_ahead(&mut self) {}
-
-    fn save(&mut self, _writer: &mut Writer) -> Result<Description, Failure> {
-        self.kernel.machine.step("send")?;
-        Ok(Description {
-            records: self.kernel.machine.checkpoints()?.records.clone(),
-            container: self.captured.clone(),
-            ..Description::default()
-        })
-    }
-
-    fn freeze(&mut self, deadline: Duration) -> Result<(), Failure> {
-        self.kernel.machine.step("freeze")?;
-        self.kernel
-            .call(|kernel| kernel.freeze(self.session, &[self.pid], deadline))
-            .map(drop)
-    }
-
-    fn capture(&mut self, _least: Option<u64>) -> Result<Captured, Failure> {
-        self.kernel.machine.step("capture")?;
-        let records = self
-            .kernel
-            .call(|kernel| kernel.capture(self.session, &[self.pid]))?;
-        self.captured.clone_from(&records);
-        Ok(Captured {
-            records,
-            memory_bytes: MEMORY,
-            ..Captured::default()
-        })
-    }
-
-    fn thaw(&mut self) -> Result<(), Failure> {
-        let (session, migration) = (self.session, self.migration);
-        self.kernel.call(|kernel| kernel.session_end(session))?;
-        let role = Role::Source.into();
-        self.session = self
-            .kernel
-            .call(|kernel| kernel.session_new(role, migration))?;
-        Ok(())
-    }
-
-    fn send_pages(
-        &mut self,
-        connection: &dyn Connection,
-        progress: &mut dyn FnMut(PageTotals),
-    ) -> Result<PageTotals, Failure> {
-        self.kernel.machine.step("send")?;
-        let lost = |error: std::io::Error| {
-            Failure::new(FailureCode::KernelError, format!("send_pages: {error}"))
-        };
-        let mut stream = connection.try_clone().map_err(lost)?;
-        stream.write_all(&[7; MEMORY as usize]).map_err(lost)?;
-        let totals = PageTotals {
-            pages: MEMORY / 4096,
-            zero_pages: 1,
-            bytes: MEMORY,
-        };
-        progress(totals);
-        Ok(totals)
-    }
-
-    fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure> {
-        self.kernel.machine.step("commit")?;
-        self.kernel.call(|kernel| kernel.commit(self.session))?;
-        Ok(Box::new(FakeParked {
-            kernel: self.kernel,
-            session: self.session,
-            pid: self.pid,
-        }))
-    }
-
-    fn abort(self: Box<Self>) -> Result<(), Failure> {
-        if self.kernel.machine.life().is_dead {
-            return Ok(());
-        }
-        self.kernel.call(|kernel| kernel.session_end(self.session))
-    }
-}
-
-#[derive(Debug)]
-struct FakeDestination {
-    kernel: Handle,
-    session: u32,
-    pid: u32,
-    captured: Vec<u8>,
-    is_restore: bool,
-}
-
-impl Destination for FakeDestination {
-    fn pid(&self) -> u32 {
-        self.pid
-    }
-
-    fn notes(&self) -> Vec<String> {
-        vec!["it has another PID here".to_owned()]
-    }
-
-    fn build(&mut self, captured: &Captured) -> Result<(), Failure> {
-        self.kernel.machine.step("build")?;
-        let left = self.kernel.machine.life().refuses_built;
-        if left > 0 {
-            self.kernel.machine.refuse_built(left - 1);
-            let missing = obstacle("file-missing", Side::Destination);
-            return Err(Failure::not_movable(vec![missing]));
-        }
-        if !self.is_restore {
-            self.captured.clone_from(&captured.records);
-        }
-        Ok(())
-    }
-
-    fn has_room(&self, bytes: u64) -> bool {
-        bytes != 0
-    }
-
-    fn receive_ahead(&mut self, connection: &dyn Connection) -> Result<u64, Failure> {
-        self.kernel.machine.step("receive-ahead")?;
-        let lost = |error: std::io::Error| {
-            Failure::new(FailureCode::KernelError, format!("receive_ahead: {error}"))
-        };
-        let mut stream = connection.try_clone().map_err(lost)?;
-        stream.read_exact(&mut [0]).map_err(lost)?;
-        Ok(1)
-    }
-
-    fn receive_pages(&mut self, connection: &dyn Connection) -> Result<PageTotals, Failure> {
-        self.kernel.machine.step("receive")?;
-        let lost = |error: std::io::Error| {
-            Failure::new(FailureCode::KernelError, format!("receive_pages: {error}"))
-        };
-        let mut stream = connection.try_clone().map_err(lost)?;
-        match self.is_restore {
-            true => stream.read_to_end(&mut Vec::new()).map(drop),
-            false => stream.read_exact(&mut [0; MEMORY as usize]),
-        }
-        .map_err(lost)?;
-        Ok(PageTotals {
-            pages: MEMORY / 4096,
-            zero_pages: 0,
-            bytes: MEMORY,
-        })
-    }
-
-    fn finish(&mut self) -> Result<(), Failure> {
-        self.kernel.machine.step("finish")?;
-        let (session, pid) = (self.session, self.pid);
-        self.kernel
-            .call(|kernel| kernel.freeze(session, &[pid], Duration::from_secs(1)))?;
-        self.kernel
-            .call(|kernel| kernel.restore(session, pid, &self.captured))
-    }
-
-    fn commit(self: Box<Self>) -> Result<Box<dyn Parked>, Failure> {
-        self.kernel.machine.step("commit")?;
-        self.kernel.call(|kernel| kernel.commit(self.session))?;
-        Ok(Box::new(FakeParked {
-            kernel: self.kernel,
-            session: self.session,
-            pid: self.pid,
-        }))
-    }
-}
-
-#[derive(Debug)]
 struct FakeParked {
     kernel: Handle,
     session: u32,
@@ -590,8 +355,13 @@ impl Parked for FakeParked {
         Ok(realtime_ns())
     }
 
-    fn kill(&mut self) -> Result<(), Failure> {
+    fn postcopy(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {
+        None
+    }
+
+    fn kill(&mut self) -> Result<Option<ObstacleReport>, Failure> {
         self.kernel.machine.step("kill")?;
-        self.kernel.call(|kernel| kernel.kill(self.session))
+        self.kernel.call(|kernel| kernel.kill(self.session))?;
+        Ok(None)
     }
 }

@@ -2,7 +2,7 @@
 //! An agent's checkpoint state: records in `checkpoints/` of its state directory, and the page digests against which
 //! each job's next incremental checkpoint is taken.
 
-use crate::checkpoint::folder::Folder;
+use crate::shared::folder::Folder;
 use pmig_checkpoint::baseline::Baseline;
 use pmig_proto::MigrationId;
 use pmig_state::user::User;
@@ -31,17 +31,17 @@ const MAX_VOID: usize = 256;
 type KeptBaseline = (Option<u32>, ChainStamp, Baseline);
 
 /// The inode number, size and mtime of each file of a chain.
-pub(super) type ChainStamp = Vec<(u64, u64, SystemTime)>;
+pub(crate) type ChainStamp = Vec<(u64, u64, SystemTime)>;
 
 /// Says that frozen processes must be killed if this file has got its name.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Stop {
-    pub(super) directory: OsString,
+pub(crate) struct Stop {
+    pub(crate) directory: OsString,
     /// That of the directory. Older records lack it.
-    pub(super) mount_point: Option<OsString>,
-    pub(super) name: OsString,
-    pub(super) inode: u64,
-    pub(super) user: Option<User>,
+    pub(crate) mount_point: Option<OsString>,
+    pub(crate) name: OsString,
+    pub(crate) inode: u64,
+    pub(crate) user: Option<User>,
 }
 
 /// The state of all checkpoints of an agent.
@@ -51,9 +51,9 @@ pub(crate) struct Store {
     /// By the PID of each job with periodic checkpoints.
     baselines: Mutex<HashMap<u32, KeptBaseline>>,
     /// Held while claims are pruned.
-    pub(super) claiming: Mutex<()>,
+    pub(crate) claiming: Mutex<()>,
     /// Held while a schedule is read and then changed.
-    pub(super) scheduling: Mutex<()>,
+    pub(crate) scheduling: Mutex<()>,
 }
 
 impl Store {
@@ -65,13 +65,13 @@ impl Store {
     }
 
     /// Like [`Self::folder`], but creates nothing, and so works on a full disk. `None` means that there are no such records.
-    pub(super) fn existing(&self, kind: &str) -> io::Result<Option<Folder>> {
+    pub(crate) fn existing(&self, kind: &str) -> io::Result<Option<Folder>> {
         let open = |directory: &PathBuf| Folder::open(&directory.join(kind), None).unless_gone();
         self.directory.as_ref().map_or(Ok(None), open)
     }
 
     /// Returns the directory for one kind of record.
-    pub(super) fn folder(&self, kind: &str) -> io::Result<Folder> {
+    pub(crate) fn folder(&self, kind: &str) -> io::Result<Folder> {
         let path = self
             .directory
             .as_ref()
@@ -85,7 +85,7 @@ impl Store {
     }
 
     /// One that the user `uid` has no room for is computed from its chain again.
-    pub(super) fn keep_baseline(
+    pub(crate) fn keep_baseline(
         &self,
         pid: u32,
         uid: Option<u32>,
@@ -102,7 +102,7 @@ impl Store {
         }
     }
 
-    pub(super) fn take_baseline(&self, pid: u32) -> Option<(ChainStamp, Baseline)> {
+    pub(crate) fn take_baseline(&self, pid: u32) -> Option<(ChainStamp, Baseline)> {
         lock(&self.baselines)
             .remove(&pid)
             .map(|(_, stamp, baseline)| (stamp, baseline))
@@ -122,13 +122,13 @@ impl Store {
         }
     }
 
-    pub(super) fn is_void(&self, restore: MigrationId) -> bool {
+    pub(crate) fn is_void(&self, restore: MigrationId) -> bool {
         self.folder("void")
             .and_then(|folder| folder.act(|path| path.join(restore.to_string()).metadata()))
             .is_ok()
     }
 
-    pub(super) fn begin_stop(&self, id: MigrationId, stop: &Stop) -> io::Result<()> {
+    pub(crate) fn begin_stop(&self, id: MigrationId, stop: &Stop) -> io::Result<()> {
         self.folder("stops")?.write(&id.to_string(), stop, true)
     }
 
@@ -173,7 +173,7 @@ impl Store {
     }
 
     /// Removes it, because the processes go on and a restore elsewhere would double them.
-    pub(super) fn withdraw(&self, id: MigrationId) -> io::Result<()> {
+    pub(crate) fn withdraw(&self, id: MigrationId) -> io::Result<()> {
         self.published(id)?.map_or(Ok(()), |(folder, name)| {
             folder.act(|path| std::fs::remove_file(path.join(name)))
         })

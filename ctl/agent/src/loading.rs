@@ -2,7 +2,7 @@
 //! Watches a restored job while its memory is loaded, and kills it if some of that cannot be read.
 
 use crate::agent::Agent;
-use crate::checkpoint::api::PEER;
+use crate::api::checkpoint::PEER;
 use crate::process::Process;
 use pmig_host::process_tree;
 use pmig_host::view;
@@ -29,7 +29,7 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until the memory of a restored job is loaded, or this agent leaves that to the next.
-pub(super) fn await_memory(agent: &Agent, id: MigrationId, job: &Process) -> Result<(), Failure> {
+pub(crate) fn await_memory(agent: &Agent, id: MigrationId, job: &Process) -> Result<(), Failure> {
     let transfer = agent.postcopy_table.get(id);
     let watched = watch(
         || {

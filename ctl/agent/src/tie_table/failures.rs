@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reports the failures of relays: in the log, as events, and in a list that outlives the agent.
 
-use crate::agent::Agent;
 use crate::api::Event;
 use crate::api::RelayFailure;
-use crate::peer::realtime_ns;
+use crate::clock::realtime_ns;
+use crate::events::Events;
 use pmig_proto::MigrationId;
 use pmig_proto::Schema;
 use pmig_sys::atomic_file;
@@ -18,7 +18,6 @@ use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::sync::OnceLock;
-use std::sync::Weak;
 
 const SCHEMA: Schema = Schema(1);
 /// How many failures are kept, for how many seconds, and how many characters of each.
@@ -32,7 +31,7 @@ pub(crate) struct Failures {
     /// It has one JSON object a line. One that could not be read is not replaced.
     path: Option<PathBuf>,
     all: Mutex<Vec<RelayFailure>>,
-    agent: OnceLock<Weak<Agent>>,
+    events: OnceLock<Arc<Events>>,
 }
 
 fn now() -> i64 {
@@ -40,7 +39,7 @@ fn now() -> i64 {
 }
 
 impl Failures {
-    pub(super) fn load(path: PathBuf) -> Self {
+    pub(crate) fn load(path: PathBuf) -> Self {
         let read = || {
             let text = fs::read_to_string(&path).unless_gone()?.unwrap_or_default();
             let parse = |line: &str| {
@@ -57,7 +56,7 @@ impl Failures {
         let failures = Self {
             path: error.is_none().then(|| path.clone()),
             all: Mutex::new(all),
-            agent: OnceLock::new(),
+            events: OnceLock::new(),
         };
         if let Some(error) = error {
             let text = format!("earlier failures are not listed, and new ones not stored, until {} is repaired or removed and the agent restarted: {error}", path.display());
@@ -66,9 +65,9 @@ impl Failures {
         failures
     }
 
-    /// Makes further failures events of `agent`.
-    pub(super) fn publish_to(&self, agent: &Arc<Agent>) {
-        self.agent.get_or_init(|| Arc::downgrade(agent));
+    /// Publishes further failures as `events`.
+    pub(crate) fn publish_to(&self, events: &Arc<Events>) {
+        self.events.get_or_init(|| events.clone());
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<RelayFailure>> {
@@ -82,7 +81,7 @@ impl Failures {
     }
 
     /// Reports a failure, unless it is known. `message` may come from a peer.
-    pub(super) fn report(&self, migration: MigrationId, pid: u32, message: &str) {
+    pub(crate) fn report(&self, migration: MigrationId, pid: u32, message: &str) {
         let message = pmig_proto::printable(&message.chars().take(MAX_LENGTH).collect::<String>());
         let mut all = self.lock();
         if all
@@ -105,8 +104,8 @@ impl Failures {
         if let Err(error) = self.store(&all) {
             tracing::warn!(%error, "cannot store the failure of a relay");
         }
-        if let Some(agent) = self.agent.get().and_then(Weak::upgrade) {
-            agent.events.tell(&Event::RelayFailure(failure));
+        if let Some(events) = self.events.get() {
+            events.tell(&Event::RelayFailure(failure));
         }
     }
 

@@ -1,0 +1,193 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The destination's `negotiate` and `admit` phases, and inspections, which end after them.
+
+use crate::agent::Agent;
+use crate::clock::realtime_ns;
+use crate::config::PeerPolicy;
+use crate::migrate::container_image;
+use crate::migrate::destination::DestinationRun;
+use crate::migrate::destination::STEP_LIMIT;
+use crate::migrate::private_copies;
+use crate::policy;
+use crate::policy::max_records;
+use crate::policy::Allowance;
+use crate::survey::Survey;
+use crate::ties;
+use pmig_core::phase::Phase;
+use pmig_host::found::Found;
+use pmig_net::cancel::Cancel;
+use pmig_net::link::Link;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::Connection;
+use pmig_proto::listed;
+use pmig_proto::Abort;
+use pmig_proto::Failure;
+use pmig_proto::Frame;
+use pmig_proto::Hello;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Obstacles;
+use pmig_proto::Offer;
+use pmig_proto::Prepare;
+use pmig_proto::Role;
+use pmig_proto::Side;
+use pmig_proto::TimeReply;
+use pmig_proto::TimeRequest;
+use pmig_state::resources::container;
+use pmig_state::resources::homefs;
+use pmig_wire::message::MessageKind;
+use std::thread;
+use std::time::Instant;
+
+/// Answers an inspection: reports this host's obstacles to an offered process.
+pub(crate) fn inspect(
+    agent: &Agent,
+    connection: Box<dyn Connection>,
+    hello: &Hello,
+) -> Result<(), Failure> {
+    let peer = connection.identity();
+    let source = PeerAddress {
+        host: connection.peer(),
+        port: hello.port,
+    };
+    let link = Link::start(connection, agent.options.link, Cancel::new())
+        .map_err(pmig_proto::system_error("the connection"))?;
+    let look = || {
+        let mut obstacles = agent.machine.compare(&hello.facts, Role::Destination)?;
+        let policy = agent.options.config.read()?.peer(&peer);
+        let (_, survey) = receive_offer(&link, &policy)?;
+        policy::ensure_permitted(&policy)?;
+        agent.options.cordon.ensure_lifted()?;
+        obstacles.extend(judge(agent, &policy, &survey, &source)?.1);
+        link.send(&Obstacles(listed(obstacles)))
+    };
+    let result = look().map_err(|failure: Failure| failure.on(Side::Destination));
+    if let Err(failure) = &result {
+        let _ = link.send(&Abort(failure.clone()));
+    }
+    // The peer closes the connection once it has read the answer.
+    let _ = link.receive::<Abort>(STEP_LIMIT);
+    result
+}
+
+/// Returns the limits that apply to the offered processes, and this host's obstacles to them.
+fn judge(
+    agent: &Agent,
+    policy: &PeerPolicy,
+    survey: &Survey,
+    source: &PeerAddress,
+) -> Result<(Allowance, Vec<ObstacleReport>), Failure> {
+    let (allowance, mut all) = Allowance::choose(policy, survey)?;
+    let is_allowed = !all.iter().any(ObstacleReport::refuses);
+    // The check creates their mounts and network namespaces on trial. Skip it for a peer that may not send them.
+    if !is_allowed && policy.users.is_some() {
+        return Ok((allowance, all));
+    }
+    let without = allowance
+        .unprivileged
+        .as_ref()
+        .and_then(|_| homefs::restore::decline(&survey.records));
+    let narrowed = without.map(|(records, notes)| {
+        all.extend(notes.iter().map(Found::report));
+        Survey {
+            records,
+            ..survey.clone()
+        }
+    });
+    let (found, unreachable) = thread::scope(|scope| {
+        let call = || ties::service::home_unreachable(agent, &survey.records, source);
+        let call = is_allowed.then(|| scope.spawn(call));
+        let found = agent.machine.receive(narrowed.as_ref().unwrap_or(survey));
+        (
+            found,
+            call.map(|call| {
+                call.join()
+                    .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+            }),
+        )
+    });
+    all.extend(found?);
+    if !all.iter().any(ObstacleReport::refuses) {
+        all.extend(unreachable.flatten());
+    }
+    Ok((allowance, all))
+}
+
+/// Answers time requests until an offer arrives, then receives its records.
+fn receive_offer(link: &Link, policy: &PeerPolicy) -> Result<(Offer, Survey), Failure> {
+    let begin = Instant::now();
+    loop {
+        let limit = STEP_LIMIT.checked_sub(begin.elapsed()).unwrap_or_default();
+        let frame = link.receive_frame(limit)?;
+        if frame.kind == MessageKind::TimeRequest {
+            frame.parse::<TimeRequest>()?;
+            link.send(&TimeReply {
+                realtime_ns: realtime_ns(),
+            })?;
+        } else {
+            return take_offer(link, &frame, policy);
+        }
+    }
+}
+
+/// Parses an offer and receives its records.
+fn take_offer(link: &Link, frame: &Frame, policy: &PeerPolicy) -> Result<(Offer, Survey), Failure> {
+    let offer: Offer = frame.parse()?;
+    let records = link.receive_records(offer.length, max_records(policy), STEP_LIMIT)?;
+    let survey = Survey {
+        pid: offer.pid,
+        records,
+        obstacles: Vec::new(),
+        memory_bytes: offer.memory_bytes,
+        copies: None,
+        is_odd: false,
+        user: offer.user.clone(),
+    };
+    Ok((offer, survey))
+}
+
+impl DestinationRun<'_> {
+    pub(super) fn negotiate(&mut self) -> Result<Survey, Failure> {
+        let (agent, link, migration) = (self.agent, self.link, self.migration);
+        self.phases.run(Phase::Negotiate, |_| {
+            let (offer, survey) = receive_offer(link, self.policy)?;
+            let registry = &agent.registry;
+            registry.wait_for_rollback(Role::Destination, offer.pid);
+            registry.set_pid(migration, Role::Destination, offer.pid);
+            Ok(survey)
+        })
+    }
+
+    /// Reports the obstacles, then waits for `Prepare` or a new offer. Returns `None` if the source aborts, which needs
+    /// no reply.
+    pub(super) fn admit(
+        &mut self,
+        mut survey: Survey,
+        differences: &[ObstacleReport],
+    ) -> Result<Option<(Survey, Prepare, Allowance)>, Failure> {
+        let (agent, link, policy) = (self.agent, self.link, self.policy);
+        self.phases.run(Phase::Admit, |_| loop {
+            let mut obstacles = differences.to_vec();
+            let (allowance, found) = judge(agent, policy, &survey, &self.peer)?;
+            obstacles.extend(found);
+            obstacles.dedup();
+            let obstacles = listed(obstacles);
+            self.has_private_copies = private_copies::are_needed(&obstacles);
+            self.lacks_image = container_image::is_needed(&obstacles);
+            link.send(&Obstacles(obstacles.clone()))?;
+            // The source has its engine export a container meanwhile, and waits for the others of a pod.
+            let limit = match container::codec::among(&survey.records) {
+                Some(_) => agent.options.step_limit,
+                None => STEP_LIMIT,
+            };
+            let frame = link.receive_frame(limit)?;
+            match frame.kind {
+                MessageKind::Abort => return Ok(None),
+                MessageKind::Offer => (_, survey) = take_offer(link, &frame, policy)?,
+                _ if obstacles.iter().any(ObstacleReport::refuses) => {
+                    return Err(Failure::not_movable(obstacles))
+                }
+                _ => return Ok(Some((survey, frame.parse()?, allowance))),
+            }
+        })
+    }
+}

@@ -1,0 +1,183 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The destination's part in the commit: it gets ready, and carries out the source's decision.
+
+use crate::history::HistoryRecord;
+use crate::journal::Entry;
+use crate::machine::Destination;
+use crate::migrate::destination::DestinationRun;
+use crate::peer;
+use crate::shared::doubt;
+use crate::shared::doubt::Doubt;
+use pmig_core::commit::State;
+use pmig_core::phase::Phase;
+use pmig_net::transport::Connection;
+use pmig_proto::Abort;
+use pmig_proto::Commit;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::Owner;
+use pmig_proto::Ready;
+use pmig_proto::Released;
+use pmig_proto::Role;
+use pmig_proto::Running;
+use pmig_proto::Supplied;
+use pmig_proto::SuppliedAfter;
+use pmig_wire::message::MessageKind;
+use std::thread;
+use std::time::Duration;
+
+/// How long to wait for the source's `Released`, which does not affect the outcome.
+const RELEASED_LIMIT: Duration = Duration::from_secs(10);
+
+/// How long to wait for the source's decision before querying it.
+const DECISION_LIMIT: Duration = Duration::from_secs(30);
+
+impl DestinationRun<'_> {
+    /// Finishes the restore, parks the processes so that they outlive this agent, and journals `ready`. On failure the
+    /// source has not been told `ready`, so the copy is killed or left in `held`.
+    pub(super) fn rebuild(
+        &mut self,
+        held: &mut Option<Box<dyn Destination>>,
+        postcopy: Vec<Box<dyn Connection>>,
+    ) -> Result<(Doubt, Ready), Failure> {
+        let (agent, migration, cancel) = (self.agent, self.migration, self.cancel.clone());
+        let (peer, peer_journal) = (self.peer.clone(), self.hello.journal);
+        let unbuilt = || Failure::new(FailureCode::SystemError, "no process was restored");
+        let mut made = None;
+        let result = self.phases.run(Phase::Rebuild, |_| {
+            let vessel = held.as_mut().ok_or_else(unbuilt)?;
+            let entry = Entry {
+                role: Role::Destination,
+                state: State::Ready,
+                pid: vessel.pid(),
+                peer,
+                peer_journal,
+            };
+            let doubt = |parked| {
+                let first_delay = agent.options.doubt_first_delay;
+                Doubt::new(migration, entry.clone(), parked, first_delay)
+            };
+            // Write the journal in parallel with the restore: the entry has no effect until the source receives
+            // `Ready`.
+            let (built, written) = thread::scope(|scope| {
+                let writer = scope.spawn(|| agent.journal.write(migration, entry.clone()));
+                let built = held
+                    .as_mut()
+                    .ok_or_else(unbuilt)
+                    .and_then(|vessel| vessel.rebuild(postcopy))
+                    .and_then(|rebuilt| {
+                        let vessel = held.take().ok_or_else(unbuilt)?;
+                        Ok((vessel.commit()?, rebuilt.encode()))
+                    });
+                (built, writer.join())
+            });
+            match built {
+                Ok((parked, ready)) => made = Some((doubt(Some(parked)), ready)),
+                Err(failure) => {
+                    if let Err(undo) = doubt(None).give_up_here(agent) {
+                        tracing::warn!(%undo, "cannot journal the abort");
+                    }
+                    return Err(failure);
+                }
+            }
+            // From here on only the source decides.
+            cancel.seal()?;
+            let died = |_| Failure::new(FailureCode::SystemError, "a thread has panicked");
+            Ok(written.map_err(died)??)
+        });
+        match (result, made) {
+            (Ok(()), Some(made)) => Ok(made),
+            (Ok(()), None) => Err(unbuilt()),
+            (Err(failure), Some((mut doubt, _))) if !agent.is_ended() => {
+                if let Err(undo) = doubt.give_up_here(agent) {
+                    tracing::warn!(%undo, "cannot kill the abandoned copy");
+                }
+                Err(failure)
+            }
+            (Err(failure), _) => Err(failure),
+        }
+    }
+
+    /// Sends `Ready`, waits for the decision and carries it out.
+    pub(super) fn decide(mut self, (mut doubt, ready): (Doubt, Ready)) -> Result<(), Failure> {
+        let agent = self.agent;
+        let heard = self.wait_for_decision(&ready);
+        let settled = heard.and_then(|decision| match decision {
+            Ok(Commit) => self.thaw(&mut doubt),
+            Err(abort) => {
+                doubt.give_up_here(agent)?;
+                tracing::info!(failure = %abort, "the source kept the process");
+                Ok(())
+            }
+        });
+        if let Err(failure) = settled {
+            if !agent.is_ended() && doubt.parked.is_some() {
+                doubt.last_error.clone_from(&failure.message);
+                agent.doubts.add(doubt);
+            }
+            return Err(failure.owned_by(Owner::Unknown));
+        }
+        Ok(())
+    }
+
+    /// Returns the source's commit, or its reason for aborting.
+    fn wait_for_decision(&mut self, ready: &Ready) -> Result<Result<Commit, Failure>, Failure> {
+        let link = self.link;
+        self.phases.run(Phase::Commit, |_| {
+            link.send(ready)?;
+            match link.receive_sealed_frame(DECISION_LIMIT)? {
+                frame if frame.kind == MessageKind::Abort => Ok(Err(frame.parse::<Abort>()?.0)),
+                frame => Ok(Ok(frame.parse::<Commit>()?)),
+            }
+        })
+    }
+
+    fn thaw(&mut self, doubt: &mut Doubt) -> Result<(), Failure> {
+        let (agent, link, migration) = (self.agent, self.link, self.migration);
+        let outcome = self.phases.run(Phase::Thaw, |_| doubt.run_here(agent))?;
+        let thawed_at_ns = doubt.thawed_at_ns;
+        if outcome != doubt::Outcome::OnDestination {
+            let cause = &doubt.last_error;
+            let message =
+                format!("the restored process could not be thawed and was killed: {cause}");
+            return Err(Failure::new(FailureCode::RestoreFailed, message));
+        }
+        let entry = doubt.entry.clone();
+        // If the connection fails from here on, the source can query the outcome.
+        let transfer = agent.postcopy_table.get(migration);
+        let is_supplied = transfer.is_some();
+        let running = Running {
+            thawed_at_ns,
+            is_supplied,
+        };
+        let mut hears = link.send(&running).is_ok();
+        self.phases.run(Phase::Postcopy, |_| {
+            agent.postcopy_table.wait(agent, migration)?;
+            if let Some(transfer) = transfer {
+                let page_wait_us = transfer.page_wait().as_micros() as u64;
+                hears = match peer::stages_memory(&self.hello.facts) {
+                    true => link.send(&SuppliedAfter { page_wait_us }).is_ok(),
+                    false => link.send(&Supplied).is_ok(),
+                };
+            }
+            Ok(())
+        })?;
+        let pid = doubt.entry.pid;
+        agent.remember(HistoryRecord {
+            migration: Some(migration),
+            ..HistoryRecord::now(pid, &self.peer.host, Role::Destination)
+        });
+        self.phases.run(Phase::Release, |_| {
+            if hears && link.receive_sealed::<Released>(RELEASED_LIMIT).is_ok() {
+                agent.journal.write(
+                    migration,
+                    Entry {
+                        state: State::Released,
+                        ..entry
+                    },
+                )?;
+            }
+            Ok(())
+        })
+    }
+}

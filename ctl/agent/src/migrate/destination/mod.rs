@@ -1,0 +1,143 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The destination's side of a migration, from the handshake to the `Released` message.
+
+pub(crate) mod admit;
+mod decision;
+mod receive;
+
+use crate::agent::Agent;
+use crate::config::PeerPolicy;
+use crate::history::HistoryRecord;
+use crate::migrate::causes::reason_or;
+use crate::migrate::phases::Phases;
+use crate::policy::Allowance;
+use crate::registry::ActiveGuard;
+use crate::shared::doubt::Doubt;
+use crate::survey::Survey;
+use pmig_net::cancel::Cancel;
+use pmig_net::link::Link;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::Connection;
+use pmig_proto::Abort;
+use pmig_proto::Failure;
+use pmig_proto::Hello;
+use pmig_proto::MigrationId;
+use pmig_proto::Prepare;
+use pmig_proto::Ready;
+use pmig_proto::Role;
+use pmig_proto::Side;
+use std::time::Duration;
+
+/// How long the source may take between two steps that need no real work.
+const STEP_LIMIT: Duration = Duration::from_secs(60);
+
+/// Receives a migration on `connection`, after the handshake.
+pub(crate) fn receive_migration(
+    agent: &Agent,
+    connection: Box<dyn Connection>,
+    hello: &Hello,
+    migration: MigrationId,
+    cancel: Cancel,
+    active: &ActiveGuard<'_>,
+    policy: &PeerPolicy,
+) -> Result<(), Failure> {
+    let peer = PeerAddress {
+        host: connection.peer(),
+        port: hello.port,
+    };
+    let span = tracing::info_span!("migration", %migration, role = "destination", peer = %peer);
+    let _entered = span.enter();
+    let mut phases = Phases::new(agent, Role::Destination, migration, cancel.clone(), &|_| {});
+    phases.set_connection(connection.as_ref())?;
+    let link = Link::start(connection, agent.options.link, cancel.clone())
+        .map_err(pmig_proto::system_error("the connection"))?;
+    let result = DestinationRun {
+        agent,
+        link: &link,
+        hello,
+        peer,
+        migration,
+        cancel,
+        active,
+        policy,
+        phases,
+        has_private_copies: false,
+        lacks_image: false,
+    }
+    .run()
+    .map_err(|failure| failure.on(Side::Destination));
+    if let Err(failure) = &result {
+        abort(agent, &link, failure);
+    }
+    result
+}
+
+/// Sends the source the reason for aborting, if the link is still up.
+fn abort(agent: &Agent, link: &Link, failure: &Failure) {
+    if !agent.is_ended() {
+        let _ = link.send(&Abort(failure.clone()));
+    }
+}
+
+/// The destination's side of one migration.
+struct DestinationRun<'a> {
+    agent: &'a Agent,
+    link: &'a Link,
+    hello: &'a Hello,
+    peer: PeerAddress,
+    migration: MigrationId,
+    cancel: Cancel,
+    active: &'a ActiveGuard<'a>,
+    policy: &'a PeerPolicy,
+    phases: Phases<'a>,
+    has_private_copies: bool,
+    lacks_image: bool,
+}
+
+impl DestinationRun<'_> {
+    fn run(mut self) -> Result<(), Failure> {
+        // First, because the comparison includes the clocks.
+        let machine = &self.agent.machine;
+        let differences = machine.compare(&self.hello.facts, Role::Destination)?;
+        let survey = self.negotiate()?;
+        let Some((survey, prepare, allowance)) = self.admit(survey, &differences)? else {
+            return Ok(());
+        };
+        let ready = self
+            .build(&survey, &prepare, &allowance)
+            .inspect_err(|failure| {
+                self.agent.remember(HistoryRecord {
+                    migration: Some(self.migration),
+                    failure: Some(failure.code),
+                    ..HistoryRecord::now(survey.pid, &self.peer.host, Role::Destination)
+                });
+            })?;
+        self.decide(ready)
+    }
+
+    /// Runs the phases between admission and commit.
+    fn build(
+        &mut self,
+        survey: &Survey,
+        prepare: &Prepare,
+        allowance: &Allowance,
+    ) -> Result<(Doubt, Ready), Failure> {
+        let (vessel, prepared) = self.prepare(survey, prepare, allowance)?;
+        let mut held = None;
+        let fill = || {
+            let vessel = held.insert(vessel).as_mut();
+            let pages = self.precopy(vessel, prepare.streams, prepared)?;
+            let captured = self.freeze()?;
+            self.capture(vessel, &captured, allowance, prepare.copies)?;
+            let postcopy = self.transfer(vessel, pages)?;
+            self.rebuild(&mut held, postcopy)
+        };
+        fill().map_err(|failure| {
+            // Abort before tearing down the vessel, which may take seconds: the processes stay frozen until the source
+            // is told.
+            abort(self.agent, self.link, &failure);
+            // The source answers with its own reason if it had one.
+            reason_or(&self.cancel, failure)
+        })
+    }
+}

@@ -1,0 +1,219 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The destination's phases from `prepare` to `transfer`.
+
+use crate::machine::Captured;
+use crate::machine::Destination;
+use crate::machine::Received;
+use crate::migrate::causes::no_store;
+use crate::migrate::causes::reason_or;
+use crate::migrate::container_image;
+use crate::migrate::destination::DestinationRun;
+use crate::migrate::destination::STEP_LIMIT;
+use crate::migrate::page_link::PageLink;
+use crate::migrate::private_copies;
+use crate::peer;
+use crate::plan::ArrivalPlan;
+use crate::policy::max_records;
+use crate::policy::Allowance;
+use crate::survey::Survey;
+use pmig_core::phase::Phase;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::Connection;
+use pmig_proto::Capture;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::ObstacleReport;
+use pmig_proto::PagesSent;
+use pmig_proto::Prepare;
+use pmig_proto::Prepared;
+use pmig_proto::Role;
+use pmig_runtime::container::transfer::Parts;
+use pmig_runtime::container::transfer::Stream;
+use pmig_state::memory::page_store::PageStore;
+use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
+use pmig_state::memory::strategy::MAX_STREAMS;
+use std::sync::mpsc::Receiver;
+use std::sync::mpsc::RecvTimeoutError;
+use std::time::Duration;
+use std::time::Instant;
+
+fn wait_for(
+    connections: &Receiver<Box<dyn Connection>>,
+    cancel: &Cancel,
+) -> Result<Box<dyn Connection>, Failure> {
+    let begin = Instant::now();
+    loop {
+        match connections.recv_timeout(Duration::from_millis(25)) {
+            Ok(connection) => return Ok(connection),
+            Err(RecvTimeoutError::Timeout) if begin.elapsed() < STEP_LIMIT => cancel.check()?,
+            Err(_) => {
+                return Err(Failure::new(
+                    FailureCode::Timeout,
+                    "the source sent no pages",
+                ))
+            }
+        }
+    }
+}
+
+impl DestinationRun<'_> {
+    pub(super) fn prepare(
+        &mut self,
+        survey: &Survey,
+        prepare: &Prepare,
+        allowance: &Allowance,
+    ) -> Result<(Box<dyn Destination>, Prepared), Failure> {
+        let (agent, link, migration) = (self.agent, self.link, self.migration);
+        let (active, cancel) = (self.active, &self.cancel);
+        self.phases.run(Phase::Prepare, |_| {
+            if prepare.store.is_some() && allowance.unprivileged.is_some() {
+                let text = "the destination reads a page store only for root";
+                return Err(Failure::new(FailureCode::Forbidden, text));
+            }
+            let container =
+                link.receive_records(prepare.container, max_records(self.policy), STEP_LIMIT)?;
+
+            // Open the store while this thread is still in the host's mount namespace.
+            let page_store = prepare.store.as_deref().map(|store| {
+                let found = PageStore::find(store, migration);
+                found.map_err(no_store(store))
+            });
+            let page_store = page_store.transpose()?;
+            let plan = ArrivalPlan {
+                clock_offset_ns: prepare.clock_offset_ns,
+                source: Some(self.peer.clone()),
+                precopy_bytes: prepare.ahead,
+                is_ordered: prepare.ahead != 0 && peer::stages_memory(&self.hello.facts),
+                expects_postcopy: prepare.later && prepare.store.is_none(),
+                may_defer: prepare.later || prepare.store.is_some(),
+                ..ArrivalPlan::new(migration, &survey.records, allowance)
+            };
+            let mut vessel = container_image::fetch(agent, link, self.lacks_image, |stream| {
+                let parts = Parts {
+                    archive: &container,
+                    stream: stream.map(|own| own as Stream<'_>),
+                };
+                agent.machine.destination(&plan, parts)
+            })?;
+            let prepared = vessel.prepare(&plan, page_store)?;
+            link.send(&prepared)?;
+            if self.has_private_copies {
+                private_copies::fetch(agent, link, |ask| vessel.fetch_private_copies(ask))?;
+            }
+            if prepare.copies {
+                let wanted = vessel.wanted()?;
+                peer::send_wanted(link, &wanted)?;
+                if !wanted.is_empty() {
+                    let mut receive = || {
+                        let pages = wait_for(&active.copies, cancel)?;
+                        let lost = pmig_proto::system_error("the page connection");
+                        let _guard = cancel.guard(pages.as_ref()).map_err(lost)?;
+                        vessel.receive_files(pages.as_ref())
+                    };
+                    receive().map_err(|failure| reason_or(cancel, failure))?;
+                }
+            }
+            Ok((vessel, prepared))
+        })
+    }
+
+    /// Accepts `streams` page connections, and receives pre-copied memory if it is `prepared` to.
+    pub(super) fn precopy(
+        &mut self,
+        vessel: &mut dyn Destination,
+        streams: u8,
+        prepared: Prepared,
+    ) -> Result<PageLink, Failure> {
+        let (link, active, cancel) = (self.link, self.active, &self.cancel);
+        let mut receive = || {
+            let first = wait_for(&active.pages, cancel)?;
+            let others = (1..streams.min(MAX_STREAMS)).map(|_| wait_for(&active.stripes, cancel));
+            let pages = PageLink::new(first, others, cancel)?;
+            link.send(&vessel.precopy(&pages.all, prepared)?.encode())?;
+            Ok(pages)
+        };
+        self.phases.run(Phase::Precopy, |_| {
+            receive().map_err(|failure| cancel.check().err().unwrap_or(failure))
+        })
+    }
+
+    /// Waits for the records of the frozen processes.
+    pub(super) fn freeze(&mut self) -> Result<Captured, Failure> {
+        let (link, limit) = (self.link, self.agent.options.step_limit);
+        self.phases.run(Phase::Freeze, |_| {
+            let capture: Capture = link.receive(limit)?;
+            let records =
+                link.receive_records(capture.length, max_records(self.policy), STEP_LIMIT)?;
+            Ok(Captured {
+                records,
+                memory_bytes: capture.memory_bytes,
+                later_bytes: 0,
+            })
+        })
+    }
+
+    pub(super) fn capture(
+        &mut self,
+        vessel: &mut dyn Destination,
+        captured: &Captured,
+        allowance: &Allowance,
+        copies: bool,
+    ) -> Result<(), Failure> {
+        let (agent, link, migration) = (self.agent, self.link, self.migration);
+        self.phases.run(Phase::Capture, |_| {
+            // They may have changed since the offer.
+            let odd = allowance.judge(&captured.records, captured.memory_bytes)?;
+            if odd.iter().any(ObstacleReport::refuses) {
+                return Err(Failure::not_movable(odd));
+            }
+            match self.has_private_copies {
+                true => {
+                    private_copies::fetch(agent, link, |ask| vessel.build(captured, Some(ask)))?
+                }
+                false => vessel.build(captured, None)?,
+            }
+            if copies {
+                peer::send_wanted(link, &vessel.wanted()?)?;
+            }
+            agent
+                .registry
+                .set_pid(migration, Role::Destination, vessel.pid());
+            Ok(())
+        })
+    }
+
+    /// Returns the connections for post-copy.
+    pub(super) fn transfer(
+        &mut self,
+        vessel: &mut dyn Destination,
+        pages: PageLink,
+    ) -> Result<Vec<Box<dyn Connection>>, Failure> {
+        let (link, cancel, active) = (self.link, &self.cancel, self.active);
+        let limit = self.agent.options.step_limit;
+        let mut receive = || {
+            let Received {
+                totals,
+                needs_postcopy,
+            } = vessel.transfer(pages.first())?;
+            let sent: PagesSent = link.receive(limit)?;
+            if sent.pages != totals.pages {
+                let message = format!(
+                    "{} pages were sent and {} received",
+                    sent.pages, totals.pages
+                );
+                return Err(Failure::new(FailureCode::ProtocolError, message));
+            }
+            let count = if needs_postcopy {
+                POSTCOPY_CONNECTIONS
+            } else {
+                0
+            };
+            (0..count)
+                .map(|_| wait_for(&active.lines, cancel))
+                .collect()
+        };
+        self.phases.run(Phase::Transfer, |_| {
+            receive().map_err(|failure| cancel.check().err().unwrap_or(failure))
+        })
+    }
+}

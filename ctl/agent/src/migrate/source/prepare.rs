@@ -1,0 +1,93 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The source's `prepare` phase.
+
+use crate::machine::Source;
+use crate::migrate::causes::no_store;
+use crate::migrate::causes::reason_or;
+use crate::migrate::container_image;
+use crate::migrate::private_copies;
+use crate::migrate::source::Peer;
+use crate::migrate::source::SourceRun;
+use crate::peer;
+use crate::peer::connect_for;
+use crate::survey::Survey;
+use pmig_core::phase::Phase;
+use pmig_proto::Failure;
+use pmig_proto::Prepare;
+use pmig_proto::Prepared;
+use pmig_proto::Purpose;
+use pmig_state::memory::page_store::PageStore;
+
+impl SourceRun<'_> {
+    /// Prepares both sides, and sends a first copy of the files that the destination needs. Also returns the bytes
+    /// copied, and whether the destination has room for pre-copy.
+    pub(super) fn prepare(
+        &mut self,
+        peer: &Peer,
+        survey: &Survey,
+    ) -> Result<(Box<dyn Source>, u64, bool), Failure> {
+        let (agent, cancel, migration) = (self.agent, self.cancel, self.migration);
+        let address = self.address_of(&peer.link);
+        let ahead = match self.strategy.sends_ahead && !self.strategy.needs_store {
+            true => survey.memory_bytes,
+            false => 0,
+        };
+        self.plan.destination = Some(self.address.clone());
+        self.plan.is_ordered = ahead != 0 && peer::stages_memory(&peer.welcome.facts);
+        let plan = &self.plan;
+        let needs_store = self.strategy.needs_store;
+        let later = self.strategy.may_serve();
+        self.phases.run(Phase::Prepare, |_| {
+            let copies = survey.copies;
+            let mut source = agent.machine.source(migration, plan, survey)?;
+            let store = plan.store.clone().filter(|_| needs_store);
+            if let Some(store) = &store {
+                self.page_store = Some(PageStore::make(store, migration).map_err(no_store(store))?);
+            }
+            peer.link.send(&Prepare {
+                clock_offset_ns: peer.clock_offset_ns,
+                copies: copies.is_some(),
+                container: source.container().len() as u64,
+                ahead,
+                later,
+                store,
+                streams: self.streams,
+            })?;
+            peer.link.send_records(source.container())?;
+            // After a long preparation, a firewall might have forgotten the idle connection.
+            if source.container().is_empty() && copies.is_none() && !self.has_private_copies {
+                self.first_stream = Some(connect_for(
+                    agent,
+                    &address,
+                    Purpose::Pages(migration),
+                    cancel,
+                ));
+            }
+            let mut copied = 0;
+            if self.sends_image {
+                copied = container_image::serve(agent, &peer.link, source.as_mut())?;
+            }
+            source.prepare()?;
+            let prepared: Prepared = peer.link.receive(agent.options.step_limit)?;
+            if self.has_private_copies {
+                copied += private_copies::serve(agent, &peer.link, &survey.records)?;
+            }
+            if copies.is_none() {
+                return Ok((source, copied, prepared.ahead));
+            }
+            let wanted = peer::receive_wanted(agent, &peer.link)?;
+
+            if !wanted.is_empty() {
+                let mut send = || {
+                    let purpose = Purpose::Copies(migration);
+                    let pages = connect_for(agent, &address, purpose, cancel)?;
+                    let lost = pmig_proto::system_error("the page connection");
+                    let _guard = cancel.guard(pages.as_ref()).map_err(lost)?;
+                    source.send_files(survey, &wanted, pages.as_ref())
+                };
+                copied += send().map_err(|failure| reason_or(cancel, failure))?;
+            }
+            Ok((source, copied, prepared.ahead))
+        })
+    }
+}

@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Carries out a plan, and records its outcome in the history.
+
+use crate::agent::Agent;
+use crate::history::HistoryRecord;
+use crate::host::common::first_pid;
+use crate::migrate::phases::Observer;
+use crate::migrate::source::attempts;
+use crate::outcome::Migrated;
+use crate::plan::Plan;
+use crate::residents::JobInfo;
+use pmig_cluster::offer::Node;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::Failure;
+use pmig_proto::Progress;
+use pmig_sys::sync::lock;
+use std::sync::Mutex;
+
+impl Agent {
+    /// Migrates to the host that `plan` names. `cancel` takes effect until the commit point.
+    pub(crate) fn migrate_to_host(
+        &self,
+        mut plan: Plan,
+        cancel: &Cancel,
+        observer: Observer<'_>,
+    ) -> Result<Migrated, Failure> {
+        let pid = first_pid(&plan.target).unwrap_or(0);
+        plan.job = JobInfo {
+            is_pinned: !plan.options.home.is_drain(),
+            ..self.cluster.residents.info(pid, self.cluster.name())
+        };
+        self.migrate_and_record(&plan, &plan.host, None, cancel, observer)
+    }
+
+    /// Migrates to a node that this agent has chosen for a `reason`.
+    pub(crate) fn migrate_to_node(
+        &self,
+        node: &Node,
+        plan: &Plan,
+        reason: &str,
+        cancel: &Cancel,
+        observer: Observer<'_>,
+    ) -> Result<Migrated, Failure> {
+        let PeerAddress { host, port } = node.address.into();
+        let plan = Plan {
+            host,
+            port,
+            ..plan.clone()
+        };
+        let mut migrated =
+            self.migrate_and_record(&plan, &node.name, Some(reason), cancel, observer)?;
+        migrated.report.destination = format!("{}:{port}", node.name);
+        Ok(migrated)
+    }
+
+    fn migrate_and_record(
+        &self,
+        plan: &Plan,
+        peer: &str,
+        reason: Option<&str>,
+        cancel: &Cancel,
+        observer: Observer<'_>,
+    ) -> Result<Migrated, Failure> {
+        let last = Mutex::new(None);
+        let name = || lock(&last);
+        let result = attempts::migrate(self, plan, cancel, &|progress| {
+            if let Progress::Started(migration) = progress {
+                *name() = Some(migration);
+            }
+            observer(progress);
+        });
+        if !plan.dry_run {
+            let report = result.clone().map(|migrated| migrated.report);
+            let history_record = HistoryRecord::of(plan.target.pid(), peer, &report);
+            let migration = *name();
+            let refusal = result
+                .as_ref()
+                .err()
+                .and_then(|failure| failure.obstacles.iter().find(|one| one.refuses()));
+            let refusal = refusal
+                .map(|one| format!("; refused: {} [{}]", one.message, one.code))
+                .unwrap_or_default();
+            self.remember_with(
+                HistoryRecord {
+                    migration,
+                    ..history_record
+                },
+                reason.map(|reason| format!("{reason}{refusal}")),
+            );
+        }
+        result
+    }
+}

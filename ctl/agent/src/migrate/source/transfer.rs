@@ -1,0 +1,123 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The source's phases from the freeze until the destination is ready.
+
+use crate::machine::Captured;
+use crate::machine::Source;
+use crate::migrate::causes::reason_or;
+use crate::migrate::private_copies;
+use crate::migrate::source::Peer;
+use crate::migrate::source::SourceRun;
+use crate::migrate::source::Transferred;
+use crate::outcome::Rebuilt;
+use crate::peer;
+use crate::peer::connect_for;
+use crate::survey::Survey;
+use pmig_core::phase::Phase;
+use pmig_net::link::Link;
+use pmig_net::transport::Connection;
+use pmig_proto::Capture;
+use pmig_proto::Failure;
+use pmig_proto::ObstacleReport;
+use pmig_proto::PagesSent;
+use pmig_proto::Progress;
+use pmig_proto::Purpose;
+use pmig_state::memory::postcopy::server::PageServer;
+use pmig_state::memory::strategy;
+use pmig_sys::kernel::PageTotals;
+
+impl SourceRun<'_> {
+    /// Runs the phases from the freeze to the rebuild.
+    pub(super) fn stop_and_copy(
+        &mut self,
+        source: &mut dyn Source,
+        peer: &Peer,
+        pages: &dyn Connection,
+        survey: &Survey,
+        obstacles: &[ObstacleReport],
+    ) -> Result<Transferred, Failure> {
+        self.wait_for_group()?;
+        let held = self.hold(source, &peer.welcome.facts, obstacles)?;
+
+        self.ensure_within_limit(held.frozen_at, &held.captured)?;
+        let totals = self.transfer(
+            source,
+            (&peer.link, pages),
+            &held.captured,
+            survey.copies.is_some(),
+        )?;
+        let server = self.serve(source)?;
+        let ready = self.rebuild(&peer.link)?;
+        // Until all are ready, a cancellation and the limit of the downtime still count.
+        self.wait_for_group()?;
+        self.ensure_within_limit(held.frozen_at, &held.captured)?;
+        Ok(Transferred {
+            server,
+            held,
+            totals,
+            ready,
+        })
+    }
+
+    pub(super) fn make_server(&self, link: &Link) -> Result<PageServer, Failure> {
+        let address = self.address_of(link);
+        let purpose = Purpose::Memory(self.migration);
+        let server = PageServer::new(|| connect_for(self.agent, &address, purpose, self.cancel));
+        server.map_err(|failure| reason_or(self.cancel, failure))
+    }
+
+    fn transfer(
+        &mut self,
+        source: &mut dyn Source,
+        (link, pages): (&Link, &dyn Connection),
+        captured: &Captured,
+        copies: bool,
+    ) -> Result<PageTotals, Failure> {
+        let agent = self.agent;
+        self.phases.run(Phase::Transfer, |phases| {
+            let length = captured.records.len() as u64;
+            link.send(&Capture {
+                length,
+                memory_bytes: captured.memory_bytes,
+            })?;
+            link.send_records(&captured.records)?;
+            let mut copied = 0;
+            if self.has_private_copies {
+                copied = private_copies::serve(agent, link, &captured.records)?;
+            }
+            let wanted = copies
+                .then(|| peer::receive_wanted(agent, link))
+                .transpose()?;
+            let total = captured.memory_bytes;
+            let mut progress = |sent: PageTotals| {
+                phases.report(Progress::Bytes {
+                    done: sent.bytes,
+                    total,
+                })
+            };
+            let mut totals = source.transfer(wanted.as_deref(), pages, &mut progress)?;
+            totals.bytes += copied;
+            link.send(&PagesSent {
+                pages: totals.pages,
+            })?;
+            Ok(totals)
+        })
+    }
+
+    /// Starts serving post-copy page requests, if any memory stays on the source.
+    fn serve(&mut self, source: &dyn Source) -> Result<Option<PageServer>, Failure> {
+        let Some(memory) = source.memory()? else {
+            // With nothing left for post-copy, the strategy was in effect pre-copy.
+            if self.strategy.sends_ahead {
+                self.strategy = strategy::PRE_COPY;
+            }
+            return Ok(None);
+        };
+        Ok(self.server.take().map(|server| server.serve(memory)))
+    }
+
+    fn rebuild(&mut self, link: &Link) -> Result<Rebuilt, Failure> {
+        let limit = self.agent.options.step_limit;
+        self.phases
+            .run(Phase::Rebuild, |_| link.receive(limit).map(Rebuilt::decode))
+    }
+}

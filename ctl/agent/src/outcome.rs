@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Outcomes that cross a connection, and their encodings. Released messages cannot get fields, so later facts travel in them
+//! as notes or as a phase. Only this file knows that.
+
+use crate::api::RelayFailure;
+use pmig_proto::printable;
+use pmig_proto::MigrationReport;
+use pmig_proto::PagesSent;
+use pmig_proto::Ready;
+use pmig_proto::CAME_HOME;
+
+/// The outcome of pre-copy on the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Precopied {
+    Pages(u64),
+    /// All memory has to be sent again.
+    Discarded,
+}
+
+impl Precopied {
+    pub(crate) fn encode(self) -> PagesSent {
+        let pages = match self {
+            Self::Pages(pages) => pages,
+            // Any number but the source's own tells it so.
+            Self::Discarded => u64::MAX,
+        };
+        PagesSent { pages }
+    }
+}
+
+/// Restored processes that are ready to run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rebuilt {
+    /// The PID of the first on the destination.
+    pub(crate) pid: u32,
+    /// What will be different there.
+    pub(crate) notes: Vec<String>,
+    /// Whether they have taken their deputy's place.
+    pub(crate) came_home: bool,
+}
+
+impl Rebuilt {
+    pub(crate) fn encode(mut self) -> Ready {
+        self.notes
+            .extend(self.came_home.then(|| CAME_HOME.to_owned()));
+        Ready {
+            pid: self.pid,
+            notes: self.notes,
+        }
+    }
+
+    pub(crate) fn decode(Ready { pid, mut notes }: Ready) -> Self {
+        let came_home = notes.extract_if(.., |note| note == CAME_HOME).count() != 0;
+        Self {
+            pid,
+            notes,
+            came_home,
+        }
+    }
+
+    /// Returns all that the user is told, safe to print.
+    pub(crate) fn describe(&self) -> Vec<String> {
+        let notes = self.clone().encode().notes;
+        notes.iter().map(|note| printable(note)).collect()
+    }
+}
+
+/// A successful migration or dry run.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Migrated {
+    /// What every release reports.
+    pub report: MigrationReport,
+    /// For how long threads have waited for pages after the thaw; 0 if that is not known.
+    pub page_wait_us: u64,
+    /// What has gone wrong with its relay since the commit.
+    pub relay_failures: Vec<String>,
+}
+
+impl Migrated {
+    pub(crate) fn encode(mut self) -> MigrationReport {
+        let note = |message| format!("{}{message}", RelayFailure::NOTE);
+        self.report
+            .notes
+            .extend(self.relay_failures.iter().map(note));
+        if self.page_wait_us != 0 {
+            self.report.set_page_wait(self.page_wait_us);
+        }
+        self.report
+    }
+
+    /// Decodes an agent's reply. Relay failures stay among the notes too, where users read them.
+    pub fn decode(mut report: MigrationReport) -> Self {
+        let message = |note: &String| Some(note.strip_prefix(RelayFailure::NOTE)?.to_owned());
+        Self {
+            page_wait_us: report.take_page_wait().unwrap_or(0),
+            relay_failures: report.notes.iter().filter_map(message).collect(),
+            report,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_homecoming_travels_as_a_note() {
+        let rebuilt = Rebuilt {
+            pid: 7,
+            notes: vec!["other".to_owned()],
+            came_home: true,
+        };
+        let ready = rebuilt.clone().encode();
+        assert_eq!(ready.notes, ["other", CAME_HOME]);
+        assert_eq!(Rebuilt::decode(ready), rebuilt);
+    }
+
+    #[test]
+    fn page_wait_and_relay_failures_travel_in_a_released_report() {
+        let migrated = Migrated {
+            page_wait_us: 9,
+            relay_failures: vec!["lost".to_owned()],
+            ..Migrated::default()
+        };
+        let report = migrated.encode();
+        assert_eq!(report.phases[0].phase, "page-wait");
+        assert_eq!(report.notes, ["relay failure: lost"]);
+        let decoded = Migrated::decode(report);
+        assert_eq!((decoded.page_wait_us, decoded.report.phases.len()), (9, 0));
+        assert_eq!(decoded.relay_failures, ["lost"]);
+    }
+}

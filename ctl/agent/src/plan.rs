@@ -1,0 +1,130 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What each side of a migration or checkpoint is to do. Requests and messages have a released encoding, and are turned into
+//! plans where they come in; plans are free to grow.
+
+use crate::api::MigrateRequest;
+use crate::policy::Allowance;
+use crate::residents::JobInfo;
+use pmig_checkpoint::reader::Checkpoint;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::CopyMode;
+use pmig_proto::MigrateOptions;
+use pmig_proto::MigrationId;
+use pmig_proto::StrategyName;
+use pmig_proto::Target;
+use pmig_state::user::User;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Where the processes go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Goal {
+    Host,
+    /// They end with it if it `stops`.
+    Checkpoint {
+        stops: bool,
+    },
+}
+
+/// The source's plan: a request, which `negotiate` and `admit` narrow to what the destination can do.
+#[derive(Clone, Debug)]
+pub(crate) struct Plan {
+    pub(crate) target: Target,
+    pub(crate) goal: Goal,
+    /// The destination as it was named; empty until it is chosen.
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    pub(crate) dry_run: bool,
+    /// Which files are copied. With `None`, only those on tmpfs.
+    pub(crate) copies: Option<CopyMode>,
+    /// The IP addresses that move, beside those of the processes alone.
+    pub(crate) addresses: Vec<IpAddr>,
+    /// The part that `pmig_state` reads, to select ties and directories.
+    pub(crate) options: MigrateOptions,
+    pub(crate) strategy: StrategyName,
+    /// The directory of the page store.
+    pub(crate) store: Option<PathBuf>,
+    /// The number of page streams, unless the agent chooses.
+    pub(crate) streams: Option<u8>,
+    pub(crate) timeout_ms: Option<u64>,
+    pub(crate) max_downtime: Option<Duration>,
+    /// The requesting user, unless root.
+    pub(crate) user: Option<User>,
+    pub(crate) job: JobInfo,
+    /// The destination's agent, once it has admitted the processes.
+    pub(crate) destination: Option<PeerAddress>,
+    /// Whether pre-copy is directed by orders.
+    pub(crate) is_ordered: bool,
+}
+
+impl Plan {
+    /// Returns a plan with the default settings, and no destination yet.
+    pub(crate) fn of(target: Target) -> Self {
+        Self::requested(MigrateRequest::of(target), MigrateOptions::default())
+    }
+
+    pub(crate) fn requested(request: MigrateRequest, options: MigrateOptions) -> Self {
+        Self {
+            target: request.target,
+            goal: Goal::Host,
+            host: request.host,
+            port: request.port,
+            dry_run: request.dry_run,
+            copies: request.luggage.copies,
+            addresses: request.luggage.addresses,
+            options,
+            strategy: request.strategy,
+            store: request.store,
+            streams: request.streams,
+            timeout_ms: request.timeout_ms,
+            max_downtime: request.max_downtime_ms.map(Duration::from_millis),
+            user: request.user,
+            job: JobInfo::default(),
+            destination: None,
+            is_ordered: false,
+        }
+    }
+}
+
+/// The destination's plan.
+#[derive(Debug)]
+pub(crate) struct ArrivalPlan<'a> {
+    pub(crate) migration: MigrationId,
+    /// The records of the surveyed processes.
+    pub(crate) survey: &'a [u8],
+    pub(crate) allowance: &'a Allowance,
+    /// This host's real-time clock minus the source's.
+    pub(crate) clock_offset_ns: i64,
+    /// The source's agent, which is the home node of ties that are new.
+    pub(crate) source: Option<PeerAddress>,
+    /// The checkpoint from which pages are loaded after the thaw.
+    pub(crate) checkpoint: Option<Arc<Checkpoint>>,
+    /// Bytes of memory that the source would pre-copy on the page streams.
+    pub(crate) precopy_bytes: u64,
+    /// Whether pre-copy is directed by orders.
+    pub(crate) is_ordered: bool,
+    /// Whether post-copy from the source is likely.
+    pub(crate) expects_postcopy: bool,
+    /// Whether the processes may resume before their pre-copied pages are installed.
+    pub(crate) may_defer: bool,
+}
+
+impl<'a> ArrivalPlan<'a> {
+    /// Returns a plan for stop-and-copy.
+    pub(crate) fn new(migration: MigrationId, survey: &'a [u8], allowance: &'a Allowance) -> Self {
+        Self {
+            migration,
+            survey,
+            allowance,
+            clock_offset_ns: 0,
+            source: None,
+            checkpoint: None,
+            precopy_bytes: 0,
+            is_ordered: false,
+            expects_postcopy: false,
+            may_defer: false,
+        }
+    }
+}

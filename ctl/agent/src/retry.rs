@@ -1,0 +1,98 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The retry policy of a source. Running processes pass through states that cannot move, so a failure that such a state may have
+//! caused repeats the smallest [`Step`] that looks at them again.
+
+use pmig_core::obstacle::destination;
+use pmig_core::phase::Phase;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Owner;
+use pmig_proto::Side;
+use std::thread;
+use std::time::Duration;
+
+/// How long processes run after the first refused freeze. The pause doubles each time.
+const PAUSE: Duration = Duration::from_millis(10);
+/// The obstacles that short-lived files cause, or a signal handler.
+const TRANSIENT_OBSTACLES: [&str; 5] = [
+    destination::VDSO_BUSY.code,
+    destination::BUILD_DIFFERS.code,
+    destination::FILE_MISSING.code,
+    destination::FILE_DIFFERS.code,
+    destination::FILE_KIND_DIFFERS.code,
+];
+
+/// What is repeated.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Step {
+    /// The survey and its offer: the destination lacks a file that the processes may have closed since.
+    Offer,
+    /// The freeze and the capture: a process was reading a procfs file, say, or had an exiting child.
+    Freeze,
+    /// The whole migration: a file or PID was available at the survey, but not at the freeze.
+    Migration,
+}
+
+/// Counts the retries of one step.
+#[derive(Debug)]
+pub(crate) struct Retries {
+    step: Step,
+    count: u32,
+}
+
+impl Retries {
+    pub(crate) fn of(step: Step) -> Self {
+        Self { step, count: 0 }
+    }
+
+    /// Returns whether the step is repeated after `failure`.
+    pub(crate) fn allow(&self, failure: &Failure) -> bool {
+        let is_refusal = failure.code == FailureCode::NotMovable;
+        let (limit, may_pass) = match self.step {
+            Step::Offer => (5, is_refusal && are_transient(&failure.obstacles)),
+            Step::Freeze => (4, is_refusal),
+            // Only a container is refused this late for its survey, and each attempt copies its files.
+            Step::Migration if is_refusal && failure.phase == Phase::Prepare.name() => {
+                (1, is_transient(failure))
+            }
+            Step::Migration => (4, is_transient(failure)),
+        };
+        may_pass && self.count < limit
+    }
+
+    /// Counts a retry, and waits until it is due. The processes must be running.
+    pub(crate) fn back_off(&mut self) {
+        if matches!(self.step, Step::Freeze) {
+            thread::sleep(PAUSE * (1 << self.count));
+        }
+        self.count += 1;
+    }
+}
+
+/// Returns whether all refusals are the destination's, about what a running process may since have left: a file or the vDSO.
+fn are_transient(obstacles: &[ObstacleReport]) -> bool {
+    obstacles
+        .iter()
+        .filter(|obstacle| obstacle.refuses())
+        .all(|obstacle| {
+            obstacle.side == Side::Destination
+                && TRANSIENT_OBSTACLES.contains(&obstacle.code.as_str())
+        })
+}
+
+/// Returns whether a migration failed because of a file that the process had open only at the freeze, or a PID that was
+/// taken meanwhile.
+fn is_transient(failure: &Failure) -> bool {
+    let was_admitted =
+        ![Phase::Negotiate.name(), Phase::Admit.name()].contains(&failure.phase.as_str());
+    let may_pass = match failure.code {
+        FailureCode::NotMovable => are_transient(&failure.obstacles),
+        FailureCode::RestoreFailed => failure
+            .obstacles
+            .iter()
+            .any(|one| one.code == destination::PID_TAKEN.code),
+        _ => false,
+    };
+    may_pass && was_admitted && failure.owner == Owner::SourceRunning
+}
