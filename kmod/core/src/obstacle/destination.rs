@@ -54,6 +54,12 @@ obstacles! {
     CHECK_FAILED, Refusal, Destination, "O21", "check-failed",
         "the destination cannot check {object}",
         "remove the cause of that error on the destination, and try again";
+    PEER_OUTDATED, Refusal, Destination, "O21", "peer-outdated",
+        "pmig 0.4.0 or earlier on one of the hosts could lose {object}",
+        "upgrade pmig on that host, which does not disturb its processes";
+    PEER_UNVERIFIED, Note, Destination, "O21", "peer-unverified",
+        "pmig 0.4.0 or earlier on one of the hosts cannot compare {object}",
+        "compare the two hosts yourself, or upgrade pmig";
     PAGE_SIZE, Refusal, Both, "O16", "page-size",
         "the two hosts have different page sizes: {object}",
         "use hosts of the same architecture";
@@ -214,6 +220,9 @@ obstacles! {
     MOUNT_DIFFERS, Refusal, Destination, "O19", "mount-differs",
         "the bind mount {object} would not show the container the same files on the destination",
         "copy it with `rsync -a` while nothing writes to it, or use a volume or a network file system";
+    MOUNT_UNVERIFIED, Note, Destination, "O19", "mount-unverified",
+        "the files in the bind mount {object} are not compared with those at the checkpoint",
+        "nothing to do if the container can go on with the files that are there now";
     SERVICE_MISSING, Note, Destination, "T20", "service-missing",
         "systemd on the destination cannot take over {object}: its processes will run outside the unit",
         "install the same service on the destination, and leave it stopped";

@@ -67,7 +67,7 @@ obstacles! {
         "if the program needs it, create it on the destination; for a mount point, add --copy-dir";
     DATA_STAYS, Refusal, Source, "F2", "data-stays",
         "the service keeps data in {object}, which would stay on this host",
-        "run `pmigctl migrate` with --copy-dir for that directory";
+        "add --copy-files, which copies that directory whole";
     COPY_DIR_REFUSED, Refusal, Source, "F2", "copy-dir-refused",
         "--copy-dir cannot copy {object}",
         "name a directory that holds only the program's files, or copy it beforehand with rsync -a";
@@ -107,6 +107,9 @@ obstacles! {
     CONTAINER_SUPERVISED, Refusal, Source, "O19", "container-supervised",
         "{object} waits for the container, and would restart and run a second copy here",
         "set Restart=no (systemctl edit UNIT), which stops nothing; disable the unit too, or the next boot starts it";
+    CONTAINER_AWAITED, Refusal, Source, "O19", "container-awaited",
+        "a client waits for the container {object}, and would take it for ended",
+        "make sure that nothing restarts that client, then use --home=never, or --sever for a drain or checkpoint";
     CONTAINER_KIND, Refusal, Source, "O19", "container-kind",
         "its engine cannot recreate the container {object} on another host",
         "run the container without the feature in parentheses";
