@@ -191,6 +191,8 @@ pub struct Entries {
     pub left_container: Option<(String, u32)>,
     /// The service whose hooks [`Event::Thawing`] has enabled. It is not stored.
     pub hooked: Option<(String, u32)>,
+    /// What an [`Event`] has left for the administrator to repair. It is not stored.
+    pub failures: Vec<String>,
 }
 
 impl Entries {

@@ -166,6 +166,12 @@ impl Runtime for Containers {
             let (kind, id) = split.ok()?;
             Some((kind.engine(), id, *pid))
         });
+        let unsupervised = |id: &str, error: io::Error| {
+            let policy = &entries.restart;
+            let text = format!("the container {id} lacks its restart policy ({policy}) or its health check: {error}");
+            tracing::error!("{text}");
+            text
+        };
         match (event, arriving, leaving) {
             (Event::Committing, _, Some((engine, id, monitor))) => {
                 engine.control(id, monitor, MonitorAction::Hold)
@@ -180,11 +186,15 @@ impl Runtime for Containers {
                     && engine.restarts_at_boot()
                     && engine::restarts(&entries.restart)
                 {
-                    match engine.watches(monitor, id) {
-                        Ok(true) => engine::restore_restart(&*engine, id, &entries.restart),
-                        Err(error) => tracing::error!(%error, id, "cannot tell whether a container runs, which is left without its restart policy"),
-                        Ok(false) => tracing::warn!(id, "a container that may run elsewhere is left stopped, without its restart policy"),
-                    }
+                    let restored = engine.watches(monitor, id).and_then(|runs| match runs {
+                        true => engine.set_restart(id, &entries.restart),
+                        false => Err(io::Error::other(
+                            "it has stopped, and may run on another host",
+                        )),
+                    });
+                    entries
+                        .failures
+                        .extend(restored.err().map(|error| unsupervised(id, error)));
                 }
             }
             // Only after the kill, because engines wait for the container's processes to exit. One that leaves has a `Removal`.
@@ -199,7 +209,7 @@ impl Runtime for Containers {
                     engine.adopt(id, init)
                 };
                 if let Err(error) = adopted.and(engine.take_over(id, &entries.restart)) {
-                    tracing::error!(%error, id, "a container lacks its restart policy or its health check");
+                    entries.failures.push(unsupervised(id, error));
                 }
             }
             _ => {}

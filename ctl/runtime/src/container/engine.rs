@@ -157,10 +157,3 @@ pub(crate) fn remove(engine: &dyn Engine, id: &str, volumes: &[String]) {
         tracing::error!(%error, id, engine = engine.kind().name(), "cannot remove a stale container");
     }
 }
-
-/// Gives a container that stays its restart policy back.
-pub(crate) fn restore_restart(engine: &dyn Engine, id: &str, policy: &str) {
-    if let Err(error) = engine.set_restart(id, policy) {
-        tracing::error!(%error, id, policy, "cannot give a container its restart policy back");
-    }
-}
