@@ -179,13 +179,17 @@ impl StagedFiles {
                 links.push((*one, self.log_link(one)?));
             }
             self.undo_log.directory_changes = trees.changes(&self.undo_log.directories);
+            let remembered = self.undo_log.directory_changes.remember();
+            remembered.map_err(VesselError::agent("stat a directory"))?;
             let fate = trees.fate();
             self.undo_log.removed = fate.removed;
             self.undo_log.remnants = fate.elsewhere;
             let missing = directories::restore::missing(tree).into_iter();
             ways.extend(missing.map(|way| (way.path.as_slice(), way)));
         }
-        let has_news = !self.undo_log.removed.is_empty() || !self.undo_log.remnants.is_empty();
+        let has_news = !self.undo_log.removed.is_empty()
+            || !self.undo_log.remnants.is_empty()
+            || !self.undo_log.directory_changes.is_empty();
         if begun.is_empty() && ways.is_empty() && links.is_empty() && !has_news {
             return Ok(());
         }
@@ -213,6 +217,22 @@ impl StagedFiles {
             let target = staged.map_or(&one.target, |copy| &copy.temporary);
             let made = act(tree, || trees::restore::make_link(one, &temporary, target));
             made.map_err(VesselError::agent(what))?;
+        }
+        self.log_inodes(tree)
+    }
+
+    /// Enters the inodes of the new files into the undo log, so that no others are placed or rolled back.
+    fn log_inodes(&mut self, tree: &Tree) -> Result<(), VesselError> {
+        let mut has_news = false;
+        for entry in &mut self.undo_log.entries {
+            if entry.made.is_none() && !tree.is_private(&entry.path) {
+                let made = act(tree, || Stamp::of_path(&entry.temporary));
+                entry.made = made.map_err(VesselError::agent("stat a staged file"))?;
+                has_news = true;
+            }
+        }
+        if has_news {
+            self.undo_log.write()?;
         }
         Ok(())
     }
@@ -355,7 +375,7 @@ impl StagedFiles {
                 path_of(&one.path).display()
             ));
             let placed = act(tree, || {
-                undo_log::files::place(one).and_then(|()| Stamp::of_path(&one.path))
+                undo_log::placement::place_private(one).and_then(|()| Stamp::of_path(&one.path))
             });
             one.before = placed.map_err(failed)?;
             one.made = one.before;
@@ -623,5 +643,25 @@ mod tests {
         let undo_log = copies.into_ledger().expect("handed over");
         undo_log.place();
         assert_eq!(names(root.path()), [two]);
+    }
+
+    #[test]
+    fn the_next_agent_places_only_the_inode_that_was_staged() -> io::Result<()> {
+        let (root, state) = (tempfile::tempdir()?, tempfile::tempdir()?);
+        let (path, id) = (root.path().join("file"), MigrationId::from_bytes([9; 16]));
+        let mut copies = StagedFiles::new(Some(state.path()), id);
+        copies
+            .prepare(&offered(&path, 1, 1), CaptureMode::Frozen)
+            .expect("begun");
+        let staged = names(root.path()).remove(0);
+        fs::remove_file(&staged)?;
+        fs::write(&staged, "another file")?;
+        let error =
+            undo_log::placement::place_all(&UndoLog::load(state.path(), id)?).expect_err("refused");
+        assert!(
+            error.to_string().contains("has been replaced") && !path.exists(),
+            "{error}"
+        );
+        Ok(())
     }
 }

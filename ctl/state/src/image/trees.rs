@@ -115,6 +115,12 @@ impl Tree {
         !self.services.is_empty() && self.container.is_none() && !self.has_other_root()
     }
 
+    /// Returns whether it was captured frozen. Before the restore begins, only a checkpoint is.
+    pub(crate) fn has_registers(&self) -> bool {
+        let mut threads = self.processes.iter().flat_map(|image| &image.threads);
+        threads.any(|thread| !thread.registers.is_empty())
+    }
+
     /// Returns the unprivileged user whose files alone are copied.
     pub(crate) fn owner_of_copies(&self) -> Option<FileCredentials> {
         // Processes with a user namespace have no such credentials, and are refused later.

@@ -11,15 +11,19 @@ use pmig_host::paths::path_of;
 use pmig_host::symlinks::Parent;
 use pmig_sys::file;
 use pmig_sys::file::Status;
+use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs;
+use std::fs::DirBuilder;
 use std::fs::OpenOptions;
 use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::fchown;
+use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::fs::PermissionsExt;
 
@@ -44,9 +48,18 @@ impl From<&Status> for Stamp {
 }
 
 impl Stamp {
-    /// Returns whether this is the stale copy `one`. The device is ignored, since its number may change at reboot.
+    /// Returns all but the device, whose number may change at reboot.
+    pub(super) fn version(&self) -> (u64, u64, (i64, u32)) {
+        (self.inode, self.size, self.mtime)
+    }
+
+    pub(super) fn is_same_file(&self, other: &Self) -> bool {
+        (self.device, self.inode) == (other.device, other.inode)
+    }
+
+    /// Returns whether this is the stale copy `one`.
     pub(crate) fn is_of(&self, one: &StaleCopy) -> bool {
-        (self.inode, self.size, self.mtime) == (one.inode, one.size, one.mtime)
+        self.version() == (one.inode, one.size, one.mtime)
     }
 
     /// Returns the stamp of the file at `path`, or `None` if there is none.
@@ -69,7 +82,7 @@ pub(crate) struct Entry {
     pub(crate) path: Vec<u8>,
     /// The file at the final path when staging began.
     pub(crate) before: Option<Stamp>,
-    /// Its own stamp, if others could create a file under its current name, or if it was placed during the restore.
+    /// Its own stamp, once it exists. It equals `before` if it was placed during the restore.
     #[serde(default)]
     pub(crate) made: Option<Stamp>,
 }
@@ -80,7 +93,12 @@ impl Entry {
         self.temporary != self.path && (self.made.is_none() || self.made != self.before)
     }
 
-    /// Returns the name that the replaced file has until all files are placed.
+    /// Returns whether `found`, in its directory, has its inode number. Logs up to release 0.5.0 may lack that.
+    pub(super) fn may_be(&self, found: &Stamp) -> bool {
+        self.made.is_none_or(|made| made.inode == found.inode)
+    }
+
+    /// Returns the name that the replaced file has until the log is settled.
     pub(super) fn backup(&self) -> Vec<u8> {
         [&self.temporary[..], b".old"].concat()
     }
@@ -89,7 +107,7 @@ impl Entry {
     pub(super) fn remove(&self) {
         let is_it = |made: &Stamp| {
             let now = Stamp::of_path(&self.temporary).ok().flatten();
-            now.is_some_and(|now| (now.device, now.inode) == (made.device, made.inode))
+            now.is_some_and(|now| now.is_same_file(made) || self.is_staged() && self.may_be(&now))
         };
         if self.made.as_ref().is_none_or(is_it) {
             remove(&self.temporary);
@@ -110,6 +128,11 @@ pub(super) fn unlink(path: &[u8]) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result,
     }
+}
+
+pub(super) fn rename(old: &[u8], new: &[u8]) -> io::Result<()> {
+    let (from, to) = (Parent::of(old)?, Parent::of(new)?);
+    fs::rename(from.reach(old), to.reach(new))
 }
 
 /// Renames a file, unless the new name exists.
@@ -135,29 +158,6 @@ pub(crate) fn remove_directory(path: &[u8]) {
     let _ = Parent::of(path).and_then(|parent| fs::remove_dir(parent.reach(path)));
 }
 
-pub(crate) fn place(one: &Entry) -> io::Result<()> {
-    // Already in place, perhaps renamed by the previous agent.
-    if one.temporary == one.path || Stamp::of_path(&one.temporary)?.is_none() {
-        return Ok(());
-    }
-    let (home, goal) = (Parent::of(&one.temporary)?, Parent::of(&one.path)?);
-    let (from, to) = (home.reach(&one.temporary), goal.reach(&one.path));
-    if one.before.is_some() && Stamp::of_path(&one.path)? == one.before {
-        return fs::rename(from, to);
-    }
-    match rename_new(&one.temporary, &one.path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            let mut aside = one.temporary.clone();
-            aside.extend(b".other");
-            tracing::error!(path = %path_of(&one.path).display(), now = %path_of(&aside).display(),
-                "a file was created or modified while it was being copied here; it was renamed");
-            fs::rename(&to, home.reach(&aside))?;
-            fs::rename(from, to)
-        }
-        result => result,
-    }
-}
-
 /// Mode, UID and GID.
 pub(crate) type Access = (u32, u32, u32);
 
@@ -166,11 +166,50 @@ pub(crate) type Access = (u32, u32, u32);
 pub(crate) struct DirectoryChanges {
     pub(crate) removed: BTreeSet<Vec<u8>>,
     pub(crate) updated: Vec<(Vec<u8>, Access)>,
+    /// How they were before, parents first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) previous: Vec<(Vec<u8>, Access)>,
 }
 
 impl DirectoryChanges {
     pub(crate) fn is_empty(&self) -> bool {
         self.removed.is_empty() && self.updated.is_empty()
+    }
+
+    /// Records what [`Self::revert`] needs.
+    pub(crate) fn remember(&mut self) -> io::Result<()> {
+        let updated = self.updated.iter().map(|(path, _)| path);
+        for path in self.removed.iter().chain(updated) {
+            self.previous
+                .extend(access_of(path)?.map(|access| (path.clone(), access)));
+        }
+        Ok(())
+    }
+
+    /// Undoes those that have been applied.
+    pub(super) fn revert(&self) -> Result<(), VesselError> {
+        let updated: BTreeMap<_, _> = self
+            .updated
+            .iter()
+            .map(|(path, (mode, uid, gid))| (path, (mode & 0o7777, *uid, *gid)))
+            .collect();
+        for (path, access) in &self.previous {
+            let revert = || match access_of(path)? {
+                None if self.removed.contains(path) => {
+                    DirBuilder::new()
+                        .mode(0o700)
+                        .create(Parent::of(path)?.reach(path))?;
+                    update(path, *access)
+                }
+                Some(now) if updated.get(path) == Some(&now) => update(path, *access),
+                _ => Ok(()),
+            };
+            revert().map_err(VesselError::agent(format!(
+                "put back {}",
+                path_of(path).display()
+            )))?;
+        }
+        Ok(())
     }
 
     /// Applies them. A directory that is not empty stays.
@@ -184,6 +223,11 @@ impl DirectoryChanges {
         }
         Ok(())
     }
+}
+
+fn access_of(path: &[u8]) -> io::Result<Option<Access>> {
+    let status = file::status_of_path(&CString::new(path)?, false).unless_gone()?;
+    Ok(status.map(|status| (status.mode & 0o7777, status.uid, status.gid)))
 }
 
 fn update(path: &[u8], (mode, uid, gid): Access) -> io::Result<()> {

@@ -12,8 +12,6 @@ pub mod placement;
 mod tests;
 
 use crate::image::filesync::StaleCopy;
-use crate::undo_log::files::place;
-use crate::undo_log::files::remove;
 use crate::undo_log::files::remove_directory;
 use crate::undo_log::files::DirectoryChanges;
 use crate::undo_log::files::Entry;
@@ -51,6 +49,9 @@ const SCHEMA: Schema = Schema(1);
 pub struct UndoLog {
     #[serde(skip)]
     file: Option<PathBuf>,
+    /// See [`Entries::failures`].
+    #[serde(skip)]
+    failures: Vec<String>,
     pub(crate) entries: Vec<Entry>,
     /// Whether an entry tells that it was placed during the restore. In a log of 0.4.0 it does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -186,11 +187,10 @@ impl UndoLog {
     /// Returns whether the log names state that survives a reboot: files, or what other programs persist. Only then is
     /// it synced, since the processes wait for that.
     fn outlives_host(&self) -> bool {
-        let has_files = !self.entries.is_empty() || !self.directories.is_empty();
         let has_left = !self.leaving.is_empty() || !self.unplugged.is_empty();
         let has_container = self.container.is_some() || self.left_container.is_some();
         let has_service = self.service.is_some() || self.departs.is_some();
-        has_files || has_left || has_container || has_service
+        self.has_files() || has_left || has_container || has_service
     }
 
     /// Returns who changes its files, if it has any.
@@ -225,11 +225,24 @@ impl UndoLog {
         }
     }
 
+    /// Tells systemd and the container engines of `event`.
+    pub(crate) fn notify(&mut self, event: Event) {
+        let mut entries = self.runtime_entries();
+        runtime::notify(event, &mut entries);
+        self.failures.append(&mut entries.failures);
+    }
+
+    /// Returns what has failed while the log was settled or discarded, which was too late to fail the migration.
+    pub fn take_failures(&mut self) -> Vec<String> {
+        std::mem::take(&mut self.failures)
+    }
+
     /// Clears the log and deletes its file.
     fn forget(&mut self) {
-        runtime::notify(Event::Forgotten, &mut self.runtime_entries());
+        self.notify(Event::Forgotten);
         *self = Self {
             file: self.file.take(),
+            failures: self.take_failures(),
             user: self.user.take(),
             has_other_root: self.has_other_root,
             ..Self::default()
@@ -282,9 +295,10 @@ impl UndoLog {
         self.forget();
     }
 
-    /// Removes the staged files and created directories, and clears the log.
+    /// Undoes the placement, removes the staged files and created directories, and clears the log.
     pub(crate) fn discard_files(&mut self) {
         as_user(self.file_user().as_ref(), || {
+            self.roll_back();
             self.entries.iter().for_each(Entry::remove);
             self.directories
                 .iter()
@@ -313,36 +327,6 @@ impl UndoLog {
             }
         }
         Ok(())
-    }
-
-    /// Redoes the renames that a crash may have lost. Unlike with [`placement::place_all`], the processes have run, so there
-    /// is no way back: a file that cannot be renamed keeps its temporary name, and a conflicting file is renamed aside.
-    pub fn place(&self) {
-        as_user(self.file_user().as_ref(), || self.place_entries());
-    }
-
-    fn place_entries(&self) {
-        for (path, stamp) in &self.removed {
-            // Keep it if it was modified meanwhile.
-            if Stamp::of_path(path).is_ok_and(|now| now.as_ref() == Some(stamp)) {
-                remove(path);
-            }
-        }
-        for one in &self.entries {
-            let result = credentials::act(self.user.as_ref(), || place(one));
-            if let Err(error) = result {
-                let (copy, path) = (path_of(&one.temporary), path_of(&one.path));
-                tracing::error!(%error, copy = %copy.display(), path = %path.display(),
-                    "cannot rename a staged file; it keeps its temporary name");
-            }
-        }
-        if let Err(error) = self.directory_changes.apply() {
-            tracing::error!(%error, "directories keep their owner and mode");
-        }
-        self.transient
-            .iter()
-            .rev()
-            .for_each(|path| remove_directory(path));
     }
 }
 

@@ -1,75 +1,180 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Gives the staged files their names before the thaw: all of them, or none.
+//! Gives the staged files their names.
 //!
-//! The processes have not run yet, so after a failure the source resumes its copy. A replaced file keeps a second name until
-//! all are placed. Each step can be repeated by the next agent.
+//! Placement deletes no file: what it replaces or removes keeps a backup name. Settling the log after the thaw drops the
+//! backups, and discarding it puts them back. Each step goes by what is on disk, so the next agent can repeat it.
 
-use crate::undo_log::files::remove;
+use crate::undo_log::as_user;
 use crate::undo_log::files::remove_directory;
+use crate::undo_log::files::rename;
 use crate::undo_log::files::rename_new;
 use crate::undo_log::files::unlink;
 use crate::undo_log::files::Entry;
 use crate::undo_log::files::Stamp;
 use crate::undo_log::UndoLog;
 use pmig_host::error::VesselError;
+use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::path_of;
 use pmig_host::symlinks::Parent;
 use pmig_sys::credentials;
 use std::fs;
 use std::io;
 
-/// Renames the staged files of parked processes into place, and removes the stale copies of files that they have deleted.
+/// Renames the staged files of parked processes into place, and hides the stale copies of files that they have deleted.
+/// Whatever the result, [`UndoLog::discard`] undoes it.
 pub fn place_all(log: &UndoLog) -> Result<(), VesselError> {
     let work = || {
-        let result = apply(log);
-        for entry in log.entries.iter().filter(|entry| entry.is_staged()) {
-            if result.is_ok() {
-                entry.before.inspect(|_| remove(&entry.backup()));
-            } else if let Err(error) = credentials::act(log.user.as_ref(), || roll_back(entry)) {
-                tracing::error!(%error, path = %path_of(&entry.path).display(), backup = %path_of(&entry.backup()).display(),
-                    "cannot put a replaced file back");
-            }
+        for entry in log.staged() {
+            log.step("put in place", &entry.path, || {
+                check(entry, log.marks_placed)
+            })?;
         }
-        Ok(result)
+        log.apply()
     };
-    credentials::within(log.file_user().as_ref(), work)
+    credentials::within(log.file_user().as_ref(), || Ok(work()))
         .map_err(VesselError::agent("become the user"))?
 }
 
-fn apply(log: &UndoLog) -> Result<(), VesselError> {
-    let step = |verb: &str, path: &[u8], work: &dyn Fn() -> io::Result<()>| {
-        credentials::act(log.user.as_ref(), work).map_err(|error| {
-            VesselError::agent(format!("{verb} {}", path_of(path).display()))(error)
-        })
-    };
-    for entry in log.entries.iter().filter(|entry| entry.is_staged()) {
-        step("put in place", &entry.path, &|| {
-            replace(entry, log.marks_placed)
-        })?;
-    }
-    for (path, stamp) in &log.removed {
-        // Keep it if it was modified meanwhile.
-        step("remove", path, &|| match Stamp::of_path(path)? {
-            Some(now) if now == *stamp => unlink(path),
-            _ => Ok(()),
-        })?;
-    }
-    log.directory_changes.apply()?;
-    (log.transient.iter().rev()).for_each(|path| remove_directory(path));
-    Ok(())
+/// Places a file in a private mount, which an abort destroys anyway.
+pub(crate) fn place_private(entry: &Entry) -> io::Result<()> {
+    replace(entry).and_then(|()| drop_backup(&entry.backup(), entry.before))
 }
 
-fn replace(entry: &Entry, marks_placed: bool) -> io::Result<()> {
-    let current = Stamp::of_path(&entry.path)?;
-    let is_untouched = current.is_none() || current == entry.before;
-    match (Stamp::of_path(&entry.temporary)?, is_untouched) {
-        // The previous agent has placed it.
-        (None, false) => return Ok(()),
-        (None, true) if current.is_some() && !marks_placed => return Ok(()),
-        (None, true) => return Err(io::Error::other("its staged copy has been removed")),
-        (Some(_), false) => return Err(io::Error::other("it was modified during the migration")),
-        (Some(_), true) if current.is_none() => return rename_new(&entry.temporary, &entry.path),
-        (Some(_), true) => {}
+impl UndoLog {
+    /// Redoes the placement that a crash may have lost, for good: the processes have run.
+    pub fn place(&self) {
+        as_user(self.file_user().as_ref(), || log_error(self.apply()));
+        self.drop_backups();
+    }
+
+    fn staged(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(|entry| entry.is_staged())
+    }
+
+    /// Returns the path, the stamp and the backup name of each stale copy. That name is in a directory that stays.
+    fn stale(&self) -> impl Iterator<Item = (&[u8], Stamp, Vec<u8>)> {
+        let migration = self
+            .file
+            .as_ref()
+            .and_then(|file| file.file_name())
+            .unwrap_or_default();
+        self.removed
+            .iter()
+            .enumerate()
+            .map(move |(index, (path, stamp))| {
+                let mut ancestors = ancestor_directories(path).into_iter();
+                let directory =
+                    ancestors.rfind(|ancestor| !self.directory_changes.removed.contains(*ancestor));
+                let name = format!("/.pmig-{}-stale{index}.old", migration.to_string_lossy());
+                (
+                    &path[..],
+                    *stamp,
+                    [directory.unwrap_or_default(), name.as_bytes()].concat(),
+                )
+            })
+    }
+
+    fn step(
+        &self,
+        verb: &str,
+        path: &[u8],
+        work: impl FnMut() -> io::Result<()>,
+    ) -> Result<(), VesselError> {
+        credentials::act(self.user.as_ref(), work).map_err(|error| {
+            VesselError::agent(format!("{verb} {}", path_of(path).display()))(error)
+        })
+    }
+
+    /// Takes every step, and returns the first error.
+    fn apply(&self) -> Result<(), VesselError> {
+        let mut result = Ok(());
+        for entry in self.staged() {
+            result = result.and(self.step("put in place", &entry.path, || replace(entry)));
+        }
+        for (path, stamp, backup) in self.stale() {
+            // Keep it if it was modified meanwhile.
+            result = result.and(self.step("remove", path, || match Stamp::of_path(path)? {
+                Some(now) if now == stamp => rename(path, &backup),
+                _ => Ok(()),
+            }));
+        }
+        result = result.and(self.directory_changes.apply());
+        (self.transient.iter().rev()).for_each(|path| remove_directory(path));
+        result
+    }
+
+    /// Makes the placement final.
+    pub(crate) fn drop_backups(&self) {
+        let replaced = self.staged().map(|entry| (entry.backup(), entry.before));
+        let removed = self.stale().map(|(_, stamp, backup)| (backup, Some(stamp)));
+        as_user(self.file_user().as_ref(), || {
+            for (backup, expected) in replaced.chain(removed) {
+                log_error(self.step("remove", &backup, || drop_backup(&backup, expected)));
+            }
+        });
+    }
+
+    /// Returns whether a staged file or a backup proves that the log has not been settled.
+    pub(crate) fn is_unsettled(&self) -> bool {
+        let staged = self
+            .staged()
+            .flat_map(|entry| [entry.temporary.clone(), entry.backup()]);
+        let mut names = staged.chain(self.stale().map(|(.., backup)| backup));
+        names.any(|name| {
+            matches!(
+                credentials::act(self.user.as_ref(), || Stamp::of_path(&name)),
+                Ok(Some(_))
+            )
+        })
+    }
+
+    /// Undoes as much of the placement as has happened. The caller acts as the log's user.
+    pub(super) fn roll_back(&self) {
+        log_error(self.directory_changes.revert());
+        for entry in self.staged() {
+            log_error(self.step("put back", &entry.backup(), || put_back(entry)));
+        }
+        for (path, _, backup) in self.stale() {
+            log_error(self.step("put back", &backup, || {
+                Stamp::of_path(&backup)?.map_or(Ok(()), |_| rename_new(&backup, path))
+            }));
+        }
+    }
+}
+
+fn log_error(result: Result<(), VesselError>) {
+    if let Err(error) = result {
+        tracing::error!(%error, "a file is left as it is");
+    }
+}
+
+/// Fails unless the staged file is in place, or can get there without hiding another process's change.
+fn check(entry: &Entry, marks_placed: bool) -> io::Result<()> {
+    let (staged, current) = (
+        Stamp::of_path(&entry.temporary)?,
+        Stamp::of_path(&entry.path)?,
+    );
+    let is_old = current == entry.before;
+    let cause = match (staged, current) {
+        (Some(_), Some(_)) if !is_old => "it was modified during the migration",
+        (Some(_), _) => return Ok(()),
+        (None, Some(current)) if entry.may_be(&current) && !(is_old && marks_placed) => {
+            return Ok(())
+        }
+        (None, _) => "its staged copy has been removed",
+    };
+    Err(io::Error::other(cause))
+}
+
+fn replace(entry: &Entry) -> io::Result<()> {
+    let Some(staged) = Stamp::of_path(&entry.temporary)? else {
+        return Ok(());
+    };
+    if !entry.may_be(&staged) {
+        return Err(io::Error::other("its staged copy has been replaced"));
+    }
+    if Stamp::of_path(&entry.path)?.is_none() {
+        return rename_new(&entry.temporary, &entry.path);
     }
     let (from, to) = (Parent::of(&entry.temporary)?, Parent::of(&entry.path)?);
     let (path, backup) = (to.reach(&entry.path), from.reach(&entry.backup()));
@@ -78,16 +183,34 @@ fn replace(entry: &Entry, marks_placed: bool) -> io::Result<()> {
     fs::rename(from.reach(&entry.temporary), path)
 }
 
-fn roll_back(entry: &Entry) -> io::Result<()> {
-    let backup = entry.backup();
-    if Stamp::of_path(&backup)?.is_some() {
-        let (from, to) = (Parent::of(&backup)?, Parent::of(&entry.path)?);
-        fs::rename(from.reach(&backup), to.reach(&entry.path))?;
-        // rename(2) does nothing if both names are of one inode.
-        return unlink(&backup);
+/// Removes a backup if it is the version that admission has agreed to replace. Any other is kept as `*.other`.
+fn drop_backup(backup: &[u8], expected: Option<Stamp>) -> io::Result<()> {
+    match Stamp::of_path(backup)? {
+        None => Ok(()),
+        Some(found) if expected.is_some_and(|stamp| stamp.version() == found.version()) => {
+            unlink(backup)
+        }
+        Some(_) => {
+            let aside = path_of(backup).with_extension("other");
+            tracing::error!(now = %aside.display(), "a file was created or modified while it was being copied here; it was renamed");
+            rename(backup, aside.as_os_str().as_encoded_bytes())
+        }
     }
-    match (entry.before, Stamp::of_path(&entry.temporary)?) {
-        (None, None) => unlink(&entry.path),
-        _ => Ok(()),
+}
+
+fn put_back(entry: &Entry) -> io::Result<()> {
+    let backup = entry.backup();
+    match (Stamp::of_path(&backup)?, Stamp::of_path(&entry.path)?) {
+        // It was only linked.
+        (Some(old), Some(current)) if old.is_same_file(&current) => unlink(&backup),
+        (Some(_), Some(current)) if entry.may_be(&current) => rename(&backup, &entry.path),
+        (Some(_), _) => rename_new(&backup, &entry.path),
+        (None, Some(current))
+            if entry.before.is_none()
+                && entry.made.is_some_and(|made| made.is_same_file(&current)) =>
+        {
+            unlink(&entry.path)
+        }
+        (None, _) => Ok(()),
     }
 }

@@ -10,6 +10,7 @@ use nix::unistd::Pid;
 use pmig_runtime::podman::container;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::process::Stdio;
@@ -65,7 +66,7 @@ fn scene() -> Fixture {
             temporary: bytes(&root.join(name)),
             before: Stamp::of_path(&path).expect("a status"),
             path,
-            made: None,
+            made: Stamp::of_path(&bytes(&root.join(name))).expect("a status"),
         });
     }
     undo_log.directories.push(bytes(&root.join("made")));
@@ -112,8 +113,6 @@ fn discard_leaves_no_trace() {
 fn discard_keeps_a_replaced_file() {
     let mut scene = scene();
     let name = bytes(&scene.directory.path().join("1"));
-    let made = Stamp::of_path(&name).expect("a status");
-    scene.undo_log.entries[0].made = made;
     fs::write(scene.directory.path().join("new"), "theirs").expect("written");
     fs::rename(scene.directory.path().join("new"), path_of(&name)).expect("renamed");
     scene.undo_log.discard();
@@ -136,10 +135,11 @@ fn conflicting_files_are_renamed_aside() {
 
 #[test]
 fn placement_can_be_repeated_and_leaves_no_backup() {
-    let scene = scene();
+    let mut scene = scene();
     for _ in 0..2 {
         placement::place_all(&scene.undo_log).expect("placed");
     }
+    scene.undo_log.settle();
     assert_eq!(text(&scene, "made/fresh").as_deref(), Some("copy 1"));
     assert_eq!(text(&scene, "old").as_deref(), Some("copy 2"));
     assert_eq!(text(&scene, "2.old"), None);
@@ -177,4 +177,113 @@ fn a_file_that_cannot_be_placed_fails_the_thaw_and_restores_the_others() {
             assert!(!root.join(gone).exists(), "{gone}");
         }
     }
+}
+
+/// Returns the log as the next agent finds it.
+fn reloaded(scene: &Fixture) -> UndoLog {
+    UndoLog::load(
+        &scene.directory.path().join("state"),
+        MigrationId::from_bytes([7; 16]),
+    )
+    .expect("read")
+}
+
+/// Returns the names, modes and contents below `root`.
+fn listing(root: &Path) -> String {
+    let script = "find . -mindepth 1 -name state -prune -o -type d -printf '%p %m\n' -o -exec grep -H . {} + | LC_ALL=C sort";
+    let output = Command::new("sh")
+        .args(["-c", script])
+        .current_dir(root)
+        .output();
+    String::from_utf8(output.expect("a shell").stdout).expect("text")
+}
+
+#[test]
+fn a_placement_is_final_only_once_the_log_is_settled() -> io::Result<()> {
+    const BEFORE: &str = "./gone 710\n./gone/stale:stale\n./kept 710\n./old:old\n";
+    const AFTER: &str = "./kept 700\n./made 700\n./made/fresh:copy 1\n./old:copy 2\n";
+    let ends = [UndoLog::discard, UndoLog::discard_outside, UndoLog::settle];
+    for (end, expected) in ends.into_iter().zip([BEFORE, BEFORE, AFTER]) {
+        let mut scene = scene();
+        let (root, log) = (scene.directory.path(), &mut scene.undo_log);
+        for name in ["gone", "kept"] {
+            DirBuilder::new().mode(0o710).create(root.join(name))?;
+        }
+        let (stale, owner) = (bytes(&root.join("gone/stale")), root.metadata()?);
+        fs::write(path_of(&stale), "stale")?;
+        log.removed
+            .extend(Stamp::of_path(&stale)?.map(|stamp| (stale, stamp)));
+        log.directory_changes
+            .removed
+            .insert(bytes(&root.join("gone")));
+        log.directory_changes.updated = ["kept", "made"]
+            .map(|name| (bytes(&root.join(name)), (0o700, owner.uid(), owner.gid())))
+            .into();
+        log.directory_changes.remember()?;
+        log.write().expect("written");
+        placement::place_all(log).expect("placed");
+        assert!(!root.join("gone").exists());
+        let mut outdated = reloaded(&scene);
+        end(&mut reloaded(&scene));
+        assert_eq!(listing(root), expected);
+        outdated.discard_outside();
+        assert_eq!(listing(root), expected);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_crash_after_the_backup_is_completed_or_undone() -> io::Result<()> {
+    for (is_linked, runs) in [(true, true), (true, false), (false, true), (false, false)] {
+        let scene = scene();
+        let (root, mut log) = (scene.directory.path(), reloaded(&scene));
+        let back_up = if is_linked { fs::hard_link } else { fs::rename };
+        back_up(root.join("old"), root.join("2.old"))?;
+        if runs {
+            placement::place_all(&log).expect("placed");
+            log.settle();
+        } else {
+            log.discard();
+        }
+        assert_eq!(
+            text(&scene, "old").as_deref(),
+            Some(if runs { "copy 2" } else { "old" })
+        );
+        assert!(!listing(root).contains("./2"));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_rollback_keeps_what_others_have_put_there() -> io::Result<()> {
+    let mut scene = scene();
+    let root = scene.directory.path();
+    placement::place_all(&scene.undo_log).expect("placed");
+    for name in ["made/fresh", "old"] {
+        fs::write(root.join(name).with_extension("new"), "theirs")?;
+    }
+    for name in ["made/fresh", "old"] {
+        fs::rename(root.join(name).with_extension("new"), root.join(name))?;
+    }
+    assert!(placement::place_all(&scene.undo_log).is_err());
+    scene.undo_log.discard();
+    let found = ["made/fresh", "old", "2.old"].map(|name| text(&scene, name).expect(name));
+    assert_eq!(found, ["theirs", "theirs", "old"]);
+    Ok(())
+}
+
+#[test]
+fn a_restart_policy_that_cannot_be_set_is_reported() {
+    // Its count is rejected before the engine is asked, and its init has ended.
+    let mut log = UndoLog {
+        container: Some(("docker/c0ffee".into(), u32::MAX)),
+        restart: "on-failure:many".into(),
+        ..UndoLog::default()
+    };
+    log.settle();
+    let failures = log.take_failures();
+    assert!(
+        matches!(&failures[..], [text] if text.contains("c0ffee") && text.contains("on-failure:many")),
+        "{failures:?}"
+    );
 }

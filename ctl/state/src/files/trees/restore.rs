@@ -108,9 +108,8 @@ impl<'a> TreePlan<'a> {
     /// Refuses each data directory of a service in which this host has a file that the service neither brings nor has left.
     pub(crate) fn refuse_mixtures(&mut self) {
         let tree = self.tree;
-        // Only a checkpoint has registers before the restore. The files that are here are then the service's own.
-        let mut threads = tree.processes.iter().flat_map(|image| &image.threads);
-        if !tree.is_plain_service() || threads.any(|thread| !thread.registers.is_empty()) {
+        // After a checkpoint, the files that are here are the service's own.
+        if !tree.is_plain_service() || tree.has_registers() {
             return;
         }
         let brought: HashSet<&[u8]> = tree.files.iter().map(|file| &file.path[..]).collect();
@@ -188,6 +187,7 @@ impl<'a> TreePlan<'a> {
         let own = self.differing.iter();
         let own = own.filter(|(one, is_stale)| *is_stale || created.contains(&one.path));
         DirectoryChanges {
+            previous: Vec::new(),
             removed: removed.map(|one| one.path.clone()).collect(),
             updated: own
                 .map(|(one, _)| (one.path.clone(), access(one)))
