@@ -6,6 +6,7 @@ use nix::unistd::geteuid;
 use pmig_sys::command;
 use pmig_sys::process;
 use pmig_sys::setns;
+use std::collections::BTreeMap;
 use std::io;
 use std::process::Command;
 use std::process::Stdio;
@@ -46,6 +47,22 @@ impl Account {
         command.env_clear().env("PATH", wrapper::own_search_path());
         command.current_dir("/").stdin(Stdio::null());
         command
+    }
+
+    /// Returns the finite hard rlimits of such a command, by names like `RLIMIT_NOFILE`.
+    pub(crate) fn hard_limits(&self) -> io::Result<BTreeMap<String, u64>> {
+        let words = ["prlimit", "--raw", "--noheadings", "--output=RESOURCE,HARD"];
+        let table =
+            command::run_within(self.command(&[]).args(words), "prlimit", command::TIMEOUT)?;
+        let rows = table.lines().filter_map(|line| line.split_once(' '));
+        rows.filter(|(_, value)| *value != "unlimited")
+            .map(|(name, value)| {
+                Ok((
+                    format!("RLIMIT_{name}"),
+                    value.parse().map_err(io::Error::other)?,
+                ))
+            })
+            .collect()
     }
 }
 

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Edits podman's checkpoint archive, an uncompressed tar file, for the destination.
 
+use crate::container::json::text;
 use crate::podman::pod::Pod;
 use serde_json::Value;
+use std::collections::BTreeMap;
 use std::io;
 use std::io::BufReader;
 use std::io::Read;
@@ -80,15 +82,7 @@ pub(super) fn pod(archive: &[u8]) -> io::Result<Pod> {
 ///
 /// An import removes the first mount on `/dev/shm`, and gives the container a tmpfs of its own unless there is another.
 pub(super) fn with_shared_memory(archive: &[u8], source: &Path) -> io::Result<Vec<u8>> {
-    let mut builder = Builder::new(Vec::new());
-    for entry in Archive::new(archive).entries()? {
-        let mut entry = entry?;
-        let (mut header, path) = (entry.header().clone(), entry.path()?.into_owned());
-        if path != Path::new(SPEC) {
-            builder.append_data(&mut header, path, &mut entry)?;
-            continue;
-        }
-        let mut spec: Value = serde_json::from_reader(entry)?;
+    with_spec(archive, |spec| {
         let missing = || io::Error::other("the container has no mount on /dev/shm");
         let mounts = spec
             .get_mut("mounts")
@@ -101,6 +95,43 @@ pub(super) fn with_shared_memory(archive: &[u8], source: &Path) -> io::Result<Ve
         own["source"] = serde_json::to_value(source)?;
         let second = own.clone();
         mounts.push(second);
+        Ok(())
+    })
+}
+
+/// Returns the `archive` with its rlimits lowered to the `hard` ones, by their OCI names. podman has stored those of the session
+/// that started the container, and a user's runtime fails on one that it cannot set.
+pub(super) fn within_limits(archive: &[u8], hard: &BTreeMap<String, u64>) -> io::Result<Vec<u8>> {
+    with_spec(archive, |spec| {
+        let limits = spec
+            .pointer_mut("/process/rlimits")
+            .and_then(Value::as_array_mut);
+        for limit in limits.into_iter().flatten() {
+            let Some(most) = hard.get(text(limit, "/type")) else {
+                continue;
+            };
+            for key in ["soft", "hard"] {
+                if limit[key].as_u64() > Some(*most) {
+                    limit[key] = (*most).into();
+                }
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Returns the `archive` after an `edit` of its OCI configuration.
+fn with_spec(archive: &[u8], edit: impl Fn(&mut Value) -> io::Result<()>) -> io::Result<Vec<u8>> {
+    let mut builder = Builder::new(Vec::new());
+    for entry in Archive::new(archive).entries()? {
+        let mut entry = entry?;
+        let (mut header, path) = (entry.header().clone(), entry.path()?.into_owned());
+        if path != Path::new(SPEC) {
+            builder.append_data(&mut header, path, &mut entry)?;
+            continue;
+        }
+        let mut spec: Value = serde_json::from_reader(entry)?;
+        edit(&mut spec)?;
         let spec = serde_json::to_vec(&spec)?;
         header.set_size(spec.len() as u64);
         builder.append_data(&mut header, SPEC, spec.as_slice())?;
@@ -152,5 +183,33 @@ mod tests {
         let expected = expected.map(|(name, data)| (name.to_owned(), data.to_owned()));
         assert_eq!(edited(&members).expect("an archive"), expected);
         assert!(edited(&[("spec.dump", "{}")]).is_err());
+    }
+
+    #[test]
+    fn rlimits_are_lowered_to_those_of_the_user() -> io::Result<()> {
+        let spec = |files: u64, tasks: u64| {
+            serde_json::json!({ "process": { "rlimits": [
+            { "type": "RLIMIT_NOFILE", "soft": 1024, "hard": files },
+            { "type": "RLIMIT_NPROC", "soft": tasks, "hard": tasks },
+            { "type": "RLIMIT_CORE", "soft": 0, "hard": u64::MAX },
+        ] } })
+        };
+        let (mut builder, mut header, old) = (
+            Builder::new(Vec::new()),
+            Header::new_gnu(),
+            spec(1 << 20, u64::MAX).to_string(),
+        );
+        header.set_size(old.len() as u64);
+        builder.append_data(&mut header, SPEC, old.as_bytes())?;
+        let hard = [("RLIMIT_NOFILE".into(), 4096), ("RLIMIT_NPROC".into(), 70)].into();
+        let new = within_limits(&builder.into_inner()?, &hard)?;
+        let new: Value = serde_json::from_reader(
+            Archive::new(&new[..])
+                .entries()?
+                .next()
+                .expect("a member")?,
+        )?;
+        assert_eq!(new, spec(4096, 70));
+        Ok(())
     }
 }

@@ -2,6 +2,7 @@
 //! Runs podman with pmigctl in place of its OCI runtimes and of `criu`.
 
 use crate::container::account;
+use crate::container::account::Account;
 use crate::container::http;
 use crate::container::image::ContainerImage;
 use crate::container::oci;
@@ -210,7 +211,11 @@ impl Podman {
         let shared = shared.transpose()?;
         let archive = shared.as_deref().unwrap_or(archive);
         let mut podman = self.command(&shim.variables())?;
-        if self.user.is_some() {
+        if let Some(uid) = self.user {
+            let archive = &archive::within_limits(
+                archive,
+                &Account::of(&uid.to_string())?.hard_limits()?,
+            )?[..];
             let pod = one.pod.as_ref().map_or(String::new(), |name| {
                 format!("&pod={}", http::encoded(name))
             });
