@@ -3,6 +3,7 @@
 
 use super::context::Context;
 use nix::sys::signal::kill;
+use nix::sys::signal::raise;
 use nix::sys::signal::SigSet;
 use nix::sys::signal::Signal;
 use nix::sys::wait::waitpid;
@@ -21,11 +22,14 @@ use std::io;
 use std::io::IsTerminal;
 use std::io::Read;
 use std::io::Write;
+use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process;
 use std::process::Command;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::thread;
 
@@ -42,7 +46,15 @@ pub(super) fn run(context: &Context, host: Option<&str>, id: &str) -> anyhow::Re
     match host {
         Some(host) => attach::remove_after(id, |stop| at_home(context, host, id, stop))?,
         None if id == attach::RESERVATION => attach::hold_reservation()?,
-        None => process::exit(as_client(id)?.into()),
+        None => match as_client(id) {
+            Ok(status) => process::exit(status.into()),
+            Err(error) => {
+                // Its stderr may be what has failed.
+                let _ = writeln!(io::stderr(), "pmigctl: {error}\r");
+                // Any exit status would pass for the container's.
+                raise(Signal::SIGKILL)?;
+            }
+        },
     }
     Ok(ExitStatus::Success)
 }
@@ -62,7 +74,7 @@ fn at_home(context: &Context, host: &str, id: &str, stop: Option<Signal>) -> io:
     // pmigctl itself is never migrated.
     let (program, script) = (
         std::env::current_exe()?,
-        r#"PATH=$PATH:${0%/*} exec pmigctl "$@""#,
+        r#"PATH=$PATH:${0%/*}; command -v pmigctl >/dev/null || kill -KILL $$; export PATH; exec pmigctl "$@""#,
     );
     let (mut client, mut user) = (Command::new("/bin/sh"), File::from(errors.try_clone()?));
     client
@@ -86,12 +98,14 @@ fn at_home(context: &Context, host: &str, id: &str, stop: Option<Signal>) -> io:
             kill(pid, Signal::SIGKILL)?;
         }
     }
-    drop(user);
+    let is_stopped = Arc::new(AtomicBool::new(false));
+    let stops = is_stopped.clone();
     thread::spawn(move || {
         let numbers = io::BufReader::new(signals).bytes().map_while(Result::ok);
         for signal in numbers.filter_map(|number| Signal::try_from(i32::from(number)).ok()) {
             let _ = match signal {
                 _ if Some(signal) == stop || signal == Signal::SIGTERM => {
+                    stops.store(true, Ordering::SeqCst);
                     kill(pid, Signal::SIGTERM)
                 }
                 _ if FORWARDED.contains(&signal) => kill(pid, signal),
@@ -101,8 +115,13 @@ fn at_home(context: &Context, host: &str, id: &str, stop: Option<Signal>) -> io:
     });
     let status = match waitpid(pid, None)? {
         WaitStatus::Exited(_, code) => code,
-        WaitStatus::Signaled(_, signal, _) => 128 + signal as i32,
-        _ => 255,
+        WaitStatus::Signaled(_, signal, _) if is_stopped.load(Ordering::SeqCst) => {
+            128 + signal as i32
+        }
+        _ => {
+            let _ = writeln!(user, "pmigctl: the container may still run on {host}, so this client waits until {id} is stopped here\r");
+            return init.shutdown(Shutdown::Both);
+        }
     };
     // The init may have been killed.
     let _ = init.write_all(&[status as u8]);

@@ -7,10 +7,13 @@ use crate::sys;
 use crate::sys::syscall;
 use core::ptr;
 
-/// The exit status if the relay closes the socket without sending one.
+/// The exit status if it is stopped after the relay has closed the socket without sending one.
 const LOST: u64 = 255;
+const SIGINT: u8 = 2;
+const SIGTERM: u8 = 15;
 
-/// Writes the number of each signal to `socket`, and exits with the first byte that comes from it.
+/// Writes the number of each signal to `socket`, and exits with the first byte that comes from it. If none does, the container
+/// may still run, so it stays until it is told to stop.
 pub fn serve(socket: u64) -> ! {
     const READABLE: u64 = 1 << 32;
     let all = u64::MAX;
@@ -34,12 +37,14 @@ pub fn serve(socket: u64) -> ! {
                 [files.as_mut_ptr() as u64, 2, -1i64 as u64, 0, 0, 0],
             );
             if files[0] >> 48 != 0 {
-                let count = syscall(sys::READ, [0, info, 1, 0, 0, 0]);
-                sys::exit(if count == 1 {
-                    (info as *const u8).read_volatile().into()
-                } else {
-                    LOST
-                });
+                if syscall(sys::READ, [0, info, 1, 0, 0, 0]) == 1 {
+                    sys::exit((info as *const u8).read_volatile().into());
+                }
+                while syscall(sys::READ, [signals.into(), info, 128, 0, 0, 0]) > 0
+                    && !matches!((info as *const u8).read_volatile(), SIGINT | SIGTERM)
+                {
+                }
+                sys::exit(LOST);
             }
             if files[1] >> 48 != 0 && syscall(sys::READ, [signals.into(), info, 128, 0, 0, 0]) > 0 {
                 syscall(sys::WRITE, [0, info, 1, 0, 0, 0]);

@@ -7,6 +7,8 @@
 //!
 //! SIGINT, SIGQUIT, SIGUSR1 and SIGUSR2 are passed on, while SIGTERM ends only the client. What the container writes during
 //! pre-copy reaches the client, but not the destination's log.
+//!
+//! Only that exit status or a request to stop ends the deputy. Whatever has started the client may start a second container when it exits.
 
 use crate::container::account;
 use crate::container::engine;
@@ -74,6 +76,11 @@ pub(crate) trait Foreground: Sync {
 
     /// Returns the PIDs of the clients that may end when the container does.
     fn waiters(&self, container: &ContainerImage, monitor: u32) -> io::Result<Vec<u32>>;
+
+    /// Returns whether there may be such a client.
+    fn is_awaited(&self, container: &ContainerImage, monitor: u32) -> io::Result<bool> {
+        Ok(!self.waiters(container, monitor)?.is_empty())
+    }
 
     /// Renames a deputy container, disconnects it from its networks, and keeps it from being restarted.
     fn retire(&self, id: &str, name: &str, networks: &[&str]) -> io::Result<()>;

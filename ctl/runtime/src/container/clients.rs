@@ -53,7 +53,13 @@ impl CommandLine {
             .iter()
             .position(|word| KNOWN.contains(&word.as_str()))?;
         let verb = self.words[index].as_str();
-        (verb != "exec").then(|| (&self.words[..index], verb, &self.words[index + 1..]))
+        let arguments = &self.words[index + 1..];
+        let follows = |word: &String| {
+            word == "--follow"
+                || word.starts_with('-') && !word.starts_with("--") && word.contains('f')
+        };
+        let can_wait = verb != "exec" && (verb != "logs" || arguments.iter().any(follows));
+        can_wait.then(|| (&self.words[..index], verb, arguments))
     }
 
     /// Returns whether it waits for the existing container with this ID and name.

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds the systemd services that would start a container again after it has left.
+//! Keeps a supervisor from starting a container again after it has left.
 //!
-//! A deputy does not prevent that. Its client also ends when the relay is severed, or the container is restarted on its new host.
+//! Any program can be one, so no client may see the container end: it gets a [deputy](super::attach), or the move is refused.
+//! A systemd service that is known to restart is refused even so, since its client also ends when the container is restarted
+//! on its new host.
 
 use crate::container::image::ContainerImage;
 use crate::systemd::manager::word;
@@ -11,24 +13,89 @@ use crate::systemd::obstacles::user_service;
 use crate::systemd::service;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
+use pmig_host::paths::path_of;
 use pmig_host::process;
+use pmig_host::view;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::fs;
 use std::io;
+use std::path::Path;
 
-/// Returns a refusal for each such service of the container whose init process is `init`.
-pub fn obstacles(container: &ContainerImage, init: u32) -> Result<Vec<Found>, Failure> {
-    find(container, init).map_err(system_error("the supervisor of the container"))
+/// systemd has a symlink `invocation:UNIT` here for each active unit, whose target is its `INVOCATION_ID`.
+const INVOCATIONS: &str = "/run/systemd/units";
+
+/// Returns the refusals for the container whose init process is `init`. Unless it `protects_clients`, the user accepts that they end.
+pub fn obstacles(
+    container: &ContainerImage,
+    init: u32,
+    protects_clients: bool,
+) -> Result<Vec<Found>, Failure> {
+    let find = || {
+        let monitor = Stat::read(init)?.ppid().ok_or(io::ErrorKind::InvalidData)?;
+        let mut found = restarting_services(container, monitor)?;
+        if let Some(engine) = container.engine.engine().foreground() {
+            if found.is_empty()
+                && protects_clients
+                && !container.is_attached
+                && engine.is_awaited(container, monitor)?
+            {
+                found.push(Found::new(&source::CONTAINER_AWAITED, &container.name));
+            }
+        }
+        io::Result::Ok(found)
+    };
+    find().map_err(system_error("the supervisor of the container"))
 }
 
-fn find(container: &ContainerImage, init: u32) -> io::Result<Vec<Found>> {
-    let parent = Stat::read(init)?.ppid();
-    let Some(monitor) = parent.filter(|_| service::is_managed()) else {
-        return Ok(Vec::new());
+/// Returns the system service that has started a process, by its environment.
+fn invoker(pid: u32, invocations: &Path) -> io::Result<Option<String>> {
+    let environment = procfs::read(procfs::path::of(pid, "environ")).unless_unreadable()?;
+    let mut variables = environment
+        .iter()
+        .flat_map(|bytes| bytes.split(|byte| *byte == 0));
+    let Some(id) = variables.find_map(|variable| variable.strip_prefix(b"INVOCATION_ID=")) else {
+        return Ok(None);
     };
+    for entry in fs::read_dir(invocations)? {
+        let entry = entry?;
+        if let Some(name) = entry
+            .file_name()
+            .to_string_lossy()
+            .strip_prefix("invocation:")
+        {
+            if name.ends_with(".service")
+                && fs::read_link(entry.path()).unless_gone()?.as_deref() == Some(path_of(id))
+            {
+                return Ok(Some(name.to_owned()));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Returns the services that a process may belong to. Rootless podman and PAM sessions leave the cgroup of theirs.
+fn services_of(pid: u32) -> io::Result<BTreeSet<(Manager, String)>> {
+    let mut services = BTreeSet::new();
+    for pid in session(pid)?.into_iter().chain([pid]) {
+        let cgroup = process::cgroup_of(pid)?;
+        let system_service = || Some((Manager::System, service::name_of(&cgroup)?.to_owned()));
+        services.extend(user_service(&cgroup).or_else(system_service));
+        let invoker = invoker(pid, &view::on_host(Path::new(INVOCATIONS)))?;
+        services.extend(invoker.map(|name| (Manager::System, name)));
+    }
+    Ok(services)
+}
+
+fn restarting_services(container: &ContainerImage, monitor: u32) -> io::Result<Vec<Found>> {
+    if !service::is_managed() {
+        return Ok(Vec::new());
+    }
     let mut pids = match container.engine.engine().foreground() {
         Some(engine) => engine.waiters(container, monitor)?,
         None => Vec::new(),
@@ -38,17 +105,14 @@ fn find(container: &ContainerImage, init: u32) -> io::Result<Vec<Found>> {
     pids.extend(container.unit.is_none().then_some(monitor));
     let mut services = BTreeMap::new();
     for pid in pids {
-        let cgroup = process::cgroup_of(pid)?;
-        let system_service = || Some((Manager::System, service::name_of(&cgroup)?.to_owned()));
-        let Some((manager, name)) = user_service(&cgroup).or_else(system_service) else {
-            continue;
-        };
-        let unit = manager.properties(Some(&name), "MainPID,Restart,UpheldBy")?;
-        let main = word(&unit, "MainPID").parse().map_err(io::Error::other)?;
-        // A script has the session of its commands. sshd, cron and tmux do not, and outlive them, as containerd does its shims.
-        let ends_service = main == pid || pid != monitor && session(main)? == session(pid)?;
-        if ends_service && !manager.is_stopping()? {
-            services.insert((manager, name), unit);
+        for (manager, name) in services_of(pid)? {
+            let unit = manager.properties(Some(&name), "MainPID,Restart,UpheldBy")?;
+            let main = word(&unit, "MainPID").parse().map_err(io::Error::other)?;
+            // A script has the session of its commands. sshd, cron and tmux do not, and outlive them, as containerd does its shims.
+            let ends_service = main == pid || pid != monitor && session(main)? == session(pid)?;
+            if ends_service && !manager.is_stopping()? {
+                services.insert((manager, name), unit);
+            }
         }
     }
     let mut found = Vec::new();
@@ -69,4 +133,73 @@ fn session(pid: u32) -> io::Result<Option<u32>> {
     Ok(Stat::read(pid)
         .unless_gone()?
         .and_then(|stat| stat.session()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Read;
+    use std::os::unix::fs::symlink;
+    use std::os::unix::process::CommandExt;
+    use std::process::Child;
+    use std::process::Command;
+    use std::process::Stdio;
+
+    /// Starts a process that looks like `podman wait NAME`, and ends with its stdin.
+    fn client(name: &str) -> io::Result<Child> {
+        let mut child = Command::new("sh")
+            .arg0("podman")
+            .args(["-c", "echo; read line", "wait", name])
+            .env("INVOCATION_ID", "0f0f")
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        child
+            .stdout
+            .as_mut()
+            .expect("a pipe")
+            .read_exact(&mut [0])?;
+        Ok(child)
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_client_has_a_deputy_or_is_refused() -> io::Result<()> {
+        let mut client = client("awaited")?;
+        for (name, is_attached, protects, expected) in [
+            ("awaited", false, true, "container-awaited"),
+            ("awaited", true, true, ""),
+            ("awaited", false, false, ""),
+            ("other", false, true, ""),
+        ] {
+            let container = ContainerImage {
+                name: name.into(),
+                id: "0f".repeat(32),
+                is_attached,
+                ..ContainerImage::default()
+            };
+            let found = obstacles(&container, client.id(), protects).expect("procfs");
+            assert_eq!(
+                found
+                    .iter()
+                    .map(|found| found.obstacle.code)
+                    .collect::<String>(),
+                expected
+            );
+        }
+        client.wait().map(drop)
+    }
+
+    #[test]
+    fn a_service_is_found_outside_its_cgroup() -> io::Result<()> {
+        let (mut client, units) = (client("invoked")?, tempfile::tempdir()?);
+        symlink("1e1e", units.path().join("invocation:other.service"))?;
+        assert_eq!(invoker(client.id(), units.path())?, None);
+        symlink("0f0f", units.path().join("invocation:box.service"))?;
+        assert_eq!(
+            invoker(client.id(), units.path())?.as_deref(),
+            Some("box.service")
+        );
+        client.wait().map(drop)
+    }
 }

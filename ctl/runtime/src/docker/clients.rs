@@ -82,17 +82,13 @@ fn is_of_project(pid: u32, options: &[String], container: &Value) -> io::Result<
         || inode(&directory)? == inode(compose_label(container, "project.working_dir").as_ref())?)
 }
 
-/// Returns the subcommand with which `command` waits for the container, if it does.
-fn waits<'a>(
-    command: &'a CommandLine,
-    container: &Value,
-    monitor: u32,
-) -> io::Result<Option<&'a str>> {
+/// Returns whether `command` waits for the container.
+fn waits(command: &CommandLine, container: &Value, monitor: u32) -> io::Result<bool> {
     let Some((options, verb, arguments)) = command.subcommand() else {
-        return Ok(None);
+        return Ok(false);
     };
     let name = text(container, "/Name").trim_start_matches('/');
-    let waits = if command.is_of("docker-compose") {
+    Ok(if command.is_of("docker-compose") {
         let oneoff = if verb == "run" { "True" } else { "False" };
         compose_label(container, "oneoff") == oneoff
             && is_of_project(command.pid, options, container).unless_unreadable()? == Some(true)
@@ -107,15 +103,14 @@ fn waits<'a>(
         }) && may_have_started(command.pid, container, monitor)
     } else {
         command.names(text(container, "/Id"), name)
-    };
-    Ok(waits.then_some(verb))
+    })
 }
 
 /// Returns the PIDs of the commands of Docker and Compose that wait for the container.
 pub(super) fn waiters(container: &Value, monitor: u32) -> io::Result<Vec<u32>> {
     let mut all = Vec::new();
     for command in CommandLine::all()? {
-        all.extend(waits(&command, container, monitor)?.map(|_| command.pid));
+        all.extend(waits(&command, container, monitor)?.then_some(command.pid));
     }
     Ok(all)
 }
@@ -140,7 +135,7 @@ pub(super) fn has_client(container: &Value, monitor: u32) -> io::Result<bool> {
             connected.contains(&command.pid) && !process::is_pmig(command.pid)
         };
         if starts_containers && may_have_started(command.pid, container, monitor)
-            || waits(&command, container, monitor)?.is_some_and(|verb| verb != "logs")
+            || waits(&command, container, monitor)?
             || command.words.windows(2).any(|pair| pair == relay)
         {
             return Ok(true);
@@ -172,6 +167,9 @@ mod tests {
             (&plain, "docker start -a web", true),
             (&plain, "docker start -a other", false),
             (&plain, "docker wait 0123456789ab", true),
+            (&plain, "docker logs -tf web", true),
+            (&plain, "docker logs --follow web", true),
+            (&plain, "docker logs --tail 5 web", false),
             (&plain, "docker exec other start web", false),
             (&plain, "docker compose logs web", false),
             (&plain, "docker-compose -p shop up", false),
@@ -191,11 +189,7 @@ mod tests {
                 line.split(' ').map(str::to_owned).collect(),
             );
             let command = CommandLine { pid, words };
-            assert_eq!(
-                waits(&command, container, pid)?.is_some(),
-                expected,
-                "{line}"
-            );
+            assert_eq!(waits(&command, container, pid)?, expected, "{line}");
         }
         Ok(())
     }

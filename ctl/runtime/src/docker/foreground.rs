@@ -45,6 +45,10 @@ impl Foreground for Docker {
         clients::waiters(&api::container(&container.id)?, monitor)
     }
 
+    fn is_awaited(&self, container: &ContainerImage, monitor: u32) -> io::Result<bool> {
+        clients::has_client(&api::container(&container.id)?, monitor)
+    }
+
     fn retire(&self, id: &str, name: &str, networks: &[&str]) -> io::Result<()> {
         api::rename(id, name)?;
         let body = serde_json::json!({ "Container": id, "Force": true });

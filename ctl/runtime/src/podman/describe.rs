@@ -2,6 +2,7 @@
 //! Describes a running podman container, and finds what podman could not recreate.
 
 use crate::container::attach;
+use crate::container::attach::Foreground;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::json;
@@ -11,7 +12,6 @@ use crate::container::oci;
 use crate::container::volumes;
 use crate::podman::cli::Podman;
 use crate::podman::container;
-use crate::podman::foreground;
 use crate::podman::pod::Pod;
 use crate::podman::rootless;
 use crate::podman::unit;
@@ -82,7 +82,7 @@ impl Podman {
             .map(|pod| pod.others(self, id))
             .transpose()?
             .unwrap_or_default();
-        Ok(Container {
+        let mut container = Container {
             image: ContainerImage {
                 engine: self.engine_kind(),
                 id: id.to_owned(),
@@ -91,7 +91,6 @@ impl Podman {
                 odd,
                 restart: json::restart_policy(own),
                 volumes: container::volumes(own),
-                is_attached: unit.is_none() && foreground::has_client(monitor)?,
                 unit,
                 ports: container::ports(pod.as_ref().map_or(own, |pod| &pod.infra)),
                 input,
@@ -110,7 +109,10 @@ impl Podman {
             monitor,
             volumes,
             log: None,
-        })
+        };
+        container.image.is_attached =
+            container.image.unit.is_none() && self.is_awaited(&container.image, monitor)?;
+        Ok(container)
     }
 
     fn unsupported_volume(self, own: &Value) -> io::Result<Option<String>> {

@@ -38,11 +38,6 @@ const STDERR: u8 = 3;
 /// The largest packet: that byte and `STDIO_BUF_SIZE`, and room to spare.
 const PACKET: usize = 64 << 10;
 
-/// Returns whether a client is connected to this conmon.
-pub(super) fn has_client(monitor: u32) -> io::Result<bool> {
-    Ok(!clients::peers(monitor, "/attach")?.is_empty())
-}
-
 impl Podman {
     /// Runs `work` as its user with the bundle of a container, which has conmon's files.
     fn in_bundle<T: Send>(

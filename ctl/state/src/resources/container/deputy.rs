@@ -26,3 +26,47 @@ pub fn execute(
         .map_err(io::Error::other)?;
     Ok(Some(deputy))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::sys::signal::SigSet;
+    use pmig_sys::procfs;
+    use pmig_wire::netlink::DEPUTY_VARIABLE;
+    use std::io::Write;
+    use std::os::fd::AsRawFd;
+    use std::os::fd::OwnedFd;
+    use std::os::unix::net::UnixStream;
+    use std::os::unix::process::CommandExt;
+    use std::process::Command;
+
+    #[test]
+    fn only_an_exit_status_or_a_stop_ends_the_init() -> io::Result<()> {
+        SigSet::all().thread_block()?;
+        for status in [Some(9), None] {
+            let (mut relay, socket) = UnixStream::pair()?;
+            let mut init = Command::new(procfs::path::fd(
+                std::process::id(),
+                spawn::program()?.as_raw_fd(),
+            ))
+            .arg0(&*DEPUTY_NAME.to_string_lossy())
+            .env_clear()
+            .env(DEPUTY_VARIABLE, "0")
+            .stdin(OwnedFd::from(socket))
+            .spawn()?;
+            relay.write_all(status.as_slice())?;
+            drop(relay);
+            if status.is_none() {
+                // Until it is blocked in read(2) on its signalfd.
+                while !procfs::read(procfs::path::of(init.id(), "syscall"))?.starts_with(b"0 0x1 ")
+                {
+                    assert_eq!(init.try_wait()?, None);
+                    std::thread::yield_now();
+                }
+                pmig_sys::job::kill(init.id() as i32, libc::SIGTERM)?;
+            }
+            assert_eq!(init.wait()?.code(), Some(status.map_or(255, i32::from)));
+        }
+        Ok(())
+    }
+}
