@@ -2,6 +2,7 @@
 //! Refuses a service that would run without its data, or on a mixture of two hosts' data.
 
 use crate::files::manifest::is_on_local_disk;
+use crate::files::trees::select;
 use crate::files::trees::select::is_home;
 use crate::files::trees::select::is_scratch;
 use crate::files::trees::select::is_system;
@@ -14,29 +15,44 @@ use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
 use pmig_host::paths::split;
+use pmig_proto::MigrateOptions;
 use pmig_wire::file::open;
 use std::collections::BTreeSet;
 
 /// Each directory in these holds the state of one package (hier(7)).
 const STATE: [&[u8]; 3] = [b"/var/lib/private", b"/var/lib", b"/var/spool"];
 
-/// Refuses each data directory of a service that is not copied, and makes a conflict in the others a refusal. The trees must
-/// have been selected. `copies_files` stands for `--copy-files`.
-pub fn require(tree: &mut Tree, copies_files: bool) -> Vec<Found> {
+/// Like [`select::select`]. The data directories of a service count as named under `--copy-files`, and are refused if they are
+/// not copied.
+pub fn select(tree: &mut Tree, copies_files: bool, options: &MigrateOptions) -> Vec<Found> {
+    let (data, mut options) = (uncopied(tree, copies_files), options.clone());
+    if copies_files {
+        options
+            .copy_dirs
+            .extend(data.iter().map(|path| path_of(path).to_owned()));
+    }
+    let mut found = select::select(tree, copies_files, &options);
+    for root in &mut tree.copied.roots {
+        root.is_optional &= !data.iter().any(|path| is_below(path, &root.path));
+    }
+    // A named directory that cannot be copied has its refusal.
+    if !found.iter().any(Found::refuses) {
+        let staying = data.iter().filter(|path| !tree.copied.contains(path));
+        found.extend(staying.map(|path| Found::new(&DATA_STAYS, path_of(path).display())));
+    }
+    found
+}
+
+/// Returns the data directories of a migrating service that are on a local disk, and in no selected tree.
+pub(crate) fn uncopied(tree: &Tree, copies_files: bool) -> Vec<Vec<u8>> {
     if !tree.is_plain_service() || tree.copied.is_checkpoint {
         return Vec::new();
     }
-    let mut found = Vec::new();
-    for path in directories(tree, copies_files) {
-        let roots = tree.copied.roots.iter_mut();
-        for root in roots.filter(|root| is_below(&path, &root.path)) {
-            root.is_optional = false;
-        }
-        if !tree.copied.contains(&path) && !tree.is_private(&path) && is_on_local_disk(&path) {
-            found.push(Found::new(&DATA_STAYS, path_of(&path).display()));
-        }
-    }
-    found
+    let mut all = directories(tree, copies_files);
+    all.retain(|path| {
+        !tree.copied.contains(path) && !tree.is_private(path) && is_on_local_disk(path)
+    });
+    all
 }
 
 /// Returns the outermost directories in which the processes are seen to keep data.
@@ -82,6 +98,7 @@ mod tests {
     use super::*;
     use crate::image::file::OpenFile;
     use crate::image::process::Image;
+    use pmig_runtime::systemd::image::ServiceImage;
     use pmig_wire::file::File;
     use pmig_wire::file::FileKind;
     use zerocopy::FromZeros;
@@ -108,5 +125,41 @@ mod tests {
         }
         let expected = ["/srv/db", "/var/lib/influxdb", "/var/lib/private/app"];
         assert_eq!(directories(&tree, false), expected.map(str::as_bytes));
+    }
+
+    #[test]
+    fn copy_files_alone_takes_the_data_along() -> std::io::Result<()> {
+        let data = tempfile::tempdir_in("/var/tmp")?;
+        let (path, mut tree) = (data.path().join("table"), Tree::from(Image::empty(5)));
+        std::fs::write(&path, "rows")?;
+        let mut file = File::new_zeroed();
+        file.id.set(100);
+        file.kind.set(FileKind::Regular as u16);
+        file.flags.set(open::WRITE);
+        let path = path.into_os_string().into_encoded_bytes();
+        tree.files.push(OpenFile {
+            file,
+            path: path.clone(),
+        });
+        tree.services.push(ServiceImage {
+            name: "db.service".into(),
+            main: 5,
+            is_parted: false,
+        });
+        for (copies_files, expected) in [(false, "data-stays"), (true, "")] {
+            let found = select(&mut tree, copies_files, &MigrateOptions::default());
+            let refusals = found.iter().filter(|found| found.refuses());
+            assert_eq!(
+                refusals
+                    .map(|found| found.obstacle.code)
+                    .collect::<String>(),
+                expected
+            );
+            assert_eq!(
+                tree.copied.root_of(&path).map(|root| root.is_optional),
+                copies_files.then_some(false)
+            );
+        }
+        Ok(())
     }
 }
