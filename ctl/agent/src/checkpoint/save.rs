@@ -208,7 +208,11 @@ impl Save<'_> {
                 all.extend(reports(&rewind::unsaved(&tree)));
             } else if let (Some(container), CaptureMode::Running) = (&tree.container, mode) {
                 all.extend(reports(&unrestorable::network(&tree)));
-                all.extend(reports(&supervisor::obstacles(container, self.job.pid)?));
+                all.extend(reports(&supervisor::obstacles(
+                    container,
+                    self.job.pid,
+                    !self.request.settings.severs,
+                )?));
             }
             if let Some(user) = self.user {
                 rewind::plan_unchanged(&mut tree);

@@ -106,6 +106,8 @@ impl HostMachine {
                 self.resume_removal(&undo_log.runtime_entries());
                 undo_log.discard_outside();
             }
+            self.transition(migration, Role::Destination)
+                .report(0, &undo_log.take_failures());
         }
         runtime::recover(&logs);
         Ok(())

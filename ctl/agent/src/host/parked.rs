@@ -109,7 +109,7 @@ pub(crate) struct HostParked {
 
 impl HostParked {
     /// Ends the session with a deputy container, if a client stays attached. Returns whether it has.
-    fn leave_deputy_container(&mut self) -> bool {
+    fn leave_deputy_container(&mut self) -> Result<bool, Failure> {
         let deputy = match container::deputy::execute(
             &self.supervisor,
             self.kernel.as_mut(),
@@ -117,13 +117,19 @@ impl HostParked {
             self.pid,
         ) {
             Ok(Some(deputy)) => deputy,
-            Ok(None) => return false,
-            // The frozen copy must go in any case.
+            Ok(None) => return Ok(false),
+            Err(error)
+                if !process_tree::is_ending(self.pid)
+                    && !is_gone(self.kernel.as_mut(), self.session) =>
+            {
+                let text = format!("the container has left, but its client cannot stay attached: {error}; its old copy stays frozen until `kill -KILL {}`, which ends that client", self.pid);
+                return Err(Failure::new(FailureCode::SystemError, text));
+            }
             Err(error) => {
                 tracing::error!(%error, "the client of a container cannot stay attached");
                 self.supervisor.attached_to = None;
                 runtime::notify(Event::Killing, &mut self.supervisor);
-                return false;
+                return Ok(false);
             }
         };
         match deputy.start() {
@@ -131,7 +137,7 @@ impl HostParked {
             Ok(()) => self.supervisor.left_container = None,
             Err(error) => tracing::error!(%error, "the client of a container cannot stay attached"),
         }
-        true
+        Ok(true)
     }
 }
 
@@ -177,6 +183,7 @@ impl Parked for HostParked {
         self.ties.after_thaw();
         self.spent = None;
         self.undo_log.settle();
+        self.ties.report(self.pid, &self.undo_log.take_failures());
         runtime::notify(Event::Thawed, &mut self.supervisor);
         Ok(thawed_at)
     }
@@ -212,7 +219,7 @@ impl Parked for HostParked {
         let open = |pid: &u32| Some((*pid, process::pidfd_open(*pid).ok()?));
         let mut killed: Vec<(u32, OwnedFd)> = self.pids.iter().filter_map(open).collect();
         let recalled = self.ties.before_kill();
-        let deputy = match self.leave_deputy_container() {
+        let deputy = match self.leave_deputy_container()? {
             true => Some(self.pid),
             false => self.ties.leave_deputy(self.kernel.as_mut(), self.session)?,
         };

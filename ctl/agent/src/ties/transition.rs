@@ -302,6 +302,15 @@ impl Transition {
         leaving.inspect(|proxy| resume_proxy(table, proxy));
     }
 
+    /// Lists in `pmigctl status` what has failed for the process `pid` after the commit.
+    pub(crate) fn report(&self, pid: u32, failures: &[String]) {
+        if let Some(table) = &self.table {
+            failures
+                .iter()
+                .for_each(|text| table.failures.report(self.key.0, pid, text));
+        }
+    }
+
     /// Before the copy on this host is killed: its proxy must not report that. Returns the PID of a recalled deputy, which
     /// lives on.
     pub(crate) fn before_kill(&self) -> Option<u32> {

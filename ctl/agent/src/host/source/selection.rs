@@ -91,13 +91,11 @@ impl Selection for Selector<'_> {
 
     fn in_view(&mut self, tree: &mut Tree) -> Result<(), Failure> {
         let (_user, copies_files) = (assume_user(tree)?, self.copies_files());
-        self.found.extend(trees::select::select(
+        self.found.extend(trees::service_data::select(
             tree,
             copies_files,
             &self.plan.options,
         ));
-        self.found
-            .extend(trees::service_data::require(tree, copies_files));
         self.found.extend(homefs::select::lost_directories(
             tree,
             copies_files,
@@ -185,9 +183,11 @@ impl HostMachine {
         }
         drop(still);
         if let Some(container) = leaving {
-            selector
-                .found
-                .extend(supervisor::obstacles(&container.image, pid)?);
+            selector.found.extend(supervisor::obstacles(
+                &container.image,
+                pid,
+                options.protects_parent(),
+            )?);
         }
         let mut obstacles = self.judge(&records, false)?;
         obstacles.extend(selector.found.iter().map(Found::report));
