@@ -20,7 +20,6 @@ use std::io;
 use std::io::Write;
 use std::path::Path;
 use std::path::PathBuf;
-use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 use std::time::SystemTime;
@@ -30,7 +29,7 @@ const SCHEMA: Schema = Schema(1);
 const RECORD: &str = ".pmig-allocation-";
 /// How often an allocation looks for a later one.
 pub(super) const POLL: Duration = Duration::from_secs(2);
-/// After this time without an answer, an earlier allocation is taken to have died with its node.
+/// How long an earlier allocation may stay silent before the controller is asked about its node, and asked again.
 pub(super) const SILENCE: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +37,9 @@ struct Record {
     cluster: String,
     job: String,
     restart: u32,
+    /// Empty up to release 0.5.0.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    node: String,
     /// Whether no process of it is left.
     has_ended: bool,
     /// How many allocations in a row have made no progress.
@@ -170,6 +172,7 @@ impl Allocation {
                 cluster: job.cluster.clone(),
                 job: job.id.clone(),
                 restart: job.restart,
+                node: job.node.clone(),
                 has_ended: false,
                 failures: last.map_or(0, |last| last.failures),
             };
@@ -199,30 +202,43 @@ impl Allocation {
         Ok(())
     }
 
-    /// Waits until the earlier allocations have ended or stay silent, and returns whether all have ended. `started` is when
-    /// Slurm began this one.
-    pub(super) fn take_over(&self, started: SystemTime, silence: Duration) -> io::Result<bool> {
-        let earlier = || {
-            io::Result::Ok(
-                records(&self.directory)?
-                    .into_iter()
-                    .filter(|one| one.restart < self.record.restart),
-            )
-        };
-        let (begin, mut has_waited) = (Instant::now(), false);
-        while earlier()?.any(|one| !one.has_ended) && begin.elapsed() < silence {
+    fn earlier(&self) -> io::Result<impl Iterator<Item = Record> + '_> {
+        Ok(records(&self.directory)?
+            .into_iter()
+            .filter(|record| record.restart < self.record.restart))
+    }
+
+    /// Waits until no earlier allocation can run: it has said so, its record is removed, or its node `has_killed` it. That is
+    /// given the node and the record after each `silence`. Returns false once `pause` does. `started` is when Slurm began this one.
+    pub(super) fn take_over(
+        &self,
+        started: SystemTime,
+        silence: Duration,
+        mut has_killed: impl FnMut(&str, &Path) -> bool,
+        mut pause: impl FnMut() -> anyhow::Result<bool>,
+    ) -> anyhow::Result<bool> {
+        let (mut asked, mut has_waited) = (Instant::now(), false);
+        while self.earlier()?.any(|record| !record.has_ended) {
             has_waited = true;
-            thread::sleep(POLL / 4);
+            if asked.elapsed() >= silence {
+                if self.earlier()?.all(|record| {
+                    record.has_ended || has_killed(&record.node, &self.path(record.restart))
+                }) {
+                    break;
+                }
+                asked = Instant::now();
+            }
+            if !pause()? {
+                return Ok(false);
+            }
         }
         if has_waited {
             self.remove_checkpoints_since(started)?;
         }
-        let mut have_ended = true;
-        for record in earlier()? {
-            have_ended &= record.has_ended;
+        for record in self.earlier()? {
             fs::remove_file(self.path(record.restart)).unless_gone()?;
         }
-        Ok(have_ended)
+        Ok(true)
     }
 
     /// Slurm has truncated the output under the old copy, so its last checkpoints lack that.
@@ -327,20 +343,37 @@ mod tests {
         let (mut old, of_old) = (begin(top.path(), "a", "7", 0), job("a", "7", "7", 0));
         assert!(!old.is_superseded(&of_old).unwrap());
         let new = begin(top.path(), "a", "7", 1);
-        thread::scope(|scope| {
-            let waits = scope.spawn(|| new.take_over(SystemTime::now(), SILENCE));
-            assert!(old.is_superseded(&of_old).unwrap() && !waits.is_finished());
-            old.end(false).unwrap();
-            assert!(waits.join().unwrap().unwrap());
-        });
+        let pause = || {
+            assert!(old.is_superseded(&of_old)?);
+            Ok(old.end(false).map(|_| true)?)
+        };
+        assert!(new
+            .take_over(SystemTime::now(), SILENCE, |_, _| false, pause)
+            .unwrap());
+        assert!(old.record.has_ended);
         assert_eq!(records(&new.directory).unwrap(), [new.record]);
     }
 
     #[test]
-    fn a_silent_allocation_is_not_said_to_have_ended() {
-        let top = tempfile::tempdir().unwrap();
-        let [_silent, new] = [0, 1].map(|restart| begin(top.path(), "a", "7", restart));
-        assert!(!new.take_over(SystemTime::now(), Duration::ZERO).unwrap());
+    fn a_silent_allocation_is_awaited_until_its_node_or_the_user_confirms_its_end() {
+        for is_removed in [false, true] {
+            let top = tempfile::tempdir().unwrap();
+            let [silent, new] = [0, 1].map(|restart| begin(top.path(), "a", "7", restart));
+            let take_over = |has_killed: &dyn Fn(&str, &Path) -> bool| {
+                let mut pauses = 0..3;
+                new.take_over(SystemTime::now(), Duration::ZERO, has_killed, || {
+                    Ok(pauses.next().is_some())
+                })
+                .unwrap()
+            };
+            assert!(!take_over(&|_, _| false));
+            assert!(records(&new.directory).unwrap().contains(&silent.record));
+            assert!(take_over(&|node, record| match is_removed {
+                true => fs::remove_file(record).map(|()| false).unwrap(),
+                false => node == "node0",
+            }));
+            assert_eq!(records(&new.directory).unwrap(), [new.record]);
+        }
     }
 
     #[test]
@@ -366,6 +399,7 @@ mod tests {
             cluster: "a".into(),
             job: "7".into(),
             restart: 2,
+            node: String::new(),
             has_ended: true,
             failures: 1,
         };

@@ -16,6 +16,7 @@ pub(super) struct Job {
     /// What Slurm's commands call it. The ID of an array's last task also names the whole array.
     name: String,
     pub(super) cluster: String,
+    pub(super) node: String,
     /// How often it has been requeued.
     pub(super) restart: u32,
     /// The step, under `srun`. Each allocation numbers them from 0 (`batch_requeue_fini()`).
@@ -75,6 +76,7 @@ impl Job {
             id,
             name,
             cluster: env::var("SLURM_CLUSTER_NAME").unwrap_or_default(),
+            node: env::var("SLURMD_NODENAME").unwrap_or_default(),
             restart: 0,
             step,
         };
@@ -189,6 +191,24 @@ impl Job {
     }
 }
 
+/// Returns whether a requeued job may still run on `node`, or on any node if that is empty.
+pub(super) fn may_linger_on(node: &str) -> anyhow::Result<bool> {
+    let mut words = vec!["--oneliner", "--all", "show", "node"];
+    words.extend(Some(node).filter(|name| !name.is_empty()));
+    Ok(slurm("scontrol", &words)?.split('\n').any(is_unaccounted))
+}
+
+/// Takes a line of `scontrol show node`. Slurm starts a job again when its nodes have killed it, or are down.
+fn is_unaccounted(line: &str) -> bool {
+    let Some(state) = line.split(' ').find_map(|word| word.strip_prefix("State=")) else {
+        return true;
+    };
+    let has = |flag| state.split('+').any(|word| word == flag);
+    let is_silent = has("NOT_RESPONDING") || state.contains('*');
+    let is_down = has("DOWN") && !line.contains("Node unexpectedly rebooted");
+    !has("POWERED_DOWN") && (is_silent || is_down)
+}
+
 /// Returns whether the parent is the `slurmstepd` of a batch script, whose title is `slurmstepd: [JOB.batch]`.
 fn is_batch_step() -> bool {
     let title = std::fs::read(pmig_sys::procfs::path::of(
@@ -207,6 +227,7 @@ pub(super) mod tests {
             id: id.into(),
             name: name.into(),
             cluster: cluster.into(),
+            node: format!("node{restart}"),
             restart,
             step: None,
         }
@@ -227,6 +248,29 @@ pub(super) mod tests {
                 job("a", id, name, 0).names(Path::new(file)),
                 is_own,
                 "{name} {file}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_node_that_is_down_may_still_run_its_jobs() {
+        for (rest, expected) in [
+            ("State=MIXED", false),
+            ("State=IDLE+DRAIN Reason=Kill task failed", false),
+            (
+                "State=DOWN Reason=Node unexpectedly rebooted [slurm@2026-01-01]",
+                false,
+            ),
+            ("State=DOWN+CLOUD+POWERED_DOWN+NOT_RESPONDING", false),
+            ("State=DOWN+NOT_RESPONDING Reason=Not responding", true),
+            ("State=DOWN+DRAIN NextState=RESUME Reason=cable", true),
+            ("State=IDLE*", true),
+            ("not found", true),
+        ] {
+            assert_eq!(
+                is_unaccounted(&format!("NodeName=a {rest}")),
+                expected,
+                "{rest}"
             );
         }
     }

@@ -9,7 +9,6 @@ mod job;
 mod program;
 mod spool;
 
-use crate::cli::obstacles;
 use crate::cli::output;
 use crate::cli::Progress;
 use crate::cli::SlurmArgs;
@@ -99,13 +98,6 @@ pub(super) fn run(context: &Context, arguments: &SlurmArgs) -> anyhow::Result<Ex
         "the program would run in another step: write `srun pmigctl slurm PROGRAM`"
     );
     let allocation = Allocation::begin(arguments.dir.as_deref(), &job, || job.is_current())?;
-    let started = std::env::var("SLURM_JOB_START_TIME")
-        .ok()
-        .and_then(|seconds| seconds.parse().ok());
-    let started = started.map_or(SystemTime::now(), |seconds| {
-        SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
-    });
-    let is_only_copy = allocation.take_over(started, allocation::SILENCE)?;
     let spool = job.step.as_ref().map(|_| Spool::new(&allocation.directory));
     let status = Batch {
         context,
@@ -115,12 +107,6 @@ pub(super) fn run(context: &Context, arguments: &SlurmArgs) -> anyhow::Result<Ex
         spool,
     }
     .run()?;
-    // Only now: the restore rewrites the output, and the program may be in the middle of a line.
-    if !is_only_copy {
-        let note = "the previous allocation did not confirm its end; if its node was alive, both copies may have written";
-        // `srun` may have closed it.
-        let _ = obstacles::write_obstacles(&mut std::io::stderr(), &[], &[note.to_owned()]);
-    }
     status
         .signal()
         .inspect(|signal| pmig_sys::job::suffer(*signal, false));
@@ -140,9 +126,11 @@ impl Batch<'_> {
             mpsc::channel(),
         );
         thread::spawn(move || signals.forever().try_for_each(|signal| sender.send(signal)));
+        let is_only_copy = self.take_over(&caught)?;
         let first = self.allocation.newest_checkpoint()?;
         let end = match (self.allocation.is_superseded(&self.job)?, first) {
             (true, _) => End::Superseded,
+            _ if !is_only_copy => End::Stopped,
             (false, Some(_)) => {
                 self.clear_output()?;
                 let program = Program::restore(&self.context.socket, &self.allocation.directory)?;
@@ -187,6 +175,36 @@ impl Batch<'_> {
             self.job.avoid_this_node()?;
         }
         Ok(status)
+    }
+
+    /// Waits until no earlier copy of the job can run. Returns false if this allocation ends first.
+    fn take_over(&self, caught: &Receiver<i32>) -> anyhow::Result<bool> {
+        let started = std::env::var("SLURM_JOB_START_TIME")
+            .ok()
+            .and_then(|seconds| seconds.parse().ok());
+        let started = started.map_or(SystemTime::now(), |seconds| {
+            SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)
+        });
+        let mut told = String::new();
+        let has_killed = |node: &str, record: &Path| {
+            let cause = match job::may_linger_on(node) {
+                Ok(false) => return true,
+                Ok(true) if node.is_empty() => "a node is down".to_owned(),
+                Ok(true) => format!("{node} is down"),
+                Err(error) => error.to_string(),
+            };
+            let text = format!("waiting for the previous copy of this job, which may still run ({cause}); if its node is switched off, remove {}", record.display());
+            if std::mem::replace(&mut told, text) != told {
+                tell(&told);
+            }
+            false
+        };
+        let pause = || {
+            let is_ending = matches!(caught.recv_timeout(allocation::POLL), Ok(SIGTERM));
+            Ok(!is_ending && !self.allocation.is_superseded(&self.job)?)
+        };
+        self.allocation
+            .take_over(started, allocation::SILENCE, has_killed, pause)
     }
 
     fn start(&self) -> anyhow::Result<Program> {
