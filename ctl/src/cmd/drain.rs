@@ -29,13 +29,16 @@ use pmig_host::process::ProcessFacts;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_proto::StatusReport;
 use pmig_proto::TieReport;
 use pmig_runtime::targets;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
@@ -76,6 +79,7 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
     let excepted_users = excepted_users?;
     let host = LocalHost::new(context, arguments)?;
     let names = host.destinations();
+    let mut arrivals = Vec::new();
     // Cordon before listing the processes: one that arrived later would be missed.
     if criteria.is_whole_host() && !arguments.dry_run {
         // Reports a missing agent or missing privileges before the cordon is set.
@@ -83,8 +87,8 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         Cordon::of(&context.socket)
             .set()
             .context("cannot mark this host as drained")?;
-        wait_for_arrivals(
-            context,
+        arrivals = wait_for_arrivals(
+            &context.socket,
             arguments
                 .deadline
                 .map_or(ARRIVAL_LIMIT, |all| ARRIVAL_LIMIT.min(all / 10)),
@@ -111,7 +115,14 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         drain.ask(&host);
         print_plan(drain.report())?;
     }
-    finish(context, &drain.run(&host), &criteria, arguments)
+    let status = finish(context, &drain.run(&host), &criteria, arguments)?;
+    for migration in &arrivals {
+        eprintln!("pmigctl: the incoming migration {migration} had not ended, so its job may be here: see `pmigctl status`, and drain again");
+    }
+    Ok(match status {
+        ExitStatus::Success if !arrivals.is_empty() => ExitStatus::Stayed,
+        status => status,
+    })
 }
 
 /// Raises `SIGHUP` when stdout is closed. Without a terminal, sshd sends no signal when its client disconnects.
@@ -141,21 +152,39 @@ fn run_over_ssh(context: &Context, node: &str) -> anyhow::Result<ExitStatus> {
     Err(Failure::new(FailureCode::CannotConnect, text).into())
 }
 
-/// Cancels incoming migrations, and waits for those that can no longer be cancelled.
-fn wait_for_arrivals(context: &Context, limit: Duration) -> Result<(), Failure> {
-    let agent = || Client::connect(&context.socket);
+/// Returns the migrations that may yet start a job on this host.
+fn incoming(status: &StatusReport) -> Vec<MigrationId> {
+    let active = status
+        .active
+        .iter()
+        .map(|active| (active.role, active.migration));
+    let parked = status
+        .in_doubt
+        .iter()
+        .filter(|doubt| doubt.copy_here)
+        .map(|doubt| (doubt.role, doubt.migration));
+    active
+        .chain(parked)
+        .filter_map(|(role, migration)| (role == Role::Destination).then_some(migration))
+        .collect()
+}
+
+/// Cancels incoming migrations, and waits for those that can no longer be cancelled. Returns those that outlast `limit`.
+fn wait_for_arrivals(socket: &Path, limit: Duration) -> Result<Vec<MigrationId>, Failure> {
+    let agent = || Client::connect(socket);
     let begin = Instant::now();
-    while begin.elapsed() < limit {
-        let active = agent()?.status()?.active;
-        let Some(one) = active.iter().find(|one| one.role == Role::Destination) else {
-            break;
-        };
-        if let Err(failure) = agent()?.cancel(&one.migration.to_string()) {
-            tracing::debug!(%failure, "cannot cancel an incoming migration");
+    loop {
+        let arrivals = incoming(&agent()?.status()?);
+        if arrivals.is_empty() || begin.elapsed() >= limit {
+            return Ok(arrivals);
+        }
+        for migration in arrivals {
+            if let Err(failure) = agent()?.cancel(&migration.to_string()) {
+                tracing::debug!(%failure, "cannot cancel an incoming migration");
+            }
         }
         thread::sleep(PAUSE);
     }
-    Ok(())
 }
 
 fn user(name: &str) -> anyhow::Result<u32> {
@@ -382,4 +411,48 @@ fn rows(item: &Item) -> Vec<Vec<String>> {
         }
     }
     rows
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_agent::api::Reply;
+    use pmig_agent::api::Request;
+    use pmig_proto::InDoubtMigration;
+    use std::os::unix::net::UnixListener;
+
+    #[test]
+    fn an_arrival_that_outlasts_the_wait_is_named() -> anyhow::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let socket = directory.path().join("agent");
+        let listener = UnixListener::bind(&socket)?;
+        let doubt = |byte, role| InDoubtMigration {
+            migration: MigrationId::from_bytes([byte; 16]),
+            role,
+            pid: 5,
+            peer: "b".into(),
+            copy_here: true,
+            attempts: 1,
+            last_error: String::new(),
+        };
+        let status = Reply::Status(StatusReport {
+            agent: String::new(),
+            stopping: false,
+            drained: true,
+            available_bytes: 0,
+            active: Vec::new(),
+            in_doubt: vec![doubt(1, Role::Source), doubt(2, Role::Destination)],
+            sessions: Vec::new(),
+        });
+        let agent = thread::spawn(move || {
+            let (mut stream, _) = listener.accept()?;
+            pmig_proto::read_body::<Request>(&mut stream)?;
+            anyhow::Ok(pmig_proto::write_body(&mut stream, &status)?)
+        });
+        assert_eq!(
+            wait_for_arrivals(&socket, Duration::ZERO)?,
+            [MigrationId::from_bytes([2; 16])]
+        );
+        agent.join().expect("no panic")
+    }
 }
