@@ -3,7 +3,6 @@
 """The scripts of cases/stock/rings.rs."""
 
 import lzma
-import os
 from pathlib import Path
 
 from home_harness import Moved, login, main, run
@@ -86,8 +85,6 @@ def mariadb() -> None:
     def sql(host: int, statements: str) -> list[str]:
         return run(host, f"mariadb --skip-column-names --execute '{statements}'").split()
 
-    # A guest may have its kernel's modules on a disk of their own, which the unit's mount namespace inherits.
-    run(1, f"mkdir -p /usr/lib/modules/{os.uname().release}")
     run(0, "systemctl start mariadb")
     sql(0, "create database d; create table d.disk (n int primary key); create table d.ram (n int) engine memory")
     sql(0, "use d; insert into disk select seq from seq_1_to_1000; insert into ram values (7)")

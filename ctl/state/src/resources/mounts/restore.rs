@@ -88,10 +88,32 @@ fn place(tree: &Tree, one: &MountPoint) -> Option<Vec<u8>> {
     }
 }
 
+/// Returns whether a mount has only come along with a directory that was made read-only, as `/boot/efi` does under
+/// `ProtectSystem=`, and this host has no such path. Like any other mount of the source's host, it is then left out.
+fn is_absent_submount(tree: &Tree, mount: &MountPoint) -> bool {
+    let protects = |mount: &MountPoint| {
+        mount.source == MountSource::Bind
+            && mount.from == mount.path
+            && mount.flags & property::READ_ONLY != 0
+    };
+    let is_around = |other: &MountPoint| {
+        protects(other) && other.path != mount.path && is_below(&mount.path, &other.path)
+    };
+    protects(mount)
+        && !tree.has_other_root()
+        && tree.mounts.iter().any(is_around)
+        && matches!(path_of(&mount.from).try_exists(), Ok(false))
+}
+
 /// Reports mount sources and mount points that this host lacks.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
-    let shown = tree.mounts.iter().flat_map(MountPoint::host_paths);
-    let places = tree.mounts.iter().filter_map(|one| place(tree, one));
+    let mounts = || {
+        tree.mounts
+            .iter()
+            .filter(|mount| !is_absent_submount(tree, mount))
+    };
+    let shown = mounts().flat_map(MountPoint::host_paths);
+    let places = mounts().filter_map(|one| place(tree, one));
     let needed: BTreeSet<Vec<u8>> = shown.map(<[u8]>::to_vec).chain(places).collect();
     for path in needed {
         if symlinks::resolve(&path, true).is_err() {
@@ -158,6 +180,7 @@ fn waits_for_proc(tree: &Tree, one: &MountPoint) -> bool {
 /// is the directory of the tree's cgroup.
 fn copies(tree: &Tree, group: &Path) -> io::Result<Vec<Option<OwnedFd>>> {
     let copy = |one: &MountPoint| match one.source {
+        MountSource::Bind if is_absent_submount(tree, one) => Ok(None),
         MountSource::Bind => copy_of_host(&one.from).map(Some),
         MountSource::Overlay => {
             let open = |path| File::open(path_of(&symlinks::resolve(path, true)?));
@@ -243,7 +266,8 @@ fn mount_all(tree: &Tree, mut copies: Vec<Option<OwnedFd>>) -> io::Result<()> {
     }
     let mut made = Vec::new();
     for (one, copy) in tree.mounts.iter().zip(copies) {
-        if waits_for_proc(tree, one) || one.source == MountSource::Processes {
+        let is_absent = copy.is_none() && is_absent_submount(tree, one);
+        if is_absent || waits_for_proc(tree, one) || one.source == MountSource::Processes {
             continue;
         }
         if one.path != b"/" {
@@ -486,4 +510,44 @@ pub fn check_mounts(tree: &Tree) -> Vec<Finding> {
     let mut report = Report::default();
     check(tree, &mut report);
     report.0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_protected_directory_does_without_the_submounts_of_its_old_host() -> io::Result<()> {
+        let top = tempfile::tempdir()?;
+        let mount = |source, flags, path: &Path| {
+            let path = path.as_os_str().as_bytes().to_vec();
+            MountPoint {
+                source,
+                flags,
+                from: path.clone(),
+                path,
+            }
+        };
+        let mut tree = Tree {
+            mounts: vec![
+                mount(MountSource::Host, 0, Path::new("/")),
+                mount(MountSource::Bind, property::READ_ONLY, top.path()),
+                mount(MountSource::Bind, 0, &top.path().join("efi")),
+            ],
+            ..Tree::default()
+        };
+        assert_eq!(check_mounts(&tree)[0].code, "mount-missing");
+        tree.mounts[2].flags = property::READ_ONLY;
+        assert!(check_mounts(&tree).is_empty());
+        let written = pmig_sys::setns::aside(|| {
+            namespace(&tree, Path::new("/"))?;
+            Ok(std::fs::write(top.path().join("file"), ""))
+        })?;
+        assert_eq!(
+            written.map_err(|error| error.raw_os_error()),
+            Err(Some(libc::EROFS))
+        );
+        Ok(())
+    }
 }
