@@ -16,6 +16,7 @@ use crate::image::file::OpenFile;
 use crate::image::ranges;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
+use pmig_host::paths::path_of;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::kernel::Kernel;
@@ -25,6 +26,8 @@ use pmig_wire::filesync::BLOCK;
 use pmig_wire::ghost_files::CONTENTS_OFFERED;
 use pmig_wire::pages::HOLE_MAGIC;
 use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::fs::File;
@@ -32,6 +35,7 @@ use std::io;
 use std::io::Write;
 use std::ops::Range;
 use std::os::fd::AsFd;
+use std::path::Path;
 use zerocopy::IntoBytes;
 
 /// See [`OpenFile::object`].
@@ -73,6 +77,8 @@ pub struct Deltas {
     remembered: HashMap<Vec<u8>, SentFile>,
     /// The trackers of tmpfs files, and the sizes that were sent, by path.
     logs: HashMap<Vec<u8>, (ShmemLog, u64)>,
+    /// Why files were not sent before the freeze, by path.
+    unsent: HashMap<Vec<u8>, io::Error>,
 }
 
 /// A file whose missing blocks are to be sent.
@@ -144,11 +150,13 @@ impl Deltas {
                 held::link(tree, &uses, &places, of).and_then(|link| open_again(of, &link).ok());
             let Some(file) = file else { continue };
             // After writeback, dirtying a page again updates the file's timestamps.
-            if file::sync(file.as_fd()).is_err() {
-                continue;
-            }
-            let Ok(status) = file::status_of(file.as_fd()) else {
-                continue;
+            let status = match file::sync(file.as_fd()).and_then(|()| file::status_of(file.as_fd()))
+            {
+                Ok(status) => status,
+                Err(error) => {
+                    self.unsent.insert(of.path.clone(), error);
+                    continue;
+                }
             };
             let start =
                 |kernel: &mut &mut dyn Kernel| ShmemLog::start(*kernel, (tree, &uses), of, &file);
@@ -178,6 +186,33 @@ impl Deltas {
             self.remembered.insert(of.path.clone(), remembered);
         }
         Ok(total)
+    }
+
+    /// Returns a note for each error that has left whole files to be read in the freeze.
+    pub fn notes(&self) -> Vec<String> {
+        let untracked = self
+            .logs
+            .iter()
+            .filter_map(|(path, (log, _))| Some((path, log.failure.get()?)));
+        let mut causes = BTreeMap::<String, BTreeSet<_>>::new();
+        for (path, error) in untracked.chain(&self.unsent) {
+            causes
+                .entry(error.to_string())
+                .or_default()
+                .insert(path_of(path));
+        }
+        let note = |(cause, paths): (String, BTreeSet<&Path>)| {
+            let others = if paths.len() > 1 {
+                " and other files"
+            } else {
+                ""
+            };
+            Some(format!(
+                "the freeze had to read all of {}{others}: {cause}",
+                paths.first()?.display()
+            ))
+        };
+        causes.into_iter().filter_map(note).collect()
     }
 
     /// Returns the deltas that remain to be sent once the processes are frozen.
@@ -397,5 +432,20 @@ mod tests {
         assert_eq!(holes.len(), 3);
         let unknown = sent(&here, size, None);
         assert_eq!(unknown[0], (true, 0, 8 * BLOCK));
+    }
+
+    #[test]
+    fn a_failed_tracker_is_named() {
+        let mut deltas = Deltas::default();
+        for path in ["/dev/shm/b", "/dev/shm/a"] {
+            deltas.logs.insert(
+                path.into(),
+                (ShmemLog::failed(io::Error::other("no memory")), 1),
+            );
+        }
+        assert_eq!(
+            deltas.notes(),
+            ["the freeze had to read all of /dev/shm/a and other files: no memory"]
+        );
     }
 }

@@ -37,6 +37,9 @@ const TMPFS: u64 = 0x0102_1994;
 /// Writes to mapped huge pages never update the timestamps.
 const HUGETLBFS_MAGIC: u64 = libc::HUGETLBFS_MAGIC as u64;
 
+/// The `statx` attributes of `chattr +i` and `+a`.
+pub(crate) const PROTECTED: u64 = (libc::STATX_ATTR_IMMUTABLE | libc::STATX_ATTR_APPEND) as u64;
+
 /// `statx` attributes that a copy would lose: immutable, append-only, encrypted, verity.
 pub(crate) const SPECIAL: u64 = (libc::STATX_ATTR_IMMUTABLE
     | libc::STATX_ATTR_APPEND

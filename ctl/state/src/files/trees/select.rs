@@ -4,6 +4,7 @@
 use crate::compat::facts::HostFacts;
 use crate::files::manifest::is_elsewhere;
 use crate::files::manifest::is_on_tmpfs;
+use crate::files::manifest::PROTECTED;
 use crate::files::stale_copies::restore::try_stale_copies_of;
 use crate::files::temporary_directories;
 use crate::files::trees::walk::walk;
@@ -283,6 +284,14 @@ impl Selection<'_> {
                         if !open.contains(path) {
                             counted.bytes = counted.bytes.saturating_add(data);
                         }
+                    }
+                    None if entry.status.attributes & PROTECTED != 0
+                        && skipped.len() < MAX_SKIPPED =>
+                    {
+                        skipped.push(format!(
+                            "the chattr +i or +a of {}",
+                            path_of(path).display()
+                        ));
                     }
                     None => {}
                 }

@@ -2,6 +2,7 @@
 //! Captures the contents of private mounts, whose files migrate with the tree.
 
 use crate::error::CaptureError;
+use crate::files::manifest::PROTECTED;
 use crate::files::manifest::SPECIAL;
 use crate::files::stale_copies::capture::follower;
 use crate::image::capture_mode::CaptureMode;
@@ -340,6 +341,9 @@ impl Walk<'_> {
             libc::S_IFREG if status.links > 1 => return odd("a file with several hard links"),
             libc::S_IFREG if status.attributes & SPECIAL != 0 => {
                 return odd("an immutable, append-only, encrypted or fs-verity file")
+            }
+            libc::S_IFDIR if !is_point && status.attributes & PROTECTED != 0 => {
+                return odd("an immutable or append-only directory")
             }
             libc::S_IFREG => {
                 if !self.open.contains(&(status.device, status.inode)) {
