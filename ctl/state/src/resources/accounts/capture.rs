@@ -23,6 +23,11 @@ pub fn inherit(tree: &mut Tree, survey: &Tree) {
     }
 }
 
+/// Returns the IDs that hosts compare, as text.
+pub(crate) fn listed(tree: &Tree) -> Vec<String> {
+    ids(tree).iter().map(Id::to_string).collect()
+}
+
 fn ids(tree: &Tree) -> BTreeSet<Id> {
     // The IDs in a container belong to the accounts of its image.
     if tree.container.is_some() {

@@ -4,6 +4,8 @@
 //! The survey has a digest of each. The destination compares it within the container that its engine has created, so the
 //! spelling of the host's path does not matter. At the freeze the source checks that the digests still hold.
 //!
+//! The checkpoint of a container that ends has the digests of its freeze. One that runs on may change its files.
+//!
 //! The calling thread must see the mounts of the container.
 
 use crate::engine::prelude::*;
@@ -165,7 +167,9 @@ fn digest(point: &[u8], reads: bool) -> io::Result<BindDigest> {
     let status = file::status_of(root.as_fd())?;
     if status.kind() == libc::S_IFDIR {
         walk(point, &HashSet::new(), None, |entry| {
-            add(&entry.path[point.len()..], &entry.status, &entry.handle)
+            add(&entry.path[point.len()..], &entry.status, &entry.handle).map_err(|error| {
+                io::Error::other(format!("{}: {error}", path_of(&entry.path).display()))
+            })
         })?;
     } else {
         add(b"", &status, &root)?;
@@ -174,44 +178,90 @@ fn digest(point: &[u8], reads: bool) -> io::Result<BindDigest> {
 }
 
 /// Returns what the destination must have in a bind mount, if anything.
-fn expectation(mount: &MountPoint) -> io::Result<Option<BindDigest>> {
+fn expectation(mount: &MountPoint, is_exact: bool) -> io::Result<Option<BindDigest>> {
     let point = path_of(&mount.path);
     let is_directory = fs::metadata(point)?.is_dir();
-    if is_system(mount, is_directory) || is_shared(point)? {
+    if !is_exact || is_system(mount, is_directory) || is_shared(point)? {
         // An empty directory is a mount point without its file system.
         return Ok((is_directory && !is_empty(&mount.path)?).then_some(NOT_EMPTY));
     }
     Ok(Some(digest(&mount.path, true)?).filter(|digest| *digest != NOT_EMPTY))
 }
 
-fn refusal(mount: &MountPoint, reason: impl std::fmt::Display) -> Found {
+fn name(mount: &MountPoint) -> String {
     let [from, point] = [&mount.from, &mount.path].map(|path| path_of(path).display());
+    format!("of {from} on {point}")
+}
+
+fn refusal(mount: &MountPoint, reason: impl std::fmt::Display) -> Found {
     Found::new(
         &destination::MOUNT_DIFFERS,
-        format!("of {from} on {point} ({reason})"),
+        format!("{} ({reason})", name(mount)),
     )
+}
+
+/// Returns the bind mounts that the user of a container has asked for.
+fn of_user(tree: &Tree) -> impl Iterator<Item = &MountPoint> {
+    let container = tree
+        .container
+        .as_ref()
+        .filter(|own| !own.engine.is_sandbox());
+    tree.mounts.iter().skip(1).filter(move |mount| {
+        mount.source == MountSource::Bind
+            && (!is_in(&mount.from, &OF_THE_HOST) || is_in(&mount.from, &DATA_OF_USERS))
+            && !is_in(&mount.path, &OF_THE_ENGINE)
+            && container.is_some_and(|container| {
+                !path_of(&mount.from)
+                    .ancestors()
+                    .any(|path| path.ends_with(&container.id))
+            })
+    })
+}
+
+/// Returns the obstacles with a peer that compares none. The calling thread must see the mounts of the host.
+pub(crate) fn with_earlier_peer(tree: &Tree) -> impl Iterator<Item = Found> + '_ {
+    of_user(tree).map(|mount| {
+        let from = path_of(&mount.from);
+        // In doubt it holds data.
+        let is_harmless = mount.flags & property::READ_ONLY != 0
+            || is_system(mount, !from.is_file())
+            || matches!(is_shared(from), Ok(true));
+        let obstacle = if is_harmless {
+            &destination::PEER_UNVERIFIED
+        } else {
+            &destination::PEER_OUTDATED
+        };
+        Found::new(
+            obstacle,
+            format!("the files in the bind mount {}", name(mount)),
+        )
+    })
+}
+
+/// Relaxes the digests of a checkpoint: any files will do if the container `has_run_on`, and even none if the user `insists`.
+/// Returns a note for each mount that is not compared.
+pub fn for_restore(tree: &mut Tree, has_run_on: bool, insists: bool) -> Vec<Found> {
+    let mut digests = std::mem::take(tree.parts.get_mut::<Digests>());
+    // An exact digest does not tell whether it is of a directory with entries.
+    digests.retain(|_, digest| !insists && (!has_run_on || *digest == NOT_EMPTY));
+    let unverified = of_user(tree).filter(|mount| has_run_on || !digests.contains_key(&mount.path));
+    let notes = unverified
+        .map(|mount| Found::new(&destination::MOUNT_UNVERIFIED, name(mount)))
+        .collect();
+    *tree.parts.get_mut() = digests;
+    notes
 }
 
 /// Adds the digests to the survey of a container. Returns the refusals for what cannot be read.
 pub fn describe(tree: &mut Tree) -> Vec<Found> {
-    let Some(container) = tree
-        .container
-        .as_ref()
-        .filter(|own| !own.engine.is_sandbox())
-    else {
-        return Vec::new();
-    };
-    let is_users = |mount: &&MountPoint| {
-        mount.source == MountSource::Bind
-            && (!is_in(&mount.from, &OF_THE_HOST) || is_in(&mount.from, &DATA_OF_USERS))
-            && !is_in(&mount.path, &OF_THE_ENGINE)
-            && !path_of(&mount.from)
-                .ancestors()
-                .any(|path| path.ends_with(&container.id))
-    };
+    record(tree, true)
+}
+
+/// Like [`describe`], for any tree. Unless `is_exact`, it only records which mounts are not empty.
+pub fn record(tree: &mut Tree, is_exact: bool) -> Vec<Found> {
     let (mut digests, mut found) = (Digests::new(), Vec::new());
-    for mount in tree.mounts.iter().skip(1).filter(is_users) {
-        match tree.confined(|| expectation(mount)) {
+    for mount in of_user(tree) {
+        match tree.confined(|| expectation(mount, is_exact)) {
             Ok(digest) => digests.extend(digest.map(|digest| (mount.path.clone(), digest))),
             Err(error) => found.push(refusal(mount, format!("cannot compare it: {error}"))),
         }
@@ -238,16 +288,16 @@ fn verify(
 
 /// On the destination: returns the refusals for the mounts that have other files than on the source.
 pub fn differing(survey: &Tree) -> Vec<Found> {
-    verify(
-        survey,
-        "names, contents, owners or modes differ",
-        |mount, expected| {
-            if *expected == NOT_EMPTY {
-                return is_empty(&mount.path);
-            }
-            Ok(digest(&mount.path, true)?.contents != expected.contents)
-        },
-    )
+    let reason = match survey.has_registers() {
+        true => "it has changed since the checkpoint, which `restore --overwrite` accepts",
+        false => "names, contents, owners or modes differ",
+    };
+    verify(survey, reason, |mount, expected| {
+        if *expected == NOT_EMPTY {
+            return is_empty(&mount.path);
+        }
+        Ok(digest(&mount.path, true)?.contents != expected.contents)
+    })
 }
 
 /// On the source, at the freeze: returns the refusals for the writable mounts that have changed since the survey.
@@ -283,7 +333,29 @@ pub(super) fn encode(tree: &Tree, out: &mut Buffer) {
 mod tests {
     use super::*;
     use pmig_runtime::container::image::ContainerImage;
+    use std::path::Path;
     use std::process::Command;
+
+    fn container(from: &str, point: &Path) -> Tree {
+        let mount = |path: &[u8]| MountPoint {
+            source: MountSource::Bind,
+            flags: 0,
+            path: path.to_vec(),
+            from: from.into(),
+        };
+        Tree {
+            mounts: vec![mount(b"/"), mount(point.as_os_str().as_bytes())],
+            container: Some(ContainerImage {
+                id: "0f".repeat(32),
+                ..ContainerImage::default()
+            }),
+            ..Tree::default()
+        }
+    }
+
+    fn codes(found: impl IntoIterator<Item = Found>) -> Vec<&'static str> {
+        found.into_iter().map(|found| found.obstacle.code).collect()
+    }
 
     /// Returns whether a mount of `from` differs, and whether it has changed, after the script `change`.
     fn after(from: &str, change: &str) -> (bool, bool) {
@@ -296,20 +368,7 @@ mod tests {
             assert!(status.expect("a shell").success(), "{script}");
         };
         shell("mkdir sub; echo one >sub/file; ln -s one link; truncate -s 2M large; touch -d 2020-01-01 large");
-        let mount = |path: &[u8]| MountPoint {
-            source: MountSource::Bind,
-            flags: 0,
-            path: path.to_vec(),
-            from: from.into(),
-        };
-        let mut tree = Tree {
-            mounts: vec![mount(b"/"), mount(point.path().as_os_str().as_bytes())],
-            container: Some(ContainerImage {
-                id: "0f".repeat(32),
-                ..ContainerImage::default()
-            }),
-            ..Tree::default()
-        };
+        let mut tree = container(from, point.path());
         assert!(describe(&mut tree).is_empty());
         shell(change);
         (!differing(&tree).is_empty(), !changed(&tree).is_empty())
@@ -343,5 +402,42 @@ mod tests {
         assert_eq!(after("/usr/lib/modules", "touch new"), (false, false));
         assert_eq!(after("/usr/lib/modules", "rm -r *"), (true, false));
         assert_eq!(after("/etc/app", "touch new"), (true, true));
+    }
+
+    #[test]
+    fn an_earlier_peer_gets_no_container_that_writes_to_a_local_directory() {
+        for (from, flags, expected) in [
+            ("/srv/data", 0, "peer-outdated"),
+            ("/srv/data", property::READ_ONLY, "peer-unverified"),
+            ("/etc/passwd", 0, "peer-unverified"),
+            ("/run/app", 0, ""),
+        ] {
+            let mut tree = container(from, Path::new("/data"));
+            tree.mounts[1].flags = flags;
+            assert_eq!(codes(with_earlier_peer(&tree)).concat(), expected, "{from}");
+        }
+    }
+
+    #[test]
+    fn a_restore_compares_bind_mounts_or_says_that_it_does_not() -> io::Result<()> {
+        for (stops, insists, now, expected) in [
+            (true, false, Some("old"), &[][..]),
+            (true, false, Some("new"), &["mount-differs"]),
+            (true, true, None, &["mount-unverified"]),
+            (false, false, Some("new"), &["mount-unverified"]),
+            (false, false, None, &["mount-unverified", "mount-differs"]),
+        ] {
+            let point = tempfile::tempdir()?;
+            let (mut tree, file) = (
+                container("/srv/data", point.path()),
+                point.path().join("file"),
+            );
+            fs::write(&file, "old")?;
+            assert!(record(&mut tree, stops).is_empty());
+            now.map_or_else(|| fs::remove_file(&file), |text| fs::write(&file, text))?;
+            let notes = for_restore(&mut tree, !stops, insists);
+            assert_eq!(codes(notes.into_iter().chain(differing(&tree))), expected);
+        }
+        Ok(())
     }
 }

@@ -18,4 +18,4 @@ pub mod nodes;
 pub mod overlay;
 pub mod resource;
 pub mod restore;
-mod xattrs;
+pub(crate) mod xattrs;

@@ -35,6 +35,11 @@ fn all(tree: &Tree) -> &[Xattr] {
     tree.parts.get::<Vec<Xattr>>().map_or(&[], Vec::as_slice)
 }
 
+/// Returns the path of the first node that has any.
+pub(crate) fn first_path(tree: &Tree) -> Option<&[u8]> {
+    all(tree).first().map(|xattr| &xattr.path[..])
+}
+
 /// Returns the paths of the nodes that can have any.
 fn paths(tree: &Tree) -> BTreeSet<&[u8]> {
     let can_have = |node: &&Node| {

@@ -1,0 +1,114 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Names what a peer of release 0.4.0 or earlier would skip in silence, or reject as a protocol error.
+
+use crate::files::trees::service_data;
+use crate::image::tree::Tree;
+use crate::resources::accounts;
+use crate::resources::mounts::binds;
+use crate::resources::mounts::xattrs;
+use pmig_core::obstacle::destination::PEER_OUTDATED;
+use pmig_core::obstacle::destination::PEER_UNVERIFIED;
+use pmig_host::found::Found;
+use pmig_host::paths::path_of;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Role;
+use pmig_wire::syslog::SERVICE_MANAGER;
+
+/// Returns the obstacles to a survey that come from the `version` of the other agent. This host has `role`.
+///
+/// No host fact tells 0.4.0 from 0.5.0.
+pub fn obstacles(version: &str, role: Role, records: &[u8]) -> Vec<ObstacleReport> {
+    let is_earlier = ["0.2.", "0.3.", "0.4."]
+        .iter()
+        .any(|series| version.starts_with(series));
+    // Admission refuses records that form no tree.
+    match is_earlier.then(|| Tree::from_records(records)) {
+        Some(Ok(tree)) => find(&tree, role).iter().map(Found::report).collect(),
+        _ => Vec::new(),
+    }
+}
+
+fn find(tree: &Tree, role: Role) -> Vec<Found> {
+    let (mut lost, mut unverified) = (Vec::new(), Vec::new());
+    let ids = accounts::capture::listed(tree);
+    if !ids.is_empty() {
+        unverified.push(format!("the accounts of {}", ids.join(", ")));
+    }
+    if let Some(path) = xattrs::first_path(tree) {
+        lost.push(format!(
+            "the ACL or extended attributes of {}",
+            path_of(path).display()
+        ));
+    }
+    if tree
+        .logs
+        .iter()
+        .any(|socket| socket.service.get() == SERVICE_MANAGER)
+    {
+        lost.push("the connection of the service to systemd".to_owned());
+    }
+    let data = |path: &[u8]| format!("the service's data in {}", path_of(path).display());
+    if tree.is_plain_service() {
+        unverified.extend(tree.copied.roots.iter().map(|root| data(&root.path)));
+    }
+    if role == Role::Destination {
+        lost.extend(
+            service_data::uncopied(tree, false)
+                .iter()
+                .map(|path| data(path)),
+        );
+        if tree
+            .container
+            .as_ref()
+            .is_some_and(|container| !container.engine.is_system())
+        {
+            unverified.push("the ACLs and extended attributes of the container's directories, which it does not send".to_owned());
+        }
+    }
+    let lost = lost.iter().map(|text| Found::new(&PEER_OUTDATED, text));
+    let unverified = unverified
+        .iter()
+        .map(|text| Found::new(&PEER_UNVERIFIED, text));
+    lost.chain(unverified)
+        .chain(binds::with_earlier_peer(tree))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::process::Image;
+    use pmig_runtime::container::image::ContainerImage;
+    use pmig_runtime::container::image::EngineKind;
+    use pmig_wire::syslog::LogSocket;
+
+    #[test]
+    fn accounts_get_a_note_and_unknown_records_a_refusal() {
+        let mut tree = Tree::from(Image::empty(5));
+        for role in [Role::Source, Role::Destination] {
+            assert_eq!(
+                obstacles("0.4.0+712.g0123abcd", role, &tree.to_records()),
+                []
+            );
+        }
+        tree.container = Some(ContainerImage {
+            engine: EngineKind::Rootless(1000),
+            ..ContainerImage::default()
+        });
+        tree.logs.push(LogSocket {
+            file: 1.into(),
+            service: SERVICE_MANAGER.into(),
+        });
+        let found: Vec<_> = find(&tree, Role::Source)
+            .iter()
+            .map(|found| format!("{}: {}", found.obstacle.code, found.report().object))
+            .collect();
+        assert_eq!(
+            found,
+            [
+                "peer-outdated: the connection of the service to systemd",
+                "peer-unverified: the accounts of UID 1000"
+            ]
+        );
+    }
+}
