@@ -32,6 +32,7 @@ use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::TimeReply;
 use pmig_proto::TimeRequest;
+use pmig_state::earlier_peer;
 use pmig_state::resources::container;
 use pmig_state::resources::homefs;
 use pmig_wire::message::MessageKind;
@@ -57,7 +58,7 @@ pub(crate) fn inspect(
         let (_, survey) = receive_offer(&link, &policy)?;
         policy::ensure_permitted(&policy)?;
         agent.options.cordon.ensure_lifted()?;
-        obstacles.extend(judge(agent, &policy, &survey, &source)?.1);
+        obstacles.extend(judge(agent, &policy, &survey, &source, hello)?.1);
         link.send(&Obstacles(listed(obstacles)))
     };
     let result = look().map_err(|failure: Failure| failure.on(Side::Destination));
@@ -75,6 +76,7 @@ fn judge(
     policy: &PeerPolicy,
     survey: &Survey,
     source: &PeerAddress,
+    hello: &Hello,
 ) -> Result<(Allowance, Vec<ObstacleReport>), Failure> {
     let (allowance, mut all) = Allowance::choose(policy, survey)?;
     let is_allowed = !all.iter().any(ObstacleReport::refuses);
@@ -109,6 +111,7 @@ fn judge(
     if !all.iter().any(ObstacleReport::refuses) {
         all.extend(unreachable.flatten());
     }
+    all.extend(earlier_peer::obstacles(&hello.agent, Role::Destination, &survey.records));
     Ok((allowance, all))
 }
 
@@ -167,7 +170,7 @@ impl DestinationRun<'_> {
         let (agent, link, policy) = (self.agent, self.link, self.policy);
         self.phases.run(Phase::Admit, |_| loop {
             let mut obstacles = differences.to_vec();
-            let (allowance, found) = judge(agent, policy, &survey, &self.peer)?;
+            let (allowance, found) = judge(agent, policy, &survey, &self.peer, self.hello)?;
             obstacles.extend(found);
             obstacles.dedup();
             let obstacles = listed(obstacles);

@@ -28,6 +28,7 @@ use pmig_proto::Purpose;
 use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_runtime::systemd::obstacles;
+use pmig_state::earlier_peer;
 use std::net::IpAddr;
 use std::net::TcpStream;
 use std::thread;
@@ -132,6 +133,13 @@ impl SourceRun<'_> {
             let mut retries = Retries::of(Step::Offer);
             loop {
                 own.extend(agent.machine.fit(&welcome.facts, &survey.records)?);
+                let earlier =
+                    earlier_peer::obstacles(&welcome.agent, Role::Source, &survey.records);
+                own.extend_from_slice(&earlier);
+                // It may not be able to parse the offer.
+                if earlier.iter().any(ObstacleReport::refuses) {
+                    return Err(refusal(own));
+                }
                 peer::send_offer(link, &survey)?;
                 let theirs = link.receive::<Obstacles>(peer::REPLY_LIMIT)?.0;
                 self.has_private_copies = private_copies::are_needed(&theirs);
