@@ -27,9 +27,11 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
+use pmig_proto::Role;
 use pmig_proto::Target;
 use pmig_runtime::systemd::obstacles;
 use pmig_runtime::targets;
+use pmig_state::earlier_peer;
 use pmig_sys::setns;
 use serde::Serialize;
 use std::io;
@@ -160,7 +162,20 @@ fn collect_obstacles(
     // The destination cannot check a refused target whose records do not form a valid tree.
     let can_ask_peer = !obstacles.iter().any(ObstacleReport::refuses) || !survey.is_odd;
     if let Some(address) = address.filter(|_| can_ask_peer) {
-        let inspection = inspect(&address, Some(&survey))?;
+        let (inspection, version) = match inspect(&address, Some(&survey)) {
+            Ok(inspection) => (Ok(inspection.clone()), inspection.agent),
+            // An earlier release cannot parse every survey.
+            Err(failure) if failure.code == FailureCode::ProtocolError => {
+                (Err(failure), inspect(&address, None)?.agent)
+            }
+            Err(failure) => return Err(failure.into()),
+        };
+        let earlier = earlier_peer::obstacles(&version, Role::Source, &survey.records);
+        obstacles.extend_from_slice(&earlier);
+        if earlier.iter().any(ObstacleReport::refuses) {
+            return Ok(obstacles);
+        }
+        let inspection = inspection?;
         obstacles.extend(machine.fit(&inspection.facts, &survey.records)?);
         // Both sides compare the hosts and report the same obstacles in slightly different words.
         for obstacle in inspection.obstacles {
