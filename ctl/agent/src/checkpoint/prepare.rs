@@ -42,6 +42,7 @@ use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::inet::address_of;
 use pmig_state::image::ranges;
 use pmig_state::image::tree::Tree;
+use pmig_state::resources::mounts::binds;
 use pmig_state::resources::private_copies::checkpoint::SavedFiles;
 use pmig_state::resources::ties;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
@@ -102,6 +103,10 @@ pub(super) fn trial(
     keep_own_addresses(&mut tree)?;
     SavedFiles::take(&mut tree);
     ties::checkpoint::reconnect(&mut tree, None);
+    // The unit of a quadlet is active until the container has ended.
+    tree.container
+        .iter_mut()
+        .for_each(|container| container.unit = None);
     // Docker names only its first obstacle, which would be that these are taken.
     if let Some(container) = tree
         .container
@@ -264,6 +269,11 @@ fn plan_files(
         busy: rewind::written_by_others(tree, &process_tree::lineage(caller), &[])
             .map_err(failure(FailureCode::SystemError))?,
     };
+    found.extend(binds::for_restore(
+        tree,
+        policy.has_run_on,
+        policy.overwrites,
+    ));
     let since = UNIX_EPOCH + Duration::from_nanos(summary.frozen_at_ns.unsigned_abs());
     let planned = act(restore.user, || {
         let _user = tree.assume_user()?;

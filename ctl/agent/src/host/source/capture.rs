@@ -107,7 +107,10 @@ impl HostSource {
         }
         require_complete(&tree)?;
         // Without a view, admission refuses a mount.
-        let changed = self.view.as_ref().map(|_| binds::changed(&self.survey));
+        let changed = self.view.as_ref().map(|_| match self.saver {
+            Some(_) => binds::record(&mut tree, self.is_leaving),
+            None => binds::changed(&self.survey),
+        });
         if let Some(changed) = changed.filter(|found| !found.is_empty()) {
             return Err(Failure::not_movable(reports(&changed)));
         }

@@ -94,6 +94,8 @@ pub(crate) struct HostSource {
     export: Option<Export>,
     /// Reads their files, if they go into a checkpoint.
     saver: Option<FileSaver>,
+    /// Whether the processes end on this host.
+    is_leaving: bool,
     /// The unprivileged user who gets to see that.
     reader: Option<User>,
 }
@@ -135,7 +137,7 @@ impl Source for HostSource {
     }
 
     fn notes(&self) -> Vec<String> {
-        self.memory.failures.notes()
+        [self.memory.failures.notes(), self.files.deltas.notes()].concat()
     }
 
     fn read_image(&mut self) -> Result<Vec<u8>, Failure> {

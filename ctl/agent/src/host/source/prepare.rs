@@ -91,6 +91,7 @@ impl HostSource {
             undo_log: undo_log.unwrap_or_default(),
             departure,
             saver: None,
+            is_leaving,
             reader: None,
         };
         if plan.goal != Goal::Host {

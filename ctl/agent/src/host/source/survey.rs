@@ -103,6 +103,19 @@ impl HostMachine {
             if is_doubtful && !pids.iter().copied().all(is_stopped) {
                 continue;
             }
+            // The description of a checkpoint no longer shows which file positions are shared.
+            let shares_position = found
+                .iter()
+                .any(|found| found.obstacle == &obstacle::source::DESCRIPTION_SHARED);
+            if let (Target::Process(_), Some(Ok(tree))) = (target, &tree) {
+                if plan.options.is_checkpoint && shares_position && helpers.is_empty() {
+                    helpers =
+                        detached_helpers::find(tree).map_err(failure(FailureCode::SystemError))?;
+                    if !helpers.is_empty() {
+                        continue;
+                    }
+                }
+            }
             let described = self.describe(&pids, records, tree, &vforked, plan, still);
             // They may have resumed before the survey was complete.
             let are_frozen = has_expired.is_some_and(|has_expired| !has_expired());
