@@ -75,11 +75,14 @@ def stop_is_restorable(engine):
         refused(stop, "sqlite-inode", "/data/db")
         assert query("pragma journal_mode=wal") == "wal"
         tell("echo kept >/data/fixed; exec 3</etc/hosts 4</data/fixed")
-        run(0, f"chattr +i {volume}/fixed")
-        try:
-            refused(stop, "file-unrestorable", "/data/fixed", "/etc/hosts")
-        finally:
-            run(0, f"chattr -i {volume}/fixed")
+        for protected in (volume / "fixed", volume):
+            run(0, f"chattr +i {protected}")
+            try:
+                code, text = ask("run", 0, f"{TOOL} {stop}")
+                assert code == 4 and "[mount-kind]" in text and "/data (an immutable" in text, text
+            finally:
+                run(0, f"chattr -i {protected}")
+        refused(stop, "file-unrestorable", "/etc/hosts")
         assert not saved.exists()
         tell("exec 3<&-")
         assert query("insert into t values(2); select sum(n) from t") == "3"
@@ -134,6 +137,37 @@ def client_units(engine):
             ask("run", 0, f"{engine} kill box; {engine} stop -t 0 box")
 
 
+def waiting_client() -> None:
+    """pmig cannot know this supervisor, so its client must go on waiting."""
+    with image("podman", (0, 1)):
+        run(0, "podman run --detach --name box --network none tools sleep 9999")
+        client = subprocess.Popen(["podman", "wait", "box"], stdout=subprocess.PIPE)
+        refused(f"checkpoint --stop container:podman/box {WORK}/box.pmig", "container-awaited", "box")
+        move(0)
+        until(1, 'pkill -KILL -f "^pmigctl container-attach"')
+        deputy = run(0, "podman ps --quiet --filter name=box-pmig-deputy")
+        until(0, f'podman logs {deputy} 2>&1 | grep "may still run on"')
+        run(0, f"podman ps --quiet | grep {deputy}")
+        assert client.poll() is None
+        run(0, f"podman kill --signal TERM {deputy}")
+        assert client.communicate(timeout=PATIENCE)[0] == b"255\n"
+        has_nothing("podman", 0)
+        run(1, "pgrep -fx 'sleep 9999'")
+
+
+def stop_takes_helpers() -> None:
+    """An orphan that shares a file position with the job is saved with it."""
+    WORK.mkdir()
+    try:
+        job = f"exec 3>{WORK}/file; setsid --fork sleep 9999; exec sleep 9998"
+        pid = run(0, f"cd /; setsid sh -c '{job}' </dev/null >/dev/null 2>&1 & echo $!")
+        until(0, 'pgrep -fx "sleep 9998" && pgrep -fx "sleep 9999"')
+        run(0, f"{TOOL} checkpoint --stop {pid} {WORK}/job.pmig && ! pgrep -fx 'sleep 9999'")
+        run(0, f"{TOOL} restore --detach {WORK}/job.pmig && pkill -fx 'sleep 9999' && pkill -fx 'sleep 9998'")
+    finally:
+        run(0, f"rm -r {WORK}")
+
+
 def sdk_client():
     with image("docker", (0, 1)):
         client = subprocess.Popen(["python3", "-c", SDK], stdout=subprocess.PIPE, bufsize=0)
@@ -185,6 +219,7 @@ def damage_kills_orphans():
 if __name__ == "__main__":
     main(
         {scenario.__name__: scenario for scenario in (stop_needs_the_host, compose_unit, sdk_client, stdin_outlives_agent, damage_kills_orphans)}
+        | {"waiting_client": waiting_client, "stop_takes_helpers": stop_takes_helpers}
         | {
             f"{engine}_{scenario.__name__}": functools.partial(scenario, engine)
             for engine in ("docker", "podman")

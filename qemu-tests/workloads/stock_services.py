@@ -55,9 +55,11 @@ def postgres():
     pid, theirs = main_pid(0, unit), "find . -type f -printf '%p %s %T@\\n' | sort | sha256sum"
     before = run(1, f"cd {data}; {theirs}")
 
+    # From now on the checkpointer has a file open for writing.
+    sql(0, "checkpoint")
     run(0, f"fallocate --length 1100M {data}/large")
-    is_refused(f"--copy-files=replace {unit}.service", "data-stays", data, "--copy-dir")
-    options = f"--copy-files=replace --copy-dir {data}"
+    is_refused(f"{unit}.service", "data-stays", data, "--copy-files")
+    options = "--copy-files=replace"
     is_refused(f"{options} {unit}.service", "data-mixed", data)
     assert run(1, f"cd {data}; {theirs}") == before
 

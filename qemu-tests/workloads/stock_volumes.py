@@ -12,8 +12,8 @@ from pathlib import Path
 
 from home_harness import HERE, TOOL, ask, main, run, until
 
-# With the limits of a login, and not those of the harness.
-ROOTLESS = "env -C / prlimit --nofile=1024:524288 choom -n 0 -- runuser -u user -- env XDG_RUNTIME_DIR=/run/user/1000 podman"
+# A login does not have the harness's protection from the OOM killer.
+ROOTLESS = "env -C / choom -n 0 -- runuser -u user -- env XDG_RUNTIME_DIR=/run/user/1000 podman"
 STORE = "/var/lib/pmig/set-aside"
 # The image has files in /m/N, and the symlinks /link/N and /above to it and to its parent.
 SPELLINGS = ["/m/{}", "/m/{}/", "//m/./{}", "/m/../m/{}", "/link/{}", "/above/{}/"]
@@ -211,6 +211,11 @@ def bind_mounts_must_be_equal():
     run(1, "echo page >/srv/site/index")
     moves("docker")
     assert run(1, f"cat {root_of('docker', 1)}/data/index") == "page"
+    saved = "/var/tmp/site.pmig"
+    run(1, f"{TOOL} checkpoint --stop container:docker/box {saved} && echo other >/srv/site/index")
+    code, text = ask("run", 1, f"{TOOL} restore --detach {saved}")
+    assert code != 0 and "[mount-differs]" in text, text
+    run(1, f"echo page >/srv/site/index; {TOOL} restore --detach {saved} && rm {saved}")
     remove("docker", 1)
 
 

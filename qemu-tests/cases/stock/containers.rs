@@ -42,5 +42,13 @@ pub(super) fn cases() -> Vec<Case> {
             "damage_kills_orphans: a job with a damaged checkpoint is killed whole",
             "stock_containers.py damage_kills_orphans",
         ),
+        super::scenario(
+            "client_outwaits_its_relay: `podman wait` does not take a moved container for ended",
+            "stock_containers.py waiting_client",
+        ),
+        super::scenario(
+            "stop_takes_helpers: an orphan that shares a file position is saved with its job",
+            "stock_containers.py stop_takes_helpers",
+        ),
     ]
 }
