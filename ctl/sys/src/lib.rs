@@ -10,6 +10,7 @@ pub mod command;
 pub mod credentials;
 pub mod exit_watch;
 pub mod file;
+pub mod file_changes;
 pub mod gone;
 pub mod id_ranges;
 pub mod job;
