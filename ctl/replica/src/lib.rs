@@ -1,0 +1,84 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Replicates directory trees while they are written.
+//!
+//! A [`Sender`] and a [`Receiver`] share a duplex byte stream. The caller runs [`Sender::round`] until a round is short,
+//! freezes the writers, and runs [`Sender::last_round`]. Then each replica equals its tree in names, hard links, contents,
+//! holes, owners, modes, mtimes, extended attributes (and so ACLs) and the chattr flags `aAdDiS`.
+//!
+//! # Design
+//!
+//! The sender keeps a *model* of each replica: its inodes, their names, and digests of their attributes and of each block of
+//! 8 KiB. The model starts as the receiver's inventory of what it has already, and then records exactly what has been sent.
+//! So a read that races with a write does no harm, provided that the write is reported. No timestamp decides anything.
+//! The receiver only executes requests. A round has these steps:
+//!
+//! 1. Collect the reported changes.
+//! 2. Compare the changed directory entries. Inodes are identified by file handle, so a known one is moved or linked, and not
+//!    sent again. What has lost its name waits in an *orphan directory* of the replica until the end of this step.
+//! 3. Check the destination's free space.
+//! 4. Compare the changed inodes, and send the blocks and attributes that differ.
+//! 5. Sync the destination's file systems.
+//!
+//! The last round omits steps 3 and 5. It repeats the others until nothing differs, and fails if that does not happen.
+//!
+//! # Why no change is lost
+//!
+//! An inode is watched before it is first read, fanotify reports a change after it was made, and a report is taken before the
+//! read that it causes. So a read follows every reported change. Marks are on the file system, or on every inode where that
+//! fails (btrfs subvolumes), so it does not matter through which hard link or mount a change is made.
+//!
+//! fanotify does not report stores to a mapping, Linux AIO, or chattr. Each needs an open file. At the freeze, either that has
+//! been released, which is reported, or the caller names it. The ranges that have changed within a large file come from
+//! tracepoints; `tracking/ranges.rs` has that argument. Where either kind of tracking is unavailable or has lost events,
+//! more is compared, and the round reports a [`Fallback`].
+//!
+//! # Protocol
+//!
+//! A frame has two little-endian `u32` lengths, a postcard message, and a payload; together at most 4 MiB. `wire.rs` describes
+//! each message. `Hello`, `Welcome` and `Failed` keep their encoding in all versions.
+//!
+//! | sender | receiver | when |
+//! |---|---|---|
+//! | `Hello` | `Welcome` | once |
+//! | `Start` | for each tree: `Entry` and `Digests` …, `Done` | once |
+//! | `Enter`, `Create`, `Link`, `Move`, `Remove` | | step 2 |
+//! | `CheckSpace` | `Done` | step 3 |
+//! | `Enter`, `Select`, `Resize`, `Write`, `Punch`, `SetAttributes` | | step 4 |
+//! | `Poll` | `Done`, which is read at the next `Poll` | every 64 MiB |
+//! | `End` | `Done` | step 5 |
+//!
+//! That is two round trips a round, and one in the last, for any number of trees. A receiver that fails sends `Failed` at once,
+//! and discards requests up to the `Abort` with which the sender ends after any error. The replica is then a valid start for
+//! another attempt, even after a crash, because the inventory reads it all.
+//!
+//! # Limits
+//!
+//! - The model takes about 400 bytes an inode, and 0.2 % of the data. Inode marks also keep their inodes cached.
+//! - An earlier copy is matched by path, and blocks by offset. Hard links between two trees become separate files.
+//! - Inode numbers, ctimes, project IDs, shared extents and unwritten preallocation are not replicated. An atime travels only
+//!   with another change, and `chattr +C` only to btrfs. Encrypted, case-folding and fs-verity inodes are refused.
+#![forbid(unsafe_code)]
+
+mod attributes;
+mod control;
+mod digest;
+mod error;
+mod inode;
+mod range_set;
+mod receiver;
+mod report;
+mod sender;
+#[cfg(test)]
+mod tests;
+mod tracking;
+mod wire;
+
+pub use control::Control;
+pub use control::Progress;
+pub use error::Error;
+pub use receiver::Account;
+pub use receiver::Receiver;
+pub use report::Fallback;
+pub use report::Round;
+pub use sender::Sender;
+pub use sender::Source;

@@ -1,0 +1,47 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What a round has done.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// What a round has done.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Round {
+    /// The inodes that were compared with the replica.
+    pub inodes_compared: u64,
+    /// The data that was read and hashed.
+    pub bytes_compared: u64,
+    /// The traffic in both directions. That of the first round includes the inventory.
+    pub bytes_transferred: u64,
+    /// The time until the receiver's answer.
+    pub duration: Duration,
+    /// Why more was compared than has changed. What a round keeps reporting will lengthen the freeze too.
+    pub fallbacks: BTreeSet<Fallback>,
+}
+
+/// A slower method that a round has used for a tree, with the cause. The replica is right all the same.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Fallback {
+    /// It is unknown which files have changed.
+    Rescan(PathBuf, String),
+    /// It is unknown which parts of large files have changed.
+    WholeFiles(PathBuf, String),
+}
+
+impl fmt::Display for Fallback {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (what, tree, cause) = match self {
+            Self::Rescan(tree, cause) => ("all", tree, cause),
+            Self::WholeFiles(tree, cause) => ("written", tree, cause),
+        };
+        write!(
+            formatter,
+            "{what} files in {} are compared whole: {cause}",
+            tree.display()
+        )
+    }
+}

@@ -1,0 +1,87 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The size and the block digests of a file in the replica.
+
+use crate::digest::Digest;
+use crate::digest::BLOCK;
+use crate::digest::UNKNOWN;
+use std::ops::Range;
+
+const HOLE: Digest = [0; 16];
+/// Digests are stored in groups of so many blocks, so that large holes take no memory.
+const GROUP: u64 = 512;
+
+#[derive(Debug, Default)]
+pub(super) struct Blocks {
+    size: u64,
+    /// Sorted by their first blocks. Missing digests are holes.
+    groups: Vec<(u64, Vec<Digest>)>,
+}
+
+impl Blocks {
+    pub(super) fn size(&self) -> u64 {
+        self.size
+    }
+
+    /// Returns about how many bytes are not in holes.
+    pub(super) fn allocated(&self) -> u64 {
+        self.groups
+            .iter()
+            .flat_map(|(_, digests)| digests)
+            .filter(|&digest| *digest != HOLE)
+            .count() as u64
+            * BLOCK
+    }
+
+    /// Returns whether the block had another digest.
+    pub(super) fn replace(&mut self, block: u64, digest: Digest) -> bool {
+        let (first, index) = (block / GROUP * GROUP, (block % GROUP) as usize);
+        let position = self
+            .groups
+            .binary_search_by_key(&first, |group| group.0)
+            .unwrap_or_else(|position| {
+                // Most files are small, and there may be millions.
+                let capacity = self.size.div_ceil(BLOCK).saturating_sub(first).min(GROUP);
+                self.groups
+                    .reserve_exact(usize::from(self.groups.is_empty()));
+                self.groups
+                    .insert(position, (first, Vec::with_capacity(capacity as usize)));
+                position
+            });
+        let digests = &mut self.groups[position].1;
+        digests.resize(digests.len().max(index + 1), HOLE);
+        std::mem::replace(&mut digests[index], digest) != digest
+    }
+
+    /// Turns the blocks that overlap `bytes` into holes. Returns whether any had data.
+    pub(super) fn punch(&mut self, bytes: &Range<u64>) -> bool {
+        let (start, end) = (bytes.start / BLOCK, bytes.end.div_ceil(BLOCK));
+        let skipped = self
+            .groups
+            .partition_point(|group| group.0 + GROUP <= start);
+        let mut had_data = false;
+        for (first, digests) in self.groups[skipped..]
+            .iter_mut()
+            .take_while(|group| group.0 < end)
+        {
+            for digest in digests
+                .iter_mut()
+                .take((end - *first) as usize)
+                .skip(start.saturating_sub(*first) as usize)
+            {
+                had_data |= std::mem::replace(digest, HOLE) != HOLE;
+            }
+        }
+        had_data
+    }
+
+    /// Follows a truncation of the replica. Returns the bytes that have to be compared because of it.
+    pub(super) fn resize(&mut self, size: u64) -> Range<u64> {
+        let kept = size.min(self.size);
+        self.size = size;
+        self.punch(&(kept..u64::MAX));
+        if !kept.is_multiple_of(BLOCK) {
+            self.replace(kept / BLOCK, UNKNOWN);
+        }
+        kept / BLOCK * BLOCK..size
+    }
+}

@@ -1,0 +1,230 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The source's side of the protocol: the steps of a round.
+
+mod blocks;
+mod contents;
+mod entries;
+mod model;
+mod session;
+mod tree;
+
+pub use tree::Source;
+
+use crate::control::Control;
+use crate::digest::HashKey;
+use crate::error::Error;
+use crate::error::Result;
+use crate::inode::Inode;
+use crate::report::Round;
+use crate::tracking::fanotify::Identity;
+use crate::tracking::fanotify::Scope;
+use crate::tracking::polled::Polled;
+use crate::tracking::ranges::Tracer;
+use crate::wire;
+use crate::wire::Channel;
+use crate::wire::Reply;
+use crate::wire::Request;
+use rustix::fs;
+use rustix::fs::OFlags;
+use session::Session;
+use std::io;
+use std::io::Read;
+use std::io::Write;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Instant;
+use tree::Tree;
+
+/// The last round fails if each of so many passes finds a difference.
+const MAX_PASSES: usize = 4;
+
+/// Sends trees to a [`Receiver`](crate::Receiver). Dropping it waits for RCU grace periods, so do that after the freeze.
+pub struct Sender<'a> {
+    session: Session<'a>,
+    trees: Vec<Tree>,
+    pub(crate) tracer: Polled<Tracer>,
+    has_ended: bool,
+}
+
+impl<'a> Sender<'a> {
+    /// Starts to track `sources`, which needs `CAP_SYS_ADMIN`, and waits while the receiver reads what it has of them.
+    pub fn start(
+        stream: impl Read + Write + Send + 'a,
+        sources: Vec<Source>,
+        control: Arc<Control>,
+    ) -> Result<Self> {
+        let mut key = [0; 32];
+        getrandom::fill(&mut key).map_err(|error| Error::Stream(io::Error::other(error)))?;
+        let mut sender = Self {
+            session: Session::new(Channel::new(stream), control, HashKey(key)),
+            trees: Vec::new(),
+            tracer: Tracer::start().map_err(Error::Stream)?,
+            has_ended: false,
+        };
+        sender
+            .handshake(sources)
+            .map_err(|error| sender.session.abort(error))?;
+        Ok(sender)
+    }
+
+    /// Sends what has changed while the writers run, and waits until it is on the destination's disk.
+    ///
+    /// `open_files` are as for [`Self::last_round`], but may be incomplete or stale.
+    pub fn round(&mut self, open_files: &[PathBuf]) -> Result<Round> {
+        self.run(open_files, false)
+    }
+
+    /// Completes the replicas. The writers must be frozen, with no I/O in flight and no deferred `fput` of it.
+    ///
+    /// `open_files` must lead to every file that is open for writing or has a shared mapping that may be writable. Symlinks are
+    /// followed, so `/proc/PID/fd/N` and `/proc/PID/map_files/*` do, and files outside the trees are ignored. If a tree is the
+    /// upper directory of an overlay, name its files there; a file on overlayfs is an error unless a tree is on it too.
+    pub fn last_round(&mut self, open_files: &[PathBuf]) -> Result<Round> {
+        self.run(open_files, true)
+    }
+
+    /// Fails if a process that is not frozen has changed a tree since the last round. Call it just before the commit.
+    ///
+    /// It does not use the stream.
+    pub fn verify(&mut self) -> Result<()> {
+        if !self.session.is_complete {
+            return Err(Error::protocol("the replicas are incomplete"));
+        }
+        let result = self
+            .pass()
+            .and_then(|changed| changed.map(Error::NotFrozen).map_or(Ok(()), Err));
+        self.session.is_complete = result.is_ok();
+        result
+    }
+
+    #[cfg(test)]
+    pub(crate) fn lose_events(&self) {
+        for tree in &self.trees {
+            let mut watcher = tree.watcher.lock();
+            watcher.poll();
+            (watcher.changes, watcher.lost) = (Default::default(), Some("overflow".into()));
+        }
+    }
+
+    fn handshake(&mut self, sources: Vec<Source>) -> Result<()> {
+        let (session, version) = (&mut self.session, wire::VERSION);
+        session.send_now(&Request::Hello {
+            magic: wire::MAGIC,
+            oldest: version,
+            newest: version,
+        })?;
+        if session.receive()?.0 != (Reply::Welcome { version }) {
+            return Err(Error::Version);
+        }
+        for (index, source) in (0..).zip(sources) {
+            self.trees.push(Tree::new(index, source)?);
+        }
+        let trees = self.trees.iter().map(|tree| tree.header.clone()).collect();
+        session.send_now(&Request::Start {
+            key: session.key.0,
+            trees,
+        })?;
+        self.trees.iter_mut().try_for_each(|tree| loop {
+            match session.receive()? {
+                (Reply::Done, _) => return Ok(()),
+                (reply, payload) => tree
+                    .model
+                    .load(reply, payload)
+                    .ok_or_else(|| Error::protocol("invalid inventory"))?,
+            }
+        })
+    }
+
+    fn run(&mut self, open_files: &[PathBuf], is_last: bool) -> Result<Round> {
+        if std::mem::replace(&mut self.has_ended, true) {
+            return Err(Error::protocol("the replication has ended"));
+        }
+        let start = Instant::now();
+        self.session.is_last_round = is_last;
+        self.send_round(open_files, is_last)
+            .map_err(|error| self.session.abort(error))?;
+        (self.has_ended, self.session.is_complete) = (is_last, is_last);
+        self.session.control.add_done(u64::MAX);
+        Ok(Round {
+            bytes_transferred: std::mem::take(&mut self.session.channel.traffic),
+            duration: start.elapsed(),
+            ..std::mem::take(&mut self.session.round)
+        })
+    }
+
+    fn send_round(&mut self, open_files: &[PathBuf], is_last: bool) -> Result<()> {
+        for path in open_files {
+            match self.mark_open_file(path) {
+                Err(error)
+                    if !is_last
+                        && matches!(
+                            error.raw_os_error(),
+                            Some(libc::ENOENT | libc::ESRCH | libc::EACCES)
+                        ) => {}
+                result => result.map_err(|error| Error::Read(path.clone(), error))?,
+            }
+        }
+        let mut passes = 1;
+        while let Some(path) = self.pass()?.filter(|_| is_last) {
+            passes += 1;
+            if passes > MAX_PASSES {
+                return Err(Error::NotFrozen(path));
+            }
+        }
+        if is_last {
+            self.trees
+                .iter()
+                .try_for_each(|tree| tree.send_locks(&mut self.session))?;
+        }
+        self.session.call(&Request::End { is_last })
+    }
+
+    fn mark_open_file(&mut self, path: &Path) -> io::Result<()> {
+        let inode = Inode::new(fs::open(
+            path,
+            OFlags::PATH | OFlags::CLOEXEC,
+            fs::Mode::empty(),
+        )?)?;
+        let file_system = |inode: &Inode| fs::fstatfs(&inode.file).map(|status| status.f_type);
+        let (own, mut is_comparable) = (file_system(&inode)?, false);
+        for tree in &mut self.trees {
+            if file_system(&tree.root)? == own {
+                is_comparable = true;
+                if let Some(node) = tree.node_of(Identity::of(&inode)?) {
+                    tree.pending.add_inode(node, Scope::Everything);
+                }
+            }
+        }
+        if own == libc::OVERLAYFS_SUPER_MAGIC && !is_comparable {
+            return Err(io::Error::other("overlayfs hides which inode is written"));
+        }
+        Ok(())
+    }
+
+    /// Returns a path that has differed or could not be compared, if any.
+    fn pass(&mut self) -> Result<Option<PathBuf>> {
+        let session = &mut self.session;
+        for tree in &mut self.trees {
+            tree.collect_events();
+            tree.cover_gap(session);
+            tree.send_entries(session)?;
+        }
+        // After fanotify's events, so that each write that they report has its ranges.
+        let changed = self.tracer.lock().take();
+        let mut growth = Vec::new();
+        for tree in &mut self.trees {
+            tree.collect_ranges(changed.as_ref(), session);
+            growth.push(tree.plan_contents(&self.tracer, session)?);
+        }
+        if !session.is_last_round {
+            session.call(&Request::CheckSpace(growth))?;
+        }
+        let mut unsettled = None;
+        for tree in &mut self.trees {
+            tree.send_contents(session)?;
+            unsettled = tree.take_unsettled().or(unsettled);
+        }
+        Ok(unsettled)
+    }
+}

@@ -1,0 +1,9 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Replicates real directories over a socket pair. `PMIG_REPLICA_TEST_DIR` chooses their file system.
+
+mod changes;
+mod failures;
+mod fixture;
+mod protocol;
+mod random;
+mod snapshot;

@@ -1,0 +1,268 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Finds the inodes and directory entries of a tree that have changed.
+
+use super::integer;
+use super::polled::Polled;
+use crate::digest::Digest;
+use crate::digest::HashKey;
+use crate::inode::Inode;
+use pmig_sys::file_changes;
+use rustix::fs::FileType;
+use rustix::io::Errno;
+use std::collections::btree_map::Entry;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::collections::HashMap;
+use std::ffi::CString;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+
+const DATA_EVENTS: u64 = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
+/// chattr has no event, and works on a read-only file descriptor.
+const INODE_EVENTS: u64 = DATA_EVENTS | libc::FAN_ATTRIB | libc::FAN_CLOSE_NOWRITE;
+const ENTRY_EVENTS: u64 = libc::FAN_CREATE | libc::FAN_DELETE | libc::FAN_MOVE;
+const ALL_EVENTS: u64 = INODE_EVENTS | ENTRY_EVENTS | libc::FAN_ONDIR;
+/// `FAN_EVENT_METADATA_LEN`
+const EVENT_HEADER: usize = 24;
+/// A directory with more changed names is listed again, which bounds the memory for short-lived names.
+const MAX_NAMES: usize = 4096;
+const ZFS_SUPER_MAGIC: libc::c_long = 0x2fc1_2fc1;
+/// Others, such as NFS, FUSE and overlayfs, can change without an event.
+const LOCAL_FILE_SYSTEMS: [libc::c_long; 6] = [
+    libc::EXT4_SUPER_MAGIC,
+    libc::XFS_SUPER_MAGIC,
+    libc::BTRFS_SUPER_MAGIC,
+    libc::TMPFS_MAGIC,
+    libc::F2FS_SUPER_MAGIC,
+    ZFS_SUPER_MAGIC,
+];
+
+/// The number of an inode in the sender's model. It is never reused.
+pub(crate) type NodeId = u32;
+
+/// A digest of an inode's device and file handle. Unlike the inode number, it is not reused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(crate) struct Identity(Digest);
+
+impl Identity {
+    fn new(device: u64, handle: &[u8]) -> Self {
+        Self(HashKey([0; 32]).digest(&[&device.to_le_bytes(), handle].concat()))
+    }
+
+    pub(crate) fn of(inode: &Inode) -> io::Result<Self> {
+        Ok(Self::new(
+            inode.status.st_dev,
+            &file_changes::fanotify_handle(inode.file.as_fd())?,
+        ))
+    }
+}
+
+/// What may have changed in an inode.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Scope {
+    Attributes,
+    Everything,
+}
+
+/// What has to be compared.
+#[derive(Debug, Default)]
+pub(crate) struct Changes {
+    pub(crate) inodes: BTreeMap<NodeId, Scope>,
+    /// The names in each directory; `None` for all.
+    pub(crate) entries: BTreeMap<NodeId, Option<BTreeSet<Vec<u8>>>>,
+}
+
+impl Changes {
+    pub(crate) fn add_inode(&mut self, node: NodeId, scope: Scope) {
+        let known = self.inodes.entry(node).or_insert(scope);
+        *known = scope.max(*known);
+    }
+
+    pub(crate) fn add_entry(&mut self, directory: NodeId, name: &[u8]) {
+        match self
+            .entries
+            .entry(directory)
+            .or_insert(Some(BTreeSet::new()))
+        {
+            Some(names) if names.len() < MAX_NAMES => drop(names.insert(name.to_vec())),
+            names => *names = None,
+        }
+    }
+
+    pub(crate) fn merge(&mut self, other: Self) {
+        for (node, scope) in other.inodes {
+            self.add_inode(node, scope);
+        }
+        for (directory, names) in other.entries {
+            match names {
+                Some(names) => names
+                    .iter()
+                    .for_each(|name| self.add_entry(directory, name)),
+                None => drop(self.entries.insert(directory, None)),
+            }
+        }
+    }
+}
+
+/// The fanotify group for one `st_dev`. A group cannot have marks in two btrfs subvolumes.
+struct Group {
+    file: OwnedFd,
+    marks_inodes: bool,
+}
+
+impl Group {
+    fn new(inode: &Inode) -> io::Result<Self> {
+        if !LOCAL_FILE_SYSTEMS.contains(&rustix::fs::fstatfs(&inode.file)?.f_type) {
+            return Err(io::Error::other(
+                "the file system does not report all changes",
+            ));
+        }
+        let unlimited = libc::FAN_UNLIMITED_QUEUE | libc::FAN_UNLIMITED_MARKS;
+        let file = file_changes::fanotify_group(
+            unlimited | libc::FAN_NONBLOCK | libc::FAN_REPORT_FID | libc::FAN_REPORT_DFID_NAME,
+        )?;
+        let mut group = Self {
+            file,
+            marks_inodes: false,
+        };
+        match group.mark(inode, libc::FAN_MARK_FILESYSTEM, ALL_EVENTS) {
+            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {
+                group.marks_inodes = true
+            }
+            result => result?,
+        }
+        Ok(group)
+    }
+
+    fn mark(&self, inode: &Inode, kind: u32, mask: u64) -> io::Result<()> {
+        let path = CString::new(inode.magic_link())?;
+        pmig_sys::file::fanotify_mark(
+            self.file.as_fd(),
+            &path,
+            libc::FAN_MARK_ADD | kind,
+            mask as u32,
+        )
+    }
+
+    /// Visits at least the events that are queued now, and ends even if more keep arriving.
+    fn drain(&self, mut visit: impl FnMut(&[u8]) -> Option<()>) -> io::Result<()> {
+        let mut remaining = rustix::io::ioctl_fionread(&self.file)? as usize / EVENT_HEADER;
+        let mut buffer = [0; 16384];
+        while remaining > 0 {
+            let mut events = match rustix::io::read(&self.file, &mut buffer[..]) {
+                Err(Errno::AGAIN) => break,
+                length => &buffer[..length?],
+            };
+            while let Some(length) = integer(events, 0, 4) {
+                events
+                    .split_off(..length as usize)
+                    .and_then(&mut visit)
+                    .ok_or_else(|| io::Error::other("events were lost"))?;
+                remaining = remaining.saturating_sub(1);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The watched inodes of a tree, and their changes.
+#[derive(Default)]
+pub(crate) struct Watcher {
+    groups: BTreeMap<u64, Group>,
+    pub(crate) nodes: HashMap<Identity, NodeId>,
+    pub(crate) changes: Changes,
+    /// Why some inodes are not watched.
+    unwatched: Option<String>,
+    /// Why events are missing since the last [`Self::take_gap`].
+    pub(crate) lost: Option<String>,
+}
+
+impl Watcher {
+    pub(crate) fn start() -> io::Result<Polled<Self>> {
+        Polled::new(Self::default(), Self::poll)
+    }
+
+    /// Reports the changes of `inode` from now on.
+    pub(crate) fn watch(&mut self, inode: &Inode, identity: Identity, node: NodeId) {
+        self.nodes.insert(identity, node);
+        if self.unwatched.is_none() {
+            self.unwatched = self
+                .mark(inode)
+                .err()
+                .map(|error| format!("fanotify: {error}"));
+        }
+    }
+
+    fn mark(&mut self, inode: &Inode) -> io::Result<()> {
+        let group = match self.groups.entry(inode.status.st_dev) {
+            Entry::Occupied(group) => group.into_mut(),
+            Entry::Vacant(vacant) => vacant.insert(Group::new(inode)?),
+        };
+        match (group.marks_inodes, inode.file_type()) {
+            (false, _) => Ok(()),
+            (true, FileType::Directory) => group.mark(inode, libc::FAN_MARK_INODE, ALL_EVENTS),
+            (true, _) => group.mark(inode, libc::FAN_MARK_INODE, INODE_EVENTS),
+        }
+    }
+
+    /// Tries to keep `inode` cached, without a file descriptor.
+    pub(crate) fn pin(&self, inode: &Inode) {
+        if let Some(group) = self.groups.get(&inode.status.st_dev) {
+            let _ = group.mark(inode, libc::FAN_MARK_INODE, INODE_EVENTS);
+        }
+    }
+
+    /// Returns why the changes since the last call are incomplete, if they are.
+    pub(crate) fn take_gap(&mut self) -> Option<String> {
+        self.lost.take().or_else(|| self.unwatched.clone())
+    }
+
+    pub(crate) fn poll(&mut self) {
+        let own_pid = std::process::id().into();
+        for (&device, group) in &self.groups {
+            let find = |handle: &[u8]| self.nodes.get(&Identity::new(device, handle)).copied();
+            if let Err(error) = group.drain(|event| record(event, own_pid, find, &mut self.changes))
+            {
+                self.lost = Some(format!("fanotify: {error}"));
+            }
+        }
+    }
+}
+
+/// Takes a `struct fanotify_event_metadata` with its `struct fanotify_event_info_fid`s. Returns `None` for an overflow.
+fn record(
+    event: &[u8],
+    own_pid: u64,
+    find: impl Fn(&[u8]) -> Option<NodeId>,
+    changes: &mut Changes,
+) -> Option<()> {
+    let mask = integer(event, 8, 8).filter(|mask| mask & libc::FAN_Q_OVERFLOW == 0)?;
+    if mask & !libc::FAN_ONDIR == libc::FAN_CLOSE_NOWRITE && integer(event, 20, 4)? == own_pid {
+        return Some(());
+    }
+    let scope = if mask & DATA_EVENTS == 0 {
+        Scope::Attributes
+    } else {
+        Scope::Everything
+    };
+    let mut records = event.get(EVENT_HEADER..)?;
+    while let Some(length) = integer(records, 2, 2) {
+        let record = records.split_off(..length as usize)?;
+        let (handle, rest) = record
+            .get(12..)?
+            .split_at_checked(8 + integer(record, 12, 4)? as usize)?;
+        let name = rest.split(|&byte| byte == 0).next()?;
+        let is_parent = record[0] == libc::FAN_EVENT_INFO_TYPE_DFID_NAME && name != b".";
+        if is_parent && mask & ENTRY_EVENTS == 0 {
+            continue;
+        }
+        if let Some(node) = find(handle) {
+            changes.add_inode(node, scope);
+            if is_parent {
+                changes.add_entry(node, name);
+            }
+        }
+    }
+    Some(())
+}
