@@ -175,7 +175,7 @@ impl Locks {
                 return Ok(Some(Outcome::Done))
             }
             LockAction::Restore => {
-                if let Some(file) = self.predecessor(key, lock.range) {
+                if let Some(file) = self.predecessor(key, lock.range)? {
                     self.insert(key, lock, file);
                     return Ok(Some(Outcome::Done));
                 }
@@ -267,38 +267,43 @@ impl Locks {
     }
 
     /// Returns the open file that holds exactly this lock for the owner's predecessor.
-    fn predecessor(&mut self, key: Key, range: LockRange) -> Option<Arc<File>> {
-        let locked = self.shadow(key).map_or(Ok(key.inode), paths::inode).ok()?;
+    fn predecessor(&mut self, key: Key, range: LockRange) -> io::Result<Option<Arc<File>>> {
+        let locked = self.shadow(key).map_or(Ok(key.inode), paths::inode)?;
         // Several owners may have a read lock. The one with the fewest others brings none that this owner lacks.
-        let lock_count = |file: &Arc<File>| {
-            paths::inode(file).ok().filter(|inode| *inode == locked)?;
-            let all = held(file, key.is_whole).ok()?;
-            all.contains(&range).then_some(all.len())
+        let lock_count = |file: &File| {
+            if paths::inode(file)? != locked {
+                return io::Result::Ok(None);
+            }
+            let all = held(file, key.is_whole)?;
+            Ok(all.contains(&range).then_some(all.len()))
         };
-        if let Some(own) = self
-            .holders
-            .get(&key)
-            .filter(|own| lock_count(&own.file).is_some())
-        {
-            return Some(own.file.clone());
+        if let Some(own) = self.holders.get(&key) {
+            if lock_count(&own.file)?.is_some() {
+                return Ok(Some(own.file.clone()));
+            }
         }
-        let borrowed = self.borrowed.iter().enumerate();
-        if let Some((_, index)) = borrowed
-            .filter_map(|(index, file)| Some((lock_count(file)?, index)))
-            .min()
-        {
-            return Some(self.borrowed.remove(index));
+        let mut borrowed = Vec::new();
+        for (index, file) in self.borrowed.iter().enumerate() {
+            borrowed.extend(lock_count(file)?.map(|count| (count, index)));
         }
-        let is_taken = |file: &Arc<File>| {
+        if let Some((_, index)) = borrowed.into_iter().min() {
+            return Ok(Some(self.borrowed.remove(index)));
+        }
+        let has = |session, file| {
             let mut all = self.holders.iter();
-            all.any(|(other, own)| other.session == key.session && Arc::ptr_eq(&own.file, file))
+            all.any(|(other, own)| other.session == session && Arc::ptr_eq(&own.file, file))
         };
-        let all = self.holders.values().map(|holder| &holder.file);
-        let free = all
-            .filter(|file| !is_taken(file))
-            .filter_map(|file| Some((lock_count(file)?, file)));
-        free.min_by_key(|(count, _)| *count)
-            .map(|(_, file)| file.clone())
+        let mut free = Vec::new();
+        for (other, Holder { file, .. }) in &self.holders {
+            if other.inode == key.inode && !has(key.session, file) {
+                free.extend(lock_count(file)?.map(|count| (count, other.session, file)));
+            }
+        }
+        // If parts of the job on several hosts have this read lock, a wrong guess would let one release another's.
+        let best = free.iter().min_by_key(|(count, ..)| *count);
+        let certain =
+            best.filter(|(_, session, _)| free.iter().all(|(.., file)| has(*session, file)));
+        Ok(certain.map(|(.., file)| Arc::clone(file)))
     }
 
     /// Releases the POSIX locks of an owner on a file.
