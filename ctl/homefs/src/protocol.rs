@@ -237,7 +237,7 @@ pub(crate) enum Request {
         creator: Creator,
     },
     Close(Handle),
-    /// The offset and the size.
+    /// The offset and the size. If both are whole pages, the data is for the page cache.
     Read(Handle, u64, u32),
     /// At this offset, or with `O_APPEND`.
     Write(Handle, Option<u64>),

@@ -351,10 +351,11 @@ impl Filesystem for Requests {
         offset: u64,
         size: u32,
         _: OpenFlags,
-        _: Option<LockOwner>,
+        owner: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.read_file(request, handle, (offset, size), reply);
+        // Only a read that bypasses the page cache has an owner (`fuse_direct_io()`).
+        self.read_file(request, handle, (offset, size), owner.is_some(), reply);
     }
 
     fn write(

@@ -6,7 +6,6 @@
 
 use crate::client::cache::stamp;
 use crate::client::calls::creator;
-use crate::client::calls::data;
 use crate::client::calls::reply_times;
 use crate::client::calls::sequel;
 use crate::client::calls::Requests;
@@ -342,17 +341,19 @@ impl Requests {
         request: &Request,
         handle: FileHandle,
         (offset, size): (u64, u32),
+        is_direct: bool,
         reply: ReplyData,
     ) {
+        // An odd size keeps the server from taking the data for that of the page cache.
+        let read = Call::Read(handle.0, offset, size | u32::from(is_direct));
+        let data = move |_: &mut Client, mut answer: Answered, reply: ReplyData| {
+            answer.data.truncate(size as usize);
+            reply.data(&answer.data);
+        };
         self.with(request, move |client, caller| {
             match client.take_content(handle.0, offset, size) {
                 Some(bytes) => reply.data(&bytes),
-                None => client.call(
-                    caller,
-                    (Call::Read(handle.0, offset, size), Context::default()),
-                    &[],
-                    sequel(reply, data),
-                ),
+                None => client.call(caller, (read, Context::default()), &[], sequel(reply, data)),
             }
         });
     }

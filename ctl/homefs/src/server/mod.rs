@@ -69,14 +69,20 @@ pub(crate) fn run(
 
 /// Goes on where a server has been suspended.
 pub(crate) fn resume(mailbox: &Mailbox, suspended: Suspended, root: OwnedFd) -> io::Result<()> {
-    let (sessions, store, rights) =
+    let (sessions, store, rights, bases) =
         match postcard::from_bytes(&suspended.state).map_err(io::Error::other)? {
-            Saved::First { sessions, store } => (sessions, store, None),
+            Saved::First { sessions, store } => (sessions, store, None, Vec::new()),
             Saved::Second {
                 sessions,
                 store,
                 rights,
-            } => (sessions, store, Some(rights)),
+            } => (sessions, store, Some(rights), Vec::new()),
+            Saved::Third {
+                sessions,
+                store,
+                rights,
+                bases,
+            } => (sessions, store, Some(rights), bases),
         };
     let mut server = Server::new(suspended.user, true, vec![root])?;
     if let Some(rights) = rights {
@@ -84,6 +90,7 @@ pub(crate) fn resume(mailbox: &Mailbox, suspended: Suspended, root: OwnedFd) -> 
     }
     let root = server.roots.find(&crate::sockets::root())?;
     server.store = Store::resume(&root, store)?;
+    server.store.resume_bases(&bases)?;
     for (id, saved) in sessions {
         let mut session = Session::new(id, server.roots.clone(), true);
         session.resume(&root, saved, &server.store)?;
@@ -162,10 +169,11 @@ impl Server {
         let rights = self.grants.rights.job.clone();
         Ok(Suspended {
             user: self.grants.rights.user.clone(),
-            state: postcard::to_stdvec(&Saved::Second {
+            state: postcard::to_stdvec(&Saved::Third {
                 sessions,
                 store,
                 rights,
+                bases: self.store.take_bases(),
             })
             .map_err(io::Error::other)?,
         })

@@ -9,6 +9,7 @@ use crate::server::automount;
 use crate::server::session::SavedSession;
 use crate::store::paths;
 use crate::store::paths::path_of;
+use crate::store::SavedBase;
 use crate::store::SavedStore;
 use crate::store::SessionId;
 use nix::errno::Errno;
@@ -33,6 +34,12 @@ pub(super) enum Saved {
         sessions: Vec<(SessionId, SavedSession)>,
         store: SavedStore,
         rights: JobRights,
+    },
+    Third {
+        sessions: Vec<(SessionId, SavedSession)>,
+        store: SavedStore,
+        rights: JobRights,
+        bases: Vec<SavedBase>,
     },
 }
 
@@ -148,5 +155,14 @@ mod tests {
         };
         let uids: Vec<_> = rights.users.iter().map(|user| user.uid).collect();
         assert_eq!((uids, rights.capabilities), (vec![0], 0xc0));
+    }
+
+    #[test]
+    fn version_3_adds_the_bases_to_version_2() {
+        let second: Suspended =
+            postcard::from_bytes(include_bytes!("../../tests/suspended-2")).expect("it parses");
+        let third = [&[2], &second.state[1..], &[1, 7, 1, 8, 0, 1]].concat();
+        let saved = postcard::take_from_bytes(&third);
+        assert!(matches!(saved, Ok((Saved::Third { bases, .. }, [])) if bases.len() == 1));
     }
 }

@@ -3,30 +3,35 @@
 //!
 //! A process at home may have written to the same page. So the server keeps each page as the client's page cache has got it,
 //! as the base of a three-way merge. FUSE does not tell of `mmap`, so that goes for every file that is open with `O_RDWR`. Once
-//! there are many pages it keeps only their digests, which detect a conflict but cannot resolve it.
-//! Such a write-back fails with `EBUSY`. A page that is dirty across a reboot of this host is written whole.
+//! there are many pages, and across a reboot, it keeps only their digests, which detect a conflict but cannot resolve it.
+//! Such a write-back fails with `EBUSY`.
 
+use crate::protocol::Changes;
 use crate::protocol::Handle;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::store::paths;
 use crate::store::paths::Inode;
+use crate::store::paths::Roots;
 use crate::store::Done;
 use crate::store::SessionId;
 use crate::store::Store;
 use nix::errno::Errno;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
+use nix::sys::sysinfo::sysinfo;
+use serde::Deserialize;
+use serde::Serialize;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::fs::File;
-use std::hash::DefaultHasher;
-use std::hash::Hasher;
 use std::io;
 use std::num::NonZeroU32;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
+use std::time::SystemTime;
+use xxhash_rust::xxh64::xxh64;
 
 const PAGE_SIZE: usize = 4096;
 const PAGE: u64 = PAGE_SIZE as u64;
@@ -38,6 +43,8 @@ const FIRST_PAGES: u64 = 64;
 const MAX_RUNS: usize = 32;
 /// So many digests are allocated together.
 const GROUP: u64 = 64;
+/// Stands for a page that differs from the file in an unknown way. Real digests are odd.
+const DIVERGED: NonZeroU32 = NonZeroU32::MIN.saturating_add(1);
 
 type Page = [u8; PAGE_SIZE];
 
@@ -48,14 +55,26 @@ pub(super) struct Base {
     handles: Vec<Handle>,
     copies: BTreeMap<u64, Box<Page>>,
     digests: BTreeMap<u64, Box<[Option<NonZeroU32>; GROUP as usize]>>,
+    /// The pages without a copy that the current request changes in part, if they have matched their digests before it.
+    edges: BTreeMap<u64, Box<Page>>,
+    /// Whether the client may have outdated pages of which nothing is known.
+    is_incomplete: bool,
 }
 
 pub(super) type Bases = HashMap<(SessionId, Inode), Base>;
 
+/// The [`Base`] of a suspended server.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SavedBase {
+    session: SessionId,
+    handles: Vec<Handle>,
+    digests: Vec<(u64, Vec<Option<NonZeroU32>>)>,
+    is_incomplete: bool,
+}
+
+/// It is stored, so it never changes.
 fn digest(page: &[u8]) -> NonZeroU32 {
-    let mut hasher = DefaultHasher::new();
-    hasher.write(page);
-    NonZeroU32::MIN | hasher.finish() as u32
+    NonZeroU32::MIN | xxh64(page, 0) as u32
 }
 
 fn read_page(file: &File, index: u64) -> io::Result<Page> {
@@ -87,44 +106,69 @@ fn runs<'a>(old: &'a [u8], new: &'a [u8]) -> impl Iterator<Item = Range<usize>> 
     })
 }
 
+/// Writes the bytes in which `new`, which belongs at offset `at`, differs from its page `base`.
+fn write_changes(file: &File, at: u64, base: &Page, new: &[u8]) -> io::Result<()> {
+    let changed = || runs(&base[(at % PAGE) as usize..][..new.len()], new);
+    match changed().nth(MAX_RUNS).is_some() && read_page(file, at / PAGE)? == *base {
+        true => file.write_all_at(new, at),
+        false => changed()
+            .try_for_each(|run| file.write_all_at(&new[run.clone()], at + run.start as u64)),
+    }
+}
+
 impl Base {
     fn digest(&self, index: u64) -> Option<NonZeroU32> {
         self.digests.get(&(index / GROUP))?[(index % GROUP) as usize]
     }
 
-    fn set_digest(&mut self, index: u64, page: &[u8]) {
+    fn set_digest(&mut self, index: u64, digest: NonZeroU32) {
         let group = self
             .digests
             .entry(index / GROUP)
             .or_insert_with(|| Box::new([None; GROUP as usize]));
-        group[(index % GROUP) as usize] = Some(digest(page));
+        group[(index % GROUP) as usize] = Some(digest);
     }
 
     /// Notes what the client has read or written. `may_copy` is asked for each page that has no copy.
-    fn note(
-        &mut self,
-        file: &File,
-        start: u64,
-        data: &[u8],
-        mut may_copy: impl FnMut(u64) -> bool,
-    ) -> io::Result<()> {
+    fn note(&mut self, start: u64, data: &[u8], mut may_copy: impl FnMut(u64) -> bool) {
         for (index, range, part) in split(start, data) {
             if let Some(copy) = self.copies.get_mut(&index) {
                 copy[range].copy_from_slice(part);
             } else if let Ok(page) = <&Page>::try_from(part) {
                 match may_copy(index) {
                     true => drop(self.copies.insert(index, Box::new(*page))),
-                    false => self.set_digest(index, page),
+                    false => self.set_digest(index, digest(page)),
                 }
-            } else if self.digest(index).is_some() {
-                self.set_digest(index, &read_page(file, index)?);
+            } else if let Some(page) = self.edges.get_mut(&index) {
+                page[range].copy_from_slice(part);
+                let changed = digest(&**page);
+                self.set_digest(index, changed);
+            } else if !part.is_empty() && self.digest(index).is_some() {
+                self.set_digest(index, DIVERGED);
+            }
+        }
+    }
+
+    /// Before the client changes `range`: sets [`Self::edges`]. Afterwards the file would not tell who has written what.
+    fn read_edges(&mut self, file: &File, range: Range<u64>) -> io::Result<()> {
+        self.edges.clear();
+        for edge in [range.start, range.end] {
+            let index = edge / PAGE;
+            let is_needed = !edge.is_multiple_of(PAGE)
+                && !self.copies.contains_key(&index)
+                && !self.edges.contains_key(&index);
+            if let Some(known) = self.digest(index).filter(|_| is_needed) {
+                let page = read_page(file, index)?;
+                if digest(&page) == known {
+                    self.edges.insert(index, Box::new(page));
+                }
             }
         }
         Ok(())
     }
 
     /// Notes that the client has truncated or zeroed a range. Its kernel drops the pages within that.
-    fn zero(&mut self, file: &File, range: Range<u64>) -> io::Result<()> {
+    fn zero(&mut self, range: Range<u64>) {
         let within = range.start.div_ceil(PAGE)..range.end / PAGE;
         self.copies.retain(|index, _| !within.contains(index));
         for (group, digests) in self
@@ -138,10 +182,9 @@ impl Base {
         for start in [range.start, range.start.max(within.end * PAGE)] {
             let length = (range.end - start).min(PAGE - start % PAGE);
             if (1..PAGE).contains(&length) {
-                self.note(file, start, &[0; PAGE_SIZE][..length as usize], |_| false)?;
+                self.note(start, &[0; PAGE_SIZE][..length as usize], |_| false);
             }
         }
-        Ok(())
     }
 
     /// Fails with `EBUSY` if a page cannot be merged. That one stays as it is.
@@ -149,26 +192,23 @@ impl Base {
         let mut result = Ok(());
         for (index, range, new) in split(start, data) {
             let at = index * PAGE + range.start as u64;
-            match (self.copies.get(&index), self.digest(index)) {
-                (Some(copy), _) => {
-                    let changed = || runs(&copy[range.clone()], new);
-                    match changed().nth(MAX_RUNS).is_some() && read_page(file, index)? == **copy {
-                        true => file.write_all_at(new, at)?,
-                        false => changed().try_for_each(|run| {
-                            file.write_all_at(&new[run.clone()], at + run.start as u64)
-                        })?,
-                    }
-                }
-                (None, Some(known)) if digest(&read_page(file, index)?) != known => {
-                    // A large folio is written back whole, also the pages in it that nothing has stored to.
-                    if digest(new) != known {
-                        result = Err(Errno::EBUSY.into());
-                    }
-                    continue;
-                }
-                (None, _) => file.write_all_at(new, at)?,
+            if let Some(copy) = self.copies.get_mut(&index) {
+                write_changes(file, at, copy, new)?;
+                copy[range].copy_from_slice(new);
+                continue;
             }
-            self.note(file, at, new, |_| false)?;
+            let (home, known) = (read_page(file, index)?, self.digest(index));
+            // Only the last page of a file is written in part.
+            let mut page = home;
+            page[range.end..].fill(0);
+            page[range].copy_from_slice(new);
+            if page == home || known.map_or(!self.is_incomplete, |known| known == digest(&home)) {
+                write_changes(file, at, &home, new)?;
+                self.set_digest(index, digest(&page));
+            } else if known != Some(digest(&page)) {
+                // A large folio is written back whole, so a page that nothing has stored to is no conflict.
+                result = Err(Errno::EBUSY.into());
+            }
         }
         result
     }
@@ -205,6 +245,43 @@ impl Store {
         Ok(!self.bases.is_empty() && self.bases.contains_key(&(session, paths::inode(file)?)))
     }
 
+    /// Reads what [`Self::update_base`] needs to know of a file as it is before a request.
+    pub(super) fn prepare_base(
+        &mut self,
+        roots: &Roots,
+        session: SessionId,
+        request: &Request,
+        data: &[u8],
+    ) -> io::Result<()> {
+        let stat = |handle: &Handle| paths::stat(self.file(session, *handle)?);
+        let (status, start, length) = match request {
+            _ if self.bases.is_empty() => return Ok(()),
+            Request::Write(handle, start) => (stat(handle)?, *start, data.len() as u64),
+            Request::Allocate(handle, _, start, length) => (stat(handle)?, Some(*start), *length),
+            Request::Change(target, changes) if changes.size.is_some() => (
+                paths::stat(&self.find(roots, session, target)?)?,
+                changes.size,
+                0,
+            ),
+            _ => return Ok(()),
+        };
+        let Some(base) = self
+            .bases
+            .get_mut(&(session, (status.device, status.inode)))
+        else {
+            return Ok(());
+        };
+        let readable = base
+            .handles
+            .first()
+            .and_then(|handle| self.files.get(&(session, *handle)));
+        let start = start.unwrap_or(status.size);
+        base.read_edges(
+            readable.ok_or(Errno::EBADF)?,
+            start..start.saturating_add(length),
+        )
+    }
+
     /// Follows what a request has done to the client's page cache.
     pub(super) fn update_base(
         &mut self,
@@ -233,37 +310,85 @@ impl Store {
         let Some(base) = self.bases.get_mut(&(session, inode)) else {
             return Ok(());
         };
-        let readable = base
-            .handles
-            .first()
-            .and_then(|handle| self.files.get(&(session, *handle)));
-        let file = readable.ok_or(Errno::EBADF)?;
         match (request, done) {
-            (Request::Read(_, start, size), Done::Answer((_, bytes))) => {
+            (Request::Read(_, start, size), Done::Answer((_, bytes)))
+                if (start | u64::from(*size)).is_multiple_of(PAGE) =>
+            {
                 let mut pages = Cow::from(bytes);
-                let padded = bytes.len().next_multiple_of(PAGE_SIZE).min(*size as usize);
+                let padded = bytes.len().next_multiple_of(PAGE_SIZE);
                 if padded > bytes.len() {
                     pages.to_mut().resize(padded, 0);
                 }
-                base.note(file, *start, &pages, may_copy)
+                base.note(*start, &pages, may_copy)
             }
             (Request::Write(_, start), Done::Answer((Outcome::Written(count), _))) => {
                 let start = start.unwrap_or(status.size.saturating_sub((*count).into()));
-                base.note(file, start, &data[..*count as usize], may_copy)
+                base.note(start, &data[..*count as usize], may_copy)
             }
             (Request::Allocate(_, mode, start, length), _)
                 if mode & !libc::FALLOC_FL_KEEP_SIZE != 0 =>
             {
-                base.zero(file, *start..start.saturating_add(*length))
+                base.zero(*start..start.saturating_add(*length))
             }
             (Request::Open { flags, .. }, _) if flags & libc::O_TRUNC != 0 => {
-                base.zero(file, 0..u64::MAX)
+                base.zero(0..u64::MAX)
             }
-            (Request::Change(_, changes), _) => changes
-                .size
-                .map_or(Ok(()), |size| base.zero(file, size..u64::MAX)),
-            _ => Ok(()),
+            (
+                Request::Change(
+                    _,
+                    Changes {
+                        size: Some(size), ..
+                    },
+                ),
+                _,
+            ) => base.zero(*size..u64::MAX),
+            _ => {}
         }
+        base.edges.clear();
+        Ok(())
+    }
+
+    /// Ends all bases, and returns their digests. The copies might not fit the server's memory limit twice.
+    pub(crate) fn take_bases(&mut self) -> Vec<SavedBase> {
+        let mut all = Vec::new();
+        for ((session, _), mut base) in self.bases.drain() {
+            while let Some((index, copy)) = base.copies.pop_first() {
+                base.set_digest(index, digest(&*copy));
+            }
+            let groups = base.digests.into_iter();
+            all.push(SavedBase {
+                session,
+                handles: base.handles,
+                digests: groups
+                    .map(|(group, digests)| (group, digests.to_vec()))
+                    .collect(),
+                is_incomplete: base.is_incomplete,
+            });
+        }
+        all
+    }
+
+    /// Gives the files of a resumed store their bases.
+    pub(crate) fn resume_bases(&mut self, saved: &[SavedBase]) -> io::Result<()> {
+        let booted_at = SystemTime::now() - sysinfo()?.uptime();
+        for ((session, _), base) in &mut self.bases {
+            let handle = *base.handles.first().ok_or(Errno::EBADF)?;
+            let Some(saved) = saved
+                .iter()
+                .find(|saved| saved.session == *session && saved.handles.contains(&handle))
+            else {
+                // Servers up to 0.5.0 save none.
+                let file = self.files.get(&(*session, handle)).ok_or(Errno::EBADF)?;
+                base.is_incomplete = file.metadata()?.modified()? >= booted_at;
+                continue;
+            };
+            base.is_incomplete = saved.is_incomplete;
+            for (group, digests) in &saved.digests {
+                let digests = digests[..].try_into().map_err(io::Error::other)?;
+                base.digests.insert(*group, Box::new(digests));
+            }
+        }
+        Ok(())
     }
 
     /// Carries out a write that comes from a shared mapping.

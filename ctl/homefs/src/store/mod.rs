@@ -40,6 +40,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 use std::time::Instant;
 
+pub(crate) use merge::SavedBase;
 pub(crate) use saved::SavedStore;
 
 /// Names a client.
@@ -119,6 +120,7 @@ impl Store {
         request: Request,
         data: &[u8],
     ) -> io::Result<Done> {
+        self.prepare_base(roots, session, &request, data)?;
         let done = self.attempt(roots, session, &request, data)?;
         self.update_base(session, &request, data, &done)?;
         if matches!(done, Done::Waiting) {

@@ -9,6 +9,7 @@ use pmig_relay::files::LockRange;
 use pmig_relay::files::Place;
 use std::fs;
 use std::os::unix::fs::symlink;
+use std::time::SystemTime;
 use tempfile::TempDir;
 
 type Served = (Store, Roots);
@@ -218,4 +219,104 @@ fn requests_have_the_bytes_of_version_1() {
         b"\x14\x02",
     ];
     assert_eq!(bytes, golden);
+}
+
+/// Returns a store whose client has read `data`, and which has only the digest of that.
+fn store_with_digest() -> (TempDir, Served) {
+    let (top, mut store) = store();
+    outcome(&mut store, 1, open("data", libc::O_RDWR));
+    outcome(&mut store, 1, Request::Read(1, 0, 4096));
+    let bases = store.0.take_bases();
+    let golden = [
+        &b"\x01\x01\x01\x01\x01\0\x40\x01\xcb\xfa\xc9\xc5\x09"[..],
+        &[0; 64],
+    ]
+    .concat();
+    assert_eq!(postcard::to_stdvec(&bases), Ok(golden));
+    outcome(&mut store, 1, open("data", libc::O_RDWR));
+    store.0.resume_bases(&bases).expect("resumed");
+    (top, store)
+}
+
+/// Writes back the first page of `data`. Returns the errno, and the content afterwards.
+fn write_back(top: &TempDir, store: &mut Served, page: &str) -> (Option<i32>, String) {
+    let error = store.0.write_back((1, 1), 0, page.as_bytes()).err();
+    let content = fs::read_to_string(top.path().join("job/data")).expect("read");
+    (error.and_then(|error| error.raw_os_error()), content)
+}
+
+#[test]
+fn a_digest_follows_a_partial_change_only_if_it_has_matched() {
+    let truncate = Changes {
+        size: Some(3),
+        ..Changes::default()
+    };
+    let punch = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;
+    for (request, rest) in [
+        (Request::Write(1, Some(2)), "more"),
+        (Request::Write(1, None), "tamore"),
+        (Request::Change(Target::Open(1), truncate), "t"),
+        (Request::Allocate(1, punch, 2, 1), "\0a"),
+        (Request::Read(1, 0, 4097), "ta"),
+    ] {
+        for (home, errno, start) in [("data", None, "Da"), ("dAta", Some(libc::EBUSY), "dA")] {
+            let (top, mut store) = store_with_digest();
+            fs::write(top.path().join("job/data"), home).expect("written");
+            outcome(&mut store, 1, request.clone());
+            let found = write_back(&top, &mut store, &format!("Da{rest}"));
+            assert_eq!(found, (errno, format!("{start}{rest}")), "{request:?}");
+        }
+    }
+}
+
+#[test]
+fn without_a_saved_base_only_a_file_that_is_unchanged_since_the_boot_is_written_back() {
+    for (mtime, errno, content) in [
+        (SystemTime::UNIX_EPOCH, None, "Data"),
+        (SystemTime::now(), Some(libc::EBUSY), "data"),
+    ] {
+        let (top, mut store) = store();
+        outcome(&mut store, 1, open("data", libc::O_RDWR));
+        store
+            .0
+            .file(1, 1)
+            .and_then(|file| file.set_modified(mtime))
+            .expect("set");
+        store.0.resume_bases(&[]).expect("resumed");
+        assert_eq!(
+            write_back(&top, &mut store, "Data"),
+            (errno, content.to_owned())
+        );
+    }
+}
+
+#[test]
+fn a_restored_reader_shares_no_open_file_with_another_part_of_its_job() {
+    let (_top, mut store) = store();
+    let mut flock = |session, action| {
+        let range = LockRange {
+            start: 0,
+            last: i64::MAX as u64,
+            is_exclusive: false,
+        };
+        let lock = Lock {
+            handle: 1,
+            owner: 5,
+            pid: 9,
+            is_whole: true,
+            range,
+            action,
+        };
+        outcome(&mut store, session, open("data", libc::O_RDONLY));
+        assert_eq!(
+            outcome(&mut store, session, Request::Lock(lock)),
+            Some(Outcome::Done)
+        );
+    };
+    flock(1, LockAction::Try);
+    flock(2, LockAction::Try);
+    flock(3, LockAction::Restore);
+    flock(3, LockAction::Unlock);
+    let held = [1, 2, 3].map(|session| store.0.locks.has_locks(session).expect("read"));
+    assert_eq!(held, [true, true, false]);
 }
