@@ -30,6 +30,7 @@ fn main() -> Result<ExitCode, Box<dyn std::error::Error>> {
         is_confined: false,
         etc: None,
         pids: Vec::new(),
+        twin: None,
     });
     let status = rig.shell(&rig.away, command).status()?;
     Ok(u8::from(!status.success()).into())

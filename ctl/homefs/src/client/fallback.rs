@@ -5,14 +5,16 @@
 //! answer instead in two cases:
 //!
 //! - for good once the tie is severed; an open file that they do not have gives `EIO`;
-//! - for the mapped files that they had too at the migration.
+//! - for the mapped files that they had too at the migration, unless those are locked.
 
 use crate::client::nodes::Side;
 use crate::client::opens::OpenFile;
 use crate::client::permissions::ACCESS_ACL;
+use crate::client::Answered;
 use crate::client::Client;
 use crate::protocol::failed;
 use crate::protocol::Answer;
+use crate::protocol::Context;
 use crate::protocol::Handle;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
@@ -22,6 +24,7 @@ use nix::errno::Errno;
 use pmig_relay::files::Place;
 use pmig_relay::frame::Notice;
 use pmig_sys::procfs;
+use std::io;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -57,6 +60,47 @@ impl Client {
     /// Returns whether a mapped file is read on this host. The restore knows those by their paths.
     pub(super) fn is_twin(&self, place: &Place) -> bool {
         self.origin.is_none() && self.setup.twins.contains(place)
+    }
+
+    /// Before a lock: replaces this host's copy of an open file, on which that would exclude nobody, with the home node's.
+    /// If that fails, so does the lock.
+    pub(super) fn leave_twin(&mut self, handle: Handle) {
+        let file = self.files.get(&handle);
+        let twin = file.filter(|file| file.side == Side::Local && !self.is_severed);
+        let Some(place) = twin.and_then(|file| self.nodes.place(file.node)) else {
+            return;
+        };
+        self.setup.twins.retain(|twin| *twin != place);
+        let open = Request::Open {
+            handle,
+            target: Target::Path(place),
+            flags: libc::O_RDONLY,
+            mode: 0,
+            creator: (0, 0),
+        };
+        let context = Context {
+            is_restore: self.origin.is_none(),
+            ..Context::default()
+        };
+        let sequel = move |client: &mut Self, answer: Answered| match (
+            answer.outcome,
+            client.files.get_mut(&handle),
+        ) {
+            _ if client.is_severed => {}
+            (Outcome::Failed(number), _) => {
+                let error = io::Error::from_raw_os_error(number);
+                client.stream.report(&format!(
+                    "cannot open a mapped file at home to lock it: {error}"
+                ));
+            }
+            (_, Some(file)) => {
+                file.side = Side::Home;
+                client.tell(Side::Local, Request::Close(handle));
+            }
+            (_, None) => client.tell(Side::Home, Request::Close(handle)),
+        };
+        let caller = self.own_caller();
+        self.call(caller, (open, context), &[], Box::new(sequel));
     }
 
     /// Returns the last known answer to a `stat`. A failed lookup would make the kernel drop the processes' dentry.

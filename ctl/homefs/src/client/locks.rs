@@ -43,6 +43,7 @@ impl Client {
             lock.action = LockAction::Restore;
         }
         self.has_locked = true;
+        self.leave_twin(lock.handle);
         let file = self.files.get_mut(&lock.handle)?;
         Some((file.node, std::mem::replace(&mut file.was_locked, true)))
     }

@@ -39,6 +39,7 @@ use crate::protocol::failure;
 use crate::protocol::Answer;
 use crate::protocol::Context;
 use crate::protocol::Handle;
+use crate::protocol::LockAction;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Target;
@@ -330,6 +331,10 @@ impl Client {
                 target: Target::Path(place),
                 ..
             } if request.only_reads() && self.is_twin(place) => Side::Local,
+            // See `leave_twin`.
+            Request::Lock(lock) if lock.action != LockAction::Test && !self.is_severed => {
+                Side::Home
+            }
             _ => file.map_or(self.side(), |file| file.side),
         };
         let Caller { id, tid, .. } = caller;
@@ -365,6 +370,7 @@ impl Client {
         };
         let pending = Pending {
             tid,
+            // After an error the request has failed above.
             credentials: credentials.unwrap_or_default(),
             request,
             side,

@@ -141,3 +141,21 @@ with open('f', 'r+b') as file, mmap.mmap(file.fileno(), 4) as pages:
         pages[:1] = b'a'; pages.flush(); print(theirs[:].decode())";
     assert_eq!(rig.python(script), "AbCd\nabCd\n");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_local_copy_is_read_until_that_very_file_is_locked() {
+    let rig = Served::with(|setup| setup.twin = Some("code"));
+    rig.at_home(
+        "printf home >code; printf copy >../covered/code; touch -d @9 code ../covered/code",
+    );
+    let script = "
+other = open('other', 'w'); fcntl.flock(other, fcntl.LOCK_EX)
+for lock in (fcntl.flock, fcntl.lockf):
+    fd, rival = os.open('code', os.O_RDONLY | os.O_DIRECT), os.open(H + '/code', os.O_RDWR)
+    attempt = lambda: fails(lambda: lock(rival, fcntl.LOCK_EX | fcntl.LOCK_NB))
+    before = os.pread(fd, 4, 0); lock(fd, fcntl.LOCK_SH | fcntl.LOCK_NB); print(before, os.pread(fd, 4, 0), attempt())
+    os.close(fd); until(lambda: not attempt()); os.close(rival)";
+    rig.at_home("chmod 666 code");
+    assert_eq!(rig.python(script), "b'copy' b'home' EAGAIN\n".repeat(2));
+}

@@ -58,6 +58,7 @@ impl Served {
             is_confined: false,
             etc: None,
             pids: Vec::new(),
+            twin: None,
         };
         change(&mut setup);
         Self(Rig::start(setup), guard)

@@ -10,6 +10,7 @@ use pmig_relay::files::ClientSetup;
 use pmig_relay::files::FileUser;
 use pmig_relay::files::FilesSetup;
 use pmig_relay::files::JobRights;
+use pmig_relay::files::Place;
 use pmig_relay::files::Suspended;
 use pmig_relay::files::ViewSetup;
 use pmig_relay::filter;
@@ -56,6 +57,8 @@ pub(crate) struct Setup<'a> {
     pub(crate) etc: Option<&'a str>,
     /// The processes that signals go home for.
     pub(crate) pids: Vec<u32>,
+    /// A file that is read in the covered directory. With one, the client is left as during a restore.
+    pub(crate) twin: Option<&'a str>,
 }
 
 pub(crate) struct Rig {
@@ -208,6 +211,10 @@ impl Rig {
         let own = ClientSetup {
             user,
             roots: vec![0],
+            twins: Vec::from_iter(setup.twin.map(|path| Place {
+                root: 0,
+                path: path.into(),
+            })),
             ..ClientSetup::default()
         };
         let starter = match setup.view {
@@ -253,7 +260,10 @@ impl Rig {
             epoch: 1,
         };
         order(&rig.server, &Order::Keep(None));
-        order(&rig.client, &Order::Keep(Some(origin)));
+        order(
+            &rig.client,
+            &Order::Keep(setup.twin.is_none().then_some(origin)),
+        );
         // Its answer follows those orders.
         match rig.starter {
             Some(_) => assert!(rig

@@ -226,15 +226,7 @@ fn client_setup(tree: &Tree, image: &HomefsImage) -> ClientSetup {
     let is_code = |of: &&OpenFile| {
         uses.descriptors(of.id()).is_empty() && !of.is_writable() && tree.homefs.serves(&of.path)
     };
-    // A lock on this host's copy would exclude nobody at home. The survey of a visitor does not say which files are locked.
-    let is_unlocked = |of: &&OpenFile| {
-        !image.has_locked
-            && tree
-                .detached_locks
-                .iter()
-                .all(|lock| lock.file.get() != of.id())
-    };
-    let mapped = tree.files.iter().filter(is_code).filter(is_unlocked);
+    let mapped = tree.files.iter().filter(is_code);
     let twins = mapped.filter_map(|of| image.place_of(&of.path).filter(|_| is_here(tree, of)));
     ClientSetup {
         user: image.user.clone(),
