@@ -88,10 +88,12 @@ impl Client {
         let sequel = move |client: &mut Self, answer| {
             let mut acl = acl_of(answer);
             if let Some(node) = client.nodes.get_mut(id).filter(|_| pin.is_some()) {
-                if matches!(acl, Ok(_) | Err(libc::ENODATA)) {
-                    node.acl = acl.ok();
+                match &acl {
+                    Ok(bytes) => node.acl = Some(bytes.clone()),
+                    Err(libc::ENODATA) => node.acl = None,
+                    // The paths to this host's own files must not fail. The home node checks those to its files itself.
+                    Err(_) => acl = known(client),
                 }
-                acl = known(client);
             }
             reply_xattr(acl, size, reply);
         };

@@ -337,7 +337,8 @@ impl Tracker {
         }
     }
 
-    /// Returns the nodes that their entries no longer lead to.
+    /// Returns the nodes that their entries no longer lead to, for the caller. `EACCES` counts: only the repeated walk shows
+    /// whether the call passes that directory, and a cached entry must not get it past one that has just been closed to it.
     fn moved(&mut self, dentries: &[Dentry]) -> io::Result<Vec<NodeNumber>> {
         let mut all = Vec::new();
         for (parent, name, child) in dentries {

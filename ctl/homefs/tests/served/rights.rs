@@ -147,3 +147,26 @@ fn a_user_executes_and_writes_the_programs_of_others_as_at_home() {
         "126\n777\n"
     );
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_closed_directory_denies_its_cached_entries_but_no_call_from_within() {
+    let rig = Served::new();
+    let script = "
+os.makedirs('a/b'); top = os.getcwd(); open('a/b/f', 'w').close(); os.chdir('a/b')
+held, here = os.open('f', os.O_RDWR), os.open('.', os.O_RDONLY); subprocess.check_call(['cp', '/bin/true', '.'])
+def grown():
+    with open(home, 'a', closefd=False) as file: file.write('x')
+    assert open('f').read() == 'x'
+home = os.open(H + '/a/b/f', os.O_WRONLY)
+for call in '''open(top + '/a/b/f'); open('absent'); os.stat('absent'); grown(); open('new', 'x'); open('f', 'w'); os.mkdir('d')
+os.rename('new', 'd/new'); os.link('f', 'g'); os.symlink('f', 's'); open('s'); os.truncate('f', 1); os.chmod('f', 0o600)
+os.utime('f'); os.fchmod(held, 0o644); os.fchmod(here, 0o755); os.ftruncate(held, 0); os.unlink('g'); os.listdir()
+os.open('.', os.O_TMPFILE | os.O_RDWR); subprocess.check_call('./true'); os.getcwd()'''.replace('\\n', '; ').split('; '):
+    os.chmod(H + '/a', 0o700); os.close(os.open(top + '/a/b/f', os.O_RDONLY)); os.chmod(H + '/a', 0)
+    if error := fails(lambda: eval(call)): print(call, error)";
+    assert_eq!(
+        rig.python(script),
+        "open(top + '/a/b/f') EACCES\nopen('absent') ENOENT\nos.stat('absent') ENOENT\n"
+    );
+}
