@@ -146,6 +146,21 @@ def lock_file():
     contender.wait()
 
 
+def shared_lock() -> None:
+    """A visitor's child has inherited its flock, and is told to come home alone."""
+    job = Python()
+    migrate(job.pid, "node2")
+    job("fcntl.flock(file := open('inherited', 'a'), fcntl.LOCK_EX); null = subprocess.DEVNULL")
+    contender = Contender(HOME / "inherited", fcntl.flock)
+    job("child = subprocess.Popen(['sleep', '7049'], stdin=null, stdout=null, stderr=null, pass_fds=[file.fileno()], start_new_session=True)")
+    code, text = ask("run", 1, "pmigctl migrate $(pgrep -fx 'sleep 7049') node1")
+    assert code != 0 and "[file-lock]" in text, text
+    job("child.kill(), child.wait()", (None, -9))
+    contender.check()
+    finish(job.terminal)
+    contender.wait()
+
+
 def locks():
     job, contenders = Python(), {}
     job("import ctypes; libc = ctypes.CDLL(None); files = {}")
@@ -242,4 +257,4 @@ def ptrace_scope():
 
 
 if __name__ == "__main__":
-    main({scenario.__name__: scenario for scenario in (java, removed_directory, lock_file, locks, known_pid, unseen_children, ptrace_scope)})
+    main({scenario.__name__: scenario for scenario in (java, removed_directory, lock_file, shared_lock, locks, known_pid, unseen_children, ptrace_scope)})

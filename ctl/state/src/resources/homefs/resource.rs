@@ -15,6 +15,7 @@ use crate::image::references::invalid;
 use crate::resources::homefs::capture;
 use crate::resources::homefs::deleted;
 use crate::resources::homefs::intercept;
+use crate::resources::homefs::locks::shared;
 use pmig_core::obstacle::source;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::is_below;
@@ -57,6 +58,7 @@ impl Resource for HomefsResource {
             }),
             AdmitTree(|tree, _, found| {
                 found.extend(deleted::refusals(tree));
+                found.extend(shared::refusals(tree));
                 if has_only_served_locks(tree) {
                     withdraw(found, &[&source::FILE_LOCK_LEAVES]);
                 }

@@ -7,5 +7,7 @@
 mod file;
 pub(super) mod lend;
 pub mod reclaim;
+pub(super) mod shared;
 
+pub use file::duplicates_locks;
 pub(super) use file::Reference;
