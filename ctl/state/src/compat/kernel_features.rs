@@ -104,12 +104,6 @@ pub(crate) fn is_supported(name: &str) -> io::Result<bool> {
     Ok(all.is_none_or(|all| all.split_whitespace().all(|other| other != name)))
 }
 
-/// Returns whether the module can give a lock a second owner. An earlier one stays loaded after an upgrade.
-pub fn duplicates_locks() -> io::Result<bool> {
-    let version = fs::read_to_string("/sys/module/pmig/version").unless_gone()?;
-    Ok(version.is_none_or(|version| !matches!(version.get(..4), Some("0.2." | "0.3." | "0.4."))))
-}
-
 /// Returns whether the kernel knows a socket option, from the `result` of using it.
 fn is_known<T>(result: io::Result<T>) -> io::Result<bool> {
     match result {
