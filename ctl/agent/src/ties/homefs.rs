@@ -112,9 +112,21 @@ pub(crate) fn add_server(
     insert(table, image.export, pid, end).map(drop)
 }
 
-/// Ends the server that an aborted migration has started: it may hold locks of the processes, which stay.
+/// Ends the server that an aborted migration has started, and waits for that: it may hold locks of the processes, which stay.
 pub(super) fn abort(table: &TieTable, migration: MigrationId) {
-    started_by(table, migration).for_each(|record| end_server(table, &record));
+    for record in started_by(table, migration) {
+        end_server(table, &record);
+        let has_ended = || match record.process.has_ended()? {
+            true => Ok(()),
+            false => Err(io::ErrorKind::TimedOut.into()),
+        };
+        if let Err(error) = liveness::insist(has_ended) {
+            let text = format!(
+                "the file server holds the locks of the process too, until it has ended: {error}"
+            );
+            table.report(&record, &text);
+        }
+    }
 }
 
 /// Releases the locks of the processes that `migration` has moved, if their host is unreachable.

@@ -270,8 +270,11 @@ impl Transition {
 
     /// Before the copy on this host is thawed.
     pub(crate) fn before_thaw(&self) -> io::Result<()> {
-        if let (Some(table), (migration, Role::Destination)) = (&self.table, self.key) {
-            locks::release(table, migration);
+        // The processes would conflict with the locks that a file server holds for them.
+        match (&self.table, self.key) {
+            (Some(table), (migration, Role::Destination)) => locks::release(table, migration),
+            (Some(table), (migration, Role::Source)) => homefs::abort(table, migration),
+            (None, _) => {}
         }
         if let Some((table, deputy)) = self.recalled() {
             return table.update(deputy.key(), false, |record| record.is_active = false);
@@ -409,5 +412,36 @@ fn start_deputy(
     match plan.mailbox().and_then(execute) {
         Err(_) if process::pidfd_wait(pidfd.as_fd(), Duration::ZERO) => Ok(None),
         own => Ok(Some((pidfd, own?))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_state::image::homefs::HomefsImage;
+    use std::os::unix::process::ExitStatusExt;
+    use std::process::Command;
+    use std::process::Stdio;
+
+    #[test]
+    fn the_file_server_has_ended_before_a_rollback_thaws() -> io::Result<()> {
+        let state = tempfile::tempdir()?;
+        let table = Arc::new(TieTable::load(&state.path().join("ties")));
+        let [migration, export] = [(); 2].map(|()| MigrationId::random().expect("an ID"));
+        let image = HomefsImage {
+            export,
+            home: None,
+            user: Default::default(),
+            directories: Vec::new(),
+            has_locked: false,
+            view: None,
+        };
+        let mut server = Command::new("cat").stdin(Stdio::piped()).spawn()?;
+        homefs::add_server(&table, &image, migration, [server.id(), 7])?;
+        Transition::new(Some(table.clone()), migration, Role::Source).before_thaw()?;
+        let signal = server.try_wait()?.and_then(|status| status.signal());
+        assert_eq!(signal, Some(libc::SIGKILL));
+        assert!(table.records().is_empty() && table.failures.list().is_empty());
+        Ok(())
     }
 }
