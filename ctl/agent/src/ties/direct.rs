@@ -83,8 +83,25 @@ pub(super) struct DirectLink<'a> {
     state: State,
     not_before: Instant,
     pause: Duration,
-    /// Since a link has last carried data.
-    failures: u32,
+    failures: FailureCount,
+}
+
+/// The failures since a direct link has last carried data.
+#[derive(Default)]
+struct FailureCount(u32);
+
+impl FailureCount {
+    fn note_traffic(&mut self, frames: u64) {
+        if frames >= MIN_FRAMES {
+            self.0 = 0;
+        }
+    }
+
+    /// Returns whether this one is to be reported.
+    fn note_failure(&mut self) -> bool {
+        self.0 += 1;
+        self.0 == MAX_QUIET_FAILURES
+    }
 }
 
 impl<'a> DirectLink<'a> {
@@ -96,7 +113,7 @@ impl<'a> DirectLink<'a> {
             state: State::Closed(0),
             not_before: Instant::now(),
             pause: PAUSES[0],
-            failures: 0,
+            failures: FailureCount::default(),
         }
     }
 
@@ -115,13 +132,12 @@ impl<'a> DirectLink<'a> {
             State::Connecting(call) => Ok(State::Connecting(call)),
             State::Open(connection, counted) => self.watch(connection, counted, &mut traffic),
         };
-        if matches!(next, Ok(State::Open(_, [frames, _])) if frames >= MIN_FRAMES) {
-            self.failures = 0;
+        if let Ok(State::Open(_, [frames, _])) = &next {
+            self.failures.note_traffic(*frames);
         }
         self.state = next.unwrap_or_else(|failure| {
             tracing::info!(%failure, home = self.origin.host, "a relay has no direct link; the agents carry its data");
-            self.failures += 1;
-            if self.failures == MAX_QUIET_FAILURES {
+            if self.failures.note_failure() {
                 report(&format!("the relay is slower, since the agents carry its data until it gets a direct link: {}", failure.message));
             }
             self.not_before = Instant::now() + self.pause;
@@ -195,5 +211,20 @@ impl Drop for DirectLink<'_> {
         if let State::Open(connection, _) = &self.state {
             connection.shutdown();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_links_that_keep_failing_without_traffic_are_reported_and_only_once() {
+        let mut count = FailureCount::default();
+        let reported = [0, 0, MIN_FRAMES, 1, 1, 0].map(|frames| {
+            count.note_traffic(frames);
+            count.note_failure()
+        });
+        assert_eq!(reported, [false, false, false, false, true, false]);
     }
 }
