@@ -24,7 +24,7 @@ pub trait Supervisor: Sync {
 
     fn log(&self, index: usize) -> Result<String>;
 
-    /// Carries out `kill`, `stop`, `start` or `await-death`. `booted` follows a crash of the guest.
+    /// Carries out `kill`, `stop`, `start` or `await-death`. `booted` follows a crash or a reboot of the guest.
     fn control(&self, verb: &str, index: usize, options: &str) -> Result<()>;
 }
 
@@ -104,6 +104,10 @@ pub fn serve(cluster: &Cluster, agents: &dyn Supervisor, request: &str) -> Resul
             guest.assert_clean_log()?;
             guest.kill_qemu();
             guest.power_on_again()?;
+            agents.control("booted", index, "")?;
+        }
+        "reboot" => {
+            guest.reboot_wait()?;
             agents.control("booted", index, "")?;
         }
         "cut" => cluster.cut_link(index)?,
