@@ -183,19 +183,20 @@ def locks():
 
 
 def wal():
-    """A database in WAL mode that is opened away from home stays the job's alone, wherever that goes."""
+    """A database in WAL mode that is opened away from home is the job's alone until that comes home."""
     prepare(1, 2)
     job = Evaluator(JOB)
     job.move(1, *TIES)
     job("database = sqlite3.connect('wal', isolation_level=None); _ = database.executescript('PRAGMA journal_mode=WAL; CREATE TABLE t(n)')")
     for host in (1, 2, 0):
         if host != 1:
-            job.move(host, *TIES)
+            job.visit(host, *TIES)
         job(f"_ = database.executemany('INSERT INTO t VALUES (?)', [({host},)] * 5)")
-        assert subprocess.run(["sqlite3", JOB / "wal", "INSERT INTO t VALUES (9)"], capture_output=True, check=False).returncode != 0
+        rival = subprocess.run(["sqlite3", JOB / "wal", "INSERT INTO t VALUES (9)"], capture_output=True, check=False)
+        assert (rival.returncode == 0) == (host == 0), rival
     job("database.close(); _ = os.listdir()")
     job.end()
-    assert run(0, f"sqlite3 {JOB}/wal 'PRAGMA integrity_check; SELECT n FROM t'").split() == ["ok", *"111112222200000"]
+    assert run(0, f"sqlite3 {JOB}/wal 'PRAGMA integrity_check; SELECT n FROM t'").split() == ["ok", *"1111122222000009"]
 
 
 def ahead():

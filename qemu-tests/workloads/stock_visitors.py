@@ -9,7 +9,7 @@ import subprocess
 import threading
 from pathlib import Path
 
-from home_harness import TOOL, login, main, run, shell, until, wait_for
+from home_harness import TOOL, ask, login, main, run, shell, until, wait_for
 
 TOP = "/srv/visited"
 SLICE = "/sys/fs/cgroup/user.slice/user-1000.slice"
@@ -142,8 +142,8 @@ def reboot():
     run(1, f"touch /run/first-boot; cd {TOP}/direct; setsid -f {scope} {AS_USER} sh -c '{work}' </dev/null >out 2>&1")
     until(1, "pgrep -u user -x sleep")
     run(1, f"{TOOL} drain --temporary --pid $(pgrep -ou user -x sh) --to node1")
-    run(1, "systemd-run --on-active=1 --timer-property=AccuracySec=1ms systemctl reboot")
-    wait_for(lambda: subprocess.run("sleep 2; pgrep -fx 'sleep 7048'", shell=True, check=False).returncode == 0, "the reboot")
+    ask("reboot", 1)
+    until(0, 'pgrep -fx "sleep 7048"')
     assert run(0, "cat /proc/$(pgrep -fx 'sleep 7048')/cwd/out") == "back"
     assert run(1, f"dirname {SERVER}; cat {SERVER}/memory.max").split() == [SLICE, str(200 << 20)]
     run(0, "kill $(pgrep -fx 'sleep 7048')")
