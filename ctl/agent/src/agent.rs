@@ -30,6 +30,7 @@ use crate::shared::checkpoints::Store;
 use crate::shared::cluster::Cluster;
 use crate::shared::doubt::Doubts;
 use crate::shared::postcopy::PostcopyTable;
+use crate::shared::thaw_barrier::ThawBarrier;
 use crate::shares::Shares;
 
 /// The agent of one host.
@@ -42,6 +43,7 @@ pub struct Agent {
     pub(crate) faults: Faults,
     pub(crate) registry: Registry,
     pub(crate) doubts: Doubts,
+    pub(crate) thaw_barrier: ThawBarrier,
     pub(crate) postcopy_table: PostcopyTable,
     pub(crate) arrivals: Arrivals,
     pub(crate) events: Arc<Events>,
@@ -73,6 +75,7 @@ impl Agent {
             faults,
             registry,
             doubts: Doubts::default(),
+            thaw_barrier: ThawBarrier::default(),
             postcopy_table: PostcopyTable::default(),
             arrivals: Arrivals::default(),
             events: Arc::default(),
@@ -137,6 +140,7 @@ impl Agent {
     pub fn end(&self) {
         self.ended.store(true, Ordering::Release);
         self.doubts.wake();
+        self.thaw_barrier.close();
     }
 
     /// Stops all writes and messages as if the agent had died, for crash recovery tests.

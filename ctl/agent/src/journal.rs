@@ -18,11 +18,13 @@
 //! | destination | `aborted` | decided: it never ran here |
 //! | destination | `released` | the source will not query again |
 
+use crate::siblings;
 use pmig_core::commit::State;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::sync_directory;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::sync::lock;
+use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt;
 
 use pmig_net::transport::address::PeerAddress;
@@ -70,9 +72,18 @@ pub struct Entry {
     pub peer_journal: JournalId,
 }
 
-/// Returns whether `state` is final, so that the entry is not needed again.
+/// Returns whether `state` is final.
 fn is_over(state: State) -> bool {
     matches!(state, State::Aborted | State::Done | State::Released)
+}
+
+/// Returns the entries of the groups that are not over. What has become of one member decides the others.
+fn unfinished(entries: &Entries) -> Entries {
+    let group = |(migration, role): &(MigrationId, Role)| (siblings::group_of(*migration), *role);
+    let open = entries.iter().filter(|(_, entry)| !is_over(entry.state));
+    let open: BTreeSet<_> = open.map(|(key, _)| group(key)).collect();
+    let kept = entries.iter().filter(|(key, _)| open.contains(&group(key)));
+    kept.map(|(key, entry)| (*key, entry.clone())).collect()
 }
 
 /// Why the journal cannot be used.
@@ -179,10 +190,7 @@ impl Journal {
         };
         let (file, length) = rewrite(&path, id, &entries).map_err(at)?;
         sync_directory(&path).map_err(at)?;
-        let entries = entries
-            .into_iter()
-            .filter(|(_, entry)| !is_over(entry.state))
-            .collect();
+        let entries = unfinished(&entries);
         Ok(Self {
             path,
             id,
@@ -293,6 +301,16 @@ impl Journal {
         self.inner().entries.get(&(migration, role)).cloned()
     }
 
+    /// Returns the states of the group of `migration`, which has the entry `own`. A peer chooses its IDs, and must not have
+    /// its processes decided with another's.
+    pub(crate) fn group(&self, migration: MigrationId, own: &Entry) -> Vec<(MigrationId, State)> {
+        let inner = self.inner();
+        let members = inner.entries.iter().filter(|((id, role), entry)| {
+            *role == own.role && siblings::are_together(*id, migration) && entry.peer == own.peer
+        });
+        members.map(|((id, _), entry)| (*id, entry.state)).collect()
+    }
+
     /// Returns every migration that is not known to be finished.
     pub fn entries(&self) -> Vec<(MigrationId, Entry)> {
         self.inner()
@@ -305,7 +323,7 @@ impl Journal {
     /// Compacts the file. Never fails: the entry just written is durable either way, and a caller that saw an error
     /// would resume a process that it has already committed to the destination.
     fn compact(&self, inner: &mut Inner) {
-        inner.entries.retain(|_, entry| !is_over(entry.state));
+        inner.entries = unfinished(&inner.entries);
         match rewrite(&self.path, self.id, &inner.entries) {
             Ok(new) => {
                 // Without the directory sync a crash could leave either file, and only the new one gets further
@@ -393,7 +411,7 @@ fn rewrite(path: &Path, id: JournalId, entries: &Entries) -> io::Result<(File, u
         schema: SCHEMA,
         journal: id,
     })?;
-    for ((migration, _), entry) in entries.iter().filter(|(_, entry)| !is_over(entry.state)) {
+    for ((migration, _), entry) in &unfinished(entries) {
         bytes.extend(encode(&Line::Migration {
             migration: *migration,
             entry: entry.clone(),

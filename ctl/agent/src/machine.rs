@@ -54,6 +54,8 @@ pub(crate) trait Machine: Send + Sync + fmt::Debug {
     /// Returns the PIDs of the trees that must move together with `target`, itself among them; none if it is alone. The first
     /// brings what they share.
     fn group(&self, target: &Target) -> Result<Vec<u32>, Failure>;
+    /// Returns how many trees the group has that `survey` belongs to.
+    fn group_size(&self, survey: &Survey) -> usize;
     /// Returns the source's obstacles to the frozen processes in `records`.
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;
     /// Returns the destination's obstacles to the processes in `survey`.
@@ -216,6 +218,8 @@ pub(crate) trait Destination: fmt::Debug {
 pub(crate) trait Parked: Send + fmt::Debug {
     /// Returns its PID on this host.
     fn pid(&self) -> u32;
+    /// Takes the steps of [`Self::thaw`] that can fail, but for the last. It can still be killed.
+    fn prepare_thaw(&mut self) -> Result<(), Failure>;
     /// Thaws it. Returns the time of the thaw, in nanoseconds of `CLOCK_REALTIME`. On failure none of its threads runs.
     fn thaw(&mut self) -> Result<i64, Failure>;
     /// Kills it. Returns a note on what could not be removed.

@@ -18,3 +18,8 @@ pub(crate) fn join(id: MigrationId, sibling: MigrationId) -> MigrationId {
 pub(crate) fn are_together(id: MigrationId, other: MigrationId) -> bool {
     join(id, other) == id
 }
+
+/// Returns what all migrations of the group of `id` have in common.
+pub(crate) fn group_of(id: MigrationId) -> MigrationId {
+    join(MigrationId::from_bytes([0; 16]), id)
+}

@@ -64,6 +64,11 @@ impl Survey {
         (!knows).then(|| Found::new(&CONTAINER_TOOL, "its pmig is an earlier release").report())
     }
 
+    /// Returns the number of containers in its pod, or 1.
+    pub(crate) fn pod_size(&self) -> usize {
+        container::codec::among(&self.records).map_or(1, |own| own.siblings.len() + 1)
+    }
+
     fn has(&self, wanted: &[&Obstacle]) -> bool {
         let mut all = self.obstacles.iter();
         all.any(|one| wanted.iter().any(|own| own.code == one.code))

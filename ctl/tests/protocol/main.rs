@@ -3,6 +3,7 @@
 
 #[path = "../common/mod.rs"]
 mod common;
+mod pods;
 mod released_traits;
 
 use common::*;

@@ -5,8 +5,10 @@ use pmig_core::commit::State;
 use pmig_net::cancel::Cancel;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::Owner;
 use pmig_proto::Purpose;
 use pmig_state::memory::postcopy::server::PageServer;
+use std::time::Duration;
 
 use crate::agent::Agent;
 use crate::api::checkpoint::PEER;
@@ -14,6 +16,7 @@ use crate::journal::Entry;
 use crate::peer::connect_for;
 use crate::shared::doubt::Doubt;
 use crate::shared::doubt::Outcome;
+use crate::shared::thaw_barrier::Verdict;
 
 impl Doubt {
     fn note(&self, agent: &Agent, state: State) -> Result<(), Failure> {
@@ -78,14 +81,44 @@ impl Doubt {
         Ok(Outcome::OnSource)
     }
 
-    /// On the destination: takes ownership of the process and thaws it.
-    pub(crate) fn run_here(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
+    /// On the destination: takes ownership of the process and thaws it. Fails with `InDoubt` if the others of its group
+    /// are not prepared within `limit`.
+    pub(crate) fn run_here(&mut self, agent: &Agent, limit: Duration) -> Result<Outcome, Failure> {
         if self.is_given_up {
             // Its files and addresses have already been removed.
             return self.give_up_here(agent);
         }
+        let in_doubt = |text| Failure::new(FailureCode::InDoubt, text).owned_by(Owner::Unknown);
+        let group = || agent.journal.group(self.migration, &self.entry);
+        let has_siblings = group().len() > 1;
+        if has_siblings {
+            let prepare = || {
+                self.parked
+                    .iter_mut()
+                    .try_for_each(|parked| parked.prepare_thaw())
+            };
+            match agent
+                .thaw_barrier
+                .pass(self.migration, group, prepare, limit)
+            {
+                Some(Verdict::Run) => {}
+                Some(Verdict::GiveUp(cause)) => {
+                    tracing::warn!(migration = %self.migration, cause, "the pod could not be thawed");
+                    self.last_error = cause;
+                    return self.give_up_here(agent);
+                }
+                None => return Err(in_doubt("it waits for the rest of its pod".to_owned())),
+            }
+        }
         self.note(agent, State::Running)?;
+        agent.thaw_barrier.leave(self.migration);
         if let Err(failure) = self.thaw() {
+            if has_siblings {
+                self.is_stuck = true;
+                return Err(in_doubt(format!(
+                    "its pod runs on the destination, where its thaw is retried: {failure}"
+                )));
+            }
             // It has not run, and once `aborted` is journaled it never will, so the source may resume its copy.
             tracing::warn!(migration = %self.migration, %failure, "the process could not be thawed");
             self.last_error = failure.message;
@@ -106,6 +139,7 @@ impl Doubt {
     /// On the destination: kills the local copy, because the source keeps the process.
     pub(crate) fn give_up_here(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
         self.note(agent, State::Aborted)?;
+        agent.thaw_barrier.leave(self.migration);
         self.is_given_up = true;
         self.kill()?;
         self.parked = None;

@@ -9,11 +9,13 @@
 //! | none | source committed | queries the destination, so that it learns the decision |
 //! | destination, committed | ready | queries the source |
 //! | destination, committed | running | thaws, or else kills and journals that: the previous agent died between the journal write and the thaw |
+//! | destination, committed | running, as one of a group | thaws, and retries that: the others may run |
 //! | destination, committed | nothing | kills: the source was never told that it is ready |
 //! | destination, supplied | running | resumes post-copy |
 //! | none | destination ready | journals that the process never ran here |
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use pmig_core::commit;
 use pmig_core::commit::Deed;
@@ -102,7 +104,7 @@ fn recover_session(
         (Deed::Run, Some(entry)) => {
             let first = agent.options.doubt_first_delay;
             let mut doubt = Doubt::new(migration, entry, Some(parked), first);
-            if let Err(failure) = doubt.run_here(agent) {
+            if let Err(failure) = doubt.run_here(agent, Duration::ZERO) {
                 // The source must not be told that it runs.
                 doubt.last_error = failure.message;
                 agent.doubts.add(doubt);

@@ -149,7 +149,7 @@ fn apply(agent: &Agent, doubt: &mut Doubt, answer: Answer) -> Result<Outcome, Fa
     match commit::hears(doubt.entry.role.into(), answer) {
         Deed::LetGo => doubt.is_running_there(agent),
         Deed::TakeBack => doubt.never_ran_there(agent),
-        Deed::Run => doubt.run_here(agent),
+        Deed::Run => doubt.run_here(agent, Duration::ZERO),
         Deed::GiveUp => doubt.give_up_here(agent),
         Deed::Supply => {
             doubt.serve(agent)?;
@@ -187,7 +187,7 @@ pub(crate) fn answer(agent: &Agent, query: &Query) -> Result<Answer, Failure> {
             if let Some(doubt) = agent.doubts.get(query.migration, Role::Destination) {
                 let mut doubt = lock(&doubt);
                 if doubt.outcome.is_none() {
-                    let outcome = doubt.run_here(agent)?;
+                    let outcome = doubt.run_here(agent, Duration::ZERO)?;
                     agent.doubts.settled(&mut doubt, outcome);
                 }
             }
@@ -277,14 +277,26 @@ pub(crate) fn resolve(
         .filter(|(_, doubt)| lock(doubt).entry.peer == entry.peer)
         .collect();
     // Exactly one copy must run, so check with the peer. An unreachable peer is ignored: that is what `resolve` is for.
-    for (id, _) in &group {
+    for (id, doubt) in &group {
+        // Only this splits a group: the source resumes its copy of a member that cannot be thawed.
+        if decision == Decision::KillHere && lock(doubt).is_stuck {
+            continue;
+        }
         if let Ok((answer, _)) = ask(agent, *id, &entry) {
             contradict(entry.role, decision, &answer)?;
         }
     }
-    for (_, doubt) in &group {
-        decide(agent, doubt, decision)?;
+    let mut results: Vec<_> = group
+        .iter()
+        .map(|(_, doubt)| decide(agent, doubt, decision))
+        .collect();
+    // No member runs before the last is prepared.
+    for ((_, doubt), result) in group.iter().zip(&mut results) {
+        if matches!(result, Err(failure) if failure.code == FailureCode::InDoubt) {
+            *result = decide(agent, doubt, decision);
+        }
     }
+    results.into_iter().collect::<Result<(), _>>()?;
     Ok(migration)
 }
 
@@ -297,7 +309,7 @@ fn decide(agent: &Agent, shared: &Mutex<Doubt>, decision: Decision) -> Result<()
     tracing::warn!(%migration, role = %entry.role, ?decision, "an administrator decides");
     let outcome = match (entry.role, decision) {
         (Role::Source, Decision::RunHere) => doubt.never_ran_there(agent)?,
-        (Role::Destination, Decision::RunHere) => doubt.run_here(agent)?,
+        (Role::Destination, Decision::RunHere) => doubt.run_here(agent, Duration::ZERO)?,
         (Role::Destination, Decision::KillHere) => doubt.give_up_here(agent)?,
         (Role::Source, Decision::KillHere) => {
             // The journal stays at `committed`: a destination that waits for the decision must still get it.

@@ -77,6 +77,10 @@ struct Life {
     refuses_frozen: u32,
     /// How many more restores are refused.
     refuses_built: u32,
+    /// The processes that move together.
+    pod: Vec<u32>,
+    /// A step that always fails.
+    broken: Option<&'static str>,
 }
 
 impl fmt::Debug for FakeMachine {
@@ -131,7 +135,7 @@ impl FakeMachine {
     }
 
     /// Makes the next call of `step` fail: `freeze`, `capture`, `send`, `build`, `receive`, `finish`, `commit`, `thaw`,
-    /// `kill`, `adopt`.
+    /// `prepare-thaw`, `kill`, `adopt`.
     pub fn fail_once(&self, step: &'static str) {
         self.life().fails.insert(step);
     }
@@ -146,12 +150,24 @@ impl FakeMachine {
         self.life().refuses_built = times;
     }
 
+    /// Makes its processes `pids` a pod.
+    #[doc(hidden)]
+    pub fn form_pod(&self, pids: &[u32]) {
+        self.life().pod = pids.to_vec();
+    }
+
+    /// Makes every call of `step` fail.
+    #[doc(hidden)]
+    pub fn fail_always(&self, step: &'static str) {
+        self.life().broken = Some(step);
+    }
+
     fn step(&self, step: &'static str) -> Result<(), Failure> {
         let mut life = self.life();
         if life.is_dead {
             return Err(dead());
         }
-        if life.fails.remove(step) {
+        if life.fails.remove(step) || life.broken == Some(step) {
             return Err(Failure::new(
                 FailureCode::KernelError,
                 format!("{step} fails as a test demands"),
@@ -234,7 +250,11 @@ impl Machine for FakeMachine {
     }
 
     fn group(&self, _target: &Target) -> Result<Vec<u32>, Failure> {
-        Ok(Vec::new())
+        Ok(self.life().pod.clone())
+    }
+
+    fn group_size(&self, _survey: &Survey) -> usize {
+        self.life().pod.len().max(1)
     }
 
     fn ties(&self) -> Option<Arc<TieTable>> {
@@ -347,6 +367,10 @@ impl Parked for FakeParked {
 
     fn pid(&self) -> u32 {
         self.pid
+    }
+
+    fn prepare_thaw(&mut self) -> Result<(), Failure> {
+        self.kernel.machine.step("prepare-thaw")
     }
 
     fn thaw(&mut self) -> Result<i64, Failure> {

@@ -97,6 +97,10 @@ impl Machine for HostMachine {
         self.survey_until_stable(&plan)
     }
 
+    fn group_size(&self, survey: &Survey) -> usize {
+        survey.pod_size()
+    }
+
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
         self.judge(records, true)
     }
@@ -177,6 +181,7 @@ impl Machine for HostMachine {
             session: session.session,
             pid: session.pid,
             pids,
+            is_prepared: false,
             arrives: Role::from(session.role) == Role::Destination,
             supervisor: copies.runtime_entries(),
             undo_log: copies,

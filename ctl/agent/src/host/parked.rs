@@ -87,6 +87,8 @@ pub(crate) struct HostParked {
     pub(crate) pids: Vec<u32>,
     /// Whether this host is the destination.
     pub(crate) arrives: bool,
+    /// Whether [`Parked::prepare_thaw`] has succeeded.
+    pub(crate) is_prepared: bool,
     /// The entries of their supervisor, which outlive those of the undo log.
     pub(crate) supervisor: Entries,
     /// The undo log, with the staged files that have yet to get their final names.
@@ -108,6 +110,26 @@ pub(crate) struct HostParked {
 }
 
 impl HostParked {
+    /// Gives the processes their addresses, files and relay. The calling thread must be in their view.
+    fn put_in_place(&mut self) -> Result<(), Failure> {
+        // First, while nothing else has changed: without its addresses the process would be unreachable.
+        let received = self.undo_log.receive_addresses();
+        received.map_err(failure(FailureCode::SystemError))?;
+        let plugged = self.undo_log.plug_in();
+        plugged.map_err(failure(FailureCode::SystemError))?;
+        placement::place_all(&self.undo_log).map_err(failure(FailureCode::RestoreFailed))?;
+        // Processes that resume on the source have left no new stale copies.
+        if self.arrives {
+            if let Err(error) =
+                stale_copies::restore::record_stale_copies(self.pid, &self.undo_log.remnants)
+            {
+                tracing::warn!(%error, "cannot record the stale copies that the processes left on other hosts");
+            }
+        }
+        let activated = self.ties.before_thaw();
+        activated.map_err(pmig_proto::system_error("the record of the relay"))
+    }
+
     /// Ends the session with a deputy container, if a client stays attached. Returns whether it has.
     fn leave_deputy_container(&mut self) -> Result<bool, Failure> {
         let deputy = match container::deputy::execute(
@@ -146,6 +168,13 @@ impl Parked for HostParked {
         self.pid
     }
 
+    fn prepare_thaw(&mut self) -> Result<(), Failure> {
+        let _view = enter(self.view.as_deref())?;
+        self.put_in_place()?;
+        self.is_prepared = true;
+        Ok(())
+    }
+
     fn thaw(&mut self) -> Result<i64, Failure> {
         // `kill` has begun: its files may be set aside, and its checkpoint restored elsewhere.
         if self.undo_log.container.is_some() && self.undo_log.left_container.is_some() {
@@ -153,22 +182,9 @@ impl Parked for HostParked {
             return Err(Failure::new(FailureCode::NotResolvable, text));
         }
         let _view = enter(self.view.as_deref())?;
-        // First, while nothing else has changed: without its addresses the process would be unreachable.
-        let received = self.undo_log.receive_addresses();
-        received.map_err(failure(FailureCode::SystemError))?;
-        let plugged = self.undo_log.plug_in();
-        plugged.map_err(failure(FailureCode::SystemError))?;
-        placement::place_all(&self.undo_log).map_err(failure(FailureCode::RestoreFailed))?;
-        // Processes that resume on the source have left no new stale copies.
-        if self.arrives {
-            if let Err(error) =
-                stale_copies::restore::record_stale_copies(self.pid, &self.undo_log.remnants)
-            {
-                tracing::warn!(%error, "cannot record the stale copies that the processes left on other hosts");
-            }
+        if !self.is_prepared {
+            self.put_in_place()?;
         }
-        let activated = self.ties.before_thaw();
-        activated.map_err(pmig_proto::system_error("the record of the relay"))?;
         runtime::notify(Event::Thawing, &mut self.supervisor);
         // Announce before packets are unblocked, so that the replies to the first ones come to this host.
         self.undo_log.announce(self.kernel.as_mut());

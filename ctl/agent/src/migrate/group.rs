@@ -99,7 +99,7 @@ impl Group {
         let Some(mut first) = lock(&group.state).failure.take() else {
             return results.into_iter().collect();
         };
-        // One that the destination could not thaw runs here again, and the others run there.
+        // One may still be in doubt. A destination of an earlier release gives up one that it cannot thaw.
         let moved: Vec<String> = results
             .iter()
             .flatten()

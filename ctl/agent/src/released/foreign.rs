@@ -65,6 +65,10 @@ impl Machine for Foreign<Arc<dyn traits::Machine>> {
         self.0.group(target)
     }
 
+    fn group_size(&self, survey: &Survey) -> usize {
+        survey.pod_size()
+    }
+
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure> {
         self.0.admit(records)
     }
@@ -353,6 +357,11 @@ impl Destination for ForeignDestination {
 impl Parked for Foreign<Box<dyn traits::Parked>> {
     fn pid(&self) -> u32 {
         self.0.pid()
+    }
+
+    /// The released trait has no such step.
+    fn prepare_thaw(&mut self) -> Result<(), Failure> {
+        Ok(())
     }
 
     fn thaw(&mut self) -> Result<i64, Failure> {

@@ -39,6 +39,8 @@ pub(crate) struct Doubt {
     pub(crate) parked: Option<Box<dyn Parked>>,
     /// On the destination: the local copy is being killed.
     pub(crate) is_given_up: bool,
+    /// On the destination: its group runs here, and its own thaw has failed.
+    pub(crate) is_stuck: bool,
     /// Only an administrator can resolve it.
     pub(crate) manual: bool,
     pub(crate) attempts: u32,
@@ -64,6 +66,7 @@ impl Doubt {
             entry,
             parked,
             is_given_up: false,
+            is_stuck: false,
             manual: false,
             attempts: 0,
             last_error: String::new(),

@@ -6,3 +6,4 @@ pub(crate) mod cluster;
 pub(crate) mod doubt;
 pub(crate) mod folder;
 pub(crate) mod postcopy;
+pub(crate) mod thaw_barrier;

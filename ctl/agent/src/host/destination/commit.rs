@@ -52,6 +52,7 @@ impl HostDestination {
             session,
             pid,
             pids,
+            is_prepared: false,
             arrives: true,
             supervisor: undo_log.runtime_entries(),
             undo_log,

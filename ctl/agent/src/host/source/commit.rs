@@ -69,6 +69,7 @@ impl HostSource {
             session,
             pid: pids.first().copied().unwrap_or(0),
             pids,
+            is_prepared: false,
             arrives: false,
             supervisor,
             undo_log: self.undo_log,

@@ -134,7 +134,9 @@ impl DestinationRun<'_> {
 
     fn thaw(&mut self, doubt: &mut Doubt) -> Result<(), Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
-        let outcome = self.phases.run(Phase::Thaw, |_| doubt.run_here(agent))?;
+        let outcome = self
+            .phases
+            .run(Phase::Thaw, |_| doubt.run_here(agent, DECISION_LIMIT))?;
         let thawed_at_ns = doubt.thawed_at_ns;
         if outcome != doubt::Outcome::OnDestination {
             let cause = &doubt.last_error;

@@ -47,7 +47,6 @@ use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::server::PageServer;
 use pmig_state::memory::strategy;
 use pmig_state::memory::strategy::Strategy;
-use pmig_state::resources::container;
 use pmig_sys::kernel::PageTotals;
 
 fn migrate_once(
@@ -258,8 +257,7 @@ impl SourceRun<'_> {
 
     /// Fails if a container would leave some of its pod behind.
     fn require_whole_group(&self, survey: &Survey) -> Result<(), Failure> {
-        let siblings = container::codec::among(&survey.records).map_or(0, |own| own.siblings.len());
-        match siblings + 1 == self.group.size() {
+        match self.agent.machine.group_size(survey) == self.group.size() {
             true => Ok(()),
             false => Err(Failure::new(
                 FailureCode::CaptureFailed,
