@@ -11,11 +11,14 @@ use pmig_net::transport::address::DEFAULT_PORT;
 use pmig_net::transport::Transport;
 use pmig_proto::Failure;
 use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Role;
 use pmig_proto::SessionReport;
 use pmig_proto::StatusReport;
 use pmig_sys::procfs::system::available_memory;
 use pmig_wire::netlink::SessionState;
 
+use crate::api::checkpoint::PEER;
 use crate::api::Event;
 use crate::events::Events;
 use crate::faults::Faults;
@@ -95,6 +98,19 @@ impl Agent {
             reason,
         });
         self.events.tell(&Event::End(history_record));
+    }
+
+    /// Records what recovery could not remove after `migration`: no client may be waiting to be told.
+    pub(crate) fn remember_remains(&self, migration: MigrationId, remains: &ObstacleReport) {
+        // A checkpoint has no entry.
+        let entry = self.journal.entry(migration, Role::Source);
+        let (pid, peer) = entry.map_or((0, PEER.to_owned()), |entry| (entry.pid, entry.peer.host));
+        let record = HistoryRecord {
+            migration: Some(migration),
+            ..HistoryRecord::now(pid, &peer, Role::Source)
+        };
+        let note = format!("{} [{}]", remains.message, remains.code);
+        self.options.history.add_note(record, note);
     }
 
     /// Cancels a migration on either side. `name` is its ID or a prefix of it.

@@ -100,7 +100,7 @@ pub struct HistoryEntry {
     /// The migration.
     #[serde(flatten)]
     pub record: HistoryRecord,
-    /// Why the agent has chosen it, or its destination.
+    /// Why the agent has chosen it or its destination, or what it has left behind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
@@ -155,6 +155,9 @@ struct Line {
     /// are dropped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     earlier: Option<Totals>,
+    /// Whether it only adds to the record of a migration, and so is not counted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_note: bool,
 }
 
 /// Held while a line is appended: two concurrent rotations would drop a file.
@@ -254,12 +257,20 @@ impl History {
     }
 
     pub(crate) fn add_entry(&self, entry: HistoryEntry) {
-        if let Err(error) = self.write(entry) {
+        if let Err(error) = self.write(entry, false) {
             tracing::warn!(%error, "cannot append a migration to the history");
         }
     }
 
-    fn write(&self, entry: HistoryEntry) -> io::Result<()> {
+    /// Appends a note on the migration of `record`.
+    pub(crate) fn add_note(&self, record: HistoryRecord, note: String) {
+        let reason = Some(note);
+        if let Err(error) = self.write(HistoryEntry { record, reason }, true) {
+            tracing::warn!(%error, "cannot append a note to the history");
+        }
+    }
+
+    fn write(&self, entry: HistoryEntry, is_note: bool) -> io::Result<()> {
         let Some(path) = &self.0 else { return Ok(()) };
         let _writing = lock(&WRITING);
         let mut earlier = None;
@@ -268,7 +279,11 @@ impl History {
             fs::rename(path, old)?;
             earlier = Some(totals);
         }
-        let mut line = serde_json::to_vec(&SCHEMA.tag(&Line { entry, earlier }))?;
+        let mut line = serde_json::to_vec(&SCHEMA.tag(&Line {
+            entry,
+            earlier,
+            is_note,
+        }))?;
         line.push(b'\n');
         let mut options = OpenOptions::new();
         let options = options.append(true).create(true).mode(0o600);
@@ -325,7 +340,13 @@ impl History {
     }
 
     fn totals(&self) -> io::Result<Totals> {
-        let add = |sum, line: Line| line.earlier.unwrap_or(sum).plus(&line.entry.record);
+        let add = |sum, line: Line| {
+            let sum = line.earlier.unwrap_or(sum);
+            match line.is_note {
+                true => sum,
+                false => sum.plus(&line.entry.record),
+            }
+        };
         Ok(self.readable_lines()?.fold(Totals::default(), add))
     }
 

@@ -83,6 +83,8 @@ pub(crate) trait Machine: Send + Sync + fmt::Debug {
     ) -> Result<Box<dyn Destination>, Failure>;
     /// Returns this host's relays, if it can have any.
     fn ties(&self) -> Option<Arc<TieTable>>;
+    /// Takes the notes on what could not be removed when the previous agent's undo logs were replayed.
+    fn take_remains(&self) -> Vec<(MigrationId, ObstacleReport)>;
     /// Returns the module's sessions.
     fn sessions(&self) -> Result<Vec<SessionInfo>, Failure>;
     /// Adopts a committed session that has no owner.

@@ -49,6 +49,8 @@ pub(super) fn row(one: &HistoryRecord) -> Vec<String> {
         Some(code) if one.arrived => ("failed to arrive from", code.name().to_owned()),
         Some(code) => ("stayed; failed to move to", code.name().to_owned()),
         None if one.arrived => ("came from", String::new()),
+        // A note of recovery, which has no figures.
+        None if one.total_us == 0 => ("went to", String::new()),
         None => (
             "went to",
             format!(

@@ -10,6 +10,7 @@ use common::*;
 use pmig_agent::agent;
 use pmig_agent::api::MigrateRequest;
 use pmig_agent::fake::FakeMachine;
+use pmig_agent::history::History;
 use pmig_agent::journal;
 use pmig_agent::journal::Entry;
 use pmig_agent::journal::Journal;
@@ -595,4 +596,35 @@ fn the_agent_waits_for_a_slow_client() {
     pmig_proto::write_body(&mut client, &Request::Status).expect("sent");
     let reply: Reply = pmig_proto::read_body(&mut client).expect("a reply");
     assert!(matches!(reply, Reply::Status(_)), "{reply:?}");
+}
+
+#[test]
+fn a_container_that_recovery_cannot_remove_is_in_the_history() {
+    let (network, state) = (
+        Network::default(),
+        tempfile::tempdir().expect("a directory"),
+    );
+    let (history, mut options) = (History::new(state.path()), options());
+    options.history = history.clone();
+    let a = Host::with_options(&network, "a", &["source:release:begin:error"], options);
+    let b = Host::new(&network, "b", &[]);
+    a.fake.start(PID, IDENTITY);
+    a.machine.fail_once("remove");
+    let report = a.migrate(PID, "b").expect("moved");
+    settle("remains", &a, &b);
+    assert_eq!(report.obstacles[0].code, "container-remains");
+    let entry = history.entries().expect("read").remove(0);
+    assert_eq!(
+        (entry.record.migration, entry.record.pid),
+        (report.migration, PID)
+    );
+    let note = entry.reason.expect("a note");
+    assert!(
+        note.contains("remove fails") && note.ends_with("[container-remains]"),
+        "{note}"
+    );
+    assert!(history
+        .metrics()
+        .expect("read")
+        .contains("{outcome=\"left\"} 1\n"));
 }

@@ -38,10 +38,13 @@ impl Doubt {
     }
 
     /// Kills the local copy.
-    pub(crate) fn kill(&mut self) -> Result<(), Failure> {
-        self.parked
-            .as_mut()
-            .map_or(Ok(()), |parked| parked.kill().map(drop))
+    pub(crate) fn kill(&mut self, agent: &Agent) -> Result<(), Failure> {
+        if let Some(parked) = &mut self.parked {
+            self.remains = parked
+                .kill()?
+                .inspect(|remains| agent.remember_remains(self.migration, remains));
+        }
+        Ok(())
     }
 
     /// On the source: serves post-copy pages to the process, which runs on the destination.
@@ -64,7 +67,7 @@ impl Doubt {
     /// On the source: kills the local copy, because the process runs on the destination.
     pub(crate) fn is_running_there(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
         self.server = None;
-        self.kill()?;
+        self.kill(agent)?;
         self.parked = None;
         self.note(agent, State::Done)?;
         Ok(Outcome::OnDestination)
@@ -141,7 +144,7 @@ impl Doubt {
         self.note(agent, State::Aborted)?;
         agent.thaw_barrier.leave(self.migration);
         self.is_given_up = true;
-        self.kill()?;
+        self.kill(agent)?;
         self.parked = None;
         Ok(Outcome::OnSource)
     }

@@ -34,6 +34,9 @@ use crate::shared::doubt::Doubt;
 
 /// Recovers the migrations that the previous agent left unfinished.
 pub(crate) fn recover(agent: &Agent) -> Result<(), Failure> {
+    for (migration, remains) in agent.machine.take_remains() {
+        agent.remember_remains(migration, &remains);
+    }
     let seen = adopt_orphans(agent)?;
     for (migration, entry) in agent.journal.entries() {
         if !seen.contains(&(migration, entry.role)) {
@@ -110,9 +113,12 @@ fn recover_session(
                 agent.doubts.add(doubt);
             }
         }
-        (Deed::LetGo, _) => parked
-            .kill()
-            .map(|_| agent.checkpoints.end_stop(migration))?,
+        (Deed::LetGo, _) => {
+            if let Some(remains) = parked.kill()? {
+                agent.remember_remains(migration, &remains);
+            }
+            agent.checkpoints.end_stop(migration);
+        }
         (Deed::TakeBack, _) => parked
             .thaw()
             .map(|_| agent.checkpoints.end_stop(migration))?,

@@ -313,7 +313,7 @@ fn decide(agent: &Agent, shared: &Mutex<Doubt>, decision: Decision) -> Result<()
         (Role::Destination, Decision::KillHere) => doubt.give_up_here(agent)?,
         (Role::Source, Decision::KillHere) => {
             // The journal stays at `committed`: a destination that waits for the decision must still get it.
-            doubt.kill()?;
+            doubt.kill(agent)?;
             doubt.parked = None;
             return Ok(());
         }

@@ -17,6 +17,8 @@ use crate::plan::Plan;
 use crate::process::Process;
 use crate::survey::Survey;
 use crate::tie_table::table::TieTable;
+use pmig_core::obstacle::source::CONTAINER_REMAINS;
+use pmig_host::found::Found;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
@@ -135,7 +137,7 @@ impl FakeMachine {
     }
 
     /// Makes the next call of `step` fail: `freeze`, `capture`, `send`, `build`, `receive`, `finish`, `commit`, `thaw`,
-    /// `prepare-thaw`, `kill`, `adopt`.
+    /// `prepare-thaw`, `kill`, `remove`, `adopt`.
     pub fn fail_once(&self, step: &'static str) {
         self.life().fails.insert(step);
     }
@@ -321,6 +323,10 @@ impl Machine for FakeMachine {
         Ok(Box::new(FakeDestination::new(self, plan, container)?))
     }
 
+    fn take_remains(&self) -> Vec<(MigrationId, ObstacleReport)> {
+        Vec::new()
+    }
+
     fn sessions(&self) -> Result<Vec<SessionInfo>, Failure> {
         self.open()?.call(|kernel| kernel.status())
     }
@@ -386,6 +392,7 @@ impl Parked for FakeParked {
     fn kill(&mut self) -> Result<Option<ObstacleReport>, Failure> {
         self.kernel.machine.step("kill")?;
         self.kernel.call(|kernel| kernel.kill(self.session))?;
-        Ok(None)
+        let failure = self.kernel.machine.step("remove").err();
+        Ok(failure.map(|cause| Found::new(&CONTAINER_REMAINS, cause).report()))
     }
 }

@@ -11,6 +11,7 @@ use pmig_host::view;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_runtime::runtime;
 use pmig_runtime::runtime::Job;
@@ -22,11 +23,13 @@ use pmig_sys::kernel::Device;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::SessionInfo;
 use pmig_sys::setns;
+use pmig_sys::sync::lock;
 use pmig_wire::netlink::SessionState;
 use std::io;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::Mutex;
 
 /// The local machine.
 #[derive(Clone, Debug)]
@@ -39,6 +42,8 @@ pub struct HostMachine {
     pub(crate) page_cache: Arc<PageCache>,
     /// The deputies and proxies.
     pub(crate) ties: Option<Arc<TieTable>>,
+    /// See [`Machine::take_remains`].
+    pub(super) remains: Arc<Mutex<Vec<(MigrationId, ObstacleReport)>>>,
 }
 
 impl HostMachine {
@@ -50,6 +55,7 @@ impl HostMachine {
             copies: None,
             page_cache: Arc::default(),
             ties: None,
+            remains: Arc::default(),
         }
     }
 
@@ -103,7 +109,8 @@ impl HostMachine {
                 undo_log.settle();
             } else {
                 tracing::warn!(%migration, "removing staged files that the previous agent left behind");
-                self.resume_removal(&undo_log.runtime_entries());
+                let remains = self.resume_removal(&undo_log.runtime_entries());
+                lock(&self.remains).extend(remains.map(|note| (migration, note)));
                 undo_log.discard_outside();
             }
             self.transition(migration, Role::Destination)

@@ -37,6 +37,7 @@ use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::undo_log::UndoLog;
 use pmig_sys::kernel::SessionInfo;
+use pmig_sys::sync::lock;
 use std::io;
 use std::path::Path;
 use std::path::PathBuf;
@@ -140,6 +141,10 @@ impl Machine for HostMachine {
 
     fn ties(&self) -> Option<Arc<TieTable>> {
         self.ties.clone()
+    }
+
+    fn take_remains(&self) -> Vec<(MigrationId, ObstacleReport)> {
+        std::mem::take(&mut lock(&self.remains))
     }
 
     fn sessions(&self) -> Result<Vec<SessionInfo>, Failure> {

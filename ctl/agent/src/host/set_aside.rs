@@ -40,11 +40,10 @@ impl HostMachine {
     }
 
     /// Removes a container that had left when an earlier agent died.
-    pub(super) fn resume_removal(&self, entries: &Entries) {
+    pub(super) fn resume_removal(&self, entries: &Entries) -> Option<ObstacleReport> {
         // `UndoLog::doom` has named it as both. Otherwise it may have to run here.
-        if entries.container.is_some() {
-            report(Removal::resume(entries, self.store()));
-        }
+        entries.container.as_ref()?;
+        report(Removal::resume(entries, self.store()))
     }
 
     /// Starts the thread that deletes expired directories.

@@ -89,6 +89,10 @@ impl Machine for Foreign<Arc<dyn traits::Machine>> {
         self.0.ties()
     }
 
+    fn take_remains(&self) -> Vec<(MigrationId, ObstacleReport)> {
+        Vec::new()
+    }
+
     fn sessions(&self) -> Result<Vec<SessionInfo>, Failure> {
         self.0.sessions()
     }

@@ -11,6 +11,7 @@ use pmig_core::commit::Answer;
 use pmig_net::transport::Connection;
 use pmig_proto::InDoubtMigration;
 use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_state::memory::postcopy::server::PageServer;
 use pmig_sys::sync::lock;
@@ -52,6 +53,8 @@ pub(crate) struct Doubt {
     pub(crate) delay: Duration,
     /// On the source: the page server, while the destination is in post-copy.
     pub(crate) server: Option<PageServer>,
+    /// What could not be removed with the local copy.
+    pub(crate) remains: Option<ObstacleReport>,
 }
 
 impl Doubt {
@@ -75,6 +78,7 @@ impl Doubt {
             next_attempt: Instant::now(),
             delay: first,
             server: None,
+            remains: None,
         }
     }
 

@@ -25,6 +25,7 @@ use pmig_proto::Running;
 use pmig_proto::Supplied;
 use pmig_proto::SuppliedAfter;
 use pmig_state::memory::postcopy::server::PageServer;
+use pmig_sys::sync::lock;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -146,7 +147,7 @@ impl SourceRun<'_> {
     /// Handles a migration that is or may be committed but whose outcome is unknown: registers it as in doubt, with its
     /// frozen copy, and waits a limited time for the outcome.
     fn wait_for_outcome(
-        &self,
+        &mut self,
         parked: Option<Box<dyn Parked>>,
         entry: Entry,
         manual: bool,
@@ -163,7 +164,10 @@ impl SourceRun<'_> {
         doubt.last_error.clone_from(&failure.message);
         let doubt = agent.doubts.add(doubt);
         match agent.doubts.wait(&doubt, agent.options.doubt_wait) {
-            Some(Outcome::OnDestination) => Ok(None),
+            Some(Outcome::OnDestination) => {
+                self.remains = lock(&doubt).remains.take();
+                Ok(None)
+            }
             Some(Outcome::OnSource) => Err(failure.owned_by(Owner::SourceRunning)),
             None => {
                 let message = format!(
