@@ -3,7 +3,9 @@
 //! caused repeats the smallest [`Step`] that looks at them again.
 
 use pmig_core::obstacle::destination;
+use pmig_core::obstacle::source;
 use pmig_core::phase::Phase;
+use pmig_host::found::Found;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
@@ -30,7 +32,7 @@ pub(crate) enum Step {
     Offer,
     /// The freeze and the capture: a process was reading a procfs file, say, or had an exiting child.
     Freeze,
-    /// The whole migration: a file or PID was available at the survey, but not at the freeze.
+    /// The whole migration: a file or PID was available at the survey, but not at the freeze; or a visitor has another user.
     Migration,
 }
 
@@ -81,17 +83,33 @@ fn are_transient(obstacles: &[ObstacleReport]) -> bool {
         })
 }
 
-/// Returns whether a migration failed because of a file that the process had open only at the freeze, or a PID that was
-/// taken meanwhile.
+/// Returns the failure for a visitor whose file server and client were started for another user than it has now.
+pub(crate) fn user_changed() -> Failure {
+    let note = Found::new(
+        &source::VISIT_IMPOSSIBLE,
+        "the process (its user or groups keep changing)",
+    )
+    .report();
+    Failure {
+        obstacles: vec![note.clone()],
+        ..Failure::new(FailureCode::CaptureFailed, note.message)
+    }
+}
+
+/// Returns whether a migration failed because of something that has changed since its survey.
 fn is_transient(failure: &Failure) -> bool {
     let was_admitted =
         ![Phase::Negotiate.name(), Phase::Admit.name()].contains(&failure.phase.as_str());
-    let may_pass = match failure.code {
-        FailureCode::NotMovable => are_transient(&failure.obstacles),
-        FailureCode::RestoreFailed => failure
+    let has = |code| {
+        failure
             .obstacles
             .iter()
-            .any(|one| one.code == destination::PID_TAKEN.code),
+            .any(|obstacle| obstacle.code == code)
+    };
+    let may_pass = match failure.code {
+        FailureCode::NotMovable => are_transient(&failure.obstacles),
+        FailureCode::RestoreFailed => has(destination::PID_TAKEN.code),
+        FailureCode::CaptureFailed => has(source::VISIT_IMPOSSIBLE.code),
         _ => false,
     };
     may_pass && was_admitted && failure.owner == Owner::SourceRunning

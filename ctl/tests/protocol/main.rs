@@ -628,3 +628,24 @@ fn a_container_that_recovery_cannot_remove_is_in_the_history() {
         .expect("read")
         .contains("{outcome=\"left\"} 1\n"));
 }
+
+#[test]
+fn a_visitor_whose_user_has_changed_is_surveyed_again() {
+    let (_network, a, b) = two_hosts(&[], &[]);
+    a.machine.fail_once("keep-user");
+    let attempts = Mutex::new(0);
+    let count = |progress| {
+        *attempts.lock().expect("not poisoned") +=
+            u32::from(matches!(progress, Progress::Started(_)))
+    };
+    a.agent
+        .migrate(&request(PID, "b"), &Cancel::new(), &count)
+        .expect("moved");
+    assert_eq!(*attempts.lock().expect("not poisoned"), 2);
+    settle("changed", &a, &b);
+    b.machine.fail_always("keep-user");
+    let failure = b.migrate(pid_on(&b), "a").expect_err("refused");
+    assert_eq!(failure.obstacles[0].code, "visit-impossible");
+    settle("changing", &a, &b);
+    assert!(!runs_on_source("changing", &a, &b));
+}

@@ -137,7 +137,7 @@ impl FakeMachine {
     }
 
     /// Makes the next call of `step` fail: `freeze`, `capture`, `send`, `build`, `receive`, `finish`, `commit`, `thaw`,
-    /// `prepare-thaw`, `kill`, `remove`, `adopt`.
+    /// `prepare-thaw`, `kill`, `remove`, `adopt`, `keep-user`.
     pub fn fail_once(&self, step: &'static str) {
         self.life().fails.insert(step);
     }

@@ -11,6 +11,7 @@ use crate::machine::Rounds;
 use crate::machine::Route;
 use crate::machine::Source;
 use crate::plan::Plan;
+use crate::retry;
 use crate::survey::Survey;
 use pmig_checkpoint::format::Description;
 use pmig_checkpoint::writer::Writer;
@@ -132,6 +133,10 @@ impl Source for FakeSource {
 
     fn capture(&mut self, _least: Option<u64>) -> Result<Captured, Failure> {
         self.kernel.machine.step("capture")?;
+        self.kernel
+            .machine
+            .step("keep-user")
+            .map_err(|_| retry::user_changed())?;
         let records = self
             .kernel
             .call(|kernel| kernel.capture(self.session, &[self.pid]))?;

@@ -14,6 +14,7 @@ use crate::host::source::ties;
 use crate::host::source::ties::SourceTies;
 use crate::host::source::HostSource;
 use crate::machine::Captured;
+use crate::retry;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
@@ -103,6 +104,8 @@ impl HostSource {
         let (_guard, view) = entered.ok_or_else(unreadable)?;
         self.view = view;
         if let Some(export) = &mut self.export {
+            require_same_user(&self.survey, &tree)?;
+            // This also limits the server to the rights that they have now.
             export.find_locks(&tree).map_err(ties::failed)?;
         }
         require_complete(&tree)?;
@@ -243,4 +246,18 @@ fn refusals(records: &[u8]) -> Vec<ObstacleReport> {
     let members = records::Members::of(records);
     let found = records::of_records(records, &members, true);
     reports(found.iter().filter(|one| one.refuses()))
+}
+
+/// The file server acts as the surveyed user of the first process wherever a request names no credentials that the job has.
+fn require_same_user(survey: &Tree, captured: &Tree) -> Result<(), Failure> {
+    let user = |tree: &Tree| {
+        let image = tree.first()?;
+        let groups = image.threads.first()?.credentials.as_ref()?.groups.clone();
+        Some((image.file_user(), groups))
+    };
+    // Admission refuses a process without credentials.
+    match user(survey).zip(user(captured)) {
+        Some((then, now)) if then != now => Err(retry::user_changed()),
+        _ => Ok(()),
+    }
 }
