@@ -119,7 +119,7 @@ impl Doubt {
             if has_siblings {
                 self.is_stuck = true;
                 return Err(in_doubt(format!(
-                    "its pod runs on the destination, where its thaw is retried: {failure}"
+                    "its pod runs on the destination, where its thaw is retried until `pmigctl resolve` kills that copy: {failure}"
                 )));
             }
             // It has not run, and once `aborted` is journaled it never will, so the source may resume its copy.
