@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The admission checks of the source.
 
+pub mod causes;
 pub mod detached_helpers;
 pub mod records;
 pub mod tree;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What resources and drivers share: the [`resource::Resource`] trait, and the fdstore.
 
+pub(crate) mod cause;
 pub mod demands;
 pub mod fd_passing;
 pub mod fdstore;

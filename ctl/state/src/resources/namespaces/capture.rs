@@ -2,6 +2,8 @@
 //! Captures the namespaces in which the tree differs from the host, and recognizes those that pmig creates itself: a
 //! PID namespace when a PID is taken, and a time namespace when clocks differ.
 
+use crate::engine::cause;
+use crate::engine::cause::Cause;
 use crate::image::namespaces::NamespaceImage;
 use crate::image::namespaces::UtsImage;
 use crate::image::namespaces::IPC_SYSCTLS;
@@ -81,19 +83,27 @@ pub(crate) fn is_pmig(pid: u32) -> bool {
     false
 }
 
-/// Returns whether a process is the init of its PID namespace, and all other members are its descendants.
-pub(crate) fn is_whole(pid: u32) -> bool {
+/// Fails unless a process is the init of its PID namespace, and all other members are its descendants.
+pub(crate) fn require_whole(pid: u32) -> Result<(), Cause> {
     let numbers = numbers(pid);
     let is_init = numbers.len() > 1 && numbers.last() == Some(&1);
     // Another owner is refused with the user namespace.
     if !is_init {
-        return false;
+        return Err(Cause::new(
+            "its init stays behind",
+            "select the namespace's init (its PID 1)",
+        ));
     }
-    matches!(is_entered(pid), Ok(false))
+    entered_by(pid)?.map_or(Ok(()), |other| {
+        Err(Cause::new(
+            format!("process {other} has entered it from outside"),
+            "end that process, or wait until it exits",
+        ))
+    })
 }
 
-/// Returns whether a process has entered the PID namespace of `init` from outside.
-fn is_entered(init: u32) -> io::Result<bool> {
+/// Finds a process that has entered the PID namespace of `init` from outside.
+fn entered_by(init: u32) -> io::Result<Option<u32>> {
     let own = namespace(init, "pid")?;
     for other in tasks::processes()? {
         let other = other?;
@@ -103,10 +113,10 @@ fn is_entered(init: u32) -> io::Result<bool> {
         // A parent that has just exited has had its children reparented inside the namespace.
         let around = parent(other)?.map_or(Ok(None), |pid| namespace(pid, "pid"))?;
         if around.is_some() && around != own {
-            return Ok(true);
+            return Ok(Some(other));
         }
     }
-    Ok(false)
+    Ok(None)
 }
 
 /// Returns whether a process is in a time namespace created by the host's root, as a migrated process is that kept its
@@ -145,6 +155,31 @@ pub(crate) fn keeps_owner(tree: &Tree, pid: u32, kind: &str) -> bool {
     }
 }
 
+/// Like [`keeps_owner`], with the cause.
+pub(crate) fn require_same_owner(tree: &Tree, pid: u32, kind: &str) -> Result<(), Cause> {
+    keeps_owner(tree, pid, kind)
+        .then_some(())
+        .ok_or_else(Cause::foreign_owner)
+}
+
+/// Fails if a namespace has a [`stranger`].
+fn require_exclusive(tid: u32, kind: &str, pids: &[u32]) -> Result<(), Cause> {
+    stranger(tid, kind, pids)?.map_or(Ok(()), |pid| Err(Cause::shared_with(pid)))
+}
+
+/// Captures the namespace `inode`, unless it is the `host`'s.
+fn unless_hosts<T>(
+    tree: &mut Tree,
+    inode: u32,
+    host: u32,
+    capture: impl FnOnce(&Tree) -> Result<T, Cause>,
+) -> Option<T> {
+    if inode == host {
+        return None;
+    }
+    cause::or_record(capture(tree), tree, inode)
+}
+
 /// Captures the tree's UTS, IPC, network, cgroup and user namespaces where they differ from the host's. One that cannot
 /// be captured remains an obstacle.
 pub(crate) fn describe(tree: &mut Tree) {
@@ -155,44 +190,34 @@ pub(crate) fn describe(tree: &mut Tree) {
         return;
     };
     let own = HostNamespaces::own();
-    let unknown = |error: io::Error| tracing::debug!(%error, tid, "cannot capture a namespace");
-    tree.host_names = match theirs.uts != own.uts && keeps_owner(tree, tid, "uts") {
-        true => host_names(tid).map_err(unknown).ok(),
-        false => None,
-    };
+    tree.host_names = unless_hosts(tree, theirs.uts.get(), own.uts, |tree| {
+        require_same_owner(tree, tid, "uts")?;
+        Ok(host_names(tid)?)
+    });
     let mut pids: Vec<u32> = tree.processes.iter().map(Image::host_pid).collect();
     refuse_entered(tree, &pids);
     // The other containers of a pod move too, and the destination has another infra container.
     if let Some(own) = &tree.container {
         pids.extend(own.infra.iter().chain(&own.sibling_pids));
     }
-    let is_own = |tree: &Tree, kind: &str| {
-        keeps_owner(tree, tid, kind) && matches!(stranger(tid, kind, &pids), Ok(None))
-    };
-    tree.ipc_namespace = match theirs.ipc != own.ipc && is_own(tree, "ipc") {
-        true => ipc(tid).map_err(unknown).ok(),
-        false => None,
-    };
-    tree.network = match theirs.net != own.net && is_own(tree, "net") {
-        true if tree.container_user().is_some() => {
-            netns::capture::of_rootless(tid).map_err(unknown).ok()
+    tree.ipc_namespace = unless_hosts(tree, theirs.ipc.get(), own.ipc, |tree| {
+        require_same_owner(tree, tid, "ipc")?;
+        require_exclusive(tid, "ipc", &pids)?;
+        Ok(ipc(tid)?)
+    });
+    tree.network = unless_hosts(tree, theirs.net.get(), own.net, |tree| {
+        require_same_owner(tree, tid, "net")?;
+        require_exclusive(tid, "net", &pids)?;
+        if tree.container_user().is_some() {
+            return Ok(netns::capture::of_rootless(tid)?);
         }
-        true => netns::capture::describe(
-            tid,
-            tree.container
-                .as_ref()
-                .is_some_and(ContainerImage::is_renumbered),
-        )
-        .map_err(unknown)
-        .ok()
-        .flatten(),
-        false => None,
-    };
-    tree.cgroup_namespace = match theirs.cgroup != own.cgroup && keeps_owner(tree, tid, "cgroup") {
-        true if !tree.groups.is_empty() => shows_groups(tree, tid).then(NamespaceImage::default),
-        true => cgroup(tid).map_err(unknown).ok().flatten(),
-        false => None,
-    };
+        let container = tree.container.as_ref();
+        netns::capture::describe(tid, container.is_some_and(ContainerImage::is_renumbered))
+    });
+    tree.cgroup_namespace = unless_hosts(tree, theirs.cgroup.get(), own.cgroup, |tree| {
+        require_same_owner(tree, tid, "cgroup")?;
+        cgroup(tree, tid)
+    });
     describe_users(tree);
 }
 
@@ -200,12 +225,11 @@ pub(crate) fn describe(tree: &mut Tree) {
 pub(crate) fn describe_users(tree: &mut Tree) {
     let first = tree
         .first()
-        .filter(|first| first.namespaces.user != HostNamespaces::own().user);
-    tree.user_namespace = first.map(Image::host_tid).and_then(|tid| {
-        let described = users::describe(tree, tid);
-        described
-            .inspect_err(|error| tracing::debug!(%error, tid, "cannot capture a user namespace"))
-            .ok()?
+        .map(|first| (first.host_tid(), first.namespaces.user.get()));
+    tree.user_namespace = first.and_then(|(tid, inode)| {
+        unless_hosts(tree, inode, HostNamespaces::own().user, |tree| {
+            users::describe(tree, tid)
+        })
     });
 }
 
@@ -213,12 +237,16 @@ pub(crate) fn describe_users(tree: &mut Tree) {
 fn refuse_entered(tree: &mut Tree, pids: &[u32]) {
     let all = tree.inner_numbers.values().flatten();
     let all: BTreeSet<u32> = all.map(|one| one.namespace.get()).collect();
-    let is_own = |namespace: &u32| {
+    let mut is_own = |namespace: &u32| {
         let mut images = tree.processes.iter().filter(|image| image.is_alive());
         let inside = images.find(|image| image.namespaces.pid.get() == *namespace);
         // A namespace with only zombies in it is gone.
         inside.map(Image::host_tid).is_some_and(|tid| {
-            is_of_host(tid, "pid") && matches!(stranger(tid, "pid", pids), Ok(None))
+            let checked = match is_of_host(tid, "pid") {
+                true => require_exclusive(tid, "pid", pids),
+                false => Err(Cause::foreign_owner()),
+            };
+            cause::or_record(checked, tree, *namespace).is_some()
         })
     };
     let odd: BTreeSet<u32> = all.into_iter().filter(|one| !is_own(one)).collect();
@@ -303,15 +331,6 @@ fn ipc(tid: u32) -> io::Result<NamespaceImage> {
     })
 }
 
-/// Returns whether the cgroup namespace of `tid`, a thread of the root process, is rooted at the tree's top cgroup.
-fn shows_groups(tree: &Tree, tid: u32) -> bool {
-    let first = tree.first().map_or(0, Image::pid);
-    let mut groups = tree.groups.iter();
-    let own = groups.find(|one| one.processes.contains(&first));
-    own.zip(own_cgroup(tid).ok())
-        .is_some_and(|(own, shown)| shown.trim_start_matches('/') == own.path)
-}
-
 /// Returns the cgroup of a thread as its own cgroup namespace shows it.
 pub(crate) fn own_cgroup(tid: u32) -> io::Result<String> {
     let file = File::open(procfs::path::ns(tid, "cgroup"))?;
@@ -322,9 +341,24 @@ pub(crate) fn own_cgroup(tid: u32) -> io::Result<String> {
     Ok(procfs::cgroup::path_in(&text, "").unwrap_or_default())
 }
 
-/// Captures a cgroup namespace if it is rooted at the thread's cgroup, as it will be on the destination.
-fn cgroup(tid: u32) -> io::Result<Option<NamespaceImage>> {
-    Ok((own_cgroup(tid)? == "/").then(NamespaceImage::default))
+/// Captures the cgroup namespace of `tid`, a thread of the root process. It must be rooted where it will be on the
+/// destination: at the tree's top cgroup, or without one at the thread's.
+fn cgroup(tree: &Tree, tid: u32) -> Result<NamespaceImage, Cause> {
+    let (shown, first) = (own_cgroup(tid)?, tree.first().map_or(0, Image::pid));
+    let is_rooted = match tree
+        .groups
+        .iter()
+        .find(|group| group.processes.contains(&first))
+    {
+        Some(group) => shown.trim_start_matches('/') == group.path,
+        None => tree.groups.is_empty() && shown == "/",
+    };
+    is_rooted.then(NamespaceImage::default).ok_or_else(|| {
+        Cause::new(
+            format!("its root cgroup stays behind: the topmost process is in {shown}"),
+            "migrate the whole container: select its init process",
+        )
+    })
 }
 
 pub(crate) fn host_names(tid: u32) -> io::Result<UtsImage> {
@@ -370,5 +404,5 @@ pub(crate) fn shares_ipc_namespace(tree: &Tree) -> bool {
 /// Returns whether a process and its descendants can keep their PIDs on another host: they are in a PID namespace that
 /// pmig created, or in one that contains only them.
 pub fn has_movable_pids(pid: u32) -> bool {
-    is_pmig(pid) || is_whole(pid)
+    is_pmig(pid) || require_whole(pid).is_ok()
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The user namespace of the tree. That of a system container or a rootless one is created by its engine, and owns its other namespaces.
 
+use crate::engine::cause::Cause;
 use crate::image::namespaces::UserNamespaceImage;
 use crate::image::tree::Tree;
 use crate::resources::namespaces::capture::is_of_host;
@@ -26,25 +27,34 @@ use std::process::Command;
 use std::process::Stdio;
 use std::time::Duration;
 
-/// Captures the user namespace of the thread `tid`. Returns `None` if its owner is neither root nor the user of the container, because that user has
+/// Captures the user namespace of the thread `tid`. Fails if its owner is neither root nor the user of the container, because that user has
 /// capabilities in it and it cannot be recreated so. Unless it is a system container's, it must also map root to root, and
 /// own no PID namespace.
-pub(super) fn describe(tree: &Tree, tid: u32) -> io::Result<Option<UserNamespaceImage>> {
+pub(super) fn describe(tree: &Tree, tid: u32) -> Result<UserNamespaceImage, Cause> {
+    const REMEDY: &str = "run the program without it, or in a podman, LXC or Incus container, or in bwrap with --unshare-pid";
+    let require =
+        |holds: bool, text: &str| holds.then_some(()).ok_or_else(|| Cause::new(text, REMEDY));
     let file = File::open(procfs::path::ns(tid, "user"))?;
     if let Some(uid) = tree.container_user() {
-        return namespace::is_of_user(file.as_fd(), uid)?
-            .then(|| maps(tid))
-            .transpose();
+        require(
+            namespace::is_of_user(file.as_fd(), uid)?,
+            "it does not belong to the user of the container",
+        )?;
+        return Ok(maps(tid)?);
     }
-    if namespace::owner(file.as_fd())? != 0 {
-        return Ok(None);
-    }
+    require(
+        namespace::owner(file.as_fd())? == 0,
+        "an unprivileged user created it",
+    )?;
     let image = maps(tid)?;
-    let is_supported = match tree.system_container() {
-        Some(_) => is_of_host(tid, "user") && image.root().is_some(),
-        None => is_of_host(tid, "pid") && inside(&image, 0) == Some(0),
-    };
-    Ok(is_supported.then_some(image))
+    if tree.system_container().is_some() {
+        require(is_of_host(tid, "user"), "it is nested in another")?;
+        require(image.root().is_some(), "it has no root user")?;
+    } else {
+        require(is_of_host(tid, "pid"), "it comes with a PID namespace")?;
+        require(inside(&image, 0) == Some(0), "it does not map root to root")?;
+    }
+    Ok(image)
 }
 
 pub(crate) fn maps(tid: u32) -> io::Result<UserNamespaceImage> {

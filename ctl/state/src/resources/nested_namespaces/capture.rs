@@ -2,6 +2,8 @@
 //! Captures mount and UTS namespaces that differ from those of the root process, such as those of services started by a
 //! systemd in a container. Their mounts and file paths are recorded relative to the root process's mount namespace.
 
+use crate::engine::cause;
+use crate::engine::cause::Cause;
 use crate::files::held;
 use crate::image::file::OpenFile;
 use crate::image::mounts::MountPoint;
@@ -41,18 +43,30 @@ pub(crate) fn describe(tree: &mut Tree) {
             others.entry(numbers).or_insert(image.host_tid());
         }
     }
+    let record = |cause: Cause, tree: &mut Tree, (mounts, names): (u32, u32)| {
+        for inode in [mounts, names] {
+            if inode != own.0 && inode != own.1 {
+                cause::record(cause.clone(), tree, inode);
+            }
+        }
+    };
+    let mut captured = Vec::new();
     for (numbers, tid) in others {
         let other = (numbers.0 != own.0, numbers.1 != own.1);
         match space(tree, (first, tid), numbers, other) {
-            Ok(space) => tree.spaces.push(space),
-            Err(error) => {
-                tracing::debug!(%error, tid, "cannot capture the mount or UTS namespace of a process")
+            Ok(space) => {
+                tree.spaces.push(space);
+                captured.push(numbers);
             }
+            Err(cause) => record(cause, tree, numbers),
         }
     }
     if !tree.spaces.is_empty() {
         if let Err(error) = translate(tree, first) {
-            tracing::debug!(%error, "cannot translate the paths of other mount namespaces");
+            let cause = Cause::from(error);
+            for numbers in captured {
+                record(cause.clone(), tree, numbers);
+            }
             tree.spaces.clear();
         }
     }
@@ -63,21 +77,16 @@ fn space(
     (first, tid): (u32, u32),
     numbers: (u32, u32),
     (has_mounts, has_names): (bool, bool),
-) -> io::Result<SubNamespaceImage> {
-    let foreign = || io::Error::other("it belongs to another user namespace");
+) -> Result<SubNamespaceImage, Cause> {
     let mut space = SubNamespaceImage::new(numbers);
     if has_names {
-        namespaces::capture::keeps_owner(tree, tid, "uts")
-            .then_some(())
-            .ok_or_else(foreign)?;
+        namespaces::capture::require_same_owner(tree, tid, "uts")?;
         space.host_names = Some(namespaces::capture::host_names(tid)?);
     }
     if !has_mounts {
         return Ok(space);
     }
-    namespaces::capture::keeps_owner(tree, tid, "mnt")
-        .then_some(())
-        .ok_or_else(foreign)?;
+    namespaces::capture::require_same_owner(tree, tid, "mnt")?;
     let viewers = [(first, None), (tid, Some(numbers))];
     let [own, theirs] = viewers.map(|viewer| -> io::Result<_> {
         let mut all = mountinfo::of(&viewer.0.to_string())?;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures the tree's own network namespace.
 
+use crate::engine::cause::Cause;
 use crate::image::namespaces::device_sysctls;
 use crate::image::namespaces::NamespaceImage;
 use crate::image::namespaces::NETWORK_SYSCTLS;
@@ -65,19 +66,32 @@ impl NetnsState {
         }
     }
 
-    /// Returns whether this copy looks like the network namespace `other` to programs.
-    fn looks_like(&self, other: &Self) -> bool {
-        let looks = |one: &Self| one.devices.iter().map(Device::looks).collect::<Vec<_>>();
-        looks(self) == looks(other)
-            // A namespace that another user namespace owns lacks some sysctls.
-            && other.settings.iter().all(|one| self.settings.contains(one))
-            && self.setup.is_like(&other.setup)
+    /// Names the first thing by which programs could tell `copy` from this network namespace.
+    fn difference(&self, copy: &Self) -> Option<String> {
+        let count = self.devices.len().max(copy.devices.len());
+        let mut pairs = (0..count).map(|index| (self.devices.get(index), copy.devices.get(index)));
+        if let Some((own, copied)) =
+            pairs.find(|(own, copied)| own.map(Device::looks) != copied.map(Device::looks))
+        {
+            return own.or(copied).map(|device| {
+                format!("the settings of the device {}", device.name.escape_ascii())
+            });
+        }
+        // A namespace that another user namespace owns lacks some sysctls.
+        match self
+            .settings
+            .iter()
+            .find(|sysctl| !copy.settings.contains(sysctl))
+        {
+            Some((path, _)) => Some(format!("the sysctl {path}")),
+            None => self.setup.difference(&copy.setup),
+        }
     }
 }
 
-/// Captures the network namespace of a thread. Returns `None` if it cannot be recreated faithfully. If it
+/// Captures the network namespace of a thread. Fails if it cannot be recreated faithfully. If it
 /// `is_engines`, a container's engine configures it, and only its devices and sysctls are captured.
-pub(crate) fn describe(tid: u32, is_engines: bool) -> io::Result<Option<NamespaceImage>> {
+pub(crate) fn describe(tid: u32, is_engines: bool) -> Result<NamespaceImage, Cause> {
     /// The last state and image of each network namespace, by inode number. The state is usually unchanged at the
     /// freeze, so the cache shortens the downtime.
     static CACHE: Mutex<BTreeMap<u64, (NetnsState, NamespaceImage)>> = Mutex::new(BTreeMap::new());
@@ -85,28 +99,23 @@ pub(crate) fn describe(tid: u32, is_engines: bool) -> io::Result<Option<Namespac
     let network = setns::file(&tid.to_string(), CloneFlags::CLONE_NEWNET)?;
     let inode = network.metadata()?.ino();
     let inside = NetnsState::of(network.as_fd(), is_engines)?;
-    let devices = setns::outside(|| devices::describe(&inside.devices, network.as_fd()))?;
-    let Some(devices) = devices else {
-        return Ok(None);
-    };
+    let devices = setns::outside(|| devices::capture(&inside.devices, network.as_fd()))??;
     if is_engines {
-        return Ok(Some(inside.image(devices)));
+        return Ok(inside.image(devices));
     }
     let known = last().get(&inode).cloned();
     let is_same = |(found, image): &(NetnsState, NamespaceImage)| {
         *found == inside && image.devices == devices
     };
     if let Some((_, image)) = known.filter(is_same) {
-        return Ok(Some(image));
+        return Ok(image);
     }
     let image = image(&inside, devices)?;
-    if let Some(image) = &image {
-        let mut last = last();
-        if last.len() >= MAX_CACHED {
-            last.clear();
-        }
-        last.insert(inode, (inside, image.clone()));
+    let mut last = last();
+    if last.len() >= MAX_CACHED {
+        last.clear();
     }
+    last.insert(inode, (inside, image.clone()));
     Ok(image)
 }
 
@@ -124,22 +133,29 @@ pub(crate) fn of_rootless(tid: u32) -> io::Result<NamespaceImage> {
 
 /// Builds the image of a network namespace, then restores a trial copy and compares it, so that no uncaptured state is
 /// lost silently.
-fn image(inside: &NetnsState, devices: Vec<NetworkDevice>) -> io::Result<Option<NamespaceImage>> {
+fn image(inside: &NetnsState, devices: Vec<NetworkDevice>) -> Result<NamespaceImage, Cause> {
+    const REMEDY: &str = "undo that part of its configuration (nsenter --net --target PID), and repeat it after the migration";
     let image = inside.image(devices);
-    let (_, copy) = namespaces::prepare::network(&image, HostVethMode::Trial)?;
+    let failed = |error: io::Error| {
+        let text = match inside.setup.unsupported() {
+            Some(object) => format!("it has {object}, and a trial restore failed: {error}"),
+            None => format!("a trial restore failed: {error}"),
+        };
+        Cause::new(text, REMEDY)
+    };
+    let (_, copy) = namespaces::prepare::network(&image, HostVethMode::Trial).map_err(failed)?;
     let copy = NetnsState::of(copy.as_fd(), false)?;
-    let is_same = copy.looks_like(inside);
-    if !is_same {
-        tracing::debug!(
-            ?copy,
-            ?inside,
-            "a trial restore of the network namespace differs from the original"
-        );
-    }
-    Ok(is_same.then_some(image))
+    let Some(difference) = inside.difference(&copy) else {
+        return Ok(image);
+    };
+    tracing::debug!(?copy, ?inside, "a trial restore differs");
+    Err(Cause::new(
+        format!("a trial restore differs in {difference}"),
+        REMEDY,
+    ))
 }
 
 /// Captures the network namespace of a process. Returns `None` if that is not possible.
 pub fn network(pid: u32) -> Option<NamespaceImage> {
-    describe(pid, false).ok().flatten()
+    describe(pid, false).ok()
 }

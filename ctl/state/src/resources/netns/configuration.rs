@@ -140,6 +140,7 @@ const NEXTHOP_ATTRIBUTES: [u16; 6] = [
     libc::RTA_ENCAP_TYPE,
     libc::RTA_ENCAP,
 ];
+const QDISC: &str = "a qdisc";
 /// `USER_HZ`
 const USER_HZ: u32 = 100;
 /// How long to wait until all addresses are usable.
@@ -150,8 +151,8 @@ const READY_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct NetnsConfig {
     /// Objects that can be restored.
     pub images: Vec<NetlinkConfigImage>,
-    /// Objects that cannot be restored.
-    others: BTreeSet<Vec<u8>>,
+    /// Objects that cannot be restored, each with the name of its kind.
+    others: BTreeSet<(&'static str, Vec<u8>)>,
     /// Whether an address is still tentative.
     is_tentative: bool,
 }
@@ -159,8 +160,49 @@ pub struct NetnsConfig {
 impl NetnsConfig {
     /// Returns whether both configurations are equal, ignoring the dump order.
     pub fn is_like(&self, other: &Self) -> bool {
-        let images = |one: &Self| one.images.iter().cloned().collect::<BTreeSet<_>>();
-        images(self) == images(other) && self.others == other.others
+        self.difference(other).is_none()
+    }
+
+    /// Names an object that cannot be restored, other than the qdiscs that every namespace has.
+    pub(super) fn unsupported(&self) -> Option<&'static str> {
+        self.others
+            .iter()
+            .map(|(kind, _)| *kind)
+            .find(|kind| *kind != QDISC)
+    }
+
+    /// Names an object that only one of the two has.
+    pub(super) fn difference(&self, other: &Self) -> Option<String> {
+        let [own, theirs] = [self, other].map(|config| BTreeSet::from_iter(&config.images));
+        let image = own.symmetric_difference(&theirs).next();
+        let unsupported = self.others.symmetric_difference(&other.others).next();
+        unsupported
+            .map(|(kind, _)| (*kind).to_owned())
+            .or_else(|| image.map(|image| name_of(image)))
+    }
+}
+
+/// Names an object for messages.
+fn name_of(object: &NetlinkConfigImage) -> String {
+    let prefix = object.content.get(1).copied().unwrap_or(0);
+    let address = |kind: &Kind, wanted: u16| {
+        let all = attributes(object.content.get(kind.header..).unwrap_or_default());
+        let found = all.into_iter().find(|(name, _)| *name == wanted);
+        found
+            .and_then(|(_, bytes)| parse_address(bytes))
+            .map_or("?".to_owned(), |address| address.to_string())
+    };
+    match object.message {
+        libc::RTM_NEWADDR => format!(
+            "the address {}/{prefix}",
+            address(&ADDRESSES, libc::IFA_ADDRESS)
+        ),
+        libc::RTM_NEWROUTE if prefix == 0 => "a default route".to_owned(),
+        libc::RTM_NEWROUTE => format!("the route to {}/{prefix}", address(&ROUTES, libc::RTA_DST)),
+        libc::RTM_NEWNEIGH => format!("the neighbour {}", address(&NEIGHBOURS, libc::NDA_DST)),
+        libc::RTM_NEWRULE => "a routing rule".to_owned(),
+        RTM_NEWNEXTHOP => "a nexthop".to_owned(),
+        _ => "the nftables ruleset".to_owned(),
     }
 }
 
@@ -168,11 +210,13 @@ impl NetnsConfig {
 pub fn all() -> io::Result<NetnsConfig> {
     let (mut images, is_tentative) =
         dump_images(&[ADDRESSES, NEXTHOPS, ROUTES, NEIGHBOURS, RULES])?;
-    let mut others = others()?;
+    let mut others = BTreeSet::new();
+    let mut unsupported = |kind: &'static str, objects: Vec<Vec<u8>>| {
+        others.extend(objects.into_iter().map(|object| (kind, object)));
+    };
+    dump_unsupported(&mut unsupported)?;
     if is_loaded("nf_tables") {
-        let filters = nftables::all()?;
-        images.extend(filters.images);
-        others.extend(filters.others);
+        images.extend(nftables::dump_ruleset(unsupported)?);
     }
     Ok(NetnsConfig {
         images,
@@ -289,41 +333,62 @@ fn renumbered(all: &[NetlinkConfigImage], index: u32) -> Vec<NetlinkConfigImage>
     all
 }
 
-/// Dumps the objects that cannot be restored.
-fn others() -> io::Result<BTreeSet<Vec<u8>>> {
-    let mut found: BTreeSet<Vec<u8>> = BTreeSet::new();
+/// Passes each kind of object that cannot be restored to `found`, with its name.
+fn dump_unsupported(mut found: impl FnMut(&'static str, Vec<Vec<u8>>)) -> io::Result<()> {
     let qdiscs = dump(&QDISCS)?;
-    found.extend(qdiscs.iter().filter_map(|one| normalize(one, &QDISCS)));
-    // Proxy ARP and NDP entries.
+    found(
+        QDISC,
+        qdiscs
+            .iter()
+            .filter_map(|one| normalize(one, &QDISCS))
+            .collect(),
+    );
     let mut proxies = vec![0; NEIGHBOURS.header];
     if let Some(flags) = proxies.get_mut(10) {
         *flags = NTF_PROXY;
     }
-    found.extend(request(&NEIGHBOURS, proxies)?);
-    // Static bridge FDB entries (`bridge fdb add … static`).
+    found("a proxy ARP or NDP entry", request(&NEIGHBOURS, proxies)?);
+    // `bridge fdb add … static`
     let bridges = [&[libc::AF_BRIDGE as u8], &[0; NEIGHBOURS.header - 1][..]].concat();
     let places = request(&NEIGHBOURS, bridges)?.into_iter();
-    found.extend(places.filter(|one| one.get(8..10) == Some(&libc::NUD_NOARP.to_ne_bytes())));
+    found(
+        "a static bridge FDB entry",
+        places
+            .filter(|one| one.get(8..10) == Some(&libc::NUD_NOARP.to_ne_bytes()))
+            .collect(),
+    );
     if is_loaded("ip_set") {
         // `IPSET_ATTR_PROTOCOL`
         let version = attribute(1, &[7]);
         let content = [vec![0; IPSETS.header], version].concat();
-        found.extend(request(&IPSETS, content)?);
+        found("an ipset", request(&IPSETS, content)?);
     }
     // IPVS services follow a header of three lines.
     let ipvs = procfs::read_to_string(procfs::path::net("ip_vs"))
         .unless_gone()?
         .unwrap_or_default();
-    found.extend(ipvs.lines().skip(3).map(|line| line.as_bytes().to_vec()));
+    found(
+        "an IPVS service",
+        ipvs.lines()
+            .skip(3)
+            .map(|line| line.as_bytes().to_vec())
+            .collect(),
+    );
     if is_loaded("xfrm_user") {
-        found.extend(dump(&POLICIES)?);
-        found.extend(dump(&ASSOCIATIONS)?);
+        found("an IPsec policy", dump(&POLICIES)?);
+        found("an IPsec security association", dump(&ASSOCIATIONS)?);
     }
     for file in ["ip_tables_names", "ip6_tables_names", "arp_tables_names"] {
         let names = procfs::read(procfs::path::net(file)).unless_gone()?;
-        found.extend(names.filter(|names| !names.is_empty()));
+        found(
+            "an iptables-legacy table",
+            names
+                .into_iter()
+                .filter(|names| !names.is_empty())
+                .collect(),
+        );
     }
-    Ok(found)
+    Ok(())
 }
 
 fn dump(kind: &Kind) -> io::Result<Vec<Vec<u8>>> {
@@ -485,11 +550,16 @@ fn make_all(
             return Ok(());
         }
         let others = missing.iter().filter(|one| !is_kernel_route(one));
-        let made = others.map(|one| make(one, has_nexthops, &kernel));
-        let failed = made.filter_map(Result::err).last();
+        let errors =
+            others.filter_map(|object| Some((object, make(object, has_nexthops, &kernel).err()?)));
+        let errors: Vec<_> = errors.collect();
         if Instant::now() > end {
-            let late = || io::Error::other("an address did not become usable in time");
-            return Err(failed.unwrap_or_else(late));
+            // Later objects may depend on the first.
+            return Err(io::Error::other(match (errors.first(), missing.first()) {
+                (Some((object, error)), _) => format!("cannot create {}: {error}", name_of(object)),
+                (None, Some(object)) => format!("{} did not come back as it was", name_of(object)),
+                (None, None) => "an address did not become usable in time".to_owned(),
+            }));
         }
         thread::sleep(Duration::from_millis(2));
     }

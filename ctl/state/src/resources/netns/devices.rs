@@ -2,6 +2,7 @@
 //! Describes and creates the network devices of a private network namespace, and connects them to the host's bridges
 //! and interfaces.
 
+use crate::engine::cause::Cause;
 use crate::image::netns::device_name;
 use libc::RTM_GETNSID;
 use linux_raw_sys::netlink;
@@ -99,6 +100,11 @@ const PORT_DEFAULTS: [(u16, u8); 14] = [
 ];
 /// How long to wait for a device to report `IFF_RUNNING`.
 const UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Remedies for devices that cannot be restored.
+const REPLACE: &str =
+    "remove the device, or replace it by a veth to a bridge of the host, a macvlan or a tun device";
+const DELETE_QDISC: &str =
+    "delete the qdisc (tc qdisc del dev NAME root), and add it again after the migration";
 
 /// A network device as reported by `RTM_GETLINK`.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -250,13 +256,26 @@ impl Device {
             procfs::read(procfs::path::sysctl("net/core/default_qdisc")).unwrap_or_default();
         let qdiscs = [defaults.trim_ascii(), b"pfifo_fast", b"noqueue", b"noop"];
         let is_free = self.master.is_none() && qdiscs.contains(&self.qdisc.as_slice());
-        self.described(0).filter(|_| is_free)
+        self.described(0).ok().filter(|_| is_free)
+    }
+
+    fn refused(&self, text: &str, remedy: &'static str) -> Cause {
+        Cause::new(
+            format!("its device {} {text}", self.name.escape_ascii()),
+            remedy,
+        )
+    }
+
+    fn require_no_master(&self) -> Result<(), Cause> {
+        self.master.map_or(Ok(()), |_| {
+            Err(self.refused("is a bridge port", "detach it (ip link set NAME nomaster)"))
+        })
     }
 
     /// Describes the properties common to all device kinds, adding `flags`.
-    fn described(&self, flags: u32) -> Option<NetworkDevice> {
+    fn described(&self, flags: u32) -> io::Result<NetworkDevice> {
         let is_up = if self.is_up() { DEVICE_UP } else { 0 };
-        Some(NetworkDevice {
+        Ok(NetworkDevice {
             index: self.index.into(),
             flags: (is_up | flags).into(),
             mtu: self.mtu.into(),
@@ -308,10 +327,12 @@ fn nsid_of(network: BorrowedFd<'_>) -> io::Result<Option<u32>> {
     Ok(found.map(|(_, payload)| number(payload)).next())
 }
 
-fn padded<const SIZE: usize>(bytes: &[u8]) -> Option<[u8; SIZE]> {
+fn padded<const SIZE: usize>(bytes: &[u8]) -> io::Result<[u8; SIZE]> {
     let mut all = [0; SIZE];
-    all.get_mut(..bytes.len())?.copy_from_slice(bytes);
-    Some(all)
+    all.get_mut(..bytes.len())
+        .ok_or(io::ErrorKind::InvalidData)?
+        .copy_from_slice(bytes);
+    Ok(all)
 }
 
 /// Describes the devices `there` of the namespace `network`, taking the calling thread's namespace as the host. Returns
@@ -320,63 +341,121 @@ pub fn describe(
     there: &[Device],
     network: BorrowedFd<'_>,
 ) -> io::Result<Option<Vec<NetworkDevice>>> {
+    Ok(capture(there, network)?.ok())
+}
+
+/// Like [`describe`], with the cause.
+pub(crate) fn capture(
+    there: &[Device],
+    network: BorrowedFd<'_>,
+) -> io::Result<Result<Vec<NetworkDevice>, Cause>> {
     let own = there.iter().filter(|one| !one.is_loopback());
     let own: Vec<&Device> = own.collect();
     if own.is_empty() {
-        return Ok(Some(Vec::new()));
+        return Ok(Ok(Vec::new()));
     }
     let (here, number) = (all()?, nsid_of(network)?);
     let host = setns::file("thread-self", CloneFlags::CLONE_NEWNET)?;
     let host = setns::within(network, || nsid_of(host.as_fd()))?;
     let switches = switches(&here)?;
-    let of = |one: &&Device| {
-        if one.kind == b"tun" {
-            let own = one.as_own()?;
-            return Some(NetworkDevice {
-                flags: (own.flags.get() | DEVICE_TUN).into(),
-                mode: (one.mode as u16).into(),
-                ..own
-            });
+    let of = |device: &&Device| match device.kind.as_slice() {
+        b"tun" => tun_or_tap(device),
+        b"bridge" => Ok(device.described(DEVICE_BRIDGE)?),
+        b"macvlan" => {
+            let is_below =
+                |other: &&Device| Some(other.index) == device.link && device.network == host;
+            macvlan(device, here.iter().find(is_below))
         }
-        if one.kind == b"bridge" {
-            return one.described(DEVICE_BRIDGE);
-        }
-        if one.kind == b"macvlan" {
-            let is_below = |other: &&Device| Some(other.index) == one.link && one.network == host;
-            return macvlan(one, here.iter().find(is_below)?);
-        }
-        let peer = peer_of(one, &here, number)?;
-        let is_bridge =
-            |other: &&Device| Some(other.index) == peer.master && other.kind == b"bridge";
-        let bridge = here.iter().find(is_bridge)?;
-        // veth peers and the tap devices of virtual machines are local to this host too.
-        let is_uplink = |other: &Device| {
-            other.master == Some(bridge.index) && !LOCAL.contains(&other.kind.as_slice())
-        };
-        let is_open = here.iter().any(is_uplink);
-        let is_plain =
-            peer.is_plain && peer.qdisc == b"noqueue" && switches.contains(&bridge.index);
-        if !is_plain || one.kind != b"veth" || one.address.len() != 6 {
-            return None;
-        }
-        Some(NetworkDevice {
-            peer: padded(&peer.name)?,
-            bridge: padded(&bridge.name)?,
-            ..one.described(if is_open { 0 } else { DEVICE_CLOSED })?
-        })
+        b"veth" => veth(device, peer_of(device, &here, number), &here, &switches),
+        b"" => Err(device.refused("is a hardware device", REPLACE)),
+        kind => Err(device.refused(&format!("is of the type {}", kind.escape_ascii()), REPLACE)),
     };
     Ok(own.iter().map(of).collect())
 }
 
-/// Describes a `macvlan` whose lower device is the host interface `below`.
-fn macvlan(one: &Device, below: &Device) -> Option<NetworkDevice> {
-    if !MACVLAN_MODES.contains(&one.mode) || one.master.is_some() {
-        return None;
+fn tun_or_tap(device: &Device) -> Result<NetworkDevice, Cause> {
+    device.require_no_master()?;
+    let own = device.as_own().ok_or_else(|| {
+        device.refused(
+            &format!("has the qdisc {}", device.qdisc.escape_ascii()),
+            DELETE_QDISC,
+        )
+    })?;
+    Ok(NetworkDevice {
+        flags: (own.flags.get() | DEVICE_TUN).into(),
+        mode: (device.mode as u16).into(),
+        ..own
+    })
+}
+
+/// Describes a veth whose `peer` is among the host's devices `here`, and a port of one of the `switches`.
+fn veth(
+    device: &Device,
+    peer: Option<&Device>,
+    here: &[Device],
+    switches: &[u32],
+) -> Result<NetworkDevice, Cause> {
+    let peer = peer.ok_or_else(|| {
+        device.refused("has no veth peer in the host's network namespace", REPLACE)
+    })?;
+    let refused = |text: &str, remedy| {
+        device.refused(
+            &format!("has the veth peer {}, {text}", peer.name.escape_ascii()),
+            remedy,
+        )
+    };
+    let is_bridge = |other: &&Device| Some(other.index) == peer.master && other.kind == b"bridge";
+    let Some(bridge) = here.iter().find(is_bridge) else {
+        return Err(refused(
+            "which is in no bridge",
+            "attach the peer to a bridge that both hosts have",
+        ));
+    };
+    if !peer.is_plain {
+        return Err(refused(
+            "which has bridge port options",
+            "reset them to the defaults (bridge -d link show, bridge link set)",
+        ));
     }
-    Some(NetworkDevice {
+    if peer.qdisc != b"noqueue" {
+        return Err(match peer.qdisc.as_slice() {
+            b"noop" => refused("which is down", "set it up (ip link set PEER up)"),
+            _ => refused("which has a qdisc", DELETE_QDISC),
+        });
+    }
+    if !switches.contains(&bridge.index) {
+        return Err(refused(
+            "whose bridge uses STP or VLANs",
+            "attach the peer to a bridge without them",
+        ));
+    }
+    // veth peers and the tap devices of virtual machines are local to this host too.
+    let is_uplink = |other: &Device| {
+        other.master == Some(bridge.index) && !LOCAL.contains(&other.kind.as_slice())
+    };
+    let is_open = here.iter().any(is_uplink);
+    Ok(NetworkDevice {
+        peer: padded(&peer.name)?,
+        bridge: padded(&bridge.name)?,
+        ..device.described(if is_open { 0 } else { DEVICE_CLOSED })?
+    })
+}
+
+/// Describes a `macvlan` whose lower device is the host interface `below`.
+fn macvlan(device: &Device, below: Option<&Device>) -> Result<NetworkDevice, Cause> {
+    let below =
+        below.ok_or_else(|| device.refused("is a macvlan on no interface of the host", REPLACE))?;
+    if !MACVLAN_MODES.contains(&device.mode) {
+        return Err(device.refused(
+            "is a macvlan in an unsupported mode",
+            "use the mode bridge, private or vepa",
+        ));
+    }
+    device.require_no_master()?;
+    Ok(NetworkDevice {
         bridge: padded(&below.name)?,
-        mode: (one.mode as u16).into(),
-        ..one.described(DEVICE_MACVLAN)?
+        mode: (device.mode as u16).into(),
+        ..device.described(DEVICE_MACVLAN)?
     })
 }
 

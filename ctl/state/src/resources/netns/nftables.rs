@@ -239,11 +239,20 @@ pub fn owners() -> io::Result<Vec<u32>> {
 
 /// Dumps the ruleset of the calling thread's network namespace.
 pub fn all() -> io::Result<NftRuleset> {
+    let mut others = Vec::new();
+    let images = dump_ruleset(|_, objects| others.extend(objects))?;
+    Ok(NftRuleset { images, others })
+}
+
+/// Returns the objects that can be restored, and passes each kind of the others to `unsupported`, with its name.
+pub(super) fn dump_ruleset(
+    mut unsupported: impl FnMut(&'static str, Vec<Vec<u8>>),
+) -> io::Result<Vec<NetlinkConfigImage>> {
     /// `NFTA_CHAIN_TYPE`, `NFTA_CHAIN_FLAGS`, and in these `NFT_CHAIN_BINDING`
     const TYPE: u16 = 7;
     const FLAGS: u16 = 10;
     const BOUND: u16 = 4;
-    let mut found = NftRuleset::default();
+    let mut found = Vec::new();
     let tables = dump_all(&TABLES)?;
     if tables.is_empty() {
         return Ok(found);
@@ -251,12 +260,16 @@ pub fn all() -> io::Result<NftRuleset> {
     let (sets, chains) = (dump_all(&SETS)?, dump_all(&CHAINS)?);
     let is_bound = |one: &&Vec<u8>| find(one, FLAGS).map_or(0, word) & u32::from(BOUND) != 0;
     let has_owner = |one: &&Vec<u8>| find(one, OWNER).is_some();
-    found
-        .others
-        .extend(tables.iter().filter(has_owner).cloned());
-    found.others.extend(chains.iter().filter(is_bound).cloned());
+    unsupported(
+        "an nftables table that a process owns",
+        tables.iter().filter(has_owner).cloned().collect(),
+    );
+    unsupported(
+        "an anonymous nftables chain",
+        chains.iter().filter(is_bound).cloned().collect(),
+    );
     if chains.iter().any(|one| find(one, TYPE) == Some(b"nat\0")) {
-        found.others.extend(nat_entries()?);
+        unsupported("a conntrack entry with NAT", nat_entries()?);
     }
     let elements: io::Result<Vec<_>> = sets.iter().map(|set| elements(set)).collect();
     let all = [
@@ -269,13 +282,11 @@ pub fn all() -> io::Result<NftRuleset> {
         dump_all(&RULES)?,
     ];
     for (message, all) in NFTABLES_MESSAGES.into_iter().zip(all) {
-        found
-            .images
-            .extend(all.into_iter().map(|content| NetlinkConfigImage {
-                message,
-                content,
-                lifetime: Lifetime::EVER,
-            }));
+        found.extend(all.into_iter().map(|content| NetlinkConfigImage {
+            message,
+            content,
+            lifetime: Lifetime::EVER,
+        }));
     }
     Ok(found)
 }
