@@ -182,13 +182,22 @@ fn own_pids(cluster: &Cluster) -> Result<()> {
 }
 
 fn altered_network(cluster: &Cluster) -> Result<()> {
-    const CHANGES: [[&str; 2]; 3] = [
-        ["tc qdisc add dev lo root pfifo", "tc qdisc del dev lo root"],
+    const CHANGES: [[&str; 3]; 3] = [
+        [
+            "tc qdisc add dev lo root pfifo",
+            "tc qdisc del dev lo root",
+            "differs in a qdisc",
+        ],
         [
             "nft 'table inet own { chain in { jump { accept; }; }; }'",
             "nft delete table inet own",
+            "an anonymous nftables chain",
         ],
-        ["ip link add two type dummy", "ip link del two"],
+        [
+            "ip link add two type dummy",
+            "ip link del two",
+            "its device two is of the type dummy",
+        ],
     ];
     let agents = agents(cluster)?;
     let node1 = cluster.guest(0);
@@ -199,9 +208,11 @@ fn altered_network(cluster: &Cluster) -> Result<()> {
         guest.run_ok(&inside)
     };
     inside(node1, "ip link set lo up")?;
-    for [change, back] in CHANGES {
+    for [change, back, cause] in CHANGES {
         inside(node1, change)?;
         refuses(&agents, workload.pid, "network-namespace").context(change)?;
+        let told = agents.pmigctl(0, &format!("explain {}", workload.pid))?;
+        ensure!(told.text().matches(cause).count() == 1, "{cause}: {told}");
         inside(node1, back)?;
     }
     inside(node1, "ip route add unreachable 192.0.2.0/24")?;

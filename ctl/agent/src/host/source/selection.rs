@@ -21,6 +21,7 @@ use pmig_runtime::container::supervisor;
 use pmig_runtime::runtime::Supervised;
 use pmig_runtime::runtime::RUNTIMES;
 use pmig_runtime::systemd::image::ServiceImage;
+use pmig_state::admission::causes::NamespaceCauses;
 use pmig_state::error::CaptureError;
 use pmig_state::files::trees;
 use pmig_state::image::capture_mode::CaptureMode;
@@ -121,6 +122,7 @@ impl HostMachine {
         let (mut is_odd, mut unsupported) = (matches!(tree, Some(Err(_))), None);
         let (mut copies, options) = (plan.copies, &plan.options);
         let mut leaving = None;
+        let mut causes = NamespaceCauses::default();
         let mut selector = Selector {
             machine: self,
             kernel: None,
@@ -179,6 +181,7 @@ impl HostMachine {
             accounts::capture::describe(&mut tree)
                 .map_err(pmig_proto::system_error("the accounts"))?;
             records = tree.to_records();
+            causes = NamespaceCauses::of(&tree);
             leaving = container.filter(|_| !options.is_checkpoint);
         }
         drop(still);
@@ -190,6 +193,7 @@ impl HostMachine {
             )?);
         }
         let mut obstacles = self.judge(&records, false)?;
+        causes.explain(&mut obstacles);
         obstacles.extend(selector.found.iter().map(Found::report));
         // What is refused may be described in part. The destination would take such records for a protocol error.
         if obstacles.iter().any(ObstacleReport::refuses) && Tree::from_records(&records).is_err() {
