@@ -53,6 +53,19 @@ fn explain_names_what_is_never_moved() {
 }
 
 #[test]
+fn explain_has_the_key_command_once() {
+    let own = std::process::id().to_string();
+    let assert = pmigctl(&["explain", "--json", &own]).assert().code(5);
+    let text = String::from_utf8_lossy(&assert.get_output().stdout);
+    assert_eq!(text.matches("\"command\":").count(), 1, "{text}");
+    let document: Value = serde_json::from_str(&text).expect("one JSON document");
+    assert_eq!(
+        document["command"],
+        std::env::args().collect::<Vec<_>>().join(" ")
+    );
+}
+
+#[test]
 fn explain_for_people_shows_code_words_and_hint() {
     let assert = pmigctl(&["explain", "1"]).assert().code(5);
     let text = String::from_utf8_lossy(&assert.get_output().stdout).into_owned();

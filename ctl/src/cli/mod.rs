@@ -11,6 +11,7 @@ mod names;
 pub(crate) mod obstacles;
 pub(crate) mod output;
 pub(crate) mod progress;
+mod remedies;
 pub(crate) mod set_aside;
 
 pub use checkpoint::CheckpointArgs;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Output formats: text, or JSON with a schema number. Results go to stdout, everything else to stderr.
 
+use crate::cli::obstacles::refusals;
 use crate::cli::obstacles::write_obstacles;
 use pmig_proto::Failure;
 use serde::Serialize;
@@ -60,10 +61,19 @@ pub fn print_failure(command: &str, failure: &Failure, json: bool) -> io::Result
     write_obstacles(&mut out, &failure.obstacles, &[])
 }
 
-/// Returns the failure's message without the refusal, which is listed below it.
-fn headline(failure: &Failure) -> &str {
-    let message = failure.message.as_str();
-    let first = failure.obstacles.iter().find(|one| one.refuses());
-    let rest = first.and_then(|one| message.strip_suffix(&format!(": {}", one.message)));
-    rest.unwrap_or(message)
+/// Returns the failure's message as it stands above its refusals: it does not repeat one, and it counts causes.
+pub(crate) fn headline(failure: &Failure) -> String {
+    let (message, causes) = (failure.message.as_str(), refusals(&failure.obstacles));
+    let counted = message
+        .strip_suffix(" obstacles")
+        .and_then(|rest| rest.rsplit_once(": "));
+    match (counted, causes.as_slice()) {
+        (_, []) => message.to_owned(),
+        (Some((start, _)), [_]) => start.to_owned(),
+        (Some((start, _)), _) => format!("{start}: {} obstacles", causes.len()),
+        (None, [cause, ..]) => {
+            let start = message.strip_suffix(&format!(": {}", cause.first.message));
+            start.unwrap_or(message).to_owned()
+        }
+    }
 }

@@ -42,6 +42,7 @@ use std::io::Write;
 struct Explanation {
     pid: u32,
     name: String,
+    #[serde(skip)]
     command: String,
     resident_bytes: u64,
     movable: bool,
@@ -106,7 +107,8 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
         (false, false) => ExitStatus::NotMovable,
     };
     if context.json {
-        output::print_json("explain", &explanation)?;
+        // Scripts read the process's command line from `command`, where other documents have the verb.
+        output::print_json(&explanation.command, &explanation)?;
     } else {
         print(&explanation)?;
     }
@@ -194,12 +196,7 @@ fn collect_obstacles(
 
 fn print(explanation: &Explanation) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    let refusals = explanation
-        .obstacles
-        .iter()
-        .filter(|obstacle| obstacle.refuses())
-        .count();
-    let verdict = match refusals {
+    let verdict = match cli::obstacles::refusals(&explanation.obstacles).len() {
         0 if !explanation.movable => "no host can take it".to_owned(),
         0 => "can be moved".to_owned(),
         1 => "cannot be moved: 1 obstacle".to_owned(),

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl undrain`
 
+use crate::cli::obstacles;
 use crate::cli::output;
 use crate::cmd::context::Context;
 use anyhow::Context as _;
@@ -50,10 +51,11 @@ fn print(was_drained: bool, recalled: &[Recalled]) -> io::Result<()> {
                 writeln!(
                     out,
                     "{pid} stays on {host}: {} [{}]",
-                    failure.message, failure.code
+                    output::headline(failure),
+                    failure.code
                 )?;
-                for one in failure.obstacles.iter().filter(|one| one.refuses()) {
-                    writeln!(out, "  {} [{}]", one.message, one.code)?;
+                for refusal in obstacles::refusals(&failure.obstacles) {
+                    refusal.write(&mut out)?;
                 }
             }
         }
