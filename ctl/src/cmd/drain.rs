@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl drain`
 
+use crate::cli::obstacles;
 use crate::cli::output;
 use crate::cli::DrainArgs;
 use crate::cmd::context::Context;
@@ -396,18 +397,16 @@ fn rows(item: &Item) -> Vec<Vec<String>> {
         table::shortened(name, 48),
         detail,
     ]];
-    for obstacle in item.obstacles.iter().filter(|obstacle| obstacle.refuses()) {
+    for refusal in obstacles::refusals(&item.obstacles) {
         rows.push(vec![
             String::new(),
             String::new(),
             String::new(),
-            format!("→ {}", obstacle.code),
-            obstacle.message.clone(),
+            format!("→ {}", refusal.first.code),
+            refusal.first.message.clone(),
         ]);
-        if !obstacle.hint.is_empty() {
-            let mut remedy = vec![String::new(); 4];
-            remedy.push(format!("→ {}", obstacle.hint));
-            rows.push(remedy);
+        for line in refusal.details {
+            rows.push([vec![String::new(); 4], vec![line]].concat());
         }
     }
     rows
