@@ -154,10 +154,11 @@ impl HostParked {
                 return Ok(false);
             }
         };
-        match deputy.start() {
-            // Its relay removes it.
-            Ok(()) => self.supervisor.left_container = None,
-            Err(error) => tracing::error!(%error, "the client of a container cannot stay attached"),
+        // Its relay removes it. Without one it stays, since a supervisor may restart a client that ends.
+        self.supervisor.left_container = None;
+        if let Err(error) = deputy.start() {
+            let text = format!("the client of the container may be cut off, and waits until the container is removed on this host: {error}");
+            self.ties.report(self.pid, &[text]);
         }
         Ok(true)
     }

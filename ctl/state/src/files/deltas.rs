@@ -78,7 +78,7 @@ pub struct Deltas {
     /// The trackers of tmpfs files, and the sizes that were sent, by path.
     logs: HashMap<Vec<u8>, (ShmemLog, u64)>,
     /// Why files were not sent before the freeze, by path.
-    unsent: HashMap<Vec<u8>, io::Error>,
+    unsent: HashMap<Vec<u8>, String>,
 }
 
 /// A file whose missing blocks are to be sent.
@@ -154,7 +154,7 @@ impl Deltas {
             {
                 Ok(status) => status,
                 Err(error) => {
-                    self.unsent.insert(of.path.clone(), error);
+                    self.unsent.insert(of.path.clone(), error.to_string());
                     continue;
                 }
             };
@@ -193,13 +193,14 @@ impl Deltas {
         let untracked = self
             .logs
             .iter()
-            .filter_map(|(path, (log, _))| Some((path, log.failure.get()?)));
+            .filter_map(|(path, (log, _))| Some((path, log.failure.get()?.to_string())));
         let mut causes = BTreeMap::<String, BTreeSet<_>>::new();
-        for (path, error) in untracked.chain(&self.unsent) {
-            causes
-                .entry(error.to_string())
-                .or_default()
-                .insert(path_of(path));
+        let unsent = self
+            .unsent
+            .iter()
+            .map(|(path, cause)| (path, cause.clone()));
+        for (path, cause) in untracked.chain(unsent) {
+            causes.entry(cause).or_default().insert(path_of(path));
         }
         let note = |(cause, paths): (String, BTreeSet<&Path>)| {
             let others = if paths.len() > 1 {

@@ -105,7 +105,7 @@ impl HostDestination {
             io::Error::other(match (&tree.guest, &tree.homefs.image) {
                 (Some(_), _) => "it comes from a peer that is restricted to users",
                 (_, Some(image)) if image.has_locked => {
-                    "the file server holds a lock for it on a network file system"
+                    "the file server holds a lock for it on a network file system, or with a module that needs reloading"
                 }
                 _ => "it has mounts of its own",
             })

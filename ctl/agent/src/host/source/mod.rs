@@ -72,6 +72,8 @@ const BATCH_BYTES: u64 = 32 * 1024 * 1024;
 #[derive(Debug)]
 pub(crate) struct HostSource {
     machine: HostMachine,
+    /// The file server, if this host becomes their home node. It may hold their locks, so it is dropped before they thaw.
+    export: Option<Export>,
     frozen: Frozen,
     pub(crate) plan: Plan,
     /// The surveyed processes.
@@ -90,8 +92,6 @@ pub(crate) struct HostSource {
     departure: Departure,
     /// What they leave on this host.
     ties: Option<SourceTies>,
-    /// The file server, if this host becomes their home node.
-    export: Option<Export>,
     /// Reads their files, if they go into a checkpoint.
     saver: Option<FileSaver>,
     /// Whether the processes end on this host.

@@ -111,7 +111,11 @@ fn judge(
     if !all.iter().any(ObstacleReport::refuses) {
         all.extend(unreachable.flatten());
     }
-    all.extend(earlier_peer::obstacles(&hello.agent, Role::Destination, &survey.records));
+    all.extend(earlier_peer::obstacles(
+        &hello.agent,
+        Role::Destination,
+        &survey.records,
+    ));
     Ok((allowance, all))
 }
 
