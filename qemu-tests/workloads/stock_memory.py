@@ -103,9 +103,11 @@ def assert_precopied(report: dict) -> None:
 def dropped_bits() -> None:
     """KSM runs only in the middle of the first round, after the pages have been sent."""
     job = Job("idle 12")
-    with swap(0):
+    with swap(0), ExitStack() as stack:
         with slow_precopy(job, 3) as migration, setting(0, f"{KSM}/run", 1):
             job.request("USR2")
+            # khugepaged scans once more now. A later burst would leave its pages for the freeze.
+            stack.enter_context(setting(0, f"{KHUGEPAGED}/scan_sleep_millisecs", 3600000))
         report = job.arrive(migration.communicate(timeout=PATIENCE)[0])
     assert_precopied(report)
     assert frozen_mib(report) < 1, report

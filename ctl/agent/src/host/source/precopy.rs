@@ -17,6 +17,7 @@ use pmig_state::image::process::Image;
 use pmig_state::memory::digests::skip_unchanged_pages;
 use pmig_state::memory::precopy::failures::limitation;
 use pmig_state::memory::precopy::order::Order;
+use pmig_state::memory::precopy::rounds::collapsed_bytes;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_state::memory::shmem::send::PrecopyShmem;
 use pmig_sys::kernel::PageTotals;
@@ -104,7 +105,7 @@ impl HostSource {
         } else {
             self.memory.failures.add_untracked_writes(&self.survey);
         }
-        let mut last = u64::MAX;
+        let (mut last, mut collapsed) = (u64::MAX, 0);
         for number in 1..=MAX_ROUNDS {
             if number > 1 && !self.checkpoint(rounds.deadline)? {
                 break;
@@ -123,8 +124,14 @@ impl HostSource {
                 .unzip();
             let shared: u64 = shared.into_iter().sum();
             let bytes = bytes_of(&all) + shared;
+            // khugepaged works in bursts, so it counts only if it has come in two rounds in a row.
+            let written =
+                match std::mem::replace(&mut collapsed, collapsed_bytes(&self.memory.tracked)) {
+                    0 => bytes.saturating_sub(collapsed),
+                    _ => bytes,
+                };
             // The rounds do not converge: this one would leave about as much dirty as the last.
-            if bytes > last / 4 * 3 && bytes >= CONVERGED_BYTES {
+            if written > last / 4 * 3 && bytes >= CONVERGED_BYTES {
                 if !rounds.slows_down || state.throttle_level == MAX_THROTTLE {
                     let unsent = self.memory.tracked.iter_mut().zip(&all);
                     unsent.for_each(|(one, (_, pages))| one.forget(pages));

@@ -79,6 +79,8 @@ pub(crate) struct DirtyLog {
     /// The transparent huge pages that were split, and the others.
     split: Vec<Range<u64>>,
     whole: Vec<Range<u64>>,
+    /// How much of the former khugepaged has collapsed in the last round.
+    pub(crate) collapsed_bytes: u64,
     /// The anonymous VMAs at the last clear.
     mappings: Vec<Range<u64>>,
     /// The pages that it may have left writable.
@@ -119,6 +121,7 @@ impl DirtyLog {
             tracker,
             split: Vec::new(),
             whole: ranges::join(whole),
+            collapsed_bytes: 0,
             mappings,
             faulting: faulting_pages(&unprotected)?,
             unprotected,
@@ -173,9 +176,9 @@ impl DirtyLog {
         mappings: Vec<Range<u64>>,
         clean: &[Range<u64>],
     ) -> io::Result<()> {
-        self.split(ranges::join(
-            [self.hot_huge_pages()?, self.collapsed()?].concat(),
-        ))?;
+        let collapsed = self.collapsed()?;
+        self.collapsed_bytes = ranges::bytes(&collapsed);
+        self.split(ranges::join([self.hot_huge_pages()?, collapsed].concat()))?;
         self.mappings = mappings;
         self.clear(clean)
     }

@@ -348,6 +348,12 @@ impl Drop for PrecopyProcess {
     }
 }
 
+/// Returns how much memory khugepaged has made dirty in the last round. Later kernels than 6.12 collapse write-protected pages too.
+pub fn collapsed_bytes(all: &[PrecopyProcess]) -> u64 {
+    let logs = all.iter().filter_map(|process| process.log.as_ref());
+    logs.map(|log| log.collapsed_bytes).sum()
+}
+
 /// Returns the valid pages of the frozen processes in `tree`, by host PID. Adds the errors of all rounds to `failures`.
 pub fn clean_pages(
     all: &[PrecopyProcess],
