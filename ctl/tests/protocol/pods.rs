@@ -7,6 +7,7 @@ use pmig_agent::journal::Journal;
 use pmig_core::commit::State;
 use pmig_net::transport::memory::Network;
 use pmig_proto::Decision;
+use pmig_proto::FailureCode;
 use pmig_proto::Owner;
 
 const POD: [u32; 3] = [50, 51, 52];
@@ -109,6 +110,13 @@ fn an_administrator_gives_back_what_can_never_be_thawed() {
         Owner::Unknown
     );
     wait_until("all are in doubt", || in_doubt(&b).len() == 3);
+    for decision in [Decision::RunHere, Decision::KillHere] {
+        let refusal = a
+            .agent
+            .resolve(&in_doubt(&a)[0], decision)
+            .expect_err("the destination has not given up");
+        assert_eq!(refusal.code, FailureCode::NotResolvable);
+    }
     b.agent
         .resolve(&in_doubt(&b)[0], Decision::KillHere)
         .expect("resolved");

@@ -114,10 +114,11 @@ impl Doubt {
             }
         }
         self.note(agent, State::Running)?;
-        agent.thaw_barrier.leave(self.migration);
         if let Err(failure) = self.thaw() {
             if has_siblings {
                 self.is_stuck = true;
+                // After a reboot `running` would make the source kill the only copy.
+                self.note(agent, State::Ready)?;
                 return Err(in_doubt(format!(
                     "its pod runs on the destination, where its thaw is retried until `pmigctl resolve` kills that copy: {failure}"
                 )));
@@ -127,6 +128,7 @@ impl Doubt {
             self.last_error = failure.message;
             return self.give_up_here(agent);
         }
+        agent.thaw_barrier.leave(self.migration);
         if let Some(supply) = self.parked.take().and_then(|parked| parked.postcopy()) {
             agent.postcopy_table.add(self.migration, supply);
         }

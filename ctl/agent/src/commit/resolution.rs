@@ -15,6 +15,7 @@ use crate::siblings;
 use pmig_core::commit;
 use pmig_core::commit::Answer;
 use pmig_core::commit::Deed;
+use pmig_core::commit::State;
 use pmig_core::commit::Vessel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
@@ -99,8 +100,20 @@ fn attempt(
         let doubt = lock(shared);
         (doubt.migration, doubt.entry.clone())
     };
-    // Unlocked: the peer may be querying this host about the same migration.
-    let asked = ask(migration, &entry);
+    let is_running_sibling = |(id, state): &(MigrationId, State)| {
+        *id != migration && matches!(state, State::Running | State::Released)
+    };
+    let asked = match agent
+        .journal
+        .group(migration, &entry)
+        .iter()
+        .any(is_running_sibling)
+    {
+        // The source has committed all of them at once.
+        true if entry.role == Role::Destination => Ok((Answer::Committed, None)),
+        // Unlocked: the peer may be querying this host about the same migration.
+        _ => ask(migration, &entry),
+    };
     let mut doubt = lock(shared);
     if doubt.outcome.is_some() || agent.is_ended() {
         return;
@@ -187,8 +200,14 @@ pub(crate) fn answer(agent: &Agent, query: &Query) -> Result<Answer, Failure> {
             if let Some(doubt) = agent.doubts.get(query.migration, Role::Destination) {
                 let mut doubt = lock(&doubt);
                 if doubt.outcome.is_none() {
-                    let outcome = doubt.run_here(agent, Duration::ZERO)?;
-                    agent.doubts.settled(&mut doubt, outcome);
+                    match doubt.run_here(agent, Duration::ZERO) {
+                        // `resolve` takes a peer that fails to answer for unreachable.
+                        Err(failure) if failure.code == FailureCode::InDoubt => {
+                            doubt.last_error = failure.message;
+                            return Ok(Answer::Undecided);
+                        }
+                        outcome => agent.doubts.settled(&mut doubt, outcome?),
+                    }
                 }
             }
             // The order matters: a copy that is no longer parked was journaled as running or aborted before.
