@@ -2,7 +2,6 @@
 
 //! Captures io_uring instances: their setup, queue positions, registered resources and memory.
 
-use crate::kx::file::FileRef;
 use crate::kx::prelude::*;
 use crate::kx::ring;
 use crate::kx::ring::Facts;
