@@ -43,6 +43,7 @@ pub fn obstacles(
             if found.is_empty()
                 && protects_clients
                 && !container.is_attached
+                && container.unit.is_none()
                 && engine.is_awaited(container, monitor)?
             {
                 found.push(Found::new(&source::CONTAINER_AWAITED, &container.name));

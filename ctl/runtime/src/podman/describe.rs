@@ -12,6 +12,7 @@ use crate::container::oci;
 use crate::container::volumes;
 use crate::podman::cli::Podman;
 use crate::podman::container;
+use crate::podman::foreground;
 use crate::podman::pod::Pod;
 use crate::podman::rootless;
 use crate::podman::unit;
@@ -110,8 +111,12 @@ impl Podman {
             volumes,
             log: None,
         };
-        container.image.is_attached =
-            container.image.unit.is_none() && self.is_awaited(&container.image, monitor)?;
+        // A relay attaches, and conmon closes stdin when that ends. A client that only waits must not cause that.
+        container.image.is_attached = container.image.unit.is_none()
+            && match own["Config"]["OpenStdin"] == true {
+                true => foreground::has_client(monitor)?,
+                false => self.is_awaited(&container.image, monitor)?,
+            };
         Ok(container)
     }
 

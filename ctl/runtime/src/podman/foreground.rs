@@ -37,6 +37,13 @@ use std::thread;
 const STDERR: u8 = 3;
 /// The largest packet: that byte and `STDIO_BUF_SIZE`, and room to spare.
 const PACKET: usize = 64 << 10;
+/// podman's default, spelled so that pmig's own `podman wait` is not taken for a client.
+const WATCH_MARK: &str = "--interval=250000us";
+
+/// Returns whether a client is connected to this conmon.
+pub(super) fn has_client(monitor: u32) -> io::Result<bool> {
+    Ok(!clients::peers(monitor, "/attach")?.is_empty())
+}
 
 impl Podman {
     /// Runs `work` as its user with the bundle of a container, which has conmon's files.
@@ -66,7 +73,10 @@ impl Foreground for Podman {
     fn waiters(&self, container: &ContainerImage, monitor: u32) -> io::Result<Vec<u32>> {
         let mut all = clients::peers(monitor, "/attach")?;
         for command in CommandLine::all()? {
-            if command.is_of("podman") && command.names(&container.id, &container.name) {
+            if command.is_of("podman")
+                && command.names(&container.id, &container.name)
+                && !command.words.iter().any(|word| word == WATCH_MARK)
+            {
                 // Each user has his own names.
                 let task = fs::metadata(procfs::path::task(command.pid)).unless_gone()?;
                 all.extend(
@@ -139,7 +149,7 @@ impl Foreground for Podman {
 
     fn watch(&self, id: &str) -> io::Result<OwnedFd> {
         let mut wait = self.command(&[])?;
-        wait.args(["container", "wait", id])
+        wait.args(["container", "wait", WATCH_MARK, id])
             .stdin(Stdio::null())
             .stdout(Stdio::piped());
         let mut child = setns::outside(|| wait.spawn())?;

@@ -144,7 +144,9 @@ impl HostMachine {
                     .as_ref()
                     .map(|odd| format!("{} ({odd})", own.image.name));
                 own.image.is_follower = options.is_follower;
-                own.image.is_attached &= options.home != HomeMode::Never;
+                // A pod's clients cannot stay attached.
+                let is_severed = options.home == HomeMode::Sever && own.image.pod.is_some();
+                own.image.is_attached &= options.home != HomeMode::Never && !is_severed;
                 if options.is_checkpoint {
                     own.image.stay();
                 }
