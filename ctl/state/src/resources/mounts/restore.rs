@@ -88,8 +88,8 @@ fn place(tree: &Tree, one: &MountPoint) -> Option<Vec<u8>> {
     }
 }
 
-/// Returns whether a mount has only come along with a directory that was made read-only, as `/boot/efi` does under
-/// `ProtectSystem=`, and this host has no such path. Like any other mount of the source's host, it is then left out.
+/// Returns whether a mount of boot files has only come along with a directory that was made read-only, as `/boot/efi` does under
+/// `ProtectSystem=`, and this host has no such path. It is then left out; any other may hold data.
 fn is_absent_submount(tree: &Tree, mount: &MountPoint) -> bool {
     let protects = |mount: &MountPoint| {
         mount.source == MountSource::Bind
@@ -99,7 +99,11 @@ fn is_absent_submount(tree: &Tree, mount: &MountPoint) -> bool {
     let is_around = |other: &MountPoint| {
         protects(other) && other.path != mount.path && is_below(&mount.path, &other.path)
     };
+    let boot_files = ["/boot", "/efi", "/usr/lib/modules"];
     protects(mount)
+        && boot_files
+            .iter()
+            .any(|top| path_of(&mount.path).starts_with(top))
         && !tree.has_other_root()
         && tree.mounts.iter().any(is_around)
         && matches!(path_of(&mount.from).try_exists(), Ok(false))
@@ -533,12 +537,22 @@ mod tests {
             mounts: vec![
                 mount(MountSource::Host, 0, Path::new("/")),
                 mount(MountSource::Bind, property::READ_ONLY, top.path()),
-                mount(MountSource::Bind, 0, &top.path().join("efi")),
+                mount(MountSource::Bind, property::READ_ONLY, Path::new("/usr")),
+                mount(
+                    MountSource::Bind,
+                    property::READ_ONLY,
+                    Path::new("/usr/lib/modules/absent"),
+                ),
+                mount(
+                    MountSource::Bind,
+                    property::READ_ONLY,
+                    &top.path().join("data"),
+                ),
             ],
             ..Tree::default()
         };
         assert_eq!(check_mounts(&tree)[0].code, "mount-missing");
-        tree.mounts[2].flags = property::READ_ONLY;
+        tree.mounts.pop();
         assert!(check_mounts(&tree).is_empty());
         let written = pmig_sys::setns::aside(|| {
             namespace(&tree, Path::new("/"))?;
