@@ -187,6 +187,7 @@ impl Parked for HostParked {
             self.put_in_place()?;
         }
         runtime::notify(Event::Thawing, &mut self.supervisor);
+        placement::confirm(&self.undo_log);
         // Announce before packets are unblocked, so that the replies to the first ones come to this host.
         self.undo_log.announce(self.kernel.as_mut());
         if let Err(error) = self.kernel.thaw(self.session) {

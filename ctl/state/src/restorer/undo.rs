@@ -14,7 +14,6 @@ pub fn clean_up() {
 impl UndoLog {
     /// Hands the processes to their supervisor, syncs the renames, and clears the log.
     pub fn settle(&mut self) {
-        // First, since the processes can see them.
         self.drop_backups();
         self.notify(Event::Settled);
         stage!(UndoSettle).for_each(|run| run(self));

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives the staged files their names.
 //!
-//! Placement deletes no file: what it replaces or removes keeps a backup name. Settling the log after the thaw drops the
-//! backups, and discarding it puts them back. Each step goes by what is on disk, so the next agent can repeat it.
+//! Placement deletes no file: what it replaces or removes keeps a backup name. The backups are dropped in the last
+//! step before the thaw, and until then discarding the log puts them back. Each step goes by what is on disk, so the next agent can repeat it.
 
 use crate::undo_log::as_user;
 use crate::undo_log::files::remove_directory;
@@ -33,6 +33,11 @@ pub fn place_all(log: &UndoLog) -> Result<(), VesselError> {
     };
     credentials::within(log.file_user().as_ref(), || Ok(work()))
         .map_err(VesselError::agent("become the user"))?
+}
+
+/// Makes the placement final. The processes must not find the backups in their directories.
+pub fn confirm(log: &UndoLog) {
+    log.drop_backups();
 }
 
 /// Places a file in a private mount, which an abort destroys anyway.
