@@ -15,6 +15,8 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd;
+use std::panic::RefUnwindSafe;
+use std::panic::UnwindSafe;
 use std::sync::OnceLock;
 
 /// Smaller files are not worth a tracker.
@@ -30,6 +32,10 @@ pub(crate) struct ShmemLog {
     /// The first error.
     pub(crate) failure: OnceLock<io::Error>,
 }
+
+// The public `Deltas` has both traits, which `io::Error` would take away. The error is set once, and then only read.
+impl UnwindSafe for ShmemLog {}
+impl RefUnwindSafe for ShmemLog {}
 
 /// Returns the windows that `parts` overlap.
 pub(crate) fn windows(parts: &[Range<u64>]) -> BTreeSet<u64> {
