@@ -146,7 +146,7 @@ pub const FEATURES: &[Feature] = &[
     ),
     feature(
         "F1",
-        "regular files and directories by path, identity verified; procfs, sysfs and cgroupfs files",
+        "regular files and directories by path, identity verified; procfs, sysfs and cgroupfs files; nsfs files of the IPC, mount, network and UTS namespaces that all the processes are in",
         Coverage::Moved,
     ),
     feature(
@@ -185,7 +185,7 @@ pub const FEATURES: &[Feature] = &[
     ),
     feature(
         "F12",
-        "raw and ping sockets; netlink sockets (`NETLINK_ROUTE`, `NETLINK_SOCK_DIAG`, `NETLINK_KOBJECT_UEVENT`, and `NETLINK_NETFILTER` unless it receives packets or owns tables); packet sockets without a memory-mapped ring, which `tcpdump` uses; TUN and TAP devices with their addresses, routes and sysctls, without `IFF_VNET_HDR`",
+        "raw and ping sockets; netlink sockets (`NETLINK_ROUTE`, `NETLINK_SOCK_DIAG`, `NETLINK_KOBJECT_UEVENT`, `NETLINK_NETFILTER` unless it receives packets or owns tables, `NETLINK_AUDIT` unless it is the audit daemon's, and in containers `NETLINK_GENERIC` without multicast groups); packet sockets without a memory-mapped ring, which `tcpdump` uses; TUN and TAP devices with their addresses, routes and sysctls, without `IFF_VNET_HDR`",
         Coverage::Part,
     ),
     feature(

@@ -56,10 +56,10 @@ const REASONS: &str = "\
 | TCP connections whose address stays on the source, without a deputy | they are [relayed](home-node.md) by one, and refused with `--home=never` and over ssh |
 | packet sockets with a memory-mapped ring, as in `tcpdump` | not implemented: the ring holds one host's traffic (`packet_set_ring()`, `net/packet/af_packet.c`) |
 | TUN and TAP devices with virtio headers (`IFF_VNET_HDR`) | no interface reports which offloads the program has enabled (`set_offload()`, `drivers/net/tun.c`) |
-| other netlink protocols | their kernel side keeps state for each port ID, such as an `nfnetlink_queue` binding, and does not expose it (`net/netfilter/nfnetlink_queue.c`, `net/netlink/genetlink.c`) |
+| netlink sockets that F12 does not list, such as the audit daemon's, or `NETLINK_GENERIC` outside a container | their kernel side keeps state for each port ID, such as an `nfnetlink_queue` binding, and does not expose it (`net/netfilter/nfnetlink_queue.c`, `net/netlink/genetlink.c`) |
 | keys in a thread or process keyring | programs keep key serial numbers, which the kernel allocates at random (`key_alloc_serial()`, `security/keys/key.c`) in a tree whose lock no module can take, and `logon` keys cannot be read. Empty keyrings are recreated |
 | AIO requests that are not disk I/O (`IOCB_CMD_POLL`) | they are on a private kernel list whose functions are not exported (`struct aio_kiocb`, `fs/aio.c`). pmig waits for file I/O to complete |
-| the kernel log, and debugfs, tracefs, BPF and namespace files | their contents belong to one kernel, or exist only while they are open (`kernel/printk/printk.c`, `fs/nsfs.c`) |
+| the kernel log, and debugfs, tracefs and BPF files; nsfs files of PID, user, cgroup and time namespaces, or of one that not all the processes are in | their contents belong to one kernel, or exist only while they are open (`kernel/printk/printk.c`, `fs/nsfs.c`) |
 | a partly read pseudo file that is not a `seq_file`, such as a string below `/proc/sys` | each read regenerates the text and skips to the position (`_proc_do_string()`, `kernel/sysctl.c`), so the open file has no buffer for the old text. The freeze waits for the reader |
 | a hardware breakpoint | it is a perf event whose handler is not exported (`ptrace_triggered()`, `arch/x86/kernel/ptrace.c`), and only the tracer of a stopped thread can set one |
 | `CLONE_PIDFD_AUTOKILL` pidfds | the flag can only be set when a process is created (`pidfs_export_open()`, `fs/pidfs.c`) |
