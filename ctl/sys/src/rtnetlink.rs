@@ -1,5 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Raw messages of rtnetlink(7) and related netlink families, for what neli has no types for.
+//!
+//! netlink-packet-route would not replace this: it has no nexthop objects, netfilter, xfrm or sock_diag. And images hold the
+//! kernel's own bytes, which are compared and replayed, also between releases.
 
 use crate::net;
 use neli::consts::nl::NlType;
