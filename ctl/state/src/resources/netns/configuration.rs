@@ -491,7 +491,11 @@ fn make(one: &NetlinkConfigImage, has_nexthops: bool, kernel: &Rtnetlink) -> io:
                 .find(|(name, _)| *name == IFA_FLAGS);
             let flags = own.and_then(|(_, own)| number(own, 0)).unwrap_or(0) | IFA_F_NODAD;
             content.extend(attribute(IFA_FLAGS, &flags.to_ne_bytes()));
-            let times = [one.lifetime.preferred, one.lifetime.valid, 0, 0];
+            // A SLAAC address may be dynamic and yet never expire. From user space an infinite lifetime would make it
+            // permanent (`inet6_addr_add()`, net/ipv6/addrconf.c), so it gets the longest finite one.
+            let longest = u32::MAX - u32::from(!flag(&content, libc::IFA_F_PERMANENT as u8));
+            let times =
+                [one.lifetime.preferred, one.lifetime.valid, 0, 0].map(|time| time.min(longest));
             content.extend(attribute(
                 IFA_CACHEINFO,
                 &times.map(u32::to_ne_bytes).concat(),
@@ -643,6 +647,31 @@ mod tests {
         let (_, copied) = configured(&|| complete(&source.images).expect("a restore"));
         assert!(text.contains("default nhid 3"), "{text}");
         assert_eq!(copied, text);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_slaac_address_that_never_expires_stays_dynamic() {
+        let address: std::net::Ipv6Addr = "fd42::1".parse().expect("an address");
+        let content = [
+            &[libc::AF_INET6 as u8, 64, 0, 0][..],
+            &1u32.to_ne_bytes(),
+            &attribute(libc::IFA_ADDRESS, &address.octets()),
+            &attribute(IFA_FLAGS, &libc::IFA_F_MANAGETEMPADDR.to_ne_bytes()),
+        ];
+        let wanted = NetlinkConfigImage {
+            message: libc::RTM_NEWADDR,
+            content: content.concat(),
+            lifetime: Lifetime::EVER,
+        };
+        let restored = pmig_sys::setns::aside(|| {
+            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)?;
+            crate::resources::netns::devices::loopback_up()?;
+            complete(std::slice::from_ref(&wanted))?;
+            Ok(all()?.images.into_iter().find(|image| *image == wanted))
+        });
+        let lifetime = restored.expect("a restore").expect("the address").lifetime;
+        assert!(lifetime.preferred > u32::MAX - 3600, "{lifetime:?}");
     }
 
     #[test]
