@@ -20,6 +20,7 @@
 //! 5. Sync the destination's file systems.
 //!
 //! The last round omits steps 3 and 5. It repeats the others until nothing differs, and fails if that does not happen.
+//! Before it commits, the caller runs [`Receiver::sync`] and [`Sender::verify`].
 //!
 //! # Why no change is lost
 //!
@@ -54,6 +55,7 @@
 //! # Limits
 //!
 //! - The model takes about 400 bytes an inode, and 0.2 % of the data. Inode marks also keep their inodes cached.
+//! - Reading a file breaks a write lease on it, and fails for that in the last round. Rounds write back large files.
 //! - An earlier copy is matched by path, and blocks by offset. Hard links between two trees become separate files.
 //! - Inode numbers, ctimes, project IDs, shared extents and unwritten preallocation are not replicated. An atime travels only
 //!   with another change, and `chattr +C` only to btrfs. Encrypted, case-folding and fs-verity inodes are refused.

@@ -70,7 +70,7 @@ impl AioContext {
     pub fn write_at(&mut self, file: BorrowedFd<'_>, data: &[u8], offset: u64) -> io::Result<u64> {
         const IOCB_CMD_PWRITE: u64 = 1;
         // `struct iocb` and `struct io_event` of include/uapi/linux/aio_abi.h, little-endian.
-        let command = IOCB_CMD_PWRITE | (file.as_raw_fd() as u64) << 32;
+        let command = IOCB_CMD_PWRITE | ((file.as_raw_fd() as u64) << 32);
         let mut request = [
             0,
             0,

@@ -29,7 +29,8 @@ impl Receiver {
     /// Makes `directories` equal to the sender's trees, in the same order, and returns after the last round.
     ///
     /// What they contain is reused, **overwritten or deleted**. They get the owners and modes of the trees, so their parents
-    /// must keep other users out. `account` restricts a sender that acts for an unprivileged user.
+    /// must keep other users out. `account` restricts a sender that acts for an unprivileged user; what the directories contain
+    /// must then be that user's too.
     pub fn run(
         stream: impl Read + Write + Send,
         directories: Vec<OwnedFd>,

@@ -37,7 +37,8 @@ pub struct Source {
 }
 
 impl Source {
-    /// Takes the root of the tree, and its path for messages.
+    /// Takes the root of the tree, and its path for messages. The tree is that directory even if the path comes to lead
+    /// elsewhere. It is read with the credentials of the thread that runs the rounds.
     ///
     /// A mount point inside is an error unless it is excluded. To replicate what the mounts cover instead, pass a
     /// non-recursive clone from open_tree(2). The contents of such a mount can be another tree.

@@ -35,6 +35,19 @@ fn a_full_disk_is_named_on_both_sides() -> TestResult {
 
 #[test]
 #[ignore = "needs root"]
+fn a_failure_ends_a_long_round_early() -> TestResult {
+    let mut fixture = Fixture::new()?;
+    fixture.mount("tmpfs", "source", "")?;
+    // The root's attributes are refused, which come before the data.
+    fixture.account = Some(Account::new(Vec::new(), Vec::new()));
+    fs::write(fixture.source.join("large"), vec![1; 140 << 20])?;
+    assert!(matches!(fixture.start()?.fail(false)[0], Error::Write(..)));
+    assert_eq!(fixture.control.progress().bytes_done / MIB, 127);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_second_attempt_goes_on_after_a_cancellation_or_a_cut_link() -> TestResult {
     for is_cut in [false, true] {
         let mut fixture = Fixture::new()?;
