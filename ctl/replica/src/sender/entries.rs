@@ -244,8 +244,6 @@ impl Tree {
         let (old_parent, old_name) = self.model[node].links[0].clone();
         // Should two directories have one file handle, the last round fails instead of losing one.
         self.watcher.lock().changes.add_entry(old_parent, &old_name);
-        // XFS may change its mtime with its `..` entry.
-        self.touch(node);
         self.rename(node, (old_parent, &old_name), (parent, name), session)
     }
 

@@ -8,7 +8,9 @@ use crate::Fallback;
 use pmig_sys::file_changes::AioContext;
 use pmig_sys::memory::SharedMemory;
 use rustix::fs::FallocateFlags;
+use rustix::fs::RenameFlags;
 use rustix::fs::XattrFlags;
+use rustix::fs::CWD;
 use rustix::io::Errno;
 use std::fs;
 use std::os::unix::fs::FileExt;
@@ -112,6 +114,20 @@ fn renames_read_no_data_and_untouched_files_cost_nothing() -> TestResult {
 
 #[test]
 #[ignore = "needs root"]
+fn changes_that_leave_no_trace_in_names_or_open_files_arrive() -> TestResult {
+    let fixture = Fixture::new()?;
+    fixture.shell("mkdir -p a/b c; touch -d @0 a/b c; echo a > mapped")?;
+    let [first, second, mapped] = ["a/b", "c", "mapped"].map(|path| fixture.source.join(path));
+    let replication = fixture.precopy()?;
+    for _ in 0..2 {
+        rustix::fs::renameat_with(CWD, &first, CWD, &second, RenameFlags::EXCHANGE)?;
+    }
+    assert!(SharedMemory::of_file(open(mapped)?.into(), 0, 2)?.write(0, b"b"));
+    fixture.finish(replication, &[]).map(drop)
+}
+
+#[test]
+#[ignore = "needs root"]
 fn changes_from_outside_the_tree_arrive() -> TestResult {
     let fixture = Fixture::new()?;
     fixture.shell("mkdir d; echo a | tee early late d/f > ../outside/new; ln early ../outside")?;
@@ -137,7 +153,8 @@ fn an_earlier_copy_needs_only_deltas_and_content_decides() -> TestResult {
 #[test]
 #[ignore = "needs root"]
 fn each_way_to_write_a_large_file_is_tracked() -> TestResult {
-    let (fixture, mut aio) = (Fixture::new()?, AioContext::new()?);
+    let (mut fixture, mut aio) = (Fixture::new()?, AioContext::new()?);
+    fixture.separate_replica()?;
     let (file, donor) = (
         open(fixture.source.join("large"))?,
         open(fixture.outside.join("donor"))?,

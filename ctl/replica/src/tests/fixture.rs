@@ -125,9 +125,14 @@ impl Fixture {
         };
         // On a shared disk, each round would wait for the writes of other programs.
         if chosen.is_none() {
-            fixture.mount("tmpfs", "replica", "")?;
+            fixture.separate_replica()?;
         }
         Ok(fixture)
+    }
+
+    /// Keeps the receiver's sync from writing back the source, which is the sender's job.
+    pub(super) fn separate_replica(&mut self) -> TestResult {
+        self.mount("tmpfs", "replica", "")
     }
 
     pub(super) fn mount(&mut self, kind: &str, at: &str, options: &str) -> TestResult {

@@ -142,7 +142,10 @@ impl Writer {
 
 /// Replicates twice, so that the second time starts from an earlier copy.
 fn replicate(seed: u64, rounds: [u8; 2]) -> TestResult {
-    let fixture = Fixture::new()?;
+    let mut fixture = Fixture::new()?;
+    if !seed.is_multiple_of(3) {
+        fixture.separate_replica()?;
+    }
     let mut writer = Writer {
         state: seed,
         source: fixture.source.clone(),

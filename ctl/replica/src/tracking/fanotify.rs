@@ -19,8 +19,9 @@ use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 
 const DATA_EVENTS: u64 = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
-/// chattr has no event, and works on a read-only file descriptor.
-const INODE_EVENTS: u64 = DATA_EVENTS | libc::FAN_ATTRIB | libc::FAN_CLOSE_NOWRITE;
+/// chattr has no event, and works on a read-only file descriptor. XFS changes the mtimes of directories that it exchanges.
+const INODE_EVENTS: u64 =
+    DATA_EVENTS | libc::FAN_ATTRIB | libc::FAN_CLOSE_NOWRITE | libc::FAN_MOVE_SELF;
 const ENTRY_EVENTS: u64 = libc::FAN_CREATE | libc::FAN_DELETE | libc::FAN_MOVE;
 const ALL_EVENTS: u64 = INODE_EVENTS | ENTRY_EVENTS | libc::FAN_ONDIR;
 /// `FAN_EVENT_METADATA_LEN`
