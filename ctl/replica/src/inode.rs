@@ -18,6 +18,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+const LOOKUP_ATTEMPTS: usize = 8;
+
 pub(crate) fn as_path(bytes: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(bytes))
 }
@@ -89,7 +91,12 @@ impl Inode {
 
     /// Like [`Self::lookup`], for a path that may have been removed or replaced.
     pub(crate) fn find(&self, path: &[u8]) -> io::Result<Option<Self>> {
-        self.lookup(path)
+        // A concurrent rename out of this directory gives `EXDEV` too, but only a mount point does so every time.
+        let is_crossing = |result: &io::Result<Self>| matches!(result, Err(error) if error.kind() == io::ErrorKind::CrossesDevices);
+        let mut attempts = (0..LOOKUP_ATTEMPTS).map(|_| self.lookup(path));
+        attempts
+            .find(|result| !is_crossing(result))
+            .unwrap_or_else(|| Err(Errno::XDEV.into()))
             .map(Some)
             .or_else(|error| match error.raw_os_error() {
                 Some(libc::ENOENT | libc::ENOTDIR | libc::ELOOP) => Ok(None),

@@ -4,6 +4,8 @@
 use crate::attributes::LOCKING_FLAGS;
 use crate::wire::Kind;
 use crate::wire::Request;
+use rustix::fs::Gid;
+use rustix::fs::Uid;
 use std::ops::Range;
 
 /// An unprivileged user. Other owners, device nodes, `chattr +i` and `+a`, and privileged xattrs fail with `EPERM`.
@@ -17,6 +19,14 @@ impl Account {
     /// Takes the user's own and subordinate IDs.
     pub fn new(uids: Vec<Range<u32>>, gids: Vec<Range<u32>>) -> Self {
         Self { uids, gids }
+    }
+
+    /// Returns the owner of new inodes.
+    pub(super) fn owner(&self) -> (Option<Uid>, Option<Gid>) {
+        (
+            self.uids.first().map(|ids| Uid::from_raw(ids.start)),
+            self.gids.first().map(|ids| Gid::from_raw(ids.start)),
+        )
     }
 
     pub(super) fn allows(&self, request: &Request) -> bool {

@@ -79,7 +79,7 @@ impl Receiver {
         };
         let mut replicas = Vec::new();
         for (directory, header) in directories.into_iter().zip(trees) {
-            let replica = Replica::new(directory, &header.label)?;
+            let replica = Replica::new(directory, &header)?;
             inventory::send(&replica, &header.excluded, HashKey(key), channel)?;
             answer(channel, &Reply::Done)?;
             replicas.push(replica);

@@ -10,6 +10,7 @@ use crate::inode;
 use crate::inode::Inode;
 use crate::wire::Kind;
 use crate::wire::Request;
+use crate::wire::TreeHeader;
 use pmig_sys::file_changes;
 use rustix::fs;
 use rustix::fs::AtFlags;
@@ -32,6 +33,8 @@ const WRITEBACK_BYTES: usize = 8 << 20;
 pub(super) struct Replica {
     pub(super) root: Inode,
     label: Vec<u8>,
+    /// What was at the excluded paths. The inventory has not removed their hard links to files outside.
+    excluded: Vec<Inode>,
     entered: Inode,
     selected: Option<Inode>,
     dirty_bytes: usize,
@@ -40,12 +43,22 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    pub(super) fn new(directory: OwnedFd, label: &[u8]) -> Result<Self> {
+    pub(super) fn new(directory: OwnedFd, header: &TreeHeader) -> Result<Self> {
+        let label = &header.label;
         let open = || {
             let entered = Inode::new(directory)?;
             let root = entered.lookup(b"")?.open(OFlags::RDONLY)?;
             attributes::unlock(&root)?;
+            let mut excluded = Vec::new();
+            for path in &header.excluded {
+                match root.find(path) {
+                    // No request gets past a mount point.
+                    Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {}
+                    found => excluded.extend(found?),
+                }
+            }
             Ok(Self {
+                excluded,
                 root,
                 label: label.to_vec(),
                 entered,
@@ -111,7 +124,7 @@ impl Replica {
         }
         let result = match account {
             Some(account) if !account.allows(request) => Err(Errno::PERM.into()),
-            _ => self.apply(request, payload),
+            _ => self.apply(request, payload, account),
         };
         let [directory, name] = &self.location;
         result.map_err(|error| {
@@ -121,15 +134,52 @@ impl Replica {
         })
     }
 
-    fn apply(&mut self, request: &Request, payload: &[u8]) -> Result<(), FileError> {
+    /// Looks up a path that neither passes nor names an excluded inode.
+    fn reach(&self, directory: &Inode, path: &[u8]) -> io::Result<Inode> {
+        if self.excluded.is_empty() {
+            return directory.lookup(path);
+        }
+        let identity = |inode: &Inode| (inode.status.st_dev, inode.status.st_ino);
+        path.split(|byte| *byte == b'/')
+            .try_fold(directory.lookup(b"")?, |parent, name| {
+                let inode = parent.lookup(name)?;
+                match self
+                    .excluded
+                    .iter()
+                    .any(|excluded| identity(excluded) == identity(&inode))
+                {
+                    true => Err(Errno::PERM.into()),
+                    false => Ok(inode),
+                }
+            })
+    }
+
+    fn apply(
+        &mut self,
+        request: &Request,
+        payload: &[u8],
+        account: Option<&Account>,
+    ) -> Result<(), FileError> {
         let directory = &self.entered;
         match (request, &self.selected) {
-            (Request::Enter { path, .. }, _) => self.entered = self.root.lookup(path)?,
-            (Request::Create { name, kind }, _) => create(directory, name, kind)?,
+            (Request::Enter { path, .. }, _) => self.entered = self.reach(&self.root, path)?,
+            (Request::Create { name, kind }, _) => {
+                create(directory, name, kind)?;
+                // The sender need not set an owner, and root has no quota.
+                if let Some((uid, gid)) = account.map(Account::owner) {
+                    fs::chownat(
+                        &directory.file,
+                        &name[..],
+                        uid,
+                        gid,
+                        AtFlags::SYMLINK_NOFOLLOW,
+                    )?;
+                }
+            }
             (Request::Link { from, name }, _) => {
                 let (parent, old) = inode::split(from);
                 fs::linkat(
-                    self.root.lookup(parent)?.file,
+                    self.reach(&self.root, parent)?.file,
                     checked(old)?,
                     &directory.file,
                     &name[..],
@@ -139,7 +189,7 @@ impl Replica {
             (Request::Move { from, name }, _) => {
                 let (parent, old) = inode::split(from);
                 fs::renameat_with(
-                    self.root.lookup(parent)?.file,
+                    self.reach(&self.root, parent)?.file,
                     checked(old)?,
                     &directory.file,
                     &name[..],
@@ -148,7 +198,7 @@ impl Replica {
             }
             (Request::Remove { name }, _) => remove_tree(directory, name)?,
             (Request::Select { name, flags }, _) => {
-                let inode = directory.lookup(name)?.open(OFlags::WRONLY)?;
+                let inode = self.reach(directory, name)?.open(OFlags::WRONLY)?;
                 attributes::set_flags(
                     &inode,
                     attributes::REPLICATED_FLAGS,

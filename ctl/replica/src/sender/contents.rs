@@ -137,9 +137,11 @@ impl Tree {
         session.round.inodes_compared += 1;
         let flags = attributes::flags(&inode)?;
         attributes::check_flags(flags)?;
-        self.locked.remove(&node);
-        self.locked
-            .extend(flags.intersects(LOCKING_FLAGS).then_some((node, flags)));
+        let locked = flags.intersects(LOCKING_FLAGS).then_some(flags);
+        if self.locked.remove(&node) != locked {
+            self.differing = Some(node);
+        }
+        self.locked.extend(locked.map(|flags| (node, flags)));
 
         let mut is_selected = false;
         let mut send =

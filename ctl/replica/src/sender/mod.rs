@@ -77,7 +77,7 @@ impl<'a> Sender<'a> {
 
     /// Completes the replicas. The writers must be frozen, with no I/O in flight and no deferred `fput` of it.
     ///
-    /// `open_files` must lead to every file that is open for writing or has a shared mapping that may be writable. Symlinks are
+    /// `open_files` must lead to every open file and directory, since chattr needs no write access, and to every shared mapping. Symlinks are
     /// followed, so `/proc/PID/fd/N` and `/proc/PID/map_files/*` do, and files outside the trees are ignored. If a tree is the
     /// upper directory of an overlay, name its files there; a file on overlayfs is an error unless a tree is on it too.
     pub fn last_round(&mut self, open_files: &[PathBuf]) -> Result<Round> {
@@ -86,7 +86,7 @@ impl<'a> Sender<'a> {
 
     /// Fails if a process that is not frozen has changed a tree since the last round. Call it just before the commit.
     ///
-    /// It does not use the stream.
+    /// It does not use the stream, and misses mmap, AIO and chattr through a file that is still open.
     pub fn verify(&mut self) -> Result<()> {
         if !self.session.is_complete {
             return Err(Error::protocol("the replicas are incomplete"));
@@ -206,6 +206,7 @@ impl<'a> Sender<'a> {
     fn pass(&mut self) -> Result<Option<PathBuf>> {
         let session = &mut self.session;
         for tree in &mut self.trees {
+            tree.check_mounts()?;
             tree.collect_events();
             tree.cover_gap(session);
             tree.send_entries(session)?;

@@ -20,6 +20,7 @@ use crate::tracking::polled::Polled;
 use crate::tracking::ranges::ChangedRanges;
 use crate::wire::Request;
 use crate::wire::TreeHeader;
+use pmig_sys::procfs::mountinfo;
 use rustix::fs::IFlags;
 use std::collections::BTreeMap;
 use std::io;
@@ -130,6 +131,29 @@ impl Tree {
 
     pub(super) fn node_of(&self, identity: Identity) -> Option<NodeId> {
         self.watcher.lock().nodes.get(&identity).copied()
+    }
+
+    /// Fails if the tree has a mount point. fanotify does not report a new one.
+    pub(super) fn check_mounts(&self) -> Result<()> {
+        let at_root = |error: io::Error| self.locate(error, ROOT, b"");
+        let top = std::fs::read_link(self.root.magic_link()).map_err(at_root)?;
+        for mount in mountinfo::of(pmig_sys::procfs::path::THREAD_SELF).map_err(at_root)? {
+            let Ok(path) = inode::as_path(&mount.point).strip_prefix(&top) else {
+                continue;
+            };
+            if !self
+                .header
+                .excluded
+                .iter()
+                .any(|excluded| path.starts_with(inode::as_path(excluded)))
+            {
+                let path = path.as_os_str().as_bytes();
+                self.root
+                    .find(path)
+                    .map_err(|error| self.locate(error, ROOT, path))?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds fanotify's reports to the pending changes.

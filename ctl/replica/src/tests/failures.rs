@@ -127,7 +127,25 @@ fn a_user_gets_neither_other_owners_nor_devices() -> TestResult {
             matches!(&error, Error::Write(path, cause) if path.ends_with("other") && cause.raw_os_error() == Some(libc::EPERM)),
             "{error}"
         );
-        fixture.shell("rm other")?;
+        fixture.shell(&format!(
+            "rm other; ! find {} -mindepth 1 -uid 0 | grep .",
+            fixture.replica.display()
+        ))?;
     }
     fixture.finish(fixture.start()?, &[]).map(drop)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_mount_after_the_first_round_is_named() -> TestResult {
+    let mut fixture = Fixture::new()?;
+    fixture.shell("mkdir late")?;
+    let replication = fixture.precopy()?;
+    fixture.mount("tmpfs", "source/late", "")?;
+    let [error, _] = replication.fail(true);
+    assert!(
+        matches!(&error, Error::MountPoint(path) if path.ends_with("late")),
+        "{error}"
+    );
+    Ok(())
 }

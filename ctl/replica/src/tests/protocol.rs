@@ -38,7 +38,10 @@ fn session(requests: &[Request]) -> Vec<u8> {
         hello(1),
         Request::Start {
             key: [0; 32],
-            trees: vec![TreeHeader::default()],
+            trees: vec![TreeHeader {
+                excluded: vec!["x".into()],
+                ..TreeHeader::default()
+            }],
         },
     ];
     let all = start
@@ -201,7 +204,7 @@ fn no_request_leaves_the_directory() -> TestResult {
     let mut fixture = Fixture::new()?;
     fixture.replica = fixture.source.clone();
     fixture.shell(
-        "echo a > ../outside/file; ln -s ../outside out; ln -s ../outside/file link; mkfifo fifo",
+        "echo a > ../outside/file; ln -s ../outside out; ln -s ../outside/file link; mkfifo fifo; mkdir x; ln ../outside/file x",
     )?;
     let before = snapshot(&fixture.outside)?;
     let absolute = fixture.outside.as_os_str().as_bytes();
@@ -251,6 +254,19 @@ fn no_request_leaves_the_directory() -> TestResult {
             );
         }
     }
+    let enter = Request::Enter {
+        tree: 0,
+        path: "x".into(),
+    };
+    let select = Request::Select {
+        name: "file".into(),
+        flags: 0,
+    };
+    assert!(receive(
+        &fixture,
+        &session(&[enter, select, Request::Write { offset: 0 }])
+    )?
+    .is_err());
     for name in ["link", "fifo"] {
         let select = || Request::Select {
             name: name.into(),
