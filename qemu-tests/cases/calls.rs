@@ -46,7 +46,6 @@ const CALLS: &[&str] = &[
     "timerfd-realtime-read",
     "signalfd-read",
     "io_uring",
-    "io_uring-absolute",
 ];
 
 /// What the kernel does not restart with the time that is left.
@@ -76,6 +75,11 @@ pub(crate) fn cases() -> Vec<Case> {
             |cluster| blocked_calls(cluster, &some_of(CALLS), 3000),
         )
         .timeout(240).shares_agents(),
+        Case::new(
+            "absolute_ring_timeouts: keep their time, or are refused where io_uring ignores time namespaces",
+            absolute_ring_timeouts,
+        )
+        .kernels(&["newest", "6.12-cloud"]),
         Case::new(
             "t5_time_left: what the kernel would start anew takes only the time that is left",
             |cluster| time_left(cluster, STARTED_ANEW),
@@ -130,6 +134,22 @@ fn blocked_calls(cluster: &Cluster, calls: &[&str], wait: u32) -> Result<()> {
         failures.len(),
         failures.join("\n")
     );
+    Ok(())
+}
+
+fn absolute_ring_timeouts(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let command = "t5_blocked_call call=io_uring-absolute wait=20000 slack=30000 skew=3000";
+    let workload = Workload::start(cluster.guest(1), command)?;
+    migrate(cluster, &agents, &workload, 1, 0)?;
+    let Err(error) = migrate(cluster, &agents, &workload, 0, 1) else {
+        anyhow::bail!("it has moved to Linux 6.12");
+    };
+    ensure!(
+        format!("{error:#}").contains("absolute io_uring timeouts"),
+        error
+    );
+    workload.finish(cluster.guest(0))?;
     Ok(())
 }
 

@@ -97,6 +97,7 @@ pmig_unsupported := $(if $(CONFIG_IO_URING),,io_uring) $(if $(CONFIG_SECURITY_LA
 	$(if $(filter MOVES_PROVIDED_BUFFERS,$(pmig_has)),,PROVIDED_BUFFERS) \
 	$(foreach name,MIN_LEFT SPLIT_RESTRICTIONS LANDLOCK_LOG LANDLOCK_QUIET THP_EXCEPT_ADVISED, \
 		$(if $(filter HAS_$(name),$(pmig_has)),,$(name))) \
+	$(if $(call pmig_probe,RING_TIMENS,timens_ktime_to_host,io_uring/timeout.c),,RING_TIMENS) \
 	$(if $(call pmig_probe,MAYBE_GUARD,VM_MAYBE_GUARD,include/linux/mm.h),,VM_MAYBE_GUARD)
 
 pmig_compat := $(addprefix --cfg=,$(pmig_has))
