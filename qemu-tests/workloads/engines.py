@@ -51,7 +51,8 @@ def count(engine, options=""):
 
 
 def move(source, options=""):
-    return json.loads(run(source, f"{TOOL} migrate --json {options} container:box node{2 - source}"))
+    # stderr follows, which says whose container root has named.
+    return json.JSONDecoder().raw_decode(run(source, f"{TOOL} migrate --json {options} container:box node{2 - source}"))[0]
 
 
 def wait_for_migration(host):
