@@ -6,7 +6,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from check import check, lines
+from compare import check, lines
 from listing import Listing, document
 
 INNER = """
