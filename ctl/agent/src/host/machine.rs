@@ -18,6 +18,7 @@ use pmig_runtime::runtime::Job;
 use pmig_state::compat::facts::HostFacts;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::page_cache::PageCache;
+use pmig_state::undo_log::take_failures;
 use pmig_state::undo_log::UndoLog;
 use pmig_sys::kernel::Device;
 use pmig_sys::kernel::Kernel;
@@ -114,7 +115,7 @@ impl HostMachine {
                 undo_log.discard_outside();
             }
             self.transition(migration, Role::Destination)
-                .report(0, &undo_log.take_failures());
+                .report(0, &take_failures(&mut undo_log));
         }
         runtime::recover(&logs);
         Ok(())

@@ -26,6 +26,7 @@ use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_state::resources::container;
 use pmig_state::undo_log::placement;
+use pmig_state::undo_log::take_failures;
 use pmig_state::undo_log::UndoLog;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::process;
@@ -201,7 +202,8 @@ impl Parked for HostParked {
         self.ties.after_thaw();
         self.spent = None;
         self.undo_log.settle();
-        self.ties.report(self.pid, &self.undo_log.take_failures());
+        self.ties
+            .report(self.pid, &take_failures(&mut self.undo_log));
         runtime::notify(Event::Thawed, &mut self.supervisor);
         Ok(thawed_at)
     }

@@ -188,34 +188,6 @@ impl Deltas {
         Ok(total)
     }
 
-    /// Returns a note for each error that has left whole files to be read in the freeze.
-    pub fn notes(&self) -> Vec<String> {
-        let untracked = self
-            .logs
-            .iter()
-            .filter_map(|(path, (log, _))| Some((path, log.failure.get()?.to_string())));
-        let mut causes = BTreeMap::<String, BTreeSet<_>>::new();
-        let unsent = self
-            .unsent
-            .iter()
-            .map(|(path, cause)| (path, cause.clone()));
-        for (path, cause) in untracked.chain(unsent) {
-            causes.entry(cause).or_default().insert(path_of(path));
-        }
-        let note = |(cause, paths): (String, BTreeSet<&Path>)| {
-            let others = if paths.len() > 1 {
-                " and other files"
-            } else {
-                ""
-            };
-            Some(format!(
-                "the freeze had to read all of {}{others}: {cause}",
-                paths.first()?.display()
-            ))
-        };
-        causes.into_iter().filter_map(note).collect()
-    }
-
     /// Returns the deltas that remain to be sent once the processes are frozen.
     pub fn rest(
         &mut self,
@@ -366,6 +338,34 @@ impl Delta {
     }
 }
 
+/// Returns a note for each error that has left whole files to be read in the freeze.
+pub fn notes(deltas: &Deltas) -> Vec<String> {
+    let untracked = deltas
+        .logs
+        .iter()
+        .filter_map(|(path, (log, _))| Some((path, log.failure.get()?.to_string())));
+    let mut causes = BTreeMap::<String, BTreeSet<_>>::new();
+    let unsent = deltas
+        .unsent
+        .iter()
+        .map(|(path, cause)| (path, cause.clone()));
+    for (path, cause) in untracked.chain(unsent) {
+        causes.entry(cause).or_default().insert(path_of(path));
+    }
+    let note = |(cause, paths): (String, BTreeSet<&Path>)| {
+        let others = if paths.len() > 1 {
+            " and other files"
+        } else {
+            ""
+        };
+        Some(format!(
+            "the freeze had to read all of {}{others}: {cause}",
+            paths.first()?.display()
+        ))
+    };
+    causes.into_iter().filter_map(note).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -445,7 +445,7 @@ mod tests {
             );
         }
         assert_eq!(
-            deltas.notes(),
+            notes(&deltas),
             ["the freeze had to read all of /dev/shm/a and other files: no memory"]
         );
     }

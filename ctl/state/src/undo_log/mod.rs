@@ -232,17 +232,12 @@ impl UndoLog {
         self.failures.append(&mut entries.failures);
     }
 
-    /// Returns what has failed while the log was settled or discarded, which was too late to fail the migration.
-    pub fn take_failures(&mut self) -> Vec<String> {
-        std::mem::take(&mut self.failures)
-    }
-
     /// Clears the log and deletes its file.
     fn forget(&mut self) {
         self.notify(Event::Forgotten);
         *self = Self {
             file: self.file.take(),
-            failures: self.take_failures(),
+            failures: take_failures(self),
             user: self.user.take(),
             has_other_root: self.has_other_root,
             ..Self::default()
@@ -339,4 +334,9 @@ pub(crate) fn as_user(user: Option<&FileCredentials>, work: impl FnOnce()) {
     if let Err(error) = done {
         tracing::error!(%error, "cannot become the user, whose staged files stay as they are");
     }
+}
+
+/// Returns what has failed while `log` was settled or discarded, which was too late to fail the migration.
+pub fn take_failures(log: &mut UndoLog) -> Vec<String> {
+    std::mem::take(&mut log.failures)
 }

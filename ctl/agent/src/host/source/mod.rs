@@ -44,6 +44,7 @@ use pmig_runtime::runtime::Departure;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::checkpoint::file_data::FileSaver;
 use pmig_state::files::blocks::BlockRequest;
+use pmig_state::files::deltas;
 use pmig_state::files::deltas::Delta;
 use pmig_state::files::deltas::Deltas;
 use pmig_state::files::stream;
@@ -137,7 +138,11 @@ impl Source for HostSource {
     }
 
     fn notes(&self) -> Vec<String> {
-        [self.memory.failures.notes(), self.files.deltas.notes()].concat()
+        [
+            self.memory.failures.notes(),
+            deltas::notes(&self.files.deltas),
+        ]
+        .concat()
     }
 
     fn read_image(&mut self) -> Result<Vec<u8>, Failure> {
