@@ -281,7 +281,7 @@ fn a_restart_policy_that_cannot_be_set_is_reported() {
         ..UndoLog::default()
     };
     log.settle();
-    let failures = log.take_failures();
+    let failures = super::take_failures(&mut log);
     assert!(
         matches!(&failures[..], [text] if text.contains("c0ffee") && text.contains("on-failure:many")),
         "{failures:?}"
