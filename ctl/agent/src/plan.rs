@@ -14,6 +14,7 @@ use pmig_proto::StrategyName;
 use pmig_proto::Target;
 use pmig_state::user::User;
 use std::net::IpAddr;
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,6 +44,12 @@ pub(crate) struct Plan {
     pub(crate) addresses: Vec<IpAddr>,
     /// The part that `pmig_state` reads, to select ties and directories.
     pub(crate) options: MigrateOptions,
+    /// What stays of a workload's data. `options.copy_dirs` adds to it.
+    pub(crate) left_dirs: Vec<PathBuf>,
+    /// The limit for the rounds of its data, in bytes per second.
+    pub(crate) bandwidth: Option<NonZeroU64>,
+    /// Whether the destination replicates data.
+    pub(crate) replicates: bool,
     pub(crate) strategy: StrategyName,
     /// The directory of the page store.
     pub(crate) store: Option<PathBuf>,
@@ -75,6 +82,9 @@ impl Plan {
             copies: request.luggage.copies,
             addresses: request.luggage.addresses,
             options,
+            left_dirs: Vec::new(),
+            bandwidth: None,
+            replicates: true,
             strategy: request.strategy,
             store: request.store,
             streams: request.streams,

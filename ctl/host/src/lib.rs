@@ -16,3 +16,4 @@ pub mod report;
 pub mod set_aside;
 pub mod symlinks;
 pub mod view;
+pub mod workload;

@@ -18,6 +18,7 @@ use crate::resources::apparmor::resource::ApparmorResource;
 use crate::resources::bpf::resource::BpfResource;
 use crate::resources::cgroup::resource::CgroupResource;
 use crate::resources::container::resource::ContainerResource;
+use crate::resources::data::resource::DataResource;
 use crate::resources::events::resource::EventsResource;
 use crate::resources::fdtable::resource::FdtableResource;
 use crate::resources::files::resource::FilesResource;
@@ -80,6 +81,7 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     &GhostFilesResource,
     &VdsoResource,
     &AccountsResource,
+    &DataResource,
     &ServiceResource,
     &ContainerResource,
     &CgroupResource,
@@ -299,7 +301,7 @@ mod tests {
     fn each_record_kind_of_a_tree_has_one_owner() {
         // These go to the module or into the file content stream.
         let foreign = [Kind::UnixPeer, Kind::PidfdInode, Kind::Blocks];
-        for kind in Kind::ALL {
+        for kind in Kind::all() {
             let owners = RESOURCES
                 .iter()
                 .filter(|one| one.codec().kinds.contains(&kind));

@@ -222,3 +222,27 @@ pub struct Installed {
 
 const _: () = assert!(size_of::<Installed>() == 8);
 payload!(Installed, Installed, critical = false);
+
+/// A service or container whose data is replicated on a connection of its own. The tail is JSON.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct Workload {
+    /// 0 for the workload itself, which comes first; then its data items, from 1.
+    pub item: U32,
+}
+const _: () = assert!(size_of::<Workload>() == 4);
+payload!(Workload, Workload, tail = true);
+
+/// How the destination opens a file whose size and mtime do not identify it. The tail is JSON.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct FileRule {
+    /// ID of the [`crate::file::File`].
+    pub file: U32,
+}
+const _: () = assert!(size_of::<FileRule>() == 4);
+payload!(FileRule, FileRule, tail = true, critical = false);

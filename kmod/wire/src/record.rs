@@ -343,10 +343,14 @@ pub enum Kind {
     BindDigest = 249,
     /// [`crate::cred::Account`]
     Account = 260,
+    /// [`crate::filesync::Workload`]
+    Workload = 261,
+    /// [`crate::filesync::FileRule`]
+    FileRule = 262,
 }
 
 impl Kind {
-    /// Every kind, in numerical order.
+    /// The kinds of release 0.5.0, in numerical order. The length is part of its type, so only [`Self::all`] grows.
     pub const ALL: [Kind; 148] = [
         Kind::Process,
         Kind::Limits,
@@ -498,12 +502,22 @@ impl Kind {
         Kind::Account,
     ];
 
+    /// The kinds of later releases, in numerical order.
+    const LATER: &[Kind] = &[Kind::Workload, Kind::FileRule];
+
+    /// Returns every kind, in numerical order.
+    pub fn all() -> impl Iterator<Item = Self> {
+        Self::ALL.iter().chain(Self::LATER).copied()
+    }
+
     /// Returns the kind with this wire value.
     pub fn from_wire(number: u16) -> Option<Self> {
         // Binary search, because streams have many records and are read many times.
-        let all = &Self::ALL;
-        let index = all.binary_search_by_key(&number, |kind| *kind as u16);
-        all.get(index.ok()?).copied()
+        let find = |kinds: &[Self]| {
+            let index = kinds.binary_search_by_key(&number, |kind| *kind as u16);
+            kinds.get(index.ok()?).copied()
+        };
+        find(&Self::ALL).or_else(|| find(Self::LATER))
     }
 }
 

@@ -43,8 +43,10 @@ use pmig_wire::filesync::CopiedNode;
 use pmig_wire::filesync::CopiedRoot;
 use pmig_wire::filesync::Database;
 use pmig_wire::filesync::Directory;
+use pmig_wire::filesync::FileRule;
 use pmig_wire::filesync::Installed;
 use pmig_wire::filesync::Remnant;
+use pmig_wire::filesync::Workload;
 use pmig_wire::fown::FileOwner;
 use pmig_wire::ghost_files::Contents;
 use pmig_wire::ghost_files::FifoData;
@@ -358,6 +360,24 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                     nice: (-2).into(),
                 },
                 b"",
+            ),
+        ),
+        (
+            "workload",
+            record(
+                &Workload {
+                    item: half(1).into(),
+                },
+                b"{}",
+            ),
+        ),
+        (
+            "file rule",
+            record(
+                &FileRule {
+                    file: half(1).into(),
+                },
+                b"{}",
             ),
         ),
         (
@@ -2232,7 +2252,7 @@ fn numbers() -> String {
     let mut line = |name: &str, number: u32| {
         writeln!(text, "{name} = {number}").expect("a string takes everything")
     };
-    for kind in Kind::ALL {
+    for kind in Kind::all() {
         line(&format!("Kind::{kind:?}"), kind as u32);
     }
     for kind in FileKind::ALL {
@@ -2414,5 +2434,5 @@ fn there_are_golden_bytes_of_every_kind() {
     let kinds: BTreeSet<_> = Reader::new(&all)
         .map(|record| record.expect("good records").kind)
         .collect();
-    assert_eq!(kinds, Kind::ALL.into_iter().collect());
+    assert_eq!(kinds, Kind::all().collect());
 }

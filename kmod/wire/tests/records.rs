@@ -40,8 +40,10 @@ use pmig_wire::filesync::CopiedNode;
 use pmig_wire::filesync::CopiedRoot;
 use pmig_wire::filesync::Database;
 use pmig_wire::filesync::Directory;
+use pmig_wire::filesync::FileRule;
 use pmig_wire::filesync::Installed;
 use pmig_wire::filesync::Remnant;
+use pmig_wire::filesync::Workload;
 use pmig_wire::fown::FileOwner;
 use pmig_wire::ghost_files::Contents;
 use pmig_wire::ghost_files::FifoData;
@@ -278,6 +280,8 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::NetworkDevice => record.parse::<NetworkDevice>().map(drop),
         Kind::NetworkSetup => record.parse::<NetworkSetup>().map(drop),
         Kind::Account => record.parse::<Account>().map(drop),
+        Kind::Workload => record.parse::<Workload>().map(drop),
+        Kind::FileRule => record.parse::<FileRule>().map(drop),
         Kind::Service => record.parse::<Service>().map(drop),
         Kind::Container => record.parse::<Container>().map(drop),
         Kind::ControlGroup => record.parse::<ControlGroup>().map(drop),
@@ -436,6 +440,8 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::NetworkDevice => of::<NetworkDevice>(),
         Kind::NetworkSetup => of::<NetworkSetup>(),
         Kind::Account => of::<Account>(),
+        Kind::Workload => of::<Workload>(),
+        Kind::FileRule => of::<FileRule>(),
         Kind::Service => of::<Service>(),
         Kind::Container => of::<Container>(),
         Kind::ControlGroup => of::<ControlGroup>(),
@@ -564,7 +570,7 @@ fn a_payload_is_parsed_only_as_what_it_is() {
         records[0].parse::<Memory>().map(drop),
         Err(DecodeError::WrongKind(Kind::Vma as u16))
     );
-    for kind in Kind::ALL {
+    for kind in Kind::all() {
         let (size, has_tail) = shape(kind);
         let number = kind as u16;
         let one = |version, length: usize| {
@@ -619,7 +625,7 @@ fn reserved_bytes_are_checked() {
         (Kind::ThreadLabel, 4),
         (Kind::FilePolicy, 2),
     ];
-    for kind in Kind::ALL {
+    for kind in Kind::all() {
         let (size, _) = shape(kind);
         let refused = (0..size)
             .filter(|index| {
@@ -641,7 +647,7 @@ fn reserved_bytes_are_checked() {
 
 #[test]
 fn numbers_are_read_back_and_zero_is_none() {
-    for kind in Kind::ALL {
+    for kind in Kind::all() {
         assert_eq!(Kind::from_wire(kind as u16), Some(kind));
     }
     for kind in FileKind::ALL {

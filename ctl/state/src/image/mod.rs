@@ -30,6 +30,8 @@ pub mod apparmor;
 pub mod bpf;
 #[path = "../resources/cgroup/image.rs"]
 pub mod cgroup;
+#[path = "../resources/data/image.rs"]
+pub mod data;
 #[path = "../resources/fdtable/image.rs"]
 pub mod fdtable;
 #[path = "../resources/files/image.rs"]

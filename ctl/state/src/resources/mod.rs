@@ -7,6 +7,7 @@ pub mod apparmor;
 pub mod bpf;
 pub mod cgroup;
 pub mod container;
+pub mod data;
 pub mod events;
 pub mod fdtable;
 pub mod files;

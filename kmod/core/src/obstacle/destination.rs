@@ -163,6 +163,24 @@ obstacles! {
     DATA_MIXED, Refusal, Destination, "F2", "data-mixed",
         "the destination has data of its own in {object}, which the service's would be mixed with",
         "rename that directory on the destination";
+    DATA_IN_DOUBT, Refusal, Destination, "F2", "data-in-doubt",
+        "the destination lacks data that may not be the workload's alone: {object}",
+        "take it along with --copy-dir, or do without it with --leave-dir";
+    DATA_IN_USE, Refusal, Destination, "F2", "data-in-use",
+        "the destination's own {object} is in use, and cannot be set aside",
+        "stop what uses it on the destination";
+    DATA_UNPLACEABLE, Refusal, Destination, "F2", "data-unplaceable",
+        "the destination cannot put the data at {object}",
+        "remove that cause on the destination, or choose another host";
+    DATA_SHARED, Note, Destination, "F2", "data-shared",
+        "{object} is the same on the destination, and stays",
+        "nothing to do";
+    DATA_DISPLACED, Note, Destination, "F2", "data-displaced",
+        "the destination's own {object} is set aside until the workload leaves",
+        "nothing to do";
+    PACKAGE_MISSING, Refusal, Destination, "T20", "package-missing",
+        "the destination lacks packages of the service: {object}",
+        "install them there, and stop their services";
     FILE_KEPT, Note, Destination, "F2", "file-kept",
         "{object} is not copied: the program will find what the destination has there",
         "compare the two; --copy-files=replace or restore --overwrite replaces it, and --copy-dir refuses conflicts";

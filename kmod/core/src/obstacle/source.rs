@@ -67,7 +67,19 @@ obstacles! {
         "if the program needs it, create it on the destination; for a mount point, add --copy-dir";
     DATA_STAYS, Refusal, Source, "F2", "data-stays",
         "the service keeps data in {object}, which would stay on this host",
-        "add --copy-files, which copies that directory whole";
+        "upgrade pmig on the destination, or add --copy-files";
+    DATA_MOVES, Note, Source, "F2", "data-moves",
+        "{object} moves along, and is set aside on this host",
+        "nothing to do; --leave-dir keeps it here";
+    DATA_COPIED, Note, Source, "F2", "data-copied",
+        "{object} is copied, unless the destination has the same",
+        "nothing to do; with --leave-dir it gets the destination's own";
+    DATA_UNSAVED, Note, Source, "F2", "data-unsaved",
+        "the checkpoint leaves out the data in {object}",
+        "add --with-data, or keep that directory as it is until the restore";
+    DATA_IMMOVABLE, Refusal, Source, "F2", "data-immovable",
+        "the data in {object} cannot be replicated",
+        "remove that cause, or copy it yourself and name it with --leave-dir";
     COPY_DIR_REFUSED, Refusal, Source, "F2", "copy-dir-refused",
         "--copy-dir cannot copy {object}",
         "name a directory that holds only the program's files, or copy it beforehand with rsync -a";

@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A service or container and its data. These types cross the wire and are stored, as JSON: a new field needs a default.
+
+use serde::Deserialize;
+use serde::Serialize;
+use std::path::PathBuf;
+
+/// A service or container.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Workload {
+    /// As the command line names it: `nginx.service`, `container:docker/web`.
+    pub name: String,
+    /// Tells it from other workloads of that name, on all hosts that it visits.
+    pub lineage: String,
+    /// Its systemd service.
+    pub unit: Option<String>,
+    /// The packages that a host needs to run it.
+    pub packages: Vec<String>,
+    /// Its data. No item contains another, unless it excludes that.
+    pub items: Vec<DataItem>,
+}
+
+/// What happens to a [`DataItem`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Treatment {
+    /// The workload may write it. The source sets its copy aside.
+    #[default]
+    Moved,
+    /// The workload only reads it, as it does its configuration. The source keeps its copy in place.
+    Copied,
+    /// A volume, writable layer or root file system. Its engine's adapter places it, and sets it aside.
+    Managed,
+}
+
+/// A directory tree within one file system, or a single file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DataItem {
+    /// Where it is in the host's mount namespace, without symlinks.
+    pub path: PathBuf,
+    /// Whether it is a regular file or a symlink.
+    pub is_file: bool,
+    /// What happens to it.
+    pub treatment: Treatment,
+    /// Why it was chosen. For a managed item, its role, such as `volume data`.
+    pub reason: String,
+    /// What is left out, relative to `path`.
+    pub excluded: Vec<PathBuf>,
+    /// The paths at which the processes see it or a part of it, in their mount namespace.
+    pub seen_at: Vec<PathBuf>,
+    /// Its size on disk.
+    pub bytes: u64,
+    /// The digest of its contents, if an equal copy on the destination would do.
+    pub digest: Option<String>,
+    /// Why it may not be the workload's alone. Without an equal copy on the destination, it is refused.
+    pub doubt: Option<String>,
+}

@@ -1,0 +1,88 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for a workload's data.
+
+use crate::engine::prelude::*;
+use crate::image::data;
+use crate::image::records::charge;
+use crate::image::records::parse;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Workload;
+use pmig_wire::filesync;
+use std::path::Component;
+use std::path::Path;
+
+const MAX_BYTES: usize = 1 << 20;
+
+pub(crate) struct DataResource;
+
+impl Resource for DataResource {
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::Workload],
+            decode,
+            encode,
+            ..Codec::NONE
+        }
+    }
+
+    /// Root places the data, and fences the unit.
+    fn authorize(&self, _: &User, tree: &Tree, demands: &mut Demands) {
+        demands
+            .extend(data::workload(tree).map(|workload| format!("the data of {}", workload.name)));
+    }
+}
+
+fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    charge(counts.of(Kind::Workload), MAX_BYTES, record)?;
+    let (header, json) = parse::<filesync::Workload>(record)?;
+    add(tree.parts.get_mut(), header.item.get() as usize, json).ok_or(ImageError::Invalid {
+        kind: Kind::Workload,
+        object: header.item.get().into(),
+        reason: "it is malformed or out of order",
+    })
+}
+
+fn add(workload: &mut Option<Workload>, number: usize, json: &[u8]) -> Option<()> {
+    match workload {
+        None if number == 0 => {
+            let parsed = serde_json::from_slice::<Workload>(json).ok();
+            *workload = Some(parsed.filter(|workload| workload.items.is_empty())?);
+        }
+        Some(workload) if number == workload.items.len() + 1 => {
+            workload
+                .items
+                .push(serde_json::from_slice(json).ok().filter(is_valid)?);
+        }
+        _ => return None,
+    }
+    Some(())
+}
+
+fn is_valid(item: &DataItem) -> bool {
+    let descends = |path: &Path| {
+        path.file_name().is_some()
+            && path
+                .components()
+                .all(|part| matches!(part, Component::Normal(_)))
+    };
+    item.path.strip_prefix("/").is_ok_and(descends)
+        && item.excluded.iter().all(|path| descends(path))
+        && item.seen_at.iter().all(|path| path.is_absolute())
+}
+
+fn encode(tree: &Tree, out: &mut Buffer) {
+    let Some(mut workload) = data::workload(tree).cloned() else {
+        return;
+    };
+    let items = std::mem::take(&mut workload.items);
+    let parts = [serde_json::to_vec(&workload)]
+        .into_iter()
+        .chain(items.iter().map(serde_json::to_vec));
+    for (item, json) in (0u32..).zip(parts) {
+        // A path that is not UTF-8 gives a record that does not decode, which admission refuses.
+        out.record(
+            &filesync::Workload { item: item.into() },
+            &json.unwrap_or_default(),
+        );
+    }
+}
