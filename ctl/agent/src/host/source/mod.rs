@@ -16,6 +16,7 @@ mod selection;
 pub mod survey;
 pub(crate) mod ties;
 mod vfork;
+mod workload;
 
 use crate::host::common::enter;
 use crate::host::common::failure;

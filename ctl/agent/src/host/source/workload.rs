@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Finds the workload that a target is, and its data.
+
+use crate::host::common::members;
+use crate::host::machine::HostMachine;
+use crate::machine::Machine;
+use crate::plan::Plan;
+use pmig_discovery::Discovery;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_runtime::container;
+use pmig_runtime::runtime::Supervised;
+use pmig_runtime::runtime::RUNTIMES;
+use pmig_switchover::Workloads;
+use std::path::Path;
+
+/// Has the units of `systemd-run`, which end with their processes and exist on no other host.
+const TRANSIENT_UNITS: &str = "/run/systemd/transient";
+
+impl HostMachine {
+    /// Returns the service or container that root has named, with its data. That walks directories, so the processes must be running.
+    pub(crate) fn discover(&self, plan: &Plan) -> Result<Option<Discovery>, Failure> {
+        if plan.user.is_some() {
+            return Ok(None);
+        }
+        let (pids, mut supervised) = (members(&plan.target)?, Supervised::default());
+        for runtime in RUNTIMES {
+            runtime.survey(&pids, &mut supervised)?;
+        }
+        let failed = system_error("finding its data");
+        let overrides = |name: &str| {
+            let mut overrides = self.config.read()?.data(name);
+            // A flag overrules the setting.
+            overrides.added.retain(|path| !plan.left_dirs.contains(path));
+            overrides.excluded.retain(|path| !plan.options.copy_dirs.contains(path));
+            overrides.added.extend_from_slice(&plan.options.copy_dirs);
+            overrides.excluded.extend_from_slice(&plan.left_dirs);
+            Ok::<_, Failure>(overrides)
+        };
+        let mut discovery = match (&supervised.container, &supervised.services[..]) {
+            (Some(container), _) if plan.replicates && container.image.odd.is_none() => {
+                let candidates = container::data::candidates(container, pids[0]).map_err(&failed)?;
+                let Some((name, items)) = candidates else {
+                    return Ok(None);
+                };
+                pmig_discovery::of_container(&name, &pids, items, &overrides(&name)?)
+            }
+            (None, [service]) if !service.is_parted => {
+                pmig_discovery::of_service(&service.name, &pids, &overrides(&service.name)?)
+            }
+            _ => return Ok(None),
+        }
+        .map_err(&failed)?;
+        let workload = &mut discovery.workload;
+        workload.unit.take_if(|unit| Path::new(TRANSIENT_UNITS).join(unit).exists());
+        if let Some(state) = self.state_directory() {
+            Workloads::new(state).identify(workload).map_err(&failed)?;
+        }
+        Ok(Some(discovery))
+    }
+}
