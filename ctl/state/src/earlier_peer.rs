@@ -52,11 +52,7 @@ fn find(tree: &Tree, role: Role) -> Vec<Found> {
         unverified.extend(tree.copied.roots.iter().map(|root| data(&root.path)));
     }
     if role == Role::Destination {
-        lost.extend(
-            service_data::uncopied(tree, false)
-                .iter()
-                .map(|path| data(path)),
-        );
+        lost.extend(service_data::uncopied(tree).iter().map(|path| data(path)));
         if tree
             .container
             .as_ref()

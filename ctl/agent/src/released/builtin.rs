@@ -123,6 +123,11 @@ macro_rules! released_machine {
                     options: options.clone(),
                     ..Plan::of(target.clone())
                 };
+                // The released traits cannot replicate data.
+                let plan = Plan {
+                    replicates: false,
+                    ..plan
+                };
                 Ok(Survey::from_live(&machine::Machine::survey(self, &plan)?))
             }
 

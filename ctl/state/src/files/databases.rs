@@ -15,6 +15,7 @@ use crate::files::identity;
 use crate::files::manifest::is_elsewhere;
 use crate::files::temporary_files::started;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::data::is_replicated;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
@@ -27,6 +28,7 @@ use pmig_sys::procfs;
 use pmig_wire::file::open;
 use pmig_wire::filesync::Database;
 use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs;
 use std::fs::File;
@@ -39,7 +41,7 @@ const WRITE_VERSION: usize = 18;
 /// A write that follows the creation of a file within this time may be that of `cp`.
 const SLACK: Duration = Duration::from_secs(1);
 
-/// Lists the offered files that a process has open as a database with a rollback journal.
+/// Lists the copied files that a process has open as a database with a rollback journal.
 pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
     let uses = LazyCell::new(|| tree.uses());
     let is_database = |of: &OpenFile| {
@@ -58,8 +60,18 @@ pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
         )
     };
     let mut found = Vec::new();
-    for offer in tree.offered() {
-        for of in offer.group {
+    let mut replicated: BTreeMap<&[u8], Vec<&OpenFile>> = BTreeMap::new();
+    for of in tree.files.iter().filter(|of| {
+        of.can_be_offered() && of.has(open::READ | open::WRITE) && is_replicated(tree, &of.path)
+    }) {
+        // Workers open the same files.
+        if !uses.descriptors(of.id()).is_empty() {
+            replicated.insert(&of.path, vec![of]);
+        }
+    }
+    let offered = tree.offered().into_iter().map(|offer| offer.group);
+    for group in offered.chain(replicated.into_values()) {
+        for of in group {
             let answer = is_database(of).unless_unreadable();
             if answer.map_err(io(format!("read {}", of.display())))? == Some(true) {
                 found.push(Database {

@@ -7,6 +7,7 @@ use crate::files::build_ids;
 use crate::files::held;
 use crate::files::held::HeldFile;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::data::is_replicated;
 use crate::image::file::OpenFile;
 use crate::image::filesync::AncestorDirectory;
 use crate::image::tree::Tree;
@@ -150,6 +151,7 @@ fn candidates(tree: &Tree) -> Vec<(&OpenFile, String, bool)> {
     let is_needed = |of: &&OpenFile| {
         of.can_be_offered()
             && !tree.homefs.serves(&of.path)
+            && !is_replicated(tree, &of.path)
             && !deleted.contains(&of.object())
             && !tree.installed.is_deleted(of.id())
             && !of.has(open::WRITE_LEASE)

@@ -4,6 +4,7 @@
 use crate::engine::stage::Check;
 use crate::files::plan::Plan;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::data::is_replicated;
 use crate::image::tree::Tree;
 use crate::registry;
 use crate::registry::stage;
@@ -37,6 +38,13 @@ pub(crate) fn check(
     timers::restore::check(tree, &mut check.report);
     for run in stage!(CheckHost).chain(stage!(CheckPaths)) {
         run(tree, &mut check);
+    }
+    if mode == CaptureMode::Running {
+        // The data is not here yet, or not complete.
+        check.report.0.retain(|finding| {
+            let path = finding.object.split(" (").next().unwrap_or_default();
+            finding.obstacle == &destination::SQLITE_INODE || !is_replicated(tree, path.as_bytes())
+        });
     }
     check.report.0
 }

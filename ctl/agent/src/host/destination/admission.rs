@@ -7,6 +7,7 @@ use crate::host::common::found;
 use crate::host::common::peer_tree;
 use crate::host::common::reports;
 use crate::host::destination::memory_limits;
+use crate::host::destination::workload;
 use crate::host::machine::HostMachine;
 use crate::survey::Survey;
 use crate::ties;
@@ -38,6 +39,11 @@ impl HostMachine {
     /// See [`crate::machine::Machine::receive`].
     pub(crate) fn check_arrival(&self, survey: &Survey) -> Result<Vec<ObstacleReport>, Failure> {
         let mut tree = peer_tree(&survey.records)?;
+        if let Some(missing) =
+            workload::missing_packages(&tree).map_err(pmig_proto::system_error("the packages"))?
+        {
+            return Ok(vec![missing.report()]);
+        }
         let mut all = limits::check(&tree, &HostLimits::read());
         // The IDs of a visitor are those of its home node.
         if !self.is_home_of(&tree) {
@@ -47,6 +53,11 @@ impl HostMachine {
         let mut directories = None;
         for runtime in RUNTIMES {
             all.extend(runtime.check(&self.job(None, &tree, |_| None), &mut directories)?);
+        }
+        if tree.container.is_none() || !all.iter().any(Found::refuses) {
+            all.extend(
+                workload::check_data(self, &tree).map_err(pmig_proto::system_error("the data"))?,
+            );
         }
         // The other checks have to wait until its engine has created the container.
         if tree.container.is_some() {

@@ -398,3 +398,4 @@ mod memory_limits;
 mod pages;
 mod prepare;
 mod staging;
+mod workload;

@@ -24,6 +24,7 @@ use pmig_state::capture;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::image;
 use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::data;
 use pmig_state::image::process::Image;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::postcopy::selection;
@@ -166,6 +167,7 @@ impl HostSource {
         }
         let mut tree = own_tree(&frozen.kernel.capture(frozen.session, &frozen.pids)?)?;
         tree.addresses = addresses.to_vec();
+        data::set_workload(&mut tree, data::workload(&self.survey).cloned());
         let services = self
             .survey
             .services

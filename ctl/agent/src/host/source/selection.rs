@@ -10,6 +10,7 @@ use crate::host::source::vfork::VforkChildren;
 use crate::plan::Plan;
 use crate::survey::Survey;
 use pmig_core::obstacle;
+use pmig_discovery::Discovery;
 use pmig_host::found::Found;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
@@ -25,6 +26,7 @@ use pmig_state::admission::causes::NamespaceCauses;
 use pmig_state::error::CaptureError;
 use pmig_state::files::trees;
 use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::data;
 use pmig_state::image::error::ImageError;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::accounts;
@@ -42,6 +44,7 @@ struct Selector<'a> {
     kernel: Option<Box<dyn Kernel>>,
     pids: &'a [u32],
     plan: &'a Plan,
+    discovery: Option<&'a Discovery>,
     /// The addresses that move, if finding the ties has needed them and they still hold.
     addresses: Option<Vec<MovedAddress>>,
     /// Whether the parent would take the move for an exit.
@@ -94,6 +97,7 @@ impl Selection for Selector<'_> {
         let (_user, copies_files) = (assume_user(tree)?, self.copies_files());
         self.found.extend(trees::service_data::select(
             tree,
+            self.discovery.map(|discovery| &discovery.workload),
             copies_files,
             &self.plan.options,
         ));
@@ -115,19 +119,21 @@ impl HostMachine {
         mut records: Vec<u8>,
         tree: Option<Result<Tree, ImageError>>,
         vforked: &VforkChildren,
-        plan: &Plan,
+        (plan, discovery): (&Plan, Option<&Discovery>),
         mut still: Option<FreezeGuard>,
     ) -> Result<Survey, Failure> {
         let pid = pids.first().copied().unwrap_or(0);
         let (mut is_odd, mut unsupported) = (matches!(tree, Some(Err(_))), None);
         let (mut copies, options) = (plan.copies, &plan.options);
         let mut leaving = None;
+        let replicated = discovery.filter(|_| plan.replicates);
         let mut causes = NamespaceCauses::default();
         let mut selector = Selector {
             machine: self,
             kernel: None,
             pids,
             plan,
+            discovery,
             addresses: None,
             misleads_parent: false,
             found: Vec::new(),
@@ -137,6 +143,22 @@ impl HostMachine {
             vforked.mark(&mut tree);
             tree.copied.is_checkpoint = options.is_checkpoint;
             let mut container = find_supervisors(&mut tree, pids)?;
+            data::set_workload(
+                &mut tree,
+                replicated.map(|discovery| discovery.workload.clone()),
+            );
+            // It was starting or reloading when its data was looked for.
+            if discovery.is_none()
+                && tree.service().is_some()
+                && container.is_none()
+                && plan.user.is_none()
+                && !options.is_checkpoint
+            {
+                return Err(Failure::new(
+                    FailureCode::CaptureFailed,
+                    "the service has changed its state meanwhile: try again",
+                ));
+            }
             if let Some(own) = &mut container {
                 unsupported = own
                     .image
@@ -172,7 +194,7 @@ impl HostMachine {
             // Children come and go with their temporary files, so a tree may have such a file at the freeze even if it
             // has none now.
             let may_offer = pids.len() > 1 || !tree.offered().is_empty();
-            let may_offer = may_offer || !tree.copied.roots.is_empty();
+            let may_offer = may_offer || !tree.copied.roots.is_empty() || replicated.is_some();
             copies = copies.or(may_offer.then_some(mode));
             let find = || inet::capture::migrating_addresses(&tree, &plan.addresses);
             tree.addresses = selector
@@ -197,6 +219,12 @@ impl HostMachine {
         let mut obstacles = self.judge(&records, false)?;
         causes.explain(&mut obstacles);
         obstacles.extend(selector.found.iter().map(Found::report));
+        let of_data = discovery.iter().flat_map(|discovery| &discovery.found);
+        obstacles.extend(
+            of_data
+                .filter(|found| plan.replicates || found.refuses())
+                .map(Found::report),
+        );
         // What is refused may be described in part. The destination would take such records for a protocol error.
         if obstacles.iter().any(ObstacleReport::refuses) && Tree::from_records(&records).is_err() {
             is_odd = true;

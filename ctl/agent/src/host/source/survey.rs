@@ -55,6 +55,10 @@ impl HostMachine {
                 ..Survey::default()
             });
         }
+        let discovery = match options.is_checkpoint {
+            true => None,
+            false => self.discover(plan)?,
+        };
         let mut frozen_limit = FROZEN_LIMITS.0;
         loop {
             let is_last = !retries.next();
@@ -116,7 +120,14 @@ impl HostMachine {
                     }
                 }
             }
-            let described = self.describe(&pids, records, tree, &vforked, plan, still);
+            let described = self.describe(
+                &pids,
+                records,
+                tree,
+                &vforked,
+                (plan, discovery.as_ref()),
+                still,
+            );
             // They may have resumed before the survey was complete.
             let are_frozen = has_expired.is_some_and(|has_expired| !has_expired());
             if !are_frozen {

@@ -31,15 +31,20 @@ impl HostMachine {
         let overrides = |name: &str| {
             let mut overrides = self.config.read()?.data(name);
             // A flag overrules the setting.
-            overrides.added.retain(|path| !plan.left_dirs.contains(path));
-            overrides.excluded.retain(|path| !plan.options.copy_dirs.contains(path));
+            overrides
+                .added
+                .retain(|path| !plan.left_dirs.contains(path));
+            overrides
+                .excluded
+                .retain(|path| !plan.options.copy_dirs.contains(path));
             overrides.added.extend_from_slice(&plan.options.copy_dirs);
             overrides.excluded.extend_from_slice(&plan.left_dirs);
             Ok::<_, Failure>(overrides)
         };
         let mut discovery = match (&supervised.container, &supervised.services[..]) {
             (Some(container), _) if plan.replicates && container.image.odd.is_none() => {
-                let candidates = container::data::candidates(container, pids[0]).map_err(&failed)?;
+                let candidates =
+                    container::data::candidates(container, pids[0]).map_err(&failed)?;
                 let Some((name, items)) = candidates else {
                     return Ok(None);
                 };
@@ -52,7 +57,9 @@ impl HostMachine {
         }
         .map_err(&failed)?;
         let workload = &mut discovery.workload;
-        workload.unit.take_if(|unit| Path::new(TRANSIENT_UNITS).join(unit).exists());
+        workload
+            .unit
+            .take_if(|unit| Path::new(TRANSIENT_UNITS).join(unit).exists());
         if let Some(state) = self.state_directory() {
             Workloads::new(state).identify(workload).map_err(&failed)?;
         }

@@ -27,7 +27,7 @@ use pmig_proto::Hello;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Obstacles;
 use pmig_proto::Offer;
-use pmig_proto::Prepare;
+
 use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::TimeReply;
@@ -164,13 +164,13 @@ impl DestinationRun<'_> {
         })
     }
 
-    /// Reports the obstacles, then waits for `Prepare` or a new offer. Returns `None` if the source aborts, which needs
+    /// Reports the obstacles, then waits for the first message of `prepare` or a new offer. Returns `None` if the source aborts, which needs
     /// no reply.
     pub(super) fn admit(
         &mut self,
         mut survey: Survey,
         differences: &[ObstacleReport],
-    ) -> Result<Option<(Survey, Prepare, Allowance)>, Failure> {
+    ) -> Result<Option<(Survey, Frame, Allowance)>, Failure> {
         let (agent, link, policy) = (self.agent, self.link, self.policy);
         self.phases.run(Phase::Admit, |_| loop {
             let mut obstacles = differences.to_vec();
@@ -193,7 +193,7 @@ impl DestinationRun<'_> {
                 _ if obstacles.iter().any(ObstacleReport::refuses) => {
                     return Err(Failure::not_movable(obstacles))
                 }
-                _ => return Ok(Some((survey, frame.parse()?, allowance))),
+                _ => return Ok(Some((survey, frame, allowance))),
             }
         })
     }

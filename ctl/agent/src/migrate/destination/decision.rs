@@ -66,8 +66,10 @@ impl DestinationRun<'_> {
                     .ok_or_else(unbuilt)
                     .and_then(|vessel| vessel.rebuild(postcopy))
                     .and_then(|rebuilt| {
-                        let vessel = held.take().ok_or_else(unbuilt)?;
-                        Ok((vessel.commit()?, rebuilt.encode()))
+                        self.data.sync()?;
+                        let parked = held.take().ok_or_else(unbuilt)?.commit()?;
+                        self.data.keep();
+                        Ok((parked, rebuilt.encode()))
                     });
                 (built, writer.join())
             });

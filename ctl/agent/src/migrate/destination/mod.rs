@@ -9,6 +9,7 @@ use crate::agent::Agent;
 use crate::config::PeerPolicy;
 use crate::history::HistoryRecord;
 use crate::migrate::causes::reason_or;
+use crate::migrate::data::arrival::DataArrival;
 use crate::migrate::phases::Phases;
 use crate::policy::Allowance;
 use crate::registry::ActiveGuard;
@@ -20,9 +21,10 @@ use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::Abort;
 use pmig_proto::Failure;
+use pmig_proto::Frame;
 use pmig_proto::Hello;
 use pmig_proto::MigrationId;
-use pmig_proto::Prepare;
+
 use pmig_proto::Ready;
 use pmig_proto::Role;
 use pmig_proto::Side;
@@ -51,6 +53,8 @@ pub(crate) fn receive_migration(
     phases.set_connection(connection.as_ref())?;
     let link = Link::start(connection, agent.options.link, cancel.clone())
         .map_err(pmig_proto::system_error("the connection"))?;
+    // It is rolled back after the source has been told, and before the link closes.
+    let mut data = DataArrival::default();
     let result = DestinationRun {
         agent,
         link: &link,
@@ -63,6 +67,7 @@ pub(crate) fn receive_migration(
         phases,
         has_private_copies: false,
         lacks_image: false,
+        data: &mut data,
     }
     .run()
     .map_err(|failure| failure.on(Side::Destination));
@@ -92,6 +97,7 @@ struct DestinationRun<'a> {
     phases: Phases<'a>,
     has_private_copies: bool,
     lacks_image: bool,
+    data: &'a mut DataArrival,
 }
 
 impl DestinationRun<'_> {
@@ -100,11 +106,11 @@ impl DestinationRun<'_> {
         let machine = &self.agent.machine;
         let differences = machine.compare(&self.hello.facts, Role::Destination)?;
         let survey = self.negotiate()?;
-        let Some((survey, prepare, allowance)) = self.admit(survey, &differences)? else {
+        let Some((survey, frame, allowance)) = self.admit(survey, &differences)? else {
             return Ok(());
         };
         let ready = self
-            .build(&survey, &prepare, &allowance)
+            .build(&survey, &frame, &allowance)
             .inspect_err(|failure| {
                 self.agent.remember(HistoryRecord {
                     migration: Some(self.migration),
@@ -119,10 +125,10 @@ impl DestinationRun<'_> {
     fn build(
         &mut self,
         survey: &Survey,
-        prepare: &Prepare,
+        first: &Frame,
         allowance: &Allowance,
     ) -> Result<(Doubt, Ready), Failure> {
-        let (vessel, prepared) = self.prepare(survey, prepare, allowance)?;
+        let (vessel, prepare, prepared) = self.prepare(survey, first, allowance)?;
         let mut held = None;
         let fill = || {
             let vessel = held.insert(vessel).as_mut();

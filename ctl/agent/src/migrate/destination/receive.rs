@@ -7,6 +7,7 @@ use crate::machine::Received;
 use crate::migrate::causes::no_store;
 use crate::migrate::causes::reason_or;
 use crate::migrate::container_image;
+use crate::migrate::data;
 use crate::migrate::destination::DestinationRun;
 use crate::migrate::destination::STEP_LIMIT;
 use crate::migrate::page_link::PageLink;
@@ -22,16 +23,20 @@ use pmig_net::transport::Connection;
 use pmig_proto::Capture;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::Frame;
 use pmig_proto::ObstacleReport;
 use pmig_proto::PagesSent;
 use pmig_proto::Prepare;
 use pmig_proto::Prepared;
 use pmig_proto::Role;
+use pmig_proto::Wanted;
+use pmig_runtime::container::data::relocate;
 use pmig_runtime::container::transfer::Parts;
 use pmig_runtime::container::transfer::Stream;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
 use pmig_state::memory::strategy::MAX_STREAMS;
+use pmig_state::resources::container::codec;
 use std::sync::mpsc::Receiver;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
@@ -60,12 +65,28 @@ impl DestinationRun<'_> {
     pub(super) fn prepare(
         &mut self,
         survey: &Survey,
-        prepare: &Prepare,
+        first: &Frame,
         allowance: &Allowance,
-    ) -> Result<(Box<dyn Destination>, Prepared), Failure> {
+    ) -> Result<(Box<dyn Destination>, Prepare, Prepared), Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         let (active, cancel) = (self.active, &self.cancel);
         self.phases.run(Phase::Prepare, |_| {
+            let prepare: Prepare = match data::workload_of(survey)? {
+                Some(mut workload) => {
+                    link.receive_records(first.parse::<Wanted>()?.length, 0, STEP_LIMIT)?;
+                    if let Some(image) = codec::among(&survey.records) {
+                        relocate(&image, &mut workload)
+                            .map_err(pmig_proto::system_error("the container's data"))?;
+                    }
+                    self.data
+                        .begin(agent, (migration, &workload), (link, cancel), || {
+                            wait_for(&active.copies, cancel)
+                        })?;
+                    link.receive(self.data.time_limit(agent))?
+                }
+                None => first.parse()?,
+            };
+            let staged = self.data.install()?;
             if prepare.store.is_some() && allowance.unprivileged.is_some() {
                 let text = "the destination reads a page store only for root";
                 return Err(Failure::new(FailureCode::Forbidden, text));
@@ -91,6 +112,7 @@ impl DestinationRun<'_> {
             let mut vessel = container_image::fetch(agent, link, self.lacks_image, |stream| {
                 let parts = Parts {
                     archive: &container,
+                    staged: &staged,
                     stream: stream.map(|own| own as Stream<'_>),
                 };
                 agent.machine.destination(&plan, parts)
@@ -113,7 +135,7 @@ impl DestinationRun<'_> {
                     receive().map_err(|failure| reason_or(cancel, failure))?;
                 }
             }
-            Ok((vessel, prepared))
+            Ok((vessel, prepare, prepared))
         })
     }
 
@@ -139,7 +161,7 @@ impl DestinationRun<'_> {
 
     /// Waits for the records of the frozen processes.
     pub(super) fn freeze(&mut self) -> Result<Captured, Failure> {
-        let (link, limit) = (self.link, self.agent.options.step_limit);
+        let (link, limit) = (self.link, self.data.time_limit(self.agent));
         self.phases.run(Phase::Freeze, |_| {
             let capture: Capture = link.receive(limit)?;
             let records =
@@ -166,6 +188,9 @@ impl DestinationRun<'_> {
             if odd.iter().any(ObstacleReport::refuses) {
                 return Err(Failure::not_movable(odd));
             }
+            self.data
+                .complete()
+                .map_err(|failure| reason_or(&self.cancel, failure))?;
             match self.has_private_copies {
                 true => {
                     private_copies::fetch(agent, link, |ask| vessel.build(captured, Some(ask)))?

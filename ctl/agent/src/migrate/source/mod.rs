@@ -17,6 +17,7 @@ use crate::clock::realtime_ns;
 use crate::host::common::first_pid;
 use crate::machine::Source;
 use crate::migrate::causes::reason_or;
+use crate::migrate::data::departure::DataDeparture;
 use crate::migrate::driver::Held;
 use crate::migrate::group::Group;
 use crate::migrate::phases::Observer;
@@ -99,6 +100,7 @@ fn migrate_once(
         page_store: None,
         has_private_copies: false,
         sends_image: false,
+        data: DataDeparture::default(),
         group,
     }
     .run()
@@ -125,6 +127,7 @@ struct SourceRun<'a> {
     has_private_copies: bool,
     /// Whether it asks for the image of their container.
     sends_image: bool,
+    data: DataDeparture,
     /// The migrations that it succeeds or fails with.
     group: &'a Group,
     /// PID of the first process.
@@ -241,11 +244,14 @@ impl SourceRun<'_> {
             time.saturating_sub(peer.clock_offset_ns)
         });
         let mut report = self.final_report(transferred, thawed_at, bytes, obstacles);
-        report.notes.extend(notes);
+        report
+            .notes
+            .extend(notes.into_iter().chain(self.data.notes()));
         report.bytes = report
             .bytes
             .saturating_add(ahead.bytes)
-            .saturating_add(copied);
+            .saturating_add(copied)
+            .saturating_add(self.data.bytes());
         report.pages = report.pages.saturating_add(ahead.pages);
         report.pages_ahead = ahead.pages;
         Ok(report)

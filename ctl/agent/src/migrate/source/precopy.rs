@@ -97,6 +97,7 @@ impl SourceRun<'_> {
             if strategy.sends_ahead && received.pages != sent.pages && !strategy.needs_store {
                 source.forget_precopy();
             }
+            self.data.before_freeze(phases)?;
             Ok((sent, pages))
         };
         let is_limited = deadline < agent.options.freeze_deadline;

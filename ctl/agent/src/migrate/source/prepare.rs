@@ -5,6 +5,7 @@ use crate::machine::Source;
 use crate::migrate::causes::no_store;
 use crate::migrate::causes::reason_or;
 use crate::migrate::container_image;
+use crate::migrate::data::departure::DataDeparture;
 use crate::migrate::private_copies;
 use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
@@ -37,7 +38,16 @@ impl SourceRun<'_> {
         let plan = &self.plan;
         let needs_store = self.strategy.needs_store;
         let later = self.strategy.may_serve();
-        self.phases.run(Phase::Prepare, |_| {
+        self.phases.run(Phase::Prepare, |phases| {
+            // First, since it may take hours, in which the supervisor must work as usual.
+            self.data = DataDeparture::begin(
+                agent,
+                (migration, plan),
+                (&peer.link, &address),
+                survey,
+                cancel,
+            )?;
+            self.data.converge(phases)?;
             let copies = survey.copies;
             let mut source = agent.machine.source(migration, plan, survey)?;
             let store = plan.store.clone().filter(|_| needs_store);

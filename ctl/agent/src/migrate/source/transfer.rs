@@ -74,12 +74,14 @@ impl SourceRun<'_> {
     ) -> Result<PageTotals, Failure> {
         let agent = self.agent;
         self.phases.run(Phase::Transfer, |phases| {
+            self.data.begin_last_round(&captured.records);
             let length = captured.records.len() as u64;
             link.send(&Capture {
                 length,
                 memory_bytes: captured.memory_bytes,
             })?;
             link.send_records(&captured.records)?;
+            self.data.end_last_round()?;
             let mut copied = 0;
             if self.has_private_copies {
                 copied = private_copies::serve(agent, link, &captured.records)?;

@@ -6,6 +6,7 @@
 
 use crate::files::stale_copies;
 use crate::files::temporary_files;
+use crate::image::data::is_replicated;
 use crate::image::file::OpenFile;
 use crate::image::filesync::StaleCopy;
 use crate::image::process::Image;
@@ -34,14 +35,14 @@ pub(crate) fn follow(tree: &mut Tree) -> std::io::Result<BTreeSet<Vec<u8>>> {
     remnants.retain(|one| match one.size {
         REMNANT_ROOT => false,
         REMNANT_CONFLICT => tree.copied.contains(&one.path),
-        _ => true,
+        _ => !is_replicated(tree, &one.path),
     });
     let files = remnants.iter().filter(|one| !one.is_marker());
     let mut paths: BTreeSet<Vec<u8>> = files.map(|one| one.path.clone()).collect();
     if tree.homefs.view().is_none() {
         paths.extend(temporary_files::find(tree)?);
     }
-    paths.retain(|path| !tree.copied.has_node(path));
+    paths.retain(|path| !tree.copied.has_node(path) && !is_replicated(tree, path));
     let open = tree.files.iter().filter(|of| of.can_be_offered());
     let inode = |of: &OpenFile| (of.file.device.get(), of.file.inode.get());
     let mut inodes: HashSet<(u64, u64)> = open.clone().map(inode).collect();

@@ -9,6 +9,7 @@ use crate::files::trees::select::NAMED_LIMIT;
 use crate::files::trees::walk::walk;
 use crate::files::trees::walk::Entry;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::data::is_replicated;
 use crate::image::filesync::AncestorDirectory;
 use crate::image::filesync::StaleCopy;
 use crate::image::tree::Tree;
@@ -56,7 +57,11 @@ pub(crate) fn list(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureErro
             let inode = (entry.status.device, entry.status.inode);
             let target = match (entry.status.kind(), inodes.get(&inode)) {
                 _ if entry.skipped.is_some() || open.contains(&entry.path) => return Ok(()),
-                _ if tree.copied.omits(&entry.path, &entry.status) => return Ok(()),
+                _ if tree.copied.omits(&entry.path, &entry.status)
+                    || is_replicated(tree, &entry.path) =>
+                {
+                    return Ok(())
+                }
                 (libc::S_IFDIR, _) => Vec::new(),
                 (libc::S_IFLNK, _) => readlinkat(entry.handle.as_fd(), "")?.into_vec(),
                 (_, Some(first)) if entry.status.links > 1 => first.clone(),

@@ -8,6 +8,7 @@ use crate::files::manifest::PROTECTED;
 use crate::files::stale_copies::restore::try_stale_copies_of;
 use crate::files::temporary_directories;
 use crate::files::trees::walk::walk;
+use crate::image::data::is_replicated;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::trees::Root;
@@ -201,7 +202,9 @@ struct Selection<'a> {
 impl Selection<'_> {
     /// Returns whether the processes would lose the files in the directory `path`.
     fn is_left_behind(&self, path: &[u8]) -> bool {
-        let is_kept = self.tree.is_private(path) || self.tree.homefs.serves(path);
+        let is_kept = self.tree.is_private(path)
+            || self.tree.homefs.serves(path)
+            || is_replicated(self.tree, path);
         !self.covered.contains(path) && !is_kept && !is_shared(path)
     }
 

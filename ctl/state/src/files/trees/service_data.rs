@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Refuses a service that would run without its data, or on a mixture of two hosts' data.
+//! The data of a service, where one of the hosts is too old to replicate it.
 
 use crate::files::manifest::is_on_local_disk;
 use crate::files::trees::select;
@@ -8,6 +8,7 @@ use crate::files::trees::select::is_scratch;
 use crate::files::trees::select::is_system;
 use crate::files::trees::select::working_directories;
 use crate::files::trees::select::Origin;
+use crate::image::data;
 use crate::image::tree::Tree;
 use pmig_core::obstacle::source::DATA_STAYS;
 use pmig_host::found::Found;
@@ -15,6 +16,8 @@ use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
 use pmig_host::paths::split;
+use pmig_host::workload::Treatment;
+use pmig_host::workload::Workload;
 use pmig_proto::MigrateOptions;
 use pmig_wire::file::open;
 use std::collections::BTreeSet;
@@ -22,10 +25,22 @@ use std::collections::BTreeSet;
 /// Each directory in these holds the state of one package (hier(7)).
 const STATE: [&[u8]; 3] = [b"/var/lib/private", b"/var/lib", b"/var/spool"];
 
-/// Like [`select::select`]. The data directories of a service count as named under `--copy-files`, and are refused if they are
-/// not copied.
-pub fn select(tree: &mut Tree, copies_files: bool, options: &MigrateOptions) -> Vec<Found> {
-    let (data, mut options) = (uncopied(tree, copies_files), options.clone());
+/// Like [`select::select`]. Unless they are replicated, the directories that `workload` writes count as named under `--copy-files`,
+/// and are refused if they are not copied.
+pub fn select(
+    tree: &mut Tree,
+    workload: Option<&Workload>,
+    copies_files: bool,
+    options: &MigrateOptions,
+) -> Vec<Found> {
+    let mut options = options.clone();
+    if data::workload(tree).is_some() {
+        options.copy_dirs.clear();
+        return select::select(tree, copies_files, &options);
+    }
+    let items = workload.iter().flat_map(|workload| &workload.items);
+    let written = items.filter(|item| item.treatment == Treatment::Moved);
+    let data = Vec::from_iter(written.map(|item| item.path.as_os_str().as_encoded_bytes()));
     if copies_files {
         options
             .copy_dirs
@@ -44,11 +59,11 @@ pub fn select(tree: &mut Tree, copies_files: bool, options: &MigrateOptions) -> 
 }
 
 /// Returns the data directories of a migrating service that are on a local disk, and in no selected tree.
-pub(crate) fn uncopied(tree: &Tree, copies_files: bool) -> Vec<Vec<u8>> {
+pub(crate) fn uncopied(tree: &Tree) -> Vec<Vec<u8>> {
     if !tree.is_plain_service() || tree.copied.is_checkpoint {
         return Vec::new();
     }
-    let mut all = directories(tree, copies_files);
+    let mut all = directories(tree);
     all.retain(|path| {
         !tree.copied.contains(path) && !tree.is_private(path) && is_on_local_disk(path)
     });
@@ -56,7 +71,7 @@ pub(crate) fn uncopied(tree: &Tree, copies_files: bool) -> Vec<Vec<u8>> {
 }
 
 /// Returns the outermost directories in which the processes are seen to keep data.
-fn directories(tree: &Tree, copies_files: bool) -> Vec<Vec<u8>> {
+fn directories(tree: &Tree) -> Vec<Vec<u8>> {
     let is_own = |path: &&[u8]| match state_directory(path) {
         Some(_) => !is_system(path, Origin::Named),
         None => !is_system(path, Origin::Working) && !is_scratch(path) && !is_home(tree, path),
@@ -64,9 +79,7 @@ fn directories(tree: &Tree, copies_files: bool) -> Vec<Vec<u8>> {
     let working = Vec::from_iter(working_directories(tree).into_iter().filter(is_own));
     let is_state = |path: &&[u8]| state_directory(path).is_some();
     let mut all = BTreeSet::new();
-    if copies_files {
-        all.extend(working.iter().copied().filter(is_state));
-    }
+
     let written = tree.files.iter();
     for file in written.filter(|file| file.can_be_offered() && file.is_writable()) {
         let Some((parent, _)) = split(&file.path) else {
@@ -98,6 +111,7 @@ mod tests {
     use super::*;
     use crate::image::file::OpenFile;
     use crate::image::process::Image;
+    use pmig_host::workload::DataItem;
     use pmig_runtime::systemd::image::ServiceImage;
     use pmig_wire::file::File;
     use pmig_wire::file::FileKind;
@@ -124,7 +138,7 @@ mod tests {
             tree.files.push(OpenFile { file, path });
         }
         let expected = ["/srv/db", "/var/lib/influxdb", "/var/lib/private/app"];
-        assert_eq!(directories(&tree, false), expected.map(str::as_bytes));
+        assert_eq!(directories(&tree), expected.map(str::as_bytes));
     }
 
     #[test]
@@ -146,8 +160,21 @@ mod tests {
             main: 5,
             is_parted: false,
         });
+        let items = vec![DataItem {
+            path: data.path().into(),
+            ..DataItem::default()
+        }];
+        let workload = Workload {
+            items,
+            ..Workload::default()
+        };
         for (copies_files, expected) in [(false, "data-stays"), (true, "")] {
-            let found = select(&mut tree, copies_files, &MigrateOptions::default());
+            let found = select(
+                &mut tree,
+                Some(&workload),
+                copies_files,
+                &MigrateOptions::default(),
+            );
             let refusals = found.iter().filter(|found| found.refuses());
             assert_eq!(
                 refusals

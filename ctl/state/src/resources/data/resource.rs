@@ -8,6 +8,7 @@ use crate::image::records::parse;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
 use pmig_wire::filesync;
+use pmig_wire::record::Reader;
 use std::path::Component;
 use std::path::Path;
 
@@ -27,9 +28,24 @@ impl Resource for DataResource {
 
     /// Root places the data, and fences the unit.
     fn authorize(&self, _: &User, tree: &Tree, demands: &mut Demands) {
-        demands
-            .extend(data::workload(tree).map(|workload| format!("the data of {}", workload.name)));
+        demands.extend(
+            data::workload(tree)
+                .iter()
+                .map(|workload| format!("the data of {}", workload.name)),
+        );
     }
+}
+
+/// Returns the workload in `records`, without decoding the rest.
+pub fn workload_among(records: &[u8]) -> Result<Option<Workload>, ImageError> {
+    let (mut tree, mut counts) = (Tree::default(), ByteCounts::default());
+    for record in Reader::new(records)
+        .map_while(Result::ok)
+        .filter(|record| record.kind == Kind::Workload)
+    {
+        decode(&mut tree, &mut counts, &record)?;
+    }
+    Ok(data::workload(&tree).cloned())
 }
 
 fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Marks the files of which a private copy is as good as the original.
 
+use crate::image::data::is_replicated;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::resources::private_copies::cache;
@@ -53,6 +54,7 @@ fn candidates(tree: &Tree, is_wanted: impl Fn(&OpenFile) -> bool) -> Vec<u32> {
             && !tree.former_names.contains_key(&of.id())
             && !tree.is_private(&of.path)
             && !tree.homefs.serves(&of.path)
+            && (of.is_deleted() || !is_replicated(tree, &of.path))
             && (!tree.copied.contains(&of.path) || tree.build(of.id()).is_some())
     };
     regular().filter(fits).map(OpenFile::id).collect()

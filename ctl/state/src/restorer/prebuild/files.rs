@@ -4,6 +4,7 @@
 use crate::engine::fdstore::FileRestorer;
 use crate::engine::needs::Needs;
 use crate::files::staging::StagedFiles;
+use crate::image::data::is_replicated;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::resources::files;
@@ -96,6 +97,7 @@ fn candidates<'a>(
             && of.file.flags.get() & NOT_AHEAD == 0
             && !of.path.is_empty()
             && !is_served_from_nfs(of)
+            && !is_replicated(tree, &of.path)
             && restorer.copies.copy_of(of.id()).is_none()
             && !tree.installed.is_selected(of.id())
             && !tree.former_names.contains_key(&of.id())

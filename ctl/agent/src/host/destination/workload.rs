@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The destination's admission checks for a workload's packages and data.
+
+use crate::host::machine::HostMachine;
+use crate::machine::Machine;
+use pmig_core::obstacle::destination::PACKAGE_MISSING;
+use pmig_host::found::Found;
+use pmig_runtime::container;
+use pmig_state::image::data;
+use pmig_state::image::tree::Tree;
+use pmig_switchover::Workloads;
+use std::io;
+
+/// Returns the refusal for missing packages, which explain all other obstacles.
+pub(super) fn missing_packages(tree: &Tree) -> io::Result<Option<Found>> {
+    let Some(workload) = data::workload(tree) else {
+        return Ok(None);
+    };
+    let missing = pmig_discovery::missing_packages(&workload.packages)?;
+    Ok((!missing.is_empty()).then(|| Found::new(&PACKAGE_MISSING, missing.join(" "))))
+}
+
+/// Returns the obstacles to its data. The engine of a container must be there.
+pub(super) fn check_data(machine: &HostMachine, tree: &Tree) -> io::Result<Vec<Found>> {
+    let Some(mut workload) = data::workload(tree).cloned() else {
+        return Ok(Vec::new());
+    };
+    if let Some(image) = &tree.container {
+        container::data::relocate(image, &mut workload)?;
+    }
+    let state = machine
+        .state_directory()
+        .ok_or_else(|| io::Error::other("this agent has no state directory"))?;
+    Workloads::new(state).check(&workload)
+}

@@ -1,0 +1,150 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The destination's side.
+
+use crate::agent::Agent;
+use crate::migrate::data::error_of;
+use crate::migrate::data::replication_failure;
+use crate::migrate::data::thread_ended;
+use crate::migrate::data::workloads;
+use crate::peer;
+use pmig_host::workload::Workload;
+use pmig_net::cancel::Cancel;
+use pmig_net::link::Link;
+use pmig_net::transport::Connection;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_proto::MigrationId;
+use pmig_replica::Receiver;
+use pmig_switchover::ArrivalGuard;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::sync::mpsc;
+use std::thread;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+/// The data that arrives. The default has none, and does nothing. Dropping it puts this host's own directories back, so it must
+/// outlive what has mounted or opened the replicas.
+#[derive(Debug, Default)]
+pub(crate) struct DataArrival {
+    // Dropped first.
+    thread: Option<ReceiverThread>,
+    guard: Option<ArrivalGuard>,
+}
+
+impl DataArrival {
+    /// Stages the items, tells the source which it takes, and begins to receive them on the connection from `accept`.
+    pub(crate) fn begin(
+        &mut self,
+        agent: &Agent,
+        (migration, workload): (MigrationId, &Workload),
+        (link, cancel): (&Link, &Cancel),
+        accept: impl FnOnce() -> Result<Box<dyn Connection>, Failure>,
+    ) -> Result<(), Failure> {
+        let failed = error_of(&workload.name);
+        let guard = workloads(agent)?.stage(migration, workload, &link.peer());
+        let directories = self
+            .guard
+            .insert(guard.map_err(&failed)?)
+            .directories()
+            .map_err(&failed)?;
+        let wanted = Vec::from_iter(
+            directories
+                .iter()
+                .map(|directory| u8::from(directory.is_some())),
+        );
+        peer::send_wanted(link, &wanted)?;
+        if wanted.contains(&1) {
+            let directories = directories.into_iter().flatten().collect();
+            self.thread = Some(ReceiverThread::start(accept()?, directories, cancel)?);
+        }
+        Ok(())
+    }
+
+    /// Returns how long a step of the source may take that includes rounds. Its heartbeats still count.
+    pub(crate) fn time_limit(&self, agent: &Agent) -> Duration {
+        self.thread
+            .as_ref()
+            .map_or(agent.options.step_limit, |_| Duration::MAX)
+    }
+
+    /// Gives the replicas their paths. Returns the role and the directory of those that a container engine has to place.
+    pub(crate) fn install(&mut self) -> Result<Vec<(String, PathBuf)>, Failure> {
+        let Some(guard) = &mut self.guard else {
+            return Ok(Vec::new());
+        };
+        guard
+            .install()
+            .map_err(system_error("putting the data in place"))?;
+        Ok(guard.managed())
+    }
+
+    /// Waits for the last round.
+    pub(crate) fn complete(&mut self) -> Result<(), Failure> {
+        self.thread.iter().try_for_each(ReceiverThread::wait)?;
+        self.install().map(drop)
+    }
+
+    /// Waits until the completed data is on disk.
+    pub(crate) fn sync(&self) -> Result<(), Failure> {
+        self.thread.iter().try_for_each(ReceiverThread::wait)
+    }
+
+    /// Leaves the data to the outcome. The processes are parked.
+    pub(crate) fn keep(&mut self) {
+        self.guard.take().into_iter().for_each(ArrivalGuard::keep);
+    }
+}
+
+/// Stays in the host's mount namespace. Dropping it waits until it has stopped writing.
+#[derive(Debug)]
+struct ReceiverThread {
+    connection: Box<dyn Connection>,
+    /// The results of the rounds, and then of the sync.
+    results: mpsc::Receiver<Result<(), Failure>>,
+    /// Keeps the receiver, whose drop is slow.
+    handle: Option<JoinHandle<Option<Receiver>>>,
+}
+
+impl ReceiverThread {
+    fn start(
+        connection: Box<dyn Connection>,
+        directories: Vec<OwnedFd>,
+        cancel: &Cancel,
+    ) -> Result<Self, Failure> {
+        let lost = system_error("the data connection");
+        let stream = connection.try_clone().map_err(&lost)?;
+        let guard = cancel.guard(connection.as_ref()).map_err(&lost)?;
+        let (outbox, results) = mpsc::channel();
+        let work = move || {
+            let received = Receiver::run(stream, directories, None).map_err(replication_failure);
+            drop(guard);
+            outbox
+                .send(received.as_ref().map(|_| ()).map_err(Failure::clone))
+                .ok()?;
+            let receiver = received.ok()?;
+            outbox
+                .send(receiver.sync().map_err(replication_failure))
+                .ok()?;
+            Some(receiver)
+        };
+        let handle = thread::Builder::new().name("data".into()).spawn(work);
+        Ok(Self {
+            connection,
+            results,
+            handle: Some(handle.map_err(system_error("a thread"))?),
+        })
+    }
+
+    fn wait(&self) -> Result<(), Failure> {
+        self.results.recv().map_err(|_| thread_ended())?
+    }
+}
+
+impl Drop for ReceiverThread {
+    fn drop(&mut self) {
+        self.connection.shutdown();
+        // A panic has been logged.
+        let _ = self.handle.take().map(JoinHandle::join);
+    }
+}

@@ -1,0 +1,179 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The source's side.
+
+use crate::agent::Agent;
+use crate::migrate::data::error_of;
+use crate::migrate::data::rounds::Order;
+use crate::migrate::data::rounds::Rounds;
+use crate::migrate::data::workload_of;
+use crate::migrate::data::workloads;
+use crate::migrate::phases::Phases;
+use crate::peer;
+use crate::plan::Plan;
+use crate::survey::Survey;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Treatment;
+use pmig_net::cancel::Cancel;
+use pmig_net::link::Link;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
+use pmig_proto::Progress;
+use pmig_proto::Purpose;
+use pmig_replica::Round;
+use pmig_switchover::DepartureGuard;
+use std::time::Duration;
+
+/// Another round would not shorten the pause noticeably.
+const SHORT_ROUND: Duration = Duration::from_millis(100);
+
+/// The data that leaves. The default has none, and does nothing.
+#[derive(Debug, Default)]
+pub(crate) struct DataDeparture {
+    rounds: Option<Rounds>,
+    /// The items of which the destination has an equal copy.
+    shared: Vec<DataItem>,
+    guard: Option<DepartureGuard>,
+    /// With the bytes of all rounds.
+    last: Round,
+}
+
+impl DataDeparture {
+    /// Agrees on the items with the destination at `address`.
+    pub(crate) fn begin(
+        agent: &Agent,
+        (migration, plan): (MigrationId, &Plan),
+        (link, address): (&Link, &PeerAddress),
+        survey: &Survey,
+        cancel: &Cancel,
+    ) -> Result<Self, Failure> {
+        let mut departure = Self::default();
+        let Some(mut workload) = workload_of(survey)? else {
+            return Ok(departure);
+        };
+        peer::send_wanted(link, &[])?;
+        let wanted = peer::receive_wanted(agent, link)?;
+        for (index, item) in std::mem::take(&mut workload.items).into_iter().enumerate() {
+            match wanted.get(index) {
+                Some(1) if item.doubt.is_none() => workload.items.push(item),
+                Some(0) if item.digest.is_some() => departure.shared.push(item),
+                _ => {
+                    let text = format!(
+                        "the destination's answer for {} is invalid",
+                        item.path.display()
+                    );
+                    return Err(Failure::new(FailureCode::ProtocolError, text));
+                }
+            }
+        }
+        let guard = workloads(agent)?.depart(migration, &workload, &plan.host);
+        departure.guard = Some(guard.map_err(error_of(&workload.name))?);
+        if !workload.items.is_empty() {
+            let connection = peer::connect_for(agent, address, Purpose::Copies(migration), cancel)?;
+            let rounds = Rounds::start(connection, &workload.items, &survey.records, cancel)?;
+            rounds.control.set_limit(plan.bandwidth);
+            departure.rounds = Some(rounds);
+        }
+        Ok(departure)
+    }
+
+    /// Runs rounds until they are short, or stop getting shorter. Others then follow in the background.
+    pub(crate) fn converge(&mut self, phases: &Phases<'_>) -> Result<(), Failure> {
+        let mut before = Duration::MAX;
+        loop {
+            self.run(Order::Round, phases)?;
+            let duration = self.last.duration;
+            if duration < SHORT_ROUND || duration > before / 4 * 3 {
+                return Ok(());
+            }
+            before = duration;
+        }
+    }
+
+    /// Leaves as little as possible for the freeze.
+    pub(crate) fn before_freeze(&mut self, phases: &Phases<'_>) -> Result<(), Failure> {
+        self.verify_shared(|item| !is_verified_frozen(item))?;
+        self.run(Order::RoundBeforeFreeze, phases)
+    }
+
+    /// Starts the last round for the frozen processes in `records`.
+    pub(crate) fn begin_last_round(&self, records: &[u8]) {
+        if let Some(rounds) = &self.rounds {
+            rounds.order(Order::LastRound(records.to_vec()));
+        }
+    }
+
+    /// Waits for it.
+    pub(crate) fn end_last_round(&mut self) -> Result<(), Failure> {
+        self.verify_shared(is_verified_frozen)?;
+        self.rounds
+            .iter()
+            .try_for_each(|rounds| rounds.wait(|| {}).map(drop))
+    }
+
+    /// Fails unless the destination has all changes, and keeps this host from starting the workload. It precedes the commit point.
+    pub(crate) fn fence(&mut self) -> Result<(), Failure> {
+        self.guard
+            .iter_mut()
+            .try_for_each(DepartureGuard::fence)
+            .map_err(system_error("the fence"))?;
+        if let Some(rounds) = &self.rounds {
+            rounds.order(Order::Verify);
+            self.last = rounds.wait(|| {})?;
+        }
+        Ok(())
+    }
+
+    /// Leaves the fence and the data to the outcome. The processes are parked.
+    pub(crate) fn keep(&mut self) {
+        self.guard.take().into_iter().for_each(DepartureGuard::keep);
+    }
+
+    pub(crate) fn bytes(&self) -> u64 {
+        self.last.bytes_transferred
+    }
+
+    /// Returns what has lengthened the pause.
+    pub(crate) fn notes(&self) -> impl Iterator<Item = String> + '_ {
+        self.last
+            .fallbacks
+            .iter()
+            .map(|fallback| format!("in the pause, {fallback}"))
+    }
+
+    fn run(&mut self, order: Order, phases: &Phases<'_>) -> Result<(), Failure> {
+        if let Some(rounds) = &self.rounds {
+            let before = rounds.control.progress().bytes_done;
+            rounds.order(order);
+            self.last = rounds.wait(|| {
+                let now = rounds.control.progress();
+                phases.report(Progress::Bytes {
+                    done: now.bytes_done - before,
+                    total: now.bytes_total - before,
+                });
+            })?;
+        }
+        Ok(())
+    }
+
+    fn verify_shared(&self, is_due: fn(&DataItem) -> bool) -> Result<(), Failure> {
+        for item in self.shared.iter().filter(|item| is_due(item)) {
+            let path = item.path.to_string_lossy();
+            if pmig_replica::digest(&item.path, &item.excluded).map_err(error_of(&path))?
+                != item.digest
+            {
+                let text =
+                    format!("{path} was equal on both hosts, and has changed since: try again");
+                return Err(Failure::new(FailureCode::CaptureFailed, text));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// What the workload only reads is not worth a longer pause. The source keeps it in place.
+fn is_verified_frozen(item: &DataItem) -> bool {
+    item.treatment != Treatment::Copied || item.bytes <= 1 << 20
+}
