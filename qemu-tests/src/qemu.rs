@@ -358,7 +358,9 @@ impl Spec {
             "-device",
             &format!("virtio-net-pci,netdev=net,mac=52:54:00:70:6d:{number:02x},romfile="),
         ]);
-        args(&["-device", "virtio-rng-pci", "-device", "virtio-serial-pci"]);
+        args(&["-device", "virtio-rng-pci"]);
+        // QEMU polls two eventfds for each possible port, at every timer interrupt.
+        args(&["-device", "virtio-serial-pci,max_ports=3"]);
         let mut inherit = Vec::new();
         for (id, port) in [("runner", PORT_HARNESS), ("shell", PORT_SHELL)] {
             let socket = self.listen(id)?;
