@@ -7,7 +7,7 @@ use pmig_proto::printable;
 const MAX_QUOTED: usize = 100;
 
 /// The expected type of each setting, with an example: by key, or by table where the keys are free-form.
-const FORMS: [(&str, &str, &str); 19] = [
+const FORMS: [(&str, &str, &str); 21] = [
     (
         "labels",
         "a list of labels",
@@ -44,6 +44,16 @@ const FORMS: [(&str, &str, &str); 19] = [
         "[addresses",
         "a list of IP addresses",
         r#""redis-server.service" = ["192.0.2.5"]"#,
+    ),
+    (
+        "[copy-dirs",
+        "a list of absolute paths",
+        r#""nginx.service" = ["/srv/uploads"]"#,
+    ),
+    (
+        "[leave-dirs",
+        "a list of absolute paths",
+        r#""container:web" = ["/srv/cache"]"#,
     ),
     ("[users", "a list of hosts", r#""@batch" = ["node2"]"#),
     (
@@ -93,7 +103,9 @@ fn form(lines: &[&str], reason: &str) -> Option<(&'static str, &'static str, &'s
     let table = table.and_then(|line| find(line));
     let is_header = lines.last()?.starts_with('[');
     match table {
-        Some(("[addresses" | "[users", ..)) => table.filter(|_| !is_header),
+        Some(("[addresses" | "[copy-dirs" | "[leave-dirs" | "[users", ..)) => {
+            table.filter(|_| !is_header)
+        }
         _ if is_header => table,
         // The reason already lists the valid keys.
         _ if reason.starts_with("unknown field") || reason.starts_with("duplicate") => None,

@@ -3,9 +3,11 @@
 //! restart.
 
 pub mod cluster;
+mod data;
 pub mod mistakes;
 
 use bytesize::ByteSize;
+use pmig_discovery::Overrides;
 use pmig_host::view;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -33,6 +35,10 @@ pub struct Config {
     /// The other hosts: the default for `pmigctl nodes` and `pmigctl drain --to`.
     pub nodes: Vec<String>,
     addresses: HashMap<AddressOwner, Vec<IpAddr>>,
+    #[serde(rename = "copy-dirs")]
+    copy_dirs: data::PathTable,
+    #[serde(rename = "leave-dirs")]
+    leave_dirs: data::PathTable,
     users: Option<HashMap<String, Vec<String>>>,
     peers: HashMap<String, PeerPolicy>,
     #[serde(deserialize_with = "cluster::labels")]
@@ -96,6 +102,14 @@ impl Config {
         self.addresses
             .iter()
             .map(|(AddressOwner(who), all)| (who, all.as_slice()))
+    }
+
+    /// Returns what is added to the data of the service or container `name`, and excluded from it.
+    pub(crate) fn data(&self, name: &str) -> Overrides {
+        Overrides {
+            added: self.copy_dirs.of(name),
+            excluded: self.leave_dirs.of(name),
+        }
     }
 
     /// Returns whether an unprivileged `user` in `groups` may migrate processes to `host`.
@@ -195,10 +209,28 @@ mod tests {
         let lines: Vec<&str> = lines.map(|line| line.trim_start_matches('#')).collect();
         let config = read(&lines.join("\n")).expect("settings");
         assert_eq!(config.addresses().count(), 2);
+        assert_eq!(
+            config.data("nginx.service").added,
+            [Path::new("/srv/uploads")]
+        );
+        assert_eq!(
+            config.data("container:docker/web").excluded,
+            [Path::new("/srv/cache")]
+        );
+        assert_eq!(config.data("web.service"), Overrides::default());
         assert!(config.lets("alice", &[], "node2") && !config.lets("alice", &[], "node3"));
         assert!(config.lets("bob", &["batch"], "node3") && !config.lets("batch", &[], "node3"));
         assert_eq!(config.peer("node2").max_memory, Some(ByteSize::gib(16)));
         assert_eq!(config.peer("laptop").max_memory, None);
+    }
+
+    #[test]
+    fn every_key_of_a_workload_counts() {
+        let text = "[copy-dirs]\n'a.service' = ['/a/']\n'unit:a.service' = ['/b']\n'container:lxc/a' = ['/c']";
+        let config = read(text).expect("settings");
+        assert_eq!(config.data("a.service").added, ["/a", "/b"].map(Path::new));
+        assert_eq!(config.data("container:lxc/a").added, [Path::new("/c")]);
+        assert_eq!(config.data("container:docker/a"), Overrides::default());
     }
 
     #[test]
@@ -226,6 +258,18 @@ mod tests {
                 "[peers.a]\nusers = 'bob'",
                 "expected a list of users; for example `users = [",
             ),
+            (
+                "[copy-dirs]\n'a.service' = ['~/a']",
+                "not an absolute path; for example",
+            ),
+            (
+                "[copy-dirs]\n'a.service' = '/a'",
+                "expected a list of absolute paths",
+            ),
+            ("[copy-dir]", "`copy-dirs`"),
+            ("[leave-dirs]\na.service = []", "in quotes; for example"),
+            ("[leave-dirs]\n'a.service' = ['/a/*']", "wildcard"),
+            ("[leave-dirs]\n'a.service' = ['/a/..']", "contains `..`"),
             ("nodes =\u{a0}['a']", "no-break spaces"),
             ("[peers.a.example]", "`[peers.\"node2.example.org\"]`"),
             ("nodes = [\n  node2,\n]", "for example `nodes = [\"node2\""),
