@@ -286,3 +286,52 @@ fn a_wrong_value_gets_an_example() {
             .stderr(contains(format!("for example {example}")));
     }
 }
+
+#[test]
+fn new_flags_fail_aloud_with_an_agent_of_release_0_5_0() {
+    for (line, options) in [
+        (
+            "migrate 7 b --bandwidth 1.5MiB/s",
+            r#"{"bandwidth":1572864}"#,
+        ),
+        (
+            "migrate 7 b --leave-dir /a --leave-dir /b",
+            r#"{"left-dirs":["/a","/b"]}"#,
+        ),
+        ("checkpoint 7 file --with-data", r#"{"with-data":true}"#),
+        ("migrate 7 b", ""),
+    ] {
+        let directory = tempfile::tempdir().expect("a directory");
+        let socket = directory.path().join("agent");
+        let listener = UnixListener::bind(&socket).expect("bound");
+        std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().expect("a client");
+            if pmig_proto::read_body::<pmig_agent::api::Request>(&mut stream).is_ok() {
+                let reply = Reply::Failed(Failure::new(FailureCode::Busy, "understood"));
+                pmig_proto::write_body(&mut stream, &reply).expect("sent");
+            }
+        });
+        let assert = pmigctl()
+            .env("PMIG_SOCKET", &socket)
+            .args(line.split(' '))
+            .assert();
+        match options {
+            "" => assert.stderr(contains("understood")),
+            _ => assert
+                .code(code(ExitStatus::Protocol))
+                .stderr(contains(options).and(contains("restart pmig-agent"))),
+        };
+    }
+}
+
+#[test]
+fn a_doubtful_rate_gets_an_example() {
+    for rate in ["0", "100", "100Mb", "1Gbit/s", "fast", ""] {
+        let assert = pmigctl()
+            .args(["migrate", "7", "b", "--bandwidth", rate])
+            .assert();
+        assert
+            .code(code(ExitStatus::Usage))
+            .stderr(contains("for example 50MB"));
+    }
+}

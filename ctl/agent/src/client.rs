@@ -40,6 +40,7 @@ use crate::api::cluster::Plan;
 use crate::api::cluster::Processes;
 use crate::api::cluster::Query;
 use crate::api::cluster::Quote;
+use crate::api::extension::Extension;
 use crate::api::Event;
 use crate::api::MigrateRequest;
 use crate::api::Recalled;
@@ -51,6 +52,13 @@ use crate::api::Request;
 #[derive(Debug)]
 pub struct Client {
     stream: UnixStream,
+}
+
+/// Like [`Client::connect`], for a request with more options. As a method it would be part of the released library.
+pub fn connect_with(path: &Path, extension: &Extension) -> Result<Client, Failure> {
+    let mut client = Client::connect(path)?;
+    extension.send(&mut client.stream)?;
+    Ok(client)
 }
 
 impl Client {

@@ -29,6 +29,8 @@ pub mod events;
 pub mod outcome;
 mod plan;
 
+mod narrowing;
+mod remedies;
 pub mod tie_table;
 
 mod machine;
@@ -49,6 +51,7 @@ pub mod host;
 
 pub mod migrate;
 
+pub mod explain;
 mod recall;
 mod watch;
 

@@ -4,6 +4,7 @@
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
 use crate::api::cluster::Placement;
+use crate::api::extension::Extension;
 use crate::api::MigrateRequest;
 use crate::api::Reply;
 use crate::client::unexpected;
@@ -48,6 +49,9 @@ pub(crate) struct MigrateOrder {
     options: MigrateOptions,
     /// Set if the agent chooses the destination.
     placement: Option<Placement>,
+    /// It is forwarded in its own message.
+    #[serde(skip)]
+    extension: Extension,
 }
 
 /// An order for the job that has the deputy or file server `relay` on the caller's host.
@@ -67,17 +71,19 @@ impl MigrateOrder {
         request: MigrateRequest,
         options: MigrateOptions,
         placement: Option<Placement>,
+        extension: Extension,
     ) -> Self {
         Self {
             uid,
             request,
             options,
             placement,
+            extension,
         }
     }
 
     fn plan(&self) -> Plan {
-        Plan::requested(self.request.clone(), self.options.clone())
+        Plan::requested(self.request.clone(), self.options.clone()).extended(&self.extension)
     }
 
     /// Migrates the job that the target names, wherever that runs.
@@ -162,6 +168,7 @@ impl MigrateOrder {
             .map_err(on_host)?;
         // TCP keepalive notices a host that is gone.
         peer::leave_to_control_link(agent, connection.as_ref())?;
+        self.extension.send(connection.as_mut()).map_err(on_host)?;
         write_body(connection.as_mut(), &Forwarded { relay, order: self })?;
         watched(client, None, |cancel, observer| {
             let _guard = cancel.guard(connection.as_ref()).map_err(&lost)?;
@@ -218,7 +225,8 @@ pub(crate) fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Resu
     });
     write_body(connection.as_mut(), &Answer(allowed.clone()))?;
     allowed?;
-    let Forwarded { relay, mut order } = read_body(connection.as_mut())?;
+    let (Forwarded { relay, mut order }, extension) = Extension::receive(connection.as_mut())?;
+    order.extension = extension;
     let run = || {
         let job = whereabouts::local_job(agent, relay).map_err(system_error("the relay"))?;
         let gone = || Failure::new(FailureCode::NoSuchProcess, "it has just ended or moved on");

@@ -2,6 +2,7 @@
 //! What each side of a migration or checkpoint is to do. Requests and messages have a released encoding, and are turned into
 //! plans where they come in; plans are free to grow.
 
+use crate::api::extension::Extension;
 use crate::api::MigrateRequest;
 use crate::policy::Allowance;
 use crate::residents::JobInfo;
@@ -70,6 +71,14 @@ impl Plan {
     /// Returns a plan with the default settings, and no destination yet.
     pub(crate) fn of(target: Target) -> Self {
         Self::requested(MigrateRequest::of(target), MigrateOptions::default())
+    }
+
+    pub(crate) fn extended(self, extension: &Extension) -> Self {
+        Self {
+            left_dirs: extension.left_dirs.clone(),
+            bandwidth: extension.bandwidth,
+            ..self
+        }
     }
 
     pub(crate) fn requested(request: MigrateRequest, options: MigrateOptions) -> Self {

@@ -24,7 +24,6 @@ use nix::unistd::geteuid;
 use pmig_net::transport::tcp::wait_readable;
 use pmig_net::transport::unix::UnixConnection;
 use pmig_net::transport::Caller;
-use pmig_proto::read_body;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -33,6 +32,7 @@ use pmig_relay::mailbox;
 use pmig_sys::net::rights;
 
 use crate::agent::Agent;
+use crate::api::extension::Extension;
 use crate::api::Event;
 use crate::api::Reply;
 use crate::api::Request;
@@ -148,7 +148,11 @@ fn answer(
     let patience = is_over_limit.then_some(REQUEST_LIMIT);
     stream.set_read_timeout(patience).map_err(&lost)?;
     stream.set_write_timeout(patience).map_err(&lost)?;
-    let reply = match (read_body::<Request>(&mut stream)?, uid) {
+    let (request, extension) = Extension::receive::<Request>(&mut stream)?;
+    let order = |request, options, placement| {
+        MigrateOrder::new(uid, request, options, placement, extension.clone())
+    };
+    let reply = match (request, uid) {
         (request, _) if is_over_limit => {
             // Its sender would get `EPIPE` instead of the reply.
             if matches!(request, Request::Checkpoint(_) | Request::Restore(_)) {
@@ -156,9 +160,9 @@ fn answer(
             }
             Err(Failure::new(FailureCode::Busy, format!("you already have {MAX_PER_USER} requests open")))
         }
-        (Request::Migrate(request), uid) => MigrateOrder::new(uid, request, MigrateOptions::default(), None).run(agent, &stream),
-        (Request::MigrateWith(request, options), uid) => MigrateOrder::new(uid, request, options, None).run(agent, &stream),
-        (Request::Place(request, options, placement), uid) => MigrateOrder::new(uid, request, options, Some(placement)).run(agent, &stream),
+        (Request::Migrate(request), _) => order(request, MigrateOptions::default(), None).run(agent, &stream),
+        (Request::MigrateWith(request, options), _) => order(request, options, None).run(agent, &stream),
+        (Request::Place(request, options, placement), _) => order(request, options, Some(placement)).run(agent, &stream),
         (Request::Cluster(query), uid) => return cluster::requests::query(agent, uid, &query, &mut stream),
         (Request::Attach(pid), uid) => match ties::requests::attach(pid, uid) {
             Ok(attachment) => return lend(agent, attachment, &mut stream),
@@ -179,7 +183,7 @@ removed.and_then(list).map(Reply::Schedules)
         )),
         (Request::MigrateWithoutView(request), None) => {
             let options = MigrateOptions { without_view: true, without_homefs: true, ..MigrateOptions::default() };
-            MigrateOrder::new(None, request, options, None).run_here(agent, &stream)
+            order(request, options, None).run_here(agent, &stream)
         }
         (Request::Ties, None) => Ok(Reply::Ties(ties::requests::list(agent))),
         (Request::RelayFailures, None) => Ok(Reply::RelayFailures(ties::requests::failures(agent))),

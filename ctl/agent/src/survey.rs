@@ -18,6 +18,8 @@ use pmig_state::image::homefs::HomefsImage;
 use pmig_state::image::private_copies::InstalledFiles;
 use pmig_state::image::ties::TiesImage;
 use pmig_state::resources::container;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Reader;
 
 /// The result of surveying running processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,6 +44,7 @@ impl Survey {
     /// Returns whether it uses a feature that the destination may lack.
     pub(crate) fn depends_on_peer(&self) -> bool {
         InstalledFiles::has_deleted(&self.records)
+            || self.has_workload()
             || select::has_selected(&self.obstacles)
             || TiesImage::among(&self.records).is_some()
             || HomefsImage::among(&self.records).is_some()
@@ -74,9 +77,14 @@ impl Survey {
         all.any(|one| wanted.iter().any(|own| own.code == one.code))
     }
 
-    /// Turns off in `options` what the destination at `address` with these `facts` cannot do. Returns whether this
-    /// survey has used any of that, and must be repeated.
-    pub(crate) fn narrow(
+    pub(crate) fn has_workload(&self) -> bool {
+        Reader::new(&self.records)
+            .map_while(Result::ok)
+            .any(|record| record.kind == Kind::Workload)
+    }
+
+    /// The part of [`Self::narrow`] that the released library has.
+    pub(crate) fn narrow_options(
         &self,
         options: &mut MigrateOptions,
         address: &PeerAddress,

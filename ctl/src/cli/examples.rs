@@ -7,9 +7,10 @@ use clap::error::ContextValue;
 use clap::error::ErrorKind;
 
 /// Valid values, by the placeholder that the help shows.
-const EXAMPLES: [(&str, &str); 10] = [
+const EXAMPLES: [(&str, &str); 11] = [
     ("<LABEL>", "gpu or rack=2"),
     ("<TIME>", "30s, 1.5min or 1h30min"),
+    ("<RATE>", "50MB or 1.5GiB"),
     ("<PORT>", "7788"),
     ("<ADDRESS>", "192.0.2.5 or 2001:db8::5"),
     ("<ADDRESS:PORT>", "0.0.0.0:7788 or [::]:7788"),

@@ -7,6 +7,7 @@ pub(crate) mod directories;
 mod duration;
 pub(crate) mod examples;
 mod exit;
+pub(crate) mod extension;
 mod names;
 pub(crate) mod obstacles;
 pub(crate) mod output;
@@ -403,7 +404,8 @@ pub struct MigrateArgs {
     /// --dry-run and `explain` say what is copied
     #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "update")]
     pub copy_files: Option<CopyMode>,
-    /// Also copy this directory with all below it (repeatable; up to 100,000 entries and 100 GiB). Implies --copy-files
+    /// Also copy this directory with all below it (repeatable). It adds to the data of a service or container; other
+    /// processes can take up to 100,000 entries and 100 GiB. Implies --copy-files
     #[arg(long = "copy-dir", value_name = "DIR", value_parser = parse_directory)]
     pub copy_dirs: Vec<PathBuf>,
     /// Also move this IP address from the source, so that its connections survive. Addresses that belong to the process
@@ -615,10 +617,9 @@ pub struct CompletionsArgs {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory;
 
     #[test]
     fn definition_is_consistent() {
-        Cli::command().debug_assert();
+        extension::command().debug_assert();
     }
 }

@@ -2,9 +2,8 @@
 //! Obstacles as text: first the refusals, each with its remedy, then the notes. A cause is said once, followed by
 //! the other objects that have it.
 
+use crate::cli::extension;
 use crate::cli::remedies::GivenFlags;
-use crate::cli::Cli;
-use clap::CommandFactory;
 use pmig_core::admission;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
@@ -20,7 +19,7 @@ use std::sync::LazyLock;
 const MAX_NAMED: usize = 3;
 
 static GIVEN: LazyLock<GivenFlags> =
-    LazyLock::new(|| GivenFlags::parse(Cli::command(), std::env::args_os()));
+    LazyLock::new(|| GivenFlags::parse(extension::command(), std::env::args_os()));
 
 /// Whether every process gets this note between the two hosts. Results leave such notes out unless `-v` is given.
 pub(crate) fn is_routine(obstacle: &ObstacleReport) -> bool {
@@ -35,6 +34,17 @@ pub(crate) fn is_routine(obstacle: &ObstacleReport) -> bool {
     // With systemd every process has a cgroup. The note has an object if there is more to say.
     let is_any_cgroup = obstacle.code == source::CGROUP_CHANGES.code && obstacle.object.is_empty();
     !obstacle.refuses() && (is_any_cgroup || routine.any(|one| one.code == obstacle.code))
+}
+
+/// Whether this note says what happens to a part of a workload's data.
+pub(crate) fn is_of_data(note: &ObstacleReport) -> bool {
+    is_detail_of_data(note)
+        || [source::DATA_MOVES.code, destination::DATA_DISPLACED.code].contains(&note.code.as_str())
+}
+
+/// Whether this note is about data that stays in place on the source. Plans show it, and results only with `-v`.
+pub(crate) fn is_detail_of_data(note: &ObstacleReport) -> bool {
+    [source::DATA_COPIED.code, destination::DATA_SHARED.code].contains(&note.code.as_str())
 }
 
 /// The obstacles that have one cause.
@@ -199,6 +209,24 @@ Notes:
     likewise /3
 ";
         assert_eq!(String::from_utf8_lossy(&text), expected);
+    }
+
+    #[test]
+    fn every_part_of_the_data_is_shown() {
+        let note = |number| {
+            Found::new(
+                &source::DATA_MOVES,
+                format!("/srv/{number} (1 MiB, its home)"),
+            )
+            .report()
+        };
+        let (notes, mut text) = (Vec::from_iter((0..9).map(note)), Vec::new());
+        write_obstacles(&mut text, &notes, &[]).expect("a vector");
+        let text = String::from_utf8_lossy(&text);
+        assert!(
+            notes.iter().all(|note| text.contains(&note.object)),
+            "{text}"
+        );
     }
 
     #[test]

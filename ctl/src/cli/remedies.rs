@@ -29,6 +29,8 @@ static ALTERNATIVES: &[(&Obstacle, &str)] = &[
     (&source::DIRECTORY_LOST, "copy it with `pmigctl migrate --copy-dir`, or keep the home node: migrate without flags, or drain --temporary"),
     (&source::DIRECTORY_LOST, SHARE),
     (&source::DATA_STAYS, SHARE),
+    (&source::DATA_IMMOVABLE, "remove that cause, or copy it yourself and list it under [leave-dirs] in pmig.toml"),
+    (&destination::DATA_IN_DOUBT, "list it in pmig.toml: under [copy-dirs] to take it along, or under [leave-dirs] to do without it"),
     (&source::VISIT_IMPOSSIBLE, "remove the cause in parentheses, or have the program close the file"),
     (&source::SERVED_DIRECTORY, "migrate without ssh to a host of this release, or give up those files with `pmigctl sever`"),
     (&source::TIE_UNSAVED, "checkpoint both ends together"),
@@ -62,6 +64,10 @@ impl GivenFlags {
         let Some((verb, matches)) = matches.subcommand() else {
             return given;
         };
+        // These have only the setting.
+        if matches!(verb, "drain" | "checkpoint") {
+            given.single.push("--leave-dir".to_owned());
+        }
         for argument in command
             .find_subcommand(verb)
             .into_iter()
@@ -143,8 +149,7 @@ fn is_pseudo_file(object: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::Cli;
-    use clap::CommandFactory;
+    use crate::cli::extension;
     use pmig_host::found::Found;
 
     fn remedy(line: &str, obstacle: &'static Obstacle, object: &str) -> String {
@@ -154,9 +159,11 @@ mod tests {
                 .chain(line.split(' '))
                 .map(OsString::from)
         };
-        Cli::command().try_get_matches_from(words()).expect(line);
+        extension::command()
+            .try_get_matches_from(words())
+            .expect(line);
         let refusal = Found::new(obstacle, object).report();
-        GivenFlags::parse(Cli::command(), words())
+        GivenFlags::parse(extension::command(), words())
             .remedy(&refusal)
             .to_owned()
     }
@@ -179,6 +186,9 @@ mod tests {
             ("migrate --copy-dir /srv/data/ 7 b", missing, ""),
             ("migrate --copy-files 7 b", newer, "--copy-files=replace"),
             ("migrate --copy-files=replace 7 b", newer, ""),
+            ("migrate 7 b", &source::DATA_IMMOVABLE, "--leave-dir"),
+            ("drain --to b", &source::DATA_IMMOVABLE, ""),
+            ("drain --to b", &destination::DATA_IN_DOUBT, ""),
             ("migrate --home never 7 b", &source::PARENT_WAITS, ""),
             ("checkpoint --sever 7 file", &source::TIE_UNSAVED, ""),
             (
@@ -205,7 +215,7 @@ mod tests {
 
     #[test]
     fn every_refusal_has_a_remedy_without_flags() {
-        let command = Cli::command();
+        let command = extension::command();
         let arguments = command
             .get_subcommands()
             .flat_map(clap::Command::get_arguments);

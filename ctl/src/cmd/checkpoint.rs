@@ -16,11 +16,12 @@ use crate::cmd::table;
 use nix::poll::poll;
 use nix::poll::PollFd;
 use nix::poll::PollFlags;
+use pmig_agent::api::extension::Extension;
 use pmig_agent::checkpoint::api::CheckpointReport;
 use pmig_agent::checkpoint::api::CheckpointRequest;
 use pmig_agent::checkpoint::api::Place;
 use pmig_agent::checkpoint::api::Settings;
-use pmig_agent::client::Client;
+use pmig_agent::client;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_sys::file;
@@ -43,6 +44,7 @@ use std::time::Duration;
 pub(super) fn run(
     context: &Context,
     arguments: &CheckpointArgs,
+    extension: &Extension,
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
     let path = arguments.path.as_path();
@@ -74,7 +76,7 @@ pub(super) fn run(
         &format!("{} → {}", arguments.target, path.display()),
         context.json,
     );
-    let result = save(&context.socket, &request, directory, &progress);
+    let result = save(&context.socket, &request, extension, directory, &progress);
     progress.finish();
     let report = result?;
     match request.place {
@@ -124,15 +126,16 @@ pub(super) fn make_directory(path: &Path) -> Result<(), Failure> {
 pub(super) fn save(
     socket: &Path,
     request: &CheckpointRequest,
+    extension: &Extension,
     directory: &Path,
     progress: &Progress,
 ) -> Result<CheckpointReport, Failure> {
     let user =
         (request.place != Place::Stream).then(|| squashed::writer(directory, &request.target));
     let Some(user) = user.flatten() else {
-        return ask(socket, request, directory, progress);
+        return ask(socket, request, extension, directory, progress);
     };
-    let saved = user.impersonate(|| Ok(ask(socket, request, directory, progress)));
+    let saved = user.impersonate(|| Ok(ask(socket, request, extension, directory, progress)));
     saved
         .map_err(unwritable(directory))?
         .map_err(|failure| Failure {
@@ -147,10 +150,13 @@ pub(super) fn save(
 fn ask(
     socket: &Path,
     request: &CheckpointRequest,
+    extension: &Extension,
     directory: &Path,
     progress: &Progress,
 ) -> Result<CheckpointReport, Failure> {
-    let (client, show) = (Client::connect(socket)?, |event| progress.show(event));
+    let (client, show) = (client::connect_with(socket, extension)?, |event| {
+        progress.show(event)
+    });
     if request.place == Place::Series {
         make_directory(directory)?;
     }

@@ -1,9 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl completions <shell>`
 
-use crate::cli::Cli;
+use crate::cli::extension;
 use crate::cli::CompletionsArgs;
-use clap::CommandFactory;
 use pmig_proto::ExitStatus;
 use std::io;
 use std::io::Write;
@@ -12,7 +11,12 @@ use std::io::Write;
 pub(super) fn run(arguments: &CompletionsArgs) -> anyhow::Result<ExitStatus> {
     // Through a buffer: clap_complete panics when the writer fails, as a closed pipe does.
     let mut buffer = Vec::new();
-    clap_complete::generate(arguments.shell, &mut Cli::command(), "pmigctl", &mut buffer);
+    clap_complete::generate(
+        arguments.shell,
+        &mut extension::command(),
+        "pmigctl",
+        &mut buffer,
+    );
     io::stdout().write_all(&buffer)?;
     Ok(ExitStatus::Success)
 }

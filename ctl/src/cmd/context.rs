@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cli::DEFAULT_STATE_DIR;
 use pmig_agent::config::ConfigFile;
 use pmig_agent::host::machine::HostMachine;
 use pmig_net::link::LinkOptions;
@@ -76,6 +77,11 @@ impl Context {
     pub(crate) fn ssh(&self) -> Ssh {
         Ssh::of(&self.socket)
     }
+}
+
+/// Returns the agent's state directory, for subcommands without `--state-dir`.
+pub(super) fn state_directory() -> PathBuf {
+    std::env::var_os("PMIG_STATE_DIR").map_or(DEFAULT_STATE_DIR.into(), PathBuf::from)
 }
 
 /// Adds to the `failure` of [`Context::nodes`] why gossip has no hosts either.

@@ -18,6 +18,7 @@ use nix::poll::PollTimeout;
 use nix::sys::signal::raise;
 use nix::sys::signal::Signal;
 use nix::unistd::User;
+use pmig_agent::api::extension::Extension;
 use pmig_agent::client::Client;
 use pmig_agent::drain::cordon::Cordon;
 use pmig_agent::drain::report::DrainReport;
@@ -51,7 +52,11 @@ const ARRIVAL_LIMIT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Plans the drain and, unless this is a dry run, carries it out.
-pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<ExitStatus> {
+pub(super) fn run(
+    context: &Context,
+    arguments: &DrainArgs,
+    extension: &Extension,
+) -> anyhow::Result<ExitStatus> {
     if let Some(node) = arguments.node.as_ref().filter(|_| !arguments.here) {
         if nix::unistd::gethostname()? != node.as_str() {
             return run_over_ssh(context, node);
@@ -78,7 +83,7 @@ pub(super) fn run(context: &Context, arguments: &DrainArgs) -> anyhow::Result<Ex
         .map(|name| user(name))
         .collect();
     let excepted_users = excepted_users?;
-    let host = LocalHost::new(context, arguments)?;
+    let host = LocalHost::new(context, arguments, extension)?;
     let names = host.destinations();
     let mut arrivals = Vec::new();
     // Cordon before listing the processes: one that arrived later would be missed.
@@ -397,6 +402,21 @@ fn rows(item: &Item) -> Vec<Vec<String>> {
         table::shortened(name, 48),
         detail,
     ]];
+    if item.outcome == Outcome::WouldMove {
+        for note in item
+            .obstacles
+            .iter()
+            .filter(|note| obstacles::is_of_data(note))
+        {
+            rows.push(
+                [
+                    vec![String::new(); 3],
+                    vec![note.code.clone(), note.message.clone()],
+                ]
+                .concat(),
+            );
+        }
+    }
     for refusal in obstacles::refusals(&item.obstacles) {
         rows.push(vec![
             String::new(),

@@ -4,21 +4,22 @@
 use super::context;
 use crate::cli::DrainArgs;
 use crate::cli::Progress;
-use crate::cli::DEFAULT_STATE_DIR;
 use crate::cmd::checkpoint;
 use crate::cmd::context::Context;
-use crate::cmd::explain;
 use crate::cmd::migrate::in_milliseconds;
+use pmig_agent::api::extension::Extension;
 use pmig_agent::api::MigrateRequest;
 use pmig_agent::checkpoint::api::CheckpointRequest;
 use pmig_agent::checkpoint::api::Place;
 use pmig_agent::checkpoint::api::Settings;
+use pmig_agent::client;
 use pmig_agent::client::Client;
 use pmig_agent::drain::deadline::storage_rate;
 use pmig_agent::drain::deadline::Deadline;
 use pmig_agent::drain::deadline::Route;
 use pmig_agent::drain::report::Outcome;
 use pmig_agent::drain::run::Host;
+use pmig_agent::explain::Explainer;
 use pmig_agent::history::History;
 use pmig_checkpoint::series;
 use pmig_cluster::placement;
@@ -82,6 +83,7 @@ fn members(context: &Context, labels: &[String]) -> Result<Vec<PeerAddress>, Fai
 pub(super) struct LocalHost<'a> {
     context: &'a Context,
     arguments: &'a DrainArgs,
+    extension: &'a Extension,
     addresses: Vec<PeerAddress>,
     chooses: bool,
     extras: MigrateExtras,
@@ -90,7 +92,11 @@ pub(super) struct LocalHost<'a> {
 }
 
 impl<'a> LocalHost<'a> {
-    pub(super) fn new(context: &'a Context, arguments: &'a DrainArgs) -> Result<Self, Failure> {
+    pub(super) fn new(
+        context: &'a Context,
+        arguments: &'a DrainArgs,
+        extension: &'a Extension,
+    ) -> Result<Self, Failure> {
         let begin = Instant::now();
         let (mut chooses, labels) = (true, &arguments.among.labels);
         let addresses = match context.nodes(&arguments.to, arguments.to_port) {
@@ -119,12 +125,11 @@ impl<'a> LocalHost<'a> {
             .filter(|_| !arguments.dry_run);
         directory.map_or(Ok(()), checkpoint::make_directory)?;
         let deadline = |limit| {
-            let state = std::env::var_os("PMIG_STATE_DIR").unwrap_or(DEFAULT_STATE_DIR.into());
             // If the directory fails, so does each checkpoint, and migrations go on.
             Deadline::new(
                 begin,
                 limit,
-                History::new(state.as_ref()).rate(),
+                History::new(&context::state_directory()).rate(),
                 directory.and_then(|own| storage_rate(own).ok()),
             )
         };
@@ -136,6 +141,7 @@ impl<'a> LocalHost<'a> {
         Ok(Self {
             context,
             arguments,
+            extension,
             addresses,
             chooses,
             extras: MigrateExtras {
@@ -158,12 +164,18 @@ impl<'a> LocalHost<'a> {
     }
 
     fn obstacles(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
-        let mut all = explain::find(
-            &self.context.machine(),
-            process,
-            &self.extras,
-            &self.options,
-        )?;
+        let request = MigrateRequest {
+            luggage: self.extras.clone(),
+            ..MigrateRequest::of(Target::Process(process.pid))
+        };
+        let explainer = Explainer::new(
+            self.context.machine(),
+            &context::state_directory(),
+            request,
+            self.options.clone(),
+            self.extension,
+        );
+        let mut all: Vec<_> = explainer.here()?.iter().map(Found::from).collect();
         // A checkpoint is restored where the directory is.
         all.retain(|one| self.arguments.checkpoint.is_none() || one.obstacle != &DIRECTORY_LOST);
         Ok(all)
@@ -191,10 +203,12 @@ impl<'a> LocalHost<'a> {
             .map(|own| own.allow(route, bytes))
             .transpose()?;
         // Parallel progress bars would overwrite each other.
-        let progress = Progress::new(
-            &format!("{what} {pid}"),
-            self.context.json || self.addresses.len() > 1,
-        );
+        let display = if self.addresses.len() > 1 {
+            Progress::plain
+        } else {
+            Progress::new
+        };
+        let progress = display(&format!("{what} {pid}"), self.context.json);
         let result = work(
             left.into_iter()
                 .chain(self.arguments.timeout)
@@ -245,8 +259,14 @@ impl<'a> LocalHost<'a> {
             forces: false,
             timeout_ms,
         };
-        checkpoint::save(&self.context.socket, &request, directory, progress)
-            .map(|report| Outcome::Saved { path: report.path })
+        checkpoint::save(
+            &self.context.socket,
+            &request,
+            self.extension,
+            directory,
+            progress,
+        )
+        .map(|report| Outcome::Saved { path: report.path })
     }
 }
 
@@ -285,9 +305,8 @@ impl Host for LocalHost<'_> {
                     streams: None,
                     user: None,
                 };
-                let (agent, show) = (Client::connect(&self.context.socket)?, |event| {
-                    progress.show(event)
-                });
+                let agent = client::connect_with(&self.context.socket, self.extension)?;
+                let show = |event| progress.show(event);
                 match self.chooses {
                     true => agent.migrate_to_best(
                         &request,

@@ -7,16 +7,15 @@ use crate::cli;
 use crate::cli::directories::copy_mode;
 use crate::cli::output;
 use crate::cli::ExplainArgs;
+use crate::cmd::context::state_directory;
 use crate::cmd::context::Context;
 use crate::cmd::table;
 use crate::cmd::ties;
 use crate::cmd::ties::Tie;
+use pmig_agent::api::extension::Extension;
+use pmig_agent::api::MigrateRequest;
 use pmig_agent::client::Client;
-use pmig_agent::host::machine::HostMachine;
-use pmig_agent::released;
-use pmig_agent::released::Machine;
-use pmig_agent::released::Survey;
-use pmig_host::found::Found;
+use pmig_agent::explain::Explainer;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
@@ -27,12 +26,8 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
-use pmig_proto::Role;
 use pmig_proto::Target;
-use pmig_runtime::systemd::obstacles;
 use pmig_runtime::targets;
-use pmig_state::earlier_peer;
-use pmig_sys::setns;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
@@ -53,7 +48,11 @@ struct Explanation {
 }
 
 /// Lists the obstacles to migrating the target.
-pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<ExitStatus> {
+pub(super) fn run(
+    context: &Context,
+    arguments: &ExplainArgs,
+    extension: &Extension,
+) -> anyhow::Result<ExitStatus> {
     let target = &crate::cmd::target::settle(&arguments.target)?;
     let first = process_tree::below(&targets::roots(target)?)?
         .first()
@@ -70,7 +69,7 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
     let is_protected = protected.is_some();
     let mut obstacles = match protected {
         Some(found) => vec![found.report()],
-        None => collect_obstacles(context, target, arguments)?,
+        None => collect_obstacles(context, target, arguments, extension)?,
     };
     let (mut movable, mut hosts) = (!obstacles.iter().any(ObstacleReport::refuses), None);
     if movable && arguments.to_best {
@@ -83,6 +82,7 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
                     to: Some(to),
                     ..arguments.clone()
                 },
+                extension,
             )
         }));
         let best = all.first().filter(|one| one.refusal.is_none());
@@ -115,29 +115,17 @@ pub(super) fn run(context: &Context, arguments: &ExplainArgs) -> anyhow::Result<
     Ok(status)
 }
 
-/// Surveys the target as the agent would. The survey enters the target's namespaces, so it runs on another thread: the
-/// main thread must stay in the host's (see [`pmig_host::view::on_host`]).
-fn survey(
-    machine: &HostMachine,
-    target: &Target,
-    extras: &MigrateExtras,
-    options: &MigrateOptions,
-) -> Result<Survey, Failure> {
-    let found = setns::aside(|| Ok(machine.survey_with(target, extras, options)));
-    found.map_err(|error| Failure::new(FailureCode::SystemError, error.to_string()))?
-}
-
 fn collect_obstacles(
     context: &Context,
     target: &Target,
     arguments: &ExplainArgs,
+    extension: &Extension,
 ) -> anyhow::Result<Vec<ObstacleReport>> {
-    let machine = context.machine();
     let extras = MigrateExtras {
         copies: copy_mode(arguments.copy_files, &arguments.copy_dirs),
         addresses: arguments.addresses.clone(),
     };
-    let mut options = MigrateOptions {
+    let options = MigrateOptions {
         home: arguments.home,
         copy_dirs: arguments.copy_dirs.clone(),
         ..MigrateOptions::default()
@@ -146,52 +134,21 @@ fn collect_obstacles(
     let address = arguments.to.as_ref().map(to_address).transpose();
     let address =
         address.map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
-    let inspect = |address: &PeerAddress, survey: Option<&Survey>| {
-        released::inspect(
-            context.transport().as_ref(),
-            address,
-            machine.facts()?,
-            survey,
-        )
+    let request = MigrateRequest {
+        luggage: extras,
+        ..MigrateRequest::of(target.clone())
     };
-    let mut survey = survey(&machine, target, &extras, &options)?;
-    if let Some(address) = address.as_ref().filter(|_| survey.depends_on_peer()) {
-        if survey.narrow(&mut options, address, &inspect(address, None)?.facts) {
-            survey = self::survey(&machine, target, &extras, &options)?;
-        }
-    }
-    let mut obstacles = survey.obstacles.clone();
-    // The destination cannot check a refused target whose records do not form a valid tree.
-    let can_ask_peer = !obstacles.iter().any(ObstacleReport::refuses) || !survey.is_odd;
-    if let Some(address) = address.filter(|_| can_ask_peer) {
-        let (inspection, version) = match inspect(&address, Some(&survey)) {
-            Ok(inspection) => (Ok(inspection.clone()), inspection.agent),
-            // An earlier release cannot parse every survey.
-            Err(failure) if failure.code == FailureCode::ProtocolError => {
-                (Err(failure), inspect(&address, None)?.agent)
-            }
-            Err(failure) => return Err(failure.into()),
-        };
-        let earlier = earlier_peer::obstacles(&version, Role::Source, &survey.records);
-        obstacles.extend_from_slice(&earlier);
-        if earlier.iter().any(ObstacleReport::refuses) {
-            return Ok(obstacles);
-        }
-        let inspection = inspection?;
-        obstacles.extend(machine.fit(&inspection.facts, &survey.records)?);
-        // Both sides compare the hosts and report the same obstacles in slightly different words.
-        for obstacle in inspection.obstacles {
-            let known = obstacles
-                .iter()
-                .any(|other| other.code == obstacle.code && other.object == obstacle.object);
-            if !known {
-                obstacles.push(obstacle);
-            }
-        }
-        obstacles.extend(obstacles::hooks_missing(&obstacles));
-    }
-    obstacles.sort_by_key(|obstacle| !obstacle.refuses());
-    Ok(obstacles)
+    let explainer = Explainer::new(
+        context.machine(),
+        &state_directory(),
+        request,
+        options,
+        extension,
+    );
+    Ok(match address {
+        Some(address) => explainer.towards(context.transport().as_ref(), &address)?,
+        None => explainer.here()?,
+    })
 }
 
 fn print(explanation: &Explanation) -> io::Result<()> {
@@ -218,16 +175,4 @@ fn print(explanation: &Explanation) -> io::Result<()> {
         .as_deref()
         .map_or(Ok(()), ranking::print)?;
     cli::obstacles::write_obstacles(&mut out, &explanation.obstacles, &[])
-}
-
-/// Returns the refusals and notes that `explain` would list for `process`.
-pub(super) fn find(
-    machine: &HostMachine,
-    process: &ProcessFacts,
-    extras: &MigrateExtras,
-    options: &MigrateOptions,
-) -> Result<Vec<Found>, Failure> {
-    let target = Target::Process(process.pid);
-    let survey = survey(machine, &target, extras, options)?;
-    Ok(survey.obstacles.iter().map(Found::from).collect())
 }

@@ -9,8 +9,9 @@ use crate::cli::MigrateArgs;
 use crate::cmd::context::Context;
 use crate::cmd::ties;
 use crate::cmd::ties::Tie;
+use pmig_agent::api::extension::Extension;
 use pmig_agent::api::MigrateRequest;
-use pmig_agent::client::Client;
+use pmig_agent::client;
 use pmig_agent::outcome::Migrated;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::ExitStatus;
@@ -28,6 +29,7 @@ use std::time::Duration;
 pub(super) fn run(
     context: &Context,
     arguments: &MigrateArgs,
+    extension: &Extension,
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
     let store = arguments.store.as_deref().map(std::path::absolute);
@@ -72,7 +74,7 @@ pub(super) fn run(
         ),
         context.json,
     );
-    let client = Client::connect(&context.socket)?;
+    let client = client::connect_with(&context.socket, extension)?;
     let show = |event| progress.show(event);
     let result = match arguments.to_best {
         true => client.migrate_to_best(&request, &options, &arguments.among.labels, show),
@@ -149,6 +151,11 @@ fn print(mut report: MigrationReport, page_wait_us: u64, verbose: bool) -> io::R
     report
         .obstacles
         .retain(|one| verbose || !obstacles::is_routine(one));
+    if !verbose && !report.dry_run {
+        report
+            .obstacles
+            .retain(|note| !obstacles::is_detail_of_data(note));
+    }
     obstacles::write_obstacles(&mut out, &report.obstacles, &report.notes)
 }
 

@@ -49,11 +49,10 @@ mod wait_in_call;
 pub use context::Context;
 
 use crate::cli::examples;
+use crate::cli::extension;
 use crate::cli::obstacles;
 use crate::cli::output;
-use crate::cli::Cli;
 use crate::cli::Command;
-use clap::Parser;
 use pmig_agent::config::ConfigFile;
 use pmig_net::transport::ssh::RELAY_VERB;
 use pmig_proto::ExitStatus;
@@ -67,11 +66,8 @@ use tracing_subscriber::EnvFilter;
 
 /// Parses the command line, runs the subcommand and returns its exit code.
 pub fn main() -> ExitCode {
-    let cli = match Cli::try_parse()
-        .map_err(examples::with_example)
-        .and_then(Cli::checked)
-    {
-        Ok(cli) => cli,
+    let (cli, extension) = match extension::parse().map_err(examples::with_example) {
+        Ok(parsed) => parsed,
         Err(error) => {
             // A closed stdout or stderr changes nothing about the outcome.
             drop(error.print());
@@ -94,10 +90,14 @@ pub fn main() -> ExitCode {
         config: ConfigFile::new(&cli.global.config),
     };
     let (name, result) = match cli.command {
-        Command::Migrate(arguments) => ("migrate", migrate::run(&context, &arguments, verbose)),
-        Command::Checkpoint(arguments) => {
-            ("checkpoint", checkpoint::run(&context, &arguments, verbose))
-        }
+        Command::Migrate(arguments) => (
+            "migrate",
+            migrate::run(&context, &arguments, &extension, verbose),
+        ),
+        Command::Checkpoint(arguments) => (
+            "checkpoint",
+            checkpoint::run(&context, &arguments, &extension, verbose),
+        ),
         Command::Restore(arguments) => ("restore", restore::run(&context, &arguments, verbose)),
         Command::Inspect(arguments) => ("inspect", inspect::run(&context, &arguments, verbose)),
         Command::Extract { input, directory } => {
@@ -106,7 +106,7 @@ pub fn main() -> ExitCode {
         Command::Schedules { remove } => ("schedules", schedules::run(&context, remove)),
         Command::Slurm(arguments) => ("slurm", slurm::run(&context, &arguments)),
         Command::Agent(arguments) => ("agent", agent::run(&context, &arguments)),
-        Command::Explain(arguments) => ("explain", explain::run(&context, &arguments)),
+        Command::Explain(arguments) => ("explain", explain::run(&context, &arguments, &extension)),
         Command::History(arguments) => ("history", history::run(&context, &arguments)),
         Command::SetAside(arguments) => ("set-aside", set_aside::run(&context, &arguments)),
         Command::Status => ("status", status::run(&context)),
@@ -132,7 +132,7 @@ pub fn main() -> ExitCode {
             pmig_host::process::SELF_TEST_VERB,
             self_test::run_program(&name),
         ),
-        Command::Drain(arguments) => ("drain", drain::run(&context, &arguments)),
+        Command::Drain(arguments) => ("drain", drain::run(&context, &arguments, &extension)),
         Command::Trust(command) => ("trust", trust::run(&context, &command)),
         Command::Completions(arguments) => ("completions", completions::run(&arguments)),
         Command::Relay => (RELAY_VERB, relay::run(&context)),

@@ -14,6 +14,13 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_wire::syslog::SERVICE_MANAGER;
 
+/// Returns whether an agent of this `version` replicates the data of a workload. Others cannot parse its records.
+pub fn replicates_data(version: &str) -> bool {
+    !["0.2.", "0.3.", "0.4.", "0.5."]
+        .iter()
+        .any(|series| version.starts_with(series))
+}
+
 /// Returns the obstacles to a survey that come from the `version` of the other agent. This host has `role`.
 ///
 /// No host fact tells 0.4.0 from 0.5.0.

@@ -3,6 +3,7 @@
 
 pub mod checkpoint;
 pub mod cluster;
+pub mod extension;
 
 use crate::api::checkpoint::CheckpointReport;
 use crate::api::checkpoint::CheckpointRequest;

@@ -70,7 +70,7 @@ impl Survey {
         address: &PeerAddress,
         facts: &[u8],
     ) -> bool {
-        self.to_live().narrow(options, address, facts)
+        self.to_live().narrow_options(options, address, facts)
     }
 }
 

@@ -19,6 +19,7 @@ use allocation::Allocation;
 use anyhow::ensure;
 use anyhow::Context as _;
 use job::Job;
+use pmig_agent::api::extension::Extension;
 use pmig_agent::checkpoint::api::CheckpointRequest;
 use pmig_agent::checkpoint::api::Place;
 use pmig_agent::checkpoint::api::Settings;
@@ -254,6 +255,7 @@ impl Batch<'_> {
             checkpoint::save(
                 &self.context.socket,
                 &request,
+                &Extension::default(),
                 &self.allocation.directory,
                 &Progress::new("", true),
             )

@@ -9,6 +9,7 @@ use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
 use crate::peer;
 use crate::plan::Plan;
+use crate::remedies;
 use crate::retry::Retries;
 use crate::retry::Step;
 use crate::survey::Survey;
@@ -99,10 +100,11 @@ impl SourceRun<'_> {
             let differences = agent.machine.compare(&welcome.facts, Role::Source)?;
             let local = local_address(connection.as_ref());
             let link = Link::start(connection, agent.options.link, cancel.clone()).map_err(lost)?;
-            if survey.narrow(&mut plan.options, &address, &welcome.facts) {
+            if survey.narrow(plan, &address, &welcome.agent, &welcome.facts) {
                 survey = survey_target(agent, plan)?;
                 own.clone_from(&survey.obstacles);
             }
+            survey.ensure_flags_apply(plan)?;
             if let Some(unknown) = survey.unknown_container(&welcome.facts) {
                 return Err(refusal([own, vec![unknown]].concat()));
             }
@@ -145,6 +147,7 @@ impl SourceRun<'_> {
                 self.has_private_copies = private_copies::are_needed(&theirs);
                 self.sends_image = container_image::is_needed(&theirs);
                 let mut all = both_sides(own, theirs);
+                remedies::spell_out(&mut all, plan, &survey.records);
                 if plan.options.is_unattended {
                     unattended::tighten(&mut all);
                 }
@@ -187,7 +190,10 @@ fn survey_target(agent: &Agent, plan: &Plan) -> Result<Survey, Failure> {
 }
 
 /// Merges the destination's obstacles into the source's.
-fn both_sides(mut all: Vec<ObstacleReport>, theirs: Vec<ObstacleReport>) -> Vec<ObstacleReport> {
+pub(crate) fn both_sides(
+    mut all: Vec<ObstacleReport>,
+    theirs: Vec<ObstacleReport>,
+) -> Vec<ObstacleReport> {
     for obstacle in theirs.into_iter().map(ObstacleReport::sanitized) {
         // Both sides compare the hosts and report the same obstacles in slightly different words.
         let is_skew = obstacle.code == destination::CLOCK_SKEW.code;

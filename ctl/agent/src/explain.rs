@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Finds the obstacles to a migration, without a local agent.
+
+use crate::api::extension::Extension;
+use crate::api::MigrateRequest;
+use crate::host::machine::HostMachine;
+use crate::machine::Machine;
+use crate::migrate::source::admit::both_sides;
+use crate::peer;
+use crate::plan::Plan;
+use crate::remedies;
+use crate::survey::Survey;
+use pmig_host::view;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::Transport;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::MigrateOptions;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Role;
+use pmig_state::earlier_peer;
+use pmig_sys::setns;
+use std::path::Path;
+
+/// The admission checks of one request.
+#[derive(Debug)]
+pub struct Explainer {
+    machine: HostMachine,
+    plan: Plan,
+}
+
+impl Explainer {
+    /// Prepares them. `state` is the agent's state directory.
+    pub fn new(
+        mut machine: HostMachine,
+        state: &Path,
+        request: MigrateRequest,
+        options: MigrateOptions,
+        extension: &Extension,
+    ) -> Self {
+        // `with_state` would also load the relays, whose records only the agent may write.
+        machine.copies = Some(view::on_host(&state.join("copies")));
+        Self {
+            machine,
+            plan: Plan::requested(request, options).extended(extension),
+        }
+    }
+
+    /// Returns this host's obstacles.
+    pub fn here(self) -> Result<Vec<ObstacleReport>, Failure> {
+        self.finish(self.survey()?)
+    }
+
+    /// Returns the obstacles of this host and of the destination at `address`.
+    pub fn towards(
+        mut self,
+        transport: &dyn Transport,
+        address: &PeerAddress,
+    ) -> Result<Vec<ObstacleReport>, Failure> {
+        let machine = &self.machine;
+        let inspect =
+            |survey: Option<&Survey>| peer::inspect(transport, address, machine.facts()?, survey);
+        let mut survey = self.survey()?;
+        if survey.depends_on_peer() {
+            let peer = inspect(None)?;
+            if survey.narrow(&mut self.plan, address, &peer.agent, &peer.facts) {
+                survey = self.survey()?;
+            }
+        }
+        // The destination cannot check a refused target whose records do not form a valid tree.
+        if survey.is_odd && survey.obstacles.iter().any(ObstacleReport::refuses) {
+            return self.finish(survey);
+        }
+        let (version, inspection) = match inspect(Some(&survey)) {
+            Ok(inspection) => (inspection.agent.clone(), Ok(inspection)),
+            // An earlier release cannot parse every survey.
+            Err(failure) if failure.code == FailureCode::ProtocolError => {
+                (inspect(None)?.agent, Err(failure))
+            }
+            Err(failure) => return Err(failure),
+        };
+        let earlier = earlier_peer::obstacles(&version, Role::Source, &survey.records);
+        survey.obstacles.extend_from_slice(&earlier);
+        if !earlier.iter().any(ObstacleReport::refuses) {
+            let inspection = inspection?;
+            survey
+                .obstacles
+                .extend(machine.fit(&inspection.facts, &survey.records)?);
+            survey.obstacles = both_sides(survey.obstacles, inspection.obstacles);
+        }
+        self.finish(survey)
+    }
+
+    /// The survey enters the target's namespaces, so it runs on another thread: the main thread must stay in the host's (see
+    /// [`view::on_host`]).
+    fn survey(&self) -> Result<Survey, Failure> {
+        setns::aside(|| Ok(self.machine.survey(&self.plan))).map_err(system_error("the survey"))?
+    }
+
+    fn finish(&self, mut survey: Survey) -> Result<Vec<ObstacleReport>, Failure> {
+        survey.ensure_flags_apply(&self.plan)?;
+        remedies::spell_out(&mut survey.obstacles, &self.plan, &survey.records);
+        survey.obstacles.sort_by_key(|obstacle| !obstacle.refuses());
+        Ok(survey.obstacles)
+    }
+}

@@ -1,0 +1,91 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The flags that fill an [`Extension`]. The argument structs are released, and cannot get new fields.
+
+use crate::cli::directories::parse_directory;
+use crate::cli::Cli;
+use bytesize::ByteSize;
+use clap::Arg;
+use clap::ArgAction;
+use clap::ArgMatches;
+use clap::Command;
+use clap::CommandFactory;
+use clap::FromArgMatches;
+use pmig_agent::api::extension::Extension;
+use std::num::NonZeroU64;
+
+/// A lower rate is taken for a forgotten unit.
+const MIN_RATE: u64 = 10_000;
+
+/// Returns the flags of a subcommand.
+fn flags(verb: &str) -> Vec<Arg> {
+    let flag = |name: &'static str, help: &'static str| Arg::new(name).long(name).help(help);
+    let leave_dir = flag(
+        "leave-dir",
+        "Leave this part of a service's or container's data on this host (repeatable)",
+    )
+    .value_name("PATH")
+    .value_parser(parse_directory)
+    .action(ArgAction::Append);
+    let bandwidth = flag(
+        "bandwidth",
+        "Limit the copy of each service's or container's data, per second (`50MB`, `1GiB`)",
+    )
+    .value_name("RATE")
+    .value_parser(parse_rate);
+    let with_data = flag(
+        "with-data",
+        "Also save the data directories of a service, as `explain` lists them",
+    )
+    .action(ArgAction::SetTrue);
+    match verb {
+        "migrate" | "explain" => vec![leave_dir, bandwidth],
+        "drain" => vec![bandwidth],
+        "checkpoint" => vec![with_data],
+        _ => Vec::new(),
+    }
+}
+
+fn extension(matches: &ArgMatches) -> Extension {
+    Extension {
+        left_dirs: values(matches, "leave-dir"),
+        bandwidth: values(matches, "bandwidth").pop(),
+        with_data: values(matches, "with-data").contains(&true),
+    }
+}
+
+/// Returns the values of `flag`, which the subcommand need not have.
+fn values<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, flag: &str) -> Vec<T> {
+    let id = matches.ids().find(|id| *id == flag);
+    id.and_then(|_| matches.get_many(flag))
+        .into_iter()
+        .flatten()
+        .cloned()
+        .collect()
+}
+
+/// Returns the whole definition of the command line.
+pub(crate) fn command() -> Command {
+    Cli::command().mut_subcommands(|verb| {
+        let flags = flags(verb.get_name());
+        verb.args(flags)
+    })
+}
+
+/// Parses this process's command line.
+pub(crate) fn parse() -> Result<(Cli, Extension), clap::Error> {
+    let matches = command().try_get_matches()?;
+    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command()))?;
+    let extension = matches.subcommand().map(|(_, matches)| extension(matches));
+    Ok((cli.checked()?, extension.unwrap_or_default()))
+}
+
+fn parse_rate(text: &str) -> Result<NonZeroU64, &'static str> {
+    let size = text.trim().trim_end_matches("/s");
+    if ["b", "bit", "bps"].iter().any(|unit| size.ends_with(unit)) {
+        return Err("expected bytes (B) per second, not bits");
+    }
+    let size: ByteSize = size.parse().map_err(|_| "expected a size per second")?;
+    NonZeroU64::new(size.as_u64())
+        .filter(|rate| rate.get() >= MIN_RATE)
+        .ok_or("less than 10 kB per second")
+}
