@@ -30,11 +30,21 @@ pub(crate) enum Goal {
     },
 }
 
+/// What a checkpoint does with the data of a service or container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CheckpointData {
+    Ignored,
+    /// It names what it leaves out.
+    Listed,
+    Saved,
+}
+
 /// The source's plan: a request, which `negotiate` and `admit` narrow to what the destination can do.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) target: Target,
     pub(crate) goal: Goal,
+    pub(crate) checkpoint_data: CheckpointData,
     /// The destination as it was named; empty until it is chosen.
     pub(crate) host: String,
     pub(crate) port: u16,
@@ -85,6 +95,7 @@ impl Plan {
         Self {
             target: request.target,
             goal: Goal::Host,
+            checkpoint_data: CheckpointData::Ignored,
             host: request.host,
             port: request.port,
             dry_run: request.dry_run,

@@ -168,7 +168,7 @@ fn answer(
             Ok(attachment) => return lend(agent, attachment, &mut stream),
             Err(failure) => Err(failure),
         },
-        (Request::Checkpoint(request), uid) => checkpoint::requests::checkpoint(agent, uid, request, &stream),
+        (Request::Checkpoint(request), uid) => checkpoint::requests::checkpoint(agent, uid, request, &extension, &stream),
         (Request::Restore(request), uid) => match checkpoint::requests::restore(agent, uid, &request, &stream) {
             Ok(()) => return Ok(()),
             Err(failure) => Err(failure.sanitized()),

@@ -32,6 +32,7 @@ use pmig_proto::ObstacleReport;
 use pmig_runtime::container::image::EngineKind;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::service;
+use pmig_state::checkpoint::data;
 use pmig_state::checkpoint::put_back::Rewind;
 use pmig_state::checkpoint::rewind;
 use pmig_state::checkpoint::rewind::Policy;
@@ -276,6 +277,9 @@ fn plan_files(
     ));
     let since = UNIX_EPOCH + Duration::from_nanos(summary.frozen_at_ns.unsigned_abs());
     let planned = act(restore.user, || {
+        if summary.with_data {
+            found.extend(data::mixtures(tree, policy.overwrites));
+        }
         let _user = tree.assume_user()?;
         let (rewinds, obstacles) = rewind::plan(checkpoint, tree, &policy);
         found.extend(obstacles);

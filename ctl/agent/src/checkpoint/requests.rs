@@ -7,6 +7,7 @@ use crate::api::checkpoint::Place;
 use crate::api::checkpoint::RestoreRequest;
 use crate::api::checkpoint::Settings;
 use crate::api::checkpoint::PEER;
+use crate::api::extension::Extension;
 use crate::api::Reply;
 use crate::checkpoint::claims;
 use crate::checkpoint::output::Sink;
@@ -62,6 +63,7 @@ pub(crate) fn checkpoint(
     agent: &Arc<Agent>,
     uid: Option<u32>,
     mut request: CheckpointRequest,
+    extension: &Extension,
     stream: &UnixStream,
 ) -> Result<Reply, Failure> {
     let file = passed(stream)?
@@ -103,12 +105,14 @@ pub(crate) fn checkpoint(
         Sink::Folder(folder) if request.place == Place::Series => Some(folder),
         _ => None,
     };
+    let mut with_data = extension.with_data;
     // One between periodic checkpoints must not lack their files or their encryption.
     if let Some(folder) = series.filter(|_| request.settings == Settings::default()) {
         let settings = schedules::settings_of(agent, &job, folder);
-        request.settings = settings
+        (request.settings, with_data) = settings
             .map_err(system_error("the schedule"))?
             .unwrap_or_default();
+        with_data |= extension.with_data;
     }
     let schedules = series.is_some() && request.settings.every_ms.is_some() && !request.stops;
     if schedules {
@@ -119,6 +123,7 @@ pub(crate) fn checkpoint(
         Save {
             agent,
             request: &request,
+            with_data,
             job: &job,
             user,
             cancel,
@@ -127,8 +132,15 @@ pub(crate) fn checkpoint(
         .run(&sink, observer)
     })?;
     if let Some(folder) = series.filter(|_| schedules) {
-        schedules::start(agent, &job, request.target, folder, &request.settings)
-            .map_err(system_error("periodic checkpoints"))?;
+        schedules::start(
+            agent,
+            &job,
+            request.target,
+            folder,
+            &request.settings,
+            with_data,
+        )
+        .map_err(system_error("periodic checkpoints"))?;
     }
     Ok(Reply::Saved(report))
 }
@@ -191,8 +203,16 @@ pub(crate) fn restore(
             other if members(&other).is_ok_and(|all| all.contains(&job.pid)) => Ok(other),
             other => Err(io::Error::other(format!("the job is no longer {other}"))),
         };
-        let started = target
-            .and_then(|target| schedules::start(agent, &job, target, &folder, &summary.settings));
+        let started = target.and_then(|target| {
+            schedules::start(
+                agent,
+                &job,
+                target,
+                &folder,
+                &summary.settings,
+                summary.with_data,
+            )
+        });
         report.notes.extend(
             started
                 .err()

@@ -29,6 +29,7 @@ use crate::migrate::group::Unrecorded;
 use crate::migrate::phases::Observer;
 use crate::migrate::phases::Phases;
 use crate::migrate::source::admit::refusal;
+use crate::plan::CheckpointData;
 use crate::plan::Goal;
 use crate::plan::Plan;
 use crate::process::Process;
@@ -76,7 +77,8 @@ const MAX_CACHE: u64 = 1 << 30;
 /// With `--stop` each page comes once, and the cache only fills frames.
 const MIN_CACHE: u64 = 4 << 20;
 /// The notes of a migration that hold for a checkpoint too.
-static NOTES: [&Obstacle; 5] = [
+static NOTES: [&Obstacle; 6] = [
+    &source::DATA_UNSAVED,
     &source::DIRECTORY_COPIED,
     &source::DIRECTORY_NOT_COPIED,
     &source::DIRECTORY_SHARED,
@@ -96,6 +98,7 @@ fn is_visitor(pid: u32) -> io::Result<bool> {
 pub(super) struct Save<'a> {
     pub(super) agent: &'a Agent,
     pub(super) request: &'a CheckpointRequest,
+    pub(super) with_data: bool,
     /// The first process.
     pub(super) job: &'a Process,
     pub(super) user: Option<&'a User>,
@@ -163,6 +166,12 @@ impl Save<'_> {
         Plan {
             goal: Goal::Checkpoint {
                 stops: self.request.stops,
+            },
+            checkpoint_data: match (self.with_data, self.is_periodic) {
+                (true, _) => CheckpointData::Saved,
+                // Nobody would read the notes.
+                (false, true) => CheckpointData::Ignored,
+                (false, false) => CheckpointData::Listed,
             },
             copies: self.request.settings.copies.or(Some(CopyMode::Memory)),
             options,
@@ -247,6 +256,7 @@ impl Save<'_> {
             process: self.job.clone(),
             stopped: self.request.stops,
             settings: self.request.settings.clone(),
+            with_data: self.with_data,
             shared_files: shared().map_err(failure(FailureCode::SystemError))?,
         })
     }

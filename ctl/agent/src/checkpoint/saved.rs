@@ -35,6 +35,8 @@ pub struct Summary {
     /// Whether the processes ended with it.
     pub stopped: bool,
     pub(super) settings: Settings,
+    #[serde(default)]
+    pub(super) with_data: bool,
     /// The saved files that other processes had open for writing.
     pub(super) shared_files: Vec<Vec<u8>>,
 }

@@ -48,6 +48,8 @@ pub(super) struct Schedule {
     target: Target,
     directory: PathBuf,
     settings: Settings,
+    #[serde(default)]
+    with_data: bool,
     uid: Option<u32>,
     /// The time of the last checkpoint, in nanoseconds of `CLOCK_REALTIME`.
     saved_at_ns: i64,
@@ -136,6 +138,7 @@ pub(super) fn start(
     target: Target,
     folder: &Folder,
     settings: &Settings,
+    with_data: bool,
 ) -> io::Result<()> {
     let (_lock, uid) = (
         lock(&agent.checkpoints.scheduling),
@@ -147,6 +150,7 @@ pub(super) fn start(
         target,
         directory: folder.path()?,
         settings: settings.clone(),
+        with_data,
         uid,
         saved_at_ns: realtime_ns(),
         error: None,
@@ -155,19 +159,19 @@ pub(super) fn start(
     own.spawn(agent)
 }
 
-/// Returns the settings with which a job is checkpointed to `folder`, if it is.
+/// Returns the settings with which a job is checkpointed to `folder`, if it is, and whether with its data.
 pub(super) fn settings_of(
     agent: &Agent,
     job: &Process,
     folder: &Folder,
-) -> io::Result<Option<Settings>> {
+) -> io::Result<Option<(Settings, bool)>> {
     let wanted = (
         job,
         &folder.path()?,
         folder.user.as_ref().map(|user| user.uid),
     );
     let own = read(agent, job.pid)?.filter(|own| (&own.job, &own.directory, own.uid) == wanted);
-    Ok(own.map(|own| own.settings))
+    Ok(own.map(|own| (own.settings, own.with_data)))
 }
 
 /// Lists the schedules of the user `uid`, or all.
@@ -317,6 +321,7 @@ impl Schedule {
         let save = Save {
             agent,
             request: &request,
+            with_data: self.with_data,
             job: &self.job,
             user,
             cancel: &cancel,

@@ -15,6 +15,7 @@ use crate::machine::Machine;
 use crate::machine::Parked;
 use crate::machine::Source;
 use crate::plan::ArrivalPlan;
+use crate::plan::CheckpointData;
 use crate::plan::Plan;
 use crate::process::Process;
 use crate::survey::Survey;
@@ -95,7 +96,11 @@ impl Machine for HostMachine {
                 plan.addresses.extend(addresses);
             }
         }
-        self.survey_until_stable(&plan)
+        match plan.checkpoint_data {
+            CheckpointData::Ignored => self.survey_until_stable(&plan),
+            CheckpointData::Listed => self.survey_listing_data(&plan),
+            CheckpointData::Saved => self.survey_saving_data(plan),
+        }
     }
 
     fn group_size(&self, survey: &Survey) -> usize {

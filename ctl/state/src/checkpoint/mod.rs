@@ -2,6 +2,7 @@
 //! Saves files in a checkpoint, rolls them back, and feeds the saved data to the restore. Unlike a migration, a restore
 //! has no live source, and files may have changed since the capture.
 
+pub mod data;
 pub mod extract;
 pub mod feed;
 pub mod file_data;

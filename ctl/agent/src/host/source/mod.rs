@@ -5,6 +5,7 @@ pub mod admission;
 pub mod admission_retries;
 mod capture;
 mod checkpoint;
+mod checkpoint_data;
 mod commit;
 mod describe;
 pub mod frozen;

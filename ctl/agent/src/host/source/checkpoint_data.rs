@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Surveys a service or container for a checkpoint, which saves its data or says that it does not.
+
+use crate::host::common::own_tree;
+use crate::host::machine::HostMachine;
+use crate::plan::Plan;
+use crate::survey::Survey;
+use bytesize::ByteSize;
+use pmig_core::obstacle::source::COPY_DIR_REFUSED;
+use pmig_core::obstacle::source::DATA_UNSAVED;
+use pmig_host::found::Found;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Treatment;
+use pmig_host::workload::Workload;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::ObstacleReport;
+use pmig_state::checkpoint::data;
+
+const BACK_UP: &str = "back it up yourself, and list it under [leave-dirs] in pmig.toml";
+const DECIDE: &str =
+    "list it in pmig.toml: under [copy-dirs] to save it, or under [leave-dirs] to leave it out";
+
+impl HostMachine {
+    /// Adds a note for each part of the data that is left out.
+    pub(crate) fn survey_listing_data(&self, plan: &Plan) -> Result<Survey, Failure> {
+        let discovery = self.discover(plan);
+        let mut survey = self.survey_until_stable(plan)?;
+        let describe = |item: &DataItem| {
+            format!(
+                "{} ({}, {})",
+                item.path.display(),
+                ByteSize(item.bytes),
+                item.reason
+            )
+        };
+        let objects = match discovery {
+            Ok(None) => Vec::new(),
+            Ok(Some(discovery)) => unsaved(&discovery.workload, &survey)?
+                .into_iter()
+                .map(describe)
+                .collect(),
+            // The checkpoint is the same without the list.
+            Err(failure) => vec![format!("its directories ({failure})")],
+        };
+        survey.obstacles.extend(
+            objects
+                .iter()
+                .map(|object| Found::new(&DATA_UNSAVED, object).report()),
+        );
+        Ok(survey)
+    }
+
+    /// Selects the data as `--copy-dir` would, and refuses what that cannot save.
+    pub(crate) fn survey_saving_data(&self, mut plan: Plan) -> Result<Survey, Failure> {
+        let discovery = self.discover(&plan)?.ok_or_else(|| {
+            Failure::new(FailureCode::NotMovable, "--with-data needs a service or container that root saves: name other directories with --copy-dir")
+        })?;
+        let workload = &discovery.workload;
+        let is_container = workload.name.starts_with("container:");
+        let directories =
+            moved(workload).filter(|item| !is_container && !item.is_file && item.doubt.is_none());
+        plan.options
+            .copy_dirs
+            .extend(directories.map(|item| item.path.clone()));
+        let mut survey = self.survey_until_stable(&plan)?;
+        survey.obstacles.extend(
+            discovery
+                .found
+                .iter()
+                .filter(|found| found.refuses())
+                .map(Found::report),
+        );
+        for item in unsaved(workload, &survey)? {
+            let (cause, remedy) = match &item.doubt {
+                _ if is_container => ("a bind mount", BACK_UP),
+                _ if item.is_file => ("a single file", BACK_UP),
+                Some(doubt) => (doubt.as_str(), DECIDE),
+                None => ("the processes do not see it at that path", BACK_UP),
+            };
+            let object = format!("{} ({cause})", item.path.display());
+            survey.obstacles.push(ObstacleReport {
+                message: format!("--with-data cannot save {object}"),
+                hint: remedy.to_owned(),
+                ..Found::new(&COPY_DIR_REFUSED, object).report()
+            });
+        }
+        Ok(survey)
+    }
+}
+
+fn moved(workload: &Workload) -> impl Iterator<Item = &DataItem> {
+    workload
+        .items
+        .iter()
+        .filter(|item| item.treatment == Treatment::Moved)
+}
+
+/// Returns the data that `survey` lacks, unless that is refused anyway.
+fn unsaved<'a>(workload: &'a Workload, survey: &Survey) -> Result<Vec<&'a DataItem>, Failure> {
+    if survey.obstacles.iter().any(ObstacleReport::refuses) {
+        return Ok(Vec::new());
+    }
+    let tree = own_tree(&survey.records)?;
+    Ok(moved(workload)
+        .filter(|item| !data::is_saved(&tree, item))
+        .collect())
+}
