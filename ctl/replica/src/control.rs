@@ -17,6 +17,7 @@ pub struct Control {
     bytes_per_second: AtomicU64,
     done: AtomicU64,
     total: AtomicU64,
+    sent: AtomicU64,
 }
 
 /// The data that the rounds so far have to compare, and to send if it differs.
@@ -27,6 +28,8 @@ pub struct Progress {
     pub bytes_done: u64,
     /// Grows once a round, before its data is sent.
     pub bytes_total: u64,
+    /// The requests and data that have been sent.
+    pub bytes_sent: u64,
 }
 
 impl Control {
@@ -46,11 +49,16 @@ impl Control {
         Progress {
             bytes_done: self.done.load(Relaxed),
             bytes_total: self.total.load(Relaxed),
+            bytes_sent: self.sent.load(Relaxed),
         }
     }
 
     pub(crate) fn add_total(&self, bytes: u64) {
         self.total.fetch_add(bytes, Relaxed);
+    }
+
+    pub(crate) fn add_sent(&self, bytes: u64) {
+        self.sent.fetch_add(bytes, Relaxed);
     }
 
     /// The total is an estimate, which caps the sum.

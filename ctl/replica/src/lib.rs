@@ -73,6 +73,7 @@ mod sender;
 #[cfg(test)]
 mod tests;
 mod tracking;
+mod tree_digest;
 mod wire;
 
 pub use control::Control;
@@ -84,3 +85,4 @@ pub use report::Fallback;
 pub use report::Round;
 pub use sender::Sender;
 pub use sender::Source;
+pub use tree_digest::digest;

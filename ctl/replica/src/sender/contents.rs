@@ -124,6 +124,9 @@ impl Tree {
         scope: Scope,
         session: &mut Session<'_>,
     ) -> Result<(), FileError> {
+        if node == ROOT && self.only_entry.is_some() {
+            return Ok(());
+        }
         let Some(inode) = self.find(node)? else {
             self.pending.add_inode(node, scope);
             return Ok(());

@@ -82,7 +82,10 @@ impl Tree {
         if let Some(names) = changed {
             return Ok(names.into_iter().collect());
         }
-        let mut names = directory.names()?;
+        let mut names = match &self.only_entry {
+            Some(name) => vec![name.clone()],
+            None => directory.names()?,
+        };
         let present: HashSet<_> = names.iter().map(Vec::as_slice).collect();
         let gone: Vec<_> = self
             .model
@@ -112,10 +115,17 @@ impl Tree {
                 current.filter(|&node| !matches!(self.model[node].body, Body::Unknown));
             return Ok(self.orphan(parent, name, replicated, session)?);
         }
-        let Some(inode) = directory.find(name)? else {
+        let found = match &self.only_entry {
+            Some(only) if only != name => None,
+            _ => directory.find(name)?,
+        };
+        let Some(inode) = found else {
             return Ok(self.orphan(parent, name, current, session)?);
         };
         let (identity, kind) = (Identity::of(&inode)?, inode.kind()?);
+        if self.only_entry.is_some() && kind == Kind::Directory {
+            return Err(rustix::io::Errno::ISDIR.into());
+        }
         let known = self
             .node_of(identity)
             .filter(|&node| self.model[node].body.is(&kind));

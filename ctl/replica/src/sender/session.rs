@@ -53,10 +53,11 @@ impl<'a> Session<'a> {
         }
         let before = self.channel.traffic;
         self.channel.send(request, payload)?;
+        let bytes = self.channel.traffic - before;
+        self.control.add_sent(bytes);
         if self.is_last_round {
             return Ok(());
         }
-        let bytes = self.channel.traffic - before;
         self.unpolled_bytes += bytes;
         if self.unpolled_bytes >= POLL_BYTES {
             self.ask(&Request::Poll)?;

@@ -23,6 +23,7 @@ use crate::wire::TreeHeader;
 use pmig_sys::procfs::mountinfo;
 use rustix::fs::IFlags;
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
@@ -35,6 +36,7 @@ use std::sync::Arc;
 pub struct Source {
     directory: OwnedFd,
     header: TreeHeader,
+    only_entry: Option<Vec<u8>>,
 }
 
 impl Source {
@@ -51,6 +53,17 @@ impl Source {
                 label,
                 excluded: Vec::new(),
             },
+            only_entry: None,
+        }
+    }
+
+    /// Takes the regular file or symlink `name` in `parent`, and its path for messages. The tree is whatever has that name.
+    ///
+    /// It becomes the only entry of the receiver's directory, which keeps its own attributes.
+    pub fn file(parent: OwnedFd, name: &OsStr, path: &Path) -> Self {
+        Self {
+            only_entry: Some(name.as_bytes().to_vec()),
+            ..Self::new(parent, path.parent().unwrap_or(path))
         }
     }
 
@@ -70,6 +83,8 @@ impl Source {
 pub(super) struct Tree {
     index: u32,
     pub(super) header: TreeHeader,
+    /// The name of a single file. The root is then its parent, of which nothing else is replicated.
+    pub(super) only_entry: Option<Vec<u8>>,
     pub(super) root: Inode,
     pub(super) model: Model,
     pub(super) watcher: Polled<Watcher>,
@@ -96,6 +111,7 @@ impl Tree {
             let mut tree = Self {
                 index,
                 header: source.header,
+                only_entry: source.only_entry,
                 root: root.lookup(b"")?,
                 model: Model::new(),
                 watcher: Watcher::start()?,
@@ -135,6 +151,12 @@ impl Tree {
 
     /// Fails if the tree has a mount point. fanotify does not report a new one.
     pub(super) fn check_mounts(&self) -> Result<()> {
+        if let Some(name) = &self.only_entry {
+            let found = self.root.find(name);
+            return found
+                .map(drop)
+                .map_err(|error| self.locate(error, ROOT, name));
+        }
         let at_root = |error: io::Error| self.locate(error, ROOT, b"");
         let top = std::fs::read_link(self.root.magic_link()).map_err(at_root)?;
         for mount in mountinfo::of(pmig_sys::procfs::path::THREAD_SELF).map_err(at_root)? {

@@ -1,0 +1,92 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A digest by which two hosts find out whether they have the same small tree.
+
+use crate::inode;
+use crate::inode::Inode;
+use crate::wire::Attributes;
+use rustix::fs;
+use rustix::fs::FileType;
+use rustix::fs::OFlags;
+use std::io;
+use std::io::Read;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::path::PathBuf;
+
+const MAX_BYTES: u64 = 256 << 20;
+const MAX_ENTRIES: usize = 20_000;
+
+/// Hashes the names, kinds, contents, link targets, modes, owners and xattrs of a directory tree, file or symlink.
+///
+/// `excluded` are absolute, or relative to `path`. Returns `None`, before it reads any data, above 256 MiB or 20,000 entries,
+/// or if the tree contains a mount point.
+pub fn digest(path: &Path, excluded: &[PathBuf]) -> io::Result<Option<String>> {
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    let root = Inode::new(fs::open(path, flags, fs::Mode::empty())?)?;
+    let excluded: Vec<_> = excluded.iter().map(|entry| path.join(entry)).collect();
+    let is_excluded = |entry: &[u8]| excluded.contains(&path.join(inode::as_path(entry)));
+    let entries = match list(&root, is_excluded) {
+        Ok(Some(entries)) => entries,
+        Err(error) if error.kind() != io::ErrorKind::CrossesDevices => return Err(error),
+        _ => return Ok(None),
+    };
+    let mut hasher = blake3::Hasher::new();
+    for entry in entries {
+        if let Some(inode) = find(&root, &entry)? {
+            hasher.update(&describe(&entry, inode)?);
+        }
+    }
+    Ok(Some(hasher.finalize().to_string()))
+}
+
+/// The root need not be a directory.
+fn find(root: &Inode, path: &[u8]) -> io::Result<Option<Inode>> {
+    match path {
+        [] => Inode::new(root.file.try_clone()?.into()).map(Some),
+        _ => root.find(path),
+    }
+}
+
+/// Returns the sorted paths, unless the tree is too large.
+fn list(root: &Inode, is_excluded: impl Fn(&[u8]) -> bool) -> io::Result<Option<Vec<Vec<u8>>>> {
+    let (mut paths, mut visited, mut bytes) = (vec![Vec::new()], 0, 0);
+    while let Some(path) = paths.get(visited).cloned() {
+        visited += 1;
+        let Some(inode) = find(root, &path)? else {
+            continue;
+        };
+        if inode.file_type() == FileType::Directory {
+            for entry in std::fs::read_dir(inode.magic_link())? {
+                let child = inode::join(&path, entry?.file_name().as_bytes());
+                if !is_excluded(&child) {
+                    paths.push(child);
+                }
+                if paths.len() > MAX_ENTRIES {
+                    return Ok(None);
+                }
+            }
+        } else {
+            bytes += inode.size();
+            if bytes > MAX_BYTES {
+                return Ok(None);
+            }
+        }
+    }
+    paths.sort_unstable();
+    Ok(Some(paths))
+}
+
+fn describe(path: &[u8], inode: Inode) -> io::Result<Vec<u8>> {
+    let inode = inode.open(OFlags::RDONLY)?;
+    let mut contents = blake3::Hasher::new();
+    if inode.file_type() == FileType::RegularFile {
+        contents.update_reader((&inode.file).take(MAX_BYTES + 1))?;
+    }
+    let attributes = Attributes {
+        atime: (0, 0),
+        mtime: (0, 0),
+        ..Attributes::capture(&inode)?
+    };
+    let contents = *contents.finalize().as_bytes();
+    postcard::to_stdvec(&(path, inode.kind()?, attributes, contents)).map_err(io::Error::other)
+}
