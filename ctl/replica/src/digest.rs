@@ -12,6 +12,7 @@ use std::os::unix::fs::FileExt;
 pub(crate) const BLOCK: u64 = 8192;
 /// The most that is read at once. It stays in the CPU's cache until it is sent.
 const CHUNK: u64 = 32 * BLOCK;
+static ZEROS: [u8; BLOCK as usize] = [0; BLOCK as usize];
 
 pub(crate) type Digest = [u8; 16];
 /// Stands for contents that differ from all others.
@@ -27,6 +28,48 @@ impl HashKey {
         digest.copy_from_slice(&blake3::keyed_hash(&self.0, bytes).as_bytes()[..16]);
         digest
     }
+}
+
+/// Combines the digests of a file's blocks. Zeros count as holes, which file systems keep differently.
+pub(crate) struct FileHasher {
+    hasher: blake3::Hasher,
+    /// Of a whole block, and of the last one.
+    zeros: [Digest; 2],
+}
+
+impl FileHasher {
+    pub(crate) fn new(key: &HashKey, size: u64) -> Self {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&size.to_le_bytes());
+        let zeros = [BLOCK, size % BLOCK].map(|length| key.digest(&ZEROS[..length as usize]));
+        Self { hasher, zeros }
+    }
+
+    pub(crate) fn add(&mut self, block: u64, digest: &Digest) {
+        if !self.zeros.contains(digest) {
+            self.hasher.update(&block.to_le_bytes()).update(digest);
+        }
+    }
+
+    pub(crate) fn finish(&self) -> Digest {
+        let mut digest = UNKNOWN;
+        self.hasher.finalize_xof().fill(&mut digest);
+        digest
+    }
+}
+
+/// Reads a file into a [`FileHasher`].
+pub(crate) fn of_file(file: &File, size: u64, key: &HashKey) -> io::Result<Digest> {
+    let mut hasher = FileHasher::new(key, size);
+    read_extents::<io::Error>(file, 0..size, &mut Vec::new(), |extent| {
+        if let Extent::Data(offset, data) = extent {
+            for (block, bytes) in (offset / BLOCK..).zip(data.chunks(BLOCK as usize)) {
+                hasher.add(block, &key.digest(bytes));
+            }
+        }
+        Ok(())
+    })?;
+    Ok(hasher.finish())
 }
 
 /// Whole blocks, but for the last one of a file.
@@ -70,7 +113,6 @@ pub(crate) fn read_extents<E: From<io::Error>>(
 
 /// Returns `offset` unless `block` is in a hole. `SEEK_HOLE` is avoided, because its time grows with the file.
 fn hole_end(file: &File, offset: u64, block: &[u8]) -> io::Result<u64> {
-    static ZEROS: [u8; BLOCK as usize] = [0; BLOCK as usize];
     if !ZEROS.starts_with(block) {
         return Ok(offset);
     }

@@ -35,6 +35,9 @@ pub enum Error {
     /// A file keeps changing in the last round.
     #[error("{0} is being changed by a process that is not frozen")]
     NotFrozen(PathBuf),
+    /// Another process has changed a name or the contents of a file in a replica.
+    #[error("another process on the destination has changed {0}")]
+    ReplicaChanged(PathBuf),
     /// The stream has failed.
     #[error("the connection for copying files has failed: {0}")]
     Stream(io::Error),

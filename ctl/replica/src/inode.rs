@@ -116,7 +116,7 @@ impl Inode {
         Ok(self)
     }
 
-    fn reopen(&self, access: OFlags) -> io::Result<OwnedFd> {
+    pub(crate) fn reopen(&self, access: OFlags) -> io::Result<OwnedFd> {
         let open = |flags| fs::open(self.magic_link(), flags | OFlags::CLOEXEC, Mode::empty());
         match open(access | OFlags::NOATIME) {
             Err(Errno::PERM) => Ok(open(access)?),

@@ -17,7 +17,7 @@
 //!    sent again. What has lost its name waits in an *orphan directory* of the replica until the end of this step.
 //! 3. Check the destination's free space.
 //! 4. Compare the changed inodes, and send the blocks and attributes that differ.
-//! 5. Sync the destination's file systems.
+//! 5. Sync the replicas.
 //!
 //! The last round omits steps 3 and 5. It repeats the others until nothing differs, and fails if that does not happen.
 //! Before it commits, the caller runs [`Receiver::sync`] and [`Sender::verify`].
@@ -29,9 +29,13 @@
 //! fails (btrfs subvolumes), so it does not matter through which hard link or mount a change is made.
 //!
 //! fanotify does not report stores to a mapping, Linux AIO, or chattr. Each needs an open file. At the freeze, either that has
-//! been released, which is reported, or the caller names it. The ranges that have changed within a large file come from
+//! been released, which is reported, or the caller names it, or its release is deferred; for that, the last round also compares
+//! what was open in the round before or has been opened since. The ranges that have changed within a large file come from
 //! tracepoints; `tracking/ranges.rs` has that argument. Where either kind of tracking is unavailable or has lost events,
 //! more is compared, and the round reports a [`Fallback`].
+//!
+//! The receiver watches the replicas likewise, writes only to inodes that it has listed or created, and reports what other
+//! processes touch. The sender sets those attributes again, has those contents checked, and fails for a changed name.
 //!
 //! # Protocol
 //!
@@ -43,10 +47,11 @@
 //! | `Hello` | `Welcome` | once |
 //! | `Start` | for each tree: `Entry` and `Digests` …, `Done` | once |
 //! | `Enter`, `Create`, `Link`, `Move`, `Remove` | | step 2 |
-//! | `CheckSpace` | `Done` | step 3 |
+//! | `CheckSpace` | `Changed` …, `Done` | step 3 |
 //! | `Enter`, `Select`, `Resize`, `Write`, `Punch`, `SetAttributes` | | step 4 |
 //! | `Poll` | `Done`, which is read at the next `Poll` | every 64 MiB |
-//! | `End` | `Done` | step 5 |
+//! | `End` | `Changed` …, `Done` | step 5 |
+//! | `Enter`, `Check` | | after `Changed`; the last round is then repeated once |
 //!
 //! That is two round trips a round, and one in the last, for any number of trees. A receiver that fails sends `Failed` at once,
 //! and discards requests up to the `Abort` with which the sender ends after any error. The replica is then a valid start for
@@ -86,3 +91,8 @@ pub use report::Round;
 pub use sender::Sender;
 pub use sender::Source;
 pub use tree_digest::digest;
+
+const _: () = {
+    const fn assert_send<T: Send>() {}
+    assert_send::<(Sender<'static>, Receiver)>();
+};

@@ -30,13 +30,18 @@ pub enum Fallback {
     Rescan(PathBuf, String),
     /// It is unknown which parts of large files have changed.
     WholeFiles(PathBuf, String),
+    /// The destination reads again the files that another process has opened there.
+    OpenedOnDestination(PathBuf),
 }
 
 impl fmt::Display for Fallback {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (what, tree, cause) = match self {
-            Self::Rescan(tree, cause) => ("all", tree, cause),
-            Self::WholeFiles(tree, cause) => ("written", tree, cause),
+            Self::Rescan(tree, cause) => ("all", tree, cause.as_str()),
+            Self::WholeFiles(tree, cause) => ("written", tree, cause.as_str()),
+            Self::OpenedOnDestination(tree) => {
+                ("some", tree, "a process on the destination has opened them")
+            }
         };
         write!(
             formatter,

@@ -110,6 +110,11 @@ pub(crate) enum Request {
     End {
         is_last: bool,
     },
+    /// Fails unless a file has these contents.
+    Check {
+        name: Vec<u8>,
+        digest: Digest,
+    },
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -129,6 +134,23 @@ pub(crate) enum Reply {
     Digests {
         first_block: u64,
     },
+    /// Another process has touched an inode. Each `Create` continues the numbers of the inventory.
+    Changed {
+        tree: u32,
+        node: u32,
+        change: Change,
+    },
+}
+
+/// What may have changed in an inode of a replica.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum Change {
+    Attributes,
+    Contents,
+    /// The name is empty if there are too many.
+    Entry(Vec<u8>),
+    /// Changes cannot be tracked, for this reason.
+    Unknown(String),
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -160,6 +182,9 @@ pub(crate) enum Failure {
         needed: u64,
         available: u64,
     },
+    ReplicaChanged {
+        path: String,
+    },
 }
 
 impl From<&Error> for Failure {
@@ -167,6 +192,7 @@ impl From<&Error> for Failure {
         // A failure must fit into the stream's buffer, since the sender may be writing.
         let text = |path: &Path| path.to_string_lossy().chars().take(512).collect();
         match error {
+            Error::ReplicaChanged(path) => Self::ReplicaChanged { path: text(path) },
             Error::Version => Self::Version,
             Error::Write(path, error) => Self::Write {
                 path: text(path),
@@ -191,6 +217,7 @@ impl From<&Error> for Failure {
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         match failure {
+            Failure::ReplicaChanged { path } => Self::ReplicaChanged(path.into()),
             Failure::Version => Self::Version,
             Failure::Protocol(what) => Self::Protocol(what),
             Failure::Write { path, errno } => {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tells the sender what a replica contains at the start, and makes that safe to overwrite.
 
+use super::members::Members;
 use super::replica::Replica;
 use crate::attributes;
 use crate::digest;
@@ -30,25 +31,30 @@ struct Inventory<'a, 'stream> {
     excluded: &'a [Vec<u8>],
     key: HashKey,
     buffer: Vec<u8>,
-    latest: u32,
+    members: &'a mut Members,
     unlisted: Vec<Numbered>,
     /// The entries of the inodes that have further hard links, by device and inode number.
     incomplete: HashMap<(u64, u64), Vec<Numbered>>,
 }
 
 pub(super) fn send(
-    replica: &Replica,
+    replica: &mut Replica,
     excluded: &[Vec<u8>],
     key: HashKey,
     channel: &mut Channel<'_>,
 ) -> Result<()> {
-    let at = |path: &[u8], error| Error::write(replica.source_path(path), error);
+    let at = |path: &[u8], error| {
+        Error::write(
+            inode::as_path(&inode::join(&replica.label, path)).into(),
+            error,
+        )
+    };
     let mut inventory = Inventory {
         channel,
         excluded,
         key,
         buffer: Vec::new(),
-        latest: 0,
+        members: &mut replica.members,
         unlisted: vec![(0, Vec::new())],
         incomplete: HashMap::new(),
     };
@@ -79,6 +85,7 @@ pub(super) fn send(
 impl Inventory<'_, '_> {
     fn visit(&mut self, directory: &Inode, parent: u32, path: &[u8]) -> Result<(), FileError> {
         if self.excluded.iter().any(|excluded| excluded == path) {
+            self.members.skip();
             return Ok(self.send_entry(parent, path, Target::Excluded)?);
         }
         let inode = directory.lookup(inode::split(path).1)?;
@@ -91,19 +98,26 @@ impl Inventory<'_, '_> {
             self.incomplete.insert(identity, links);
             return Ok(());
         }
-        self.send_inode(parent, path, &inode.open(OFlags::RDONLY)?)?;
+        let node = self.members.add(&inode)?;
+        self.send_inode(node, parent, path, &inode.open(OFlags::RDONLY)?)?;
         for (parent, path) in links {
-            self.send_entry(parent, &path, Target::HardLink(self.latest))?;
+            self.send_entry(parent, &path, Target::HardLink(node))?;
         }
         Ok(())
     }
 
-    fn send_inode(&mut self, parent: u32, path: &[u8], inode: &Inode) -> Result<(), FileError> {
+    fn send_inode(
+        &mut self,
+        node: u32,
+        parent: u32,
+        path: &[u8],
+        inode: &Inode,
+    ) -> Result<(), FileError> {
         attributes::unlock(inode)?;
         let kind = inode.kind()?;
         let size = if kind == Kind::File { inode.size() } else { 0 };
         let attributes = if kind == Kind::Directory {
-            self.unlisted.push((self.latest + 1, path.to_vec()));
+            self.unlisted.push((node, path.to_vec()));
             // The removal of a hard link may yet change its mtime.
             digest::UNKNOWN
         } else {
@@ -136,7 +150,6 @@ impl Inventory<'_, '_> {
     }
 
     fn send_entry(&mut self, parent: u32, path: &[u8], target: Target) -> Result<()> {
-        self.latest += u32::from(!matches!(target, Target::HardLink(_)));
         let name = inode::split(path).1.to_vec();
         self.channel.send(
             &Reply::Entry {

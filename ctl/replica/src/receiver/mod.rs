@@ -3,51 +3,95 @@
 
 mod account;
 mod inventory;
+mod members;
 mod replica;
+mod sync;
 
 pub use account::Account;
 
 use crate::digest::HashKey;
 use crate::error::Error;
 use crate::error::Result;
+use crate::tracking::fanotify::Watcher;
+use crate::tracking::fanotify::Writers;
 use crate::wire;
 use crate::wire::Channel;
 use crate::wire::Reply;
 use crate::wire::Request;
+use members::Members;
 use replica::Replica;
+use std::fmt;
 use std::io::Read;
 use std::io::Write;
 use std::os::fd::OwnedFd;
 
-/// The replicas on the destination.
-#[derive(Debug)]
+/// The replicas on the destination. Dropping it waits for RCU grace periods, so do that after the thaw.
 pub struct Receiver {
     replicas: Vec<Replica>,
+}
+
+impl fmt::Debug for Receiver {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Receiver").finish_non_exhaustive()
+    }
 }
 
 impl Receiver {
     /// Makes `directories` equal to the sender's trees, in the same order, and returns after the last round.
     ///
-    /// What they contain is reused, **overwritten or deleted**. They get the owners and modes of the trees, so their parents
-    /// must keep other users out. `account` restricts a sender that acts for an unprivileged user; what the directories contain
-    /// must then be that user's too.
+    /// What they contain is reused, **overwritten or deleted**. They get the owners and modes of the trees. `account` restricts
+    /// a sender that acts for an unprivileged user; what the directories contain must then be that user's too.
+    ///
+    /// They may be renamed, and other processes may reach them once the first round has begun. Attributes that those change are
+    /// set again; a changed name or content is [`Error::ReplicaChanged`]. That needs a local file system.
     pub fn run(
         stream: impl Read + Write + Send,
         directories: Vec<OwnedFd>,
         account: Option<&Account>,
     ) -> Result<Self> {
-        let mut channel = Channel::new(stream);
-        Self::start(&mut channel, directories)
-            .and_then(|receiver| receiver.serve(&mut channel, account))
-            .inspect_err(|error| report(&mut channel, error))
+        Self::receive(
+            Channel::new(stream),
+            directories,
+            account,
+            Writers::OtherProcesses,
+        )
+    }
+
+    /// Like [`Self::run`] on any file system, for directories whose parents keep other processes out.
+    pub fn run_private(
+        stream: impl Read + Write + Send,
+        directories: Vec<OwnedFd>,
+        account: Option<&Account>,
+    ) -> Result<Self> {
+        Self::receive(Channel::new(stream), directories, account, Writers::Nobody)
     }
 
     /// Makes the last round durable; the others are already. Call it before the commit, while other work goes on.
+    ///
+    /// It opens the files that the round has changed for reading, which conflicts with write leases.
     pub fn sync(&self) -> Result<()> {
-        self.file_systems().try_for_each(Replica::sync)
+        sync::run(&self.replicas)
     }
 
-    fn start(channel: &mut Channel<'_>, directories: Vec<OwnedFd>) -> Result<Self> {
+    fn receive(
+        mut channel: Channel<'_>,
+        directories: Vec<OwnedFd>,
+        account: Option<&Account>,
+        writers: Writers,
+    ) -> Result<Self> {
+        let mut receiver = Self::start(&mut channel, directories, writers)
+            .inspect_err(|error| report(&mut channel, error))?;
+        receiver
+            .serve(&mut channel, account)
+            .inspect_err(|error| report(&mut channel, error))?;
+        Ok(receiver)
+    }
+
+    fn start(
+        channel: &mut Channel<'_>,
+        directories: Vec<OwnedFd>,
+        writers: Writers,
+    ) -> Result<Self> {
         let (
             Request::Hello {
                 magic: wire::MAGIC,
@@ -77,25 +121,45 @@ impl Receiver {
                 ))
             }
         };
+        let watcher = Watcher::start(writers).map_err(Error::Stream)?;
         let mut replicas = Vec::new();
         for (directory, header) in directories.into_iter().zip(trees) {
-            let replica = Replica::new(directory, &header)?;
-            inventory::send(&replica, &header.excluded, HashKey(key), channel)?;
+            let mut replica = Replica::new(
+                directory,
+                &header,
+                HashKey(key),
+                Members::new(watcher.clone()),
+            )?;
+            inventory::send(&mut replica, &header.excluded, HashKey(key), channel)?;
             answer(channel, &Reply::Done)?;
             replicas.push(replica);
         }
         Ok(Self { replicas })
     }
 
-    fn serve(mut self, channel: &mut Channel<'_>, account: Option<&Account>) -> Result<Self> {
-        let mut current = 0;
+    fn serve(&mut self, channel: &mut Channel<'_>, account: Option<&Account>) -> Result<()> {
+        let (mut current, mut is_repairing) = (0, false);
         loop {
             match channel.receive()? {
                 (Request::Abort, _) => return Err(Error::Cancelled),
                 (Request::Poll, _) => {}
-                (Request::CheckSpace(growth), _) => self.check_space(&growth)?,
-                (Request::End { is_last: false }, _) => self.sync()?,
-                (Request::End { is_last: true }, _) => break,
+                (Request::CheckSpace(growth), _) => {
+                    self.check_space(&growth)?;
+                    self.send_changes(channel, false)?;
+                }
+                (Request::End { is_last: false }, _) => {
+                    self.sync()?;
+                    self.replicas
+                        .iter_mut()
+                        .for_each(|replica| replica.unsynced.clear());
+                    self.send_changes(channel, false)?;
+                }
+                (Request::End { is_last: true }, _) => {
+                    if is_repairing || !self.send_changes(channel, true)? {
+                        break;
+                    }
+                    is_repairing = true;
+                }
                 (request, payload) => {
                     if let Request::Enter { tree, .. } = request {
                         current = tree as usize;
@@ -112,8 +176,19 @@ impl Receiver {
         }
         // A file that is open for writing cannot be executed.
         self.replicas.iter_mut().for_each(Replica::deselect);
-        answer(channel, &Reply::Done)?;
-        Ok(self)
+        answer(channel, &Reply::Done)
+    }
+
+    /// Reports what other processes have touched. Returns whether there is any.
+    fn send_changes(&self, channel: &mut Channel<'_>, is_last: bool) -> Result<bool> {
+        let mut has_sent = false;
+        for (tree, replica) in (0..).zip(&self.replicas) {
+            for (node, change) in replica.members.take_changes(is_last) {
+                channel.send(&Reply::Changed { tree, node, change }, &[])?;
+                has_sent = true;
+            }
+        }
+        Ok(has_sent)
     }
 
     /// Returns the first replica on each file system.
@@ -133,9 +208,11 @@ impl Receiver {
                 .filter(|(replica, _)| replica.device() == first.device());
             let needed = sharing.fold(0u64, |sum, (_, &bytes)| sum.saturating_add(bytes));
             // XFS and btrfs free the blocks of deleted files in the background.
-            first
-                .check_space(needed)
-                .or_else(|_| first.sync().and_then(|()| first.check_space(needed)))
+            first.check_space(needed).or_else(|_| {
+                first
+                    .sync_file_system()
+                    .and_then(|()| first.check_space(needed))
+            })
         })
     }
 }

@@ -2,12 +2,17 @@
 //! Executes requests in one directory. Each system call gets an [`Inode`] beneath it, and at most one checked name.
 
 use super::account::Account;
+use super::members::Members;
+use super::sync::Unsynced;
 use crate::attributes;
+use crate::digest;
+use crate::digest::HashKey;
 use crate::error::Error;
 use crate::error::FileError;
 use crate::error::Result;
 use crate::inode;
 use crate::inode::Inode;
+use crate::tracking::fanotify::NodeId;
 use crate::wire::Kind;
 use crate::wire::Request;
 use crate::wire::TreeHeader;
@@ -29,36 +34,39 @@ use std::path::PathBuf;
 /// A file's writeback starts after so many bytes, so that the disk works during the transfer.
 const WRITEBACK_BYTES: usize = 8 << 20;
 
-#[derive(Debug)]
 pub(super) struct Replica {
     pub(super) root: Inode,
-    label: Vec<u8>,
-    /// What was at the excluded paths. The inventory has not removed their hard links to files outside.
-    excluded: Vec<Inode>,
-    entered: Inode,
+    pub(super) label: Vec<u8>,
+    pub(super) members: Members,
+    pub(super) unsynced: Unsynced,
+    key: HashKey,
+    entered: (NodeId, Inode),
     selected: Option<Inode>,
+    /// Whether the selected file is open for writing, which a running program cannot be.
+    is_writable: bool,
     dirty_bytes: usize,
-    /// The entered directory and the latest name, for error messages.
+    /// The entered directory and the latest name.
     location: [Vec<u8>; 2],
 }
 
 impl Replica {
-    pub(super) fn new(directory: OwnedFd, header: &TreeHeader) -> Result<Self> {
+    pub(super) fn new(
+        directory: OwnedFd,
+        header: &TreeHeader,
+        key: HashKey,
+        mut members: Members,
+    ) -> Result<Self> {
         let label = &header.label;
         let open = || {
             let entered = Inode::new(directory)?;
             let root = entered.lookup(b"")?.open(OFlags::RDONLY)?;
             attributes::unlock(&root)?;
-            let mut excluded = Vec::new();
-            for path in &header.excluded {
-                match root.find(path) {
-                    // No request gets past a mount point.
-                    Err(error) if error.kind() == io::ErrorKind::CrossesDevices => {}
-                    found => excluded.extend(found?),
-                }
-            }
+            let entered = (members.add(&root)?, entered);
             Ok(Self {
-                excluded,
+                members,
+                unsynced: Unsynced::default(),
+                key,
+                is_writable: false,
                 root,
                 label: label.to_vec(),
                 entered,
@@ -78,7 +86,7 @@ impl Replica {
         self.root.status.st_dev
     }
 
-    pub(super) fn sync(&self) -> Result<()> {
+    pub(super) fn sync_file_system(&self) -> Result<()> {
         fs::syncfs(&self.root.file)
             .map_err(|errno| Error::write(self.source_path(b""), errno.into()))
     }
@@ -115,6 +123,7 @@ impl Replica {
             Request::Create { name, .. }
             | Request::Link { name, .. }
             | Request::Move { name, .. }
+            | Request::Check { name, .. }
             | Request::Remove { name }
             | Request::Select { name, .. } => {
                 self.location[1] = checked(name)?.to_vec();
@@ -126,32 +135,24 @@ impl Replica {
             Some(account) if !account.allows(request) => Err(Errno::PERM.into()),
             _ => self.apply(request, payload, account),
         };
-        let [directory, name] = &self.location;
         result.map_err(|error| {
-            error.locate(|error| {
-                Error::write(self.source_path(&inode::join(directory, name)), error)
-            })
+            error.locate(|error| Error::write(self.source_path(&self.path()), error))
         })
     }
 
-    /// Looks up a path that neither passes nor names an excluded inode.
-    fn reach(&self, directory: &Inode, path: &[u8]) -> io::Result<Inode> {
-        if self.excluded.is_empty() {
-            return directory.lookup(path);
-        }
-        let identity = |inode: &Inode| (inode.status.st_dev, inode.status.st_ino);
-        path.split(|byte| *byte == b'/')
-            .try_fold(directory.lookup(b"")?, |parent, name| {
-                let inode = parent.lookup(name)?;
-                match self
-                    .excluded
-                    .iter()
-                    .any(|excluded| identity(excluded) == identity(&inode))
-                {
-                    true => Err(Errno::PERM.into()),
-                    false => Ok(inode),
-                }
-            })
+    fn path(&self) -> Vec<u8> {
+        inode::join(&self.location[0], &self.location[1])
+    }
+
+    fn changed(&self) -> FileError {
+        Error::ReplicaChanged(self.source_path(&self.path())).into()
+    }
+
+    /// Looks up a member. What is excluded, or another process has put there, may be a hard link to a file outside.
+    fn reach(&self, directory: &Inode, path: &[u8]) -> Result<(NodeId, Inode), FileError> {
+        let inode = directory.find(path)?.ok_or_else(|| self.changed())?;
+        let node = self.members.find(&inode)?.ok_or_else(|| self.changed())?;
+        Ok((node, inode))
     }
 
     fn apply(
@@ -160,36 +161,55 @@ impl Replica {
         payload: &[u8],
         account: Option<&Account>,
     ) -> Result<(), FileError> {
-        let directory = &self.entered;
+        if let (
+            Request::Resize { .. } | Request::Write { .. } | Request::Punch { .. },
+            Some(inode),
+        ) = (request, &mut self.selected)
+        {
+            if inode.is_open && !std::mem::replace(&mut self.is_writable, true) {
+                // Another process's lease must not prolong the freeze.
+                inode.file = inode.reopen(OFlags::WRONLY | OFlags::NONBLOCK)?.into();
+            }
+        }
+        let directory = &self.entered.1;
         match (request, &self.selected) {
             (Request::Enter { path, .. }, _) => self.entered = self.reach(&self.root, path)?,
             (Request::Create { name, kind }, _) => {
                 create(directory, name, kind)?;
+                let inode = directory.lookup(name)?;
+                let is_linked = *kind != Kind::Directory && inode.status.st_nlink != 1;
+                if inode.kind()? != *kind || is_linked || (*kind == Kind::File && inode.size() != 0)
+                {
+                    return Err(self.changed());
+                }
+                self.members.add(&inode)?;
+                // The sender selects each changed directory, but for the parent of a single file.
+                self.unsynced.add(0, Vec::new());
                 // The sender need not set an owner, and root has no quota.
                 if let Some((uid, gid)) = account.map(Account::owner) {
-                    fs::chownat(
-                        &directory.file,
-                        &name[..],
-                        uid,
-                        gid,
-                        AtFlags::SYMLINK_NOFOLLOW,
-                    )?;
+                    fs::chownat(&inode.file, "", uid, gid, AtFlags::EMPTY_PATH)?;
                 }
             }
             (Request::Link { from, name }, _) => {
-                let (parent, old) = inode::split(from);
+                let (_, inode) = self.reach(&self.root, from)?;
                 fs::linkat(
-                    self.reach(&self.root, parent)?.file,
-                    checked(old)?,
+                    fs::CWD,
+                    inode.magic_link(),
                     &directory.file,
                     &name[..],
-                    AtFlags::empty(),
+                    AtFlags::SYMLINK_FOLLOW,
                 )?;
+            }
+            (Request::Check { name, digest }, _) => {
+                let inode = self.reach(directory, name)?.1.open(OFlags::NONBLOCK)?;
+                if digest::of_file(&inode.file, inode.size(), &self.key)? != *digest {
+                    return Err(self.changed());
+                }
             }
             (Request::Move { from, name }, _) => {
                 let (parent, old) = inode::split(from);
                 fs::renameat_with(
-                    self.reach(&self.root, parent)?.file,
+                    self.reach(&self.root, parent)?.1.file,
                     checked(old)?,
                     &directory.file,
                     &name[..],
@@ -198,13 +218,18 @@ impl Replica {
             }
             (Request::Remove { name }, _) => remove_tree(directory, name)?,
             (Request::Select { name, flags }, _) => {
-                let inode = self.reach(directory, name)?.open(OFlags::WRONLY)?;
+                let (node, inode) = self.reach(directory, name)?;
+                let inode = inode.open(OFlags::NONBLOCK)?;
+                match inode.is_open {
+                    true => self.unsynced.add(node, self.path()),
+                    false => self.unsynced.add(self.entered.0, self.location[0].clone()),
+                }
                 attributes::set_flags(
                     &inode,
                     attributes::REPLICATED_FLAGS,
                     IFlags::from_bits_retain(*flags),
                 )?;
-                (self.selected, self.dirty_bytes) = (Some(inode), 0);
+                (self.selected, self.dirty_bytes, self.is_writable) = (Some(inode), 0, false);
             }
             (Request::Resize { size }, Some(inode)) => inode.file.set_len(*size)?,
             (Request::Write { offset }, Some(inode)) => {

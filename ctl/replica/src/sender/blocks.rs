@@ -2,6 +2,8 @@
 //! The size and the block digests of a file in the replica.
 
 use crate::digest::Digest;
+use crate::digest::FileHasher;
+use crate::digest::HashKey;
 use crate::digest::BLOCK;
 use crate::digest::UNKNOWN;
 use std::ops::Range;
@@ -20,6 +22,19 @@ pub(super) struct Blocks {
 impl Blocks {
     pub(super) fn size(&self) -> u64 {
         self.size
+    }
+
+    pub(super) fn digest(&self, key: &HashKey) -> Digest {
+        let mut hasher = FileHasher::new(key, self.size);
+        for (first, digests) in &self.groups {
+            for (block, digest) in (*first..)
+                .zip(digests)
+                .filter(|(_, &digest)| digest != HOLE)
+            {
+                hasher.add(block, digest);
+            }
+        }
+        hasher.finish()
     }
 
     /// Returns about how many bytes are not in holes.

@@ -30,12 +30,13 @@ use std::io;
 const MIN_TRACED_SIZE: u64 = 256 << 10;
 
 impl Tree {
-    /// Starts to trace the large pending files, and adds all to the progress. Returns the bytes by which the replica grows.
+    /// Starts to trace the large pending files, and adds all to the progress. Returns the bytes by which the replica grows,
+    /// and whether a grace period must pass before they are read.
     pub(super) fn plan_contents(
         &mut self,
         tracer: &Polled<Tracer>,
         session: &mut Session<'_>,
-    ) -> Result<u64> {
+    ) -> Result<(u64, bool)> {
         self.pending
             .inodes
             .retain(|&node, _| self.model[node].source.is_some());
@@ -82,11 +83,8 @@ impl Tree {
             }));
             growth += replicated.map_or(0, |replicated| allocated.saturating_sub(replicated));
         }
-        if has_traced && !session.is_last_round {
-            ranges::grace_period().map_err(|error| self.locate(error, ROOT, b""))?;
-        }
         session.control.add_total(total);
-        Ok(growth)
+        Ok((growth, has_traced))
     }
 
     pub(super) fn send_contents(&mut self, session: &mut Session<'_>) -> Result<()> {

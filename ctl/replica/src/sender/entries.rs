@@ -132,9 +132,10 @@ impl Tree {
         match (known, current) {
             (Some(_), _) if known == current => {}
             // It has been moved below its former descendant since `directory` was found.
-            (Some(node), _) if self.model.is_within(parent, node) => {
-                self.watcher.lock().changes.add_entry(parent, name)
-            }
+            (Some(node), _) if self.model.is_within(parent, node) => self.watcher.lock().trees
+                [self.index]
+                .changes
+                .add_entry(parent, name),
             (Some(node), _) => {
                 self.orphan(parent, name, current, session)?;
                 self.attach(parent, name, node, session)?;
@@ -153,7 +154,7 @@ impl Tree {
         Ok(())
     }
 
-    fn is_excluded(&self, parent: NodeId, name: &[u8]) -> bool {
+    pub(super) fn is_excluded(&self, parent: NodeId, name: &[u8]) -> bool {
         let mut excluded = self.header.excluded.iter().map(|path| inode::split(path));
         excluded
             .any(|(directory, last)| last == name && self.model.resolve(directory) == Some(parent))
@@ -253,7 +254,9 @@ impl Tree {
         }
         let (old_parent, old_name) = self.model[node].links[0].clone();
         // Should two directories have one file handle, the last round fails instead of losing one.
-        self.watcher.lock().changes.add_entry(old_parent, &old_name);
+        self.watcher.lock().trees[self.index]
+            .changes
+            .add_entry(old_parent, &old_name);
         self.rename(node, (old_parent, &old_name), (parent, name), session)
     }
 
@@ -294,7 +297,9 @@ impl Tree {
         for (node, identity) in self.model.delete(directory) {
             self.locked.remove(&node);
             if self.node_of(identity) == Some(node) {
-                self.watcher.lock().nodes.remove(&identity);
+                self.watcher.lock().trees[self.index]
+                    .nodes
+                    .remove(&identity);
             }
         }
         if !session.is_last_round {

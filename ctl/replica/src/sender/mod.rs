@@ -5,6 +5,8 @@ mod blocks;
 mod contents;
 mod entries;
 mod model;
+mod open_files;
+mod repair;
 mod session;
 mod tree;
 
@@ -14,23 +16,24 @@ use crate::control::Control;
 use crate::digest::HashKey;
 use crate::error::Error;
 use crate::error::Result;
-use crate::inode::Inode;
+use crate::inode;
 use crate::report::Round;
-use crate::tracking::fanotify::Identity;
-use crate::tracking::fanotify::Scope;
+use crate::tracking::fanotify::SharedWatcher;
+use crate::tracking::fanotify::Watcher;
+use crate::tracking::fanotify::Writers;
 use crate::tracking::polled::Polled;
+use crate::tracking::ranges;
 use crate::tracking::ranges::Tracer;
 use crate::wire;
 use crate::wire::Channel;
 use crate::wire::Reply;
 use crate::wire::Request;
-use rustix::fs;
-use rustix::fs::OFlags;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::path::THREAD_SELF;
 use session::Session;
 use std::io;
 use std::io::Read;
 use std::io::Write;
-use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
@@ -43,6 +46,7 @@ const MAX_PASSES: usize = 4;
 pub struct Sender<'a> {
     session: Session<'a>,
     trees: Vec<Tree>,
+    watcher: SharedWatcher,
     pub(crate) tracer: Polled<Tracer>,
     has_ended: bool,
 }
@@ -59,6 +63,7 @@ impl<'a> Sender<'a> {
         let mut sender = Self {
             session: Session::new(Channel::new(stream), control, HashKey(key)),
             trees: Vec::new(),
+            watcher: Watcher::start(Writers::All).map_err(Error::Stream)?,
             tracer: Tracer::start().map_err(Error::Stream)?,
             has_ended: false,
         };
@@ -70,16 +75,16 @@ impl<'a> Sender<'a> {
 
     /// Sends what has changed while the writers run, and waits until it is on the destination's disk.
     ///
-    /// `open_files` are as for [`Self::last_round`], but may be incomplete or stale.
+    /// `open_files` are as for [`Self::last_round`], but may be stale. List them anew for each round, file descriptors first.
     pub fn round(&mut self, open_files: &[PathBuf]) -> Result<Round> {
         self.run(open_files, false)
     }
 
-    /// Completes the replicas. The writers must be frozen, with no I/O in flight and no deferred `fput` of it.
+    /// Completes the replicas. The writers must be frozen, with no I/O in flight.
     ///
     /// `open_files` must lead to every open file and directory, since chattr needs no write access, and to every shared mapping. Symlinks are
-    /// followed, so `/proc/PID/fd/N` and `/proc/PID/map_files/*` do, and files outside the trees are ignored. If a tree is the
-    /// upper directory of an overlay, name its files there; a file on overlayfs is an error unless a tree is on it too.
+    /// followed, so `/proc/PID/fd/N` and `/proc/PID/map_files/*` do, and files outside the trees are ignored. So are those on
+    /// an overlay, except by a [`Source::upper_layer`].
     pub fn last_round(&mut self, open_files: &[PathBuf]) -> Result<Round> {
         self.run(open_files, true)
     }
@@ -100,10 +105,10 @@ impl<'a> Sender<'a> {
 
     #[cfg(test)]
     pub(crate) fn lose_events(&self) {
-        for tree in &self.trees {
-            let mut watcher = tree.watcher.lock();
-            watcher.poll();
-            (watcher.changes, watcher.lost) = (Default::default(), Some("overflow".into()));
+        let mut watcher = self.watcher.lock();
+        watcher.poll();
+        for tree in &mut watcher.trees {
+            (tree.changes, tree.lost) = (Default::default(), Some("overflow".into()));
         }
     }
 
@@ -117,8 +122,9 @@ impl<'a> Sender<'a> {
         if session.receive()?.0 != (Reply::Welcome { version }) {
             return Err(Error::Version);
         }
-        for (index, source) in (0..).zip(sources) {
-            self.trees.push(Tree::new(index, source)?);
+        for source in sources {
+            self.trees
+                .push(Tree::new(source, Arc::clone(&self.watcher))?);
         }
         let trees = self.trees.iter().map(|tree| tree.header.clone()).collect();
         session.send_now(&Request::Start {
@@ -155,7 +161,7 @@ impl<'a> Sender<'a> {
 
     fn send_round(&mut self, open_files: &[PathBuf], is_last: bool) -> Result<()> {
         for path in open_files {
-            match self.mark_open_file(path) {
+            match open_files::mark(path, &mut self.trees, &self.watcher) {
                 Err(error)
                     if !is_last
                         && matches!(
@@ -165,61 +171,66 @@ impl<'a> Sender<'a> {
                 result => result.map_err(|error| Error::Read(path.clone(), error))?,
             }
         }
+        if is_last {
+            self.trees.iter_mut().for_each(Tree::mark_recently_open);
+            self.settle()?;
+            if repair::run(&mut self.trees, &mut self.session)? {
+                self.settle()?;
+            }
+        } else {
+            self.pass()?;
+            self.session.call(&Request::End { is_last })?;
+            repair::run(&mut self.trees, &mut self.session)?;
+            self.trees.iter_mut().for_each(Tree::remember_open_files);
+        }
+        Ok(())
+    }
+
+    /// Repeats passes until nothing differs, and ends the last round.
+    fn settle(&mut self) -> Result<()> {
         let mut passes = 1;
-        while let Some(path) = self.pass()?.filter(|_| is_last) {
+        while let Some(path) = self.pass()? {
             passes += 1;
             if passes > MAX_PASSES {
                 return Err(Error::NotFrozen(path));
             }
         }
-        if is_last {
-            self.trees
-                .iter()
-                .try_for_each(|tree| tree.send_locks(&mut self.session))?;
-        }
-        self.session.call(&Request::End { is_last })
-    }
-
-    fn mark_open_file(&mut self, path: &Path) -> io::Result<()> {
-        let inode = Inode::new(fs::open(
-            path,
-            OFlags::PATH | OFlags::CLOEXEC,
-            fs::Mode::empty(),
-        )?)?;
-        let file_system = |inode: &Inode| fs::fstatfs(&inode.file).map(|status| status.f_type);
-        let (own, mut is_comparable) = (file_system(&inode)?, false);
-        for tree in &mut self.trees {
-            if file_system(&tree.root)? == own {
-                is_comparable = true;
-                if let Some(node) = tree.node_of(Identity::of(&inode)?) {
-                    tree.pending.add_inode(node, Scope::Everything);
-                }
-            }
-        }
-        if own == libc::OVERLAYFS_SUPER_MAGIC && !is_comparable {
-            return Err(io::Error::other("overlayfs hides which inode is written"));
-        }
-        Ok(())
+        self.trees
+            .iter()
+            .try_for_each(|tree| tree.send_locks(&mut self.session))?;
+        self.session.call(&Request::End { is_last: true })
     }
 
     /// Returns a path that has differed or could not be compared, if any.
     fn pass(&mut self) -> Result<Option<PathBuf>> {
         let session = &mut self.session;
+        let mounts =
+            mountinfo::of(THREAD_SELF).map_err(|error| Error::Read(THREAD_SELF.into(), error))?;
+        let mount_points: Vec<_> = mounts
+            .iter()
+            .map(|mount| inode::as_path(&mount.point))
+            .collect();
         for tree in &mut self.trees {
-            tree.check_mounts()?;
+            tree.check_mounts(&mount_points)?;
             tree.collect_events();
             tree.cover_gap(session);
             tree.send_entries(session)?;
         }
         // After fanotify's events, so that each write that they report has its ranges.
         let changed = self.tracer.lock().take();
-        let mut growth = Vec::new();
+        let (mut growth, mut traced) = (Vec::new(), None);
         for tree in &mut self.trees {
             tree.collect_ranges(changed.as_ref(), session);
-            growth.push(tree.plan_contents(&self.tracer, session)?);
+            let (bytes, is_traced) = tree.plan_contents(&self.tracer, session)?;
+            growth.push(bytes);
+            traced = traced.or(is_traced.then_some(&*tree));
         }
         if !session.is_last_round {
+            if let Some(tree) = traced {
+                ranges::grace_period().map_err(|error| tree.locate(error, model::ROOT, b""))?;
+            }
             session.call(&Request::CheckSpace(growth))?;
+            repair::run(&mut self.trees, session)?;
         }
         let mut unsettled = None;
         for tree in &mut self.trees {

@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::error::Result;
 use crate::report::Round;
 use crate::tracking::fanotify::NodeId;
+use crate::wire::Change;
 use crate::wire::Channel;
 use crate::wire::Reply;
 use crate::wire::Request;
@@ -24,7 +25,9 @@ pub(super) struct Session<'a> {
     /// Whether the receiver has returned. Requests are then only counted.
     pub(super) is_complete: bool,
     /// The tree and the directory of the latest `Enter`.
-    pub(super) entered: Option<(u32, NodeId)>,
+    pub(super) entered: Option<(usize, NodeId)>,
+    /// What the receiver has reported, by tree and node.
+    pub(super) replica_changes: Vec<(u32, NodeId, Change)>,
     throttled_until: Instant,
     unpolled_bytes: u64,
     is_answer_due: bool,
@@ -40,6 +43,7 @@ impl<'a> Session<'a> {
             is_last_round: false,
             is_complete: false,
             entered: None,
+            replica_changes: Vec::new(),
             throttled_until: Instant::now(),
             unpolled_bytes: 0,
             is_answer_due: false,
@@ -80,8 +84,14 @@ impl<'a> Session<'a> {
     }
 
     fn await_answer(&mut self) -> Result<()> {
-        if std::mem::take(&mut self.is_answer_due) && self.receive()?.0 != Reply::Done {
-            return Err(Error::protocol("expected Done"));
+        while self.is_answer_due {
+            match self.receive()?.0 {
+                Reply::Done => self.is_answer_due = false,
+                Reply::Changed { tree, node, change } => {
+                    self.replica_changes.push((tree, node, change))
+                }
+                _ => return Err(Error::protocol("expected Done")),
+            }
         }
         Ok(())
     }

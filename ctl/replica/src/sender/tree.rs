@@ -15,14 +15,13 @@ use crate::tracking::fanotify::Changes;
 use crate::tracking::fanotify::Identity;
 use crate::tracking::fanotify::NodeId;
 use crate::tracking::fanotify::Scope;
-use crate::tracking::fanotify::Watcher;
-use crate::tracking::polled::Polled;
+use crate::tracking::fanotify::SharedWatcher;
 use crate::tracking::ranges::ChangedRanges;
 use crate::wire::Request;
 use crate::wire::TreeHeader;
-use pmig_sys::procfs::mountinfo;
 use rustix::fs::IFlags;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -37,6 +36,7 @@ pub struct Source {
     directory: OwnedFd,
     header: TreeHeader,
     only_entry: Option<Vec<u8>>,
+    is_upper_layer: bool,
 }
 
 impl Source {
@@ -54,6 +54,7 @@ impl Source {
                 excluded: Vec::new(),
             },
             only_entry: None,
+            is_upper_layer: false,
         }
     }
 
@@ -65,6 +66,15 @@ impl Source {
             only_entry: Some(name.as_bytes().to_vec()),
             ..Self::new(parent, path.parent().unwrap_or(path))
         }
+    }
+
+    /// Declares the tree the upper directory of an overlay, so that files which are open on the overlay count as its own.
+    ///
+    /// They are found by path, and so not through a bind mount of a part of the overlay at another path.
+    #[must_use]
+    pub fn upper_layer(mut self) -> Self {
+        self.is_upper_layer = true;
+        self
     }
 
     /// Leaves out a path, relative to the root. What the replica has there stays, as long as its parent does.
@@ -81,13 +91,18 @@ impl Source {
 }
 
 pub(super) struct Tree {
-    index: u32,
+    pub(super) index: usize,
+    pub(super) is_upper_layer: bool,
     pub(super) header: TreeHeader,
     /// The name of a single file. The root is then its parent, of which nothing else is replicated.
     pub(super) only_entry: Option<Vec<u8>>,
     pub(super) root: Inode,
     pub(super) model: Model,
-    pub(super) watcher: Polled<Watcher>,
+    pub(super) watcher: SharedWatcher,
+    /// The open files that the caller has named in this round.
+    pub(super) named_open: Vec<Identity>,
+    /// What may have been open at the end of the previous round.
+    pub(super) recently_open: BTreeSet<NodeId>,
     pub(super) pending: Changes,
     /// For traced files, by inode number and node: where they may differ from the replica.
     pub(super) traced: BTreeMap<(u64, NodeId), RangeSet>,
@@ -104,7 +119,8 @@ pub(super) struct Tree {
 }
 
 impl Tree {
-    pub(super) fn new(index: u32, source: Source) -> Result<Self> {
+    pub(super) fn new(source: Source, watcher: SharedWatcher) -> Result<Self> {
+        let index = watcher.lock().add_tree();
         let path = inode::as_path(&source.header.label).to_owned();
         let open = || {
             let root = Inode::new(source.directory)?;
@@ -114,7 +130,10 @@ impl Tree {
                 only_entry: source.only_entry,
                 root: root.lookup(b"")?,
                 model: Model::new(),
-                watcher: Watcher::start()?,
+                watcher,
+                is_upper_layer: source.is_upper_layer,
+                named_open: Vec::new(),
+                recently_open: BTreeSet::new(),
                 pending: Changes::default(),
                 traced: BTreeMap::new(),
                 locked: BTreeMap::new(),
@@ -133,7 +152,7 @@ impl Tree {
 
     /// Makes `node` the replica of `inode`. Whatever can change in it is read after this, when it is watched.
     pub(super) fn bind(&mut self, node: NodeId, inode: &Inode, identity: Identity) {
-        self.watcher.lock().watch(inode, identity, node);
+        self.watcher.lock().watch(self.index, inode, identity, node);
         self.model[node].source = Some(identity);
         self.mark_changed(node);
     }
@@ -146,11 +165,14 @@ impl Tree {
     }
 
     pub(super) fn node_of(&self, identity: Identity) -> Option<NodeId> {
-        self.watcher.lock().nodes.get(&identity).copied()
+        self.watcher.lock().trees[self.index]
+            .nodes
+            .get(&identity)
+            .copied()
     }
 
     /// Fails if the tree has a mount point. fanotify does not report a new one.
-    pub(super) fn check_mounts(&self) -> Result<()> {
+    pub(super) fn check_mounts(&self, mount_points: &[&Path]) -> Result<()> {
         if let Some(name) = &self.only_entry {
             let found = self.root.find(name);
             return found
@@ -159,8 +181,8 @@ impl Tree {
         }
         let at_root = |error: io::Error| self.locate(error, ROOT, b"");
         let top = std::fs::read_link(self.root.magic_link()).map_err(at_root)?;
-        for mount in mountinfo::of(pmig_sys::procfs::path::THREAD_SELF).map_err(at_root)? {
-            let Ok(path) = inode::as_path(&mount.point).strip_prefix(&top) else {
+        for point in mount_points {
+            let Ok(path) = point.strip_prefix(&top) else {
                 continue;
             };
             if !self
@@ -182,13 +204,14 @@ impl Tree {
     pub(super) fn collect_events(&mut self) {
         let mut watcher = self.watcher.lock();
         watcher.poll();
-        self.pending.merge(std::mem::take(&mut watcher.changes));
+        self.pending
+            .merge(std::mem::take(&mut watcher.trees[self.index].changes));
         self.open_directory = None;
     }
 
     /// Marks everything as changed if events may be missing.
     pub(super) fn cover_gap(&mut self, session: &mut Session<'_>) {
-        let Some(cause) = self.watcher.lock().take_gap() else {
+        let Some(cause) = self.watcher.lock().trees[self.index].take_gap() else {
             return;
         };
         session
@@ -270,7 +293,7 @@ impl Tree {
         if session.entered.replace((self.index, directory)) != session.entered {
             session.send(
                 &Request::Enter {
-                    tree: self.index,
+                    tree: self.index as u32,
                     path: self.model.path(directory),
                 },
                 &[],

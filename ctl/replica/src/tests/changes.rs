@@ -268,11 +268,19 @@ fn the_upper_directory_of_a_mounted_overlay_is_tracked() -> TestResult {
     drop(mapping);
     fixture.shell("cd ../outside/merged; echo b >> a; rm -r b d; mkdir d; mv c e")?;
     assert!(fixture.finish(replication, &[])?.fallbacks.is_empty());
-    let error = fixture
-        .start()?
-        .finish(&[path_of(&written)])
-        .expect_err("a file on overlayfs");
-    assert!(error.to_string().contains("overlayfs hides"), "{error}");
+    let mapping = SharedMemory::of_file(written.try_clone()?.into(), 0, 2)?;
+    let open_files = [path_of(&written)];
+    assert_eq!(
+        fixture
+            .finish(fixture.precopy()?, &open_files)?
+            .inodes_compared,
+        0
+    );
+    let layer = source_at(&fixture.source)?.upper_layer();
+    let mut replication = fixture.start_with(vec![layer], &[&fixture.replica])?;
+    replication.sender.round(&[])?;
+    assert!(mapping.write(0, b"m"));
+    fixture.finish(replication, &open_files)?;
 
     fixture.source = merged;
     let replication = fixture.precopy()?;

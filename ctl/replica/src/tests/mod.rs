@@ -4,6 +4,7 @@
 mod changes;
 mod failures;
 mod fixture;
+mod in_place;
 mod protocol;
 mod random;
 mod snapshot;

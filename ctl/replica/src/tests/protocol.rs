@@ -71,7 +71,7 @@ fn play<T>(input: &[u8], read: impl FnOnce(UnixStream) -> T) -> TestResult<T> {
 fn receive(fixture: &Fixture, input: &[u8]) -> TestResult<Result<Receiver, Error>> {
     let directory = File::open(&fixture.replica)?;
     play(input, |stream| {
-        Receiver::run(stream, vec![directory.into()], None)
+        Receiver::run_private(stream, vec![directory.into()], None)
     })
 }
 
@@ -189,6 +189,32 @@ fn version_1_keeps_its_bytes() -> TestResult {
     frames.push(encode(
         &Reply::Digests { first_block: 3 },
         &key.digest(&[0; crate::digest::BLOCK as usize]),
+    ));
+    frames.push(encode(
+        &Request::Check {
+            name: "n".into(),
+            digest: [7; 16],
+        },
+        b"",
+    ));
+    for change in [
+        Change::Attributes,
+        Change::Contents,
+        Change::Entry("n".into()),
+        Change::Unknown("w".into()),
+    ] {
+        frames.push(encode(
+            &Reply::Changed {
+                tree: 1,
+                node: 2,
+                change,
+            },
+            b"",
+        ));
+    }
+    frames.push(encode(
+        &Reply::Failed(Failure::ReplicaChanged { path: "p".into() }),
+        b"",
     ));
     let lines: Vec<_> = frames
         .iter()

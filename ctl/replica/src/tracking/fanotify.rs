@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds the inodes and directory entries of a tree that have changed.
+//! Finds the inodes and directory entries of trees that have changed.
 
 use super::integer;
 use super::polled::Polled;
@@ -17,11 +17,12 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
+const READ_EVENTS: u64 = libc::FAN_OPEN | libc::FAN_CLOSE_NOWRITE;
 const DATA_EVENTS: u64 = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
 /// chattr has no event, and works on a read-only file descriptor. XFS changes the mtimes of directories that it exchanges.
-const INODE_EVENTS: u64 =
-    DATA_EVENTS | libc::FAN_ATTRIB | libc::FAN_CLOSE_NOWRITE | libc::FAN_MOVE_SELF;
+const INODE_EVENTS: u64 = DATA_EVENTS | libc::FAN_ATTRIB | READ_EVENTS | libc::FAN_MOVE_SELF;
 const ENTRY_EVENTS: u64 = libc::FAN_CREATE | libc::FAN_DELETE | libc::FAN_MOVE;
 const ALL_EVENTS: u64 = INODE_EVENTS | ENTRY_EVENTS | libc::FAN_ONDIR;
 /// `FAN_EVENT_METADATA_LEN`
@@ -72,6 +73,8 @@ pub(crate) struct Changes {
     pub(crate) inodes: BTreeMap<NodeId, Scope>,
     /// The names in each directory; `None` for all.
     pub(crate) entries: BTreeMap<NodeId, Option<BTreeSet<Vec<u8>>>>,
+    /// The files that other processes have opened.
+    pub(crate) opened: BTreeSet<NodeId>,
 }
 
 impl Changes {
@@ -92,6 +95,7 @@ impl Changes {
     }
 
     pub(crate) fn merge(&mut self, other: Self) {
+        self.opened.extend(other.opened);
         for (node, scope) in other.inodes {
             self.add_inode(node, scope);
         }
@@ -169,8 +173,7 @@ impl Group {
 
 /// The watched inodes of a tree, and their changes.
 #[derive(Default)]
-pub(crate) struct Watcher {
-    groups: BTreeMap<u64, Group>,
+pub(crate) struct WatchedTree {
     pub(crate) nodes: HashMap<Identity, NodeId>,
     pub(crate) changes: Changes,
     /// Why some inodes are not watched.
@@ -179,16 +182,54 @@ pub(crate) struct Watcher {
     pub(crate) lost: Option<String>,
 }
 
+impl WatchedTree {
+    /// Returns why the changes since the last call are incomplete, if they are.
+    pub(crate) fn take_gap(&mut self) -> Option<String> {
+        self.lost.take().or_else(|| self.unwatched.clone())
+    }
+}
+
+/// Whose changes are reported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Writers {
+    All,
+    OtherProcesses,
+    Nobody,
+}
+
+pub(crate) type SharedWatcher = Arc<Polled<Watcher>>;
+
+/// Watches any number of trees with one thread, and one group for each device.
+pub(crate) struct Watcher {
+    writers: Writers,
+    groups: BTreeMap<u64, Group>,
+    pub(crate) trees: Vec<WatchedTree>,
+}
+
 impl Watcher {
-    pub(crate) fn start() -> io::Result<Polled<Self>> {
-        Polled::new(Self::default(), Self::poll)
+    pub(crate) fn start(writers: Writers) -> io::Result<SharedWatcher> {
+        let watcher = Self {
+            writers,
+            groups: BTreeMap::new(),
+            trees: Vec::new(),
+        };
+        Polled::new(watcher, Self::poll).map(Arc::new)
+    }
+
+    pub(crate) fn add_tree(&mut self) -> usize {
+        self.trees.push(WatchedTree::default());
+        self.trees.len() - 1
+    }
+
+    pub(crate) fn has_device(&self, device: u64) -> bool {
+        self.groups.contains_key(&device)
     }
 
     /// Reports the changes of `inode` from now on.
-    pub(crate) fn watch(&mut self, inode: &Inode, identity: Identity, node: NodeId) {
-        self.nodes.insert(identity, node);
-        if self.unwatched.is_none() {
-            self.unwatched = self
+    pub(crate) fn watch(&mut self, tree: usize, inode: &Inode, identity: Identity, node: NodeId) {
+        self.trees[tree].nodes.insert(identity, node);
+        if self.writers != Writers::Nobody && self.trees[tree].unwatched.is_none() {
+            self.trees[tree].unwatched = self
                 .mark(inode)
                 .err()
                 .map(|error| format!("fanotify: {error}"));
@@ -214,32 +255,31 @@ impl Watcher {
         }
     }
 
-    /// Returns why the changes since the last call are incomplete, if they are.
-    pub(crate) fn take_gap(&mut self) -> Option<String> {
-        self.lost.take().or_else(|| self.unwatched.clone())
-    }
-
     pub(crate) fn poll(&mut self) {
-        let own_pid = std::process::id().into();
+        let own_pid = u64::from(std::process::id());
         for (&device, group) in &self.groups {
-            let find = |handle: &[u8]| self.nodes.get(&Identity::new(device, handle)).copied();
-            if let Err(error) = group.drain(|event| record(event, own_pid, find, &mut self.changes))
-            {
-                self.lost = Some(format!("fanotify: {error}"));
+            let result = group.drain(|event| {
+                let mask = integer(event, 8, 8).filter(|mask| mask & libc::FAN_Q_OVERFLOW == 0)?;
+                match (integer(event, 20, 4)? == own_pid, self.writers) {
+                    (false, _) => record(event, mask, device, &mut self.trees),
+                    (true, Writers::All) => {
+                        record(event, mask & !READ_EVENTS, device, &mut self.trees)
+                    }
+                    (true, _) => Some(()),
+                }
+            });
+            if let Err(error) = result {
+                for tree in &mut self.trees {
+                    tree.lost = Some(format!("fanotify: {error}"));
+                }
             }
         }
     }
 }
 
-/// Takes a `struct fanotify_event_metadata` with its `struct fanotify_event_info_fid`s. Returns `None` for an overflow.
-fn record(
-    event: &[u8],
-    own_pid: u64,
-    find: impl Fn(&[u8]) -> Option<NodeId>,
-    changes: &mut Changes,
-) -> Option<()> {
-    let mask = integer(event, 8, 8).filter(|mask| mask & libc::FAN_Q_OVERFLOW == 0)?;
-    if mask & !libc::FAN_ONDIR == libc::FAN_CLOSE_NOWRITE && integer(event, 20, 4)? == own_pid {
+/// Takes a `struct fanotify_event_metadata` with its `struct fanotify_event_info_fid`s. Returns `None` if it is malformed.
+fn record(event: &[u8], mask: u64, device: u64, trees: &mut [WatchedTree]) -> Option<()> {
+    if mask & !libc::FAN_ONDIR == 0 {
         return Some(());
     }
     let scope = if mask & DATA_EVENTS == 0 {
@@ -258,10 +298,16 @@ fn record(
         if is_parent && mask & ENTRY_EVENTS == 0 {
             continue;
         }
-        if let Some(node) = find(handle) {
+        let identity = Identity::new(device, handle);
+        for WatchedTree { nodes, changes, .. } in &mut *trees {
+            let Some(&node) = nodes.get(&identity) else {
+                continue;
+            };
             changes.add_inode(node, scope);
             if is_parent {
                 changes.add_entry(node, name);
+            } else if mask & (libc::FAN_OPEN | libc::FAN_ONDIR) == libc::FAN_OPEN {
+                changes.opened.insert(node);
             }
         }
     }

@@ -1,0 +1,73 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The inodes that belong to a replica, and what other processes do to them.
+
+use crate::inode::Inode;
+use crate::tracking::fanotify::Identity;
+use crate::tracking::fanotify::NodeId;
+use crate::tracking::fanotify::Scope;
+use crate::tracking::fanotify::SharedWatcher;
+use crate::wire::Change;
+use std::io;
+
+/// Numbers inodes as the sender's model does: in the order of the inventory, and then of their creation.
+pub(super) struct Members {
+    watcher: SharedWatcher,
+    tree: usize,
+    count: NodeId,
+}
+
+impl Members {
+    pub(super) fn new(watcher: SharedWatcher) -> Self {
+        let tree = watcher.lock().add_tree();
+        Self {
+            watcher,
+            tree,
+            count: 0,
+        }
+    }
+
+    pub(super) fn add(&mut self, inode: &Inode) -> io::Result<NodeId> {
+        let (identity, node) = (Identity::of(inode)?, self.count);
+        self.watcher.lock().watch(self.tree, inode, identity, node);
+        self.count += 1;
+        Ok(node)
+    }
+
+    /// Uses up the number of an excluded inode.
+    pub(super) fn skip(&mut self) {
+        self.count += 1;
+    }
+
+    pub(super) fn find(&self, inode: &Inode) -> io::Result<Option<NodeId>> {
+        let identity = Identity::of(inode)?;
+        Ok(self.watcher.lock().trees[self.tree]
+            .nodes
+            .get(&identity)
+            .copied())
+    }
+
+    pub(super) fn take_changes(&self, is_last: bool) -> Vec<(NodeId, Change)> {
+        let mut watcher = self.watcher.lock();
+        watcher.poll();
+        let tree = &mut watcher.trees[self.tree];
+        let mut found = Vec::from_iter(tree.take_gap().map(|cause| (0, Change::Unknown(cause))));
+        let changes = &mut tree.changes;
+        if is_last {
+            // They may still be mapped. Events are merged, so opens and closes cannot be counted.
+            for node in std::mem::take(&mut changes.opened) {
+                changes.add_inode(node, Scope::Everything);
+            }
+        }
+        for (node, names) in std::mem::take(&mut changes.entries) {
+            let names = names.unwrap_or_else(|| [Vec::new()].into());
+            found.extend(names.into_iter().map(|name| (node, Change::Entry(name))));
+        }
+        for (node, scope) in std::mem::take(&mut changes.inodes) {
+            found.push(match scope {
+                Scope::Attributes => (node, Change::Attributes),
+                Scope::Everything => (node, Change::Contents),
+            });
+        }
+        found
+    }
+}
