@@ -23,55 +23,26 @@ def runs_only_on(host, unit, pid):
     until(1 - host, f'test "$(systemctl is-active {unit})" = inactive && test ! -e /proc/{pid}')
 
 
+def stop_at_home(unit: str, pid: int) -> None:
+    """Only its owner can start a service, and later cases do that on the first host."""
+    run(1, f"pmigctl migrate {unit}.service node1")
+    runs_only_on(0, unit, pid)
+    run(0, f"systemctl stop {unit}")
+
+
 def drain():
     unit = "redis-server"
     run(0, f"systemctl start {unit} && redis-cli set saved 1 && redis-cli save && redis-cli set unsaved 2")
     pid, dump = main_pid(0, unit), "sha256sum /var/lib/redis/dump.rdb"
     saved = run(0, dump)
-    report = json.loads(run(0, f"pmigctl --json drain --copy-files --to node2 --service {unit}"))
+    report = json.loads(run(0, f"pmigctl --json drain --to node2 --service {unit}"))
     assert report["moved"] == 1, report
     runs_only_on(1, unit, pid)
     assert run(1, dump) == saved
     assert run(1, "redis-cli mget saved unsaved").split() == ["1", "2"]
     run(0, "pmigctl undrain")
-    run(1, f"systemctl stop {unit}")
-    for host in (0, 1):
-        run(host, "rm /var/lib/redis/dump.rdb")
-
-
-def postgres():
-    version = run(0, "ls /usr/lib/postgresql")
-    unit, data = f"postgresql@{version}-main", f"/var/lib/postgresql/{version}/main"
-
-    def sql(host, statement):
-        return run(host, f'cd /; runuser -u postgres -- psql -Atqc "{statement}"')
-
-    # What the package does at its installation.
-    for host in (0, 1):
-        run(host, f"pg_createcluster {version} main --start")
-        sql(host, f"create table of_node{host + 1} as select generate_series(1, 1000) n")
-    sql(1, "create table more as select 1")
-    run(1, f"systemctl stop {unit}")
-    pid, theirs = main_pid(0, unit), "find . -type f -printf '%p %s %T@\\n' | sort | sha256sum"
-    before = run(1, f"cd {data}; {theirs}")
-
-    # From now on the checkpointer has a file open for writing.
-    sql(0, "checkpoint")
-    run(0, f"fallocate --length 1100M {data}/large")
-    is_refused(f"{unit}.service", "data-stays", data, "--copy-files")
-    options = "--copy-files=replace"
-    is_refused(f"{options} {unit}.service", "data-mixed", data)
-    assert run(1, f"cd {data}; {theirs}") == before
-
-    run(1, f"mv {data} {data}.own")
-    for source in (0, 1):
-        run(source, f"pmigctl migrate {options} {unit}.service node{2 - source}")
-        runs_only_on(1 - source, unit, pid)
-        sql(1 - source, "insert into of_node1 values (1)")
-    run(0, f"systemctl restart {unit}")
-    assert sql(0, "select sum(n) from of_node1") == "500502"
-    for host in (0, 1):
-        run(host, f"pg_dropcluster --stop {version} main && rm -rf {data}.own")
+    stop_at_home(unit, pid)
+    run(0, "rm /var/lib/redis/dump.rdb")
 
 
 def accounts():
@@ -93,7 +64,7 @@ def accounts():
     run(0, f"pmigctl migrate {unit}.service node2")
     runs_only_on(1, unit, pid)
     assert run(1, f"ps -o user= {pid}") == "memcache"
-    run(1, f"systemctl stop {unit}")
+    stop_at_home(unit, pid)
 
 
 def placement():
@@ -118,4 +89,4 @@ def placement():
 
 
 if __name__ == "__main__":
-    main({"drain": drain, "postgres": postgres, "accounts": accounts, "placement": placement})
+    main({"drain": drain, "accounts": accounts, "placement": placement})

@@ -7,6 +7,7 @@ use qemu_tests::Case;
 use qemu_tests::Cluster;
 
 mod containers;
+mod data;
 mod jobs;
 mod memory;
 mod programs;
@@ -31,6 +32,7 @@ pub(crate) fn cases() -> Vec<Case> {
         memory::cases(),
         rings::cases(),
         services::cases(),
+        data::cases(),
         volumes::cases(),
         containers::cases(),
         tutorial::cases(),

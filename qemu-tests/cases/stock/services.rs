@@ -13,10 +13,6 @@ pub(super) fn cases() -> Vec<Case> {
             "stock_services.py drain",
         ),
         scenario(
-            "service_data_is_whole_or_refused: PostgreSQL never runs on a mixture of two data directories",
-            "stock_services.py postgres",
-        ),
-        scenario(
             "accounts_must_match: neither a service nor a visitor runs as a stranger",
             "stock_services.py accounts",
         ),

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Services that move with their data.
+
+use qemu_tests::Case;
+
+use super::scenario;
+
+/// The keys of `CENSUS` in the script.
+const DAEMONS: [&str; 6] = [
+    "redis",
+    "postgres",
+    "mariadb",
+    "nginx",
+    "memcached",
+    "caddy",
+];
+
+pub(super) fn cases() -> Vec<Case> {
+    let census = DAEMONS.map(|daemon| {
+        scenario(
+            &format!(
+                "service_keeps_its_data: {daemon} moves without flags, restarts, and comes back"
+            ),
+            &format!("stock_data.py {daemon}"),
+        )
+        .timeout(900)
+    });
+    let others = [
+        scenario(
+            "changing_data_arrives_whole: a unit with DynamicUser= that only the source has",
+            "stock_data.py churn",
+        ),
+        scenario(
+            "failed_replication_loses_nothing: a full disk, a fault, and a retry that sends less",
+            "stock_data.py retry",
+        ),
+        scenario(
+            "doubtful_data_is_refused: the flag that the refusal names takes it along",
+            "stock_data.py doubt",
+        ),
+    ];
+    census.into_iter().chain(others).collect()
+}

@@ -1,0 +1,287 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""An administrator who moves services with their data, and gives no flags."""
+
+import re
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from home_harness import HERE, ask, main, run, until, wait_for
+from stock_services import is_refused, main_pid, runs_only_on
+
+BALLAST_BYTES = 4 << 20
+AS_POSTGRES = "runuser -u postgres -- env -C /"
+PSQL = f"{AS_POSTGRES} psql -Atqc"
+PG_VERSION = 17
+PG_BIN = f"/usr/lib/postgresql/{PG_VERSION}/bin"
+PG_DATA = f"/var/lib/postgresql/{PG_VERSION}/main"
+
+
+def move(unit: str, source: int, options: str = "") -> None:
+    pid = main_pid(source, unit)
+    run(source, f"pmigctl migrate {options} {unit}.service node{2 - source}")
+    runs_only_on(1 - source, unit, pid)
+
+
+def listing(host: int, directory: str) -> str:
+    """Changes if a file is written or replaced, but not if the directory is renamed."""
+    return run(host, f"cd {directory} && find . -type f -printf '%p %i %s %C@\\n' | sort | sha256sum")
+
+
+@contextmanager
+def under_pgbench(source: int) -> Iterator[None]:
+    """The server starts pgbench, which so moves with it. SIGALRM ends its time."""
+
+    def count(host: int) -> int:
+        return int(run(host, f"{PSQL} 'select count(*) from pgbench_history'"))
+
+    destination, before, log = 1 - source, count(source), f"{PG_DATA}/pgbench.out"
+    pgbench = f"{PG_BIN}/pgbench --no-vacuum --rate 5 --time 3600 postgres >{log} 2>&1 &"
+    run(source, f"{PSQL} \"copy (select 1 where false) to program '{pgbench}'\"")
+    wait_for(lambda: count(source) > before, "transactions on the source")
+    yield
+    arrived = count(destination)
+    wait_for(lambda: count(destination) > arrived, "transactions on the destination")
+    run(destination, "pkill -ALRM -x pgbench")
+    until(destination, f"grep -q ^tps {log}")
+    report = run(destination, f"cat {log}")
+    assert f"actually processed: {count(destination) - before}\n" in report and "abort" not in report, report
+
+
+@contextmanager
+def with_access_logs(source: int) -> Iterator[None]:
+    """Each host keeps its lines, and the server appends to the log of the host that it runs on."""
+    log, destination = "/var/log/nginx/access.log", 1 - source
+
+    def request(host: int) -> None:
+        run(host, f"curl -sSf localhost/census?{source}-{host}")
+        until(host, f"tail -n 1 {log} | grep -qF census?{source}-{host}")
+
+    request(source)
+    before = [run(host, f"cat {log}") for host in (0, 1)]
+    yield
+    request(destination)
+    assert run(source, f"cat {log}") == before[source]
+    assert run(destination, f"head -n -1 {log}") == before[destination]
+
+
+@dataclass(frozen=True)
+class Daemon:
+    """Shell commands for a packaged daemon. `$word` is what is stored."""
+
+    unit: str
+    directory: str | None  # None if it keeps nothing on disk.
+    store: str
+    fetch: str
+    expected: str = "$word"  # A part of what is fetched.
+    install: str = ""  # On both hosts.
+    ready: str = ""
+    initialize: str = ""
+    check: str = ""  # After the last restart.
+    remove: str = ""  # On both hosts.
+    around_move: Callable[[int], AbstractContextManager[object]] = nullcontext
+
+
+def memcached_request(lines: str) -> str:
+    return rf'exec 3<>/dev/tcp/127.0.0.1/11211 && printf "{lines}\r\nquit\r\n" >&3 && cat <&3'
+
+
+CENSUS = {
+    "redis": Daemon(
+        unit="redis-server",
+        directory="/var/lib/redis",
+        store="redis-cli rpush census $word && redis-cli save",
+        fetch="redis-cli lrange census 0 -1",
+        remove="rm -f /var/lib/redis/dump.rdb",
+    ),
+    "postgres": Daemon(
+        unit=f"postgresql@{PG_VERSION}-main",
+        directory=PG_DATA,
+        install=f"pg_createcluster {PG_VERSION} main -- --no-sync",
+        initialize=f"{PSQL} 'create table census (word text)' && {AS_POSTGRES} {PG_BIN}/pgbench --initialize -I dtGp"
+        f" && truncate --size 1100M {PG_DATA}/large",
+        store=f"{PSQL} \"insert into census values ('$word')\"",
+        fetch=f"{PSQL} 'select word from census order by word'",
+        check=f"{AS_POSTGRES} {PG_BIN}/pg_amcheck --install-missing --heapallindexed --schema public postgres",
+        remove=f"pg_dropcluster {PG_VERSION} main",
+        around_move=under_pgbench,
+    ),
+    "mariadb": Daemon(
+        unit="mariadb",
+        directory="/var/lib/mysql",
+        initialize="mariadb -e 'create or replace database census; create table census.words (word text)'",
+        store="mariadb -e \"insert into census.words values ('$word')\"",
+        fetch="mariadb -Ne 'select word from census.words order by word'",
+        check="mariadb -Ne 'check table census.words extended; drop database census' | grep -w OK",
+    ),
+    "nginx": Daemon(
+        unit="nginx",
+        directory="/var/www/html",
+        install="echo a line of $HOSTNAME >>/var/log/nginx/access.log",
+        initialize="chown www-data /var/www/html",
+        store="echo $word >>/var/www/html/census",
+        fetch="curl -sSf localhost/census",
+        remove="rm -f /var/www/html/census && chown root /var/www/html",
+        around_move=with_access_logs,
+    ),
+    "memcached": Daemon(
+        unit="memcached",
+        directory=None,
+        ready="ss -Hltn sport 11211 | grep -q .",
+        store=memcached_request(r"set census 0 0 ${#word}\r\n$word"),
+        fetch=memcached_request("get census"),
+    ),
+    # The first request generates a certificate authority. Without its data, caddy would generate another.
+    "caddy": Daemon(
+        unit="caddy",
+        directory="/var/lib/caddy",
+        store="curl -sSf localhost:2019/pki/ca/local",
+        fetch="curl -sSf localhost:2019/pki/ca/local/certificates",
+        expected="BEGIN CERTIFICATE",
+        remove="rm -rf /var/lib/caddy/.local/share/caddy/pki",
+    ),
+}
+
+
+@contextmanager
+def with_own_data(directory: str | None) -> Iterator[None]:
+    """After a round trip the destination has its own data, and an unchanged file has not been sent back."""
+    if not directory:
+        yield
+        return
+    run(0, f"head -c {BALLAST_BYTES} /dev/urandom >{directory}/ballast")
+    run(1, f"echo own >{directory}/own")
+    for host, name in enumerate(("ballast", "own")):
+        run(host, f"chown --reference {directory} {directory}/{name}")
+    status = f"stat -c '%i %z' {directory}/ballast"
+    ballast, own = run(0, status), listing(1, directory)
+    yield
+    assert run(0, status) == ballast, "the way back has rewritten an unchanged file"
+    until(1, f"test -e {directory}/own")
+    assert listing(1, directory) == own
+    run(0, f"rm {directory}/ballast")
+    run(1, f"rm {directory}/own")
+
+
+def census(daemon: Daemon) -> None:
+    unit, directory = daemon.unit, daemon.directory
+
+    def restart(host: int) -> None:
+        run(host, f"systemctl restart {unit}")
+        if daemon.ready:
+            until(host, daemon.ready)
+
+    for host in (0, 1):
+        run(host, daemon.install)
+    restart(0)
+    run(0, daemon.initialize)
+    with with_own_data(directory):
+        for source, word in enumerate(("outward", "homeward")):
+            destination = 1 - source
+            run(source, f"word={word}; {daemon.store}")
+            stored = run(source, daemon.fetch)
+            assert daemon.expected.replace("$word", word) in stored, stored
+            with daemon.around_move(source):
+                move(unit, source)
+            assert run(destination, daemon.fetch) == stored
+            restart(destination)
+            if directory:
+                assert run(destination, daemon.fetch) == stored
+                run(destination, f"test -s {directory}/ballast && test ! -e {directory}/own")
+            if source == 0:
+                assert run(0, f"systemctl start {unit} && ! systemctl is-active {unit}").endswith("inactive")
+    run(0, daemon.check)
+    run(0, f"systemctl stop {unit}")
+    for host in (0, 1):
+        run(host, daemon.remove)
+
+
+@contextmanager
+def custom_unit(unit: str, *settings: str) -> Iterator[None]:
+    """Runs a service that only the first host has. It must be there at the end."""
+    path = Path(f"/etc/systemd/system/{unit}.service")
+    path.write_text("\n".join(["[Service]", "Type=exec", *settings, ""]))
+    run(0, f"systemctl daemon-reload && systemctl start {unit}")
+    yield
+    run(0, f"systemctl stop {unit} && rm {path}")
+
+
+def churn() -> None:
+    unit, program = "churn", "/usr/local/bin/tree-churn"
+
+    def comparisons(host: int) -> int:
+        log = f"journalctl --lines 20 --unit {unit}"
+        return int(run(host, f"if systemctl -q is-active {unit}; then cat /var/lib/{unit}/verified; else ! {log}; fi"))
+
+    def verifies(host: int) -> None:
+        # The next comparison may have begun before the move.
+        wanted = comparisons(host) + 2
+        wait_for(lambda: comparisons(host) >= wanted, "a comparison")
+
+    run(0, f"install {HERE}/tree_churn.py {program}")
+    with custom_unit(unit, "DynamicUser=yes", f"StateDirectory={unit}", f"ExecStart={program}"):
+        until(0, f"test -e /var/lib/{unit}/verified")
+        for source in (0, 1):
+            move(unit, source)
+            verifies(1 - source)
+    run(0, f"rm -r {program} /var/lib/{unit} /var/lib/private/{unit}")
+
+
+def bytes_sent(host: int, action: Callable[[], None]) -> int:
+    counter = "cat /sys/class/net/eth0/statistics/tx_bytes"
+    before = int(run(host, counter))
+    action()
+    return int(run(host, counter)) - before
+
+
+def retry() -> None:
+    unit, disk, size = "archive", "/var/lib/archive-disk", 2 * BALLAST_BYTES
+    data = f"{disk}/data"
+    checksum = f"cd {data} && cksum *"
+    run(0, f"mkdir -p {data} && head -c {size} /dev/urandom >{data}/ballast")
+    run(1, f"mkdir {disk} && mount -t tmpfs -o size={size // 2},mode=755 disk {disk}")
+    run(1, f"mkdir {data} && echo own >{data}/own")
+    before = [run(host, checksum) for host in (0, 1)]
+
+    def fails(pattern: str) -> None:
+        pid = main_pid(0, unit)
+        code, text = ask("run", 0, f"pmigctl migrate {unit}.service node2")
+        assert code != 0 and re.search(pattern, text), (code, text)
+        assert main_pid(0, unit) == pid
+        until(1, f"test ! -e /proc/{pid} && test -e {data}/own")
+        assert [run(host, checksum) for host in (0, 1)] == before
+
+    with custom_unit(unit, "StateDirectory=archive-disk/data", "ExecStart=/usr/bin/sleep infinity"):
+        fails(rf"{data}.*\bfree\b")
+        run(1, f"mount -o remount,size={4 * size} {disk}")
+        ask("start", 1, "--fault destination:rebuild:end:error")
+        assert bytes_sent(0, partial(fails, "a fault was asked for")) > size
+        for source in (0, 1):
+            sent = bytes_sent(source, partial(move, unit, source))
+            assert sent < size // 4, sent
+            assert run(1 - source, checksum) == before[0]
+    until(1, f"test -e {data}/own")
+    assert run(1, checksum) == before[1]
+    run(0, f"rm -r {disk}")
+    run(1, f"umount --lazy {disk} && rmdir {disk}")
+
+
+def doubt() -> None:
+    """The service's command line names a directory of another system account."""
+    unit, data = "reader", "/srv/doubtful"
+    run(0, f"install -d -o daemon {data} && echo kept >{data}/file")
+    with custom_unit(unit, f"ExecStart=/usr/bin/perl -e sleep {data}"):
+        is_refused(f"{unit}.service", "data-in-doubt", data, "--copy-dir")
+        run(1, f"test ! -e {data}")
+        for source in (0, 1):
+            move(unit, source, f"--copy-dir {data}")
+            assert run(1 - source, f"cat {data}/file") == "kept"
+    run(0, f"rm -r {data}")
+
+
+if __name__ == "__main__":
+    daemons = {name: partial(census, daemon) for name, daemon in CENSUS.items()}
+    main({**daemons, "churn": churn, "retry": retry, "doubt": doubt})
