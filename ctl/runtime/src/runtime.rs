@@ -12,6 +12,7 @@ use crate::systemd::adapter::Systemd;
 use crate::systemd::image::ServiceImage;
 use crate::systemd::service::Service;
 use pmig_host::found::Found;
+use pmig_host::workload::DataItem;
 use pmig_proto::Failure;
 use std::fmt::Debug;
 use std::io;
@@ -109,6 +110,8 @@ pub struct Job<'a> {
     pub service: Option<&'a ServiceImage>,
     /// Its container.
     pub container: Option<&'a ContainerImage>,
+    /// The data that is replicated for it.
+    pub data: &'a [DataItem],
     /// The PID of its first process on this host, or 0.
     pub root: u32,
     /// The PID of the service's main process on this host, or 0.

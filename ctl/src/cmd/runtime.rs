@@ -5,6 +5,7 @@
 use anyhow::Context as _;
 use pmig_proto::ExitStatus;
 use pmig_runtime::container::oci::State;
+use pmig_runtime::container::replicas;
 use pmig_runtime::container::wrapper::BLOCKER;
 use pmig_runtime::lxc::hooks;
 use pmig_sys::process;
@@ -60,6 +61,8 @@ pub(super) fn run(name: &OsStr, socket: &Path, words: &[OsString]) -> anyhow::Re
         unblock(words)?;
     }
     if is("create") || is("restore") {
+        let workspace = socket.parent().context("the socket has no directory")?;
+        replicas::place(workspace).context("cannot put the volumes in place")?;
         return create(name, &create_arguments(words));
     }
     if is("exec") {

@@ -157,6 +157,7 @@ impl Restore<'_> {
         let container = Parts {
             archive: &saved.checkpoint.description.container,
             stream: None,
+            staged: &[],
         };
         let plan = ArrivalPlan {
             source: Some(PeerAddress {

@@ -139,6 +139,7 @@ impl HostMachine {
         Job {
             service: tree.service(),
             container: tree.container.as_ref(),
+            data: pmig_state::image::data::items(tree),
             root: host_pid(0).unwrap_or(0),
             main: main.and_then(host_pid).unwrap_or(0),
             directory: self

@@ -174,6 +174,7 @@ macro_rules! released_machine {
                 let parts = Parts {
                     archive: container,
                     stream: None,
+                    staged: &[],
                 };
                 self.destination_from(migration, survey, clock_offset_ns, parts, allowance)
             }

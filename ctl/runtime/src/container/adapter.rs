@@ -4,6 +4,7 @@
 use crate::bwrap;
 use crate::container::attach;
 use crate::container::created::CreatedContainer;
+use crate::container::data;
 use crate::container::engine;
 use crate::container::engine::MonitorAction;
 use crate::container::image::Container;
@@ -82,7 +83,12 @@ impl Runtime for Containers {
                 )));
             }
         }
-        Ok(own.and_then(|one| one.engine.engine().obstacle(one)))
+        Ok(own.cloned().and_then(|mut image| {
+            image
+                .binds
+                .retain(|path| !data::will_provide(job.data, Path::new(path)));
+            image.engine.engine().obstacle(&image)
+        }))
     }
 
     fn depart(

@@ -5,6 +5,7 @@ use crate::container::engine::Placeholder;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::json::SHORT_ID;
+use crate::container::replicas;
 use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
 use crate::container::wrapper;
@@ -58,6 +59,7 @@ impl CreatedContainer {
             Parts {
                 archive,
                 stream: None,
+                staged: &[],
             },
             directory,
         )
@@ -89,7 +91,9 @@ impl CreatedContainer {
         {
             return Err(io::Error::other(found.report().message));
         }
+        let staged = parts.staged;
         created.placeholder = one.engine.engine().create(one, parts, &created.workspace)?;
+        replicas::require_placed(staged)?;
         let pidfd = process::pidfd_open(created.pid())?;
         if let Some(uid) = one.engine.user() {
             let own = File::open(procfs::path::ns(created.pid(), "user"))?;

@@ -1,15 +1,133 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The directories that an engine deletes with a container.
+//! A container's data: what is replicated, and what its engine deletes with it.
 
+use crate::container::image::Container;
+use crate::container::image::ContainerImage;
+use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
+use crate::container::volumes;
+use pmig_host::paths::path_of;
 use pmig_host::set_aside::directory::Directory;
 use pmig_host::set_aside::Candidate;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Treatment;
+use pmig_host::workload::Workload;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
+use pmig_sys::setns;
 use serde_json::Value;
+use std::fs;
 use std::io;
+use std::iter;
 use std::path::Path;
 use std::path::PathBuf;
+
+/// The containers of a pod migrate separately, and may share a bind mount.
+fn has_replicas(image: &ContainerImage) -> bool {
+    matches!(image.engine, EngineKind::Docker | EngineKind::Podman) && image.siblings.is_empty()
+}
+
+/// Returns the name of a container as a workload, and its volumes and bind mounts. With `None`, its volumes go into the file
+/// manifest, and its bind mounts are compared.
+pub fn candidates(container: &Container, init: u32) -> io::Result<Option<(String, Vec<DataItem>)>> {
+    let image = &container.image;
+    if !has_replicas(image) || image.odd.is_some() {
+        return Ok(None);
+    }
+    let items = setns::outside(|| {
+        let inspected = image.engine.foreground()?.inspect(&image.id)?;
+        mounted_items(
+            &inspected,
+            &mountinfo::of("self")?,
+            &mountinfo::of(&init.to_string())?,
+        )
+    })?;
+    Ok(items.map(|items| (image.engine.workload_name(&image.name), items)))
+}
+
+/// Returns `None` if the source of a mount is no longer where the engine would look for it.
+fn mounted_items(
+    inspected: &Value,
+    host: &[MountInfo],
+    container: &[MountInfo],
+) -> io::Result<Option<Vec<DataItem>>> {
+    let mut items: Vec<DataItem> = Vec::new();
+    for mount in json::mounts(inspected, "volume").chain(json::mounts(inspected, "bind")) {
+        let Some(source) = fs::canonicalize(text(mount, "/Source")).unless_gone()? else {
+            return Ok(None);
+        };
+        // Bind mounts are recursive. That of the root directory is a view of the host.
+        let submounts = host
+            .iter()
+            .map(|mount| path_of(&mount.point))
+            .filter(|point| source.parent().is_some() && point.starts_with(&source));
+        for path in iter::once(source.as_path()).chain(submounts) {
+            let (shown, _) = volumes::showing(path, host, container);
+            if shown.is_empty() && path == source {
+                return Ok(None);
+            }
+            if shown.is_empty() || items.iter().any(|item| item.path == path) {
+                continue;
+            }
+            let is_writable = shown
+                .iter()
+                .any(|mount| mount.options.iter().any(|option| option == "rw"));
+            let bind = format!("bind mount on {}", path_of(&shown[0].point).display());
+            let (treatment, reason) = match text(mount, "/Type") {
+                "volume" => (Treatment::Managed, volumes::role(text(mount, "/Name"))),
+                _ if is_writable => (Treatment::Moved, bind),
+                _ => (Treatment::Copied, bind),
+            };
+            items.push(DataItem {
+                path: path.to_owned(),
+                is_file: path.is_file(),
+                treatment,
+                reason,
+                seen_at: shown
+                    .iter()
+                    .map(|mount| path_of(&mount.point).to_owned())
+                    .collect(),
+                ..DataItem::default()
+            });
+        }
+    }
+    Ok(Some(items))
+}
+
+/// Gives the managed items the paths at which this host's engine keeps volumes of their names. Docker will choose another
+/// name for an anonymous one.
+pub fn relocate(image: &ContainerImage, workload: &mut Workload) -> io::Result<()> {
+    let is_managed = |item: &DataItem| item.treatment == Treatment::Managed;
+    if !workload.items.iter().any(is_managed) {
+        return Ok(());
+    }
+    if !has_replicas(image) {
+        return Err(io::Error::other(
+            "the volumes of this container cannot be replicated",
+        ));
+    }
+    let root = setns::outside(|| fs::canonicalize(image.engine.engine().volume_root()?))?;
+    for item in workload.items.iter_mut().filter(|item| is_managed(item)) {
+        item.path = volumes::directory(&root, volumes::name_in(&item.reason)?);
+    }
+    Ok(())
+}
+
+/// Returns whether `path` will lead into one of `items` once they are here. Until then a symlink in it may dangle.
+pub(crate) fn will_provide(items: &[DataItem], path: &Path) -> bool {
+    const MAX_SYMLINKS: usize = 40;
+    let follow = |path: &PathBuf| {
+        path.ancestors().find_map(|link| {
+            let target = link.parent()?.join(fs::read_link(link).ok()?);
+            Some(target.iter().chain(path.strip_prefix(link).ok()?).collect())
+        })
+    };
+    iter::successors(Some(path.to_owned()), follow)
+        .take(MAX_SYMLINKS)
+        .any(|path| items.iter().any(|item| path.starts_with(&item.path)))
+}
 
 /// A directory of a container.
 #[derive(Debug)]
@@ -50,7 +168,7 @@ impl Data {
         let volumes = volumes.iter().map(|volume| {
             directory(
                 text(volume, "/Mountpoint"),
-                format!("volume {}", text(volume, "/Name")),
+                volumes::role(text(volume, "/Name")),
             )
         });
         Self {
@@ -103,6 +221,61 @@ impl DataDirectory {
 mod tests {
     use super::*;
     use std::os::unix::fs::lchown;
+
+    #[test]
+    fn the_mounts_of_the_user_are_data_with_their_submounts() -> io::Result<()> {
+        let top = tempfile::tempdir()?;
+        let at = |name: &str| top.path().join(name).display().to_string();
+        for name in ["volume", "site/disk"] {
+            fs::create_dir_all(at(name))?;
+        }
+        std::os::unix::fs::symlink("site", at("link"))?;
+        let template = mountinfo::of("self")?.remove(0);
+        let mount = |device: &str, root: &str, point: &str, option: &str| MountInfo {
+            device: device.into(),
+            root: root.into(),
+            point: point.into(),
+            options: vec![option.into()],
+            ..template.clone()
+        };
+        let host = [
+            mount("a", "/", "/", "rw"),
+            mount("b", "/", &at("site/disk"), "rw"),
+        ];
+        let container = [
+            mount("a", &at("site"), "/site", "ro"),
+            mount("b", "/", "/site/disk", "rw"),
+            mount("a", &at("volume"), "/x", "rw"),
+            mount("a", &at("volume"), "/y", "ro"),
+            mount("a", &at("hosts"), "/etc/hosts", "rw"),
+        ];
+        let volume = serde_json::json!({ "Type": "volume", "Name": "db", "Source": at("volume") });
+        let inspected = serde_json::json!({ "Mounts": [volume, volume, { "Type": "bind", "Source": at("link") }] });
+        let items = mounted_items(&inspected, &host, &container)?.expect("items");
+        let found: Vec<_> = items
+            .iter()
+            .map(|item| {
+                (
+                    item.path.display().to_string(),
+                    item.treatment,
+                    item.seen_at.len(),
+                )
+            })
+            .collect();
+        assert_eq!(
+            found,
+            [
+                (at("volume"), Treatment::Managed, 2),
+                (at("site"), Treatment::Copied, 1),
+                (at("site/disk"), Treatment::Moved, 1)
+            ]
+        );
+        assert_eq!(mounted_items(&inspected, &host, &container[1..])?, None);
+        fs::remove_dir_all(at("site"))?;
+        assert!(will_provide(&items, Path::new(&at("link/page"))));
+        assert!(!will_provide(&items, Path::new(&at("site2"))));
+        Ok(())
+    }
 
     #[test]
     #[ignore = "needs root"]

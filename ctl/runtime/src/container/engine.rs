@@ -20,6 +20,7 @@ use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::path::PathBuf;
 
 /// A container engine.
 pub(crate) trait Engine {
@@ -97,6 +98,11 @@ pub(crate) trait Engine {
 
     /// Acts on the monitor of a container that leaves.
     fn control(&self, _id: &str, _monitor: u32, _action: MonitorAction) {}
+
+    /// Returns the directory that has each volume in `NAME/_data`.
+    fn volume_root(&self) -> io::Result<PathBuf> {
+        Err(io::Error::other("this engine has no volumes"))
+    }
 
     /// Returns the files that [`Self::remove`] would delete.
     fn data(&self, id: &str, owned: &[String]) -> io::Result<Data>;

@@ -60,6 +60,11 @@ impl EngineKind {
         }
     }
 
+    /// Returns how the command line names its container `name`.
+    pub(crate) fn workload_name(self, name: &str) -> String {
+        format!("container:{}/{name}", self.label())
+    }
+
     /// Returns the name of the program.
     pub fn name(self) -> &'static str {
         match self {

@@ -75,7 +75,7 @@ impl Removal {
         let Some(store) = &self.store else {
             return Ok(());
         };
-        let owner = format!("container:{}/{}", self.kind.label(), self.data.name);
+        let owner = self.kind.workload_name(&self.data.name);
         self.data.directories.iter().try_for_each(|directory| {
             let added = setns::outside(|| {
                 let found = directory.open(self.kind.user())?;

@@ -10,6 +10,7 @@ use std::io;
 use std::io::Read;
 use std::io::Seek;
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::Child;
 use std::process::Command;
 use std::process::Stdio;
@@ -28,6 +29,8 @@ pub struct Parts<'a> {
     pub archive: &'a [u8],
     /// Its image or root file system, if this host has asked for that.
     pub stream: Option<Stream<'a>>,
+    /// The role and the staging directory of each managed item. The adapter renames it into place.
+    pub staged: &'a [(String, PathBuf)],
 }
 
 impl std::fmt::Debug for Parts<'_> {
@@ -41,6 +44,7 @@ impl Parts<'_> {
         let stream = self.stream.as_mut().map(|own| &mut **own as Stream<'_>);
         Parts {
             archive: self.archive,
+            staged: self.staged,
             stream,
         }
     }

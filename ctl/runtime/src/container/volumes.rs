@@ -13,6 +13,28 @@ use serde_json::Value;
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::path::PathBuf;
+
+/// Returns the role of the volume `name` among a container's data.
+pub(crate) fn role(name: &str) -> String {
+    format!("volume {name}")
+}
+
+/// The inverse of [`role`], for what a peer has sent.
+pub(crate) fn name_in(role: &str) -> io::Result<&str> {
+    let name = role.strip_prefix("volume ");
+    name.filter(|name| {
+        Path::new(name)
+            .file_name()
+            .is_some_and(|last| last == *name)
+    })
+    .ok_or_else(|| io::Error::other(format!("{role:?} names no volume")))
+}
+
+/// Returns where an engine with this volume `root` keeps the files of the volume `name`.
+pub(crate) fn directory(root: &Path, name: &str) -> PathBuf {
+    root.join(name).join("_data")
+}
 
 /// Returns the mount points of the volumes of an `inspected` container, and why one of them cannot be copied.
 pub(crate) fn locate(inspected: &Value) -> io::Result<(Vec<Vec<u8>>, Option<String>)> {
@@ -24,9 +46,9 @@ pub(crate) fn locate(inspected: &Value) -> io::Result<(Vec<Vec<u8>>, Option<Stri
             setns::outside(|| fs::canonicalize(text(volume, "/Source"))).unless_gone()?;
         match directory
             .ok_or(MISSING)
-            .and_then(|path| mount_point(&path, &host, &container))
+            .and_then(|path| mount_points(&path, &host, &container))
         {
-            Ok(point) => points.push(point),
+            Ok(found) => points.extend(found),
             Err(reason) => {
                 unsupported = Some(format!("its volume {} {reason}", text(volume, "/Name")))
             }
@@ -37,34 +59,42 @@ pub(crate) fn locate(inspected: &Value) -> io::Result<(Vec<Vec<u8>>, Option<Stri
 
 const MISSING: &str = "has no directory on this host";
 
-/// Returns the one mount point at which the container sees all of the host's `directory`.
-fn mount_point(
+/// Returns the mount points at which the container sees all of the host's `directory`.
+fn mount_points(
     directory: &Path,
     host: &[MountInfo],
     container: &[MountInfo],
-) -> Result<Vec<u8>, &'static str> {
+) -> Result<Vec<Vec<u8>>, &'static str> {
     if host
         .iter()
         .any(|mount| path_of(&mount.point).starts_with(directory))
     {
         return Err("has a mount point of the host in it");
     }
+    match showing(directory, host, container) {
+        (_, parts) if !parts.is_empty() => Err("is mounted in part: subpath"),
+        (whole, _) if whole.is_empty() => Err("is beneath an overlay or another mount"),
+        (whole, _) => Ok(whole.iter().map(|mount| mount.point.clone()).collect()),
+    }
+}
+
+/// Returns the mounts of the container that show all of the host's `path`, and those that show a part of it.
+pub(crate) fn showing<'a>(
+    path: &Path,
+    host: &[MountInfo],
+    container: &'a [MountInfo],
+) -> (Vec<&'a MountInfo>, Vec<&'a MountInfo>) {
     let above = host
         .iter()
-        .filter_map(|mount| Some((mount, directory.strip_prefix(path_of(&mount.point)).ok()?)));
-    let (nearest, rest) = above
-        .max_by_key(|(mount, _)| mount.point.len())
-        .ok_or(MISSING)?;
-    let root = path_of(&nearest.root).join(rest);
-    let shows_it = |mount: &&MountInfo| {
-        mount.device == nearest.device && path_of(&mount.root).starts_with(&root)
+        .filter_map(|mount| Some((mount, path.strip_prefix(path_of(&mount.point)).ok()?)));
+    let Some((nearest, rest)) = above.max_by_key(|(mount, _)| mount.point.len()) else {
+        return Default::default();
     };
-    match container.iter().filter(shows_it).collect::<Vec<_>>()[..] {
-        [mount] if path_of(&mount.root) == root => Ok(mount.point.clone()),
-        [_] => Err("is mounted in part: subpath"),
-        [] => Err("is beneath an overlay or another mount"),
-        _ => Err("is mounted more than once"),
-    }
+    let root = path_of(&nearest.root).join(rest);
+    container
+        .iter()
+        .filter(|mount| mount.device == nearest.device && path_of(&mount.root).starts_with(&root))
+        .partition(|mount| path_of(&mount.root) == root)
 }
 
 #[cfg(test)]
@@ -87,18 +117,30 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_must_be_mounted_whole_and_once() {
+    fn a_role_cannot_lead_out_of_the_volumes() {
+        assert_eq!(name_in(&role("db")).ok(), Some("db"));
+        for name in ["", ".", "..", "a/b", "/a", "a/"] {
+            assert!(name_in(&role(name)).is_err(), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_volume_must_be_mounted_whole() {
         let host = mounts("a / /,b /@var /var,c / /var/busy/disk");
-        let find = |volume, seen| mount_point(Path::new(volume), &host, &mounts(seen));
+        let find = |volume, seen| mount_points(Path::new(volume), &host, &mounts(seen));
         let seen = "a /@var/mail /other,b /@var/mail2 /two,b /@var /host,b /@var/mail /real";
-        assert_eq!(find("/var/mail", seen), Ok(b"/real".to_vec()));
+        assert_eq!(find("/var/mail", seen), Ok(vec![b"/real".to_vec()]));
+        assert_eq!(
+            find("/var/mail", "b /@var/mail /x,b /@var/mail /y"),
+            Ok(vec![b"/x".to_vec(), b"/y".to_vec()])
+        );
         for (volume, seen, reason) in [
             ("/var/mail", "b /@var/mail/sub /x", "in part"),
             ("/var/mail", "overlay / /x", "overlay"),
             (
                 "/var/mail",
                 "b /@var/mail /x,b /@var/mail/sub /y",
-                "more than once",
+                "in part",
             ),
             ("/var/busy", "b /@var/busy /x", "mount point"),
         ] {

@@ -8,6 +8,9 @@ use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
 use crate::container::json::NETWORKS;
+use crate::container::replicas;
+use crate::container::transfer::Parts;
+use crate::container::volumes;
 use crate::container::workspace::Workspace;
 use crate::container::wrapper::BLOCKER;
 use crate::docker::api;
@@ -41,7 +44,7 @@ struct Archive {
     log: log::Files,
 }
 
-fn data_root() -> io::Result<PathBuf> {
+pub(super) fn data_root() -> io::Result<PathBuf> {
     Ok(text(&api::call("GET /info", None)?, "/DockerRootDir").into())
 }
 
@@ -162,10 +165,10 @@ fn with_nonlocal_bind<T>(
 
 pub(super) fn create(
     one: &ContainerImage,
-    archive: &[u8],
+    parts: &Parts<'_>,
     workspace: &Workspace,
 ) -> io::Result<Placeholder> {
-    let archive: Archive = postcard::from_bytes(archive).map_err(io::Error::other)?;
+    let archive: Archive = postcard::from_bytes(parts.archive).map_err(io::Error::other)?;
     let old: Value = serde_json::from_str(&archive.container)?;
     let image = image::reference(&one.image, text(&old, "/Config/Image"))?;
     // Until its ID is recorded, only a name that no other container has says what to remove.
@@ -199,7 +202,17 @@ pub(super) fn create(
         ));
     }
     fs::write(upper.join(BLOCKER), "")?;
-    log::write(&new, &data_root()?, &archive.log)?;
+    let root = data_root()?;
+    log::write(&new, &root, &archive.log)?;
+    // An anonymous volume has another name here.
+    replicas::announce(&workspace.path(), parts.staged, |name| {
+        let before = json::mounts(&old, "volume").find(|mount| mount["Name"] == name)?;
+        let after = json::mounts(&new, "volume")
+            .find(|mount| mount["Destination"] == before["Destination"])?;
+        (after["Driver"] == "local")
+            .then(|| text(after, "/Name"))
+            .map(|name| volumes::directory(&root.join("volumes"), name))
+    })?;
     api::rename(id, &one.name)?;
     shim::start(id, &workspace.path())?;
     with_nonlocal_bind(&one.ports, workspace, || {

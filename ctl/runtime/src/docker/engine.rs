@@ -29,6 +29,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::path::PathBuf;
 
 pub(crate) struct Docker;
 
@@ -118,7 +119,7 @@ impl Engine for Docker {
         parts: Parts<'_>,
         workspace: &Workspace,
     ) -> io::Result<Placeholder> {
-        create::create(one, parts.archive, workspace)
+        create::create(one, &parts, workspace)
     }
 
     fn adopt(&self, id: &str, init: u32) -> io::Result<()> {
@@ -157,6 +158,10 @@ impl Engine for Docker {
 
     fn watches(&self, monitor: u32, id: &str) -> io::Result<bool> {
         Ok(shim::watched_id(monitor)?.as_deref() == Some(id))
+    }
+
+    fn volume_root(&self) -> io::Result<PathBuf> {
+        Ok(create::data_root()?.join("volumes"))
     }
 
     fn data(&self, id: &str, owned: &[String]) -> io::Result<Data> {

@@ -9,7 +9,9 @@ use crate::container::engine::Placeholder;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
+use crate::container::replicas;
 use crate::container::transfer::Parts;
+use crate::container::volumes;
 use crate::container::workspace::Workspace;
 use crate::podman::cli::Podman;
 use crate::podman::container;
@@ -20,6 +22,7 @@ use serde_json::Value;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::path::PathBuf;
 
 impl Engine for Podman {
     fn kind(&self) -> EngineKind {
@@ -61,6 +64,15 @@ impl Engine for Podman {
             container::load_profile(&one.image, parts.archive)?;
         }
         workspace.will_create(self.kind(), &one.id, &one.owned())?;
+        if !parts.staged.is_empty() {
+            let root = self.volume_root()?;
+            replicas::announce(&workspace.path(), parts.staged, |name| {
+                one.volumes
+                    .iter()
+                    .any(|own| own == name)
+                    .then(|| volumes::directory(&root, name))
+            })?;
+        }
         self.import(one, parts.archive, workspace)?;
         one.unit
             .as_ref()
@@ -110,6 +122,13 @@ impl Engine for Podman {
     fn forbid_restart(&self, id: &str) -> io::Result<()> {
         self.run(&["container", "update", "--restart=no", id])
             .map(drop)
+    }
+
+    fn volume_root(&self) -> io::Result<PathBuf> {
+        Ok(self
+            .run(&["info", "--format={{.Store.VolumePath}}"])?
+            .trim()
+            .into())
     }
 
     fn data(&self, id: &str, owned: &[String]) -> io::Result<Data> {

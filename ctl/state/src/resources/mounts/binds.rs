@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Verifies that the bind mounts of a container, which are not copied, show it the same files on the destination.
+//! Verifies that the bind mounts of a container that are not replicated show it the same files on the destination.
 //!
 //! The survey has a digest of each. The destination compares it within the container that its engine has created, so the
 //! spelling of the host's path does not matter. At the freeze the source checks that the digests still hold.
@@ -10,6 +10,7 @@
 
 use crate::engine::prelude::*;
 use crate::files::trees::walk::walk;
+use crate::image::data;
 use crate::image::mounts::MountPoint;
 use crate::image::references::invalid;
 use nix::fcntl::readlinkat;
@@ -200,7 +201,7 @@ fn refusal(mount: &MountPoint, reason: impl std::fmt::Display) -> Found {
     )
 }
 
-/// Returns the bind mounts that the user of a container has asked for.
+/// Returns the bind mounts that the user of a container has asked for, unless they are replicated.
 fn of_user(tree: &Tree) -> impl Iterator<Item = &MountPoint> {
     let container = tree
         .container
@@ -210,6 +211,7 @@ fn of_user(tree: &Tree) -> impl Iterator<Item = &MountPoint> {
         mount.source == MountSource::Bind
             && (!is_in(&mount.from, &OF_THE_HOST) || is_in(&mount.from, &DATA_OF_USERS))
             && !is_in(&mount.path, &OF_THE_ENGINE)
+            && !data::is_replicated(tree, &mount.path)
             && container.is_some_and(|container| {
                 !path_of(&mount.from)
                     .ancestors()
@@ -261,7 +263,12 @@ pub fn describe(tree: &mut Tree) -> Vec<Found> {
 pub fn record(tree: &mut Tree, is_exact: bool) -> Vec<Found> {
     let (mut digests, mut found) = (Digests::new(), Vec::new());
     for mount in of_user(tree) {
-        match tree.confined(|| expectation(mount, is_exact)) {
+        // What a workload leaves out is the destination's own. A network file system must still be mounted there.
+        let expected = || match data::workload(tree) {
+            Some(_) if !is_shared(path_of(&mount.path))? => Ok(None),
+            _ => expectation(mount, is_exact),
+        };
+        match tree.confined(expected) {
             Ok(digest) => digests.extend(digest.map(|digest| (mount.path.clone(), digest))),
             Err(error) => found.push(refusal(mount, format!("cannot compare it: {error}"))),
         }

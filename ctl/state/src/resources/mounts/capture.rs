@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Captures how the tree's mount namespace differs from the host's, as for services with `PrivateTmp=`.
 
+use crate::image::data;
 use crate::image::mounts::MountPoint;
 use crate::image::mounts::RAMFS;
 use crate::image::namespaces::BOOT_ID_PATH;
@@ -135,7 +136,8 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
         }
     }
     if let Some(own) = container {
-        mounts::container::mark(&mut tree.mounts, own);
+        let items = data::items(tree).to_vec();
+        mounts::container::mark(&mut tree.mounts, own, &items);
     }
     // An engine would mount the destination's lower layers, whatever they hold, and delete the upper one here.
     if container.is_none_or(|own| own.image.engine.is_system() || own.image.engine.is_sandbox()) {

@@ -4,6 +4,7 @@
 
 use crate::files::nodes::make_node;
 use crate::files::nodes::remove_all;
+use crate::image::data;
 use crate::image::file::OpenFile;
 use crate::image::mounts::MountPoint;
 use crate::image::namespaces::BOOT_ID_PATH;
@@ -36,9 +37,12 @@ use pmig_host::paths::path_of;
 use pmig_host::paths::split;
 use pmig_host::view::is_covered;
 use pmig_host::view::Namespace;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Treatment;
 use pmig_runtime::container::image::Container;
 use pmig_runtime::container::image::Storage;
 use pmig_sys::credentials;
+use pmig_sys::file;
 use pmig_sys::mount;
 use pmig_sys::procfs::mountinfo;
 use pmig_wire::file::open;
@@ -52,8 +56,17 @@ use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 
-/// Marks the mounts whose files migrate with the container, and those whose source is in it.
-pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container) {
+/// Returns whether `point` is the mount point of a volume among `items`.
+fn is_managed(items: &[DataItem], point: &[u8]) -> bool {
+    items.iter().any(|item| {
+        item.treatment == Treatment::Managed
+            && item.seen_at.iter().any(|path| path == path_of(point))
+    })
+}
+
+/// Marks the mounts whose files are in the image, and those whose source is in the container. A volume among the replicated
+/// `items` remains a bind mount.
+pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container, items: &[DataItem]) {
     if container.image.engine.is_sandbox() {
         // bwrap binds even the host's root directory.
         mounts.retain(|one| one.source != MountSource::Nothing);
@@ -88,15 +101,16 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container) {
         .volumes
         .iter()
         .any(|point| !points.contains(point));
+    let mut copied_volumes = HashSet::new();
     for one in mounts {
+        let is_copied_volume =
+            container.volumes.contains(&one.path) && !is_managed(items, &one.path);
         let is_its = |one: &MountPoint| {
             image.shares_ipc || String::from_utf8_lossy(&one.from).contains(&image.id)
         };
         let migrates = match image.storage {
             Storage::Layers => {
-                one.path == b"/"
-                    || container.volumes.contains(&one.path)
-                    || one.path == b"/dev/shm" && is_its(one)
+                one.path == b"/" || is_copied_volume || one.path == b"/dev/shm" && is_its(one)
             }
             storage => one.path == b"/" && storage == Storage::Copied,
         };
@@ -112,6 +126,8 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container) {
             );
         } else if one.path == b"/dev/shm" && image.shares_ipc && image.is_follower {
             (one.source, one.from) = (MountSource::Bind, one.path.clone());
+        } else if is_copied_volume && !copied_volumes.insert(one.from.clone()) {
+            (one.source, one.from) = (MountSource::Other, b"a second mount of a volume".to_vec());
         } else if migrates {
             (one.source, one.from) = (MountSource::Memory, Vec::new());
         } else if one.source == MountSource::Other && one.from == TERMINAL.as_bytes() {
@@ -160,6 +176,35 @@ pub(super) fn uncopied_files(tree: &Tree) -> Vec<Found> {
         .filter(is_lost)
         .map(|file| Found::new(&source::VOLUME_NOT_COPIED, file.display()))
         .collect()
+}
+
+/// Fails unless the container's mounts show its replicas. A symlink may have led the engine elsewhere, or a later round has
+/// replaced what it has mounted. The calling thread must see those mounts.
+pub(super) fn require_replicas(tree: &Tree) -> Result<(), VesselError> {
+    let is_replica = |mount: &&MountPoint| {
+        tree.container.is_some()
+            && mount.source == MountSource::Bind
+            && !is_covered(&mount.path)
+            && data::is_replicated(tree, &mount.path)
+    };
+    let check = |mount: &MountPoint| {
+        let seen = file::status_of_path(&c_path(&mount.path), false)?;
+        let is_right = if is_managed(data::items(tree), &mount.path) {
+            seen.is_mount()
+        } else {
+            let replica =
+                pmig_sys::setns::outside(|| file::status_of_path(&c_path(&mount.from), true))?;
+            (seen.device, seen.inode) == (replica.device, replica.inode)
+        };
+        is_right
+            .then_some(())
+            .ok_or_else(|| io::Error::other("it does not show the files that were copied for it"))
+    };
+    tree.mounts
+        .iter()
+        .filter(is_replica)
+        .try_for_each(|mount| check(mount).map_err(at(mount)))
+        .map_err(VesselError::agent("verify the mounts of the container"))
 }
 
 /// Returns the devices that a system container has and this host lacks. Its engine would leave them out.
@@ -366,6 +411,34 @@ mod tests {
     use pmig_runtime::container::image::EngineKind;
 
     #[test]
+    fn a_volume_is_replicated_or_copied_or_refused() {
+        let container = Container {
+            image: ContainerImage::default(),
+            monitor: 0,
+            volumes: vec![b"/x".to_vec(), b"/y".to_vec()],
+            log: None,
+        };
+        let sources = |items: &[DataItem]| {
+            let mount = |path: &str| MountPoint {
+                source: MountSource::Bind,
+                flags: 0,
+                path: path.into(),
+                from: b"/volumes/db/_data".to_vec(),
+            };
+            let mut mounts = ["/", "/x", "/y"].map(mount).to_vec();
+            mark(&mut mounts, &container, items);
+            [mounts[1].source, mounts[2].source]
+        };
+        let item = DataItem {
+            treatment: Treatment::Managed,
+            seen_at: vec!["/x".into(), "/y".into()],
+            ..DataItem::default()
+        };
+        assert_eq!(sources(&[item]), [MountSource::Bind; 2]);
+        assert_eq!(sources(&[]), [MountSource::Memory, MountSource::Other]);
+    }
+
+    #[test]
     fn a_file_of_a_volume_must_be_in_the_manifest() {
         let volume = tempfile::tempdir().expect("a directory");
         std::fs::write(volume.path().join("closed"), "data").expect("written");
@@ -420,6 +493,7 @@ mod tests {
                 volumes: Vec::new(),
                 log: None,
             },
+            &[],
         );
         assert_eq!(mounts[1].from, b"/srv");
         let sources: Vec<_> = mounts.iter().map(|one| one.source).collect();

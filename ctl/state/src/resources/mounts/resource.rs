@@ -74,7 +74,10 @@ impl Resource for MountsResource {
                     false => Ok(()),
                 },
             ),
-            RestorePrivileged(|tree, _| mounts::xattrs::restore(tree)),
+            RestorePrivileged(|tree, _| {
+                mounts::container::require_replicas(tree)?;
+                mounts::xattrs::restore(tree)
+            }),
             RestoreLimits(|tree, restore| {
                 mounts::restore::mount_nested_procfs(tree, |index| restore.pid(index))
             }),

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Makes the replicas of volumes the volumes of a new container.
+//!
+//! An engine fills a new volume from the image and changes its owner. So the runtime wrapper replaces it at the last moment,
+//! just before the OCI runtime mounts it.
+
+use crate::container::volumes;
+use pmig_sys::gone::UnlessGone;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// The file in the workspace that pairs each staging directory with its volume.
+const RENAMES: &str = "replicas.json";
+
+/// Tells the wrapper in `workspace` what to place. `locate` maps a volume's name on the source to its directory here, which
+/// must be created for this container.
+pub(crate) fn announce(
+    workspace: &Path,
+    staged: &[(String, PathBuf)],
+    locate: impl Fn(&str) -> Option<PathBuf>,
+) -> io::Result<()> {
+    let mut renames = Vec::new();
+    for (role, replica) in staged {
+        let volume = locate(volumes::name_in(role)?)
+            .ok_or_else(|| io::Error::other(format!("the container has no {role} here")))?;
+        renames.push((replica, volume));
+    }
+    fs::write(workspace.join(RENAMES), serde_json::to_vec(&renames)?)
+}
+
+/// Does what was announced in `workspace`, at most once.
+pub fn place(workspace: &Path) -> io::Result<()> {
+    let list = workspace.join(RENAMES);
+    let Some(renames) = fs::read(&list).unless_gone()? else {
+        return Ok(());
+    };
+    fs::remove_file(list)?;
+    for (replica, volume) in serde_json::from_slice::<Vec<(PathBuf, PathBuf)>>(&renames)? {
+        fs::remove_dir_all(&volume)?;
+        fs::rename(replica, &volume)?;
+        File::open(volume.join(".."))?.sync_all()?;
+    }
+    Ok(())
+}
+
+/// Fails if the container was created without one of its replicas.
+pub(crate) fn require_placed(staged: &[(String, PathBuf)]) -> io::Result<()> {
+    for (role, replica) in staged {
+        if replica.try_exists()? {
+            return Err(io::Error::other(format!(
+                "the container was created without its {role}"
+            )));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::MetadataExt;
+
+    #[test]
+    fn the_replica_itself_replaces_what_the_engine_has_copied_up() -> io::Result<()> {
+        let top = tempfile::tempdir()?;
+        let (replica, volume) = (
+            top.path().join("staged"),
+            volumes::directory(top.path(), "db"),
+        );
+        fs::create_dir_all(replica.join("own"))?;
+        fs::create_dir_all(volume.join("of-image"))?;
+        let inode = fs::metadata(&replica)?.ino();
+        let staged = [(volumes::role("db"), replica)];
+        assert!(announce(top.path(), &staged, |_| None).is_err());
+        announce(top.path(), &staged, |name| {
+            Some(volumes::directory(top.path(), name))
+        })?;
+        assert!(require_placed(&staged).is_err());
+        for _ in 0..2 {
+            place(top.path())?;
+            assert_eq!(fs::metadata(&volume)?.ino(), inode);
+            assert!(volume.join("own").exists() && !volume.join("of-image").exists());
+        }
+        require_placed(&staged)
+    }
+}
