@@ -14,6 +14,7 @@ pub(crate) mod clients;
 pub mod created;
 pub mod data;
 pub(crate) mod engine;
+pub mod exec;
 pub(crate) mod http;
 pub mod image;
 pub(crate) mod json;

@@ -15,4 +15,4 @@ mod foreground;
 pub mod image;
 mod inspect;
 pub mod log;
-mod shim;
+pub(crate) mod shim;

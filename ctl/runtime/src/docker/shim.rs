@@ -54,7 +54,7 @@ fn value<'a>(words: &'a [String], option: &str) -> Option<&'a str> {
 }
 
 /// Returns the ID of the container whose shim is `pid`.
-pub(super) fn watched_id(pid: u32) -> io::Result<Option<String>> {
+pub(crate) fn watched_id(pid: u32) -> io::Result<Option<String>> {
     let words = arguments(pid)?;
     let is_shim = words.first().is_some_and(|name| name.ends_with(PROGRAM));
     Ok(value(&words, "-id").filter(|_| is_shim).map(str::to_owned))

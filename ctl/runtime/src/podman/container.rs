@@ -226,7 +226,7 @@ pub(super) fn is_monitor(pid: u32) -> io::Result<bool> {
 }
 
 /// Returns the ID of the container whose `conmon` is `pid`.
-pub(super) fn container_of(pid: u32) -> io::Result<Option<String>> {
+pub(crate) fn container_of(pid: u32) -> io::Result<Option<String>> {
     let words = procfs::read(procfs::path::of(pid, "cmdline")).unless_gone()?;
     Ok(words.as_deref().and_then(watched_id).map(str::to_owned))
 }
