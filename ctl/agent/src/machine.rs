@@ -150,6 +150,11 @@ pub(crate) trait Source: Send + fmt::Debug {
     fn forget_precopy(&mut self);
     /// Freezes the processes.
     fn freeze(&mut self, deadline: Duration) -> Result<(), Failure>;
+
+    /// Waits for what a freeze would interrupt, such as a container's health check. That is no downtime.
+    fn wait_until_idle(&mut self) -> Result<(), Failure> {
+        Ok(())
+    }
     /// Captures the frozen processes. Memory is left for post-copy if more than `least` bytes qualify, and never if
     /// `least` is `None`.
     fn capture(&mut self, least: Option<u64>) -> Result<Captured, Failure>;

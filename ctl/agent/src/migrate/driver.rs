@@ -46,6 +46,7 @@ impl Freeze<'_> {
     ) -> Result<Held<T>, Failure> {
         let mut retries = Retries::of(Step::Freeze);
         loop {
+            source.wait_until_idle()?;
             let (frozen_at, limit) = (realtime_ns(), limit()?);
             phases.run(Phase::Freeze, |_| {
                 let frozen = source.freeze(self.deadline);

@@ -42,6 +42,7 @@ use pmig_net::transport::Connection;
 use pmig_proto::CopyMode;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_runtime::container::exec;
 use pmig_runtime::runtime::Departure;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::checkpoint::file_data::FileSaver;
@@ -190,6 +191,13 @@ impl Source for HostSource {
         ));
         self.memory.tracked.clear();
         self.memory.shmem.iter_mut().for_each(PrecopyShmem::forget);
+    }
+
+    fn wait_until_idle(&mut self) -> Result<(), Failure> {
+        self.survey
+            .first()
+            .map_or(Ok(()), |first| exec::wait(first.host_pid()))
+            .map_err(pmig_proto::system_error("the container"))
     }
 
     fn freeze(&mut self, deadline: Duration) -> Result<(), Failure> {

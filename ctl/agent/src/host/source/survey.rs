@@ -25,6 +25,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
 use pmig_relay::program;
+use pmig_runtime::container::exec;
 use pmig_state::admission::detached_helpers;
 use pmig_state::admission::records;
 use pmig_state::image::tree::Tree;
@@ -43,6 +44,9 @@ impl HostMachine {
     /// Surveys the target, retrying until the result is stable.
     pub(crate) fn survey_until_stable(&self, plan: &Plan) -> Result<Survey, Failure> {
         let (target, options) = (&plan.target, &plan.options);
+        if let Some(first) = members(target)?.first() {
+            exec::wait(*first).map_err(pmig_proto::system_error("the container"))?;
+        }
         let mut vforked = VforkChildren::new();
         let mut retries = SurveyRetries::new();
         let (mut last, mut helpers) = (members(target)?, Vec::new());

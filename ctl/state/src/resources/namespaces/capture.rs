@@ -20,6 +20,7 @@ use pmig_host::namespaces::HostNamespaces;
 use pmig_host::process_tree::first_alive;
 use pmig_host::view::namespace;
 use pmig_host::view::namespace_of;
+use pmig_runtime::container::exec;
 use pmig_runtime::container::image::ContainerImage;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::namespace;
@@ -112,7 +113,7 @@ fn entered_by(init: u32) -> io::Result<Option<u32>> {
         }
         // A parent that has just exited has had its children reparented inside the namespace.
         let around = parent(other)?.map_or(Ok(None), |pid| namespace(pid, "pid"))?;
-        if around.is_some() && around != own {
+        if around.is_some() && around != own && !exec::is_transient(other, init)? {
             return Ok(Some(other));
         }
     }
@@ -270,6 +271,7 @@ pub(crate) fn stranger(tid: u32, kind: &str, own: &[u32]) -> io::Result<Option<u
             && !is_below(pid, own)
             && !is_keeper(pid)
             && !is_creator(pid, kind)?
+            && !exec::is_transient(pid, tid)?
         {
             return Ok(Some(pid));
         }
