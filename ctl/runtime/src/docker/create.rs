@@ -163,7 +163,35 @@ fn with_nonlocal_bind<T>(
     done
 }
 
+/// containerd replaces a shim that it cannot reach at once, as on a busy host. The real runc then fails on the [`BLOCKER`].
+fn is_blocked(error: &io::Error) -> bool {
+    error
+        .to_string()
+        .contains("must be mounted on ordinary directory")
+}
+
 pub(super) fn create(
+    one: &ContainerImage,
+    parts: &Parts<'_>,
+    workspace: &Workspace,
+) -> io::Result<Placeholder> {
+    const RETRIES: usize = 4;
+    for _ in 0..RETRIES {
+        match attempt(one, parts, workspace) {
+            // The wrapper has not run, so the replicas are still staged.
+            Err(error)
+                if is_blocked(&error) && parts.staged.iter().all(|(_, path)| path.exists()) =>
+            {
+                tracing::warn!(%error, "containerd has bypassed the shim; creating the container again");
+                workspace.undo();
+            }
+            result => return result,
+        }
+    }
+    attempt(one, parts, workspace)
+}
+
+fn attempt(
     one: &ContainerImage,
     parts: &Parts<'_>,
     workspace: &Workspace,

@@ -94,6 +94,8 @@ fn containerd() -> io::Result<(String, u32)> {
 /// Starts the shim of the container `id`, with its files in `directory`.
 pub(super) fn start(id: &str, directory: &Path) -> io::Result<()> {
     let (address, containerd) = containerd()?;
+    // That of an earlier attempt.
+    fs::remove_file(directory.join("runc")).unless_gone()?;
     wrapper::write(directory, "runc")?;
     // It takes its working directory for the bundle until it is told the real one.
     fs::write(directory.join("config.json"), "{}")?;
