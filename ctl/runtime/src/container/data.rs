@@ -152,22 +152,22 @@ pub(crate) struct Data {
 
 impl Data {
     /// Takes what Docker or podman says about the container `id`, unless that is gone, and about its volumes.
-    pub(crate) fn layered(id: &str, container: Option<&Value>, volumes: &[Value]) -> Self {
-        // `volumes/NAME/_data` and `overlay/ID/diff`
-        let directory = |path: &str, role| DataDirectory {
-            path: path.into(),
+    pub(crate) fn layered(
+        id: &str,
+        container: Option<&Value>,
+        upper: Option<PathBuf>,
+        volumes: &[Value],
+    ) -> Self {
+        // `volumes/NAME/_data` and `overlay/ID/diff` or `snapshots/N/fs`
+        let directory = |path: PathBuf, role| DataDirectory {
+            path,
             role,
             managed_ancestors: 2,
         };
-        let layer = container.map(|own| {
-            directory(
-                text(own, "/GraphDriver/Data/UpperDir"),
-                "writable layer".to_owned(),
-            )
-        });
+        let layer = upper.map(|path| directory(path, "writable layer".to_owned()));
         let volumes = volumes.iter().map(|volume| {
             directory(
-                text(volume, "/Mountpoint"),
+                text(volume, "/Mountpoint").into(),
                 volumes::role(text(volume, "/Name")),
             )
         });

@@ -15,6 +15,7 @@ use crate::container::workspace::Workspace;
 use crate::container::wrapper::BLOCKER;
 use crate::docker::api;
 use crate::docker::image;
+use crate::docker::layer;
 use crate::docker::log;
 use crate::docker::shim;
 use pmig_sys::procfs;
@@ -27,7 +28,6 @@ use std::fs;
 use std::io;
 use std::net::IpAddr;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
@@ -198,6 +198,9 @@ fn attempt(
 ) -> io::Result<Placeholder> {
     let archive: Archive = postcard::from_bytes(parts.archive).map_err(io::Error::other)?;
     let old: Value = serde_json::from_str(&archive.container)?;
+    if !image::exists(&one.image)? {
+        return Err(io::Error::other("the image has another ID here: use the containerd image store on both hosts or on neither"));
+    }
     let image = image::reference(&one.image, text(&old, "/Config/Image"))?;
     // Until its ID is recorded, only a name that no other container has says what to remove.
     let temporary = format!(
@@ -223,7 +226,7 @@ fn attempt(
     let id = text(&created, "/Id");
     workspace.will_create(EngineKind::Docker, id, &one.volumes)?;
     let new = api::container(id)?;
-    let upper = Path::new(text(&new, "/GraphDriver/Data/UpperDir"));
+    let upper = layer::upper(&new)?;
     if !upper.is_absolute() || text(&new, "/Image").trim_start_matches(image::DIGEST) != one.image {
         return Err(io::Error::other(
             "Docker has created the container from another image, or without an upper layer",

@@ -19,6 +19,7 @@ use crate::docker::api;
 use crate::docker::create;
 use crate::docker::image;
 use crate::docker::inspect;
+use crate::docker::layer;
 use crate::docker::shim;
 use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
@@ -181,7 +182,8 @@ impl Engine for Docker {
                 volumes.extend(api::call_if_known(&format!("GET /volumes/{name}"))?);
             }
         }
-        Ok(Data::layered(id, container.as_ref(), &volumes))
+        let upper = container.as_ref().map(layer::upper).transpose()?;
+        Ok(Data::layered(id, container.as_ref(), upper, &volumes))
     }
 
     fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()> {

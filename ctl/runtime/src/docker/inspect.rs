@@ -15,15 +15,13 @@ use crate::container::volumes;
 use crate::docker::api;
 use crate::docker::clients::has_client;
 use crate::docker::image;
+use crate::docker::layer;
 use crate::docker::shim;
 use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
 use serde_json::Value;
 use std::io;
 use std::path::Path;
-
-/// The storage driver whose upper layer is known.
-const DRIVER: &str = "overlay2";
 
 /// Returns the names of the volumes that the user has named. The others go with their container.
 pub(super) fn named_volumes(own: &Value) -> Vec<&str> {
@@ -63,8 +61,8 @@ fn unsupported(own: &Value, monitor: u32) -> io::Result<Option<String>> {
             "dockerd has userns-remap or its own containerd namespace",
         ),
         (
-            text(own, "/Driver") != DRIVER,
-            "its storage driver is not overlay2",
+            !layer::is_supported(own),
+            "its storage driver is neither overlay2 nor overlayfs",
         ),
         (setting("Runtime") != "runc", "its runtime is not runc"),
         (
@@ -132,7 +130,7 @@ pub(super) fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
             outputs: [output, errors],
             unit: None,
             is_attached: has_client(own, monitor)?,
-            changes: text(own, "/GraphDriver/Data/UpperDir").into(),
+            changes: layer::mounted_upper(own)?,
             ..ContainerImage::default()
         },
         monitor,
@@ -144,10 +142,10 @@ pub(super) fn describe(own: &Value, monitor: u32) -> io::Result<Container> {
 /// Returns the first refusal of this host's Docker, or else the note that the image has to be sent.
 pub(super) fn obstacle(one: &ContainerImage) -> io::Result<Option<Found>> {
     let found = |obstacle, object: &str| Ok(Some(Found::new(obstacle, object)));
-    if text(&api::call("GET /info", None)?, "/Driver") != DRIVER {
+    if !layer::is_supported(&api::call("GET /info", None)?) {
         return found(
             &destination::CONTAINER_TOOL,
-            "the storage driver of Docker is not overlay2",
+            "the storage driver of Docker is neither overlay2 nor overlayfs",
         );
     }
     if api::inspect(&one.name)?

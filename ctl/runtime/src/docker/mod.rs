@@ -14,5 +14,6 @@ pub(crate) mod engine;
 mod foreground;
 pub mod image;
 mod inspect;
+mod layer;
 pub mod log;
 pub(crate) mod shim;

@@ -26,7 +26,7 @@ use std::process::Command;
 
 const PROGRAM: &str = "containerd-shim-runc-v2";
 /// containerd's namespace for Docker.
-const NAMESPACE: &str = "moby";
+pub(super) const NAMESPACE: &str = "moby";
 /// Where dockerd has runc keep its state.
 pub(super) const RUNC_ROOT: &str = "/run/docker/runtime-runc/moby";
 /// The sockets of a containerd that dockerd has started, and of the host's.
@@ -75,7 +75,7 @@ fn find(id: &str) -> io::Result<Option<u32>> {
 }
 
 /// Returns the address of dockerd's containerd, which names the socket of a shim, and its PID.
-fn containerd() -> io::Result<(String, u32)> {
+pub(super) fn containerd() -> io::Result<(String, u32)> {
     let dockerd = fs::read_to_string(api::PID_FILE)?
         .trim()
         .parse()

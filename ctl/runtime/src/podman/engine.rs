@@ -9,6 +9,7 @@ use crate::container::engine::Placeholder;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
+use crate::container::json::text;
 use crate::container::replicas;
 use crate::container::transfer::Parts;
 use crate::container::volumes;
@@ -140,6 +141,9 @@ impl Engine for Podman {
         Ok(Data::layered(
             id,
             inspected.first(),
+            inspected
+                .first()
+                .map(|own| text(own, "/GraphDriver/Data/UpperDir").into()),
             &self.private_volumes(id, &names)?,
         ))
     }
