@@ -18,6 +18,7 @@ use crate::docker::image;
 use crate::docker::layer;
 use crate::docker::log;
 use crate::docker::shim;
+use pmig_host::view;
 use pmig_sys::procfs;
 use pmig_sys::sync::lock;
 use serde::Deserialize;
@@ -34,6 +35,9 @@ use std::sync::Mutex;
 /// The label with the ID that a container had on its last host.
 pub(super) const PREVIOUS_ID: &str = "pmig.previous-id";
 
+/// The key of `--mac-address` in an endpoint, as dockerd stores it.
+const DESIRED_MAC: &str = "DesiredMacAddress";
+
 /// What the source sends, in postcard. Checkpoints store it.
 #[derive(Serialize, Deserialize)]
 struct Archive {
@@ -48,8 +52,29 @@ pub(super) fn data_root() -> io::Result<PathBuf> {
     Ok(text(&api::call("GET /info", None)?, "/DockerRootDir").into())
 }
 
+/// Copies the configured MAC addresses from dockerd's `stored` state. API 1.52 does not tell them from generated ones.
+fn add_desired_macs(container: &mut Value, stored: &Value) {
+    let endpoints = container
+        .pointer_mut(NETWORKS)
+        .and_then(Value::as_object_mut);
+    for (name, endpoint) in endpoints.into_iter().flatten() {
+        let desired = stored["NetworkSettings"]["Networks"][name][DESIRED_MAC].as_str();
+        if let Some(address) = desired.filter(|address| !address.is_empty()) {
+            endpoint[DESIRED_MAC] = address.into();
+        }
+    }
+}
+
 pub(super) fn export(own: &mut Container) -> io::Result<Vec<u8>> {
-    let container = api::container(&own.image.id)?;
+    let (mut container, root) = (api::container(&own.image.id)?, data_root()?);
+    let stored = root
+        .join("containers")
+        .join(&own.image.id)
+        .join("config.v2.json");
+    add_desired_macs(
+        &mut container,
+        &serde_json::from_slice(&fs::read(view::on_host(&stored))?)?,
+    );
     let volume = |name: &String| Ok(api::call(&format!("GET /volumes/{name}"), None)?.to_string());
     let volumes = own
         .image
@@ -57,7 +82,7 @@ pub(super) fn export(own: &mut Container) -> io::Result<Vec<u8>> {
         .iter()
         .map(volume)
         .collect::<io::Result<_>>()?;
-    let (log, cursor) = log::read(&container, &data_root()?)?;
+    let (log, cursor) = log::read(&container, &root)?;
     // An attached client has had the rest, and must not get it twice.
     own.log = cursor.filter(|_| !own.image.is_attached);
     postcard::to_stdvec(&Archive {
@@ -107,9 +132,17 @@ fn request(old: &Value, image: &str, is_attached: bool) -> io::Result<Value> {
         }
     }
     let endpoint = |own: &Value| json!({ "IPAMConfig": own["IPAMConfig"], "Aliases": own["Aliases"], "DriverOpts": own["DriverOpts"] });
-    let endpoints: serde_json::Map<_, _> = json::members(old, NETWORKS)
+    let mut endpoints: serde_json::Map<_, _> = json::members(old, NETWORKS)
         .map(|(name, own)| (name.clone(), endpoint(own)))
         .collect();
+    for (name, endpoint) in &mut endpoints {
+        if let Some(address) = old["NetworkSettings"]["Networks"][name].get(DESIRED_MAC) {
+            endpoint["MacAddress"] = address.clone();
+            // API 1.52 has no container-wide one.
+            new.as_object_mut()
+                .and_then(|config| config.remove("MacAddress"));
+        }
+    }
     new["NetworkingConfig"] = json!({ "EndpointsConfig": endpoints });
     new["HostConfig"] = host;
     Ok(new)
@@ -276,6 +309,26 @@ mod tests {
                 "Networks": { "bridge": { "IPAddress": address, "MacAddress": "02:42:ac:11:00:02" } },
             },
         })
+    }
+
+    #[test]
+    fn only_a_configured_mac_address_is_requested() -> io::Result<()> {
+        for (desired, expected) in [
+            ("02:00:00:00:00:07", json!("02:00:00:00:00:07")),
+            ("", Value::Null),
+        ] {
+            let mut old = on_bridge("172.17.0.2");
+            add_desired_macs(
+                &mut old,
+                &json!({ "NetworkSettings": { "Networks": { "bridge": { DESIRED_MAC: desired } } } }),
+            );
+            let new = request(&old, "redis", false)?;
+            assert_eq!(
+                new["NetworkingConfig"]["EndpointsConfig"]["bridge"]["MacAddress"],
+                expected
+            );
+        }
+        Ok(())
     }
 
     #[test]
