@@ -143,7 +143,9 @@ impl CreatedContainer {
             .addresses()
             .iter()
             .map(|(old, new)| format!("the address {new} instead of {old}"));
-        let all: Vec<String> = id.into_iter().chain(addresses).collect();
+        let omitted_mib = self.placeholder.omitted_log_bytes.div_ceil(1 << 20);
+        let log = (omitted_mib != 0).then(|| format!("its log without the oldest {omitted_mib} MiB (see `pmigctl set-aside` on the source)"));
+        let all: Vec<String> = id.into_iter().chain(addresses).chain(log).collect();
         (!all.is_empty()).then(|| {
             format!(
                 "{} has given the container {}",

@@ -131,6 +131,8 @@ pub(crate) struct Placeholder {
     pub(crate) pid: u32,
     /// Its IP addresses that differ: on the source, and here.
     pub(crate) addresses: Vec<(IpAddr, IpAddr)>,
+    /// How much of its log has stayed on the source.
+    pub(crate) omitted_log_bytes: u64,
     /// A file whose closing ends it, if it needs one.
     pub(crate) _lifeline: Option<OwnedFd>,
 }

@@ -38,6 +38,9 @@ pub(super) const PREVIOUS_ID: &str = "pmig.previous-id";
 /// The key of `--mac-address` in an endpoint, as dockerd stores it.
 const DESIRED_MAC: &str = "DesiredMacAddress";
 
+/// The key that pmig adds to a container's description for the bytes of its log that are not sent.
+const OMITTED_LOG: &str = "PmigOmittedLogBytes";
+
 /// What the source sends, in postcard. Checkpoints store it.
 #[derive(Serialize, Deserialize)]
 struct Archive {
@@ -82,13 +85,14 @@ pub(super) fn export(own: &mut Container) -> io::Result<Vec<u8>> {
         .iter()
         .map(volume)
         .collect::<io::Result<_>>()?;
-    let (log, cursor) = log::read(&container, &root)?;
+    let log = log::read(&container, &root, log::MAX_BYTES)?;
+    container[OMITTED_LOG] = log.omitted_bytes.into();
     // An attached client has had the rest, and must not get it twice.
-    own.log = cursor.filter(|_| !own.image.is_attached);
+    own.log = log.cursor.filter(|_| !own.image.is_attached);
     postcard::to_stdvec(&Archive {
         container: container.to_string(),
         volumes,
-        log,
+        log: log.files,
     })
     .map_err(io::Error::other)
 }
@@ -287,6 +291,7 @@ fn attempt(
         id: id.to_owned(),
         pid: json::number(&new, "/State/Pid") as u32,
         addresses: changed_addresses(&old, &new)?,
+        omitted_log_bytes: old[OMITTED_LOG].as_u64().unwrap_or(0),
         ..Placeholder::default()
     })
 }

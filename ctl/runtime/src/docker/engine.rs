@@ -3,6 +3,7 @@
 
 use crate::container::attach::Foreground;
 use crate::container::data::Data;
+use crate::container::data::DataDirectory;
 use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;
@@ -20,6 +21,7 @@ use crate::docker::create;
 use crate::docker::image;
 use crate::docker::inspect;
 use crate::docker::layer;
+use crate::docker::log;
 use crate::docker::shim;
 use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
@@ -183,7 +185,16 @@ impl Engine for Docker {
             }
         }
         let upper = container.as_ref().map(layer::upper).transpose()?;
-        Ok(Data::layered(id, container.as_ref(), upper, &volumes))
+        let mut data = Data::layered(id, container.as_ref(), upper, &volumes);
+        if let Some(container) = &container {
+            let links = log::link_if_longer(container, &create::data_root()?, log::MAX_BYTES)?;
+            data.directories.extend(links.map(|path| DataDirectory {
+                path,
+                role: "log".to_owned(),
+                managed_ancestors: 2,
+            }));
+        }
+        Ok(data)
     }
 
     fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()> {

@@ -12,6 +12,8 @@ use serde_json::Value;
 use std::fs;
 use std::fs::File;
 use std::io;
+use std::io::BufRead;
+use std::io::BufReader;
 use std::io::Read;
 use std::io::Seek;
 use std::io::SeekFrom;
@@ -20,7 +22,7 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// The most bytes of log files that are sent. They are part of a message.
+/// The most bytes of log files that are sent. They are part of a message. The source sets a longer log aside.
 pub(super) const MAX_BYTES: u64 = 200 << 20;
 
 /// The fd of a stream, and what was written to it.
@@ -66,6 +68,26 @@ fn fields(mut bytes: &[u8]) -> Option<Vec<(u64, u64, &[u8])>> {
 }
 
 impl Format {
+    /// Returns the offset of the first entry of `file` that begins at `offset` or later.
+    fn next_entry(self, file: &File, offset: u64) -> io::Result<u64> {
+        let mut reader = BufReader::new(file);
+        let mut position = reader.seek(SeekFrom::Start(match self {
+            Self::Json => offset.saturating_sub(1),
+            Self::Protobuf => 0,
+        }))?;
+        if self == Self::Json && offset != 0 {
+            return Ok(position + reader.skip_until(b'\n')? as u64);
+        }
+        while position < offset {
+            let mut length = [0; 4];
+            reader.read_exact(&mut length)?;
+            let length = u32::from_be_bytes(length);
+            reader.seek_relative(i64::from(length) + 4)?;
+            position += u64::from(length) + 8;
+        }
+        Ok(position)
+    }
+
     /// Splits `bytes` into entries, up to one that dockerd has not finished.
     fn entries(self, mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
         std::iter::from_fn(move || {
@@ -119,53 +141,87 @@ fn locate(own: &Value, root: &Path) -> Option<(PathBuf, Format)> {
 /// The files of a log, each with what follows the name of the current one in its own.
 pub(super) type Files = Vec<(String, Vec<u8>)>;
 
-/// Reads the log of a container.
-pub(super) fn read(own: &Value, root: &Path) -> io::Result<(Files, Option<LogCursor>)> {
+/// Opens the files of the log at `path`, newest first, each with its suffix. Rotated ones may be compressed.
+fn open_all(path: &Path) -> io::Result<Vec<(String, File)>> {
+    let open = |suffix: String| {
+        let file = File::open(with_suffix(path, &suffix))
+            .unless_gone()
+            .transpose()?;
+        Some(file.map(|file| (suffix, file)))
+    };
+    let rotated = (1..)
+        .map_while(|number| open(format!(".{number}")).or_else(|| open(format!(".{number}.gz"))));
+    open(String::new()).into_iter().chain(rotated).collect()
+}
+
+/// The newest part of a log.
+#[derive(Default)]
+pub(super) struct Tail {
+    pub(super) files: Files,
+    pub(super) cursor: Option<LogCursor>,
+    /// The size of the older part.
+    pub(super) omitted_bytes: u64,
+}
+
+/// Reads the newest entries of a container's log, up to about `limit` bytes.
+pub(super) fn read(own: &Value, root: &Path, limit: u64) -> io::Result<Tail> {
     let Some((path, format)) = locate(own, root) else {
-        return Ok((Vec::new(), None));
+        return Ok(Tail::default());
     };
-    let mut rest = MAX_BYTES;
-    let mut read = |file: &File| {
-        let mut bytes = Vec::new();
-        let large = || {
-            io::Error::other(format!(
-                "the log of the container exceeds {} MiB; limit it with --log-opt max-size",
-                MAX_BYTES >> 20
-            ))
-        };
-        rest = rest
-            .checked_sub(file.take(rest + 1).read_to_end(&mut bytes)? as u64)
-            .ok_or_else(large)?;
-        io::Result::Ok(bytes)
-    };
-    let file = File::open(&path)?;
-    let mut current = read(&file)?;
-    current.truncate(format.entries(&current).map(<[u8]>::len).sum());
-    let cursor = LogCursor {
-        path: path.clone(),
-        format,
-        file: Arc::new(file),
-        offset: current.len() as u64,
-    };
-    let mut files = vec![(String::new(), current)];
-    // Rotated files, which may be compressed.
-    for number in 1.. {
-        let open = |suffix: String| {
-            Some((
-                suffix.clone(),
-                File::open(with_suffix(&path, &suffix))
-                    .unless_gone()
-                    .transpose()?,
-            ))
-        };
-        let Some((suffix, file)) =
-            open(format!(".{number}")).or_else(|| open(format!(".{number}.gz")))
-        else {
-            break;
-        };
-        files.push((suffix, read(&file?)?));
+    let (mut tail, mut room) = (Tail::default(), limit);
+    for (suffix, mut file) in open_all(&path)? {
+        let (size, mut bytes) = (file.metadata()?.len(), Vec::new());
+        if suffix.is_empty() {
+            let start = format.next_entry(&file, size.saturating_sub(limit))?;
+            file.seek(SeekFrom::Start(start))?;
+            (&file).take(limit).read_to_end(&mut bytes)?;
+            bytes.truncate(format.entries(&bytes).map(<[u8]>::len).sum());
+            tail.omitted_bytes = start;
+            tail.cursor = Some(LogCursor {
+                path: path.clone(),
+                format,
+                file: Arc::new(file),
+                offset: start + bytes.len() as u64,
+            });
+        } else if tail.omitted_bytes == 0 && size <= room {
+            file.read_to_end(&mut bytes)?;
+        } else {
+            tail.omitted_bytes += size;
+            continue;
+        }
+        room = room.saturating_sub(bytes.len() as u64);
+        tail.files.push((suffix, bytes));
     }
-    Ok((files, Some(cursor)))
+    match tail.cursor {
+        Some(_) => Ok(tail),
+        None => Err(io::Error::other("the log of the container is missing")),
+    }
+}
+
+/// Links a log of more than `limit` bytes into a directory of its own, which can be set aside. Returns that.
+pub(super) fn link_if_longer(own: &Value, root: &Path, limit: u64) -> io::Result<Option<PathBuf>> {
+    let Some((path, _)) = locate(own, root) else {
+        return Ok(None);
+    };
+    let files = open_all(&path)?;
+    let sizes = files.iter().map(|(_, file)| Ok(file.metadata()?.len()));
+    if sizes.sum::<io::Result<u64>>()? <= limit {
+        return Ok(None);
+    }
+    let directory = root
+        .join("containers")
+        .join(text(own, "/Id"))
+        .join("pmig-log");
+    let links = view::on_host(&directory);
+    fs::remove_dir_all(&links).unless_gone()?;
+    fs::create_dir(&links)?;
+    for (suffix, _) in files {
+        fs::hard_link(
+            with_suffix(&path, &suffix),
+            links.join(format!("log{suffix}")),
+        )?;
+    }
+    Ok(Some(directory))
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -235,6 +291,37 @@ mod tests {
     }
 
     #[test]
+    fn a_long_log_is_cut_between_entries_and_kept_whole() -> io::Result<()> {
+        for (driver, entry) in [
+            ("json-file", &b"123456789\n"[..]),
+            ("local", b"\0\0\0\x02ab\0\0\0\x02"),
+        ] {
+            let (root, own) = (tempfile::tempdir()?, container("a", driver));
+            write(
+                &own,
+                root.path(),
+                &vec![
+                    (String::new(), entry.repeat(5)),
+                    (".1".into(), b"old".into()),
+                ],
+            )?;
+            for limit in [20, 29] {
+                let tail = read(&own, root.path(), limit)?;
+                assert_eq!(tail.files, [(String::new(), entry.repeat(2))]);
+                assert_eq!(
+                    (tail.omitted_bytes, tail.cursor.expect("a cursor").offset),
+                    (33, 50)
+                );
+                let kept = link_if_longer(&own, root.path(), limit)?.expect("links");
+                assert_eq!(fs::read(kept.join("log"))?, entry.repeat(5));
+                assert_eq!(fs::read(kept.join("log.1"))?, b"old");
+            }
+            assert_eq!(link_if_longer(&own, root.path(), 53)?, None);
+        }
+        Ok(())
+    }
+
+    #[test]
     fn no_line_is_lost_or_doubled_by_an_unfinished_entry_or_a_rotation() -> io::Result<()> {
         let (root, own) = (tempfile::tempdir()?, container("a", "json-file"));
         let line = |text: &str, stream: &str| {
@@ -247,7 +334,7 @@ mod tests {
             (".1.gz".into(), b"old".into()),
         ];
         write(&own, root.path(), &before)?;
-        let (files, cursor) = read(&own, root.path())?;
+        let Tail { files, cursor, .. } = read(&own, root.path(), MAX_BYTES)?;
         assert_eq!(files, [(String::new(), first.into()), before[1].clone()]);
         let cursor = cursor.expect("a cursor");
         assert_eq!(cursor.rest()?, []);
