@@ -65,7 +65,17 @@ pub(crate) fn remove_all(directory: BorrowedFd<'_>, name: &[u8]) -> nix::Result<
     unlinkat(directory, name, UnlinkatFlags::RemoveDir)
 }
 
+/// Creates a [hard link](Node::is_hard_link), once its target has its name.
+pub(crate) fn make_hard_link(link: &Node) -> io::Result<()> {
+    let (from, to) = (Parent::of(&link.target)?, Parent::of(&link.path)?);
+    std::fs::hard_link(from.reach(&link.target), to.reach(&link.path))
+}
+
+/// Creates or updates any node but a hard link.
 pub(crate) fn make_node(one: &Node) -> io::Result<()> {
+    if one.is_hard_link() {
+        return Ok(());
+    }
     // Anyone with write access could plant a symlink in the path. procfs may not be mounted yet, so use the fd
     // directly.
     let parent = Parent::of(&one.path)?;

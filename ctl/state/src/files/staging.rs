@@ -6,6 +6,7 @@ use crate::files::blocks;
 use crate::files::blocks::BlockRequest;
 use crate::files::credentials::act;
 use crate::files::directories;
+use crate::files::nodes::make_hard_link;
 use crate::files::plan;
 use crate::files::plan::Verdict;
 use crate::files::stream;
@@ -379,6 +380,10 @@ impl StagedFiles {
             });
             one.before = placed.map_err(failed)?;
             one.made = one.before;
+        }
+        for link in tree.nodes.iter().filter(|node| node.is_hard_link()) {
+            let what = format!("create the link {}", path_of(&link.path).display());
+            make_hard_link(link).map_err(VesselError::agent(what))?;
         }
         if tree.system_container().is_none() {
             return Ok(());

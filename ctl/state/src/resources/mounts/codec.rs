@@ -2,6 +2,7 @@
 //! Decodes, encodes and validates the records of the mounts in which the tree's mount namespace differs from the
 //! host's.
 
+use crate::image::data;
 use crate::image::error::ImageError;
 use crate::image::limits::MAX_FILES;
 use crate::image::mounts::is_harmless_device;
@@ -222,6 +223,11 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return wrong("invalid UID or GID");
         }
         let is_good = match node.mode.get() & libc::S_IFMT {
+            _ if one.is_hard_link() => {
+                data::workload(tree).is_some()
+                    && is_plain(&one.target)
+                    && tree.is_layered(&one.target)
+            }
             libc::S_IFDIR | libc::S_IFREG | libc::S_IFIFO => one.target.is_empty(),
             libc::S_IFLNK => !one.target.is_empty() && !one.target.contains(&0),
             _ if is_whiteout(node) => tree.is_layered(&one.path),

@@ -6,6 +6,7 @@ use crate::files::manifest::PROTECTED;
 use crate::files::manifest::SPECIAL;
 use crate::files::stale_copies::capture::follower;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::data;
 use crate::image::file::OpenFile;
 use crate::image::mounts::is_harmless_device;
 use crate::image::mounts::MountPoint;
@@ -27,6 +28,7 @@ use pmig_sys::xattr;
 use pmig_wire::mount::MountNode;
 use pmig_wire::mount::MountSource;
 use pmig_wire::mount::NODE_GONE;
+use std::collections::HashMap;
 use std::collections::HashSet;
 use std::ffi::CString;
 use std::fs;
@@ -62,6 +64,8 @@ pub(crate) fn contents(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
     let ids = tree
         .rootless_credentials()
         .map(|own| own.ranges.unwrap_or_default());
+    // An earlier release and `extract` do not know hard links.
+    let takes_links = data::workload(tree).is_some() && !tree.copied.is_checkpoint;
     let mut mounts = std::mem::take(&mut tree.mounts);
     for mount in &mut mounts {
         if !mount.source.has_own_files() || view::is_covered(&mount.path) {
@@ -74,6 +78,7 @@ pub(crate) fn contents(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
             nodes: Vec::new(),
             files: &mut tree.files,
             ids: ids.as_ref(),
+            first_names: None,
         };
         let changes = tree
             .container
@@ -92,7 +97,13 @@ pub(crate) fn contents(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
                     |odd| CaptureError::Lost(format!("cannot copy the root file system: {odd}"));
                 Ok(since.map_err(failed)?)
             }
-            Some(own) => walk.changes(Path::new("/"), &view::on_host(&own.changes)),
+            Some(own) => {
+                let open = walk.files.iter().filter(|of| of.can_be_offered());
+                let names =
+                    open.map(|of| ((of.file.device.get(), of.file.inode.get()), of.path.clone()));
+                walk.first_names = takes_links.then(|| names.collect());
+                walk.changes(Path::new("/"), &view::on_host(&own.changes))
+            }
             None if mount.source == MountSource::Overlay => walk.overlay(tid, &mount.path),
             None => walk.all(&mount.path),
         };
@@ -123,6 +134,7 @@ pub(crate) fn nodes(mounts: &[MountPoint], of: &MountPoint) -> Result<Vec<Node>,
         nodes: Vec::new(),
         files: &mut files,
         ids: None,
+        first_names: None,
     };
     walk.all(&of.path)?;
     let nodes = walk.nodes;
@@ -145,6 +157,8 @@ struct Walk<'a> {
     files: &'a mut Vec<OpenFile>,
     /// The owners of what may be copied, in a rootless container. Its user can mount what he cannot read.
     ids: Option<&'a IdRanges>,
+    /// The name under which each file is copied, by device and inode, if its other names can be hard links to that.
+    first_names: Option<HashMap<(u64, u64), Vec<u8>>>,
 }
 
 impl Walk<'_> {
@@ -336,9 +350,20 @@ impl Walk<'_> {
         }
         let mut target = Vec::new();
         let mut mode = status.mode;
+        if status.kind() == libc::S_IFREG && status.links > 1 && !is_point {
+            let Some(names) = &mut self.first_names else {
+                return odd("a file with several hard links");
+            };
+            let first = names
+                .entry((status.device, status.inode))
+                .or_insert_with(|| path.to_vec());
+            if first != path {
+                target.clone_from(first);
+            }
+        }
         match status.kind() {
             _ if is_point && status.kind() != libc::S_IFDIR => mode = libc::S_IFREG | 0o600,
-            libc::S_IFREG if status.links > 1 => return odd("a file with several hard links"),
+            libc::S_IFREG if !target.is_empty() => {}
             libc::S_IFREG if status.attributes & SPECIAL != 0 => {
                 return odd("an immutable, append-only, encrypted or fs-verity file")
             }

@@ -41,8 +41,15 @@ pub struct Node {
     pub node: MountNode,
     /// Its path.
     pub path: Vec<u8>,
-    /// Its target, if it is a symbolic link.
+    /// Its target, if it is a symbolic or hard link.
     pub target: Vec<u8>,
+}
+
+impl Node {
+    /// Returns whether it is another name of a file in a container's writable layer.
+    pub(crate) fn is_hard_link(&self) -> bool {
+        self.node.mode.get() & libc::S_IFMT == libc::S_IFREG && !self.target.is_empty()
+    }
 }
 
 /// Returns whether a device has no state and exposes no secrets.
