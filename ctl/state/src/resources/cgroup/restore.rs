@@ -40,6 +40,26 @@ pub(crate) fn is_in_own_cgroups(tree: &Tree, path: &[u8]) -> bool {
     is_created && path.starts_with(CGROUPS)
 }
 
+/// Returns what the source's `path` is called here, if it is in the cgroups of a system container, one of which is `own`.
+/// LXC adds a suffix to the name of the top one if a crash has left that behind.
+pub(crate) fn in_payload(path: &Path, own: &Path) -> Option<PathBuf> {
+    fn top(path: &Path) -> Option<&Path> {
+        let is_payload = |group: &&Path| {
+            group.starts_with(CGROUPS)
+                && group
+                    .file_name()
+                    .is_some_and(|name| name.as_encoded_bytes().starts_with(b"lxc.payload."))
+        };
+        path.ancestors().filter(is_payload).last()
+    }
+    Some(
+        top(own)?
+            .iter()
+            .chain(path.strip_prefix(top(path)?).ok()?)
+            .collect(),
+    )
+}
+
 /// The cgroups that were created for a tree.
 #[derive(Debug)]
 pub(crate) struct CgroupSubtree {
@@ -184,5 +204,24 @@ pub fn remove(tree: &Tree, root: &Path) {
         if !one.path.is_empty() {
             let _ = fs::remove_dir(&directory);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_watched_cgroup_follows_the_name_of_the_payload() {
+        let at = |path| Path::new(CGROUPS).join(path);
+        let own = at("lxc.payload.web/init.scope");
+        assert_eq!(
+            in_payload(
+                &at("lxc.payload.web-1/lxc.payload.inner/cgroup.events"),
+                &own
+            ),
+            Some(at("lxc.payload.web/lxc.payload.inner/cgroup.events"))
+        );
+        assert_eq!(in_payload(Path::new("/srv/lxc.payload.web-1"), &own), None);
     }
 }

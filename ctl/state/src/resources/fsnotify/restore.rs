@@ -12,6 +12,8 @@ use crate::resources::cgroup;
 use crate::vessels::vessel::Vessel;
 use pmig_core::obstacle::destination;
 use pmig_host::error::VesselError;
+use pmig_host::paths::path_of;
+use pmig_host::process::cgroup_directory;
 use pmig_host::report::Report;
 use pmig_host::symlinks;
 use pmig_sys::file;
@@ -30,6 +32,7 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 
 /// Returns the path and file type of every watch and mark.
 fn watched(tree: &Tree) -> impl Iterator<Item = (&[u8], u32)> {
@@ -90,10 +93,17 @@ pub(crate) fn watch<'a>(
         process::pidfd_getfd(vessel.pidfd(), holder.fd())
             .map_err(VesselError::agent("get a file descriptor of a vessel"))
     };
+    let group = tree
+        .system_container()
+        .map(|_| {
+            cgroup_directory(node(0)?.pid())
+                .map_err(VesselError::agent("find the cgroup of the container"))
+        })
+        .transpose()?;
     for of in tree.files.iter().filter(watches) {
         let copy = copy_of(of.id())?;
         match of.kind() {
-            FileKind::Inotify => instance(tree, of, copy.as_fd(), &copy_of)?,
+            FileKind::Inotify => instance(tree, of, copy.as_fd(), group.as_deref(), &copy_of)?,
             _ => {
                 let of_group = |one: &&Mark| one.mark.file.get() == of.id();
                 let mut marks = tree.marks.iter().filter(of_group);
@@ -107,11 +117,12 @@ pub(crate) fn watch<'a>(
     Ok(())
 }
 
-/// Adds the watches of an inotify instance.
+/// Adds the watches of an inotify instance. `group` is a cgroup of its system container.
 fn instance(
     tree: &Tree,
     of: &OpenFile,
     instance: BorrowedFd<'_>,
+    group: Option<&Path>,
     copy_of: &dyn Fn(u32) -> Result<OwnedFd, VesselError>,
 ) -> Result<(), VesselError> {
     let of_instance = |one: &&Watch| one.watch.file.get() == of.id();
@@ -126,7 +137,13 @@ fn instance(
             _ => copy_of(id),
         });
         let deleted = deleted.transpose()?;
-        let added = credentials::act(tree, || Ok(add(instance, one, deleted.as_ref())));
+        let mut watch = one.clone();
+        if let Some(path) =
+            group.and_then(|own| cgroup::restore::in_payload(path_of(&one.path), own))
+        {
+            watch.path = path.into_os_string().into_encoded_bytes();
+        }
+        let added = credentials::act(tree, || Ok(add(instance, &watch, deleted.as_ref())));
         added.map_err(VesselError::agent("become the user"))??;
     }
     match u32::try_from(of.file.special.get()) {
