@@ -261,20 +261,20 @@ def podman_pod_one_copy():
 
 def docker_refusals():
     prepare("docker")
-    run(0, "docker network create lan; mkdir /srv/only; docker volume create shared; docker create --volume shared:/a box true")
+    run(0, "docker network create lan; mkdir /run/only; docker volume create shared; docker create --volume shared:/a box true")
     run(1, "docker volume create taken")
     for options, *texts in [
         ("--cap-add NET_ADMIN", "container-kind", "CAP_NET_ADMIN"),
         ("--volume shared:/data", "container-kind", "is shared"),
         ("--volume taken:/data", "container-taken"),
-        ("--volume /srv/only:/data", "mount-missing"),
+        ("--volume /run/only:/data", "mount-missing"),
         ("--network lan", "container-network"),
     ]:
         count("docker", f"--restart always {options}")
         is_refused("container:box", *texts)
         assert run(0, "docker inspect --format '{{.HostConfig.RestartPolicy.Name}} {{.State.Status}}' box") == "always running"
         run(0, "docker rm --force box")
-    assert run(1, "docker ps --all --quiet; [ ! -e /srv/only ]") == ""
+    assert run(1, "docker ps --all --quiet; [ ! -e /run/only ]") == ""
     is_refused("container:box", "box")
     prepare("podman")
     for engine in ("docker", "podman"):

@@ -15,7 +15,10 @@ from home_harness import HERE, TOOL, ask, main, run, until
 # A login does not have the harness's protection from the OOM killer.
 ROOTLESS = "env -C / choom -n 0 -- runuser -u user -- env XDG_RUNTIME_DIR=/run/user/1000 podman"
 STORE = "/var/lib/pmig/set-aside"
-# The image has files in /m/N, and the symlinks /link/N and /above to it and to its parent.
+# Checking this many files during the freeze takes a guest about 25 seconds.
+IDLE_FILES = 10_000
+MAX_DOWNTIME_US = 10_000_000
+# The image has no /proc. It has files in /m/N, and the symlinks /link/N and /above to it and to its parent.
 SPELLINGS = ["/m/{}", "/m/{}/", "//m/./{}", "/m/../m/{}", "/link/{}", "/above/{}/"]
 KINDS = ["named", "named", "anonymous", "mount", "tmpfs", "bind"]
 FILES = [
@@ -67,7 +70,8 @@ def prepare(engine):
     shell(f"rm -rf {STORE}")
     if run(0, f"{engine} images --quiet mounts"):
         return
-    shell(f"""{HERE}/make_root.sh /tmp/mounts sleep; cd /tmp/mounts; mkdir -p link m/{{0..5}}/{{directory,way}}; ln -s m above
+    shell(f"""{HERE}/make_root.sh /tmp/mounts bash sleep; cd /tmp/mounts; rmdir proc
+        mkdir -p link m/{{0..5}}/{{directory,way}}; ln -s m above
         for n in {{0..5}}; do echo old | tee m/$n/{{deleted,stays,way/deleted}} >m/$n/directory/file; ln -s ../m/$n link; done
         tar -c . | {engine} import - mounts &>/dev/null""")
     if engine != "docker":
@@ -161,7 +165,7 @@ def random_container(engine, rng, is_hazardous):
         ("--volume /srv/binds:/m/host", "echo 1 >/srv/binds/late"),
     ]
     option, hazard = rng.choice(hazards) if is_hazardous else ("", "")
-    pipe("tar -C /srv --format=posix -c binds", "mkdir -p /srv; rm -rf /srv/binds; tar -C /srv -x")
+    run(1, "rm -rf /srv/binds")
     print("mounts:", *options, option, hazard, flush=True)
     root = start(engine, " ".join([*options, option]))
     script = ""
@@ -173,18 +177,16 @@ def random_container(engine, rng, is_hazardous):
 
 
 def random_mounts(engine, seed=1, rounds=2):
-    """Every other container has something that may be refused. The others must move."""
+    """Every other container has a file with two names."""
     prepare(engine)
     rng = random.Random(f"{engine} {seed}")
     for number in range(rounds):
         is_hazardous = number % 2 == 1
         before = look(0, random_container(engine, rng, is_hazardous) + "/m")
-        report = migrate(engine)
-        host = int("error" not in report)
-        assert host == 1 or (is_hazardous and codes(report) & {"container-kind", "mount-kind", "mount-differs"}), report
-        assert_same(before, look(host, root_of(engine, host) + "/m"))
-        has_nothing(engine, 1 - host)
-        remove(engine, host)
+        moves(engine)
+        assert_same(before, look(1, root_of(engine, 1) + "/m"))
+        has_nothing(engine, 0)
+        remove(engine, 1)
 
 
 def partial_volumes_are_refused():
@@ -200,23 +202,71 @@ def partial_volumes_are_refused():
         remove("podman", 0)
 
 
-def bind_mounts_must_be_equal():
+def bind_mounts_arrive():
     prepare("docker")
     shell("mkdir -p /srv/site; echo page >/srv/site/index")
     run(1, "rm -rf /srv/site")
     start("docker", "--init --volume /srv/site:/data --volume /etc/machine-id:/id:ro --volume /etc/passwd:/users:ro")
-    assert "mount-missing" in codes(report := migrate("docker")), report
-    run(1, "mkdir -p /srv/site")
-    assert "mount-differs" in codes(report := migrate("docker")), report
-    run(1, "echo page >/srv/site/index")
     moves("docker")
     assert run(1, f"cat {root_of('docker', 1)}/data/index") == "page"
+    assert not Path("/srv/site/index").exists()
     saved = "/var/tmp/site.pmig"
     run(1, f"{TOOL} checkpoint --stop container:docker/box {saved} && echo other >/srv/site/index")
     code, text = ask("run", 1, f"{TOOL} restore --detach {saved}")
     assert code != 0 and "[mount-differs]" in text, text
     run(1, f"echo page >/srv/site/index; {TOOL} restore --detach {saved} && rm {saved}")
     remove("docker", 1)
+
+
+def move_from(source: int) -> dict:
+    report = json.loads(ask("run", source, f"{TOOL} migrate --json container:docker/box node{2 - source} 2>/dev/null")[1])
+    assert "error" not in report and "container-remains" not in codes(report), report
+    has_nothing("docker", source)
+    return report
+
+
+def data_goes_there_and_back() -> None:
+    """Its health check runs most of the time."""
+    prepare("docker")
+    for host in (0, 1):
+        run(host, "rm -rf /srv/app; mkdir -p /srv/app")
+    mounts = "--volume /srv/app:/m/0 --volume data:/m/1 --volume data:/m/2 --volume /data"
+    root = start("docker", f"{mounts} --health-cmd 'sleep 5' --health-interval 2s")
+    shell(f"cd {root}; for n in 0 1 3; do echo $n >m/$n/one; ln m/$n/one m/$n/two; done")
+    for number in range(IDLE_FILES):
+        Path(root, f"data/{number}").write_text("x")
+    for source in (0, 1):
+        before = look(source, f"{root}/m")
+        until(source, 'pgrep -fx "sleep 5"')
+        downtime_us = move_from(source)["downtime_us"]
+        print("downtime_us:", downtime_us, flush=True)
+        assert downtime_us < MAX_DOWNTIME_US
+        root = root_of("docker", 1 - source)
+        assert_same(before, look(1 - source, f"{root}/m"))
+        assert run(1 - source, f"cd {root}/data && cat * | wc -c") == str(IDLE_FILES)
+        run(1 - source, f"cd {root}/m && echo more | tee -a [013]/one && cmp 0/one /srv/app/two && cmp 1/one 2/two && cmp 3/one 3/two")
+        run(source, "test ! -e /srv/app/one")
+        until(1 - source, 'docker ps | grep -F "(healthy)"')
+    remove("docker", 0)
+
+
+def containerd_store() -> None:
+    settings, mac = json.dumps({"features": {"containerd-snapshotter": True}}), "02:00:00:00:00:07"
+    for host in (0, 1):
+        run(host, f"mkdir -p /etc/docker; echo '{settings}' >/etc/docker/daemon.json; systemctl restart docker")
+        assert run(host, "docker info --format '{{.Driver}}'") == "overlayfs"
+    prepare("docker")
+    run(0, f"docker run --detach --name box --mac-address {mac} --stop-signal KILL mounts sleep infinity")
+    root = root_of("docker", 0)
+    shell(f"cd {root}/m; printf layer >file; rm 0/deleted")
+    before = look(0, f"{root}/m")
+    for source in (0, 1):
+        move_from(source)
+        root = root_of("docker", 1 - source)
+        assert_same(before, look(1 - source, f"{root}/m"))
+        assert run(1 - source, f"cat {root}/sys/class/net/eth0/address") == mac
+    assert Path(kept()["writable layer"]["path"], "m/file").read_text() == "layer"
+    remove("docker", 0)
 
 
 def start_with_files(engine, options):
@@ -296,9 +346,9 @@ def root_file_system_is_kept(engine):
 
 
 if __name__ == "__main__":
-    simple = (volume_moves_and_is_kept, partial_volumes_are_refused, bind_mounts_must_be_equal, nothing_is_deleted_without_a_store)
+    simple = (volume_moves_and_is_kept, partial_volumes_are_refused, bind_mounts_arrive, nothing_is_deleted_without_a_store)
     main(
-        {scenario.__name__: scenario for scenario in simple}
+        {scenario.__name__: scenario for scenario in (*simple, data_goes_there_and_back, containerd_store)}
         | {f"{engine}_random_mounts": functools.partial(random_mounts, engine) for engine in ("docker", "podman")}
         | {f"{engine}_root_is_kept": functools.partial(root_file_system_is_kept, engine) for engine in ("lxc", "incus")}
         | {
