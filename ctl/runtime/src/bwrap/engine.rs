@@ -223,6 +223,7 @@ impl Engine for Bubblewrap {
             ))
         })?;
         Ok(Placeholder {
+            omitted_log_bytes: 0,
             id: one.id.clone(),
             pid,
             addresses: Vec::new(),
