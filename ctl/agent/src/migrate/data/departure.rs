@@ -72,7 +72,7 @@ impl DataDeparture {
         departure.guard = Some(guard.map_err(error_of(&workload.name))?);
         if !workload.items.is_empty() {
             let connection = peer::connect_for(agent, address, Purpose::Copies(migration), cancel)?;
-            let rounds = Rounds::start(connection, &workload.items, &survey.records, cancel)?;
+            let rounds = Rounds::start(connection, &workload.items, &plan.target, cancel)?;
             rounds.control.set_limit(plan.bandwidth);
             departure.rounds = Some(rounds);
         }

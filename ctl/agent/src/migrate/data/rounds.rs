@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The source's thread, which runs the rounds. It stays in the host's mount namespace.
 
+use crate::host::common::members;
 use crate::host::common::own_tree;
 use crate::migrate::causes::reason_or;
 use crate::migrate::data::error_of;
@@ -16,6 +17,7 @@ use pmig_net::cancel::Cancel;
 use pmig_net::transport::Connection;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
+use pmig_proto::Target;
 use pmig_replica::Control;
 use pmig_replica::Round;
 use pmig_replica::Sender;
@@ -54,11 +56,11 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    /// Starts the thread for the `items` of the processes in `survey`. If it fails, it trips `cancel`.
+    /// Starts the thread for the `items` of `target`. If it fails, it trips `cancel`.
     pub(super) fn start(
         connection: Box<dyn Connection>,
         items: &[DataItem],
-        survey: &[u8],
+        target: &Target,
         cancel: &Cancel,
     ) -> Result<Self, Failure> {
         let open = |item: &DataItem| source_of(item).map_err(error_of(item.path.display()));
@@ -73,7 +75,7 @@ impl Rounds {
             control: Arc::default(),
         };
         let guard = cancel.guard(connection.as_ref()).map_err(&lost)?;
-        let (control, cancel, survey) = (rounds.control.clone(), cancel.clone(), survey.to_vec());
+        let (control, cancel, target) = (rounds.control.clone(), cancel.clone(), target.clone());
         let span = tracing::Span::current();
         let work = move || {
             let _held = (span.enter(), guard);
@@ -83,7 +85,7 @@ impl Rounds {
             let served = sender
                 .as_mut()
                 .map_err(|failure| failure.clone())
-                .and_then(|sender| serve(sender, &survey, &inbox, &outbox));
+                .and_then(|sender| serve(sender, &target, &inbox, &outbox));
             if let Err(failure) = served {
                 cancel.trip(reason_or(&cancel, failure));
             }
@@ -142,11 +144,11 @@ fn source_of(item: &DataItem) -> io::Result<Source> {
 /// The answers count the bytes of all rounds.
 fn serve(
     sender: &mut Sender<'_>,
-    survey: &[u8],
+    target: &Target,
     inbox: &mpsc::Receiver<Order>,
     outbox: &mpsc::Sender<Round>,
 ) -> Result<(), Failure> {
-    let open = open_files::list(&own_tree(survey)?);
+    let open = || open_files::of_running(&members(target)?).map_err(system_error("the open files"));
     let (mut last, mut idle) = (Round::default(), Duration::MAX);
     loop {
         let order = match inbox.recv_timeout(idle) {
@@ -154,9 +156,11 @@ fn serve(
             order => order.ok(),
         };
         let round = match &order {
-            None | Some(Order::Round | Order::RoundBeforeFreeze) => sender.round(&open).map(Some),
+            None | Some(Order::Round | Order::RoundBeforeFreeze) => {
+                sender.round(&open()?).map(Some)
+            }
             Some(Order::LastRound(records)) => sender
-                .last_round(&open_files::list(&own_tree(records)?))
+                .last_round(&open_files::of_frozen(&own_tree(records)?))
                 .map(Some),
             Some(Order::Verify) => sender.verify().map(|()| None),
         };

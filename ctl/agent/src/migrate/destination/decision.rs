@@ -45,6 +45,8 @@ impl DestinationRun<'_> {
         let unbuilt = || Failure::new(FailureCode::SystemError, "no process was restored");
         let mut made = None;
         let result = self.phases.run(Phase::Rebuild, |_| {
+            // It opens the changed files, which restored leases and inotify watches would notice.
+            self.data.sync()?;
             let vessel = held.as_mut().ok_or_else(unbuilt)?;
             let entry = Entry {
                 role: Role::Destination,
@@ -66,7 +68,6 @@ impl DestinationRun<'_> {
                     .ok_or_else(unbuilt)
                     .and_then(|vessel| vessel.rebuild(postcopy))
                     .and_then(|rebuilt| {
-                        self.data.sync()?;
                         let parked = held.take().ok_or_else(unbuilt)?.commit()?;
                         self.data.keep();
                         Ok((parked, rebuilt.encode()))

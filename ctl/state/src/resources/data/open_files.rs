@@ -5,14 +5,19 @@ use crate::files::held;
 use crate::image::data::is_replicated;
 use crate::image::tree::Tree;
 use pmig_host::paths::path_of;
+use pmig_host::process_tree;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
+use pmig_sys::procfs::maps;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::HashSet;
+use std::fs;
+use std::io;
 use std::path::PathBuf;
 
-/// Returns a path in procfs for each inode that the local processes have open, or mapped for writing.
-pub fn list(tree: &Tree) -> Vec<PathBuf> {
+/// Returns a path in procfs for each inode that the frozen processes have open, or mapped for writing.
+pub fn of_frozen(tree: &Tree) -> Vec<PathBuf> {
     let (uses, places) = (tree.uses(), held::places(tree));
     let root = procfs::path::root(tree.first().map_or(0, |process| process.host_tid()));
     let (mut seen, mut paths) = (HashSet::new(), Vec::new());
@@ -35,4 +40,23 @@ pub fn list(tree: &Tree) -> Vec<PathBuf> {
         seen.insert(file.object());
     }
     paths
+}
+
+/// Returns the paths in procfs of the file descriptors and shared mappings of the running processes `pids`.
+pub fn of_running(pids: &[u32]) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for tid in pids.iter().copied().map(process_tree::first_alive) {
+        // First, since a file is mapped before it is closed.
+        for entry in fs::read_dir(procfs::path::fds(tid))
+            .unless_gone()?
+            .into_iter()
+            .flatten()
+        {
+            paths.extend(entry.unless_gone()?.map(|entry| entry.path()));
+        }
+        let text = maps::read(tid).unless_gone()?.unwrap_or_default();
+        let shared = maps::parse(&text).filter(|mapping| mapping.has_file && !mapping.is_private);
+        paths.extend(shared.map(|mapping| procfs::path::map_files(tid, mapping.range).into()));
+    }
+    Ok(paths)
 }
