@@ -13,6 +13,7 @@ use crate::systemd::image::ServiceImage;
 use crate::systemd::service::Service;
 use pmig_host::found::Found;
 use pmig_host::workload::DataItem;
+use pmig_host::workload::Workload;
 use pmig_proto::Failure;
 use std::fmt::Debug;
 use std::io;
@@ -108,6 +109,10 @@ pub struct Supervised {
 pub struct Job<'a> {
     /// Its service, if it is exactly one.
     pub service: Option<&'a ServiceImage>,
+    /// The workload that it is, if its data is replicated.
+    pub workload: Option<&'a Workload>,
+    /// The UID of its first process that is not root's.
+    pub uid: Option<u32>,
     /// Its container.
     pub container: Option<&'a ContainerImage>,
     /// The data that is replicated for it.

@@ -138,6 +138,12 @@ impl HostMachine {
             .and_then(|service| tree.place_of(service.main));
         Job {
             service: tree.service(),
+            workload: pmig_state::image::data::workload(tree),
+            uid: tree
+                .processes
+                .iter()
+                .map(|image| image.file_user().0)
+                .find(|uid| *uid != 0),
             container: tree.container.as_ref(),
             data: pmig_state::image::data::items(tree),
             root: host_pid(0).unwrap_or(0),

@@ -31,6 +31,31 @@ fn failed(error: io::Error) -> Failure {
     Failure::new(FailureCode::SystemError, error.to_string())
 }
 
+/// Returns the paths of the unit files and drop-ins among the job's data.
+fn unit_files<'a>(job: &Job<'a>) -> impl Iterator<Item = &'a PathBuf> {
+    let items = job
+        .workload
+        .into_iter()
+        .flat_map(|workload| &workload.items);
+    items
+        .map(|item| &item.path)
+        .filter(|path| path.iter().any(|part| part == "systemd"))
+}
+
+/// Returns whether the unit file of the service `name`, or its template, is among the job's data.
+fn brings_unit(job: &Job<'_>, name: &str) -> bool {
+    let template = name.split_once('@').map_or_else(
+        || name.to_owned(),
+        |(prefix, _)| format!("{prefix}@.service"),
+    );
+    unit_files(job).any(|path| path.ends_with(name) || path.ends_with(&template))
+}
+
+/// Returns whether the job must not run outside its unit, which could then be started on the same data.
+fn needs_unit(job: &Job<'_>) -> bool {
+    job.container.is_none() && job.workload.is_some_and(|workload| workload.unit.is_some())
+}
+
 impl Runtime for Systemd {
     fn survey(&self, pids: &[u32], found: &mut Supervised) -> Result<(), Failure> {
         found.services = service::among(pids).map_err(failed)?;
@@ -51,6 +76,9 @@ impl Runtime for Systemd {
             return Ok(None);
         };
         *directories = with_one_connection(|| restore::directories(&own.name)).map_err(failed)?;
+        if directories.is_none() && brings_unit(job, &own.name) {
+            *directories = restore::directories_of_unknown(&own.name).map_err(failed)?;
+        }
         Ok(directories
             .is_none()
             .then(|| Found::new(&SERVICE_MISSING, &own.name)))
@@ -79,10 +107,20 @@ impl Runtime for Systemd {
         let Some(own) = job.service else {
             return Ok(());
         };
-        match with_one_connection(|| StandbyService::start(&own.name)) {
+        let start = || {
+            if unit_files(job).next().is_some() {
+                restore::load(&own.name)?;
+            }
+            StandbyService::start_as(&own.name, job.uid)
+        };
+        match with_one_connection(start) {
             Ok(standby) => {
                 arrival.cgroup = Some(standby.cgroup().to_owned());
                 arrival.guards.push(Box::new(Some(standby)));
+            }
+            Err(error) if needs_unit(job) => {
+                let message = format!("cannot start {} on the destination: {error}", own.name);
+                return Err(Failure::new(FailureCode::RestoreFailed, message));
             }
             Err(error) => {
                 arrival.note = Some(format!("{} runs without its service: {error}", own.name))

@@ -16,6 +16,7 @@ pub mod accounting;
 pub(crate) mod adapter;
 mod dbus;
 pub mod drop_in;
+pub mod dynamic_user;
 pub mod hooks;
 pub mod image;
 pub mod login;

@@ -5,10 +5,12 @@
 //! created in its cgroup. Once they run, systemd is told which is the main process.
 
 use crate::systemd::drop_in::DropIn;
+use crate::systemd::dynamic_user::UidHint;
 use crate::systemd::hooks::has_hooks;
 use crate::systemd::hooks::hides_hooks;
 use crate::systemd::hooks::NO_HOOKS;
 use crate::systemd::manager::properties;
+use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Properties;
 use crate::systemd::service::is_managed;
@@ -77,7 +79,7 @@ pub fn directories(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
         return Ok(None);
     }
     let kinds = DIRECTORIES.map(|(kind, _)| kind).join(",");
-    let wanted = format!("LoadState,ActiveState,{kinds}");
+    let wanted = format!("LoadState,ActiveState,DynamicUser,{kinds}");
     let end = Instant::now() + SYSTEMD_TIMEOUT;
     loop {
         let found = properties(Some(name), &wanted)?;
@@ -92,6 +94,27 @@ pub fn directories(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
     }
 }
 
+/// Returns the `RuntimeDirectory=` paths of the service `name`.
+pub fn runtime_directories(name: &str) -> io::Result<Vec<PathBuf>> {
+    Ok(directories_of(&properties(Some(name), "RuntimeDirectory")?))
+}
+
+/// Returns where systemd may create directories for the service `name`, if it has yet to get that unit.
+pub(super) fn directories_of_unknown(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
+    let is_unknown =
+        is_managed() && word(&properties(Some(name), "LoadState")?, "LoadState") == "not-found";
+    Ok(is_unknown.then(|| DIRECTORIES.iter().map(|(_, root)| root.into()).collect()))
+}
+
+/// Makes systemd read the unit files that have arrived for the service `name`.
+pub(super) fn load(name: &str) -> io::Result<()> {
+    let unit = properties(Some(name), "LoadState,NeedDaemonReload")?;
+    match (word(&unit, "LoadState"), word(&unit, "NeedDaemonReload")) {
+        ("loaded", "no") => Ok(()),
+        _ => Manager::System.reload()?.wait(),
+    }
+}
+
 fn is_idle(found: &Properties) -> bool {
     let of = |name: &str| found.get(name).map(String::as_str);
     of("LoadState") == Some("loaded") && matches!(of("ActiveState"), Some("inactive" | "failed"))
@@ -101,10 +124,12 @@ fn directories_of(found: &Properties) -> Vec<PathBuf> {
     let below = |(kind, root): (&str, &'static str)| {
         let names = found.get(kind).cloned().unwrap_or_default();
         let names: Vec<String> = names.split_whitespace().map(str::to_owned).collect();
-        names.into_iter().map(move |name| {
+        let is_dynamic = word(found, "DynamicUser") == "yes";
+        names.into_iter().flat_map(move |name| {
             // An entry may also name a symlink, after a colon.
             let name = name.split(':').next().unwrap_or_default().to_owned();
-            Path::new(root).join(name)
+            let private = is_dynamic.then(|| Path::new(root).join("private").join(&name));
+            private.into_iter().chain([Path::new(root).join(name)])
         })
     };
     DIRECTORIES.into_iter().flat_map(below).collect()
@@ -192,16 +217,32 @@ pub struct StandbyService {
 impl StandbyService {
     /// Starts the service `name` with the placeholder. Fails if it is already running.
     pub fn start(name: &str) -> io::Result<Self> {
+        Self::start_as(name, None)
+    }
+
+    /// Like [`Self::start`]. A dynamic user gets `uid`.
+    pub(super) fn start_as(name: &str, uid: Option<u32>) -> io::Result<Self> {
         let _guard = lock_services();
         if directories(name)?.is_none() {
-            return Err(io::Error::other(format!("{name} is already running there")));
+            return Err(io::Error::other(format!(
+                "{name} is missing, masked or already running there"
+            )));
         }
         let start = || {
             // The placeholder's exit must not trigger the unit's hooks.
             let hooks = if has_hooks(name)? { NO_HOOKS } else { "" };
-            let _settings = DropIn::of(name).set(&[SETTINGS, hooks].concat())?;
+            let hint = UidHint::create(name, uid)?;
+            let directory = hint.as_ref().map(UidHint::setting).unwrap_or_default();
+            let _settings = DropIn::of(name).set(&[SETTINGS, &directory, hooks].concat())?;
             Manager::System.start(name)?;
-            match is_placeholder(main_process(name)?)? {
+            let main = main_process(name)?;
+            if main == 0 {
+                return Err(io::Error::other(format!(
+                    "systemd has skipped it: see `systemctl status {name}`"
+                )));
+            }
+            hint.iter().try_for_each(|hint| hint.verify(name))?;
+            match is_placeholder(main)? {
                 true => {
                     cgroup(name)?.ok_or_else(|| io::Error::other(format!("{name} has no cgroup")))
                 }
