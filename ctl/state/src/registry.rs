@@ -21,6 +21,7 @@ use crate::resources::container::resource::ContainerResource;
 use crate::resources::data::resource::DataResource;
 use crate::resources::events::resource::EventsResource;
 use crate::resources::fdtable::resource::FdtableResource;
+use crate::resources::file_rules::resource::FileRulesResource;
 use crate::resources::files::resource::FilesResource;
 use crate::resources::filesync::resource::FilesyncResource;
 use crate::resources::fown::resource::FownResource;
@@ -91,6 +92,8 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     &NetnsResource,
     // After `ghost_files`: its capture adds the files of private mounts to those that are open.
     &MountsResource,
+    // Before `filesync`, whose manifest has the runtime files and no logs.
+    &FileRulesResource,
     // After `mounts`: files in private mounts are not added again as stale copies or temporary files.
     &FilesyncResource,
     &LocksResource,
@@ -325,6 +328,7 @@ mod tests {
             (&FilesResource, &GhostFilesResource),
             (&GhostFilesResource, &MountsResource),
             (&MountsResource, &FilesyncResource),
+            (&FileRulesResource, &FilesyncResource),
             (&CgroupResource, &NamespacesResource),
             (&NamespacesResource, &NetnsResource),
             (&KernelFilesResource, &IoUringResource),

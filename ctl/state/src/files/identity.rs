@@ -2,8 +2,13 @@
 //! Checks whether a file on this host is the one that the process has open.
 
 use crate::compat::elf;
+use crate::files::digests;
+use crate::files::digests::MTIME;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::data;
 use crate::image::file::OpenFile;
+use crate::image::file_rules;
+use crate::image::file_rules::Rule;
 use crate::image::filesync::FileBuild;
 use crate::image::tree::Tree;
 use pmig_sys::file::Status;
@@ -114,6 +119,37 @@ pub(crate) fn differs(
     }
 }
 
+/// Like [`differs`], with all that `tree` says about the file.
+pub(crate) fn differs_in(
+    tree: &Tree,
+    open: &OpenFile,
+    status: &Status,
+    capture_mode: CaptureMode,
+    file: impl Fn() -> io::Result<File>,
+) -> Option<Difference> {
+    let rule = file_rules::rule(tree, open.id());
+    // Only a file on a shared file system could become equal by the freeze.
+    let capture_mode = match rule {
+        Some(Rule::DataAmongLogs) => CaptureMode::Frozen,
+        _ => capture_mode,
+    };
+    let difference = differs(open, tree.build(open.id()), status, capture_mode, &file)?;
+    let size = open.file.size.get();
+    let will_do = matches!(difference, Difference::Content(_))
+        && match rule {
+            Some(Rule::Log { .. }) => true,
+            // A mapping beyond the end of the file would raise `SIGBUS`.
+            Some(Rule::HostCache) => status.size >= size,
+            _ if status.size != size => false,
+            Some(Rule::Digest(digest)) => {
+                digests::of(status, file).is_ok_and(|here| here == *digest)
+            }
+            // An equal copy of the data may have stayed in place.
+            _ => data::is_replicated(tree, &open.path),
+        };
+    (!will_do).then_some(difference)
+}
+
 fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -130,7 +166,7 @@ fn content(open: &OpenFile, status: &Status) -> Option<Difference> {
     );
     if (seconds, nanoseconds) != (status.mtime_seconds, status.mtime_nanoseconds) {
         let text = format!(
-            "mtime {}.{:09} here, {seconds}.{nanoseconds:09} on the source",
+            "{MTIME} {}.{:09} here, {seconds}.{nanoseconds:09} on the source",
             status.mtime_seconds, status.mtime_nanoseconds
         );
         return Some(Difference::Content(text));

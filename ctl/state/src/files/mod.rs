@@ -9,6 +9,7 @@ pub mod build_ids;
 pub mod credentials;
 pub(crate) mod databases;
 pub mod deltas;
+pub mod digests;
 pub mod directories;
 pub(crate) mod held;
 pub mod identity;

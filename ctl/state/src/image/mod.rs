@@ -34,6 +34,8 @@ pub mod cgroup;
 pub mod data;
 #[path = "../resources/fdtable/image.rs"]
 pub mod fdtable;
+#[path = "../resources/file_rules/image.rs"]
+pub(crate) mod file_rules;
 #[path = "../resources/files/image.rs"]
 pub mod files;
 #[path = "../resources/filesync/image.rs"]

@@ -10,6 +10,7 @@ pub mod container;
 pub mod data;
 pub mod events;
 pub mod fdtable;
+pub mod file_rules;
 pub mod files;
 pub mod filesync;
 pub mod fown;

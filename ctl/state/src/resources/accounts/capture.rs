@@ -1,17 +1,26 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the names on the source.
 
+use crate::image::data;
 use crate::image::file::OpenFile;
+use crate::image::file_rules;
+use crate::image::file_rules::Ownership;
+use crate::image::file_rules::Rule;
 use crate::image::tree::Tree;
 use crate::resources::accounts::image::Accounts;
 use crate::resources::accounts::image::Id;
 use crate::resources::accounts::nss;
+use pmig_sys::gone::UnlessGone;
 use std::collections::BTreeSet;
+use std::collections::VecDeque;
+use std::fs;
 use std::io;
 
 /// Adds the names to a survey.
 pub fn describe(tree: &mut Tree) -> io::Result<()> {
-    let named = ids(tree).into_iter().map(|id| Ok((id, nss::name_of(id)?)));
+    let mut ids = ids(tree);
+    ids.extend(data_owners(tree)?);
+    let named = ids.into_iter().map(|id| Ok((id, nss::name_of(id)?)));
     *tree.parts.get_mut() = Accounts(named.collect::<io::Result<_>>()?);
     Ok(())
 }
@@ -26,6 +35,55 @@ pub fn inherit(tree: &mut Tree, survey: &Tree) {
 /// Returns the IDs that hosts compare, as text.
 pub(crate) fn listed(tree: &Tree) -> Vec<String> {
     ids(tree).iter().map(Id::to_string).collect()
+}
+
+/// Returns the owners of a service's data, and of the logs and runtime files that the destination may create.
+fn data_owners(tree: &Tree) -> io::Result<BTreeSet<Id>> {
+    /// How many entries of each item are inspected, breadth first.
+    const MAX_ENTRIES: usize = 2000;
+    let mut ids = BTreeSet::new();
+    if tree.container.is_some() {
+        return Ok(ids);
+    }
+    let mut add = |owner: Ownership| ids.extend([Id::User(owner.uid), Id::Group(owner.gid)]);
+    // Data in doubt never moves.
+    for item in data::items(tree).iter().filter(|item| item.doubt.is_none()) {
+        let (mut queue, mut budget) = (VecDeque::from([item.path.clone()]), MAX_ENTRIES);
+        while let Some(path) = queue.pop_front() {
+            let is_excluded = item
+                .excluded
+                .iter()
+                .any(|excluded| item.path.join(excluded) == path);
+            let Some(metadata) = fs::symlink_metadata(&path)
+                .unless_gone()?
+                .filter(|_| !is_excluded)
+            else {
+                continue;
+            };
+            add(Ownership::from(&metadata));
+            if metadata.is_dir() {
+                for entry in fs::read_dir(&path)
+                    .unless_gone()?
+                    .into_iter()
+                    .flatten()
+                    .take(budget)
+                {
+                    queue.extend(entry.unless_gone()?.map(|entry| entry.path()));
+                    budget -= 1;
+                }
+            }
+        }
+    }
+    for of in &tree.files {
+        if let Some(Rule::Log { file, .. }) = file_rules::rule(tree, of.id()) {
+            add(*file);
+        }
+    }
+    file_rules::runtime_files(tree)
+        .iter()
+        .for_each(|file| add(file.ownership));
+    ids.retain(|id| !matches!(id, Id::User(0) | Id::Group(0)));
+    Ok(ids)
 }
 
 fn ids(tree: &Tree) -> BTreeSet<Id> {

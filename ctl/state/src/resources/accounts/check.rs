@@ -28,7 +28,7 @@ fn difference(id: Id, name: Option<&str>) -> io::Result<Option<String>> {
     }
     let name = name.unwrap_or("no account");
     let text = |other| format!("{id} is {name} on the source and {other} on the destination");
-    Ok(nss::name_of(id)?.map(text))
+    Ok(nss::name_of(id)?.filter(|other| other != name).map(text))
 }
 
 #[cfg(test)]

@@ -5,13 +5,16 @@ use crate::resources::accounts::image::Id;
 use nix::errno::Errno;
 use nix::unistd::Group;
 use nix::unistd::User;
+use pmig_runtime::systemd::dynamic_user;
 use std::io;
 
 pub(super) fn name_of(id: Id) -> io::Result<Option<String>> {
-    Ok(match id {
+    let name = match id {
         Id::User(uid) => entry(User::from_uid(uid.into()))?.map(|user| user.name),
         Id::Group(gid) => entry(Group::from_gid(gid.into()))?.map(|group| group.name),
-    })
+    };
+    let (Id::User(number) | Id::Group(number)) = id;
+    name.map_or_else(|| dynamic_user::name_of(number), |name| Ok(Some(name)))
 }
 
 /// Returns the ID of `name`, of the same type as `like`.

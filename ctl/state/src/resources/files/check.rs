@@ -6,7 +6,10 @@ use crate::files::identity;
 use crate::files::identity::Difference;
 use crate::files::plan;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::data;
 use crate::image::file::OpenFile;
+use crate::image::file_rules;
+use crate::image::file_rules::Rule;
 use crate::image::homefs::is_system;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
@@ -15,6 +18,7 @@ use crate::resources::cgroup;
 use nix::sys::statfs::statfs;
 use nix::sys::statfs::TMPFS_MAGIC;
 use pmig_core::obstacle::destination;
+use pmig_host::paths::split;
 use pmig_host::report::Report;
 use pmig_host::symlinks;
 use pmig_sys::file;
@@ -37,15 +41,18 @@ pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
     let opened: HashSet<_> = surveyed().map(open_key).collect();
     let mut judged = HashSet::new();
     for of in &tree.files {
+        // Data arrives after the survey.
+        let is_data = data::is_replicated(tree, &of.path);
         // Nothing opens the closed files of a copied tree, and `filesync` has judged them.
         if tree.is_closed_in_copied_tree(of)
             || tree.homefs.serves(&of.path)
             || tree.installed.is_selected(of.id())
-            || description(of).is_some_and(|own| same.contains(&own))
+            || (is_data && capture_mode == CaptureMode::Running)
+            || (!is_data && description(of).is_some_and(|own| same.contains(&own)))
         {
             continue;
         }
-        let is_known = opened.contains(&open_key(of));
+        let is_known = !is_data && opened.contains(&open_key(of));
         let is_created = of.kind() == FileKind::Directory && plan.directories.contains(&of.path);
         if is_needed(&named, &uses, of) && !plan.judged.contains(&of.id()) && !is_created {
             // Workers open the same files. One verdict serves all that are neither mapped nor executed.
@@ -111,11 +118,17 @@ fn path(
     let Ok(path) = CString::new(of.path.clone()) else {
         return report.add(&destination::FILE_MISSING, object);
     };
+    let is_among_logs = file_rules::rule(tree, of.id()) == Some(&Rule::DataAmongLogs);
     let status = match file::status_of_path(&path, !of.has(open::NOFOLLOW)) {
         Ok(status) => status,
         Err(_) if cgroup::restore::is_in_own_cgroups(tree, &of.path) => return,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return report.add(&destination::FILE_MISSING, object);
+            if is_among_logs {
+                refuse_data_among_logs(of, report);
+            } else if !file_rules::is_log(tree, of.id()) {
+                report.add(&destination::FILE_MISSING, object);
+            }
+            return;
         }
         // A file server may trust the user of the process more than root; the vessel tries as both.
         Err(error)
@@ -134,7 +147,8 @@ fn path(
         true => CaptureMode::Frozen,
         false => capture_mode,
     };
-    match identity::differs(of, tree.build(of.id()), &status, capture_mode, look) {
+    match identity::differs_in(tree, of, &status, capture_mode, look) {
+        Some(_) if is_among_logs => return refuse_data_among_logs(of, report),
         Some(Difference::Kind(text)) => {
             return report.add(
                 &destination::FILE_KIND_DIFFERS,
@@ -151,6 +165,7 @@ fn path(
         None if of.kind() == FileKind::Regular
             && (!tree.homefs.is_back || is_system(&of.path))
             && uses.is_mapped_for_writing(of.id())
+            && !data::is_replicated(tree, &of.path)
             && is_tmpfs(&path) =>
         {
             let text = plan::UNTRACED;
@@ -175,6 +190,16 @@ fn path(
     if of.kind() == FileKind::Regular && status.inode != of.file.inode.get() && descriptors() {
         report.add(&destination::INODE_CHANGES, object);
     }
+}
+
+/// Names the directory, since the closed files in it matter too.
+fn refuse_data_among_logs(of: &OpenFile, report: &mut Report) {
+    let (directory, name) = split(&of.path).unwrap_or_default();
+    let [directory, name] = [directory, name].map(String::from_utf8_lossy);
+    report.add(
+        &destination::DATA_IN_DOUBT,
+        format!("{directory} ({name} is used as data, not as a log)"),
+    );
 }
 
 /// Returns whether the file is on tmpfs, and so cannot be shared with another host.

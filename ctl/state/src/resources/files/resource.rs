@@ -9,6 +9,7 @@ use crate::image::records::parse;
 use crate::image::records::push;
 use crate::image::references::invalid;
 use crate::image::references::MAX_PATH_LENGTH;
+use crate::resources::file_rules;
 use crate::resources::files;
 use crate::resources::files::former_names;
 use crate::resources::files::hard_links;
@@ -64,6 +65,7 @@ impl Resource for FilesResource {
             CaptureFileMetadata(|tree, _| build_ids::describe(tree)),
             CaptureFileMetadata(|tree, _| ownership::describe(tree)),
             CheckPaths(files::check::check),
+            OpenObjects(|restorer| file_rules::create::logs(restorer.tree)),
             OpenObjects(open_by_path),
             OpenObjects(former_names::reopen),
         ]

@@ -6,6 +6,9 @@ use crate::files::identity;
 use crate::files::plan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
+use crate::image::file_rules;
+use crate::image::file_rules::Rule;
+use crate::resources::file_rules::listing;
 use crate::vessels::batch::BATCH;
 use crate::vessels::opener;
 use crate::vessels::opener::access;
@@ -125,10 +128,9 @@ fn attempt<'a>(
                 opener.end(&mut list);
                 opened
             });
-        requests.extend(
-            run.iter()
-                .map(|(of, opener)| Request::add(restorer, &mut list, of, *opener, directory)),
-        );
+        for (of, opener) in run {
+            requests.push(Request::add(restorer, &mut list, of, *opener, directory)?);
+        }
         if let Some(directory) = directory {
             list.attempt("close a directory", libc::SYS_close, args![directory]);
         }
@@ -186,7 +188,7 @@ impl Request {
         of: &OpenFile,
         opener: Opener,
         directory: Option<Call>,
-    ) -> Self {
+    ) -> Result<Self, VesselError> {
         let mut calls = Vec::new();
         let mut add = |list: &mut List,
                        what: Cow<'static, str>,
@@ -229,21 +231,35 @@ impl Request {
             let what = format!("set flags of {}", of.display());
             let arguments = args![lifted, libc::F_SETFL, status_flags(of)];
             add(list, what.into(), libc::SYS_fcntl, arguments, None);
-            let position = of.file.position.get();
-            if of.kind() != FileKind::MemoryDevice && position != 0 {
+            let position = match file_rules::rule(restorer.tree, of.id()) {
+                Some(Rule::Listed) => plan::look(&of.path)
+                    .and_then(listing::end)
+                    .map_err(VesselError::agent(format!("list {}", of.display())))?,
+                Some(Rule::PartlyListed) => {
+                    return Err(VesselError::Unsupported {
+                        object: of.display(),
+                    })
+                }
+                _ => of.file.position.get(),
+            };
+            if file_rules::is_log(restorer.tree, of.id()) {
+                let what = format!("seek in {}", of.display());
+                let arguments = args![lifted, 0, libc::SEEK_END];
+                add(list, what.into(), libc::SYS_lseek, arguments, None);
+            } else if of.kind() != FileKind::MemoryDevice && position != 0 {
                 let what = format!("seek in {}", of.display());
                 let arguments = args![lifted, position, libc::SEEK_SET];
                 let expected = Some(position as i64);
                 add(list, what.into(), libc::SYS_lseek, arguments, expected);
             }
         }
-        Self {
+        Ok(Self {
             directory,
             opened,
             lifted,
             room,
             calls,
-        }
+        })
     }
 
     /// Checks that root may open the file for a user who cannot. Owner and mode must match the source's, so that the
@@ -305,9 +321,9 @@ fn difference(restorer: &FileRestorer<'_>, of: &OpenFile, status: &Status) -> Op
         Some(copy) if copy.inode == (status.device, status.inode) => None,
         Some(_) => Some("it was replaced while it was being copied".to_owned()),
         None => {
-            let build = restorer.tree.build(of.id());
             let look = || plan::look(&of.path);
-            let differs = identity::differs(of, build, status, CaptureMode::Frozen, look);
+            let differs =
+                identity::differs_in(restorer.tree, of, status, CaptureMode::Frozen, look);
             differs.map(|difference| difference.text().to_owned())
         }
     }

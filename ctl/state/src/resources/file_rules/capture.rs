@@ -1,0 +1,144 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Chooses the rules for open files.
+
+use crate::error::io;
+use crate::error::CaptureError;
+use crate::files::digests;
+use crate::files::held;
+use crate::files::held::HeldFile;
+use crate::files::manifest::is_elsewhere;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::data;
+use crate::image::file::OpenFile;
+use crate::image::file_rules::FileRules;
+use crate::image::file_rules::Ownership;
+use crate::image::file_rules::Rule;
+use crate::image::tree::Tree;
+use crate::image::tree::Uses;
+use crate::resources::file_rules::listing;
+use pmig_host::paths::ancestor_directories;
+use pmig_host::paths::is_below;
+use pmig_host::paths::path_of;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use pmig_wire::mount::MountSource;
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::collections::HashSet;
+use std::fs;
+use std::io;
+use std::io::Read;
+use std::path::PathBuf;
+
+/// `LogsDirectory=` is below it too.
+const LOGS: &str = "/var/log";
+/// Their daemons rewrite these at any time, so clients check the header at each lookup.
+const HOST_CACHES: [&str; 3] = ["/var/lib/sss/mc", "/var/cache/nscd", "/var/db/nscd"];
+/// How many bytes tell text from binary data.
+const SAMPLE: u64 = 512;
+
+pub(super) fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> {
+    let rules = rules(tree, mode)?;
+    tree.parts.get_mut::<FileRules>().by_file = rules;
+    Ok(())
+}
+
+fn rules(tree: &Tree, mode: CaptureMode) -> Result<BTreeMap<u32, Rule>, CaptureError> {
+    let (uses, places) = (
+        LazyCell::new(|| tree.uses()),
+        LazyCell::new(|| held::places(tree)),
+    );
+    let written = LazyCell::new(|| {
+        let writable = tree.files.iter().filter(|of| of.is_writable());
+        writable.map(OpenFile::object).collect::<HashSet<_>>()
+    });
+    let choose = |of: &OpenFile| -> io::Result<Option<Rule>> {
+        let hold = || held::hold(tree, &uses, &places, of);
+        if data::is_replicated(tree, &of.path) {
+            let position = of.file.position.get();
+            let is_listed =
+                of.kind() == FileKind::Directory && position != 0 && !of.has(open::UNLINKED);
+            if !is_listed || mode == CaptureMode::Running {
+                return Ok(None);
+            }
+            return Ok(Some(match listing::is_end(hold()?.read()?, position)? {
+                true => Rule::Listed,
+                false => Rule::PartlyListed,
+            }));
+        }
+        // Opening the file would break its write lease.
+        if !of.can_be_offered() || of.has(open::WRITE_LEASE) || tree.copied.is_checkpoint {
+            return Ok(None);
+        }
+        if let Some(path) = data::workload(tree).and_then(|_| host_path(tree, &of.path)) {
+            if path.starts_with(LOGS) {
+                // By path, since many services open their log for each line.
+                return log_rule(&uses, of, &HeldFile::at(path_of(&of.path))?);
+            }
+            if !of.is_writable() && HOST_CACHES.iter().any(|cache| path.starts_with(cache)) {
+                return Ok(Some(Rule::HostCache));
+            }
+        }
+        if !digests::may_be_known(of) || written.contains(&of.object()) {
+            return Ok(None);
+        }
+        Ok(digests::known(&hold()?.status()?).map(Rule::Digest))
+    };
+    let mut rules = BTreeMap::new();
+    for of in &tree.files {
+        let rule = held::unless_closed(choose(of), mode);
+        let rule = rule.map_err(|error| io(format!("inspect {}", of.display()))(error))?;
+        rules.extend(rule.flatten().map(|rule| (of.id(), rule)));
+    }
+    Ok(rules)
+}
+
+/// Returns where the host has what the processes see at `path`.
+fn host_path(tree: &Tree, path: &[u8]) -> Option<PathBuf> {
+    if tree.is_hosts(path) {
+        return Some(path_of(path).to_owned());
+    }
+    let around = tree
+        .mounts
+        .iter()
+        .filter(|mount| is_below(path, &mount.path));
+    let mount = around.max_by_key(|mount| mount.path.len())?;
+    let rest = path_of(path).strip_prefix(path_of(&mount.path)).ok()?;
+    (mount.source == MountSource::Bind).then(|| path_of(&mount.from).join(rest))
+}
+
+fn log_rule(uses: &Uses<'_>, of: &OpenFile, file: &HeldFile) -> io::Result<Option<Rule>> {
+    if is_elsewhere(&file.path()) {
+        return Ok(None);
+    }
+    let is_log = match (of.has(open::APPEND), of.has(open::READ)) {
+        _ if of.has(open::FOLLOWS) => true,
+        _ if !of.is_writable() || !uses.vmas(of.id()).is_empty() => false,
+        (true, false) => true,
+        (true, true) => is_text(file)?,
+        // A user of pwrite(2) has offsets of its own, and leaves the position at 0.
+        (false, false) => {
+            (of.file.position.get() != 0 || of.file.size.get() == 0) && is_text(file)?
+        }
+        (false, true) => false,
+    };
+    if !is_log {
+        return Ok(Some(Rule::DataAmongLogs));
+    }
+    let ownership = |path: &[u8]| fs::metadata(path_of(path)).map(|found| Ownership::from(&found));
+    let directories = ancestor_directories(&of.path).into_iter().map(ownership);
+    Ok(Some(Rule::Log {
+        file: ownership(&of.path)?,
+        directories: directories.collect::<io::Result<_>>()?,
+    }))
+}
+
+fn is_text(file: &HeldFile) -> io::Result<bool> {
+    let mut head = Vec::new();
+    file.read()?.take(SAMPLE).read_to_end(&mut head)?;
+    // logrotate's `copytruncate` leaves a hole at the start.
+    Ok(head
+        .iter()
+        .skip_while(|byte| **byte == 0)
+        .all(|byte| *byte != 0))
+}

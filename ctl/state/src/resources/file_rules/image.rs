@@ -1,0 +1,110 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The image of file rules. These types cross the wire as JSON.
+
+use crate::image::tree::Tree;
+use serde::Deserialize;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+
+/// The owner and permissions with which a missing file is created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Ownership {
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+    pub(crate) mode: u32,
+}
+
+impl From<&Metadata> for Ownership {
+    fn from(metadata: &Metadata) -> Self {
+        Self {
+            uid: metadata.uid(),
+            gid: metadata.gid(),
+            mode: metadata.mode() & !libc::S_IFMT,
+        }
+    }
+}
+
+/// How the destination treats an open file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Rule {
+    /// The process appends to the destination's file.
+    Log {
+        file: Ownership,
+        /// Those of its ancestors, from the root down.
+        directories: Vec<Ownership>,
+    },
+    /// A file among the logs whose contents matter to the process, such as MySQL's binlog.
+    DataAmongLogs,
+    /// A name service cache. The process gets the destination's.
+    HostCache,
+    /// Any file with this BLAKE3 digest will do.
+    Digest([u8; 32]),
+    /// A replicated directory that has been read to its end, which has another offset in the replica.
+    Listed,
+    /// A replicated directory that has been read in part. The replica has its entries in another order.
+    PartlyListed,
+}
+
+/// Something in `/run` that belongs to a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RuntimeFile {
+    pub(crate) path: Vec<u8>,
+    pub(crate) ownership: Ownership,
+    pub(crate) kind: RuntimeKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum RuntimeKind {
+    Directory(Claim),
+    Symlink(Vec<u8>),
+    /// The PID of a process in the tree, and the text after it.
+    PidFile(u32, String),
+    /// A regular file, which is in the file manifest.
+    Offered,
+}
+
+/// How much of a directory belongs to a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Claim {
+    /// Only single entries.
+    Entries,
+    /// Its account owns it, but may run other services too.
+    Account,
+    /// All: it is in a `RuntimeDirectory=`.
+    Unit,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct FileRules {
+    pub(crate) by_file: BTreeMap<u32, Rule>,
+    /// Parents come first.
+    pub(crate) runtime: Vec<RuntimeFile>,
+}
+
+/// Returns the rule for open file `id`.
+pub(crate) fn rule(tree: &Tree, id: u32) -> Option<&Rule> {
+    tree.parts.get::<FileRules>()?.by_file.get(&id)
+}
+
+pub(crate) fn is_log(tree: &Tree, id: u32) -> bool {
+    matches!(rule(tree, id), Some(Rule::Log { .. }))
+}
+
+/// Returns whether open file `id` is never copied.
+pub(crate) fn stays(tree: &Tree, id: u32) -> bool {
+    matches!(
+        rule(tree, id),
+        Some(Rule::Log { .. } | Rule::DataAmongLogs | Rule::HostCache)
+    )
+}
+
+pub(crate) fn runtime_files(tree: &Tree) -> &[RuntimeFile] {
+    tree.parts
+        .get::<FileRules>()
+        .map_or(&[], |rules| &rules.runtime)
+}

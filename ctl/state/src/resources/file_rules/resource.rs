@@ -1,0 +1,122 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for file rules.
+
+use crate::engine::prelude::*;
+use crate::engine::resource::Leftover;
+use crate::error::io;
+use crate::image::data;
+use crate::image::file_rules::rule;
+use crate::image::file_rules::FileRules;
+use crate::image::file_rules::Rule;
+use crate::image::records::charge;
+use crate::image::records::parse;
+use crate::image::references::invalid;
+use crate::resources::file_rules::capture;
+use crate::resources::file_rules::create;
+use crate::resources::file_rules::runtime_files;
+use pmig_core::obstacle::source::DATA_IMMOVABLE;
+use pmig_host::paths::is_below;
+use pmig_host::paths::is_plain;
+use pmig_wire::filesync::FileRule;
+
+const MAX_BYTES: usize = 64 << 20;
+/// The file ID in the record of a runtime file.
+const NOT_OPEN: u32 = 0;
+
+pub(crate) struct FileRulesResource;
+
+impl Resource for FileRulesResource {
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::FileRule],
+            decode,
+            encode,
+            validate,
+            ..Codec::NONE
+        }
+    }
+
+    /// All but digests are valid only with a workload, which needs root.
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {}
+
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureFileList(|tree, capture| {
+                runtime_files::describe(tree, capture.mode)
+                    .map_err(io("list the service's files in /run"))
+            }),
+            CaptureFileMetadata(|tree, capture| capture::describe(tree, capture.mode)),
+            AdmitTree(refuse_partly_listed),
+            RestoreInstalled(|tree, restore| {
+                create::runtime_files(tree, |index| restore.pid(index))
+            }),
+        ]
+    }
+
+    fn leftovers(&self, tree: &Tree) -> Option<Box<dyn Leftover>> {
+        Some(Box::new(runtime_files::PidFiles::of(tree)?))
+    }
+}
+
+fn refuse_partly_listed(tree: &Tree, _: CaptureMode, found: &mut Vec<Found>) {
+    for of in &tree.files {
+        if rule(tree, of.id()) == Some(&Rule::PartlyListed) {
+            let object = format!(
+                "{} (a process is in the middle of listing it)",
+                of.display()
+            );
+            found.push(Found::new(&DATA_IMMOVABLE, object));
+        }
+    }
+}
+
+fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    charge(counts.of(Kind::FileRule), MAX_BYTES, record)?;
+    let (header, json) = parse::<FileRule>(record)?;
+    let (id, rules) = (header.file.get(), tree.parts.get_mut::<FileRules>());
+    let added = match id {
+        NOT_OPEN => serde_json::from_slice(json).map(|file| rules.runtime.push(file)),
+        _ => serde_json::from_slice(json).map(|rule| drop(rules.by_file.insert(id, rule))),
+    };
+    added.or_else(|_| invalid(Kind::FileRule, id.into(), "it is malformed"))
+}
+
+fn encode(tree: &Tree, out: &mut Buffer) {
+    let Some(rules) = tree.parts.get::<FileRules>() else {
+        return;
+    };
+    let open = rules
+        .by_file
+        .iter()
+        .map(|(id, rule)| (*id, serde_json::to_vec(rule)));
+    let closed = rules
+        .runtime
+        .iter()
+        .map(|file| (NOT_OPEN, serde_json::to_vec(file)));
+    for (id, json) in open.chain(closed) {
+        out.record(&FileRule { file: id.into() }, &json.unwrap_or_default());
+    }
+}
+
+fn validate(tree: &Tree) -> Result<(), ImageError> {
+    let Some(rules) = tree.parts.get::<FileRules>() else {
+        return Ok(());
+    };
+    let is_workload = data::workload(tree).is_some();
+    for (id, rule) in &rules.by_file {
+        let fits = tree.file(*id).is_some_and(|of| match rule {
+            Rule::Digest(_) => of.can_be_offered() && !of.is_writable(),
+            Rule::Listed | Rule::PartlyListed => is_workload && of.kind() == FileKind::Directory,
+            _ => is_workload && of.can_be_offered(),
+        });
+        if !fits {
+            return invalid(Kind::FileRule, (*id).into(), "it does not fit its file");
+        }
+    }
+    for file in &rules.runtime {
+        if !(is_workload && is_plain(&file.path) && is_below(&file.path, b"/run")) {
+            return invalid(Kind::FileRule, 0, "it is no runtime file of a service");
+        }
+    }
+    Ok(())
+}

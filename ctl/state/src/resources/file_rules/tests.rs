@@ -1,0 +1,229 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Each test describes files of its own process, and then changes them to what a destination would have.
+
+use super::*;
+use crate::files::digests;
+use crate::files::manifest;
+use crate::image::capture_mode::CaptureMode;
+use crate::image::capture_mode::CaptureMode::Frozen;
+use crate::image::capture_mode::CaptureMode::Running;
+use crate::image::data;
+use crate::image::file_rules::rule;
+use crate::image::file_rules::Rule;
+use crate::image::mounts::MountPoint;
+use crate::image::tree::Tree;
+use crate::restorer;
+use crate::restorer::testing;
+use crate::vessels::spawn_options::SpawnOptions;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Workload;
+use pmig_proto::CopyMode;
+use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
+use pmig_wire::mount::MountSource;
+use std::fs;
+use std::fs::File;
+use std::io::Write;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::chown;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+type TestResult<T = ()> = Result<T, Box<dyn std::error::Error>>;
+
+fn workload(pid: u32, data: &[&Path]) -> Tree {
+    let item = |path: &&Path| DataItem {
+        path: path.into(),
+        seen_at: vec![path.into()],
+        ..DataItem::default()
+    };
+    let mut tree = testing::image(pid);
+    let items = data.iter().map(item).collect();
+    data::set_workload(
+        &mut tree,
+        Some(Workload {
+            items,
+            ..Workload::default()
+        }),
+    );
+    tree
+}
+
+fn hold(tree: &mut Tree, kind: FileKind, path: &Path, flags: u32) -> TestResult<File> {
+    let file = File::open(path)?;
+    let id = testing::add_file(tree, kind, path, flags);
+    testing::add_descriptor(tree, file.as_raw_fd() as u32, id, 0);
+    Ok(file)
+}
+
+fn refusals(tree: &Tree, mode: CaptureMode, survey: Option<&Tree>) -> Vec<String> {
+    let found = survey.map_or_else(
+        || restorer::check(tree, mode, 0),
+        |survey| restorer::check_again(tree, survey, 0),
+    );
+    let codes = found.into_iter().map(|finding| finding.code.to_string());
+    codes
+        .filter(|code| code.starts_with("file-") || code.starts_with("data-"))
+        .collect()
+}
+
+/// Describes a workload that has written `text` to `path`, and sees the host's logs at `logs`.
+fn logger(logs: &Path, path: &Path, text: &str, flags: u32) -> TestResult<Tree> {
+    fs::write(path, text)?;
+    let mut tree = workload(testing::free_pid(1), &[]);
+    let id = testing::add_file(&mut tree, FileKind::Regular, path, open::WRITE | flags);
+    testing::add_descriptor(&mut tree, 3, id, 0);
+    tree.files[0].file.position.set(text.len() as u64);
+    tree.mounts.push(MountPoint {
+        source: MountSource::Bind,
+        flags: 0,
+        path: logs.as_os_str().as_bytes().to_vec(),
+        from: b"/var/log".to_vec(),
+    });
+    capture::describe(&mut tree, Frozen)?;
+    tree.mounts.clear();
+    manifest::describe(&mut tree, CopyMode::Replace, Running)?;
+    assert!(tree.contents.is_empty());
+    Ok(Tree::from_records(&tree.to_records())?)
+}
+
+fn restore_and_log(tree: &Tree) -> TestResult {
+    assert_eq!(refusals(tree, Frozen, None), [""; 0]);
+    let mut vessel = testing::vessel(tree, &SpawnOptions::default());
+    vessel.build(tree)?;
+    vessel.copy(3).write_all(b"moved\n")?;
+    vessel.kill();
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_service_appends_to_the_log_of_the_destination() -> TestResult {
+    let logs = testing::directory();
+    let path = logs.path().join("log");
+    for flags in [0, open::APPEND, open::APPEND | open::READ] {
+        let tree = logger(logs.path(), &path, "source\n", flags)?;
+        fs::write(&path, "destination\n")?;
+        restore_and_log(&tree)?;
+        assert_eq!(fs::read_to_string(&path)?, "destination\nmoved\n");
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_missing_log_is_created_as_on_the_source() -> TestResult {
+    let logs = testing::directory();
+    let (directory, path) = (logs.path().join("web"), logs.path().join("web/log"));
+    fs::create_dir(&directory)?;
+    fs::write(&path, "")?;
+    let modes = [(&directory, 0o2750), (&path, 0o640)];
+    for (path, mode) in modes {
+        chown(path, Some(33), Some(4))?;
+        fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
+    }
+    let tree = logger(logs.path(), &path, "source\n", 0)?;
+    fs::remove_dir_all(&directory)?;
+    restore_and_log(&tree)?;
+    assert_eq!(fs::read_to_string(&path)?, "moved\n");
+    for (path, mode) in modes {
+        let found = fs::metadata(path)?;
+        assert_eq!(
+            (found.uid(), found.gid(), found.mode() & 0o7777),
+            (33, 4, mode)
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn a_binlog_and_its_index_are_no_logs() -> TestResult {
+    let logs = testing::directory();
+    let path = logs.path().join("mysql-bin");
+    for (text, flags) in [("bin\x0f\x01\0\0\0", 0), ("mysql-bin.000001\n", open::READ)] {
+        let tree = logger(logs.path(), &path, text, flags)?;
+        fs::write(&path, "other")?;
+        assert_eq!(refusals(&tree, Running, None), ["data-in-doubt"]);
+    }
+    Ok(())
+}
+
+#[test]
+fn data_is_checked_after_the_freeze_by_its_size() -> TestResult {
+    let data = testing::directory();
+    let path = data.path().join("table");
+    fs::write(&path, "rows")?;
+    let mut tree = workload(std::process::id(), &[data.path()]);
+    hold(&mut tree, FileKind::Regular, &path, open::READ)?.set_modified(UNIX_EPOCH)?;
+    assert_eq!(refusals(&tree, Frozen, Some(&tree)), [""; 0]);
+    fs::write(&path, "row")?;
+    assert_eq!(refusals(&tree, Running, None), [""; 0]);
+    assert_eq!(refusals(&tree, Frozen, Some(&tree)), ["file-differs"]);
+    Ok(())
+}
+
+#[test]
+fn content_decides_about_a_file_with_another_mtime() -> TestResult {
+    let directory = tempfile::tempdir_in("/var/tmp")?;
+    let path = directory.path().join("input");
+    fs::write(&path, "same")?;
+    let mut tree = testing::image(std::process::id());
+    let _file = hold(&mut tree, FileKind::Regular, &path, open::READ)?;
+    tree.files[0].file.mtime_seconds.set(1);
+    capture::describe(&mut tree, Running)?;
+    assert_eq!(refusals(&tree, Running, None), ["file-differs"]);
+    digests::read(&tree, &[&*tree.files[0].display()].into());
+    capture::describe(&mut tree, Frozen)?;
+    assert_eq!(refusals(&tree, Frozen, None), [""; 0]);
+    fs::write(&path, "else")?;
+    let mut changed = tree.clone();
+    capture::describe(&mut changed, Frozen)?;
+    assert_eq!(rule(&changed, 1), None);
+    assert_eq!(refusals(&tree, Frozen, None), ["file-differs"]);
+    Ok(())
+}
+
+#[test]
+fn a_listing_is_known_to_be_complete_or_not() -> TestResult {
+    let data = testing::directory();
+    fs::write(data.path().join("entry"), "")?;
+    let mut tree = workload(std::process::id(), &[data.path()]);
+    let file = hold(&mut tree, FileKind::Directory, data.path(), open::READ)?;
+    for (position, expected) in [
+        (listing::end(file.try_clone()?)?, Rule::Listed),
+        (1, Rule::PartlyListed),
+    ] {
+        tree.files[0].file.position.set(position);
+        capture::describe(&mut tree, Frozen)?;
+        assert_eq!(rule(&tree, 1), Some(&expected));
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn runtime_files_arrive_with_the_new_pid_and_without_those_of_others() -> TestResult {
+    let (run, pid) = (testing::directory(), std::process::id());
+    let at = |name: &str| run.path().join(name);
+    fs::create_dir_all(at("unit/empty"))?;
+    fs::create_dir(at("shared"))?;
+    fs::write(at("unit/state"), "state")?;
+    fs::write(at("shared/own.lock"), format!("{pid}\n5432\n"))?;
+    fs::write(at("shared/other.pid"), format!("{}\n", pid + 1))?;
+    let mut tree = workload(pid, &[]);
+    for mode in [Running, Frozen] {
+        tree.files.clear();
+        runtime_files::describe_below(&mut tree, run.path(), &[at("unit")], mode)?;
+        let offered: Vec<_> = tree.files.iter().map(|of| of.display()).collect();
+        assert_eq!(offered, [at("unit/state").display().to_string()]);
+    }
+    fs::remove_dir_all(at("unit"))?;
+    fs::remove_dir_all(at("shared"))?;
+    create::runtime_files(&tree, |_| Some(77))?;
+    assert_eq!(fs::read_to_string(at("shared/own.lock"))?, "77\n5432\n");
+    assert!(at("unit/empty").is_dir() && !at("shared/other.pid").exists());
+    Ok(())
+}
