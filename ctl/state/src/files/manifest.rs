@@ -9,6 +9,7 @@ use crate::files::held::HeldFile;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::data::is_replicated;
 use crate::image::file::OpenFile;
+use crate::image::file_rules;
 use crate::image::filesync::AncestorDirectory;
 use crate::image::tree::Tree;
 use nix::sys::statfs;
@@ -155,6 +156,7 @@ fn candidates(tree: &Tree) -> Vec<(&OpenFile, String, bool)> {
             && !deleted.contains(&of.object())
             && !tree.installed.is_deleted(of.id())
             && !of.has(open::WRITE_LEASE)
+            && !file_rules::stays(tree, of.id())
             && (executables.contains(&of.id()) || uses.any(of.id()) || of.has(open::FOLLOWS))
     };
     let mut first: HashMap<_, &OpenFile> = HashMap::new();

@@ -105,7 +105,7 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
     let is_left = || tree.remnants.iter().any(is_it);
     let yields = || offer.contents.flags.get() & CONTENTS_YIELDS != 0 && !is_left();
     // Writable files are compared too: one that differs at this point is copied.
-    match identity::differs(of, tree.build(of.id()), &status, CaptureMode::Frozen, open) {
+    match identity::differs_in(tree, of, &status, CaptureMode::Frozen, open) {
         None if offer.contents.flags.get() & CONTENTS_UNTRACED != 0 => match yields() {
             true => refused(&destination::FILE_DIFFERS, UNTRACED),
             false => Verdict::Replaces(status, UNTRACED.to_owned()),

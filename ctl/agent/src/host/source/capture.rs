@@ -32,6 +32,7 @@ use pmig_state::memory::precopy::rounds;
 use pmig_state::memory::precopy::rounds::CleanPages;
 use pmig_state::page_scan;
 use pmig_state::resources::accounts;
+use pmig_state::resources::file_rules::runtime_files;
 use pmig_state::resources::files;
 use pmig_state::resources::ghost_files;
 use pmig_state::resources::ghost_files::capture::Content;
@@ -75,6 +76,7 @@ impl Selection for Surveyed<'_> {
         pipe::capture::contents(tree).map_err(&failed)?;
         tree.copied.roots = self.survey.copied.roots.clone();
         accounts::capture::inherit(tree, self.survey);
+        runtime_files::inherit(tree, self.survey);
         tree.copied.is_checkpoint = self.is_checkpoint;
         tree.homefs.image = self.survey.homefs.image.clone();
         vdso::capture::describe(tree, self.redirects_vdso || self.is_checkpoint).map_err(&failed)
