@@ -12,6 +12,7 @@ use crate::host::machine::HostMachine;
 use crate::survey::Survey;
 use crate::ties;
 use pmig_host::found::Found;
+use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
 use pmig_host::process::cgroup_directory;
 use pmig_proto::Failure;
@@ -22,6 +23,7 @@ use pmig_runtime::runtime::RUNTIMES;
 use pmig_state::compat::limits;
 use pmig_state::compat::limits::HostLimits;
 use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::data;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::accounts;
 use pmig_state::resources::container;
@@ -69,9 +71,10 @@ impl HostMachine {
             return Ok(reports(&all));
         }
         all.extend(memory_limits::check(self, &tree, survey)?);
-        if let Some(directories) = directories {
-            drop_future_mounts(&mut tree, &directories);
-        }
+        let directories = directories.or_else(|| data::workload(&tree).map(|_| Vec::new()));
+        let future = directories.map_or_else(Vec::new, |directories| {
+            drop_future_mounts(&mut tree, directories)
+        });
         let _yielded = self.yield_to_homecoming(&tree, &Order::Yield)?;
         all.extend(self.decide_homefs(&mut tree, false)?);
         self.return_listeners(&mut tree)?;
@@ -87,6 +90,17 @@ impl HostMachine {
             findings = restorer::check(&tree, CaptureMode::Running, survey.memory_bytes);
             // This host's own files do not matter there. The restore checks the home node's.
             findings.retain(|one| !tree.homefs.serves(one.object.as_bytes()));
+            // Nor do they where the workload will see others.
+            findings.retain(|finding| {
+                let path = finding
+                    .object
+                    .split(" (")
+                    .next()
+                    .unwrap_or_default()
+                    .as_bytes();
+                !data::is_replicated(&tree, path)
+                    && !future.iter().any(|point| is_below(path, point))
+            });
         }
         all.extend(findings.into_iter().map(found));
         Ok(reports(&all))
@@ -128,19 +142,30 @@ impl HostMachine {
     }
 }
 
-/// Drops bind mounts of `directories`, which systemd has yet to create for the tree's service, so that they are not
-/// reported missing.
-fn drop_future_mounts(tree: &mut Tree, directories: &[PathBuf]) {
+/// Drops the mounts of data that has yet to arrive, and of `directories`, which systemd has yet to create for the tree's
+/// service, so that they are not reported missing. Returns their mount points.
+fn drop_future_mounts(tree: &mut Tree, mut directories: Vec<PathBuf>) -> Vec<Vec<u8>> {
+    directories.extend(data::items(tree).iter().map(|item| item.path.clone()));
     let name = tree
         .service()
-        .map(|one| one.name.clone())
+        .map(|service| service.name.clone())
         .unwrap_or_default();
-    tree.mounts.retain(|one| {
-        let path = path_of(&one.from);
+    let is_future = |path: &[u8]| {
+        let path = path_of(path);
         // Likewise the files of its cgroup that systemd mounts for it (`memory.pressure`).
-        let is_group = || path.iter().any(|part| part == name.as_str());
-        let will_be_there = directories.iter().any(|made| path.starts_with(made))
-            || path.starts_with("/sys/fs/cgroup") && is_group();
-        one.source != MountSource::Bind || !will_be_there || path.exists()
+        let is_of_cgroup =
+            path.starts_with("/sys/fs/cgroup") && path.iter().any(|part| part == name.as_str());
+        let is_created =
+            |directory: &PathBuf| path.starts_with(directory) || directory.starts_with(path);
+        (is_of_cgroup || directories.iter().any(is_created)) && !path.exists()
+    };
+    let mut dropped: Vec<Vec<u8>> = Vec::new();
+    tree.mounts.retain(|mount| {
+        let waits = (mount.source == MountSource::Bind && is_future(&mount.from))
+            || is_future(&mount.path)
+            || dropped.iter().any(|point| is_below(&mount.path, point));
+        dropped.extend(waits.then(|| mount.path.clone()));
+        !waits
     });
+    dropped
 }
