@@ -30,6 +30,7 @@ use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_runtime::systemd::obstacles;
 use pmig_state::earlier_peer;
+use pmig_state::files::digests;
 use std::net::IpAddr;
 use std::net::TcpStream;
 use std::thread;
@@ -163,6 +164,7 @@ impl SourceRun<'_> {
                     return Err(refusal(all));
                 }
                 retries.back_off();
+                digests::read_refused(&survey.records, &all);
                 let next = survey_target(agent, plan)?;
                 // The processes have not changed, so the answer would not either.
                 if next.records == survey.records {
