@@ -1,11 +1,38 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the data of a service or container.
+//!
+//! Facts are gathered first: processes, mounts and the unit's properties. The rules are functions of those and of a root
+//! directory. They make claims on paths, which are then merged into items, measured, and checked for doubt.
 #![forbid(unsafe_code)]
 
+mod claim;
+mod declarations;
+mod doubt;
+mod dpkg;
+mod host;
+mod items;
+mod layout;
+mod mentions;
+mod mounts;
+mod processes;
+mod service;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod workloads;
+
+use crate::dpkg::Status;
+use crate::host::Host;
+use crate::mounts::Mounts;
+use crate::processes::Processes;
+use nix::unistd::geteuid;
 use pmig_host::found::Found;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
+use pmig_runtime::systemd::manager;
+use pmig_sys::setns;
 use std::io;
+use std::path::Path;
 use std::path::PathBuf;
 
 /// What the administrator adds and takes away.
@@ -27,21 +54,42 @@ pub struct Discovery {
 }
 
 /// Finds the data of the service `unit`, whose running processes are `pids`.
-pub fn of_service(_unit: &str, _pids: &[u32], _overrides: &Overrides) -> io::Result<Discovery> {
-    Err(io::ErrorKind::Unsupported.into())
+pub fn of_service(unit: &str, pids: &[u32], overrides: &Overrides) -> io::Result<Discovery> {
+    on_host(|host| {
+        let processes = Processes::gather(pids, Some(unit), &host.mounts)?;
+        let query = |unit: &str| manager::properties(Some(unit), service::PROPERTIES);
+        manager::with_one_connection(|| {
+            workloads::service(host, &processes, unit, query, overrides)
+        })
+    })
 }
 
 /// Completes the `candidates` of the container `name`, which have a path, a treatment and a reason.
 pub fn of_container(
-    _name: &str,
-    _pids: &[u32],
-    _candidates: Vec<DataItem>,
-    _overrides: &Overrides,
+    name: &str,
+    pids: &[u32],
+    candidates: Vec<DataItem>,
+    overrides: &Overrides,
 ) -> io::Result<Discovery> {
-    Err(io::ErrorKind::Unsupported.into())
+    on_host(|host| {
+        let processes = Processes::gather(pids, None, &host.mounts)?;
+        workloads::container(host, &processes, name, candidates, overrides)
+    })
 }
 
-/// Returns those of `packages` that are not installed.
-pub fn missing_packages(_packages: &[String]) -> io::Result<Vec<String>> {
-    Err(io::ErrorKind::Unsupported.into())
+/// Returns those of `packages` that are not installed; none on a host without dpkg, whose packages have other names.
+pub fn missing_packages(packages: &[String]) -> io::Result<Vec<String>> {
+    if packages.is_empty() {
+        return Ok(Vec::new());
+    }
+    on_host(|host| Ok(Status::load(host)?.missing(packages)))
+}
+
+/// Runs `work` in the host's namespaces, whichever the caller has entered.
+fn on_host<T: Send>(work: impl FnOnce(&Host) -> io::Result<T> + Send) -> io::Result<T> {
+    let run = || work(&Host::new(Path::new("/"), Mounts::of("thread-self")?)?);
+    match geteuid().is_root() {
+        true => setns::outside(run),
+        false => run(),
+    }
 }

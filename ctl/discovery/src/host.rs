@@ -1,0 +1,163 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Reads a host's files below a root directory. Only a missing file is an empty answer.
+
+use crate::mounts::Mounts;
+use nix::errno::Errno;
+use pmig_host::file_systems::is_shared;
+use std::fs;
+use std::fs::Metadata;
+use std::io;
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::Component;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// The UIDs of people, by the defaults of login.defs(5).
+pub(crate) const LOGIN_UIDS: Range<u32> = 1000..60000;
+const MAX_SYMLINKS: usize = 40;
+/// File systems that hold no data of this host. Knowing their names saves a call that a dead server would block.
+#[rustfmt::skip]
+const NOT_LOCAL: &[&str] = &[
+    "9p", "autofs", "bpf", "ceph", "cgroup", "cgroup2", "cifs", "devpts", "devtmpfs", "hugetlbfs", "mqueue", "nfs",
+    "nfs4", "nsfs", "proc", "rpc_pipefs", "smb3", "sysfs",
+];
+
+pub(crate) struct Account {
+    pub(crate) name: String,
+    pub(crate) uid: u32,
+    pub(crate) home: PathBuf,
+}
+
+/// An existing path without symlinks.
+pub(crate) struct Resolved {
+    pub(crate) path: PathBuf,
+    pub(crate) metadata: Metadata,
+    /// The symlinks that led to it.
+    pub(crate) links: Vec<PathBuf>,
+}
+
+pub(crate) struct Host {
+    root: PathBuf,
+    pub(crate) mounts: Mounts,
+    pub(crate) accounts: Vec<Account>,
+}
+
+/// Returns `None` if `path` does not exist, and names it in any other error.
+pub(crate) fn existing<T>(result: io::Result<T>, path: &Path) -> io::Result<Option<T>> {
+    result.map(Some).or_else(|error| match error.kind() {
+        ErrorKind::NotFound | ErrorKind::NotADirectory => Ok(None),
+        kind => Err(io::Error::new(kind, format!("{}: {error}", path.display()))),
+    })
+}
+
+impl Host {
+    pub(crate) fn new(root: &Path, mounts: Mounts) -> io::Result<Self> {
+        let mut host = Self {
+            root: root.into(),
+            mounts,
+            accounts: Vec::new(),
+        };
+        let account = |line: &str| {
+            let mut fields = line.split(':');
+            Some(Account {
+                name: fields.next()?.into(),
+                uid: fields.nth(1)?.parse().ok()?,
+                home: fields.nth(2)?.into(),
+            })
+        };
+        host.accounts = host
+            .text(Path::new("/etc/passwd"))?
+            .lines()
+            .filter_map(account)
+            .collect();
+        Ok(host)
+    }
+
+    /// Returns the path by which this process reaches `path`.
+    pub(crate) fn reach(&self, path: &Path) -> PathBuf {
+        self.root.join(path.strip_prefix("/").unwrap_or(path))
+    }
+
+    pub(crate) fn lstat(&self, path: &Path) -> io::Result<Option<Metadata>> {
+        match fs::symlink_metadata(self.reach(path)) {
+            // Text from a configuration file need not be a path at all.
+            Err(error) if error.raw_os_error() == Some(Errno::ENAMETOOLONG as i32) => Ok(None),
+            result => existing(result, path),
+        }
+    }
+
+    pub(crate) fn text(&self, path: &Path) -> io::Result<String> {
+        let bytes = existing(fs::read(self.reach(path)), path)?.unwrap_or_default();
+        Ok(String::from_utf8_lossy(&bytes).into_owned())
+    }
+
+    pub(crate) fn children(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
+        let entries = existing(fs::read_dir(self.reach(path)), path)?
+            .into_iter()
+            .flatten();
+        entries
+            .map(|entry| Ok(path.join(entry?.file_name())))
+            .collect()
+    }
+
+    /// Returns whether a network or pseudo file system is mounted at `path`.
+    pub(crate) fn is_foreign_mount(&self, path: &Path) -> io::Result<bool> {
+        match self
+            .mounts
+            .0
+            .iter()
+            .find(|mount| mount.point.as_os_str() == path.as_os_str())
+        {
+            Some(mount) if NOT_LOCAL.contains(&mount.kind.as_str()) => Ok(true),
+            Some(mount) if mount.kind.starts_with("fuse") => Ok(true),
+            Some(_) => Ok(existing(is_shared(&self.reach(path)), path)? == Some(true)),
+            None => Ok(false),
+        }
+    }
+
+    /// Follows symlinks. Returns `None` unless `path` leads to a directory or regular file on a local file system.
+    pub(crate) fn resolve(&self, path: &Path) -> io::Result<Option<Resolved>> {
+        let (mut done, mut rest) = (PathBuf::from("/"), path.to_owned());
+        let mut links = Vec::new();
+        loop {
+            let mut components = rest.components();
+            let Some(component) = components.next() else {
+                break;
+            };
+            let mut tail = components.as_path().to_owned();
+            match component {
+                Component::RootDir => done = "/".into(),
+                Component::ParentDir => _ = done.pop(),
+                Component::Normal(name) => {
+                    done.push(name);
+                    if links.len() > MAX_SYMLINKS || self.is_foreign_mount(&done)? {
+                        return Ok(None);
+                    }
+                    let Some(metadata) = self.lstat(&done)? else {
+                        return Ok(None);
+                    };
+                    if metadata.is_symlink() {
+                        let Some(target) = existing(fs::read_link(self.reach(&done)), &done)?
+                        else {
+                            return Ok(None);
+                        };
+                        tail = target.join(tail);
+                        links.push(done.clone());
+                        done.pop();
+                    }
+                }
+                _ => {}
+            }
+            rest = tail;
+        }
+        let metadata = self
+            .lstat(&done)?
+            .filter(|found| found.is_dir() || found.is_file());
+        Ok(metadata.map(|metadata| Resolved {
+            path: done,
+            metadata,
+            links,
+        }))
+    }
+}

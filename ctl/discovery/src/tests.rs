@@ -1,0 +1,550 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The rules, on hosts that are built in temporary directories.
+
+use crate::dpkg::Status;
+use crate::host::Host;
+use crate::mentions::paths_in;
+use crate::mounts::Mount;
+use crate::mounts::Mounts;
+use crate::processes::Process;
+use crate::processes::Processes;
+use crate::workloads;
+use crate::Discovery;
+use crate::Overrides;
+use pmig_host::paths::path_of;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Treatment;
+use pmig_runtime::systemd::manager::Properties;
+use std::collections::HashMap;
+use std::fs;
+use std::io;
+use std::os::unix::fs::lchown;
+use std::os::unix::fs::symlink;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::process::Command;
+use std::process::Stdio;
+use tempfile::TempDir;
+
+const WWW: u32 = 33;
+const DB: u32 = 107;
+const PASSWD: &str =
+    "www-data:x:33:33::/var/www:\ndb:x:107:107::/var/lib/database:\nann:x:1000:1000::/home/ann:\n";
+
+struct Fixture {
+    root: TempDir,
+    mounts: Vec<Mount>,
+    running: Vec<Process>,
+    units: HashMap<String, Properties>,
+    overrides: Overrides,
+}
+
+fn mount(device: &str, root: &str, point: &str, kind: &str) -> Mount {
+    Mount {
+        device: device.into(),
+        root: root.into(),
+        point: point.into(),
+        kind: kind.into(),
+        is_writable: true,
+    }
+}
+
+fn paths(list: &str) -> Vec<PathBuf> {
+    list.split_whitespace().map(Into::into).collect()
+}
+
+fn candidate(path: impl Into<PathBuf>, treatment: Treatment) -> DataItem {
+    DataItem {
+        path: path.into(),
+        treatment,
+        ..DataItem::default()
+    }
+}
+
+/// Lists the items, with a question mark after those in doubt.
+fn summary(discovery: &Discovery) -> Vec<String> {
+    let line = |item: &DataItem| {
+        format!(
+            "{:?} {}{}",
+            item.treatment,
+            item.path.display(),
+            if item.doubt.is_some() { "?" } else { "" }
+        )
+    };
+    discovery.workload.items.iter().map(line).collect()
+}
+
+fn item<'a>(discovery: &'a Discovery, path: &str) -> &'a DataItem {
+    discovery
+        .workload
+        .items
+        .iter()
+        .find(|item| item.path == Path::new(path))
+        .expect("the item")
+}
+
+fn objects<'a>(discovery: &'a Discovery, code: &str) -> Vec<&'a str> {
+    discovery
+        .found
+        .iter()
+        .filter(|found| found.obstacle.code == code)
+        .map(|found| found.object.as_str())
+        .collect()
+}
+
+impl Fixture {
+    fn new() -> Self {
+        let fixture = Self {
+            root: TempDir::new().expect("a directory"),
+            mounts: vec![mount("8:1", "/", "/", "ext4")],
+            running: Vec::new(),
+            units: HashMap::new(),
+            overrides: Overrides::default(),
+        };
+        fixture.write("/etc/passwd", PASSWD);
+        fixture
+    }
+
+    /// Returns the real path, and creates its parent.
+    fn place(&self, path: &str) -> PathBuf {
+        let real = self.root.path().join(&path[1..]);
+        fs::create_dir_all(real.parent().expect("a parent")).expect("directories");
+        real
+    }
+
+    fn write(&self, path: &str, text: &str) {
+        fs::write(self.place(path), text).expect("a file");
+    }
+
+    /// Creates files, and directories for the paths that end in a slash.
+    fn create(&self, uid: u32, list: &str) {
+        for path in list.split_whitespace() {
+            match path.ends_with('/') {
+                true => fs::create_dir_all(self.place(path)).expect("a directory"),
+                false => self.write(path, "content"),
+            }
+            lchown(self.place(path), Some(uid), Some(uid)).expect("an owner");
+        }
+    }
+
+    fn link(&self, uid: u32, path: &str, target: &str) {
+        symlink(target, self.place(path)).expect("a symlink");
+        lchown(self.place(path), Some(uid), Some(uid)).expect("an owner");
+    }
+
+    fn install(&self, package: &str, fields: &str, files: &str) {
+        self.create(0, files);
+        let list: Vec<&str> = files
+            .split_whitespace()
+            .map(|path| path.trim_end_matches('/'))
+            .collect();
+        self.write(
+            &format!("/var/lib/dpkg/info/{package}.list"),
+            &(list.join("\n") + "\n"),
+        );
+        let status = self
+            .host()
+            .text(Path::new("/var/lib/dpkg/status"))
+            .expect("readable");
+        self.write(
+            "/var/lib/dpkg/status",
+            &format!("{status}Package: {package}\nStatus: install ok installed\n{fields}\n\n"),
+        );
+    }
+
+    fn start(&mut self, unit: &str, uids: &[u32], settings: &[(&str, &str)]) -> &mut Process {
+        let fragment = format!("/usr/lib/systemd/system/{unit}");
+        let mut properties = Properties::from([("FragmentPath".into(), fragment)]);
+        properties.extend(
+            settings
+                .iter()
+                .map(|&(name, value)| (name.into(), value.into())),
+        );
+        self.units.insert(unit.into(), properties);
+        self.running.extend(uids.iter().map(|&uid| Process {
+            unit: Some(unit.into()),
+            uid,
+            gids: vec![uid],
+            ..Process::default()
+        }));
+        self.running.last_mut().expect("a process")
+    }
+
+    fn host(&self) -> Host {
+        Host::new(self.root.path(), Mounts(self.mounts.clone())).expect("a host")
+    }
+
+    fn try_discover(&self, unit: &str) -> io::Result<Discovery> {
+        let (own, staying) = self
+            .running
+            .iter()
+            .cloned()
+            .partition(|process| process.unit.as_deref() == Some(unit));
+        let processes = Processes {
+            own,
+            staying,
+            views: vec![None],
+            containers: Vec::new(),
+        };
+        workloads::service(
+            &self.host(),
+            &processes,
+            unit,
+            |unit| Ok(self.units[unit].clone()),
+            &self.overrides,
+        )
+    }
+
+    fn discover(&self, unit: &str) -> Discovery {
+        self.try_discover(unit).expect("a discovery")
+    }
+}
+
+fn web_server() -> Fixture {
+    let mut host = Fixture::new();
+    host.install("web", "Depends: libc6, web-common (= 1)", "/usr/sbin/web");
+    host.install("web-common", "Source: web", "/usr/lib/systemd/system/web.service /etc/web/ /etc/default/web /etc/ufw/ /var/lib/ /var/lib/web/ /var/log/web/");
+    host.create(WWW, "/var/lib/web/body/ /var/www/uploads/");
+    host.start("web.service", &[0, WWW], &[]).program = Some("/usr/sbin/web".into());
+    host
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_service_takes_what_its_packages_and_configuration_name() {
+    let host = web_server();
+    host.create(0, "/srv/site/index /srv/old/index /etc/ssl/private/site.key /etc/ssl/certs/ca-certificates.crt");
+    host.write("/etc/web/sites-available/old", "root /srv/old;");
+    host.write("/etc/web/sites-available/site", "root /srv/site; # /srv/old\nkey /etc/ssl/private/site.key;\nuse /etc/ssl/certs /etc/passwd /var/log/web /var/lib;");
+    host.link(0, "/etc/web/sites-enabled/site", "../sites-available/site");
+    let found = host.discover("web.service");
+    assert_eq!(
+        summary(&found),
+        [
+            "Copied /etc/default/web",
+            "Copied /etc/ssl/private/site.key",
+            "Copied /etc/web",
+            "Copied /srv/site",
+            "Moved /var/lib/web",
+            "Moved /var/www"
+        ]
+    );
+    assert_eq!(found.workload.packages, ["web", "web-common"]);
+    let site = item(&found, "/srv/site");
+    assert!(site.digest.is_some() && site.bytes > 0 && item(&found, "/etc/default/web").is_file);
+    assert_eq!(site.seen_at, paths("/srv/site"));
+    assert!(
+        objects(&found, "data-copied")[3].ends_with("KiB, named in /etc/web/sites-available/site)")
+    );
+    assert!(objects(&found, "data-moves")[1].ends_with("the home of www-data)"));
+    let wanted = ["web".into(), "we".into()];
+    assert_eq!(
+        Status::load(&host.host())
+            .expect("a status")
+            .missing(&wanted),
+        ["we"]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn what_two_services_claim_is_in_doubt_until_a_flag_settles_it() {
+    let mut host = web_server();
+    host.start("fpm.service", &[0, WWW], &[]);
+    let found = host.discover("web.service");
+    assert_eq!(
+        summary(&found)[2..],
+        ["Moved /var/lib/web", "Moved /var/www?"]
+    );
+    let doubt =
+        "fpm.service stays, and uses it too; add --copy-dir /var/www or --leave-dir /var/www";
+    assert_eq!(item(&found, "/var/www").doubt.as_deref(), Some(doubt));
+    assert!(item(&found, "/var/www").digest.is_some());
+    assert_eq!(summary(&host.discover("fpm.service")), ["Moved /var/www?"]);
+    host.overrides.added = paths("/var/www/");
+    assert_eq!(summary(&host.discover("fpm.service")), ["Moved /var/www"]);
+    host.overrides = Overrides {
+        added: paths("/var/www/uploads"),
+        excluded: paths("/var/www /var/lib/web/body"),
+    };
+    let found = host.discover("web.service");
+    assert_eq!(
+        summary(&found)[2..],
+        ["Moved /var/lib/web", "Moved /var/www/uploads"]
+    );
+    assert_eq!(item(&found, "/var/lib/web").excluded, paths("body"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn homes_and_the_directories_of_staying_processes_are_in_doubt() {
+    let mut host = web_server();
+    host.create(1000, "/home/ann/");
+    host.write("/etc/web/web.conf", "root /home/$user/public;");
+    let other = host.start("other.service", &[0], &[]);
+    other.written = paths("/var/lib/web/body/1");
+    other.cwd = Some("/var/www".into());
+    assert_eq!(
+        summary(&host.discover("web.service"))[2..],
+        ["Copied /home?", "Moved /var/lib/web?", "Moved /var/www?"]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn instances_take_only_their_own_data() {
+    let mut host = Fixture::new();
+    let template = "/usr/lib/systemd/system/database@.service";
+    host.install(
+        "database",
+        "",
+        &format!("{template} /etc/database/ /var/lib/database/"),
+    );
+    host.create(DB, "/var/lib/database/ /var/log/database/ /srv/space/");
+    host.create(0, "/srv/secret/");
+    for name in ["main", "test"] {
+        let data = format!("/var/lib/database/17/{name}/");
+        host.create(DB, &data);
+        host.write(
+            &format!("/etc/database/17/{name}/db.conf"),
+            &format!("data = '{data}'"),
+        );
+        host.link(
+            DB,
+            &format!("/etc/database/17/{name}/log"),
+            "/var/log/database",
+        );
+        host.start(
+            &format!("database@17-{name}.service"),
+            &[DB],
+            &[("FragmentPath", template)],
+        );
+    }
+    host.link(DB, "/var/lib/database/17/main/tablespace", "/srv/space");
+    host.link(DB, "/var/lib/database/17/main/planted", "/srv/secret");
+    assert_eq!(
+        summary(&host.discover("database@17-main.service")),
+        [
+            "Copied /etc/database/17/main",
+            "Moved /srv/space",
+            "Moved /var/lib/database/17/main"
+        ]
+    );
+    assert_eq!(
+        summary(&host.discover("database@17-test.service")),
+        [
+            "Copied /etc/database/17/test",
+            "Moved /var/lib/database/17/test"
+        ]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn an_unpackaged_service_takes_its_unit_and_program_without_dpkg() {
+    let mut host = Fixture::new();
+    let unit = "/etc/systemd/system/app.service";
+    let drop_ins = format!("{unit}.d/limits.conf {unit}.d/50-pmig.conf");
+    host.create(
+        0,
+        &format!(
+            "{unit} {drop_ins} /opt/app/bin/app /etc/secrets.env /tmp/app/scratch /data/queue/1"
+        ),
+    );
+    host.create(61234, "/var/lib/private/app/");
+    host.link(0, "/var/lib/app", "private/app");
+    let settings = [
+        ("FragmentPath", unit),
+        ("DropInPaths", &drop_ins),
+        ("StateDirectory", "app"),
+        ("EnvironmentFiles", r#"("/etc/secrets.env", true)"#),
+    ];
+    let process = host.start("app.service", &[61234], &settings);
+    process.program = Some("/opt/app/bin/app".into());
+    process.written = paths("/tmp/app/scratch /data/queue/1");
+    assert_eq!(
+        summary(&host.discover("app.service")),
+        [
+            "Moved /data/queue",
+            "Copied /etc/secrets.env",
+            "Copied /etc/systemd/system/app.service",
+            "Copied /etc/systemd/system/app.service.d/limits.conf",
+            "Copied /opt/app",
+            "Copied /var/lib/app",
+            "Moved /var/lib/private/app"
+        ]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_local_mount_is_its_own_item_and_a_network_mount_stays() {
+    let mut host = web_server();
+    host.create(WWW, "/var/www/disk/ /var/www/nfs/ /var/www/.pmig-old/");
+    host.mounts.extend([
+        mount("8:2", "/", "/var/www/disk", "xfs"),
+        mount("0:50", "/", "/var/www/nfs", "nfs4"),
+    ]);
+    let found = host.discover("web.service");
+    assert_eq!(
+        summary(&found)[3..],
+        ["Moved /var/www", "Moved /var/www/disk"]
+    );
+    assert_eq!(
+        item(&found, "/var/www").excluded,
+        paths(".pmig-old disk nfs")
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn impossible_paths_are_refused_by_name() {
+    let mut host = web_server();
+    fs::create_dir(host.root.path().join(path_of(b"caf\xe9"))).expect("a directory");
+    host.overrides.added = paths("relative /missing /var/lib /var/log/web");
+    host.overrides.added.push(path_of(b"/caf\xe9").into());
+    let found = host.discover("web.service");
+    assert_eq!(
+        objects(&found, "copy-dir-refused"),
+        [
+            "relative: the path is not absolute",
+            "/missing: no such directory or regular file is on a local file system",
+            "/var/lib: it holds the files of other programs too",
+            "/var/log/web: it belongs to this host's operating system, identity or logs"
+        ]
+    );
+    assert_eq!(
+        objects(&found, "data-immovable"),
+        ["/caf\u{fffd} (its name is not UTF-8)"]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn declarations_add_data_and_unreadable_facts_are_errors() {
+    let mut host = Fixture::new();
+    let file = "/etc/pmig/services.d/mta.toml";
+    host.start("mta.service", &[0], &[]);
+    host.create(0, "/var/mail/");
+    host.write(
+        file,
+        "[[service]]\nunits = ['mta.service']\ndata = ['/var/mail']",
+    );
+    assert_eq!(summary(&host.discover("mta.service")), ["Copied /var/mail"]);
+    host.create(1000, "/var/mail/ann");
+    assert_eq!(summary(&host.discover("mta.service")), ["Moved /var/mail"]);
+    let error = || {
+        host.try_discover("mta.service")
+            .expect_err("no answer")
+            .to_string()
+    };
+    host.write(file, "[[service]]\nunit = 1");
+    assert!(error().starts_with(file));
+    host.create(0, "/var/lib/dpkg/status/");
+    assert!(error().starts_with("/var/lib/dpkg/status"));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_container_takes_its_bind_mounts_but_not_the_hosts_files() {
+    let host = Fixture::new();
+    let binds = "/srv/app/ /srv/app/cache/ /srv/both/ /etc/localtime /run/app/ /var/log/app/";
+    let volume = "/var/lib/docker/volumes/v/";
+    host.create(0, &format!("{binds} {volume} /srv/app.conf"));
+    let bind = |root, point| mount("8:1", root, point, "ext4");
+    let processes = Processes {
+        views: vec![Some(Mounts(vec![
+            bind("/srv/app", "/app"),
+            bind("/srv/app/cache", "/cache"),
+        ]))],
+        containers: vec![(
+            7,
+            Mounts(vec![bind("/srv/both", "/data"), bind("/", "/host")]),
+        )],
+        ..Processes::default()
+    };
+    let mut candidates: Vec<_> = binds
+        .split(' ')
+        .map(|path| candidate(path, Treatment::Moved))
+        .collect();
+    candidates.extend([
+        candidate(volume, Treatment::Managed),
+        candidate("/srv/app.conf", Treatment::Copied),
+    ]);
+    let found = workloads::container(&host.host(), &processes, "web", candidates, &host.overrides)
+        .expect("a discovery");
+    assert_eq!(
+        summary(&found),
+        [
+            "Moved /srv/app",
+            "Copied /srv/app.conf",
+            "Moved /srv/both?",
+            "Managed /var/lib/docker/volumes/v"
+        ]
+    );
+    assert_eq!(item(&found, "/srv/app").seen_at, paths("/app /cache"));
+}
+
+#[test]
+fn a_live_writer_that_stays_is_found_and_a_reader_is_not() {
+    let directory = TempDir::new().expect("a directory");
+    let file = directory.path().join("file");
+    let spawn = |stdout: io::Result<fs::File>| {
+        Command::new("cat")
+            .stdin(Stdio::piped())
+            .stdout(stdout.expect("a file"))
+            .spawn()
+            .expect("a child")
+    };
+    let (mut writer, mut reader) = (spawn(fs::File::create(&file)), spawn(fs::File::open(&file)));
+    let doubt = |pid| {
+        let candidates = vec![candidate(directory.path(), Treatment::Moved)];
+        let found = crate::of_container("web", &[pid], candidates, &Overrides::default());
+        found.expect("a discovery").workload.items.remove(0).doubt
+    };
+    let (of_reader, of_writer) = (doubt(reader.id()), doubt(writer.id()));
+    writer.wait().expect("it ends");
+    reader.wait().expect("it ends");
+    assert!(of_reader
+        .expect("a doubt")
+        .contains(&format!("(PID {}) stays, and writes", writer.id())));
+    assert_eq!(of_writer, None);
+}
+
+#[test]
+fn paths_are_found_in_any_syntax() {
+    for (text, expected) in [
+        ("alias_maps = hash:/etc/aliases", &["/etc/aliases"][..]),
+        ("<Directory /var/www/>", &["/var/www"]),
+        ("path = /srv/my share", &["/srv/my", "/srv/my share"]),
+        ("-/var/lib/a +/var/lib/b", &["/var/lib/a", "/var/lib/b"]),
+        ("url: sqlite:///srv/a.db", &["/srv/a.db"]),
+        ("mail = /srv/mail/u%n/box", &["/srv/mail"]),
+        (
+            "pass http://host/srv; type text/html; # /srv/a\n// /srv/b",
+            &[],
+        ),
+    ] {
+        assert_eq!(
+            paths_in(text),
+            expected.iter().map(PathBuf::from).collect(),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_directory_that_only_its_group_may_write_is_its_own() {
+    let mut host = Fixture::new();
+    host.start("dns.service", &[104], &[]);
+    host.create(104, "/var/lib/zones/");
+    let zones = host.place("/var/lib/zones");
+    lchown(&zones, Some(0), None).expect("an owner");
+    fs::set_permissions(&zones, fs::Permissions::from_mode(0o775)).expect("a mode");
+    assert_eq!(
+        summary(&host.discover("dns.service")),
+        ["Moved /var/lib/zones"]
+    );
+}

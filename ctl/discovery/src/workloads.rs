@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Applies the rules to facts that have been gathered.
+
+use crate::claim::Claim;
+use crate::claim::Sign;
+use crate::doubt::Rival;
+use crate::host::Host;
+use crate::items::Facts;
+use crate::layout::classify;
+use crate::layout::Class;
+use crate::processes::Processes;
+use crate::service::Catalog;
+use crate::service::Service;
+use crate::Discovery;
+use crate::Overrides;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Treatment;
+use pmig_runtime::systemd::manager::Properties;
+use std::collections::BTreeSet;
+use std::io;
+
+/// `query` returns the properties of a unit.
+pub(crate) fn service(
+    host: &Host,
+    processes: &Processes,
+    unit: &str,
+    query: impl Fn(&str) -> io::Result<Properties>,
+    overrides: &Overrides,
+) -> io::Result<Discovery> {
+    let catalog = Catalog::load(host)?;
+    let service = Service {
+        unit,
+        properties: query(unit)?,
+        processes: processes.own.iter().collect(),
+    };
+    let (claims, packages) = service.claims(host, &catalog)?;
+    let related = processes
+        .staying
+        .iter()
+        .filter(|process| service.is_related(process, &catalog));
+    let mut rivals = Vec::new();
+    for unit in related
+        .filter_map(|process| process.unit.as_deref())
+        .collect::<BTreeSet<_>>()
+    {
+        let members = processes
+            .staying
+            .iter()
+            .filter(|process| process.unit.as_deref() == Some(unit));
+        let rival = Service {
+            unit,
+            properties: query(unit)?,
+            processes: members.collect(),
+        };
+        let (claims, _) = rival.claims(host, &catalog)?;
+        rivals.push(Rival { unit, claims });
+    }
+    let mut discovery = Facts {
+        host,
+        processes,
+        rivals: &rivals,
+    }
+    .settle(claims, overrides)?;
+    discovery.workload.name = unit.into();
+    discovery.workload.unit = Some(unit.into());
+    discovery.workload.packages = packages;
+    Ok(discovery)
+}
+
+pub(crate) fn container(
+    host: &Host,
+    processes: &Processes,
+    name: &str,
+    candidates: Vec<DataItem>,
+    overrides: &Overrides,
+) -> io::Result<Discovery> {
+    let mut claims = Vec::new();
+    for mut item in candidates {
+        let is_managed = item.treatment == Treatment::Managed;
+        match host.resolve(&item.path)? {
+            Some(target) if is_managed => item.path = target.path,
+            Some(target) if !matches!(classify(&target.path), Class::Host | Class::Parent) => {
+                claims.extend(Claim::links(&target));
+                item.path = target.path;
+            }
+            None if is_managed => {}
+            _ => continue,
+        }
+        claims.push(Claim {
+            sign: Sign::Declared,
+            item,
+        });
+    }
+    let mut discovery = Facts {
+        host,
+        processes,
+        rivals: &[],
+    }
+    .settle(claims, overrides)?;
+    discovery.workload.name = name.into();
+    Ok(discovery)
+}
