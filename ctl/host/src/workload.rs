@@ -14,6 +14,9 @@ pub struct Workload {
     pub lineage: String,
     /// Its systemd service.
     pub unit: Option<String>,
+    /// Whether that is enabled, unless it is static, generated or the like.
+    #[serde(default)]
+    pub is_enabled: Option<bool>,
     /// The packages that a host needs to run it.
     pub packages: Vec<String>,
     /// Its data. No item contains another, unless it excludes that.

@@ -118,6 +118,12 @@ impl Directory {
         self.parent.sync_all().map(|()| true)
     }
 
+    /// Makes its name, which must be free, a hard link to `file`.
+    pub(super) fn link(&self, file: &Path) -> io::Result<()> {
+        fs::hard_link(file, self.beside(self.name()))?;
+        self.parent.sync_all()
+    }
+
     /// rename(2) crosses no mount point, even within a file system, and engines bind their directories onto themselves.
     fn rename_beneath_mounts(&self, to: &Self) -> io::Result<nix::Result<()>> {
         let common = self

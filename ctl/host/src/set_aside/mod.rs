@@ -11,6 +11,8 @@ pub mod directory;
 mod tests;
 
 use crate::set_aside::directory::Directory;
+use nix::fcntl::Flock;
+use nix::fcntl::FlockArg;
 use pmig_proto::MigrationId;
 use pmig_proto::Schema;
 use pmig_sys::atomic_file;
@@ -30,6 +32,8 @@ use std::time::Duration;
 use std::time::SystemTime;
 
 const SCHEMA: Schema = Schema(1);
+/// The name of the private directory on a file system other than that of the store.
+pub const HOLDER: &str = ".pmig-set-aside";
 
 /// A directory to set aside.
 #[derive(Debug)]
@@ -45,7 +49,7 @@ pub struct Candidate {
 }
 
 /// The record of a directory that was set aside.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// Its name in the store.
     pub id: String,
@@ -61,12 +65,47 @@ pub struct Entry {
     pub origin: PathBuf,
     /// Where it is.
     pub path: PathBuf,
+    /// The lineage of the workload whose next arrival may overwrite it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<String>,
+    /// Whether `origin` was a single file, which the directory holds under its name.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_file: bool,
+    /// Whether it is a replica that was not completed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_partial: bool,
+    /// Whether it is exempt from expiry.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_held: bool,
 }
 
 impl Entry {
+    /// Returns an entry with a new ID and the current time.
+    pub fn new(owner: &str, origin: &Path) -> io::Result<Self> {
+        let id = MigrationId::random().map_err(io::Error::other)?.to_string();
+        Ok(Self {
+            id: format!("{id:.12}"),
+            owner: owner.to_owned(),
+            time: now()?,
+            origin: origin.to_owned(),
+            ..Self::default()
+        })
+    }
+
+    /// Returns the path of what was at `origin`.
+    pub fn content(&self) -> PathBuf {
+        match self.origin.file_name() {
+            Some(name) if self.is_file => self.path.join(name),
+            _ => self.path.clone(),
+        }
+    }
+
     /// Returns when it has been kept for `retention`, in seconds since the epoch.
     pub fn expiry(&self, retention: Duration) -> u64 {
-        self.time.saturating_add(retention.as_secs())
+        match self.is_held {
+            true => u64::MAX,
+            false => self.time.saturating_add(retention.as_secs()),
+        }
     }
 
     fn directory(&self) -> io::Result<Directory> {
@@ -74,7 +113,8 @@ impl Entry {
     }
 }
 
-fn now() -> io::Result<u64> {
+/// Returns the seconds since the epoch.
+pub fn now() -> io::Result<u64> {
     Ok(SystemTime::UNIX_EPOCH
         .elapsed()
         .map_err(io::Error::other)?
@@ -109,6 +149,20 @@ impl Store {
         Ok(directory)
     }
 
+    /// Writes the record of a directory that the caller moves, and creates its private parent.
+    pub fn save(&self, entry: &Entry) -> io::Result<()> {
+        create_private(&self.0)?;
+        let _lock = self.lock()?;
+        let holder = entry.path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+        self.announce(&mut entry.clone(), holder).map(drop)
+    }
+
+    /// Keeps an entry from being held while it expires.
+    fn lock(&self) -> io::Result<Flock<File>> {
+        Flock::lock(File::open(&self.0)?, FlockArg::LockExclusive)
+            .map_err(|(_, errno)| errno.into())
+    }
+
     /// Sets a directory aside, unless it is gone. If it had to be copied, the caller deletes the original.
     pub fn add(&self, candidate: &Candidate, owner: &str, reason: &str) -> io::Result<()> {
         let from = &candidate.directory;
@@ -125,24 +179,14 @@ impl Store {
             .take_while(is_near)
             .last();
         let mut entry = Entry {
-            id: format!(
-                "{:.12}",
-                MigrationId::random().map_err(io::Error::other)?.to_string()
-            ),
-            owner: owner.to_owned(),
             role: candidate.role.clone(),
             reason: reason.to_owned(),
-            time: now()?,
-            origin: from.path.clone(),
-            path: PathBuf::new(),
+            ..Entry::new(owner, &from.path)?
         };
         let mut transfer = || {
-            for holder in [
-                Some(central.clone()),
-                top.map(|top| top.join(".pmig-set-aside")),
-            ]
-            .iter()
-            .flatten()
+            for holder in [Some(central.clone()), top.map(|top| top.join(HOLDER))]
+                .iter()
+                .flatten()
             {
                 if from.rename(&self.announce(&mut entry, holder)?)? {
                     return Ok(());
@@ -179,7 +223,9 @@ impl Store {
     /// Moves a directory out of the store to the absolute path `to`, which must be missing or an empty directory.
     pub fn restore(&self, entry: &Entry, to: &Path) -> io::Result<()> {
         let (from, to) = (entry.directory()?, Directory::at(to)?);
-        if !from.rename(&to)? {
+        if entry.is_file && to.path == entry.origin {
+            to.link(&entry.content())?;
+        } else if !from.rename(&to)? {
             // He could swap the copy for a symlink while root fills it.
             if to.ancestor_owners()?[0] != nix::unistd::geteuid().as_raw() {
                 return Err(io::Error::other(
@@ -201,6 +247,7 @@ impl Store {
 
     /// Deletes what has been kept for `retention`. One failure does not keep the others.
     pub fn expire(&self, retention: Duration) -> io::Result<()> {
+        let _lock = self.lock().unless_gone()?;
         let (now, mut result) = (now()?, Ok(()));
         for entry in self.entries()? {
             if entry.expiry(retention) <= now {
