@@ -10,6 +10,7 @@ use crate::runtime::Guard;
 use crate::runtime::Job;
 use crate::runtime::Runtime;
 use crate::runtime::Supervised;
+use crate::systemd::fence;
 use crate::systemd::hooks::hides_hooks;
 use crate::systemd::image::ServiceImage;
 use crate::systemd::manager::with_one_connection;
@@ -118,7 +119,9 @@ impl Runtime for Systemd {
                 arrival.cgroup = Some(standby.cgroup().to_owned());
                 arrival.guards.push(Box::new(Some(standby)));
             }
-            Err(error) if needs_unit(job) => {
+            // Outside its unit, it would have no owner or no data.
+            Err(error)
+                if needs_unit(job) || fence::state_of(&own.name).map_err(failed)?.is_some() => {
                 let message = format!("cannot start {} on the destination: {error}", own.name);
                 return Err(Failure::new(FailureCode::RestoreFailed, message));
             }

@@ -114,7 +114,11 @@ impl Manager {
         self.call("SetUnitProperties", &(name, true, settings))
     }
 
-    fn call(self, method: &str, arguments: &(impl Serialize + DynamicType)) -> io::Result<()> {
+    pub(super) fn call(
+        self,
+        method: &str,
+        arguments: &(impl Serialize + DynamicType),
+    ) -> io::Result<()> {
         self.talk(|own| own.call_manager(method, arguments).map_err(failed(method)))
             .map(drop)
     }

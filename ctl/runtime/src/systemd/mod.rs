@@ -17,6 +17,7 @@ pub(crate) mod adapter;
 mod dbus;
 pub mod drop_in;
 pub mod dynamic_user;
+pub mod fence;
 pub mod hooks;
 pub mod image;
 pub mod login;

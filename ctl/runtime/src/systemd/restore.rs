@@ -6,6 +6,8 @@
 
 use crate::systemd::drop_in::DropIn;
 use crate::systemd::dynamic_user::UidHint;
+use crate::systemd::fence;
+use crate::systemd::fence::Fenced;
 use crate::systemd::hooks::has_hooks;
 use crate::systemd::hooks::hides_hooks;
 use crate::systemd::hooks::NO_HOOKS;
@@ -233,7 +235,14 @@ impl StandbyService {
             let hooks = if has_hooks(name)? { NO_HOOKS } else { "" };
             let hint = UidHint::create(name, uid)?;
             let directory = hint.as_ref().map(UidHint::setting).unwrap_or_default();
-            let _settings = DropIn::of(name).set(&[SETTINGS, &directory, hooks].concat())?;
+            let conditions = match fence::state_of(name)? {
+                Some(Fenced::Arriving) => "[Unit]\nConditionPathExists=\n",
+                Some(Fenced::Away) => return Err(io::Error::other(format!(
+                    "{name} has left that host, and comes back without its data: run `pmigctl set-aside --take-back {name}` there, or --forget"
+                ))),
+                None => "",
+            };
+            let _settings = DropIn::of(name).set(&[SETTINGS, &directory, hooks, conditions].concat())?;
             Manager::System.start(name)?;
             let main = main_process(name)?;
             if main == 0 {

@@ -1,0 +1,175 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Keeps systemd from starting a service whose data is not on this host. It needs neither the agent nor the module.
+//!
+//! A persistent drop-in makes the start conditional on the absence of a marker, which is switched without a reload.
+//! Unlike a mask, an unmet condition fails neither dependent units nor package upgrades.
+
+use crate::systemd::manager::properties;
+use crate::systemd::manager::word;
+use crate::systemd::manager::Manager;
+use pmig_host::view;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::sync_directory;
+use pmig_sys::atomic_file::Durability;
+use pmig_sys::gone::UnlessGone;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+
+/// The unit directory of fences. Those in `/etc/systemd/system` would migrate with the service's own drop-ins.
+pub const FENCES: &str = "/etc/systemd/system.attached";
+/// Sorts before the standby's drop-in, which resets the condition.
+const CONDITION: &str = "zz-pmig-fence.conf";
+const DESCRIPTION: &str = "zz-pmig-moved.conf";
+/// Empty, unless the service is arriving with its data.
+const MARKER: &str = "moved-by-pmig";
+
+/// Why a service cannot start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fenced {
+    /// Another host owns it, or may.
+    Away,
+    /// Its data is being replicated to this host.
+    Arriving,
+}
+
+/// The fence of a service, which need not exist.
+#[derive(Debug)]
+pub struct Fence(PathBuf);
+
+impl Fence {
+    /// Refers to the fence of `unit` in the unit directory `root`.
+    pub fn new(root: &Path, unit: &str) -> io::Result<Self> {
+        let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.\\@".contains(&byte);
+        // The drop-ins of `a-.service` and `a@.service` apply to other units.
+        match unit.strip_suffix(".service") {
+            Some(stem) if stem.bytes().all(is_valid) && !stem.ends_with(['-', '@']) => {
+                Ok(Self(root.join(format!("{unit}.d"))))
+            }
+            _ => Err(io::Error::other(format!(
+                "{unit:?} is not the name of a service"
+            ))),
+        }
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        view::on_host(&self.0.join(name))
+    }
+
+    fn write(&self, name: &str, text: &str) -> io::Result<()> {
+        atomic_file::replace(&self.file(name), text.as_bytes(), 0o644, Durability::Full).map(drop)
+    }
+
+    /// Returns why the service cannot start, if so.
+    pub fn state(&self) -> io::Result<Option<Fenced>> {
+        let marker = fs::metadata(self.file(MARKER)).unless_gone()?;
+        Ok(marker.map(|marker| {
+            if marker.len() == 0 {
+                Fenced::Away
+            } else {
+                Fenced::Arriving
+            }
+        }))
+    }
+
+    /// Writes the condition, which is in force from the next reload.
+    pub fn prepare(&self) -> io::Result<()> {
+        let directory = view::on_host(&self.0);
+        fs::create_dir_all(&directory)?;
+        directory.ancestors().take(2).try_for_each(sync_directory)?;
+        let marker = self.0.join(MARKER);
+        self.write(
+            CONDITION,
+            &format!(
+                "# See `pmigctl set-aside --help`.\n[Unit]\nConditionPathExists=!{}\n",
+                marker.display()
+            ),
+        )
+    }
+
+    /// Closes a prepared fence durably.
+    pub fn close(&self, reason: Fenced) -> io::Result<()> {
+        match reason {
+            Fenced::Away => {
+                File::create(self.file(MARKER)).and_then(|_| sync_directory(&self.file(MARKER)))
+            }
+            Fenced::Arriving => self.write(MARKER, "arriving\n"),
+        }
+    }
+
+    /// Makes `systemctl status` name the `owner` from the next reload.
+    pub fn describe(&self, owner: &str) -> io::Result<()> {
+        let owner = owner.replace(
+            |letter: char| letter.is_control() || "%\\".contains(letter),
+            "?",
+        );
+        self.write(
+            DESCRIPTION,
+            &format!("[Unit]\nDescription=%N (moved to {owner} by pmig)\n"),
+        )
+    }
+
+    /// Removes the fence. The service can start at once.
+    pub fn remove(&self) -> io::Result<()> {
+        for name in [MARKER, DESCRIPTION, CONDITION] {
+            fs::remove_file(self.file(name)).unless_gone()?;
+        }
+        sync_directory(&self.file(MARKER)).unless_gone()?;
+        // It may hold other drop-ins.
+        let _ = fs::remove_dir(view::on_host(&self.0));
+        Ok(())
+    }
+}
+
+/// Returns why `unit` cannot start on this host, if so.
+pub fn state_of(unit: &str) -> io::Result<Option<Fenced>> {
+    Fence::new(Path::new(FENCES), unit).map_or(Ok(None), |fence| fence.state())
+}
+
+/// Returns whether `unit` is enabled, or `None` if it is neither that nor disabled.
+pub fn is_enabled(unit: &str) -> io::Result<Option<bool>> {
+    Ok(
+        match word(&properties(Some(unit), "UnitFileState")?, "UnitFileState") {
+            "enabled" => Some(true),
+            "disabled" => Some(false),
+            _ => None,
+        },
+    )
+}
+
+/// Enables or disables `unit`, without a reload.
+pub fn set_enabled(unit: &str, wanted: bool) -> io::Result<()> {
+    // Disabling a linked unit would remove its link.
+    let is_linked = view::on_host(&Path::new("/etc/systemd/system").join(unit)).is_symlink();
+    match (is_enabled(unit)?, wanted) {
+        (Some(false) | None, true) => {
+            Manager::System.call("EnableUnitFiles", &(vec![unit], false, false))
+        }
+        (Some(true), false) if !is_linked => {
+            Manager::System.call("DisableUnitFiles", &(vec![unit], false))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Reloads systemd if the files of `unit` have changed.
+pub fn refresh(unit: &str) -> io::Result<()> {
+    match word(
+        &properties(Some(unit), "NeedDaemonReload")?,
+        "NeedDaemonReload",
+    ) {
+        "yes" => Manager::System.reload()?.wait(),
+        _ => Ok(()),
+    }
+}
+
+/// Queues the start of `unit` if a condition has prevented the last one, as a fence does at boot.
+pub fn repeat_skipped_start(unit: &str) -> io::Result<()> {
+    let found = properties(Some(unit), "ConditionResult,ConditionTimestamp")?;
+    if word(&found, "ConditionResult") == "no" && word(&found, "ConditionTimestamp") != "0" {
+        Manager::System.call("StartUnit", &(unit, "replace"))?;
+    }
+    Ok(())
+}
