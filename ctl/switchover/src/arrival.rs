@@ -1,0 +1,204 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The destination's side, up to the outcome.
+
+use crate::admission::require_none;
+use crate::admission::Accepted;
+use crate::disk;
+use crate::placement::Placement;
+use crate::records::held_entry;
+use crate::records::Switchover;
+use crate::records::Workloads;
+use crate::settle::RollbackGuard;
+use pmig_host::set_aside::Entry;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Workload;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_runtime::systemd::fence::Fenced;
+use pmig_runtime::systemd::manager::properties;
+use pmig_runtime::systemd::manager::word;
+use pmig_runtime::systemd::manager::Manager;
+use pmig_sys::setns;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+
+impl Workloads {
+    /// Begins an arrival from the host `source`. Managed items have the paths that they will have here.
+    pub fn stage(
+        &self,
+        migration: MigrationId,
+        workload: &Workload,
+        source: &str,
+    ) -> io::Result<ArrivalGuard> {
+        let switchover = self.locked(|| {
+            self.require_settled(&workload.name)?;
+            let (accepted, found) = self.admit(workload)?;
+            require_none(found)?;
+            let mut placements = Vec::new();
+            for Accepted {
+                item,
+                holder,
+                basis,
+            } in accepted
+            {
+                let mut copy = Entry {
+                    lineage: Some(workload.lineage.clone()),
+                    is_partial: true,
+                    ..held_entry(
+                        &holder,
+                        workload,
+                        item,
+                        item.reason.clone(),
+                        format!("copied from {source}"),
+                    )?
+                };
+                if let Some(basis) = basis {
+                    (copy.id, copy.path) = (basis.id, basis.path);
+                }
+                placements.push(Placement {
+                    item: item.clone(),
+                    copy,
+                    displaced: None,
+                    is_installed: false,
+                });
+            }
+            self.begin(migration, Role::Destination, workload, source, placements)
+        })?;
+        let rollback = RollbackGuard::new(self, switchover);
+        setns::outside(|| {
+            rollback
+                .switchover
+                .placements
+                .iter()
+                .try_for_each(|placement| {
+                    self.save_entry(&placement.copy)?;
+                    disk::create(&placement.copy.path, 0o700)
+                })
+        })?;
+        Ok(ArrivalGuard {
+            rollback,
+            is_installed: false,
+        })
+    }
+
+    /// Fences the workload, and puts its copies in place.
+    pub(crate) fn install(&self, switchover: &mut Switchover) -> io::Result<()> {
+        let workload = switchover.workload.clone();
+        // The first round may have taken hours.
+        require_none(
+            self.displacements(
+                &workload,
+                switchover
+                    .placements
+                    .iter()
+                    .map(|placement| &placement.item),
+            )?,
+        )?;
+        self.with_fence(&workload, |fence| {
+            fence.prepare().and_then(|()| fence.close(Fenced::Arriving))
+        })?;
+        for index in 0..switchover.placements.len() {
+            let placement = &mut switchover.placements[index];
+            if placement.is_managed() {
+                continue;
+            }
+            if disk::exists(&placement.item.path)? {
+                let holder = placement
+                    .copy
+                    .path
+                    .parent()
+                    .ok_or(io::ErrorKind::InvalidData)?;
+                let role = format!("this host's own {}", placement.item.path.display());
+                placement.displaced = Some(held_entry(
+                    holder,
+                    &workload,
+                    &placement.item,
+                    role,
+                    "displaced".into(),
+                )?);
+            }
+            placement.is_installed = true;
+            let placement = placement.clone();
+            self.save_switchover(switchover)?;
+            placement
+                .displaced
+                .iter()
+                .try_for_each(|own| self.save_entry(own))?;
+            placement.install()?;
+        }
+        // The standby's drop-in makes systemd read the files of a unit that it knows.
+        if let Some(unit) = self.live_unit(&workload) {
+            if word(&properties(Some(unit), "LoadState")?, "LoadState") != "loaded" {
+                Manager::System.reload()?.wait()?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// An arrival, which is rolled back on drop.
+#[derive(Debug)]
+pub struct ArrivalGuard {
+    rollback: RollbackGuard,
+    is_installed: bool,
+}
+
+impl ArrivalGuard {
+    /// Returns for each item the directory that receives it, unless this host's own copy stays. Call it before [`Self::install`].
+    pub fn directories(&self) -> io::Result<Vec<Option<OwnedFd>>> {
+        let Switchover {
+            workload,
+            placements,
+            ..
+        } = &self.rollback.switchover;
+        let open = |item: &DataItem| {
+            let placement = placements.iter().find(|placement| placement.item == *item);
+            placement
+                .map(|placement| disk::open_directory(&placement.copy.path).map(OwnedFd::from))
+                .transpose()
+        };
+        setns::outside(|| workload.items.iter().map(open).collect())
+    }
+
+    /// Returns the role and the staging directory of each managed item.
+    pub fn managed(&self) -> Vec<(String, PathBuf)> {
+        let managed = self
+            .rollback
+            .switchover
+            .placements
+            .iter()
+            .filter(|placement| placement.is_managed());
+        managed
+            .map(|placement| (placement.item.reason.clone(), placement.copy.path.clone()))
+            .collect()
+    }
+
+    /// Gives the other replicas their paths, after the first round. It is repeated after the last, which may replace single files.
+    pub fn install(&mut self) -> io::Result<()> {
+        let RollbackGuard {
+            workloads,
+            switchover,
+            ..
+        } = &mut self.rollback;
+        if !self.is_installed {
+            workloads.locked(|| workloads.install(switchover))?;
+            self.is_installed = true;
+            return Ok(());
+        }
+        let mut files = switchover
+            .placements
+            .iter()
+            .filter(|placement| placement.is_installed && placement.item.is_file)
+            .peekable();
+        match files.peek() {
+            Some(_) => setns::outside(|| files.try_for_each(Placement::relink)),
+            None => Ok(()),
+        }
+    }
+
+    /// Leaves it to the outcome of the migration. The processes are parked.
+    pub fn keep(self) {
+        self.rollback.disarm();
+    }
+}

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The source's side, up to the outcome.
+
+use crate::admission::finding;
+use crate::admission::require_none;
+use crate::disk;
+use crate::placement::Placement;
+use crate::records::held_entry;
+use crate::records::random_id;
+use crate::records::Residence;
+use crate::records::Workloads;
+use crate::settle::RollbackGuard;
+use crate::usage;
+use pmig_core::obstacle::source::DATA_IMMOVABLE;
+use pmig_host::found::Found;
+use pmig_host::set_aside::Entry;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Treatment;
+use pmig_host::workload::Workload;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_runtime::systemd::fence;
+use pmig_runtime::systemd::fence::Fence;
+use pmig_runtime::systemd::fence::Fenced;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::setns;
+use std::io;
+
+fn moved(workload: &Workload) -> impl Iterator<Item = &DataItem> {
+    workload
+        .items
+        .iter()
+        .filter(|item| item.treatment == Treatment::Moved)
+}
+
+impl Workloads {
+    /// Adds what this host knows about a workload that runs here: whether it is enabled, and its lineage, unless it has one.
+    pub fn identify(&self, workload: &mut Workload) -> io::Result<()> {
+        workload.is_enabled = self
+            .live_unit(workload)
+            .map(fence::is_enabled)
+            .transpose()?
+            .flatten();
+        if !workload.lineage.is_empty() {
+            return Ok(());
+        }
+        workload.lineage = self.locked(|| {
+            let known = self.residence(&workload.name)?;
+            // What runs under the name of an absent workload is another one.
+            if known.absence.is_none() && !known.workload.lineage.is_empty() {
+                return Ok(known.workload.lineage);
+            }
+            let lineage = random_id()?.to_string();
+            let workload = Workload {
+                lineage: lineage.clone(),
+                items: Vec::new(),
+                ..workload.clone()
+            };
+            self.save_residence(&Residence {
+                workload,
+                ..Residence::default()
+            })?;
+            Ok(lineage)
+        })?;
+        Ok(())
+    }
+
+    /// Returns the source's obstacles: data that it could not set aside.
+    pub fn check_departure(&self, workload: &Workload) -> io::Result<Vec<Found>> {
+        setns::outside(|| {
+            let (mounts, mut found) = (mountinfo::of("self")?, Vec::new());
+            // A doubtful item stays, or the destination refuses it.
+            for item in moved(workload).filter(|item| item.doubt.is_none()) {
+                found.extend(
+                    self.obstruction(item, &mounts)?
+                        .map(|cause| finding(&DATA_IMMOVABLE, item, cause)),
+                );
+            }
+            Ok(found)
+        })
+    }
+
+    /// Begins a departure, before the freeze. The workload has only the items that the destination takes.
+    pub fn depart(
+        &self,
+        migration: MigrationId,
+        workload: &Workload,
+        destination: &str,
+    ) -> io::Result<DepartureGuard> {
+        require_none(self.check_departure(workload)?)?;
+        let switchover = self.locked(|| {
+            self.require_settled(&workload.name)?;
+            let (mounts, brought) = (
+                mountinfo::of("self")?,
+                self.residence(&workload.name)?.brought,
+            );
+            let copies = brought
+                .iter()
+                .map(|placement| &placement.item)
+                .filter(|item| {
+                    item.treatment == Treatment::Copied
+                        && !moved(workload).any(|other| usage::overlap(item, other))
+                });
+            let mut placements = Vec::new();
+            for item in moved(workload).chain(copies) {
+                let (holder, role) = (self.holder(item, &mounts)?, item.path.display().to_string());
+                let copy = Entry {
+                    lineage: Some(workload.lineage.clone()),
+                    ..held_entry(
+                        &holder,
+                        workload,
+                        item,
+                        role,
+                        format!("moved to {destination}"),
+                    )?
+                };
+                let arrived = brought
+                    .iter()
+                    .find(|placement| placement.item.path == item.path);
+                let displaced = match arrived.and_then(|placement| placement.displaced.clone()) {
+                    Some(own) if disk::exists(&own.content())? => Some(own),
+                    _ => None,
+                };
+                placements.push(Placement {
+                    item: item.clone(),
+                    copy,
+                    displaced,
+                    is_installed: true,
+                });
+            }
+            self.begin(migration, Role::Source, workload, destination, placements)
+        })?;
+        let guard = DepartureGuard(RollbackGuard::new(self, switchover));
+        self.with_fence(workload, Fence::prepare)?;
+        Ok(guard)
+    }
+}
+
+/// A departure, which is rolled back on drop.
+#[derive(Debug)]
+pub struct DepartureGuard(RollbackGuard);
+
+impl DepartureGuard {
+    /// Fences the frozen workload on disk, before the decision is journaled.
+    pub fn fence(&mut self) -> io::Result<()> {
+        self.0
+            .workloads
+            .with_fence(&self.0.switchover.workload, |fence| {
+                fence.close(Fenced::Away)
+            })
+    }
+
+    /// Leaves it to the outcome of the migration. The processes are parked.
+    pub fn keep(self) {
+        self.0.disarm();
+    }
+}

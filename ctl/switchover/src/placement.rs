@@ -1,0 +1,94 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Exchanges a workload's copy of one data item with the host's own.
+
+use crate::disk;
+use pmig_host::set_aside::Entry;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Treatment;
+use serde::Deserialize;
+use serde::Serialize;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// A data item, and where its two copies are while they are not at its path.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Placement {
+    pub(crate) item: DataItem,
+    /// The workload's.
+    pub(crate) copy: Entry,
+    /// The host's own, if it has one.
+    pub(crate) displaced: Option<Entry>,
+    /// Whether the workload's may be at the path.
+    pub(crate) is_installed: bool,
+}
+
+impl Placement {
+    pub(crate) fn is_managed(&self) -> bool {
+        self.item.treatment == Treatment::Managed
+    }
+
+    /// Puts the workload's copy at the path. [`Self::withdraw`] undoes any part of that.
+    pub(crate) fn install(&self) -> io::Result<()> {
+        let path = &self.item.path;
+        match &self.displaced {
+            Some(own) => self.set_aside(own)?,
+            None => disk::create_parents(path)?,
+        }
+        if self.item.is_file {
+            return self.relink();
+        }
+        disk::rename(&self.copy.path, path)?;
+        self.displaced
+            .iter()
+            .try_for_each(|own| self.return_excluded(&own.path))
+    }
+
+    /// Makes the path of a single file a link to what is staged now.
+    pub(crate) fn relink(&self) -> io::Result<()> {
+        let (staged, path) = (self.copy.content(), &self.item.path);
+        let inode = |path| disk::status(path).map(|found| found.map(|status| status.ino()));
+        let (new, old) = (inode(&staged)?, inode(path)?);
+        if old.is_some() && old != new {
+            disk::unlink(path)?;
+        }
+        if new.is_some() && old != new {
+            disk::link(&staged, path)?;
+        }
+        Ok(())
+    }
+
+    /// Sets the workload's copy aside, and puts the host's own back. `is_staged` says that it has never run on that copy.
+    pub(crate) fn withdraw(&self, is_staged: bool) -> io::Result<()> {
+        let (path, own) = (&self.item.path, self.displaced.as_ref().map(Entry::content));
+        // Otherwise the host's own copy is at the path, still or again.
+        if own.as_deref().map_or(Ok(true), disk::exists)? {
+            match (disk::exists(path)?, disk::exists(&self.copy.content())?) {
+                (true, false) => self.set_aside(&self.copy)?,
+                (true, true) if is_staged && self.item.is_file => disk::unlink(path)?,
+                _ => {}
+            }
+            own.iter().try_for_each(|own| disk::rename(own, path))?;
+        }
+        self.return_excluded(&self.copy.path)
+    }
+
+    fn set_aside(&self, entry: &Entry) -> io::Result<()> {
+        if entry.is_file {
+            disk::create(&entry.path, 0o700)?;
+        }
+        disk::rename(&self.item.path, &entry.content())
+    }
+
+    /// Moves what stays with this host from the tree `aside` back to its path.
+    fn return_excluded(&self, aside: &Path) -> io::Result<()> {
+        for excluded in &self.item.excluded {
+            let (from, to) = (aside.join(excluded), self.item.path.join(excluded));
+            if disk::exists(&from)? && !disk::exists(&to)? {
+                disk::create_parents_like(&to, &from)?;
+                disk::rename(&from, &to)?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,303 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The records in the directory `workloads` of the agent's state.
+
+use crate::disk::crash_point;
+use crate::placement::Placement;
+use nix::fcntl::Flock;
+use nix::fcntl::FlockArg;
+use pmig_host::set_aside::Entry;
+use pmig_host::set_aside::Store;
+use pmig_host::view;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Workload;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_proto::Schema;
+use pmig_runtime::systemd::fence::Fence;
+use pmig_runtime::systemd::fence::FENCES;
+use pmig_runtime::systemd::service::is_managed;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::sync_directory;
+use pmig_sys::atomic_file::Durability;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::setns;
+use serde::de::DeserializeOwned;
+use serde::Deserialize;
+use serde::Serialize;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+use std::path::PathBuf;
+
+pub(crate) const SCHEMA: Schema = Schema(1);
+const RESIDENCE: &str = "json";
+/// A switchover's outcome is the extension of its record, since a rename succeeds on a full disk.
+const OUTCOMES: [Option<Outcome>; 3] = [None, Some(Outcome::Committed), Some(Outcome::Aborted)];
+
+/// How a migration has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// The destination owns the workload.
+    Committed,
+    /// The source does.
+    Aborted,
+}
+
+fn extension(outcome: Option<Outcome>) -> &'static str {
+    match outcome {
+        None => "undecided",
+        Some(Outcome::Committed) => "committed",
+        Some(Outcome::Aborted) => "aborted",
+    }
+}
+
+/// One side of a migration that is not settled.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Switchover {
+    pub(crate) migration: MigrationId,
+    pub(crate) role: Role,
+    pub(crate) peer: String,
+    /// When it began, in seconds since the epoch.
+    pub(crate) time: u64,
+    pub(crate) workload: Workload,
+    /// Sorted by path, so an item precedes those within it.
+    pub(crate) placements: Vec<Placement>,
+}
+
+impl Switchover {
+    /// Returns whether it is [`Workloads::take_back`], which names the new lineage after it.
+    pub(crate) fn is_take_back(&self) -> bool {
+        self.workload.lineage == self.migration.to_string()
+    }
+}
+
+/// Where a workload has gone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Absence {
+    /// The host that it went to.
+    pub host: String,
+    /// When its migration began, in seconds since the epoch. The data that it left is no older.
+    pub time: u64,
+}
+
+/// A workload that is or was on this host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Residence {
+    /// As it last arrived or left.
+    pub(crate) workload: Workload,
+    pub(crate) absence: Option<Absence>,
+    /// What it has brought, and is still in place.
+    pub(crate) brought: Vec<Placement>,
+    /// What was set aside when it left.
+    pub(crate) left: Vec<Placement>,
+}
+
+/// The workloads of this host. All methods, and those of its guards, work from any mount namespace.
+#[derive(Clone, Debug)]
+pub struct Workloads {
+    pub(crate) state: PathBuf,
+    pub(crate) fences: PathBuf,
+}
+
+pub(crate) fn random_id() -> io::Result<MigrationId> {
+    MigrationId::random().map_err(io::Error::other)
+}
+
+/// Returns a new entry in `holder` for a copy of `item`, which does not expire yet.
+pub(crate) fn held_entry(
+    holder: &Path,
+    workload: &Workload,
+    item: &DataItem,
+    role: String,
+    reason: String,
+) -> io::Result<Entry> {
+    let entry = Entry::new(&workload.name, &item.path)?;
+    Ok(Entry {
+        path: holder.join(&entry.id),
+        role,
+        reason,
+        is_file: item.is_file,
+        is_held: true,
+        ..entry
+    })
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    let bytes = fs::read(path).unless_gone()?;
+    bytes
+        .map(|bytes| SCHEMA.parse(&bytes).map_err(|error| error.in_file(path)))
+        .transpose()
+}
+
+fn write(path: &Path, record: &impl Serialize) -> io::Result<()> {
+    crash_point()?;
+    atomic_file::replace(
+        path,
+        &serde_json::to_vec(&SCHEMA.tag(record))?,
+        0o600,
+        Durability::Full,
+    )
+    .map(drop)
+}
+
+impl Workloads {
+    /// Refers to the records in the agent's `state` directory.
+    pub fn new(state: &Path) -> Self {
+        Self {
+            state: view::on_host(state),
+            fences: FENCES.into(),
+        }
+    }
+
+    pub(crate) fn store(&self) -> Store {
+        Store::new(&self.state)
+    }
+
+    pub(crate) fn save_entry(&self, entry: &Entry) -> io::Result<()> {
+        crash_point()?;
+        self.store().save(entry)
+    }
+
+    pub(crate) fn with_fence(
+        &self,
+        workload: &Workload,
+        change: impl FnOnce(&Fence) -> io::Result<()>,
+    ) -> io::Result<()> {
+        crash_point()?;
+        workload
+            .unit
+            .as_ref()
+            .map_or(Ok(()), |unit| change(&Fence::new(&self.fences, unit)?))
+    }
+
+    /// Returns the workload's unit, if a running systemd reads these fences.
+    pub(crate) fn live_unit<'a>(&self, workload: &'a Workload) -> Option<&'a str> {
+        workload
+            .unit
+            .as_deref()
+            .filter(|_| self.fences == Path::new(FENCES) && is_managed())
+    }
+
+    fn directory(&self) -> PathBuf {
+        self.state.join("workloads")
+    }
+
+    /// Runs `work` in the host's namespaces, while no other thread or process changes the records.
+    pub(crate) fn locked<T: Send>(
+        &self,
+        work: impl FnOnce() -> io::Result<T> + Send,
+    ) -> io::Result<T> {
+        setns::outside(|| {
+            let directory = self.directory();
+            if !directory.try_exists()? {
+                fs::create_dir_all(&directory)?;
+                sync_directory(&directory)?;
+            }
+            let _lock = Flock::lock(File::open(directory)?, FlockArg::LockExclusive)
+                .map_err(|(_, errno)| errno)?;
+            work()
+        })
+    }
+
+    fn read_all<T: DeserializeOwned>(&self, extensions: &[&str]) -> io::Result<Vec<T>> {
+        let mut records = Vec::new();
+        for file in fs::read_dir(self.directory())
+            .unless_gone()?
+            .into_iter()
+            .flatten()
+        {
+            let path = file?.path();
+            if extensions
+                .iter()
+                .any(|wanted| path.extension() == Some(wanted.as_ref()))
+            {
+                records.extend(read::<T>(&path)?);
+            }
+        }
+        Ok(records)
+    }
+
+    fn residence_path(&self, name: &str) -> PathBuf {
+        let name = name.replace('%', "%25").replace('/', "%2f");
+        self.directory().join(format!("{name}.{RESIDENCE}"))
+    }
+
+    pub(crate) fn residence(&self, name: &str) -> io::Result<Residence> {
+        Ok(read(&self.residence_path(name))?.unwrap_or_default())
+    }
+
+    pub(crate) fn residences(&self) -> io::Result<Vec<Residence>> {
+        self.read_all(&[RESIDENCE])
+    }
+
+    pub(crate) fn save_residence(&self, residence: &Residence) -> io::Result<()> {
+        write(&self.residence_path(&residence.workload.name), residence)
+    }
+
+    fn switchover_path(
+        &self,
+        migration: MigrationId,
+        role: Role,
+        outcome: Option<Outcome>,
+    ) -> PathBuf {
+        self.directory()
+            .join(format!("{migration}-{role}.{}", extension(outcome)))
+    }
+
+    pub(crate) fn switchover(
+        &self,
+        migration: MigrationId,
+        role: Role,
+    ) -> io::Result<Option<(Switchover, Option<Outcome>)>> {
+        for outcome in OUTCOMES {
+            if let Some(switchover) = read(&self.switchover_path(migration, role, outcome))? {
+                return Ok(Some((switchover, outcome)));
+            }
+        }
+        Ok(None)
+    }
+
+    pub(crate) fn switchovers(&self) -> io::Result<Vec<Switchover>> {
+        self.read_all(&OUTCOMES.map(extension))
+    }
+
+    pub(crate) fn save_switchover(&self, switchover: &Switchover) -> io::Result<()> {
+        write(
+            &self.switchover_path(switchover.migration, switchover.role, None),
+            switchover,
+        )
+    }
+
+    pub(crate) fn remove_switchover(
+        &self,
+        switchover: &Switchover,
+        outcome: Outcome,
+    ) -> io::Result<()> {
+        crash_point()?;
+        let path = self.switchover_path(switchover.migration, switchover.role, Some(outcome));
+        fs::remove_file(&path)?;
+        sync_directory(&path)
+    }
+
+    /// Records the outcome of a switchover durably, unless it has one or does not exist.
+    pub fn decide(&self, migration: MigrationId, role: Role, outcome: Outcome) -> io::Result<()> {
+        let [from, to] =
+            [None, Some(outcome)].map(|outcome| self.switchover_path(migration, role, outcome));
+        if !from.try_exists()? {
+            return Ok(());
+        }
+        crash_point()?;
+        fs::rename(from, &to)?;
+        sync_directory(&to)
+    }
+
+    /// Returns the switchovers that are not finished.
+    pub fn unsettled(&self) -> io::Result<Vec<(MigrationId, Role)>> {
+        Ok(self
+            .switchovers()?
+            .iter()
+            .map(|switchover| (switchover.migration, switchover.role))
+            .collect())
+    }
+}

@@ -1,0 +1,133 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Finds who on this host uses a data item.
+
+use crate::records::Workloads;
+use pmig_host::paths::path_of;
+use pmig_host::view;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Workload;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
+use std::collections::HashMap;
+use std::collections::HashSet;
+use std::fs;
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::path::PathBuf;
+
+fn covers(item: &DataItem, path: &Path) -> bool {
+    path.strip_prefix(&item.path).is_ok_and(|rest| {
+        !item
+            .excluded
+            .iter()
+            .any(|excluded| rest.starts_with(excluded))
+    })
+}
+
+pub(crate) fn overlap(first: &DataItem, second: &DataItem) -> bool {
+    covers(first, &second.path) || covers(second, &first.path)
+}
+
+/// Returns the mount that has `path`, or would have it.
+pub(crate) fn mount_of<'a>(mounts: &'a [MountInfo], path: &Path) -> io::Result<&'a MountInfo> {
+    let above = mounts
+        .iter()
+        .filter(|mount| path.starts_with(path_of(&mount.point)));
+    above
+        .max_by_key(|mount| mount.point.len())
+        .ok_or_else(|| io::Error::other(format!("no mount has {}", path.display())))
+}
+
+/// Returns the host's paths of what a process has open or mapped within `items`.
+fn open_paths(pid: u32, items: &[&DataItem]) -> io::Result<Vec<PathBuf>> {
+    let task = PathBuf::from(procfs::path::task(pid));
+    let maps = procfs::maps::read(pid)?;
+    let is_mapped = items
+        .iter()
+        .any(|item| maps.contains(&*item.path.to_string_lossy()));
+    let mut links = vec![task.join("cwd"), task.join("root")];
+    for directory in ["fd"].into_iter().chain(is_mapped.then_some("map_files")) {
+        for link in fs::read_dir(task.join(directory))? {
+            links.push(link?.path());
+        }
+    }
+    let inode = |path: &Path| {
+        fs::metadata(path)
+            .map(|status| (status.dev(), status.ino()))
+            .unless_unreadable()
+    };
+    let mut paths = Vec::new();
+    for link in links {
+        let Some(path) = fs::read_link(&link).unless_unreadable()? else {
+            continue;
+        };
+        // In a container, the same path is another file.
+        if items.iter().any(|item| covers(item, &path)) && inode(&link)? == inode(&path)? {
+            paths.push(path);
+        }
+    }
+    Ok(paths)
+}
+
+/// Returns a process or bind mount that uses it, by the path of each item that has one.
+pub(crate) fn users(items: &[&DataItem]) -> io::Result<HashMap<PathBuf, String>> {
+    let (mut users, mut namespaces) = (HashMap::new(), HashSet::new());
+    if items.is_empty() {
+        return Ok(users);
+    }
+    let host_mounts = mountinfo::of("self")?;
+    for pid in procfs::tasks::processes()? {
+        let pid = pid?;
+        let paths = match pid == std::process::id() {
+            true => None,
+            false => open_paths(pid, items).unless_unreadable()?,
+        };
+        let mounts = match namespaces.insert(view::namespace_of(pid, "mnt")?) {
+            true => mountinfo::of(&pid.to_string()).unless_unreadable()?,
+            false => None,
+        };
+        for item in items {
+            let home = mount_of(&host_mounts, &item.path)?;
+            let binds_it = |mount: &MountInfo| {
+                let rest = path_of(&mount.root).strip_prefix(path_of(&home.root));
+                mount.device == home.device
+                    && rest.is_ok_and(|rest| covers(item, &path_of(&home.point).join(rest)))
+            };
+            if paths.iter().flatten().any(|path| covers(item, path)) {
+                users.insert(item.path.clone(), format!("open in process {pid}"));
+            } else if mounts.iter().flatten().any(binds_it) {
+                users.insert(item.path.clone(), format!("mounted for process {pid}"));
+            }
+        }
+    }
+    Ok(users)
+}
+
+impl Workloads {
+    /// Returns the workloads besides `name` that have arrived here, or are migrating.
+    pub(crate) fn neighbours(&self, name: &str) -> io::Result<Vec<Workload>> {
+        let present = self
+            .residences()?
+            .into_iter()
+            .filter(|residence| residence.absence.is_none());
+        let migrating = self
+            .switchovers()?
+            .into_iter()
+            .map(|switchover| switchover.workload);
+        Ok(present
+            .map(|residence| residence.workload)
+            .chain(migrating)
+            .filter(|workload| workload.name != name)
+            .collect())
+    }
+}
+
+/// Returns the one of `workloads` that relies on a part of `item`.
+pub(crate) fn claimant<'a>(workloads: &'a [Workload], item: &DataItem) -> Option<&'a Workload> {
+    workloads
+        .iter()
+        .find(|workload| workload.items.iter().any(|other| overlap(item, other)))
+}
