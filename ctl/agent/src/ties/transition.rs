@@ -314,6 +314,11 @@ impl Transition {
         }
     }
 
+    /// Returns the migration, and this host's side of it.
+    pub(crate) fn key(&self) -> (MigrationId, Role) {
+        self.key
+    }
+
     /// Before the copy on this host is killed: its proxy must not report that. Returns the PID of a recalled deputy, which
     /// lives on.
     pub(crate) fn before_kill(&self) -> Option<u32> {
