@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use crate::agent::Agent;
 use crate::api::checkpoint::PEER;
+use crate::commit::switchover::settle_source;
 use crate::journal::Entry;
 use crate::peer::connect_for;
 use crate::shared::doubt::Doubt;
@@ -69,6 +70,7 @@ impl Doubt {
         self.server = None;
         self.kill(agent)?;
         self.parked = None;
+        settle_source(agent, self.migration, pmig_switchover::Outcome::Committed)?;
         self.note(agent, State::Done)?;
         Ok(Outcome::OnDestination)
     }
@@ -78,6 +80,7 @@ impl Doubt {
         self.note(agent, State::Aborted)?;
         if self.parked.is_none() {
             tracing::error!(migration = %self.migration, "the process is lost: neither side has a copy");
+            settle_source(agent, self.migration, pmig_switchover::Outcome::Aborted)?;
         }
         self.thaw()?;
         self.parked = None;

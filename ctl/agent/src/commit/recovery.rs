@@ -27,6 +27,7 @@ use pmig_sys::kernel::SessionInfo;
 use pmig_wire::netlink::SessionState;
 
 use crate::agent::Agent;
+use crate::commit::switchover;
 use crate::journal::Entry;
 use crate::loading;
 use crate::machine::Parked;
@@ -37,11 +38,16 @@ pub(crate) fn recover(agent: &Agent) -> Result<(), Failure> {
     for (migration, remains) in agent.machine.take_remains() {
         agent.remember_remains(migration, &remains);
     }
-    let seen = adopt_orphans(agent)?;
+    let mut seen = adopt_orphans(agent)?;
     for (migration, entry) in agent.journal.entries() {
         if !seen.contains(&(migration, entry.role)) {
             recover_entry(agent, migration, entry)?;
         }
+    }
+    // A process in post-copy has been thawed.
+    seen.retain(|(migration, _)| !agent.postcopy_table.has(*migration));
+    if let Err(error) = switchover::recover(agent, &seen) {
+        tracing::error!(%error, "cannot read the records of switchovers; their services stay fenced");
     }
     Ok(())
 }

@@ -7,8 +7,11 @@ use crate::host::common::failure;
 use crate::host::common::own_tree;
 use crate::host::machine::HostMachine;
 use crate::host::set_aside;
+use crate::machine::Machine;
 use crate::machine::Parked;
 use crate::ties::transition::Transition;
+use pmig_core::obstacle::source;
+use pmig_host::found::Found;
 use pmig_host::process_tree;
 use pmig_host::view::NamespaceView;
 use pmig_proto::Failure;
@@ -28,10 +31,13 @@ use pmig_state::resources::container;
 use pmig_state::undo_log::placement;
 use pmig_state::undo_log::take_failures;
 use pmig_state::undo_log::UndoLog;
+use pmig_switchover::Outcome;
+use pmig_switchover::Workloads;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use std::fmt::Debug;
+use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -131,6 +137,34 @@ impl HostParked {
         activated.map_err(pmig_proto::system_error("the record of the relay"))
     }
 
+    /// Settles the workload's data and fence, if it has any. Fails if the outcome cannot be recorded, so that the journal
+    /// keeps it. Returns any other failure, which the agent will retry.
+    fn switch_over(&self, runs_here: bool) -> io::Result<Option<io::Error>> {
+        let Some(workloads) = self.machine.state_directory().map(Workloads::new) else {
+            return Ok(None);
+        };
+        let (migration, role) = self.ties.key();
+        let outcome = match runs_here == self.arrives {
+            true => Outcome::Committed,
+            false => Outcome::Aborted,
+        };
+        let report = |error: &io::Error| {
+            self.ties.report(
+                self.pid,
+                &[format!("the switchover is not finished: {error}")],
+            )
+        };
+        workloads
+            .decide(migration, role, outcome)
+            .inspect_err(report)?;
+        let finished = match self.arrives && !runs_here {
+            // The standby's last reload is over.
+            true => workloads.recover(migration, role),
+            false => workloads.finish(migration, role),
+        };
+        Ok(finished.err().inspect(report))
+    }
+
     /// Ends the session with a deputy container, if a client stays attached. Returns whether it has.
     fn leave_deputy_container(&mut self) -> Result<bool, Failure> {
         let deputy = match container::deputy::execute(
@@ -201,6 +235,8 @@ impl Parked for HostParked {
         let thawed_at = realtime_ns();
         self.ties.after_thaw();
         self.spent = None;
+        // Before the reload that gives a service its own settings. The processes run, so a failure is only reported.
+        let _ = self.switch_over(true);
         self.undo_log.settle();
         self.ties
             .report(self.pid, &take_failures(&mut self.undo_log));
@@ -252,11 +288,21 @@ impl Parked for HostParked {
         }
         wait_until_reaped(&killed);
         self.leftovers.remove();
+        // A service's last reload is to read its fence. A container's data is in use until its removal.
+        let early = self
+            .supervisor
+            .departs
+            .is_some()
+            .then(|| self.switch_over(false));
         runtime::notify(Event::Killed, &mut self.supervisor);
         let removal = removal.filter(|_| self.supervisor.left_container.is_some());
         let remains = removal.and_then(|removal| set_aside::report(removal.finish()));
         self.undo_log.discard();
-        Ok(remains)
+        let unfinished = early
+            .unwrap_or_else(|| self.switch_over(false))
+            .map_err(pmig_proto::system_error("the record of the switchover"))?;
+        Ok(remains
+            .or(unfinished.map(|error| Found::new(&source::CONTAINER_REMAINS, error).report())))
     }
 
     fn postcopy(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {

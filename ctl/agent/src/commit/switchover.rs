@@ -1,0 +1,74 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Settles the data and fences of workloads that have no parked processes, as after a reboot.
+
+use crate::agent::Agent;
+use crate::ties::transition::Transition;
+use pmig_core::commit::State;
+use pmig_proto::Failure;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_switchover::Outcome;
+use pmig_switchover::Workloads;
+use std::collections::HashSet;
+use std::io;
+
+fn workloads(agent: &Agent) -> Option<Workloads> {
+    agent.machine.state_directory().map(Workloads::new)
+}
+
+fn report(agent: &Agent, migration: MigrationId, role: Role, result: io::Result<()>) {
+    if let Err(error) = result {
+        Transition::new(agent.machine.ties(), migration, role)
+            .report(0, &[format!("the switchover is not finished: {error}")]);
+    }
+}
+
+/// Settles the source's side. Fails if the outcome cannot be recorded, so that the journal keeps it.
+pub(super) fn settle_source(
+    agent: &Agent,
+    migration: MigrationId,
+    outcome: Outcome,
+) -> Result<(), Failure> {
+    if let Some(workloads) = workloads(agent) {
+        workloads
+            .decide(migration, Role::Source, outcome)
+            .map_err(pmig_proto::system_error("the record of the switchover"))?;
+        report(
+            agent,
+            migration,
+            Role::Source,
+            workloads.recover(migration, Role::Source),
+        );
+    }
+    Ok(())
+}
+
+/// Settles what the previous agent has left, except for the migrations that are `parked`.
+pub(super) fn recover(agent: &Agent, parked: &HashSet<(MigrationId, Role)>) -> io::Result<()> {
+    let Some(workloads) = workloads(agent) else {
+        return Ok(());
+    };
+    for (migration, role) in workloads.unsettled()? {
+        let settle = || {
+            let outcome = match agent
+                .journal
+                .entry(migration, role)
+                .map(|entry| entry.state)
+            {
+                // In doubt: it stays fenced, with its data in place.
+                Some(State::Committed) => return Ok(()),
+                Some(State::Done | State::Running | State::Released) => Outcome::Committed,
+                None if role == Role::Source && agent.checkpoints.has_stopped(migration)? => {
+                    Outcome::Committed
+                }
+                Some(State::Ready | State::Aborted) | None => Outcome::Aborted,
+            };
+            workloads.decide(migration, role, outcome)?;
+            workloads.recover(migration, role)
+        };
+        if !parked.contains(&(migration, role)) {
+            report(agent, migration, role, settle());
+        }
+    }
+    Ok(())
+}
