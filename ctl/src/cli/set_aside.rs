@@ -22,6 +22,12 @@ pub struct SetAsideArgs {
     /// Delete these directories now
     #[arg(long, value_name = "ID", num_args = 1..)]
     pub(crate) remove: Vec<String>,
+    /// Put back the data that this service or container left here, and let it start; only if its host is lost
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["restore", "remove", "to"])]
+    pub(crate) take_back: Option<String>,
+    /// Forget where this service or container is, so that a new instance can start here; no data moves
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["restore", "remove", "to", "take_back"])]
+    pub(crate) forget: Option<String>,
     /// The agent's state directory
     #[arg(long, value_name = "DIR", env = "PMIG_STATE_DIR", default_value = DEFAULT_STATE_DIR)]
     pub(crate) state_dir: PathBuf,

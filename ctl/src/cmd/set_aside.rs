@@ -12,6 +12,7 @@ use pmig_proto::printable;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_switchover::Workloads;
 use serde_json::json;
 use std::io;
 use std::io::Write;
@@ -30,18 +31,28 @@ pub(super) fn run(context: &Context, arguments: &SetAsideArgs) -> anyhow::Result
         .into());
     }
     let store = Store::new(&arguments.state_dir);
+    let workloads = Workloads::new(&std::path::absolute(&arguments.state_dir)?);
     let entries = store.entries()?;
     let find = |id: &String| {
         let found = entries.iter().find(|entry| entry.id == *id);
-        found.with_context(|| {
+        let entry = found.with_context(|| {
             format!("nothing is set aside as {id}; `pmigctl set-aside` lists the IDs")
-        })
+        })?;
+        workloads.require_unused(entry)?;
+        anyhow::Ok(entry)
     };
-    if let Some(entry) = arguments.restore.as_ref().map(find).transpose()? {
+    if let Some(name) = &arguments.take_back {
+        take_back(context, &workloads, name)?;
+    } else if let Some(name) = &arguments.forget {
+        workloads.forget(name)?;
+        if context.json {
+            output::print_json(VERB, json!({ "forgotten": name }))?;
+        }
+    } else if let Some(entry) = arguments.restore.as_ref().map(find).transpose()? {
         let to = std::path::absolute(arguments.to.as_ref().unwrap_or(&entry.origin))?;
         restore(context, &store, entry, &to)?;
     } else if arguments.remove.is_empty() {
-        list(context, &entries)?;
+        list(context, &workloads, &entries)?;
     } else {
         let doomed: Vec<&Entry> = arguments
             .remove
@@ -78,6 +89,18 @@ fn restore(context: &Context, store: &Store, entry: &Entry, to: &Path) -> anyhow
     Ok(writeln!(io::stdout(), "restored to {name}")?)
 }
 
+fn take_back(context: &Context, workloads: &Workloads, name: &str) -> anyhow::Result<()> {
+    let absence = workloads.take_back(name)?;
+    if context.json {
+        return Ok(output::print_json(
+            VERB,
+            json!({ "taken_back": name, "host": absence.host, "time": absence.time }),
+        )?);
+    }
+    let (host, time) = (printable(&absence.host), date(absence.time));
+    Ok(writeln!(io::stdout(), "{name} can start here, with its data of {time} UTC. It lacks what it wrote on {host}, and must not run there again.")?)
+}
+
 fn date(seconds: u64) -> String {
     let time = i64::try_from(seconds)
         .ok()
@@ -88,27 +111,41 @@ fn date(seconds: u64) -> String {
     )
 }
 
-fn list(context: &Context, entries: &[Entry]) -> anyhow::Result<()> {
+fn list(context: &Context, workloads: &Workloads, entries: &[Entry]) -> anyhow::Result<()> {
     let retention = context.config.read()?.retention();
+    let fenced = workloads.fenced()?;
     if context.json {
         let describe = |entry: &Entry| {
             let mut object = json!(entry);
             object["expires"] = entry.expiry(retention).into();
             object
         };
+        let fenced: Vec<_> = fenced.iter().map(|(unit, absence)| json!({ "unit": unit, "host": absence.host, "time": absence.time })).collect();
         let directories: Vec<_> = entries.iter().map(describe).collect();
         return Ok(output::print_json(
             VERB,
-            json!({ "directories": directories }),
+            json!({ "directories": directories, "fenced": fenced }),
         )?);
     }
     let row = |entry: &Entry| {
         let [since, until] = [entry.time, entry.expiry(retention)].map(date);
         let path = entry.path.display().to_string();
-        [&entry.id, &entry.owner, &entry.role, &since, &until, &path]
+        let role = match entry.is_partial {
+            true => format!("incomplete copy of {}", entry.origin.display()),
+            false => entry.role.clone(),
+        };
+        [&entry.id, &entry.owner, &role, &since, &until, &path]
             .map(|text| printable(text))
             .to_vec()
     };
     let header = ["ID", "OWNER", "WHAT", "SINCE (UTC)", "EXPIRES", "PATH"];
-    Ok(table::print(&header, entries.iter().map(row))?)
+    table::print(&header, entries.iter().map(row))?;
+    for (unit, absence) in fenced {
+        let (host, time) = (printable(&absence.host), date(absence.time));
+        writeln!(
+            io::stdout(),
+            "{unit} moved to {host} at {time} UTC, and cannot start here"
+        )?;
+    }
+    Ok(())
 }
