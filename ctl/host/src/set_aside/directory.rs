@@ -105,7 +105,7 @@ impl Directory {
     }
 
     /// Renames it to `to`, which is missing or empty. Returns `false` if that takes a copy.
-    pub(super) fn rename(&self, to: &Self) -> io::Result<bool> {
+    pub fn rename(&self, to: &Self) -> io::Result<bool> {
         let renamed = match renameat(&self.parent, self.name(), &to.parent, to.name()) {
             Err(Errno::EXDEV) => self.rename_beneath_mounts(to)?,
             renamed => renamed,
