@@ -32,7 +32,7 @@ def stop_at_home(unit: str, pid: int) -> None:
 
 def drain():
     unit = "redis-server"
-    run(0, f"systemctl start {unit} && redis-cli set saved 1 && redis-cli save && redis-cli set unsaved 2")
+    run(0, f"systemctl enable --now {unit} && redis-cli set saved 1 && redis-cli save && redis-cli set unsaved 2")
     pid, dump = main_pid(0, unit), "sha256sum /var/lib/redis/dump.rdb"
     saved = run(0, dump)
     report = json.loads(run(0, f"pmigctl --json drain --to node2 --service {unit}"))
@@ -41,8 +41,15 @@ def drain():
     assert run(1, dump) == saved
     assert run(1, "redis-cli mget saved unsaved").split() == ["1", "2"]
     run(0, "pmigctl undrain")
-    stop_at_home(unit, pid)
-    run(0, "rm /var/lib/redis/dump.rdb")
+    assert run(1, f"systemctl is-enabled {unit}") == "enabled"
+    run(0, f"systemctl start {unit} && test ! -e /var/lib/redis/dump.rdb")
+    assert main_pid(0, unit) == 0
+    until(0, f"systemctl show --property Description {unit} | grep 'moved to'")
+    run(1, f"systemctl stop {unit}")
+    run(0, f"pmigctl set-aside --take-back {unit}.service && systemctl start {unit}")
+    assert run(0, "redis-cli get saved") == "1"
+    for host in (0, 1):
+        run(host, f"systemctl disable --now {unit} && rm /var/lib/redis/dump.rdb")
 
 
 def accounts():
