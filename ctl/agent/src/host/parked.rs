@@ -301,8 +301,7 @@ impl Parked for HostParked {
         let unfinished = early
             .unwrap_or_else(|| self.switch_over(false))
             .map_err(pmig_proto::system_error("the record of the switchover"))?;
-        Ok(remains
-            .or(unfinished.map(|error| Found::new(&source::CONTAINER_REMAINS, error).report())))
+        Ok(remains.or(unfinished.map(|error| Found::new(&source::DATA_REMAINS, error).report())))
     }
 
     fn postcopy(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {

@@ -77,6 +77,9 @@ obstacles! {
     DATA_UNSAVED, Note, Source, "F2", "data-unsaved",
         "the checkpoint leaves out the data in {object}",
         "add --with-data, or keep that directory as it is until the restore";
+    DATA_REMAINS, Note, Source, "F2", "data-remains",
+        "the old data is not set aside yet: {object}",
+        "remove that cause; the agent retries every ten minutes";
     DATA_IMMOVABLE, Refusal, Source, "F2", "data-immovable",
         "the data in {object} cannot be replicated",
         "remove that cause, or copy it yourself and name it with --leave-dir";
@@ -94,7 +97,7 @@ obstacles! {
         "keep all threads of each process in one cgroup";
     SERVICE_MOVES, Note, Source, "T20", "service-moves",
         "{object} is migrated: systemd will show it as stopped here, and as running on the destination",
-        "disable it on this host if it should not start at the next boot";
+        "unless `pmigctl set-aside` lists it as moved, disable it here, or it starts at the next boot";
     SERVICE_PARTED, Refusal, Source, "T20", "service-parted",
         "{object} is a systemd service that would be migrated only in part, or together with other services",
         "migrate it by name: pmigctl migrate NAME.service HOST";
