@@ -22,6 +22,8 @@ use pmig_proto::Role;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
+use pmig_runtime::systemd::manager::properties;
+use pmig_runtime::systemd::manager::word;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::setns;
 use std::io;
@@ -36,6 +38,12 @@ fn moved(workload: &Workload) -> impl Iterator<Item = &DataItem> {
 impl Workloads {
     /// Adds what this host knows about a workload that runs here: whether it is enabled, and its lineage, unless it has one.
     pub fn identify(&self, workload: &mut Workload) -> io::Result<()> {
+        if let Some(unit) = self.live_unit(workload) {
+            // Nothing starts a transient unit again, and its name is free for the next job.
+            if word(&properties(Some(unit), "Transient")?, "Transient") == "yes" {
+                workload.unit = None;
+            }
+        }
         workload.is_enabled = self
             .live_unit(workload)
             .map(fence::is_enabled)
