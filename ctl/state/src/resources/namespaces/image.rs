@@ -10,6 +10,7 @@ use pmig_wire::namespace::NetworkDevice;
 use pmig_wire::namespace::DEVICE_BRIDGE;
 use pmig_wire::namespace::DEVICE_TUN;
 use pmig_wire::namespace::DEVICE_UP;
+use std::collections::HashMap;
 
 /// Path of the boot ID ([`pmig_wire::namespace::Boot`]).
 pub const BOOT_ID_PATH: &[u8] = b"/proc/sys/kernel/random/boot_id";
@@ -96,8 +97,20 @@ impl NamespaceImage {
             }
             all
         };
-        let rest = |one: &Self| (one.flags, one.settings.clone(), one.setup.clone());
-        devices(self) == devices(other) && rest(self) == rest(other)
+        // Their kernels may have different sysctls.
+        let values: HashMap<_, _> = other.settings.iter().cloned().collect();
+        devices(self) == devices(other)
+            && self.flags == other.flags
+            && self
+                .settings
+                .iter()
+                .all(|(name, value)| values.get(name).is_none_or(|theirs| theirs == value))
+            && self.setup.len() == other.setup.len()
+            && self
+                .setup
+                .iter()
+                .zip(&other.setup)
+                .all(|(own, theirs)| own.is_like(theirs))
     }
 
     pub(crate) fn parse(flags: u32, text: &[u8]) -> Option<Self> {

@@ -5,6 +5,7 @@ use crate::image::namespaces::NamespaceImage;
 use crate::image::netns::device_name;
 use crate::image::tree::Tree;
 use crate::resources::mounts;
+use crate::resources::namespaces::sysctls;
 use crate::resources::namespaces::users;
 use crate::resources::netns::configuration;
 use crate::resources::netns::devices;
@@ -13,8 +14,10 @@ use crate::vessels::spawn_options::PreparedNamespaces;
 use nix::sched::setns;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
+use pmig_core::obstacle::destination::KERNEL_FEATURE;
 use pmig_host::error::VesselError;
 use pmig_host::namespaces::HostNamespaces;
+use pmig_host::report::Report;
 use pmig_host::view::Namespace;
 use pmig_host::view::NamespaceView;
 use pmig_sys::procfs;
@@ -127,6 +130,31 @@ fn scratch_network() -> io::Result<File> {
     }
     let missing = || io::Error::other("no scratch network namespace");
     SCRATCH.get().ok_or_else(missing)?.try_clone()
+}
+
+/// Refuses the network sysctls that the tree needs and this kernel lacks.
+pub(crate) fn check_sysctls(tree: &Tree, report: &mut Report) {
+    /// A host without IPv6 lacks hundreds.
+    const MAX_NAMED: usize = 8;
+    let of_network = tree.network.iter().flat_map(|image| &image.settings);
+    let settings: Vec<_> = of_network
+        .chain(tree.tuns.iter().flat_map(|tun| &tun.settings))
+        .collect();
+    if settings.is_empty() {
+        return;
+    }
+    // The host's own namespace also has the global sysctls.
+    let missing = scratch_network().and_then(|network| {
+        pmig_sys::setns::within(network.as_fd(), || sysctls::missing(&settings))
+    });
+    for sysctl in report
+        .checked("the sysctls", missing)
+        .into_iter()
+        .flatten()
+        .take(MAX_NAMED)
+    {
+        report.add(&KERNEL_FEATURE, sysctl);
+    }
 }
 
 /// Creates a network namespace from its image.
@@ -249,6 +277,7 @@ pub(crate) fn settle<'a>(
         let now = procfs::read_to_string(&file).unwrap_or_default();
         let set = match now.trim() == value {
             true => Ok(()),
+            false if sysctls::is_optional(name, value) && !file.try_exists()? => Ok(()),
             false => fs::write(&file, names::unescape(value)),
         };
         set.map_err(|error| io::Error::new(error.kind(), format!("{name}: {error}")))?;

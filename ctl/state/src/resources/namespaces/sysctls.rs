@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Reads the sysctls of a namespace.
+//! Reads the sysctls of a namespace, and finds those that this kernel lacks.
 
 use crate::parallel;
 use nix::dir::Dir;
@@ -7,6 +7,7 @@ use nix::fcntl::openat;
 use nix::fcntl::OFlag;
 use nix::sys::stat::fstat;
 use nix::sys::stat::Mode;
+use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::names;
@@ -20,6 +21,47 @@ use std::path::Path;
 
 /// The kernel logs a read of these. Their `_ms` twins have the same values.
 const DEPRECATED: [&str; 2] = ["base_reachable_time", "retrans_time"];
+
+/// The sysctls that network namespaces have gained since Linux 6.12, with their defaults.
+const ADDED: [(&str, &str); 12] = [
+    ("net/core/bypass_prot_mem", "0"),
+    ("net/core/tstamp_allow_data", "1"),
+    ("net/core/txq_reselection_ms", "1000"),
+    ("net/ipv4/icmp_errors_extension_mask", "0"),
+    ("net/ipv4/ip_local_port_step_width", "0"),
+    ("net/ipv4/tcp_comp_sack_rtt_percent", "33"),
+    ("net/ipv4/tcp_ecn_option", "2"),
+    ("net/ipv4/tcp_ecn_option_beacon", "3"),
+    ("net/ipv4/tcp_rcvbuf_low_rtt", "1000"),
+    ("net/ipv4/tcp_rto_max_ms", "120000"),
+    ("net/ipv4/tcp_tw_reuse_delay", "1000"),
+    ("net/ipv6/conf/lo/force_forwarding", "0"),
+];
+
+/// Returns the name that a per-device sysctl has for `lo`, which exists in every namespace.
+fn of_loopback(name: &str) -> String {
+    match name.split('/').collect::<Vec<_>>()[..] {
+        ["net", family, table, _, leaf] => format!("net/{family}/{table}/lo/{leaf}"),
+        _ => name.to_owned(),
+    }
+}
+
+/// Returns whether a kernel that lacks this sysctl may go without it.
+pub(super) fn is_optional(name: &str, value: &str) -> bool {
+    ADDED.contains(&(&of_loopback(name), value))
+}
+
+/// Names those of `settings` that are needed, and missing in the calling thread's network namespace.
+pub(super) fn missing(settings: &[&(String, String)]) -> io::Result<Vec<String>> {
+    let root = view::on_host(Path::new(procfs::path::SYSCTLS));
+    let mut found = Vec::new();
+    for (name, value) in settings {
+        if !is_optional(name, value) && !root.join(of_loopback(name)).try_exists()? {
+            found.push(format!("the sysctl {name} = {value}"));
+        }
+    }
+    Ok(found)
+}
 
 /// Reads the sysctls at `paths`, files or directories relative to `/proc/sys`, as the calling thread sees them.
 /// Read-only ones are skipped.
@@ -66,4 +108,66 @@ fn value(file: File) -> io::Result<Option<String>> {
     let text = procfs::text_of(&file).unless_unreadable()?;
     let text = text.map(|text| text.trim().to_owned());
     Ok(text.filter(|text| text.lines().count() <= 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::namespaces::NamespaceImage;
+    use crate::image::tree::Tree;
+    use crate::resources::namespaces::prepare;
+    use nix::sched::unshare;
+    use nix::sched::CloneFlags;
+    use pmig_host::report::Report;
+
+    fn image(settings: &[(&str, &str)]) -> NamespaceImage {
+        NamespaceImage {
+            settings: settings
+                .iter()
+                .map(|&(name, value)| (name.into(), value.into()))
+                .collect(),
+            ..NamespaceImage::default()
+        }
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_missing_sysctl_is_skipped_only_at_its_default() -> io::Result<()> {
+        pmig_sys::setns::aside(|| {
+            unshare(CloneFlags::CLONE_NEWNET)?;
+            for (name, value) in settings(&ADDED.map(|(name, _)| name.to_owned()))? {
+                assert!(is_optional(&name, &value), "{name} = {value}");
+            }
+            let name = "net/ipv6/conf/absent/force_forwarding";
+            let error = prepare::settle(&image(&[(name, "1")]).settings).expect_err("missing");
+            assert!(error.to_string().starts_with(name), "{error}");
+            prepare::settle(&image(&[(name, "0")]).settings)
+        })
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn admission_names_a_sysctl_that_a_new_namespace_lacks() {
+        let settings = [
+            ("net/core/bypass_prot_mem", "0"),
+            ("net/ipv4/conf/absent/rp_filter", "1"),
+            ("net/core/netdev_budget", "7"),
+        ];
+        let tree = Tree {
+            network: Some(image(&settings)),
+            ..Tree::default()
+        };
+        let mut report = Report::default();
+        prepare::check_sysctls(&tree, &mut report);
+        assert_eq!(report.0.len(), 1);
+        assert_eq!(report.0[0].code, "kernel-feature");
+        assert!(report.0[0].message.ends_with("net/core/netdev_budget = 7"));
+    }
+
+    #[test]
+    fn namespaces_are_compared_by_the_sysctls_of_both_kernels() {
+        let (old, new) = (image(&[("a", "1")]), image(&[("a", "1"), ("b", "0")]));
+        assert!(old.is_like(&new) && new.is_like(&old));
+        assert!(!new.is_like(&image(&[("a", "2")])));
+    }
 }

@@ -548,7 +548,9 @@ fn make_all(
     let has_nexthops = wanted.iter().any(|one| one.message == RTM_NEWNEXTHOP);
     loop {
         let (here, is_tentative) = look()?;
-        let missing = wanted.iter().filter(|one| !here.contains(one));
+        let missing = wanted
+            .iter()
+            .filter(|object| !here.iter().any(|found| found.is_like(object)));
         let missing: Vec<&NetlinkConfigImage> = missing.copied().collect();
         if missing.is_empty() && !is_tentative {
             return Ok(());
@@ -679,5 +681,30 @@ mod tests {
         let neighbour = |state: u16| [&[0; 8][..], &state.to_ne_bytes(), &[0; 2]].concat();
         assert!(normalize(&neighbour(NUD_PERMANENT), &NEIGHBOURS).is_some());
         assert_eq!(normalize(&neighbour(2), &NEIGHBOURS), None);
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_rule_is_restored_with_or_without_its_implied_mask() -> io::Result<()> {
+        for mask in [Vec::new(), attribute(29, &[0xff; 2])] {
+            pmig_sys::setns::aside(|| {
+                nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)?;
+                let mut rule = dump_images(&[RULES])?.0.remove(1);
+                // `FRA_DPORT_RANGE`
+                rule.content.extend(attribute(24, &[53, 0, 53, 0]));
+                rule.content.extend(&mask);
+                complete(&[rule])?;
+                let rules = std::process::Command::new("ip")
+                    .arg("rule")
+                    .output()?
+                    .stdout;
+                assert_eq!(
+                    String::from_utf8_lossy(&rules).matches("dport 53").count(),
+                    1
+                );
+                Ok(())
+            })?;
+        }
+        Ok(())
     }
 }

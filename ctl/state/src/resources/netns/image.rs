@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of the tree's own network namespace: devices, addresses, routes, neighbours, rules and nftables.
 
+use pmig_sys::rtnetlink::attributes;
 use std::cmp::Ordering;
 
 /// The rtnetlink messages that configure a network namespace: addresses, routes, neighbours, rules.
@@ -31,6 +32,26 @@ pub struct NetlinkConfigImage {
     pub content: Vec<u8>,
     /// The remaining lifetime of an address or route.
     pub lifetime: Lifetime,
+}
+
+impl NetlinkConfigImage {
+    /// Returns whether both are the same object, as any kernel may dump it.
+    pub(crate) fn is_like(&self, other: &Self) -> bool {
+        /// `struct fib_rule_hdr`
+        const HEADER: usize = 12;
+        /// The `FRA_SPORT_MASK`, `FRA_DPORT_MASK` and `FRA_DSCP_MASK` of an exact match, which Linux 6.12 does not dump.
+        const FULL_MASKS: [(u16, &[u8]); 3] = [(28, &[0xff; 2]), (29, &[0xff; 2]), (30, &[0x3f])];
+        if [self.message, other.message] != [libc::RTM_NEWRULE; 2] {
+            return self == other;
+        }
+        let [own, theirs] = [self, other].map(|rule| {
+            let (header, rest) = rule.content.split_at(HEADER.min(rule.content.len()));
+            let mut selectors = attributes(rest);
+            selectors.retain(|selector| !FULL_MASKS.contains(selector));
+            (header, selectors)
+        });
+        own == theirs
+    }
 }
 
 /// The remaining lifetime of an address or route, in seconds. It counts down, so all values compare equal.

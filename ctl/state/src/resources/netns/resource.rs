@@ -2,6 +2,7 @@
 //! The [`Resource`] implementation for the devices and configuration of a network namespace.
 
 use crate::engine::prelude::*;
+use crate::image::capture_mode::CaptureMode;
 use crate::image::namespaces::NamespaceImage;
 use crate::resources::namespaces;
 use crate::resources::netns;
@@ -31,12 +32,19 @@ impl Resource for NetnsResource {
     }
 
     fn stages(&self) -> &'static [Stage] {
-        &[UndoHandOver(|tree, _, log| {
-            if !tree.has_engines_network() {
-                log.plugs = namespaces::prepare::plugs(tree)?;
-            }
-            Ok(())
-        })]
+        &[
+            CheckHost(|tree, check| {
+                if check.mode == CaptureMode::Running {
+                    namespaces::prepare::check_sysctls(tree, &mut check.report);
+                }
+            }),
+            UndoHandOver(|tree, _, log| {
+                if !tree.has_engines_network() {
+                    log.plugs = namespaces::prepare::plugs(tree)?;
+                }
+                Ok(())
+            }),
+        ]
     }
 }
 
