@@ -6,6 +6,7 @@ use crate::compat::kernel_features::is_supported;
 use crate::image::io_uring::RingImage;
 use crate::image::tree::Tree;
 use pmig_core::obstacle::destination::KERNEL_FEATURE;
+use pmig_core::obstacle::destination::KERNEL_OLDER;
 use pmig_host::report::Report;
 use pmig_wire::io_uring::setup;
 use pmig_wire::io_uring::state;
@@ -34,6 +35,14 @@ fn has_absolute_timeout(sqes: &[u8]) -> bool {
 
 /// Reports each such feature that the tree uses and this kernel lacks.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
+    check_against(tree, report, is_supported);
+}
+
+fn check_against(
+    tree: &Tree,
+    report: &mut Report,
+    is_supported: impl Fn(&'static str) -> std::io::Result<bool>,
+) {
     let any = |uses: &dyn Fn(&RingImage) -> bool| tree.rings.iter().any(uses);
     let has_setup = |flag: u32| any(&|image| image.ring.setup.get() & flag != 0);
     let waits_with = |flag: u64| {
@@ -48,6 +57,16 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
             data.region.get() == REGION_SUBMISSIONS && has_absolute_timeout(bytes)
         })
     };
+    let has_absolute_timeouts =
+        waits_with(IORING_ENTER_ABS_TIMER) || any(&submits_absolute_timeouts);
+    // Such a kernel hands the time in an SQE straight to an hrtimer (io_uring/timeout.c), so nothing can shift later ones.
+    if !tree.rings.is_empty()
+        && !has_absolute_timeouts
+        && report.checked("io_uring", is_supported("RING_TIMENS")) == Some(false)
+    {
+        let text = "time namespaces in io_uring, so an absolute timeout would be off by the difference of the uptimes";
+        report.add(&KERNEL_OLDER, text.to_owned());
+    }
     let restricts_in_part = |image: &RingImage| {
         let has = |flag: u32| image.ring.state.get() & flag != 0;
         has(state::FEW_OPERATIONS) != has(state::FEW_REGISTRATIONS)
@@ -70,7 +89,7 @@ pub(super) fn check(tree: &Tree, report: &mut Report) {
         (
             "RING_TIMENS",
             "absolute io_uring timeouts in a time namespace, as of Linux 7.1",
-            waits_with(IORING_ENTER_ABS_TIMER) || any(&submits_absolute_timeouts),
+            has_absolute_timeouts,
         ),
         (
             "PROVIDED_BUFFERS",
@@ -112,6 +131,29 @@ mod tests {
             let mut sqes = [0; 128];
             (sqes[64], sqes[92]) = (opcode, flags);
             assert_eq!(has_absolute_timeout(&sqes), expected, "{opcode} {flags}");
+        }
+    }
+
+    #[test]
+    fn a_ring_gets_a_note_where_it_ignores_time_namespaces() {
+        let ring: pmig_wire::io_uring::Ring = zerocopy::FromZeros::new_zeroed();
+        for (rings, is_supported, expected) in
+            [(1, false, "kernel-older"), (1, true, ""), (0, false, "")]
+        {
+            let tree = Tree {
+                rings: vec![ring.into(); rings],
+                ..Tree::default()
+            };
+            let mut report = Report::default();
+            check_against(&tree, &mut report, |_| Ok(is_supported));
+            assert_eq!(
+                report
+                    .0
+                    .iter()
+                    .map(|finding| finding.code)
+                    .collect::<String>(),
+                expected
+            );
         }
     }
 }
