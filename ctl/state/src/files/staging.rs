@@ -661,8 +661,8 @@ mod tests {
         let staged = names(root.path()).remove(0);
         fs::remove_file(&staged)?;
         fs::write(&staged, "another file")?;
-        let error =
-            undo_log::placement::place_all(&UndoLog::load(state.path(), id)?).expect_err("refused");
+        let error = undo_log::placement::place_all(&mut UndoLog::load(state.path(), id)?)
+            .expect_err("refused");
         assert!(
             error.to_string().contains("has been replaced") && !path.exists(),
             "{error}"

@@ -53,6 +53,10 @@ impl Stamp {
         (self.inode, self.size, self.mtime)
     }
 
+    pub(super) fn has_version_of(&self, other: Option<Self>) -> bool {
+        other.is_some_and(|other| other.version() == self.version())
+    }
+
     pub(super) fn is_same_file(&self, other: &Self) -> bool {
         (self.device, self.inode) == (other.device, other.inode)
     }

@@ -10,6 +10,7 @@ pub mod network;
 pub mod placement;
 #[cfg(test)]
 mod tests;
+mod unlinked;
 
 use crate::image::filesync::StaleCopy;
 use crate::undo_log::files::remove_directory;
@@ -292,15 +293,33 @@ impl UndoLog {
 
     /// Undoes the placement, removes the staged files and created directories, and clears the log.
     pub(crate) fn discard_files(&mut self) {
-        as_user(self.file_user().as_ref(), || {
-            self.roll_back();
-            self.entries.iter().for_each(Entry::remove);
-            self.directories
+        self.report_as_user(|log, failures| {
+            log.roll_back(failures);
+            log.entries.iter().for_each(Entry::remove);
+            log.directories
                 .iter()
                 .rev()
                 .for_each(|path| remove_directory(path));
         });
         self.forget();
+    }
+
+    /// Runs `work` as the log's user, and keeps its messages for [`take_failures`].
+    fn report_as_user(&mut self, work: impl FnOnce(&Self, &mut Vec<String>)) {
+        let mut failures = Vec::new();
+        let done = credentials::within(self.file_user().as_ref(), || {
+            work(self, &mut failures);
+            Ok(())
+        });
+        if let Err(error) = done {
+            failures.push(format!(
+                "cannot become the user, whose staged files stay as they are: {error}"
+            ));
+        }
+        for failure in &failures {
+            tracing::error!("{failure}");
+        }
+        self.failures.append(&mut failures);
     }
 
     /// Fails if a file that is to be replaced has changed since staging began.

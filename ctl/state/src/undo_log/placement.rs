@@ -11,7 +11,10 @@ use crate::undo_log::files::rename_new;
 use crate::undo_log::files::unlink;
 use crate::undo_log::files::Entry;
 use crate::undo_log::files::Stamp;
+use crate::undo_log::unlinked::UnlinkedFile;
 use crate::undo_log::UndoLog;
+use nix::sys::resource::getrlimit;
+use nix::sys::resource::Resource;
 use pmig_host::error::VesselError;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::path_of;
@@ -19,10 +22,13 @@ use pmig_host::symlinks::Parent;
 use pmig_sys::credentials;
 use std::fs;
 use std::io;
+use std::path::PathBuf;
 
 /// Renames the staged files of parked processes into place, and hides the stale copies of files that they have deleted.
 /// Whatever the result, [`UndoLog::discard`] undoes it.
-pub fn place_all(log: &UndoLog) -> Result<(), VesselError> {
+pub fn place_all(log: &mut UndoLog) -> Result<(), VesselError> {
+    credentials::within(log.file_user().as_ref(), || log.stamp_staged())
+        .map_err(VesselError::agent("stat a staged file"))?;
     let work = || {
         for entry in log.staged() {
             log.step("put in place", &entry.path, || {
@@ -35,9 +41,59 @@ pub fn place_all(log: &UndoLog) -> Result<(), VesselError> {
         .map_err(VesselError::agent("become the user"))?
 }
 
-/// Makes the placement final. The processes must not find the backups in their directories.
-pub fn confirm(log: &UndoLog) {
-    log.drop_backups();
+/// The backups that [`confirm`] has unlinked. Dropping this frees them.
+#[derive(Debug)]
+pub struct Backups(Vec<UnlinkedFile>);
+
+/// Unlinks the backups, which the processes should not find in their directories. One that cannot be held open stays until
+/// the log is settled.
+pub fn confirm(log: &UndoLog) -> Backups {
+    let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft as usize / 4);
+    let mut held = Vec::new();
+    as_user(log.file_user().as_ref(), || {
+        for (backup, expected) in log.backups() {
+            log_error(log.step("remove", &backup, || {
+                if held.len() < limit
+                    && Stamp::of_path(&backup)?.is_some_and(|found| found.has_version_of(expected))
+                {
+                    held.push(UnlinkedFile::unlink(&backup)?);
+                }
+                Ok(())
+            }));
+        }
+    });
+    Backups(held)
+}
+
+impl Backups {
+    /// Undoes [`confirm`] after a failed thaw, so that the placement can still be rolled back.
+    pub fn restore(self, log: &mut UndoLog) {
+        log.report_as_user(|log, failures| {
+            for file in &self.0 {
+                failures.extend(text_of(
+                    log.step("recreate", &file.path, || file.recreate()),
+                ));
+            }
+        });
+    }
+}
+
+/// Completes the placement for processes that the journal counts as running. A backup that still exists means that they may
+/// never have been thawed, so it is kept.
+pub fn recover(log: &mut UndoLog) {
+    log.report_as_user(|log, failures| {
+log_error(log.apply());
+        for (backup, _) in log.backups() {
+            let kept = log.step("keep", &backup, || {
+                if Stamp::of_path(&backup)?.is_some() {
+                    let aside = keep_aside(&backup, &backup)?;
+                    failures.push(format!("the migration was interrupted, and a file that it has replaced is kept as {}", aside.display()));
+                }
+                Ok(())
+            });
+            failures.extend(text_of(kept));
+        }
+    });
 }
 
 /// Places a file in a private mount, which an abort destroys anyway.
@@ -50,6 +106,16 @@ impl UndoLog {
     pub fn place(&self) {
         as_user(self.file_user().as_ref(), || log_error(self.apply()));
         self.drop_backups();
+    }
+
+    /// Notes the final version of each staged file, by which a rollback detects writes of other processes. It is not worth a sync
+    /// during the downtime: after a crash, the rollback keeps every placed file.
+    fn stamp_staged(&mut self) -> io::Result<()> {
+        for entry in self.entries.iter_mut().filter(|entry| entry.is_staged()) {
+            let staged = credentials::act(self.user.as_ref(), || Stamp::of_path(&entry.temporary))?;
+            entry.made = staged.filter(|staged| entry.may_be(staged)).or(entry.made);
+        }
+        Ok(())
     }
 
     fn staged(&self) -> impl Iterator<Item = &Entry> {
@@ -108,12 +174,16 @@ impl UndoLog {
         result
     }
 
+    /// Returns the name of each backup, and the version that it should have.
+    fn backups(&self) -> impl Iterator<Item = (Vec<u8>, Option<Stamp>)> + '_ {
+        let replaced = self.staged().map(|entry| (entry.backup(), entry.before));
+        replaced.chain(self.stale().map(|(_, stamp, backup)| (backup, Some(stamp))))
+    }
+
     /// Makes the placement final.
     pub(crate) fn drop_backups(&self) {
-        let replaced = self.staged().map(|entry| (entry.backup(), entry.before));
-        let removed = self.stale().map(|(_, stamp, backup)| (backup, Some(stamp)));
         as_user(self.file_user().as_ref(), || {
-            for (backup, expected) in replaced.chain(removed) {
+            for (backup, expected) in self.backups() {
                 log_error(self.step("remove", &backup, || drop_backup(&backup, expected)));
             }
         });
@@ -134,17 +204,49 @@ impl UndoLog {
     }
 
     /// Undoes as much of the placement as has happened. The caller acts as the log's user.
-    pub(super) fn roll_back(&self) {
-        log_error(self.directory_changes.revert());
+    pub(super) fn roll_back(&self, failures: &mut Vec<String>) {
+        failures.extend(text_of(self.directory_changes.revert()));
         for entry in self.staged() {
-            log_error(self.step("put back", &entry.backup(), || put_back(entry)));
+            let verb = format!("put back {} as", path_of(&entry.backup()).display());
+            let result = self.step(&verb, &entry.path, || {
+                failures.extend(keep_modified(entry)?);
+                put_back(entry)
+            });
+            failures.extend(text_of(result));
         }
         for (path, _, backup) in self.stale() {
-            log_error(self.step("put back", &backup, || {
+            failures.extend(text_of(self.step("put back", &backup, || {
                 Stamp::of_path(&backup)?.map_or(Ok(()), |_| rename_new(&backup, path))
-            }));
+            })));
         }
     }
+}
+
+fn text_of(result: Result<(), VesselError>) -> Option<String> {
+    result.err().map(|error| error.to_string())
+}
+
+/// Renames `path` to the `*.other` beside `backup`, which pmig never removes.
+fn keep_aside(path: &[u8], backup: &[u8]) -> io::Result<PathBuf> {
+    let aside = path_of(backup).with_extension("other");
+    rename_new(path, aside.as_os_str().as_encoded_bytes())?;
+    Ok(aside)
+}
+
+/// Saves a placed file from the rollback if another process may have written to it. Returns a message if so.
+fn keep_modified(entry: &Entry) -> io::Result<Option<String>> {
+    let is_modified =
+        |now: Stamp| entry.made.is_some() && entry.may_be(&now) && !now.has_version_of(entry.made);
+    let is_undone = entry.before.is_none() || Stamp::of_path(&entry.backup())?.is_some();
+    if !is_undone || !Stamp::of_path(&entry.path)?.is_some_and(is_modified) {
+        return Ok(None);
+    }
+    let aside = keep_aside(&entry.path, &entry.backup())?;
+    Ok(Some(format!(
+        "{} may have been modified before the migration was undone; that version is kept as {}",
+        path_of(&entry.path).display(),
+        aside.display()
+    )))
 }
 
 fn log_error(result: Result<(), VesselError>) {
@@ -192,13 +294,11 @@ fn replace(entry: &Entry) -> io::Result<()> {
 fn drop_backup(backup: &[u8], expected: Option<Stamp>) -> io::Result<()> {
     match Stamp::of_path(backup)? {
         None => Ok(()),
-        Some(found) if expected.is_some_and(|stamp| stamp.version() == found.version()) => {
-            unlink(backup)
-        }
+        Some(found) if found.has_version_of(expected) => unlink(backup),
         Some(_) => {
-            let aside = path_of(backup).with_extension("other");
+            let aside = keep_aside(backup, backup)?;
             tracing::error!(now = %aside.display(), "a file was created or modified while it was being copied here; it was renamed");
-            rename(backup, aside.as_os_str().as_encoded_bytes())
+            Ok(())
         }
     }
 }

@@ -137,7 +137,7 @@ fn conflicting_files_are_renamed_aside() {
 fn placement_can_be_repeated_and_leaves_no_backup() {
     let mut scene = scene();
     for _ in 0..2 {
-        placement::place_all(&scene.undo_log).expect("placed");
+        placement::place_all(&mut scene.undo_log).expect("placed");
     }
     scene.undo_log.settle();
     assert_eq!(text(&scene, "made/fresh").as_deref(), Some("copy 1"));
@@ -168,7 +168,7 @@ fn a_file_that_cannot_be_placed_fails_the_thaw_and_restores_the_others() {
             made: None,
         });
         fault(&root).expect("a fault");
-        let error = placement::place_all(&scene.undo_log).expect_err("a failure");
+        let error = placement::place_all(&mut scene.undo_log).expect_err("a failure");
         assert!(error.to_string().contains("last/file"), "{error}");
         scene.undo_log.discard();
         assert_eq!(text(&scene, "old").as_deref(), Some("old"));
@@ -240,7 +240,7 @@ fn a_crash_after_the_backup_is_completed_or_undone() -> io::Result<()> {
         let back_up = if is_linked { fs::hard_link } else { fs::rename };
         back_up(root.join("old"), root.join("2.old"))?;
         if runs {
-            placement::place_all(&log).expect("placed");
+            placement::place_all(&mut log).expect("placed");
             log.settle();
         } else {
             log.discard();
@@ -258,17 +258,22 @@ fn a_crash_after_the_backup_is_completed_or_undone() -> io::Result<()> {
 fn a_rollback_keeps_what_others_have_put_there() -> io::Result<()> {
     let mut scene = scene();
     let root = scene.directory.path();
-    placement::place_all(&scene.undo_log).expect("placed");
+    placement::place_all(&mut scene.undo_log).expect("placed");
     for name in ["made/fresh", "old"] {
         fs::write(root.join(name).with_extension("new"), "theirs")?;
     }
     for name in ["made/fresh", "old"] {
         fs::rename(root.join(name).with_extension("new"), root.join(name))?;
     }
-    assert!(placement::place_all(&scene.undo_log).is_err());
+    assert!(placement::place_all(&mut scene.undo_log).is_err());
     scene.undo_log.discard();
     let found = ["made/fresh", "old", "2.old"].map(|name| text(&scene, name).expect(name));
     assert_eq!(found, ["theirs", "theirs", "old"]);
+    let failures = take_failures(&mut scene.undo_log);
+    assert!(
+        matches!(&failures[..], [text] if text.contains("2.old")),
+        "{failures:?}"
+    );
     Ok(())
 }
 
@@ -286,4 +291,53 @@ fn a_restart_policy_that_cannot_be_set_is_reported() {
         matches!(&failures[..], [text] if text.contains("c0ffee") && text.contains("on-failure:many")),
         "{failures:?}"
     );
+}
+
+#[test]
+fn a_rollback_keeps_writes_to_placed_files_aside() -> io::Result<()> {
+    let mut scene = scene();
+    let root = scene.directory.path();
+    placement::place_all(&mut scene.undo_log).expect("placed");
+    fs::write(root.join("made/fresh"), "first write")?;
+    fs::write(root.join("old"), "second write")?;
+    scene.undo_log.discard();
+    assert_eq!(
+        listing(root),
+        "./1.other:first write\n./2.other:second write\n./old:old\n"
+    );
+    assert!(take_failures(&mut scene.undo_log)[1].ends_with("2.other"));
+    Ok(())
+}
+
+#[test]
+fn a_failed_thaw_brings_replaced_files_back() -> io::Result<()> {
+    let mut scene = scene();
+    let (root, log) = (scene.directory.path(), &mut scene.undo_log);
+    let before = root.join("old").metadata()?;
+    fs::write(root.join("2"), "the last round")?;
+    placement::place_all(log).expect("placed");
+    let backups = placement::confirm(log);
+    assert!(!listing(root).contains("./2"));
+    backups.restore(log);
+    log.discard();
+    assert_eq!(listing(root), "./old:old\n");
+    let after = root.join("old").metadata()?;
+    assert_eq!(
+        (after.mode(), after.modified()?),
+        (before.mode(), before.modified()?)
+    );
+    assert!(take_failures(log).is_empty());
+    Ok(())
+}
+
+#[test]
+fn a_reboot_before_the_thaw_keeps_both_versions() {
+    let mut scene = scene();
+    placement::place_all(&mut scene.undo_log).expect("placed");
+    let mut log = reloaded(&scene);
+    placement::recover(&mut log);
+    log.settle();
+    assert_eq!(text(&scene, "old").as_deref(), Some("copy 2"));
+    assert_eq!(text(&scene, "2.other").as_deref(), Some("old"));
+    assert!(take_failures(&mut log)[0].ends_with("2.other"));
 }
