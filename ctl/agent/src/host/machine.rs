@@ -18,6 +18,7 @@ use pmig_runtime::runtime::Job;
 use pmig_state::compat::facts::HostFacts;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::page_cache::PageCache;
+use pmig_state::undo_log::placement;
 use pmig_state::undo_log::take_failures;
 use pmig_state::undo_log::UndoLog;
 use pmig_sys::kernel::Device;
@@ -105,7 +106,7 @@ impl HostMachine {
                 continue;
             }
             if runs(migration) {
-                undo_log.place();
+                placement::recover(&mut undo_log);
                 undo_log.announce(self.open()?.as_mut());
                 undo_log.settle();
             } else {

@@ -124,7 +124,7 @@ impl HostParked {
         received.map_err(failure(FailureCode::SystemError))?;
         let plugged = self.undo_log.plug_in();
         plugged.map_err(failure(FailureCode::SystemError))?;
-        placement::place_all(&self.undo_log).map_err(failure(FailureCode::RestoreFailed))?;
+        placement::place_all(&mut self.undo_log).map_err(failure(FailureCode::RestoreFailed))?;
         // Processes that resume on the source have left no new stale copies.
         if self.arrives {
             if let Err(error) =
@@ -222,10 +222,11 @@ impl Parked for HostParked {
             self.put_in_place()?;
         }
         runtime::notify(Event::Thawing, &mut self.supervisor);
-        placement::confirm(&self.undo_log);
+        let backups = placement::confirm(&self.undo_log);
         // Announce before packets are unblocked, so that the replies to the first ones come to this host.
         self.undo_log.announce(self.kernel.as_mut());
         if let Err(error) = self.kernel.thaw(self.session) {
+            backups.restore(&mut self.undo_log);
             if self.supervisor.hooked.is_some() {
                 runtime::notify(Event::ThawFailed, &mut self.supervisor);
                 self.undo_log.set_runtime_entries(self.supervisor.clone());
@@ -234,6 +235,7 @@ impl Parked for HostParked {
         }
         let thawed_at = realtime_ns();
         self.ties.after_thaw();
+        drop(backups);
         self.spent = None;
         // Before the reload that gives a service its own settings. The processes run, so a failure is only reported.
         let _ = self.switch_over(true);
@@ -260,6 +262,8 @@ impl Parked for HostParked {
             // Only on the destination: the source's undo log is discarded after the kill.
             Ok(_view) if self.arrives => {
                 self.undo_log.discard();
+                self.ties
+                    .report(self.pid, &take_failures(&mut self.undo_log));
                 if let Some(id) = self.supervisor.container_id() {
                     self.undo_log.volumes.clone_from(&self.supervisor.volumes);
                     self.undo_log.doom(id);
