@@ -60,7 +60,7 @@ pub(super) fn run(context: &Context, host: Option<&str>, id: &str) -> anyhow::Re
 }
 
 /// Runs the client on `host` with the streams of the deputy container. Stdin is the socket of its init.
-fn at_home(context: &Context, host: &str, id: &str, stop: Option<Signal>) -> io::Result<()> {
+fn at_home(context: &Context, host: &str, id: &str, stop: u8) -> io::Result<()> {
     let mut init = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let (_, streams) = rights::receive(init.as_fd(), &mut [0])?;
     let [input, output, errors] =
@@ -102,13 +102,13 @@ fn at_home(context: &Context, host: &str, id: &str, stop: Option<Signal>) -> io:
     let stops = is_stopped.clone();
     thread::spawn(move || {
         let numbers = io::BufReader::new(signals).bytes().map_while(Result::ok);
-        for signal in numbers.filter_map(|number| Signal::try_from(i32::from(number)).ok()) {
-            let _ = match signal {
-                _ if Some(signal) == stop || signal == Signal::SIGTERM => {
+        for number in numbers {
+            let _ = match Signal::try_from(i32::from(number)) {
+                _ if number == stop || number == Signal::SIGTERM as u8 => {
                     stops.store(true, Ordering::SeqCst);
                     kill(pid, Signal::SIGTERM)
                 }
-                _ if FORWARDED.contains(&signal) => kill(pid, signal),
+                Ok(signal) if FORWARDED.contains(&signal) => kill(pid, signal),
                 _ => Ok(()),
             };
         }

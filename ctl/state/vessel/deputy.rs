@@ -12,7 +12,8 @@ const LOST: u64 = 255;
 const SIGINT: u8 = 2;
 const SIGTERM: u8 = 15;
 
-/// Writes the number of each signal to `socket`, and exits with the first byte that comes from it. If none does, the container
+/// Reads the container's stop signal from `socket`, as one byte.
+/// Then writes the number of each signal to it, and exits with the next byte that comes from it. If none does, the container
 /// may still run, so it stays until it is told to stop.
 pub fn serve(socket: u64) -> ! {
     const READABLE: u64 = 1 << 32;
@@ -29,6 +30,9 @@ pub fn serve(socket: u64) -> ! {
             sys::SIGNALFD4,
             [-1i64 as u64, ptr::addr_of!(all) as u64, 8, 0, 0, 0],
         ) as u32;
+        let mut stop = SIGTERM;
+        syscall(sys::READ, [0, ptr::addr_of_mut!(stop) as u64, 1, 0, 0, 0]);
+        let stops = |signal| signal == stop || matches!(signal, SIGINT | SIGTERM);
         loop {
             // Each is a `struct pollfd`.
             let mut files = [READABLE, READABLE | u64::from(signals)];
@@ -41,9 +45,8 @@ pub fn serve(socket: u64) -> ! {
                     sys::exit((info as *const u8).read_volatile().into());
                 }
                 while syscall(sys::READ, [signals.into(), info, 128, 0, 0, 0]) > 0
-                    && !matches!((info as *const u8).read_volatile(), SIGINT | SIGTERM)
-                {
-                }
+                    && !stops((info as *const u8).read_volatile())
+                {}
                 sys::exit(LOST);
             }
             if files[1] >> 48 != 0 && syscall(sys::READ, [signals.into(), info, 128, 0, 0, 0]) > 0 {

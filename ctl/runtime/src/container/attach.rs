@@ -124,9 +124,15 @@ fn exit_status(engine: &dyn Foreground, exit: &File) -> io::Result<u8> {
 }
 
 /// Returns the stdin, stdout and stderr of the container `id` of this host.
-fn streams(kind: EngineKind, id: &str, init: u32, monitor: u32) -> io::Result<Vec<File>> {
+fn streams(
+    kind: EngineKind,
+    id: &str,
+    inspected: &Value,
+    init: u32,
+    monitor: u32,
+) -> io::Result<Vec<File>> {
     let engine = kind.foreground()?;
-    let pipes = match json::is_set(&engine.inspect(id)?, "/Config/Tty") {
+    let pipes = match json::is_set(inspected, "/Config/Tty") {
         true => None,
         false => Some(engine.state(id)?.pipes()?),
     };
@@ -192,7 +198,7 @@ pub struct Deputy {
     monitor: u32,
     host: String,
     relay_end: UnixStream,
-    /// For the init, which reads its exit status from it and writes the signals that it gets.
+    /// For the init, which reads its stop signal and its exit status from it and writes the signals that it gets.
     pub socket: UnixStream,
 }
 
@@ -208,7 +214,9 @@ impl Deputy {
         };
         let (kind, own) = EngineKind::split(&id)?;
         let (socket, relay_end) = UnixStream::pair()?;
-        let streams = streams(kind, own, init, monitor)?;
+        let inspected = kind.foreground()?.inspect(own)?;
+        (&relay_end).write_all(&[stop_signal(&inspected)])?;
+        let streams = streams(kind, own, &inspected, init, monitor)?;
         rights::send(
             socket.as_fd(),
             &[0],
@@ -253,10 +261,7 @@ impl Deputy {
 }
 
 /// Runs `work`, which ends the deputy container `qualified`, and then removes that with its volumes.
-pub fn remove_after(
-    qualified: &str,
-    work: impl FnOnce(Option<Signal>) -> io::Result<()>,
-) -> io::Result<()> {
+pub fn remove_after(qualified: &str, work: impl FnOnce(u8) -> io::Result<()>) -> io::Result<()> {
     let (kind, id) = EngineKind::split(qualified)?;
     let own = kind.foreground()?.inspect(id)?;
     let exit = File::from(kind.foreground()?.watch(id)?);
@@ -267,14 +272,19 @@ pub fn remove_after(
     done.and(exited.map(drop))
 }
 
-fn stop_signal(own: &Value) -> Option<Signal> {
-    let name = text(own, "/Config/StopSignal").to_uppercase();
-    match name.parse::<i32>() {
-        Ok(number) => Signal::try_from(number).ok(),
-        Err(_) => format!("SIG{}", name.trim_start_matches("SIG"))
-            .parse()
-            .ok(),
-    }
+/// Returns the number of the signal with which the engine stops a container.
+fn stop_signal(inspected: &Value) -> u8 {
+    let name = text(inspected, "/Config/StopSignal").to_uppercase();
+    let name = name.trim_start_matches("SIG");
+    let realtime = |base: u8, offset: &str| base.checked_add_signed(offset.parse().unwrap_or(0));
+    let number = match name.split_at_checked(5) {
+        Some(("RTMIN", offset)) => realtime(34, offset),
+        Some(("RTMAX", offset)) => realtime(64, offset),
+        _ => format!("SIG{name}")
+            .parse::<Signal>()
+            .map_or(name.parse().ok(), |signal| Some(signal as u8)),
+    };
+    number.unwrap_or(Signal::SIGTERM as u8)
 }
 
 /// A user can choose the ID of his container.
@@ -438,4 +448,24 @@ pub fn hold_reservation() -> io::Result<()> {
         fs::remove_file(path)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stop_signal_is_a_name_or_a_number() {
+        for (name, number) in [
+            ("", 15),
+            ("quit", 3),
+            ("SIGWINCH", 28),
+            ("37", 37),
+            ("SIGRTMIN+3", 37),
+            ("RTMAX-1", 63),
+        ] {
+            let inspected = serde_json::json!({"Config": {"StopSignal": name}});
+            assert_eq!(stop_signal(&inspected), number, "{name}");
+        }
+    }
 }

@@ -43,7 +43,7 @@ mod tests {
     #[test]
     fn only_an_exit_status_or_a_stop_ends_the_init() -> io::Result<()> {
         SigSet::all().thread_block()?;
-        for status in [Some(9), None] {
+        for (status, signal) in [(Some(9), 0), (None, libc::SIGTERM), (None, libc::SIGQUIT)] {
             let (mut relay, socket) = UnixStream::pair()?;
             let mut init = Command::new(procfs::path::fd(
                 std::process::id(),
@@ -54,6 +54,7 @@ mod tests {
             .env(DEPUTY_VARIABLE, "0")
             .stdin(OwnedFd::from(socket))
             .spawn()?;
+            relay.write_all(&[libc::SIGQUIT as u8])?;
             relay.write_all(status.as_slice())?;
             drop(relay);
             if status.is_none() {
@@ -63,7 +64,7 @@ mod tests {
                     assert_eq!(init.try_wait()?, None);
                     std::thread::yield_now();
                 }
-                pmig_sys::job::kill(init.id() as i32, libc::SIGTERM)?;
+                pmig_sys::job::kill(init.id() as i32, signal)?;
             }
             assert_eq!(init.wait()?.code(), Some(status.map_or(255, i32::from)));
         }
