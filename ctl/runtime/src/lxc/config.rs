@@ -2,14 +2,14 @@
 //! The configuration file of an LXC container.
 
 use pmig_host::view;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
 use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use std::collections::HashMap;
 use std::fs;
-use std::fs::File;
 use std::io;
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -40,20 +40,19 @@ pub(super) fn read(directory: &Path) -> io::Result<Option<(String, bool)>> {
 /// Replaces the file durably, and keeps its permissions.
 pub(super) fn write(directory: &Path, text: &str, is_marked: bool) -> io::Result<()> {
     let (directory, mark) = (view::on_host(directory), if is_marked { MARK } else { "" });
-    let (path, new) = (directory.join(FILE), directory.join(".config.new"));
-    let mut file = File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o640)
-        .open(&new)?;
-    if let Some(old) = fs::metadata(&path).unless_gone()? {
-        file.set_permissions(old.permissions())?;
-    }
-    file.write_all([text, mark].concat().as_bytes())?;
-    file.sync_all()?;
-    fs::rename(new, path)?;
-    File::open(directory)?.sync_all()
+    let path = directory.join(FILE);
+    let old = fs::metadata(&path)
+        .unless_gone()?
+        .map(|old| old.permissions());
+    let mode = old.as_ref().map_or(0o640, PermissionsExt::mode);
+    let file = atomic_file::replace(
+        &path,
+        [text, mark].concat().as_bytes(),
+        mode,
+        Durability::Full,
+    )?;
+    // The umask may have cleared some.
+    old.map_or(Ok(()), |permissions| file.set_permissions(permissions))
 }
 
 /// The values of some keys, with all includes.

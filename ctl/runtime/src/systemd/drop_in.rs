@@ -6,6 +6,8 @@ use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Reload;
 use pmig_host::view;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -80,8 +82,7 @@ impl DropIn {
             fs::create_dir_all(directory)?;
         }
         // Another reload must not see half of it.
-        let new = self.file.with_extension("new");
-        fs::write(&new, text).and_then(|()| fs::rename(&new, &self.file))?;
+        atomic_file::replace(&self.file, text.as_bytes(), 0o666, Durability::Volatile)?;
         (had_another || !self.is_loaded()?)
             .then(|| Manager::System.reload())
             .transpose()
