@@ -296,6 +296,15 @@ impl Journal {
         Ok(())
     }
 
+    /// On the destination: records that the source has killed its copy.
+    pub(crate) fn write_released(&self, migration: MigrationId) -> Result<(), JournalError> {
+        let state = State::Released;
+        self.entry(migration, Role::Destination)
+            .map_or(Ok(()), |entry| {
+                self.write(migration, Entry { state, ..entry })
+            })
+    }
+
     /// Returns the entry of `migration` for the side `role`.
     pub fn entry(&self, migration: MigrationId, role: Role) -> Option<Entry> {
         self.inner().entries.get(&(migration, role)).cloned()

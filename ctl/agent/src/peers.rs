@@ -9,7 +9,6 @@ use std::thread;
 use std::time::Duration;
 
 use pmig_core::commit::Answer;
-use pmig_core::commit::State;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::Caller;
 use pmig_net::transport::Connection;
@@ -35,7 +34,6 @@ use crate::agent::Agent;
 use crate::api::Reply;
 use crate::cluster::processes;
 use crate::commit::resolution;
-use crate::journal::Entry;
 use crate::migrate::destination;
 use crate::migrate_order;
 use crate::peer;
@@ -368,15 +366,7 @@ fn settle(
     if query.asker == Asker::Source && answer == Answer::Running {
         // The source kills its copy now and sends `Released`.
         if read_body::<Released>(connection.as_mut()).is_ok() {
-            if let Some(entry) = agent.journal.entry(migration, Role::Destination) {
-                agent.journal.write(
-                    migration,
-                    Entry {
-                        state: State::Released,
-                        ..entry
-                    },
-                )?;
-            }
+            agent.journal.write_released(migration)?;
         }
     }
     Ok(())

@@ -147,7 +147,6 @@ impl DestinationRun<'_> {
                 format!("the restored process could not be thawed and was killed: {cause}");
             return Err(Failure::new(FailureCode::RestoreFailed, message));
         }
-        let entry = doubt.entry.clone();
         // If the connection fails from here on, the source can query the outcome.
         let transfer = agent.postcopy_table.get(migration);
         let is_supplied = transfer.is_some();
@@ -174,13 +173,7 @@ impl DestinationRun<'_> {
         });
         self.phases.run(Phase::Release, |_| {
             if hears && link.receive_sealed::<Released>(RELEASED_LIMIT).is_ok() {
-                agent.journal.write(
-                    migration,
-                    Entry {
-                        state: State::Released,
-                        ..entry
-                    },
-                )?;
+                agent.journal.write_released(migration)?;
             }
             Ok(())
         })
