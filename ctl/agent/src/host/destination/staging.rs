@@ -90,7 +90,14 @@ impl HostDestination {
 
     /// Sets up post-copy while the processes still run on the source.
     pub(crate) fn prepare_postcopy(&mut self) {
-        self.spare = PostcopyReceiver::new(self.ahead.clone()).ok();
+        // The freeze tries again, and fails if that does.
+        self.spare = PostcopyReceiver::new(self.ahead.clone())
+            .inspect_err(|error| {
+                self.fail_precopy(format!(
+                    "cannot set up post-copy before the freeze: {error}"
+                ))
+            })
+            .ok();
     }
 
     /// Returns whether private memory can be staged. A limit on the peer's memory would count forked pages many times.
