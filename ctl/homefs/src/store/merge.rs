@@ -20,6 +20,10 @@ use nix::errno::Errno;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
 use nix::sys::sysinfo::sysinfo;
+use nix::sys::uio::process_vm_writev;
+use nix::sys::uio::RemoteIoVec;
+use nix::unistd::Pid;
+use pmig_sys::memory::SharedMemory;
 use serde::Deserialize;
 use serde::Serialize;
 use std::borrow::Cow;
@@ -27,6 +31,7 @@ use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::fs::File;
 use std::io;
+use std::io::IoSlice;
 use std::num::NonZeroU32;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -39,7 +44,7 @@ const PAGE: u64 = PAGE_SIZE as u64;
 const MAX_COPIES: usize = 4096;
 /// The first pages of a locked file are copied even then. They hold SQLite's WAL index and LMDB's lock table.
 const FIRST_PAGES: u64 = 64;
-/// A page with more changed ranges is written by one call, unless it has changed at home too.
+/// A page with more changed ranges is written through a mapping.
 const MAX_RUNS: usize = 32;
 /// So many digests are allocated together.
 const GROUP: u64 = 64;
@@ -108,12 +113,42 @@ fn runs<'a>(old: &'a [u8], new: &'a [u8]) -> impl Iterator<Item = Range<usize>> 
 
 /// Writes the bytes in which `new`, which belongs at offset `at`, differs from its page `base`.
 fn write_changes(file: &File, at: u64, base: &Page, new: &[u8]) -> io::Result<()> {
-    let changed = || runs(&base[(at % PAGE) as usize..][..new.len()], new);
-    match changed().nth(MAX_RUNS).is_some() && read_page(file, at / PAGE)? == *base {
-        true => file.write_all_at(new, at),
-        false => changed()
-            .try_for_each(|run| file.write_all_at(&new[run.clone()], at + run.start as u64)),
+    let changed: Vec<_> = runs(&base[(at % PAGE) as usize..][..new.len()], new).collect();
+    let write = |run: &Range<usize>| file.write_all_at(&new[run.clone()], at + run.start as u64);
+    match &changed[..] {
+        [first, middle @ .., last] if changed.len() > MAX_RUNS => {
+            // A store neither extends the file nor notifies its watchers. If it fails, pwrite does the same or tells why not.
+            write(last)?;
+            store_runs(file, at, new, middle).or_else(|_| middle.iter().try_for_each(write))?;
+            write(first)
+        }
+        few => few.iter().try_for_each(write),
     }
+}
+
+/// Stores the `runs` of `new` to a mapping of their page. The kernel copies them, so a truncation or a full disk raises no `SIGBUS`.
+fn store_runs(file: &File, at: u64, new: &[u8], runs: &[Range<usize>]) -> io::Result<()> {
+    let page = SharedMemory::of_file(file.try_clone()?.into(), at - at % PAGE, PAGE_SIZE)?;
+    let address = page.word(0).ok_or(Errno::EFAULT)?.as_ptr() as usize + (at % PAGE) as usize;
+    for batch in runs.chunks(libc::UIO_MAXIOV as usize) {
+        let from: Vec<_> = batch
+            .iter()
+            .map(|run| IoSlice::new(&new[run.clone()]))
+            .collect();
+        let to: Vec<_> = batch
+            .iter()
+            .map(|run| RemoteIoVec {
+                base: address + run.start,
+                len: run.len(),
+            })
+            .collect();
+        if process_vm_writev(Pid::this(), &from, &to)?
+            != batch.iter().map(Range::len).sum::<usize>()
+        {
+            return Err(Errno::EFAULT.into());
+        }
+    }
+    Ok(())
 }
 
 impl Base {
@@ -410,5 +445,46 @@ impl Store {
             Outcome::Written(data.len() as u32),
             Vec::new(),
         )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::thread;
+
+    #[test]
+    fn a_write_back_never_touches_the_bytes_between_its_changes() -> io::Result<()> {
+        let file = tempfile::tempfile()?;
+        let version = |round: u32| -> Page {
+            std::array::from_fn(|at| if at % 2 == 0 { round as u8 } else { 0 })
+        };
+        thread::scope(|scope| {
+            let visitor = scope.spawn(|| {
+                (0..1000).try_for_each(|round| {
+                    write_changes(&file, PAGE, &version(round), &version(round + 1))
+                })
+            });
+            while !visitor.is_finished() {
+                for byte in [1, 0] {
+                    file.write_all_at(&[byte], PAGE + 101)?;
+                    assert_eq!(read_page(&file, 1)?[101], byte);
+                }
+            }
+            visitor.join().expect("no panic")
+        })?;
+        assert_eq!(read_page(&file, 1)?, version(1000));
+        Ok(())
+    }
+
+    #[test]
+    fn a_store_to_a_truncated_file_is_an_error() -> io::Result<()> {
+        let file = tempfile::tempfile()?;
+        let store = || store_runs(&file, 1, b"abc", &[0..1, 2..3]);
+        assert!(store().is_err());
+        file.write_all_at(b".....", 0)?;
+        store()?;
+        assert_eq!(&read_page(&file, 0)?[..5], b".a.c.");
+        Ok(())
     }
 }
