@@ -4,4 +4,5 @@
 pub mod causes;
 pub mod detached_helpers;
 pub mod records;
+mod socket_causes;
 pub mod tree;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Turns the module's records of a process into obstacles with messages.
 
+use crate::admission::socket_causes;
 use crate::registry::stage;
 use crate::resources::namespaces;
 use crate::resources::process::proc_settings;
@@ -92,14 +93,20 @@ fn find_obstacles(records: &[u8], members: &Members, context: &Context<'_>) -> V
                 Object::Process => None,
                 object => names.of_object(pid, object),
             };
-            found.push(match (thing, members.name(pid)) {
+            let mut finding = match (thing, members.name(pid)) {
                 (Some(thing), Some(process)) => {
                     Found::new(obstacle, format!("{thing} of {process}"))
                 }
                 (Some(thing), None) => Found::new(obstacle, thing),
                 (None, Some(process)) => Found::new(obstacle, process),
                 (None, None) => Found::process(obstacle),
-            });
+            };
+            if let Object::Descriptor { file, .. } | Object::File { file } = object {
+                if let Some(cause) = socket_causes::find(records, obstacle, file) {
+                    finding.message = format!("{} is a socket with {cause}", finding.object);
+                }
+            }
+            found.push(finding);
         },
     );
     let name = |file| {
@@ -277,5 +284,29 @@ mod tests {
         let found = obstacles_in(&with_socket(b""));
         assert!(found[0].refuses());
         assert!(found[1..].iter().all(|found| !found.refuses()), "{found:?}");
+    }
+
+    #[test]
+    fn a_refused_socket_names_its_cause() {
+        use pmig_wire::unix;
+        for (flags, errno, cause) in [
+            (unix::property::URGENT, 0, "unread out-of-band data"),
+            (0, 32, "a pending error: Broken pipe (os error 32)"),
+        ] {
+            let mut socket = unix::UnixSocket::new_zeroed();
+            socket.file.set(1);
+            socket.flags.set(flags);
+            socket.error.set(errno);
+            let mut records = crate::image::records::Buffer(Vec::new());
+            records.record(&socket, &[]);
+            let found = obstacles_in(&[records.0, with_socket(b"")].concat());
+            let message = format!("descriptor 5 is a socket with {cause}");
+            assert!(
+                found
+                    .iter()
+                    .any(|found| found.obstacle.code == "unix-state" && found.message == message),
+                "{found:?}"
+            );
+        }
     }
 }

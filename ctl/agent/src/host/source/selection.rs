@@ -47,8 +47,8 @@ struct Selector<'a> {
     discovery: Option<&'a Discovery>,
     /// The addresses that move, if finding the ties has needed them and they still hold.
     addresses: Option<Vec<MovedAddress>>,
-    /// Whether the parent would take the move for an exit.
-    misleads_parent: bool,
+    /// The refusal, if the parent would take the move for an exit.
+    parent_waits: Option<Found>,
     /// The obstacles of their directories.
     found: Vec<Found>,
 }
@@ -84,8 +84,9 @@ impl Selection for Selector<'_> {
             }
             lifted => lifted.map_err(&failed)?,
         };
-        self.misleads_parent =
-            self.plan.options.protects_parent() && ties::capture::misleads_parent(tree);
+        self.parent_waits = (self.plan.options.protects_parent()
+            && ties::capture::misleads_parent(tree))
+        .then(|| ties::capture::parent_waits(tree, self.plan.options.without_deputy));
         let _user = assume_user(tree)?;
         self.found = homefs::select::select(tree, self.copies_files(), &self.plan.options)
             .map_err(&failed)?;
@@ -135,7 +136,7 @@ impl HostMachine {
             plan,
             discovery,
             addresses: None,
-            misleads_parent: false,
+            parent_waits: None,
             found: Vec::new(),
         };
         // Records that form no valid tree are refused for that reason.
@@ -190,7 +191,7 @@ impl HostMachine {
                     ..Survey::default()
                 });
             };
-            selector.misleads_parent &= container.is_none();
+            selector.parent_waits.take_if(|_| container.is_some());
             // Children come and go with their temporary files, so a tree may have such a file at the freeze even if it
             // has none now.
             let may_offer = pids.len() > 1 || !tree.offered().is_empty();
@@ -234,9 +235,9 @@ impl HostMachine {
                     .map(|text| Found::new(&obstacle::source::CONTAINER_KIND, text).report()),
             );
         }
-        if selector.misleads_parent {
+        if let Some(refusal) = selector.parent_waits {
             obstacles.retain(|one| one.code != obstacle::source::PARENT_CHANGES.code);
-            obstacles.push(Found::process(&obstacle::source::PARENT_WAITS).report());
+            obstacles.push(refusal.report());
         }
         Ok(Survey {
             pid,

@@ -16,6 +16,8 @@ use crate::resources::ties::find::Tie;
 use crate::resources::ties::listeners;
 use crate::resources::ties::onward::LocalProxy;
 use crate::resources::ties::options;
+use pmig_core::obstacle::source::PARENT_WAITS;
+use pmig_host::found::Found;
 use pmig_host::namespaces::HostNamespaces;
 use pmig_proto::HomeMode;
 use pmig_relay::spec::ChannelId;
@@ -35,17 +37,49 @@ use std::os::fd::AsFd;
 
 /// Returns whether a tree may get a deputy. Its mounts and services must be known.
 pub fn may_have_ties(tree: &Tree, mode: HomeMode) -> bool {
+    mode != HomeMode::Never && isolation(tree).is_none()
+}
+
+/// Returns what keeps the processes from having ties.
+fn isolation(tree: &Tree) -> Option<&'static str> {
     let host = HostNamespaces::own();
-    let is_plain = |image: &Image| {
-        let own = &image.namespaces;
-        (own.net.get(), own.user.get()) == (host.net, host.user) && image.pid() != 1
-    };
-    mode != HomeMode::Never
-        && tree.processes.iter().all(is_plain)
-        && tree.mounts.is_empty()
-        && tree.services.is_empty()
-        && tree.container.is_none()
-        && tree.labels.names.iter().all(|name| name == b"unconfined")
+    let any = |has: &dyn Fn(&Image) -> bool| tree.processes.iter().any(has);
+    let causes = [
+        (tree.container.is_some(), "its container"),
+        (!tree.services.is_empty(), "its service"),
+        (
+            any(&|image| image.namespaces.net.get() != host.net),
+            "its network namespace",
+        ),
+        (
+            any(&|image| image.namespaces.user.get() != host.user),
+            "its user namespace",
+        ),
+        (any(&|image| image.pid() == 1), "its PID namespace"),
+        (!tree.mounts.is_empty(), "its mount namespace"),
+        (
+            tree.labels.names.iter().any(|name| name != b"unconfined"),
+            "its AppArmor profile",
+        ),
+    ];
+    causes
+        .into_iter()
+        .find_map(|(applies, cause)| applies.then_some(cause))
+}
+
+/// Returns the refusal of a tree that [misleads its parent](misleads_parent), with the cause.
+pub fn parent_waits(tree: &Tree, is_by_ssh: bool) -> Found {
+    let cause = isolation(tree).unwrap_or(if is_by_ssh {
+        "the ssh transport"
+    } else {
+        "a second waiting parent"
+    });
+    Found {
+        message: format!(
+            "the parent of the process would see it killed: {cause} rules out a deputy"
+        ),
+        ..Found::process(&PARENT_WAITS)
+    }
 }
 
 impl Tree {
@@ -362,4 +396,22 @@ fn replace(tree: &mut Tree, mut image: TiesImage) -> std::io::Result<()> {
     }
     tree.ties.image = Some(image);
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_waiting_parent_is_refused_for_one_cause() {
+        let mut tree = Tree::from(Image::empty(7));
+        tree.processes[0].namespaces = HostNamespaces::own().into();
+        assert!(parent_waits(&tree, true)
+            .message
+            .contains(": the ssh transport rules"));
+        tree.processes[0].namespaces.net.set(1);
+        assert!(parent_waits(&tree, false)
+            .message
+            .contains(": its network namespace rules"));
+    }
 }

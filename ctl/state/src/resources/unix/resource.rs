@@ -67,7 +67,15 @@ impl Resource for UnixResource {
             CaptureMounts(|tree, _| unix::capture::describe(tree)),
             AdmitPlan(|tree, _, found| {
                 let sockets = unix::restore::one_sided(tree).into_iter();
-                found.extend(sockets.map(|id| of_file(tree, id, &source::UNIX_STATE)));
+                found.extend(sockets.map(|id| {
+let mut finding = of_file(tree, id, &source::UNIX_STATE);
+let cause = match tree.unix_socket(id).is_some_and(|socket| socket.has(property::LISTENING)) {
+true => "a listener in flight, with a pending connection whose client has no file descriptor",
+false => "connected to an unnamed socket that is not connected to it",
+};
+finding.message = format!("{} is {cause}", finding.object);
+finding
+}));
             }),
             CheckHost(|tree, check| {
                 abstract_names::check(tree, &mut check.report);
