@@ -66,6 +66,7 @@ pub(crate) trait Machine: Send + Sync + fmt::Debug {
         migration: MigrationId,
         plan: &Plan,
         survey: &Survey,
+        store: Option<PageStore>,
     ) -> Result<Box<dyn Source>, Failure>;
     /// Returns the facts that a checkpoint keeps of this host.
     fn saved_facts(&self) -> Result<HostFacts, Failure>;
@@ -119,7 +120,10 @@ pub(crate) struct Rounds<'a> {
 /// Where memory goes.
 pub(crate) enum Route<'a> {
     /// To a host, on one or more page streams. Pre-copied and post-copy pages take the page store instead, if there is one.
-    Host(&'a [Box<dyn Connection>], Option<PageStore>),
+    Host {
+        streams: &'a [Box<dyn Connection>],
+        has_store: bool,
+    },
     /// Into a checkpoint, with the offered files.
     Checkpoint(&'a mut Writer),
 }

@@ -283,7 +283,7 @@ impl Save<'_> {
             .and_then(|to| Writer::new(Box::new(to), id, baseline, cache));
         let mut writer = writer.map_err(unwritable)?;
         let (mut source, mut summary) = phases.run(Phase::Prepare, |_| {
-            let mut source = agent.machine.source(id, &self.plan(), survey)?;
+            let mut source = agent.machine.source(id, &self.plan(), survey, None)?;
             source.prepare()?;
             Ok((source, self.summary(survey)?))
         })?;

@@ -29,6 +29,7 @@ use pmig_proto::Side;
 use pmig_proto::Target;
 use pmig_runtime::container::transfer::Parts;
 use pmig_state::compat::facts::HostFacts;
+use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
 use pmig_sys::kernel::fake::FakeHost;
@@ -299,6 +300,7 @@ impl Machine for FakeMachine {
         migration: MigrationId,
         plan: &Plan,
         survey: &Survey,
+        _store: Option<PageStore>,
     ) -> Result<Box<dyn Source>, Failure> {
         Ok(Box::new(FakeSource::new(self, migration, plan, survey)?))
     }

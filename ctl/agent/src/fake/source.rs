@@ -108,7 +108,13 @@ impl Source for FakeSource {
     ) -> Result<PageTotals, Failure> {
         match (route, rounds) {
             (_, None) => Ok(PageTotals::default()),
-            (Route::Host(streams, None), _) => self.send_round(Some(streams[0].as_ref())),
+            (
+                Route::Host {
+                    streams,
+                    has_store: false,
+                },
+                _,
+            ) => self.send_round(Some(streams[0].as_ref())),
             _ => self.send_round(None),
         }
     }

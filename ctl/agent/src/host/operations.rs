@@ -34,6 +34,7 @@ use pmig_runtime::targets;
 use pmig_state::compat::compare;
 use pmig_state::compat::cpu_use;
 use pmig_state::compat::facts::HostFacts;
+use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::undo_log::UndoLog;
@@ -116,8 +117,11 @@ impl Machine for HostMachine {
         migration: MigrationId,
         plan: &Plan,
         survey: &Survey,
+        store: Option<PageStore>,
     ) -> Result<Box<dyn Source>, Failure> {
-        Ok(Box::new(HostSource::new(self, migration, plan, survey)?))
+        let mut source = HostSource::new(self, migration, plan, survey)?;
+        source.memory.page_store = store;
+        Ok(Box::new(source))
     }
 
     fn saved_facts(&self) -> Result<HostFacts, Failure> {

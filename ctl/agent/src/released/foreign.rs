@@ -119,6 +119,7 @@ impl Machine for Foreign<Arc<dyn traits::Machine>> {
         migration: MigrationId,
         plan: &Plan,
         survey: &Survey,
+        store: Option<PageStore>,
     ) -> Result<Box<dyn Source>, Failure> {
         let (target, survey) = (&plan.target, &types::Survey::from_live(survey));
         let mut source = match plan.goal {
@@ -134,6 +135,9 @@ impl Machine for Foreign<Arc<dyn traits::Machine>> {
         }
         if plan.is_ordered {
             source.use_orders();
+        }
+        if let Some(store) = store {
+            source.use_shelf(store);
         }
         Ok(Box::new(Foreign(source)))
     }
@@ -224,11 +228,8 @@ impl Source for Foreign<Box<dyn traits::Source>> {
                 self.0.save_ahead(&rounds, writer, progress)?;
                 Ok(PageTotals::default())
             }),
-            Route::Host(streams, store) => {
-                let first = store.is_none().then(|| streams[0].as_ref());
-                if let Some(store) = store {
-                    self.0.use_shelf(store);
-                }
+            Route::Host { streams, has_store } => {
+                let first = (!has_store).then(|| streams[0].as_ref());
                 self.0.use_streams(streams)?;
                 let rounds = rounds.map(|rounds| types::Rounds::from_live(rounds, first));
                 rounds.map(|rounds| self.0.send_ahead(&rounds, progress))

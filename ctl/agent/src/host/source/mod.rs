@@ -175,9 +175,8 @@ impl Source for HostSource {
             Route::Checkpoint(writer) => {
                 rounds.map(|rounds| self.save_rounds(rounds, writer, progress))
             }
-            Route::Host(streams, store) => {
-                let first = store.is_none().then(|| streams[0].as_ref());
-                self.memory.page_store = store;
+            Route::Host { streams, has_store } => {
+                let first = (!has_store).then(|| streams[0].as_ref());
                 self.open_streams(streams)?;
                 rounds.map(|rounds| self.send_rounds(first, rounds, progress))
             }

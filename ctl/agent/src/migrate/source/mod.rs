@@ -44,7 +44,6 @@ use pmig_proto::Progress;
 use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::Welcome;
-use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::server::PageServer;
 use pmig_state::memory::strategy;
 use pmig_state::memory::strategy::Strategy;
@@ -97,7 +96,6 @@ fn migrate_once(
         remains: None,
         server: None,
         first_stream: None,
-        page_store: None,
         has_private_copies: false,
         sends_image: false,
         data: DataDeparture::default(),
@@ -136,8 +134,6 @@ struct SourceRun<'a> {
     server: Option<PageServer>,
     /// The first page stream, if it was opened while the destination prepared.
     first_stream: Option<Result<Box<dyn Connection>, Failure>>,
-    /// The page store, from `prepare` until `precopy`.
-    page_store: Option<PageStore>,
 }
 
 /// The destination, after the handshake.

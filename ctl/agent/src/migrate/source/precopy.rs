@@ -61,7 +61,8 @@ impl SourceRun<'_> {
             };
         }
         let (strategy, streams, meter) = (self.strategy, self.streams, Meter::default());
-        let (opened, store) = (self.first_stream.take(), self.page_store.take());
+        let opened = self.first_stream.take();
+        let has_store = strategy.needs_store && self.plan.store.is_some();
         let send = |phases: &Phases<'_>| {
             let connect = |purpose| connect_for(agent, &address, purpose, cancel);
             let first = opened.unwrap_or_else(|| connect(Purpose::Pages(migration)))?;
@@ -83,9 +84,13 @@ impl SourceRun<'_> {
                 deadline,
                 slows_down: strategy.slows_down,
             };
-            let has_route = store.is_some() || !strategy.needs_store;
+            let has_route = has_store || !strategy.needs_store;
             let rounds = (strategy.sends_ahead && has_route).then_some(&rounds);
-            let sent = source.precopy(Route::Host(&pages.all, store), rounds, &mut |sent| {
+            let route = Route::Host {
+                streams: &pages.all,
+                has_store,
+            };
+            let sent = source.precopy(route, rounds, &mut |sent| {
                 meter.bytes.set(sent.bytes);
                 let (done, total) = (sent.bytes, meter.total.get().max(sent.bytes));
                 phases.report(Progress::Bytes { done, total });

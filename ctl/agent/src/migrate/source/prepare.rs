@@ -49,11 +49,12 @@ impl SourceRun<'_> {
             )?;
             self.data.converge(phases)?;
             let copies = survey.copies;
-            let mut source = agent.machine.source(migration, plan, survey)?;
             let store = plan.store.clone().filter(|_| needs_store);
-            if let Some(store) = &store {
-                self.page_store = Some(PageStore::make(store, migration).map_err(no_store(store))?);
-            }
+            let page_store = store
+                .as_ref()
+                .map(|path| PageStore::make(path, migration).map_err(no_store(path)))
+                .transpose()?;
+            let mut source = agent.machine.source(migration, plan, survey, page_store)?;
             peer.link.send(&Prepare {
                 clock_offset_ns: peer.clock_offset_ns,
                 copies: copies.is_some(),
