@@ -23,7 +23,7 @@ use std::path::Path;
 const DEPRECATED: [&str; 2] = ["base_reachable_time", "retrans_time"];
 
 /// The sysctls that network namespaces have gained since Linux 6.12, with their defaults.
-const ADDED: [(&str, &str); 12] = [
+const ADDED: [(&str, &str); 13] = [
     ("net/core/bypass_prot_mem", "0"),
     ("net/core/tstamp_allow_data", "1"),
     ("net/core/txq_reselection_ms", "1000"),
@@ -33,6 +33,8 @@ const ADDED: [(&str, &str); 12] = [
     ("net/ipv4/tcp_ecn_option", "2"),
     ("net/ipv4/tcp_ecn_option_beacon", "3"),
     ("net/ipv4/tcp_rcvbuf_low_rtt", "1000"),
+    // Off, which is the default of some builds.
+    ("net/ipv4/tcp_rcvbuf_low_rtt", "0"),
     ("net/ipv4/tcp_rto_max_ms", "120000"),
     ("net/ipv4/tcp_tw_reuse_delay", "1000"),
     ("net/ipv6/conf/lo/force_forwarding", "0"),
