@@ -146,6 +146,8 @@ pub struct Departure {
     /// Their changes.
     pub guards: Vec<Box<dyn Guard>>,
 
+    /// Whether the container has a managed item.
+    pub(crate) has_replica: bool,
     sender: Option<Sender>,
 }
 
@@ -156,7 +158,7 @@ impl Departure {
             .container
             .as_mut()
             .ok_or_else(|| io::Error::other("this is no container"))?;
-        let start = || own.image.engine.engine().send(own);
+        let start = || own.image.engine.engine().send(own, self.has_replica);
         let mut sender = self.sender.take().map_or_else(start, Ok)?;
         let bytes = sender.read()?;
         match bytes.is_empty() {

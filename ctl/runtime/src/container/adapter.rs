@@ -26,6 +26,7 @@ use crate::systemd::service::ServiceDeparture;
 use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
 use pmig_host::process_tree;
+use pmig_host::workload::Treatment;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use std::io;
@@ -126,6 +127,10 @@ impl Runtime for Containers {
                     .guards
                     .push(Box::new(ServiceDeparture::announce(name, own.monitor)?));
             }
+            departure.has_replica = job
+                .data
+                .iter()
+                .any(|item| item.treatment == Treatment::Managed);
             departure.container = Some(own);
 
             Ok(())

@@ -4,9 +4,11 @@
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
+use crate::container::image::Storage;
 use crate::container::json;
 use crate::container::json::text;
 use crate::container::volumes;
+use crate::lxc::directory;
 use pmig_host::paths::path_of;
 use pmig_host::set_aside::directory::Directory;
 use pmig_host::set_aside::Candidate;
@@ -24,15 +26,37 @@ use std::iter;
 use std::path::Path;
 use std::path::PathBuf;
 
+/// The role of a system container's files.
+const ROOT_ROLE: &str = "root file system";
+/// The role of LXC's `rootfs`. It is not [`ROOT_ROLE`], under which its parent is set aside.
+const ROOTFS_ROLE: &str = "rootfs";
+
+/// Returns the root file system of a container, if that can be replicated. Incus has no place for one until it starts the
+/// container: its pools may give each a file system or a quota of its own.
+fn replicated_root(image: &ContainerImage) -> Option<PathBuf> {
+    (image.engine == EngineKind::Lxc && image.storage == Storage::Copied && image.odd.is_none())
+        .then(|| Path::new(&image.id).join(directory::ROOT))
+}
+
 /// The containers of a pod migrate separately, and may share a bind mount.
 fn has_replicas(image: &ContainerImage) -> bool {
     matches!(image.engine, EngineKind::Docker | EngineKind::Podman) && image.siblings.is_empty()
 }
 
-/// Returns the name of a container as a workload, and its volumes and bind mounts. With `None`, its volumes go into the file
-/// manifest, and its bind mounts are compared.
+/// Returns the name of a container as a workload, and its volumes and bind mounts, or LXC's root file system. With `None`,
+/// its volumes go into the file manifest, and its bind mounts are compared.
 pub fn candidates(container: &Container, init: u32) -> io::Result<Option<(String, Vec<DataItem>)>> {
     let image = &container.image;
+    if let Some(path) = replicated_root(image) {
+        let root = DataItem {
+            path,
+            treatment: Treatment::Managed,
+            reason: ROOTFS_ROLE.to_owned(),
+            seen_at: vec!["/".into()],
+            ..DataItem::default()
+        };
+        return Ok(Some((image.engine.workload_name(&image.name), vec![root])));
+    }
     if !has_replicas(image) || image.odd.is_some() {
         return Ok(None);
     }
@@ -101,6 +125,21 @@ fn mounted_items(
 pub fn relocate(image: &ContainerImage, workload: &mut Workload) -> io::Result<()> {
     let is_managed = |item: &DataItem| item.treatment == Treatment::Managed;
     if !workload.items.iter().any(is_managed) {
+        return Ok(());
+    }
+    if let Some(path) = replicated_root(image) {
+        let parent = Path::new(&image.id)
+            .parent()
+            .ok_or(io::ErrorKind::InvalidFilename)?;
+        let path = setns::outside(|| fs::canonicalize(parent))?
+            .join(path.strip_prefix(parent).map_err(io::Error::other)?);
+        let mut managed = workload.items.iter_mut().filter(|item| is_managed(item));
+        let (Some(root), None) = (managed.next(), managed.next()) else {
+            return Err(io::Error::other(
+                "a container has only one root file system",
+            ));
+        };
+        root.path = path;
         return Ok(());
     }
     if !has_replicas(image) {
@@ -187,7 +226,7 @@ impl Data {
             name: name.to_owned(),
             directories: vec![DataDirectory {
                 path,
-                role: "root file system".to_owned(),
+                role: ROOT_ROLE.to_owned(),
                 managed_ancestors,
             }],
             ..Self::default()

@@ -48,8 +48,9 @@ pub(crate) trait Engine {
     /// Returns what [`Engine::create`] needs. The container keeps running. `directory` is scratch space.
     fn export(&self, own: &mut Container, directory: &Path) -> io::Result<Vec<u8>>;
 
-    /// Begins to send what the destination lacks: its image, or its root file system.
-    fn send(&self, _own: &Container) -> io::Result<Sender> {
+    /// Begins to send what the destination lacks: its image, or its directory, without the root file system if that
+    /// has a replica.
+    fn send(&self, _own: &Container, _has_replica: bool) -> io::Result<Sender> {
         Err(io::Error::other("this engine sends no image"))
     }
 

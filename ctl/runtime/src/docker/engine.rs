@@ -108,7 +108,7 @@ impl Engine for Docker {
         create::export(own)
     }
 
-    fn send(&self, own: &Container) -> io::Result<Sender> {
+    fn send(&self, own: &Container, _: bool) -> io::Result<Sender> {
         image::send(&own.image.image)
     }
 

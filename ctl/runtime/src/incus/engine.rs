@@ -146,8 +146,8 @@ impl Engine for Incus {
         }
     }
 
-    fn send(&self, own: &Container) -> io::Result<Sender> {
-        directory::send(Path::new(&own.image.id), BACKUP)
+    fn send(&self, own: &Container, _: bool) -> io::Result<Sender> {
+        directory::send(Path::new(&own.image.id), &[BACKUP])
     }
 
     fn create(

@@ -40,8 +40,8 @@ fn tar(directory: &Path) -> Command {
     tar
 }
 
-/// Begins to send `directory` without the file `config`.
-pub(crate) fn send(directory: &Path, config: &str) -> io::Result<Sender> {
+/// Begins to send `directory` without the files that match the `excluded` patterns.
+pub(crate) fn send(directory: &Path, excluded: &[&str]) -> io::Result<Sender> {
     let index = File::from(memory::memfd(c"index", false)?);
     let mut tar = tar(directory);
     tar.arg(format!(
@@ -61,12 +61,13 @@ pub(crate) fn send(directory: &Path, config: &str) -> io::Result<Sender> {
         "--quoting-style=escape",
         "--clamp-mtime",
     ]);
-    tar.args([
-        &format!("--mtime=@{}", baseline.start),
-        "--anchored",
-        &format!("--exclude=./{config}"),
-        ".",
-    ]);
+    tar.args([&format!("--mtime=@{}", baseline.start), "--anchored"]);
+    tar.args(
+        excluded
+            .iter()
+            .map(|pattern| format!("--exclude=./{pattern}")),
+    )
+    .arg(".");
     let mut sender = Sender::start(&mut tar, "tar")?;
     sender.baseline = Some(baseline);
     Ok(sender)
@@ -169,7 +170,7 @@ mod tests {
             fs::write(at(name), name)?;
         }
         fs::hard_link(at(odd), at(b"link"))?;
-        let mut sender = send(from.path(), "config")?;
+        let mut sender = send(from.path(), &["config"])?;
         // As if the files were older than the margin.
         let later = fs::metadata(at(b""))?.ctime() + 1;
         sender.baseline.as_mut().expect("a baseline").start = later;

@@ -284,8 +284,10 @@ impl Engine for Lxc {
         Ok(serde_json::to_vec(&Archive { config, veths })?)
     }
 
-    fn send(&self, own: &Container) -> io::Result<Sender> {
-        directory::send(Path::new(&own.image.id), config::FILE)
+    fn send(&self, own: &Container, has_replica: bool) -> io::Result<Sender> {
+        let (mut excluded, contents) = (vec![config::FILE], format!("{}/*", directory::ROOT));
+        excluded.extend(has_replica.then_some(contents.as_str()));
+        directory::send(Path::new(&own.image.id), &excluded)
     }
 
     fn create(
@@ -307,6 +309,10 @@ impl Engine for Lxc {
         }
         if one.storage == Storage::Copied {
             directory::receive(directory, parts.stream)?;
+            if let [(_, replica)] = parts.staged {
+                fs::rename(on_host(replica), on_host(&directory.join(directory::ROOT)))?;
+                fs::File::open(on_host(directory))?.sync_all()?;
+            }
         }
         Ok(Placeholder {
             id: one.id.clone(),

@@ -264,7 +264,7 @@ pub fn record(tree: &mut Tree, is_exact: bool) -> Vec<Found> {
     let (mut digests, mut found) = (Digests::new(), Vec::new());
     for mount in of_user(tree) {
         // What a workload leaves out is the destination's own. A network file system must still be mounted there.
-        let expected = || match data::workload(tree) {
+        let expected = || match data::workload(tree).filter(|_| tree.system_container().is_none()) {
             Some(_) if !is_shared(path_of(&mount.path))? => Ok(None),
             _ => expectation(mount, is_exact),
         };

@@ -56,7 +56,7 @@ use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 
-/// Returns whether `point` is the mount point of a volume among `items`.
+/// Returns whether `point` is the mount point of a managed item.
 fn is_managed(items: &[DataItem], point: &[u8]) -> bool {
     items.iter().any(|item| {
         item.treatment == Treatment::Managed
@@ -112,7 +112,7 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container, items: &
             Storage::Layers => {
                 one.path == b"/" || is_copied_volume || one.path == b"/dev/shm" && is_its(one)
             }
-            storage => one.path == b"/" && storage == Storage::Copied,
+            storage => one.path == b"/" && storage == Storage::Copied && !is_managed(items, b"/"),
         };
         let is_within_root = image.engine.is_system()
             && one.source == MountSource::Bind
