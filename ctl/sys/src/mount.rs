@@ -62,7 +62,7 @@ fn open_tree(path: &CStr, tree: bool, flags: i32) -> io::Result<OwnedFd> {
     // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
     let copy = unsafe { OwnedFd::from_raw_fd(fd as i32) };
     let how = libc::AT_EMPTY_PATH | depth;
-    mount_setattr((copy.as_raw_fd(), c"", how), [0, 0, libc::MS_SLAVE])?;
+    mount_setattr((copy.as_raw_fd(), c"", how), [0, 0, libc::MS_SLAVE, 0])?;
     Ok(copy)
 }
 
@@ -255,31 +255,37 @@ pub fn attach(copy: BorrowedFd<'_>, path: &CStr) -> io::Result<()> {
 pub fn set_attributes(path: &CStr, set: u64, clear: u64, propagation: u64) -> io::Result<()> {
     mount_setattr(
         (libc::AT_FDCWD, path, NO_AUTOMOUNT),
-        [set, clear, propagation],
+        [set, clear, propagation, 0],
     )
 }
 
 /// Sets `MOUNT_ATTR_*` and an `MS_*` propagation type on the mount at `path` and on all below it.
 pub fn set_tree_attributes(path: &CStr, set: u64, propagation: u64) -> io::Result<()> {
     let how = NO_AUTOMOUNT | libc::AT_RECURSIVE;
-    mount_setattr((libc::AT_FDCWD, path, how), [set, 0, propagation])
+    mount_setattr((libc::AT_FDCWD, path, how), [set, 0, propagation, 0])
 }
 
 /// Sets and clears `MOUNT_ATTR_*` on a detached mount.
 pub fn set_detached_attributes(mount: BorrowedFd<'_>, set: u64, clear: u64) -> io::Result<()> {
     mount_setattr(
         (mount.as_raw_fd(), c"", libc::AT_EMPTY_PATH),
-        [set, clear, 0],
+        [set, clear, 0, 0],
     )
 }
 
-/// See mount_setattr(2).
+/// Gives a detached mount the ID maps of a user namespace.
+pub fn set_id_map(mount: BorrowedFd<'_>, namespace: BorrowedFd<'_>) -> io::Result<()> {
+    mount_setattr(
+        (mount.as_raw_fd(), c"", libc::AT_EMPTY_PATH),
+        [libc::MOUNT_ATTR_IDMAP, 0, 0, namespace.as_raw_fd() as u64],
+    )
+}
+
+/// See mount_setattr(2). `attributes` is a `struct mount_attr`: flags to set and to clear, propagation, `userns_fd`.
 fn mount_setattr(
     (directory, path, how): (i32, &CStr, i32),
-    [set, clear, propagation]: [u64; 3],
+    attributes: [u64; 4],
 ) -> io::Result<()> {
-    // `struct mount_attr`; the last word is `userns_fd`.
-    let attributes = [set, clear, propagation, 0];
     // SAFETY: the path is NUL-terminated, the size is that of `attributes`, and both outlive the call.
     check_errno(unsafe {
         libc::syscall(

@@ -98,8 +98,10 @@ pub mod property {
     pub const SHARED: u32 = 1 << 8;
     /// Slave propagation: it receives mount events from the host.
     pub const FOLLOWS: u32 = 1 << 9;
+    /// A bind mount that shows the files of nobody as those of the service's user.
+    pub const ID_MAPPED: u32 = 1 << 10;
     /// All of them.
-    pub const ALL: u32 = (1 << 10) - 1;
+    pub const ALL: u32 = (1 << 11) - 1;
 }
 
 /// A mount. The tail is its mount point, then what [`MountSource`] specifies.

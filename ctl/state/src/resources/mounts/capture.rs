@@ -11,6 +11,7 @@ use crate::image::tree::Tree;
 use crate::resources::cgroup;
 use crate::resources::homefs;
 use crate::resources::mounts;
+use crate::resources::mounts::dynamic_user;
 use crate::resources::mounts::overlay::Layers;
 use crate::resources::namespaces;
 use pmig_host::namespaces::HostNamespaces;
@@ -128,6 +129,7 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
         }
     }
     tree.mounts = difference(&theirs, &own);
+    dynamic_user::mark_id_mapped(tree, &theirs);
     for one in tree.mounts.iter_mut() {
         // Only this service uses the directory, and a copy would be left behind on the destination.
         if one.source == MountSource::Bind && is_private(&one.from) {
@@ -517,8 +519,10 @@ fn source(one: &MountInfo, own: &[MountInfo], theirs: &[MountInfo]) -> (MountSou
         (Some(path), _) => (MountSource::Bind, path),
         (None, Some(path)) => (MountSource::Own, path),
         (None, None) => match (one.kind.as_str(), one.root.as_slice()) {
-            // A subdirectory of a tmpfs may have other users, unless it is the root directory.
-            ("tmpfs", root) if root == b"/" || one.point == b"/" => {
+            // A subdirectory of a tmpfs may have other users, unless it is the root directory or a private `/tmp`.
+            ("tmpfs", root)
+                if root == b"/" || one.point == b"/" || dynamic_user::is_private_tmp(one) =>
+            {
                 (MountSource::Memory, options(&MEMORY_OPTIONS))
             }
             ("ramfs", b"/") => (

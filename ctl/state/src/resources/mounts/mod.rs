@@ -14,6 +14,7 @@ pub mod capture;
 pub mod codec;
 pub mod container;
 pub mod contents;
+mod dynamic_user;
 pub mod nodes;
 pub mod overlay;
 pub mod resource;

@@ -5,6 +5,7 @@ use crate::files::nodes::make_node;
 use crate::image::mounts::MountPoint;
 use crate::image::mounts::RAMFS;
 use crate::image::tree::Tree;
+use crate::resources::mounts::dynamic_user;
 use crate::resources::mounts::overlay;
 use crate::resources::namespaces::users;
 use nix::mount::mount as mount_new;
@@ -185,7 +186,9 @@ fn waits_for_proc(tree: &Tree, one: &MountPoint) -> bool {
 fn copies(tree: &Tree, group: &Path) -> io::Result<Vec<Option<OwnedFd>>> {
     let copy = |one: &MountPoint| match one.source {
         MountSource::Bind if is_absent_submount(tree, one) => Ok(None),
-        MountSource::Bind => copy_of_host(&one.from).map(Some),
+        MountSource::Bind => {
+            dynamic_user::map_ids(tree, one.flags, copy_of_host(&one.from)?).map(Some)
+        }
         MountSource::Overlay => {
             let open = |path| File::open(path_of(&symlinks::resolve(path, true)?));
             let lower: io::Result<Vec<File>> = one.host_paths().into_iter().map(open).collect();
