@@ -329,13 +329,13 @@ fn whatever_is_there(cluster: &Cluster) -> Result<()> {
         guest.run_ok(&format!("rm {SETTING} && systemctl daemon-reload"))?;
     }
 
-    // Where the same service runs already, the processes come without it.
+    // Where the same service runs already, it is refused.
     for guest in [node1, node2] {
         guest.run_ok_within(60, &format!("systemctl start {UNIT}"))?;
     }
     let taken = node1.run(&format!(
         "pmigctl explain --json --copy-files --to node2 {UNIT}"
     ))?;
-    ensure!(taken.text().contains("\"service-missing\""), "{taken}");
+    ensure!(taken.text().contains("service-unavailable"), "{taken}");
     stop_all(cluster)
 }

@@ -20,6 +20,7 @@ use crate::systemd::restore::StandbyService;
 use crate::systemd::service;
 use crate::systemd::service::ServiceDeparture;
 use pmig_core::obstacle::destination::SERVICE_MISSING;
+use pmig_core::obstacle::destination::SERVICE_UNAVAILABLE;
 use pmig_host::found::Found;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -80,9 +81,13 @@ impl Runtime for Systemd {
         if directories.is_none() && brings_unit(job, &own.name) {
             *directories = restore::directories_of_unknown(&own.name).map_err(failed)?;
         }
+        let obstacle = match needs_unit(job) {
+            true => &SERVICE_UNAVAILABLE,
+            false => &SERVICE_MISSING,
+        };
         Ok(directories
             .is_none()
-            .then(|| Found::new(&SERVICE_MISSING, &own.name)))
+            .then(|| Found::new(obstacle, &own.name)))
     }
 
     fn depart(

@@ -56,7 +56,9 @@ pub fn obstacles(services: &[&str], pids: &[u32]) -> io::Result<Vec<Found>> {
 /// Derives a refusal from the notes of both hosts if a service with hooks would arrive without its unit.
 pub fn hooks_missing(all: &[ObstacleReport]) -> Option<ObstacleReport> {
     let find = |code: &str| all.iter().find(|one| one.code == code);
-    let service = find(destination::SERVICE_MISSING.code).and(find(source::SERVICE_HOOKS.code))?;
+    let service = find(destination::SERVICE_MISSING.code)
+        .or(find(destination::SERVICE_UNAVAILABLE.code))
+        .and(find(source::SERVICE_HOOKS.code))?;
     Some(Found::new(&destination::HOOKS_MISSING, &service.object).report())
 }
 

@@ -244,6 +244,9 @@ obstacles! {
     SERVICE_MISSING, Note, Destination, "T20", "service-missing",
         "systemd on the destination cannot take over {object}: its processes will run outside the unit",
         "install the same service on the destination, and leave it stopped";
+    SERVICE_UNAVAILABLE, Refusal, Destination, "T20", "service-unavailable",
+        "the unit {object} is missing, masked or running on the destination",
+        "install or unmask it there, and leave it stopped";
     HOOKS_MISSING, Refusal, Destination, "T20", "service-hooks-missing",
         "systemd on the destination cannot take over {object}, so its hooks (OnSuccess=, ExecStopPost= …) never run",
         "install the same service on the destination, and leave it stopped";
