@@ -126,7 +126,8 @@ impl Runtime for Systemd {
             }
             // Outside its unit, it would have no owner or no data.
             Err(error)
-                if needs_unit(job) || fence::state_of(&own.name).map_err(failed)?.is_some() => {
+                if needs_unit(job) || fence::state_of(&own.name).map_err(failed)?.is_some() =>
+            {
                 let message = format!("cannot start {} on the destination: {error}", own.name);
                 return Err(Failure::new(FailureCode::RestoreFailed, message));
             }

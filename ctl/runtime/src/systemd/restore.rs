@@ -242,7 +242,8 @@ impl StandbyService {
                 ))),
                 None => "",
             };
-            let _settings = DropIn::of(name).set(&[SETTINGS, &directory, hooks, conditions].concat())?;
+            let _settings =
+                DropIn::of(name).set(&[SETTINGS, &directory, hooks, conditions].concat())?;
             Manager::System.start(name)?;
             let main = main_process(name)?;
             if main == 0 {

@@ -12,10 +12,6 @@ use pmig_runtime::container;
 use pmig_runtime::runtime::Supervised;
 use pmig_runtime::runtime::RUNTIMES;
 use pmig_switchover::Workloads;
-use std::path::Path;
-
-/// Has the units of `systemd-run`, which end with their processes and exist on no other host.
-const TRANSIENT_UNITS: &str = "/run/systemd/transient";
 
 impl HostMachine {
     /// Returns the service or container that root has named, with its data. That walks directories, so the processes must be running.
@@ -56,12 +52,19 @@ impl HostMachine {
             _ => return Ok(None),
         }
         .map_err(&failed)?;
-        let workload = &mut discovery.workload;
-        workload
-            .unit
-            .take_if(|unit| Path::new(TRANSIENT_UNITS).join(unit).exists());
-        if let Some(state) = self.state_directory() {
-            Workloads::new(state).identify(workload).map_err(&failed)?;
+        if let Some(workloads) = self
+            .state_directory()
+            .filter(|_| plan.replicates && !plan.options.is_checkpoint)
+            .map(Workloads::new)
+        {
+            workloads
+                .identify(&mut discovery.workload)
+                .map_err(&failed)?;
+            discovery.found.extend(
+                workloads
+                    .check_departure(&discovery.workload)
+                    .map_err(&failed)?,
+            );
         }
         Ok(Some(discovery))
     }
