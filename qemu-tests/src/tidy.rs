@@ -85,10 +85,12 @@ fn tidy_guest(guest: &Guest, mode: Mode, agent: Option<u32>) -> Result<()> {
     Ok(())
 }
 
+const RESET_WORKLOADS: &str =
+    "[ ! -d /var/lib/pmig/workloads ] || /pmig/workloads/reset_workloads.py || exit";
+
 fn script(mode: Mode, agent: Option<u32>) -> String {
     let kill = match (mode, agent) {
-        (Mode::Stock, _) => return stock::TIDY.to_owned(),
-        (Mode::Systemd, _) => String::new(),
+        (Mode::Stock, _) => return format!("{RESET_WORKLOADS}; {}", stock::TIDY), (Mode::Systemd, _) => RESET_WORKLOADS.to_owned(),
         // All but init and the shell that says it.
         (Mode::Fast, None) => "kill -KILL -1".to_owned(),
         // Kernel threads have no program.
