@@ -5,9 +5,10 @@
 //! just before the OCI runtime mounts it.
 
 use crate::container::volumes;
+use pmig_host::set_aside::directory::Directory;
 use pmig_sys::gone::UnlessGone;
 use std::fs;
-use std::fs::File;
+
 use std::io;
 use std::path::Path;
 use std::path::PathBuf;
@@ -40,8 +41,9 @@ pub fn place(workspace: &Path) -> io::Result<()> {
     fs::remove_file(list)?;
     for (replica, volume) in serde_json::from_slice::<Vec<(PathBuf, PathBuf)>>(&renames)? {
         fs::remove_dir_all(&volume)?;
-        fs::rename(replica, &volume)?;
-        File::open(volume.join(".."))?.sync_all()?;
+        if !Directory::at(&replica)?.rename(&Directory::at(&volume)?)? {
+            return Err(io::ErrorKind::CrossesDevices.into());
+        }
     }
     Ok(())
 }

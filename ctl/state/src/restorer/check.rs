@@ -43,7 +43,7 @@ pub(crate) fn check(
         // The data is not here yet, or not complete.
         check.report.0.retain(|finding| {
             let path = finding.object.split(" (").next().unwrap_or_default();
-            finding.obstacle == &destination::SQLITE_INODE || !is_replicated(tree, path.as_bytes())
+            finding.code == destination::SQLITE_INODE.code || !is_replicated(tree, path.as_bytes())
         });
     }
     check.report.0
