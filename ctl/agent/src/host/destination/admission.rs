@@ -90,7 +90,7 @@ impl HostMachine {
             findings = restorer::check(&tree, CaptureMode::Running, survey.memory_bytes);
             // This host's own files do not matter there. The restore checks the home node's.
             findings.retain(|one| !tree.homefs.serves(one.object.as_bytes()));
-            // Nor do they where the workload will see others.
+            // Nor do they beneath mounts that are yet to come. The check has allowed for the data.
             findings.retain(|finding| {
                 let path = finding
                     .object
@@ -98,8 +98,8 @@ impl HostMachine {
                     .next()
                     .unwrap_or_default()
                     .as_bytes();
-                !data::is_replicated(&tree, path)
-                    && !future.iter().any(|point| is_below(path, point))
+                data::is_replicated(&tree, path)
+                    || !future.iter().any(|point| is_below(path, point))
             });
         }
         all.extend(findings.into_iter().map(found));
