@@ -114,7 +114,6 @@ impl DestinationRun<'_> {
                     archive: &container,
                     staged: &staged,
                     stream: stream.map(|own| own as Stream<'_>),
-                    staged: &[],
                 };
                 agent.machine.destination(&plan, parts)
             })?;
