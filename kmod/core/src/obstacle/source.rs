@@ -62,6 +62,9 @@ obstacles! {
     DIRECTORY_SHARED, Note, Both, "F2", "directory-shared",
         "the directory {object} is on a network file system, and is not copied",
         "nothing to do if both hosts see the same directory";
+    CHATTR_LOST, Note, Source, "F2", "chattr-lost",
+        "a copy does not get the chattr flags of {object}",
+        "set them again with chattr; for +C, set it beforehand on the destination's directory";
     FILE_NOT_COPIED, Note, Source, "F2", "file-not-copied",
         "{object} is not copied with its directory",
         "if the program needs it, create it on the destination; for a mount point, add --copy-dir";
@@ -119,6 +122,9 @@ obstacles! {
     VOLUME_NOT_COPIED, Refusal, Source, "O19", "volume-not-copied",
         "{object} is in a volume or the writable layer of the container, and cannot be copied",
         "release its write lease, or move the engine's storage to a local file system";
+    CONTAINER_CLIENT, Note, Source, "O19", "container-client",
+        "a client on this host waits for {object}: a supervisor that restarts that client may run a second copy",
+        "if a supervisor or a script runs the client, turn its restart off";
     CONTAINER_SUPERVISED, Refusal, Source, "O19", "container-supervised",
         "{object} waits for the container, and would restart and run a second copy here",
         "set Restart=no (systemctl edit UNIT), which stops nothing; disable the unit too, or the next boot starts it";
@@ -181,6 +187,9 @@ obstacles! {
     TIE_SEVERED, Note, Source, "O5", "tie-severed",
         "{object} is not saved: the restored job finds it closed",
         "checkpoint both ends together";
+    ORPHAN_STAYS, Note, Source, "F1", "orphan-stays",
+        "{object} is an orphan that shares a standard stream with the job, and is neither saved nor stopped",
+        "if it belongs to the job, end it, or checkpoint a cgroup that has both";
     HELPER_INCLUDED, Note, Source, "F1", "helper-included",
         "{object} is a detached helper that shares a file position with the process, and goes with it",
         "end it first if it must stay";
