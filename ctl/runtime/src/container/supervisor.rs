@@ -30,7 +30,7 @@ use std::path::Path;
 /// systemd has a symlink `invocation:UNIT` here for each active unit, whose target is its `INVOCATION_ID`.
 const INVOCATIONS: &str = "/run/systemd/units";
 
-/// Returns the refusals for the container whose init process is `init`. Unless it `protects_clients`, the user accepts that they end.
+/// Returns the obstacles for the container whose init process is `init`. Unless it `protects_clients`, the user accepts that they end.
 pub fn obstacles(
     container: &ContainerImage,
     init: u32,
@@ -41,12 +41,14 @@ pub fn obstacles(
         let mut found = restarting_services(container, monitor)?;
         if let Some(engine) = container.engine.engine().foreground() {
             if found.is_empty()
-                && protects_clients
-                && !container.is_attached
                 && container.unit.is_none()
-                && engine.is_awaited(container, monitor)?
+                && (container.is_attached || engine.is_awaited(container, monitor)?)
             {
-                found.push(Found::new(&source::CONTAINER_AWAITED, &container.name));
+                let obstacle = match protects_clients && !container.is_attached {
+                    true => &source::CONTAINER_AWAITED,
+                    false => &source::CONTAINER_CLIENT,
+                };
+                found.push(Found::new(obstacle, &container.name));
             }
         }
         io::Result::Ok(found)
@@ -169,8 +171,8 @@ mod tests {
         let mut client = client("awaited")?;
         for (name, is_attached, protects, expected) in [
             ("awaited", false, true, "container-awaited"),
-            ("awaited", true, true, ""),
-            ("awaited", false, false, ""),
+            ("awaited", true, true, "container-client"),
+            ("awaited", false, false, "container-client"),
             ("other", false, true, ""),
         ] {
             let container = ContainerImage {
