@@ -59,6 +59,7 @@ use pmig_proto::Progress;
 use pmig_proto::Role;
 use pmig_relay::program::FUSE_SUBTYPE;
 use pmig_runtime::container::supervisor;
+use pmig_state::admission::detached_helpers;
 use pmig_state::checkpoint::rewind;
 use pmig_state::checkpoint::unrestorable;
 use pmig_state::image::capture_mode::CaptureMode;
@@ -77,7 +78,8 @@ const MAX_CACHE: u64 = 1 << 30;
 /// With `--stop` each page comes once, and the cache only fills frames.
 const MIN_CACHE: u64 = 4 << 20;
 /// The notes of a migration that hold for a checkpoint too.
-static NOTES: [&Obstacle; 6] = [
+static NOTES: [&Obstacle; 7] = [
+    &source::CHATTR_LOST,
     &source::DATA_UNSAVED,
     &source::DIRECTORY_COPIED,
     &source::DIRECTORY_NOT_COPIED,
@@ -222,6 +224,11 @@ impl Save<'_> {
                     self.job.pid,
                     !self.request.settings.severs,
                 )?));
+            }
+            if self.request.stops && mode == CaptureMode::Running && tree.container.is_none() {
+                let orphans = detached_helpers::left_behind(&tree)
+                    .map_err(pmig_proto::system_error("the orphans of the job"))?;
+                all.extend(reports(&orphans));
             }
             if let Some(user) = self.user {
                 rewind::plan_unchanged(&mut tree);

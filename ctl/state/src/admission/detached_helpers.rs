@@ -4,6 +4,8 @@
 
 use crate::image::process::Image;
 use crate::image::tree::Tree;
+use pmig_core::obstacle::source;
+use pmig_host::found::Found;
 use pmig_host::process_tree;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
@@ -33,6 +35,24 @@ pub fn find(tree: &Tree) -> io::Result<Vec<u32>> {
             shared.push(file);
         }
     }
+    orphans_sharing(tree, first, &shared)
+}
+
+/// Returns a note for each orphan that shares a standard stream with the processes. Nothing tells whether they have started it.
+pub fn left_behind(tree: &Tree) -> io::Result<Vec<Found>> {
+    let Some(first) = tree.first().map(Image::host_pid) else {
+        return Ok(Vec::new());
+    };
+    let orphans = orphans_sharing(tree, first, &[0, 1, 2].map(|fd| (first, fd)))?;
+    Ok(orphans
+        .into_iter()
+        .map(|pid| Found::new(&source::ORPHAN_STAYS, format!("process {pid}")))
+        .collect())
+}
+
+/// Returns the orphans outside `tree` that `first` may have started, and that have one of the `shared` files, each a PID and an fd.
+fn orphans_sharing(tree: &Tree, first: u32, shared: &[(u32, u32)]) -> io::Result<Vec<u32>> {
+    let ancestors = process_tree::lineage(first);
     let owner = |pid| {
         fs::metadata(procfs::path::task(pid))
             .map(|own| own.uid())
@@ -50,7 +70,7 @@ pub fn find(tree: &Tree) -> io::Result<Vec<u32>> {
             if is_known || process_tree::start_time(pid) < started || owner(pid)? != uid {
                 continue;
             }
-            for file in &shared {
+            for file in shared {
                 if process::is_open_in(*file, &[pid])? {
                     found.push(pid);
                     break;
@@ -66,4 +86,35 @@ pub fn among(survey: &Tree) -> Vec<u32> {
     let others = survey.processes.iter().skip(1);
     let is_orphan = |image: &&Image| survey.place_of(image.process.parent_pid.get()).is_none();
     others.filter(is_orphan).map(Image::host_pid).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::BufRead;
+    use std::process::Command;
+    use std::process::Stdio;
+
+    #[test]
+    fn an_orphan_that_shares_only_stdio_is_named() -> io::Result<()> {
+        let script = "exec 3<&0; echo $(cat <&3 >/dev/null & echo $!); exec cat";
+        let mut job = Command::new("sh")
+            .args(["-c", script])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null())
+            .spawn()?;
+        let mut orphan = String::new();
+        io::BufReader::new(job.stdout.as_mut().expect("a pipe")).read_line(&mut orphan)?;
+        let notes = left_behind(&Tree::from(Image::empty(job.id())))?;
+        let notes: Vec<_> = notes
+            .into_iter()
+            .map(|note| (note.obstacle.code, note.object))
+            .collect();
+        assert_eq!(
+            notes,
+            [("orphan-stays", format!("process {}", orphan.trim()))]
+        );
+        job.wait().map(drop)
+    }
 }

@@ -6,6 +6,7 @@
 
 pub mod blocks;
 pub mod build_ids;
+pub mod chattr;
 pub mod credentials;
 pub(crate) mod databases;
 pub mod deltas;

@@ -24,6 +24,7 @@ use pmig_runtime::runtime::RUNTIMES;
 use pmig_runtime::systemd::image::ServiceImage;
 use pmig_state::admission::causes::NamespaceCauses;
 use pmig_state::error::CaptureError;
+use pmig_state::files::chattr;
 use pmig_state::files::trees;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::data;
@@ -202,6 +203,7 @@ impl HostMachine {
                 .addresses
                 .map_or_else(find, Ok)
                 .map_err(failure(FailureCode::CaptureFailed))?;
+            selector.found.extend(chattr::lost_flags(&tree));
             drop((view, still.take()));
             accounts::capture::describe(&mut tree)
                 .map_err(pmig_proto::system_error("the accounts"))?;

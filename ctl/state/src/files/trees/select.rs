@@ -393,7 +393,7 @@ pub(super) fn is_home(tree: &Tree, path: &[u8]) -> bool {
 
 /// Returns whether the processes have an inotify watch or fanotify mark that reading a file triggers. The events would
 /// be unread at every freeze, which is an obstacle.
-fn watches_reads(tree: &Tree) -> bool {
+pub(crate) fn watches_reads(tree: &Tree) -> bool {
     // fanotify uses the same bits.
     const READS: u32 = libc::IN_ACCESS | libc::IN_OPEN | libc::IN_CLOSE_NOWRITE;
     let kinds = [FileKind::Inotify, FileKind::Fanotify];
