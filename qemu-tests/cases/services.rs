@@ -330,6 +330,7 @@ fn whatever_is_there(cluster: &Cluster) -> Result<()> {
     }
 
     // Where the same service runs already, it is refused.
+    node1.run_ok_within(120, &format!("pmigctl set-aside --take-back {UNIT}"))?;
     for guest in [node1, node2] {
         guest.run_ok_within(60, &format!("systemctl start {UNIT}"))?;
     }

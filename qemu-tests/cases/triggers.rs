@@ -217,6 +217,7 @@ fn hooks(cluster: &Cluster) -> Result<()> {
     ensure_hooks(node1, "inactive", "")?;
 
     // The unit is taken there.
+    node1.run_ok_within(120, "pmigctl set-aside --take-back job.service")?;
     for guest in [node1, node2] {
         start_job(guest, "job.service")?;
     }

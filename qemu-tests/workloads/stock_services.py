@@ -44,7 +44,7 @@ def drain():
     assert run(1, f"systemctl is-enabled {unit}") == "enabled"
     run(0, f"systemctl start {unit} && test ! -e /var/lib/redis/dump.rdb")
     assert main_pid(0, unit) == 0
-    until(0, f"systemctl show --property Description {unit} | grep 'moved to'")
+    until(0, f"systemctl show --property Description {unit} | grep moved.to")
     run(1, f"systemctl stop {unit}")
     run(0, f"pmigctl set-aside --take-back {unit}.service && systemctl start {unit}")
     assert run(0, "redis-cli get saved") == "1"

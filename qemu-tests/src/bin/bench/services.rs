@@ -28,6 +28,7 @@ pub(crate) fn measure(rig: &Rig, runs: u32) -> Result<Vec<Comparison>> {
         // These also wait for the reloads that follow the migration.
         node1.run_ok("! systemctl is-active small")?;
         node2.run_ok("systemctl is-active small && systemctl stop small")?;
+        node1.run_ok("pmigctl set-aside --take-back small.service")?;
         Ok(time)
     };
     let alone = || {
