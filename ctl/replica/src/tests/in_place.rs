@@ -81,11 +81,13 @@ fn a_digest_covers_all_but_times_and_exclusions() -> TestResult {
         "ln -sf b link",
         "mv d/f d/g",
         "truncate -s 257M d/g",
+        "touch -d 2001-01-01 d/g",
     ] {
         let before = digest(&fixture.source)?;
         fixture.shell(script)?;
         assert_ne!(digest(&fixture.source)?, before, "{script}");
     }
+    fixture.shell("seq 20000 | xargs touch")?;
     assert_eq!(digest(&fixture.source)?, None);
     Ok(())
 }
