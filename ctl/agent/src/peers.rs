@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Incoming connections from other agents: authenticates the caller and dispatches by purpose.
 
+use crate::commit::switchover;
 use std::io;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
@@ -366,7 +367,7 @@ fn settle(
     if query.asker == Asker::Source && answer == Answer::Running {
         // The source kills its copy now and sends `Released`.
         if read_body::<Released>(connection.as_mut()).is_ok() {
-            agent.journal.write_released(migration)?;
+            switchover::release(agent, migration)?;
         }
     }
     Ok(())

@@ -4,4 +4,4 @@
 mod outcome;
 pub mod recovery;
 pub mod resolution;
-mod switchover;
+pub(crate) mod switchover;

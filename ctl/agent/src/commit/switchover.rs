@@ -43,6 +43,18 @@ pub(super) fn settle_source(
     Ok(())
 }
 
+/// Journals on the destination that the source has killed its copy. The journal may then forget the outcome, so the switchover must have it.
+pub(crate) fn release(agent: &Agent, migration: MigrationId) -> Result<(), Failure> {
+    let entry = agent.journal.entry(migration, Role::Destination);
+    if let Some(workloads) =
+        workloads(agent).filter(|_| entry.is_some_and(|entry| entry.state == State::Running))
+    {
+        let decided = workloads.decide(migration, Role::Destination, Outcome::Committed);
+        decided.map_err(pmig_proto::system_error("the record of the switchover"))?;
+    }
+    Ok(agent.journal.write_released(migration)?)
+}
+
 /// Settles what the previous agent has left, except for the migrations that are `parked`.
 pub(super) fn recover(agent: &Agent, parked: &HashSet<(MigrationId, Role)>) -> io::Result<()> {
     let Some(workloads) = workloads(agent) else {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The destination's part in the commit: it gets ready, and carries out the source's decision.
 
+use crate::commit::switchover;
 use crate::history::HistoryRecord;
 use crate::journal::Entry;
 use crate::machine::Destination;
@@ -173,7 +174,7 @@ impl DestinationRun<'_> {
         });
         self.phases.run(Phase::Release, |_| {
             if hears && link.receive_sealed::<Released>(RELEASED_LIMIT).is_ok() {
-                agent.journal.write_released(migration)?;
+                switchover::release(agent, migration)?;
             }
             Ok(())
         })

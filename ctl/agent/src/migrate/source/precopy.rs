@@ -102,6 +102,8 @@ impl SourceRun<'_> {
             if strategy.sends_ahead && received.pages != sent.pages && !strategy.needs_store {
                 source.forget_precopy();
             }
+            // While the rounds of its data still run.
+            source.wait_until_idle()?;
             self.data.before_freeze(phases)?;
             Ok((sent, pages))
         };
