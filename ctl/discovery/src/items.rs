@@ -9,6 +9,7 @@ use crate::host::existing;
 use crate::host::Host;
 use crate::layout::classify;
 use crate::layout::is_configuration;
+use crate::layout::is_shared_content;
 use crate::layout::Class;
 use crate::processes::Processes;
 use crate::tree;
@@ -21,6 +22,7 @@ use pmig_core::obstacle::source::DATA_COPIED;
 use pmig_core::obstacle::source::DATA_IMMOVABLE;
 use pmig_core::obstacle::source::DATA_MOVES;
 use pmig_host::found::Found;
+use pmig_host::workload::Ancestor;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use std::cmp::Reverse;
@@ -112,6 +114,7 @@ impl Facts<'_> {
             discovery.found.push(Found::new(note, object));
             discovery.workload.items.push(item);
         }
+        discovery.workload.left = excluded;
         Ok(discovery)
     }
 
@@ -135,7 +138,7 @@ impl Facts<'_> {
             .any(|claim| target.path.starts_with(&claim.item.path));
         Ok(match classify(&target.path) {
             _ if excluded.contains(&target.path) => Some("--leave-dir names it too"),
-            Class::Host if !is_claimed => {
+            Class::Host if !is_claimed && !is_shared_content(&target.path) => {
                 Some("it belongs to this host's operating system, identity or logs")
             }
             Class::Parent => Some("it holds the files of other programs too"),
@@ -311,6 +314,14 @@ impl Facts<'_> {
             bytes: tree.bytes,
             ..claim.item
         };
+        for directory in item.path.ancestors().skip(1) {
+            let status = self.host.lstat(directory)?.ok_or(io::ErrorKind::NotFound)?;
+            item.ancestors.push(Ancestor {
+                uid: status.uid(),
+                gid: status.gid(),
+                mode: status.mode() & 0o7777,
+            });
+        }
         let path = item.path.to_string_lossy();
         let quoted = shlex::try_quote(&path).map_err(io::Error::other)?;
         item.doubt = doubt.map(|cause| match item.treatment {

@@ -96,6 +96,12 @@ pub(crate) fn top(path: &Path) -> Option<&Path> {
         .last()
 }
 
+/// Returns whether `path` is a directory of a package in which administrators also put files, such as a default web root.
+pub(crate) fn is_shared_content(path: &Path) -> bool {
+    path.parent()
+        .is_some_and(|parent| parent.starts_with("/usr/share"))
+}
+
 pub(crate) fn is_configuration(path: &Path) -> bool {
     path.starts_with("/etc") || path.starts_with("/usr/local/etc")
 }

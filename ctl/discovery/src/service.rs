@@ -12,6 +12,7 @@ use crate::host::Resolved;
 use crate::host::LOGIN_UIDS;
 use crate::layout::classify;
 use crate::layout::is_configuration;
+use crate::layout::is_shared_content;
 use crate::layout::name_of;
 use crate::layout::top;
 use crate::layout::Class;
@@ -213,7 +214,7 @@ impl<'a> Search<'a> {
         };
         match classify(&target.path) {
             Class::Data => {}
-            Class::Communal
+            Class::Communal | Class::Temporary
                 if matches!(sign, Sign::Named | Sign::Declared)
                     && !self.host.children(&target.path)?.is_empty() => {}
             _ => return Ok(None),
@@ -313,8 +314,11 @@ impl<'a> Search<'a> {
 
     /// Claims a path that the configuration or a command line names.
     fn mention(&mut self, path: &Path, reason: &str) -> io::Result<()> {
-        if !self.mentioned.insert(path.into()) || classify(path) == Class::Host {
+        if !self.mentioned.insert(path.into()) {
             return Ok(());
+        }
+        if classify(path) == Class::Host {
+            return self.unpackaged_content(path, reason);
         }
         let target = self.host.resolve(path)?;
         // A file that it has yet to write, or that it replaces, needs its directory.
@@ -370,6 +374,27 @@ impl<'a> Search<'a> {
         } else if !is_claimed && (1..LOGIN_UIDS.start).contains(&uid) && !self.service.runs_as(uid)
         {
             self.doubt_last(format!("it belongs to another system account, UID {uid}"));
+        }
+        Ok(())
+    }
+
+    /// Claims a directory in `/usr/share` to which files have been added.
+    fn unpackaged_content(&mut self, path: &Path, reason: &str) -> io::Result<()> {
+        let target = is_shared_content(path)
+            .then(|| self.host.resolve(path))
+            .transpose()?
+            .flatten();
+        let Some(target) = target.filter(|target| is_shared_content(&target.path)) else {
+            return Ok(());
+        };
+        let lists = &self.catalog.lists;
+        let owners = lists.owners(&target.path).into_iter();
+        let packaged: BTreeSet<&str> = owners.flat_map(|package| lists.files(package)).collect();
+        let mut children = self.host.children(&target.path)?.into_iter();
+        if let Some(added) = children.find(|child| !packaged.contains(&*child.to_string_lossy())) {
+            self.claims
+                .push(Claim::new(&target.path, Sign::Read, reason));
+            self.doubt_last(format!("no package has {}", added.display()));
         }
         Ok(())
     }

@@ -13,14 +13,11 @@ use crate::service::Catalog;
 use crate::service::Service;
 use crate::Discovery;
 use crate::Overrides;
-use pmig_core::obstacle::source::DATA_IMMOVABLE;
-use pmig_host::found::Found;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use pmig_runtime::systemd::manager::Properties;
 use std::collections::BTreeSet;
 use std::io;
-use std::path::Path;
 
 /// `query` returns the properties of a unit.
 pub(crate) fn service(
@@ -77,7 +74,7 @@ pub(crate) fn container(
     candidates: Vec<DataItem>,
     overrides: &Overrides,
 ) -> io::Result<Discovery> {
-    let (mut claims, mut found) = (Vec::new(), Vec::new());
+    let mut claims = Vec::new();
     for mut item in candidates {
         let is_managed = item.treatment == Treatment::Managed;
         let is_left = overrides.excluded.contains(&item.path);
@@ -93,20 +90,8 @@ pub(crate) fn container(
                 claims.extend(Claim::links(&target));
                 item.path = target.path;
             }
-            Some(target)
-                if item.treatment == Treatment::Moved
-                    && !is_left
-                    && !overrides.excluded.contains(&target.path)
-                    && may_hold_data(&target.path) =>
-            {
-                let object = format!(
-                    "{} (a writable bind mount of a directory of the host's own)",
-                    item.path.display()
-                );
-                found.push(Found::new(&DATA_IMMOVABLE, object));
-                continue;
-            }
             None if is_managed => {}
+            // The hosts compare it, unless it is the operating system's.
             _ => continue,
         }
         claims.push(Claim {
@@ -121,13 +106,5 @@ pub(crate) fn container(
     }
     .settle(claims, overrides)?;
     discovery.workload.name = name.into();
-    discovery.found.extend(found);
     Ok(discovery)
-}
-
-/// Returns whether a container may keep data in this directory of the host, as it does not in `/run` or `/etc/localtime`.
-fn may_hold_data(path: &Path) -> bool {
-    classify(path) == Class::Parent
-        || path.starts_with("/var/lib")
-        || path.starts_with("/usr/share") && !path.starts_with("/usr/share/zoneinfo")
 }

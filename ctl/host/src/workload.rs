@@ -21,6 +21,9 @@ pub struct Workload {
     pub packages: Vec<String>,
     /// Its data. No item contains another, unless it excludes that.
     pub items: Vec<DataItem>,
+    /// The paths for which the administrator has chosen the destination's own files.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left: Vec<PathBuf>,
 }
 
 /// What happens to a [`DataItem`].
@@ -51,10 +54,24 @@ pub struct DataItem {
     pub excluded: Vec<PathBuf>,
     /// The paths at which the processes see it or a part of it, in their mount namespace.
     pub seen_at: Vec<PathBuf>,
+    /// Its parent and the directories above, for a destination that lacks them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ancestors: Vec<Ancestor>,
     /// Its size on disk.
     pub bytes: u64,
     /// The digest of its contents, if an equal copy on the destination would do.
     pub digest: Option<String>,
     /// Why it may not be the workload's alone. Without an equal copy on the destination, it is refused.
     pub doubt: Option<String>,
+}
+
+/// Who may enter a directory above a [`DataItem`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ancestor {
+    /// Its owner.
+    pub uid: u32,
+    /// Its group.
+    pub gid: u32,
+    /// Its permission bits.
+    pub mode: u32,
 }

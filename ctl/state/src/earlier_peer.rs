@@ -29,10 +29,21 @@ pub fn obstacles(version: &str, role: Role, records: &[u8]) -> Vec<ObstacleRepor
         .iter()
         .any(|series| version.starts_with(series));
     // Admission refuses records that form no tree.
-    match is_earlier.then(|| Tree::from_records(records)) {
-        Some(Ok(tree)) => find(&tree, role).iter().map(Found::report).collect(),
-        _ => Vec::new(),
+    let Some(Ok(tree)) = (!replicates_data(version)).then(|| Tree::from_records(records)) else {
+        return Vec::new();
+    };
+    let mut found = if is_earlier {
+        find(&tree, role)
+    } else {
+        Vec::new()
+    };
+    if tree.is_plain_service() {
+        found.push(Found::new(
+            &PEER_UNVERIFIED,
+            "the service's closed files and its configuration",
+        ));
     }
+    found.iter().map(Found::report).collect()
 }
 
 fn find(tree: &Tree, role: Role) -> Vec<Found> {

@@ -14,6 +14,7 @@ use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fenced;
 use pmig_runtime::systemd::manager::properties;
 use pmig_runtime::systemd::manager::word;
@@ -85,6 +86,11 @@ impl Workloads {
     /// Fences the workload, and puts its copies in place.
     pub(crate) fn install(&self, switchover: &mut Switchover) -> io::Result<()> {
         let workload = switchover.workload.clone();
+        self.with_fence(&workload, |fence| {
+            fence.prepare().and_then(|()| fence.close(Fenced::Arriving))
+        })?;
+        // Nothing may start it from the check on.
+        self.live_unit(&workload).map_or(Ok(()), fence::refresh)?;
         // The first round may have taken hours.
         require_none(
             self.displacements(
@@ -95,9 +101,7 @@ impl Workloads {
                     .map(|placement| &placement.item),
             )?,
         )?;
-        self.with_fence(&workload, |fence| {
-            fence.prepare().and_then(|()| fence.close(Fenced::Arriving))
-        })?;
+
         for index in 0..switchover.placements.len() {
             let placement = &mut switchover.placements[index];
             if placement.is_managed() {

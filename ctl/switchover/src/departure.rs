@@ -55,7 +55,10 @@ impl Workloads {
         workload.lineage = self.locked(|| {
             let known = self.residence(&workload.name)?;
             // What runs under the name of an absent workload is another one.
-            if known.absence.is_none() && !known.workload.lineage.is_empty() {
+            if known.absence.is_none()
+                && !known.workload.lineage.is_empty()
+                && !self.is_recreated(workload)?
+            {
                 return Ok(known.workload.lineage);
             }
             let lineage = random_id()?.to_string();
@@ -71,6 +74,27 @@ impl Workloads {
             Ok(lineage)
         })?;
         Ok(())
+    }
+
+    /// Returns whether a volume is younger than the record of that name, which is then that of a deleted container.
+    fn is_recreated(&self, workload: &Workload) -> io::Result<bool> {
+        let recorded = self.residence_path(&workload.name).metadata()?.modified()?;
+        for item in workload
+            .items
+            .iter()
+            .filter(|item| item.treatment == Treatment::Managed)
+        {
+            // Without a birth time, no earlier copy is overwritten.
+            if !item
+                .path
+                .metadata()?
+                .created()
+                .is_ok_and(|born| born <= recorded)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the source's obstacles: data that it could not set aside.

@@ -14,6 +14,7 @@ use nix::sys::stat::Mode;
 use nix::unistd::linkat;
 use nix::unistd::unlinkat;
 use nix::unistd::UnlinkatFlags;
+use pmig_host::workload::Ancestor;
 use pmig_sys::gone::UnlessGone;
 use std::ffi::OsStr;
 use std::fs::File;
@@ -111,7 +112,7 @@ pub(crate) fn create(path: &Path, mode: u32) -> io::Result<()> {
     if exists(path)? {
         return Ok(());
     }
-    create_parents(path)?;
+    create_parents(path, &[])?;
     crash_point()?;
     let (parent, name) = open_parent(path)?;
     mkdirat(&parent, name, Mode::S_IRWXU)?;
@@ -119,19 +120,17 @@ pub(crate) fn create(path: &Path, mode: u32) -> io::Result<()> {
     parent.sync_all()
 }
 
-pub(crate) fn create_parents(path: &Path) -> io::Result<()> {
-    // systemd insists that the directories of `DynamicUser=` are closed.
-    const CLOSED: [&str; 3] = ["/var/lib/private", "/var/cache/private", "/var/log/private"];
-    path.parent().map_or(Ok(()), |parent| {
-        create(
-            parent,
-            if CLOSED.map(Path::new).contains(&parent) {
-                0o700
-            } else {
-                0o755
-            },
-        )
-    })
+/// Creates the missing `ancestors` of `path`, of which the parent is the first. Those that are not listed are root's.
+pub(crate) fn create_parents(path: &Path, ancestors: &[Ancestor]) -> io::Result<()> {
+    let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+    match ancestors.split_first() {
+        Some((model, above)) if !exists(parent)? => {
+            create_parents(parent, above)?;
+            create(parent, model.mode)?;
+            fchown(open_directory(parent)?, Some(model.uid), Some(model.gid))
+        }
+        _ => create(parent, 0o755),
+    }
 }
 
 /// Creates the missing ancestors of `path` with the owners and modes of those of `model`.

@@ -33,7 +33,7 @@ impl Placement {
         let path = &self.item.path;
         match &self.displaced {
             Some(own) => self.set_aside(own)?,
-            None => disk::create_parents(path)?,
+            None => disk::create_parents(path, &self.item.ancestors)?,
         }
         if self.item.is_file {
             return self.relink();

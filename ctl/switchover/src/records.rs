@@ -218,7 +218,7 @@ impl Workloads {
         Ok(records)
     }
 
-    fn residence_path(&self, name: &str) -> PathBuf {
+    pub(crate) fn residence_path(&self, name: &str) -> PathBuf {
         let name = name.replace('%', "%25").replace('/', "%2f");
         self.directory().join(format!("{name}.{RESIDENCE}"))
     }

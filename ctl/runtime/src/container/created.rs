@@ -92,7 +92,12 @@ impl CreatedContainer {
             return Err(io::Error::other(found.report().message));
         }
         let staged = parts.staged;
-        created.placeholder = one.engine.engine().create(one, parts, &created.workspace)?;
+        created.placeholder = one
+            .engine
+            .engine()
+            .create(one, parts, &created.workspace)
+            // The source may first notice that the replicas of its volumes are being removed.
+            .inspect_err(|error| tracing::warn!(%error, "cannot create the container"))?;
         replicas::require_placed(staged)?;
         let pidfd = process::pidfd_open(created.pid())?;
         if let Some(uid) = one.engine.user() {

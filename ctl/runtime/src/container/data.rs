@@ -53,6 +53,8 @@ pub fn candidates(container: &Container, init: u32) -> io::Result<Option<(String
             treatment: Treatment::Managed,
             reason: ROOTFS_ROLE.to_owned(),
             seen_at: vec!["/".into()],
+            // lxc-start creates it on the destination, to pin the mount.
+            excluded: vec![".lxc_keep".into()],
             ..DataItem::default()
         };
         return Ok(Some((image.engine.workload_name(&image.name), vec![root])));

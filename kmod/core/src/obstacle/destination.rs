@@ -58,7 +58,7 @@ obstacles! {
         "pmig 0.4.0 or earlier on one of the hosts could lose {object}",
         "upgrade pmig on that host, which does not disturb its processes";
     PEER_UNVERIFIED, Note, Destination, "O21", "peer-unverified",
-        "pmig 0.4.0 or earlier on one of the hosts cannot compare {object}",
+        "the earlier pmig on one of the hosts cannot compare {object}",
         "compare the two hosts yourself, or upgrade pmig";
     PAGE_SIZE, Refusal, Both, "O16", "page-size",
         "the two hosts have different page sizes: {object}",

@@ -263,12 +263,13 @@ pub fn describe(tree: &mut Tree) -> Vec<Found> {
 pub fn record(tree: &mut Tree, is_exact: bool) -> Vec<Found> {
     let (mut digests, mut found) = (Digests::new(), Vec::new());
     for mount in of_user(tree) {
-        // What a workload leaves out is the destination's own. A network file system must still be mounted there.
-        let expected = || match data::workload(tree).filter(|_| tree.system_container().is_none()) {
-            Some(_) if !is_shared(path_of(&mount.path))? => Ok(None),
-            _ => expectation(mount, is_exact),
-        };
-        match tree.confined(expected) {
+        let mut left = data::workload(tree)
+            .into_iter()
+            .flat_map(|workload| &workload.left);
+        if left.any(|path| path_of(&mount.from).starts_with(path)) {
+            continue;
+        }
+        match tree.confined(|| expectation(mount, is_exact)) {
             Ok(digest) => digests.extend(digest.map(|digest| (mount.path.clone(), digest))),
             Err(error) => found.push(refusal(mount, format!("cannot compare it: {error}"))),
         }

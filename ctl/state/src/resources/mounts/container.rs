@@ -144,6 +144,7 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container, items: &
                 };
         } else if one.source == MountSource::Bind
             && one.flags & property::READ_ONLY == 0
+            && one.path != b"/"
             && directory.is_some_and(|own| is_below(&one.from, own))
         {
             (one.source, one.from) = hidden();
