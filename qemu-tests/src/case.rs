@@ -41,6 +41,8 @@ pub enum Need {
     FirstRelease,
     /// The module as DKMS builds it, and firmware for Secure Boot, in /pmig/dkms.
     Dkms,
+    /// The root file system of `scripts/lib/census.sh`.
+    CensusGuest,
 }
 
 impl fmt::Display for Need {
@@ -51,6 +53,7 @@ impl fmt::Display for Need {
             Self::PreviousRelease => f.write_str("previous-release"),
             Self::FirstRelease => f.write_str("first-release"),
             Self::Dkms => f.write_str("dkms"),
+            Self::CensusGuest => f.write_str("census-guest"),
             Self::Kernel => f.write_str("kernel"),
         }
     }
@@ -118,6 +121,12 @@ impl Case {
     pub fn stock(mut self) -> Self {
         self.shape = self.shape.stock();
         self.needs(Need::Packages)
+    }
+
+    /// Needs the root file system with more daemons, which only [`Tier::Thorough`] builds.
+    pub fn census_guest(mut self) -> Self {
+        self.shape.guest_files = Some("census-guest");
+        self.needs(Need::CensusGuest).thorough()
     }
 
     /// Needs a build product that most tests do without.

@@ -54,6 +54,8 @@ pub enum Mode {
 pub struct Shape {
     pub guests: usize,
     pub mode: Mode,
+    /// The directory in the cache that has the root file system, if it is not the usual one.
+    pub guest_files: Option<&'static str>,
     /// QEMU's `-cpu`, one for each guest; the last one stands for the rest.
     pub cpu: Vec<String>,
     pub cpus: u32,
@@ -100,6 +102,7 @@ impl Default for Shape {
         Self {
             guests: 2,
             mode: Mode::Fast,
+            guest_files: None,
             cpu: vec![DEFAULT_CPU.into()],
             cpus: 2,
             most_cpus: vec![2],
@@ -178,7 +181,10 @@ impl Builder {
             bail!("a cluster has one to four guests");
         }
         let begin = Instant::now();
-        let rig = Rig::find()?;
+        let mut rig = Rig::find()?;
+        if let Some(name) = self.shape.guest_files {
+            rig = rig.with_guest_files(name)?;
+        }
         let logs = match self.logs {
             Some(logs) => logs,
             None => rig.fresh_logs("cluster")?,

@@ -66,6 +66,14 @@ impl Rig {
         })
     }
 
+    /// Takes the root file system and the initramfs from another directory of the cache.
+    pub(crate) fn with_guest_files(self, name: &str) -> Result<Self> {
+        let path = self.cache.join(name);
+        let guest = fs::canonicalize(&path)
+            .with_context(|| format!("{} is missing: scripts/test builds it", path.display()))?;
+        Ok(Self { guest, ..self })
+    }
+
     /// The build products, which guests see as /pmig.
     pub fn products(&self) -> &Path {
         &self.target
