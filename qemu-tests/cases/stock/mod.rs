@@ -6,6 +6,7 @@ use qemu_tests::scenario::play;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 
+mod census;
 mod containers;
 mod data;
 mod jobs;
@@ -33,6 +34,7 @@ pub(crate) fn cases() -> Vec<Case> {
         rings::cases(),
         services::cases(),
         data::cases(),
+        census::cases(),
         volumes::cases(),
         containers::cases(),
         tutorial::cases(),

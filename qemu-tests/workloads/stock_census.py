@@ -1,0 +1,175 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""The census of stock_data.py, for the daemons of scripts/lib/census.sh."""
+
+import shlex
+from functools import partial
+
+from home_harness import PATIENCE, main
+from stock_data import Daemon, census
+
+CURL = "curl -sSf"
+PHP_VERSION = "8.4"
+PHP_SCRIPT = "/usr/local/lib/census.php"
+PHP_SOURCE = '<?php session_start(); $_SESSION += $_GET; echo implode(" ", array_keys($_SESSION));'
+FASTCGI = (
+    f"REQUEST_METHOD=GET SCRIPT_FILENAME={PHP_SCRIPT} HTTP_COOKIE=PHPSESSID=census"
+    f" cgi-fcgi -bind -connect /run/php/php{PHP_VERSION}-fpm.sock </dev/null"
+)
+METRICS = "/var/lib/prometheus/metrics2"
+PROMQL = f"{CURL} localhost:9090/api/v1/query -d"
+LDAP_BASE = "dc=census,dc=test"
+LDAP_LOGIN = f"-x -H ldap://localhost -D cn=admin,{LDAP_BASE} -w census"
+IMAP = f"{CURL} -u user:census imap://localhost/INBOX"
+SHARE = "/srv/samba/census"
+SMBCLIENT = "smbclient //localhost/census -U user%census -c"
+FTP_SETTINGS = "anonymous_enable=YES write_enable=YES anon_upload_enable=YES anon_other_write_enable=YES anon_umask=022"
+ETCDCTL = f"etcdctl --dial-timeout {PATIENCE}s --command-timeout {PATIENCE}s"
+ORIGIN = "127.0.0.1:8099"
+THROUGH_SQUID = f"{CURL} --proxy localhost:3128 {ORIGIN}/census -H"
+
+
+def listens(port: int) -> str:
+    return f"ss -Hltn sport {port} | grep -q ."
+
+
+def eventually(condition: str) -> str:
+    return f"timeout {PATIENCE} bash -c {shlex.quote(f'until {condition}; do sleep 0.5; done')}"
+
+
+def beanstalkd_request(lines: str) -> str:
+    return rf'exec 3<>/dev/tcp/127.0.0.1/11300 && printf "{lines}\r\nquit\r\n" >&3 && cat <&3'
+
+
+def web_server(unit: str) -> Daemon:
+    return Daemon(
+        unit=unit,
+        directory="/var/www/html",
+        ready=listens(80),
+        initialize="chown www-data /var/www/html",
+        store="echo $word >>/var/www/html/census && export word && " + eventually(f"{CURL} localhost/census | grep $word"),
+        fetch=f"{CURL} localhost/census",
+        remove="rm -f /var/www/html/census && chown root /var/www/html",
+    )
+
+
+CENSUS = {
+    # The recipient answers EX_TEMPFAIL. Queue IDs are not compared: at a start, postsuper renames files for their inodes.
+    "postfix": Daemon(
+        unit="postfix",
+        directory="/var/spool/postfix",
+        install="""echo '"|exit 75"' >/home/user/.forward""",
+        ready=f"{listens(25)} && ! pgrep -x postsuper",
+        store=f"echo $word | sendmail user@localhost && {eventually('postqueue -j | grep -w deferred')} && postsuper -h ALL",
+        fetch=r"""postqueue -j | grep -oP '"queue_id": "\K\w+' | xargs postcat -bq | sort""",
+        check="postfix check && postsuper -d ALL",
+        remove="rm /home/user/.forward",
+    ),
+    "influxdb": Daemon(
+        unit="influxdb",
+        directory="/var/lib/influxdb",
+        ready=f"{CURL} localhost:8086/ping",
+        initialize="influx -execute 'create database census'",
+        store='influx -database census -execute "insert words,word=$word value=1"',
+        fetch="influx -database census -execute 'select * from words'",
+        check="influx -execute 'drop database census'",
+    ),
+    "php-fpm": Daemon(
+        unit=f"php{PHP_VERSION}-fpm",
+        directory="/var/lib/php/sessions",
+        install=f"echo '{PHP_SOURCE}' >{PHP_SCRIPT}",
+        store=f"QUERY_STRING=$word {FASTCGI}",
+        fetch=FASTCGI,
+        remove=f"rm -f {PHP_SCRIPT} /var/lib/php/sessions/sess_census",
+    ),
+    "apache": web_server("apache2"),
+    "mosquitto": Daemon(
+        unit="mosquitto",
+        directory="/var/lib/mosquitto",
+        store="mosquitto_pub --retain --qos 1 -t census -m $word",
+        fetch=f"mosquitto_sub -t census -C 1 -W {PATIENCE}",
+        remove="rm -f /var/lib/mosquitto/mosquitto.db",
+    ),
+    # As packaged, it caches in memory. An old file stays fresh for long, and its origin is gone when it is fetched.
+    "squid": Daemon(
+        unit="squid",
+        directory=None,
+        ready=listens(3128),
+        store="cd $(mktemp -d) && echo $word >census && touch -d '1 year ago' census"
+        f" && {{ busybox httpd -f -p {ORIGIN} & }} && trap 'kill $!; rm -r $PWD' EXIT"
+        f" && {eventually(f'{CURL} {ORIGIN}/census')} && {THROUGH_SQUID} 'Cache-Control: no-cache'",
+        fetch=f"{THROUGH_SQUID} 'Cache-Control: only-if-cached'",
+    ),
+    # It stores only what it scrapes from itself. Each word stands for a time between two scrapes.
+    "prometheus": Daemon(
+        unit="prometheus",
+        directory=METRICS,
+        ready=f"{CURL} localhost:9090/-/ready",
+        store="for scrape in 1 2; do export now=$EPOCHREALTIME; "
+        + eventually(rf'{PROMQL} "query=timestamp(up{{job=\"prometheus\"}})>$now" | grep value')
+        + f" || exit; done; echo $word $now >>{METRICS}/census",
+        fetch=f"while read -r word time; do {PROMQL} 'query=scrape_duration_seconds{{job=\"prometheus\"}}' -d time=$time"
+        f" | grep value && echo $word || exit; done <{METRICS}/census",
+        remove=f"rm -rf {METRICS}/*",
+    ),
+    "slapd": Daemon(
+        unit="slapd",
+        directory="/var/lib/ldap",
+        ready=listens(389),
+        store=rf'printf "dn: ou=$word,{LDAP_BASE}\nobjectClass: organizationalUnit\n" | ldapadd {LDAP_LOGIN}',
+        fetch=f"ldapsearch {LDAP_LOGIN} -LLL -b {LDAP_BASE} ou",
+        check=f"ldapdelete {LDAP_LOGIN} ou={{outward,homeward}},{LDAP_BASE}",
+    ),
+    "dovecot": Daemon(
+        unit="dovecot",
+        directory="/var/mail",
+        install="echo user:census | chpasswd",
+        ready=listens(143),
+        store=rf'printf "Subject: $word\r\n\r\nText\r\n" >/tmp/mail && {IMAP} -T /tmp/mail && rm /tmp/mail',
+        fetch=f"{IMAP} -X 'FETCH 1:* (UID ENVELOPE)'",
+        remove="usermod -p '!' user && rm -rf /var/mail/user /home/user/mail",
+    ),
+    # The packaged shares are read-only.
+    "samba": Daemon(
+        unit="smbd",
+        directory=SHARE,
+        install=f"install -d -o user {SHARE} && cp -a /etc/samba/smb.conf /run/smb.conf.packaged"
+        rf" && printf '[census]\npath = {SHARE}\nread only = no\n' >>/etc/samba/smb.conf",
+        ready=listens(445),
+        initialize=r"printf 'census\ncensus\n' | smbpasswd -s -a user",
+        store=f"echo $word | {SMBCLIENT} 'put - census'",
+        fetch=f"{SMBCLIENT} 'get census -' 2>/dev/null",
+        check="smbpasswd -x user",
+        remove="mv /run/smb.conf.packaged /etc/samba/smb.conf && rm -rf /srv/samba",
+    ),
+    # As packaged, it has no write-ahead log.
+    "beanstalkd": Daemon(
+        unit="beanstalkd",
+        directory=None,
+        ready=listens(11300),
+        store=beanstalkd_request(r"put 0 0 60 ${#word}\r\n$word"),
+        fetch=beanstalkd_request("peek-ready"),
+    ),
+    "lighttpd": web_server("lighttpd"),
+    # As packaged, it accepts no uploads.
+    "vsftpd": Daemon(
+        unit="vsftpd",
+        directory="/srv/ftp",
+        install=rf"cp -a /etc/vsftpd.conf /run/vsftpd.conf.packaged && printf '%s\n' {FTP_SETTINGS} >>/etc/vsftpd.conf",
+        ready=listens(21),
+        initialize="install -d -o ftp /srv/ftp/incoming",
+        store=f"echo $word | {CURL} --append -T - ftp://localhost/incoming/census",
+        fetch=f"{CURL} ftp://localhost/incoming/census",
+        remove="mv /run/vsftpd.conf.packaged /etc/vsftpd.conf && rm -rf /srv/ftp/incoming",
+    ),
+    "etcd": Daemon(
+        unit="etcd",
+        directory="/var/lib/etcd",
+        store=f"{ETCDCTL} put census/$word $word",
+        fetch=f"{ETCDCTL} get --prefix census/",
+        remove="rm -rf /var/lib/etcd/default",
+    ),
+}
+
+if __name__ == "__main__":
+    main({name: partial(census, daemon) for name, daemon in CENSUS.items()})
