@@ -40,7 +40,7 @@ pub(crate) fn cases() -> Vec<Case> {
     ];
     let mut all = Vec::from(pairs.map(|case| case.kernels(&[OLDER, NEWEST_KERNEL])));
     let oldest = [
-        Case::new("oldest_series_round_trip: a tree moves from 6.12 to 7.3 and back", |cluster| travel_with(cluster, &agents(cluster)?, "t2_tree", &[1, 0])).timeout(180),
+        Case::new("oldest_series_round_trip: a process with timers moves from 6.12 to 7.3 and back", |cluster| travel_with(cluster, &agents(cluster)?, "t6_timers", &[1, 0])).timeout(180),
         Case::new("oldest_series_state: so do blocked calls, timers and namespaces", |cluster| state(cluster, "6.12")).timeout(300),
         Case::new("oldest_series_vdso: so do calls and signal frames in the vDSO, also through a checkpoint", |cluster| vdso(cluster, 4)).timeout(300),
         Case::new("oldest_series_rings: so do io_uring instances and what is registered with them", rings).timeout(300),
