@@ -3,6 +3,7 @@
 """An administrator who moves services with their data, and gives no flags."""
 
 import re
+import shlex
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
@@ -282,6 +283,77 @@ def doubt() -> None:
     run(0, f"rm -r {data}")
 
 
+def owner() -> None:
+    """The service numbers the lines of a file that it keeps closed, so a lost write or a second copy shows."""
+    unit, program, lines = "counter", Path("/usr/local/bin/counter"), "/var/lib/counter/lines"
+    program.write_text(f"for ($n = 1;; $n++) {{ open F, '>>{lines}' or die; print F qq($n\\n); close F; sleep 1 }}")
+
+    def counts_only_on(host: int) -> None:
+        runs_only_on(host, unit, pid)
+        until(1 - host, f"test ! -e {lines}")
+        before = run(host, f"tail -n 1 {lines}")
+        until(host, f"test $(tail -n 1 {lines}) -gt {before}")
+        numbers = [int(line) for line in run(host, f"cat {lines}").split()]
+        assert numbers == list(range(1, len(numbers) + 1)), numbers
+
+    settings = (f"StateDirectory={unit}", f"ExecStart=/usr/bin/perl {program}", "[Install]", "WantedBy=multi-user.target")
+    with custom_unit(unit, *settings):
+        pid = main_pid(0, unit)
+        run(1, f"echo {shlex.quote(Path(f'/etc/systemd/system/{unit}.service').read_text()[:-1])} >/etc/systemd/system/{unit}.service")
+        run(0, f"systemctl enable {unit}")
+        for killed, fault, winner in ((1, "destination:transfer", 0), (0, "source:commit:end", 1)):
+            ask("start", killed, f"--fault {fault}:kill")
+            assert ask("run", 0, f"pmigctl migrate {unit}.service node2")[0] != 0
+            ask("await-death", killed)
+            counts_only_on(winner)
+        move(unit, 1)
+        ask("crash", 1)
+        until(1, "systemctl is-active multi-user.target")
+        state = run(1, f"systemctl show --property UnitFileState,ConditionResult,ExecMainPID {unit}")
+        assert sorted(state.split()) == ["ConditionResult=no", "ExecMainPID=0", "UnitFileState=enabled"], state
+        counts_only_on(0)
+
+
+def saved() -> None:
+    unit, data, checkpoint = "keeper", "/var/lib/keeper", "/var/tmp/keeper.pmig"
+    with custom_unit(unit, f"StateDirectory={unit}", "ExecStart=/usr/bin/sleep infinity"):
+        pid = main_pid(0, unit)
+        run(0, f"echo kept >{data}/file")
+        assert "data-unsaved" in run(0, f"pmigctl --json checkpoint {unit}.service {checkpoint} && rm {checkpoint}")
+        run(0, f"pmigctl checkpoint --stop --with-data {unit}.service {checkpoint} && touch {data}/other")
+        code, text = ask("run", 0, f"pmigctl restore --detach {checkpoint}")
+        assert code != 0 and "data-mixed" in text, (code, text)
+        run(0, f"rm -r {data} && pmigctl restore --detach {checkpoint}")
+        runs_only_on(0, unit, pid)
+        assert run(0, f"cat {data}/*") == "kept"
+    run(0, f"rm -r {data} {checkpoint}*")
+
+
+def refusals() -> None:
+    unit, data = "database", "/var/lib/database"
+    program = f"import sqlite3, signal; db = sqlite3.connect('{data}/db'); db.execute('create table t (n)'); signal.pause()"
+    with custom_unit(unit, f"StateDirectory={unit}", f'ExecStart=/usr/bin/python3 -c "{program}"'):
+        until(0, f"test -s {data}/db")
+        is_refused(f"{unit}.service", "sqlite-inode", data)
+    run(0, f"rm -r {data} && systemctl start memcached")
+    run(1, "sed -i.own '/^Package: memcached$/,/^$/d' /var/lib/dpkg/status")
+    is_refused("memcached.service", "package-missing", "memcached")
+    run(1, "mv /var/lib/dpkg/status.own /var/lib/dpkg/status")
+    run(0, "systemctl stop memcached")
+
+
+def equal_file() -> None:
+    path = "/srv/equal"
+    for host in (0, 1):
+        run(host, f"seq 1000 >{path} && touch --date 200{host}-01-01 {path}")
+    run(0, f"cd / && setsid --fork sleep 7068 <{path} >/dev/null 2>&1")
+    until(0, 'pgrep -fx "sleep 7068"')
+    pid = run(0, "pgrep -fx 'sleep 7068'")
+    run(0, f"pmigctl migrate --home=never {pid} node2")
+    assert run(1, f"test /proc/{pid}/fd/0 -ef {path} && date +%Y --reference {path} && kill {pid}") == "2001"
+
+
 if __name__ == "__main__":
     daemons = {name: partial(census, daemon) for name, daemon in CENSUS.items()}
-    main({**daemons, "churn": churn, "retry": retry, "doubt": doubt})
+    others = (churn, retry, doubt, owner, saved, refusals, equal_file)
+    main(daemons | {scenario.__name__: scenario for scenario in others})

@@ -39,6 +39,23 @@ pub(super) fn cases() -> Vec<Case> {
             "doubtful_data_is_refused: the flag that the refusal names takes it along",
             "stock_data.py doubt",
         ),
+        scenario(
+            "service_has_one_owner: after the death of either agent, and a crash of its old host",
+            "stock_data.py owner",
+        )
+        .spoils(),
+        scenario(
+            "checkpoint_saves_data: on request, and a restore mixes it with no other",
+            "stock_data.py saved",
+        ),
+        scenario(
+            "service_refusals: an SQLite database that would turn read-only, and a missing package",
+            "stock_data.py refusals",
+        ),
+        scenario(
+            "content_decides: a file that is only read has another mtime on the destination",
+            "stock_data.py equal_file",
+        ),
     ];
     census.into_iter().chain(others).collect()
 }
