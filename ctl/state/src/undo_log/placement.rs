@@ -56,7 +56,7 @@ pub fn confirm(log: &UndoLog) -> Backups {
                 if held.len() < limit
                     && Stamp::of_path(&backup)?.is_some_and(|found| found.has_version_of(expected))
                 {
-                    held.push(UnlinkedFile::unlink(&backup)?);
+                    held.extend(UnlinkedFile::unlink(&backup)?);
                 }
                 Ok(())
             }));

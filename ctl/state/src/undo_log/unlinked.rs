@@ -3,6 +3,9 @@
 
 use crate::undo_log::files::rename_new;
 use nix::fcntl::readlinkat;
+use nix::sys::statvfs::fstatvfs;
+use nix::unistd::setfsuid;
+use nix::unistd::Uid;
 use pmig_host::symlinks::Parent;
 use pmig_sys::procfs;
 use pmig_sys::xattr;
@@ -26,17 +29,31 @@ pub(super) struct UnlinkedFile {
 }
 
 impl UnlinkedFile {
-    pub(super) fn unlink(path: &[u8]) -> io::Result<Self> {
+    /// Leaves a file alone that [`Self::recreate`] could not bring back as it is.
+    pub(super) fn unlink(path: &[u8]) -> io::Result<Option<Self>> {
         let parent = Parent::of(path)?;
         let handle = File::options()
             .read(true)
             .custom_flags(libc::O_PATH | libc::O_NOFOLLOW)
             .open(parent.reach(path))?;
+        let (status, space) = (handle.metadata()?, fstatvfs(&handle)?);
+        // An invalid ID only reads the current one.
+        let fsuid = setfsuid(Uid::from_raw(u32::MAX)).as_raw();
+        if status.nlink() > 1
+            || ![0, status.uid()].contains(&fsuid)
+            || status.len()
+                > space
+                    .blocks_available()
+                    .saturating_mul(space.fragment_size())
+                    / 2
+        {
+            return Ok(None);
+        }
         fs::remove_file(parent.reach(path))?;
-        Ok(Self {
+        Ok(Some(Self {
             path: path.to_vec(),
             handle,
-        })
+        }))
     }
 
     /// Puts a copy at its path, since `linkat` refuses an inode without links. A stale socket file is not needed again.
