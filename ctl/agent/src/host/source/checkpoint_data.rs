@@ -8,6 +8,7 @@ use crate::survey::Survey;
 use bytesize::ByteSize;
 use pmig_core::obstacle::source::COPY_DIR_REFUSED;
 use pmig_core::obstacle::source::DATA_UNSAVED;
+use pmig_discovery::Discovery;
 use pmig_host::found::Found;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
@@ -34,20 +35,24 @@ impl HostMachine {
                 item.reason
             )
         };
-        let objects = match discovery {
+        let notes = match discovery {
             Ok(None) => Vec::new(),
-            Ok(Some(discovery)) => unsaved(&discovery.workload, &survey)?
-                .into_iter()
-                .map(describe)
-                .collect(),
+            Ok(Some(Discovery { workload, .. })) => {
+                let note = |item: &DataItem| {
+                    let mut note = Found::new(&DATA_UNSAVED, describe(item)).report();
+                    if item.is_file || workload.name.starts_with("container:") {
+                        BACK_UP.clone_into(&mut note.hint);
+                    }
+                    note
+                };
+                unsaved(&workload, &survey)?.into_iter().map(note).collect()
+            }
             // The checkpoint is the same without the list.
-            Err(failure) => vec![format!("its directories ({failure})")],
+            Err(failure) => {
+                vec![Found::new(&DATA_UNSAVED, format!("its directories ({failure})")).report()]
+            }
         };
-        survey.obstacles.extend(
-            objects
-                .iter()
-                .map(|object| Found::new(&DATA_UNSAVED, object).report()),
-        );
+        survey.obstacles.extend(notes);
         Ok(survey)
     }
 
