@@ -8,6 +8,7 @@ use crate::files::held;
 use crate::files::held::HeldFile;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::data::is_replicated;
+use crate::image::data::workload;
 use crate::image::file::OpenFile;
 use crate::image::file_rules;
 use crate::image::filesync::AncestorDirectory;
@@ -15,6 +16,7 @@ use crate::image::tree::Tree;
 use nix::sys::statfs;
 use pmig_host::file_systems::SHARED;
 use pmig_host::paths::ancestor_directories;
+use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
 use pmig_proto::CopyMode;
 use pmig_sys::file;
@@ -105,7 +107,16 @@ pub(crate) fn describe(
             }
         }
         let is_newer = tree.is_layered(&of.path);
-        let mode = if is_newer { CopyMode::Replace } else { mode };
+        // Another service of the same account may have such a file on both hosts.
+        let is_runtime_file = workload(tree).is_some()
+            && of.has(open::FOLLOWS)
+            && is_below(&of.path, b"/run")
+            && !tree.is_private(&of.path);
+        let mode = match () {
+            () if is_newer => CopyMode::Replace,
+            () if is_runtime_file => CopyMode::Memory,
+            () => mode,
+        };
         let mut record = contents(of, &status, mode);
         if is_untraced {
             record.flags.set(record.flags.get() | CONTENTS_UNTRACED);

@@ -17,6 +17,7 @@ use crate::resources::file_rules::runtime_files;
 use pmig_core::obstacle::source::DATA_IMMOVABLE;
 use pmig_host::paths::is_below;
 use pmig_host::paths::is_plain;
+use pmig_wire::file::open;
 use pmig_wire::filesync::FileRule;
 
 const MAX_BYTES: usize = 64 << 20;
@@ -105,7 +106,12 @@ fn validate(tree: &Tree) -> Result<(), ImageError> {
     let is_workload = data::workload(tree).is_some();
     for (id, rule) in &rules.by_file {
         let fits = tree.file(*id).is_some_and(|of| match rule {
-            Rule::Digest(_) => of.can_be_offered() && !of.is_writable(),
+            Rule::Digest(_) => {
+                of.can_be_offered()
+                    && !of.is_writable()
+                    && of.has(open::READ)
+                    && !of.has(open::PATH)
+            }
             Rule::Listed | Rule::PartlyListed => is_workload && of.kind() == FileKind::Directory,
             _ => is_workload && of.can_be_offered(),
         });

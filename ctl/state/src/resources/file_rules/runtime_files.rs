@@ -98,7 +98,7 @@ pub(super) fn describe_below(
         .iter()
         .filter(|file| file.kind == RuntimeKind::Offered)
     {
-        let status = HeldFile::at(path_of(&file.path))
+        let status = hold(&file.path)
             .and_then(|held| held.status())
             .unless_gone()?;
         if let Some(status) = status.filter(|status| inodes.insert((status.device, status.inode))) {
@@ -190,13 +190,18 @@ impl Search<'_> {
     }
 }
 
+/// The service's account may have swapped one of its directories for a symlink.
+fn hold(path: &[u8]) -> io::Result<HeldFile> {
+    HeldFile::at(&Parent::of(path)?.reach(path))
+}
+
 /// Returns the PID in the first line of a PID file or lock file, and the text after it.
 pub(super) fn read_pid_file(path: &Path) -> io::Result<Option<(u32, String)>> {
     let name = path.as_os_str().as_bytes();
     if !name.ends_with(b"pid") && !name.ends_with(b"lock") {
         return Ok(None);
     }
-    let Some(file) = HeldFile::at(path).unless_gone()? else {
+    let Some(file) = hold(name).unless_gone()? else {
         return Ok(None);
     };
     let mut bytes = Vec::new();

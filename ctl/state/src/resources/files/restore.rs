@@ -229,7 +229,13 @@ impl Request {
         opener.end(list);
         if !of.has(open::PATH) {
             let what = format!("set flags of {}", of.display());
-            let arguments = args![lifted, libc::F_SETFL, status_flags(of)];
+            // Others may write this host's log too.
+            let append = if file_rules::is_log(restorer.tree, of.id()) {
+                libc::O_APPEND
+            } else {
+                0
+            };
+            let arguments = args![lifted, libc::F_SETFL, status_flags(of) | append];
             add(list, what.into(), libc::SYS_fcntl, arguments, None);
             let position = match file_rules::rule(restorer.tree, of.id()) {
                 Some(Rule::Listed) => plan::look(&of.path)
