@@ -1,6 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The rules by which a service claims paths.
 
+mod configuration;
+mod packages;
+
 use crate::claim::Claim;
 use crate::claim::Sign;
 use crate::declarations;
@@ -12,7 +15,6 @@ use crate::host::Resolved;
 use crate::host::LOGIN_UIDS;
 use crate::layout::classify;
 use crate::layout::is_configuration;
-use crate::layout::is_shared_content;
 use crate::layout::name_of;
 use crate::layout::top;
 use crate::layout::Class;
@@ -38,27 +40,6 @@ const SEARCHED: [(&str, u32); 10] = [
     ("/", 2), ("/mnt", 2), ("/opt", 2), ("/srv", 2), ("/var", 2), ("/var/cache", 1), ("/var/lib", 1), ("/var/local", 1),
     ("/var/opt", 2), ("/var/spool", 1),
 ];
-/// Larger files are tables or programs, and are not searched for paths.
-const MAX_CONFIGURATION_BYTES: u64 = 1 << 20;
-/// Endings of configuration files outside `/etc`.
-const CONFIGURATION: [&str; 10] = [
-    ".cf",
-    ".cfg",
-    ".cnf",
-    ".conf",
-    ".env",
-    ".ini",
-    ".properties",
-    ".toml",
-    ".yaml",
-    ".yml",
-];
-/// Endings of files and directories that are not in effect, unless a symlink leads there.
-#[rustfmt::skip]
-const INACTIVE: [&str; 11] = [
-    "-available", "~", ".bak", ".dpkg-dist", ".dpkg-old", ".example", ".orig", ".proto", ".sample", ".ucf-dist", ".ucf-old",
-];
-
 /// What is read once for all services.
 pub(crate) struct Catalog {
     status: Status,
@@ -88,13 +69,6 @@ pub(crate) struct Service<'a> {
     pub(crate) unit: &'a str,
     pub(crate) properties: Properties,
     pub(crate) processes: Vec<&'a Process>,
-}
-
-/// Returns the letters that a name begins with: `php` of `php8.4-fpm`.
-fn stem(name: &str) -> &str {
-    name.split(|letter: char| !letter.is_ascii_alphabetic())
-        .next()
-        .unwrap_or(name)
 }
 
 impl Service<'_> {
@@ -284,121 +258,6 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Claims what the configuration at `path` names.
-    fn scan(&mut self, path: &Path) -> io::Result<()> {
-        if !self.scanned.insert(path.into()) || self.host.is_foreign_mount(path)? {
-            return Ok(());
-        }
-        let Some(metadata) = self.host.lstat(path)? else {
-            return Ok(());
-        };
-        if metadata.is_symlink() {
-            self.mention(path, &format!("the target of {}", path.display()))?;
-        } else if metadata.is_dir() {
-            for child in self.host.children(path)? {
-                let name = name_of(&child);
-                if !name.starts_with('.') && !INACTIVE.iter().any(|ending| name.ends_with(ending)) {
-                    self.scan(&child)?;
-                }
-            }
-        } else if metadata.is_file() && metadata.len() <= MAX_CONFIGURATION_BYTES {
-            let text = self.host.text(path)?;
-            if !text.starts_with("#!") && !text.contains('\0') {
-                for named in paths_in(&text) {
-                    self.mention(&named, &format!("named in {}", path.display()))?;
-                }
-            }
-        }
-        Ok(())
-    }
-
-    /// Claims a path that the configuration or a command line names.
-    fn mention(&mut self, path: &Path, reason: &str) -> io::Result<()> {
-        if !self.mentioned.insert(path.into()) {
-            return Ok(());
-        }
-        if classify(path) == Class::Host {
-            return self.unpackaged_content(path, reason);
-        }
-        let target = self.host.resolve(path)?;
-        // A file that it has yet to write, or that it replaces, needs its directory.
-        let may_be_file = target
-            .as_ref()
-            .map_or(!name_of(path).contains([' ', '\t']), |target| {
-                target.metadata.is_file()
-            });
-        if let Some(parent) = path
-            .parent()
-            .filter(|_| may_be_file && !is_configuration(path))
-        {
-            if self
-                .host
-                .resolve(parent)?
-                .is_some_and(|parent| self.service.owns(&parent.metadata))
-            {
-                self.claim_common(parent, Sign::Named, reason)?;
-            }
-        }
-        let Some(target) = target.filter(|target| classify(&target.path) != Class::Host) else {
-            return Ok(());
-        };
-        let is_file = target.metadata.is_file();
-        let is_claimed = self
-            .claims
-            .iter()
-            .any(|claim| target.path.starts_with(&claim.item.path));
-        if is_file && target.metadata.mode() & 0o111 != 0 && !is_claimed {
-            self.program(path)?;
-        }
-        let is_setting = is_configuration(&target.path)
-            || (is_file
-                && CONFIGURATION
-                    .iter()
-                    .any(|ending| name_of(path).ends_with(ending)));
-        let sign = if is_setting || (is_file && target.metadata.mode() & 0o111 != 0) {
-            Sign::Read
-        } else {
-            Sign::Named
-        };
-        // A packaged service's configuration may name that of the host, such as /etc/mime.types.
-        let is_foreign = is_setting
-            && !is_claimed
-            && !self.family.is_empty()
-            && self.foreign_owner(&target.path).is_some();
-        if is_foreign || self.claim(path, sign, reason)?.is_none() {
-            return Ok(());
-        }
-        let uid = target.metadata.uid();
-        if is_setting {
-            self.scan(&target.path)?;
-        } else if !is_claimed && (1..LOGIN_UIDS.start).contains(&uid) && !self.service.runs_as(uid)
-        {
-            self.doubt_last(format!("it belongs to another system account, UID {uid}"));
-        }
-        Ok(())
-    }
-
-    /// Claims a directory in `/usr/share` to which files have been added.
-    fn unpackaged_content(&mut self, path: &Path, reason: &str) -> io::Result<()> {
-        let target = is_shared_content(path)
-            .then(|| self.host.resolve(path))
-            .transpose()?
-            .flatten();
-        let Some(target) = target.filter(|target| is_shared_content(&target.path)) else {
-            return Ok(());
-        };
-        let lists = &self.catalog.lists;
-        let owners = lists.owners(&target.path).into_iter();
-        let packaged: BTreeSet<&str> = owners.flat_map(|package| lists.files(package)).collect();
-        let mut children = self.host.children(&target.path)?.into_iter();
-        if let Some(added) = children.find(|child| !packaged.contains(&*child.to_string_lossy())) {
-            self.claims
-                .push(Claim::new(&target.path, Sign::Read, reason));
-            self.doubt_last(format!("no package has {}", added.display()));
-        }
-        Ok(())
-    }
-
     /// Claims a program that no package brings: in `/opt` and `/usr/local`, with its installation directory.
     fn program(&mut self, path: &Path) -> io::Result<()> {
         if let Some(top) = top(path).filter(|_| self.catalog.lists.owners(path).is_empty()) {
@@ -410,134 +269,6 @@ impl<'a> Search<'a> {
             )?;
         }
         Ok(())
-    }
-
-    /// Claims what its packages have in `/etc` and `/var`, and returns those that it needs.
-    fn packages(&mut self) -> io::Result<Vec<String>> {
-        let (service, Catalog { status, lists, .. }) = (self.service, self.catalog);
-        let fragment = Path::new(service.setting("FragmentPath"));
-        // A unit in /etc may override the packaged one, and a generator may have made it from an init script.
-        let vendor = Path::new("/usr/lib/systemd/system").join(name_of(fragment));
-        let files = [fragment, &vendor, Path::new(service.setting("SourcePath"))];
-        let mut owners = files
-            .into_iter()
-            .filter(|file| file.is_absolute())
-            .map(|file| lists.owners(file));
-        let mut seeds = owners.find(|owners| !owners.is_empty()).unwrap_or_default();
-        let program = service
-            .main_process()
-            .and_then(|main| main.program.as_deref());
-        let of_program = program.map(|path| lists.owners(path)).unwrap_or_default();
-        let mut needed: BTreeSet<&str> = seeds.iter().chain(&of_program).copied().collect();
-        // The main process may be a wrapper.
-        for path in service.programs() {
-            needed.extend(lists.owners(path));
-        }
-        let mut has_own_files = false;
-        for path in paths_in(service.setting("ExecStart")) {
-            match self.host.resolve(&path)? {
-                Some(target) if classify(&target.path) == Class::Data => has_own_files = true,
-                Some(target) if target.metadata.is_file() => {
-                    needed.extend(lists.owners(&target.path))
-                }
-                _ => {}
-            }
-        }
-        let is_packaged = !seeds.is_empty();
-        if is_packaged {
-            // An interpreter is needed, but its files are not the service's.
-            seeds.extend(
-                of_program
-                    .iter()
-                    .filter(|package| stem(package) == stem(service.unit)),
-            );
-        } else if !has_own_files && program.is_some_and(|path| path.starts_with("/usr/sbin")) {
-            // A packaged daemon under a unit of the administrator reads its default configuration.
-            seeds = of_program;
-        }
-        self.family = status.family(seeds);
-
-        let mut names = self.family.clone();
-        names.extend(
-            self.family
-                .iter()
-                .filter_map(|package| status.source(package)),
-        );
-        names.insert(service.prefix());
-        let mut paths = BTreeSet::new();
-        for package in &self.family {
-            for file in lists
-                .files(package)
-                .filter(|file| file.starts_with("/etc/") || file.starts_with("/var/"))
-            {
-                let path = Path::new(file);
-                if path
-                    .parent()
-                    .is_some_and(|parent| classify(parent) == Class::Parent)
-                    && !file.starts_with("/etc/init.d/")
-                    && classify(path) == Class::Data
-                {
-                    paths.insert(path);
-                }
-            }
-        }
-        let mut chosen = BTreeSet::new();
-        for path in paths {
-            // Packages also put files into each other's directories, such as /etc/logrotate.d.
-            let name = stem(name_of(path));
-            let is_namesake = name.len() > 2 && names.iter().any(|own| own.contains(name));
-            let is_own = match is_configuration(path) {
-                true if path.parent() == Some(Path::new("/etc")) => {
-                    is_namesake || self.host.reach(path).is_file()
-                }
-                true => path.starts_with("/etc/default") || path.starts_with("/etc/pam.d"),
-                false => {
-                    is_namesake
-                        || lists
-                            .owners(path)
-                            .iter()
-                            .all(|owner| self.family.contains(owner))
-                }
-            };
-            if is_own {
-                chosen.insert(path.to_owned());
-            }
-        }
-        // Maintainer scripts and administrators create these, so no list has them.
-        for name in names {
-            let directories = [
-                "/etc",
-                "/etc/default",
-                "/etc/sysconfig",
-                "/usr/local/etc",
-                "/var/lib",
-                "/var/cache",
-                "/var/spool",
-            ];
-            let paths = directories.map(|directory| Path::new(directory).join(name));
-            for path in paths
-                .into_iter()
-                .chain([format!("/etc/{name}.conf").into()])
-            {
-                if !chosen.contains(&path)
-                    && self.host.lstat(&path)?.is_some()
-                    && self.foreign_owner(&path).is_none()
-                {
-                    chosen.insert(path);
-                }
-            }
-        }
-        // Data comes first, so that it is known when the configuration names it.
-        for path in chosen.iter().rev() {
-            if is_configuration(path) {
-                self.claim_common(path, Sign::Read, "its configuration")?;
-            } else if is_packaged {
-                self.claim_common(path, Sign::Package, "its package's directory")?;
-            } else if name_of(path) == service.prefix() {
-                self.claim_common(path, Sign::Named, "named after the service")?;
-            }
-        }
-        Ok(needed.into_iter().map(Into::into).collect())
     }
 
     /// Claims its unit files, what they name, and what is declared for it.
