@@ -554,10 +554,10 @@ fn one_process_is_moved_once_at_a_time_and_not_too_many_at_all() {
     for pid in 1..=3 {
         a.fake.start(pid, u64::from(pid));
     }
-    let cancel = Cancel::new();
+    let cancels = [Cancel::new(), Cancel::new()];
     thread::scope(|scope| {
-        for pid in 1..=2 {
-            let (a, cancel) = (&a, &cancel);
+        for (pid, cancel) in (1..).zip(&cancels) {
+            let a = &a;
             scope.spawn(move || a.agent.migrate(&request(pid, "b"), cancel, &|_| {}));
         }
         let phases = |agent: &agent::Agent| agent.status().expect("a status").active.len();
@@ -570,7 +570,9 @@ fn one_process_is_moved_once_at_a_time_and_not_too_many_at_all() {
             a.migrate(3, "b").expect_err("too many").code,
             FailureCode::Busy
         );
-        cancel.trip(Failure::new(FailureCode::Cancelled, "enough"));
+        for cancel in &cancels {
+            cancel.trip(Failure::new(FailureCode::Cancelled, "enough"));
+        }
     });
     settle("limits", &a, &b);
 }
