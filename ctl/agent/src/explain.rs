@@ -3,14 +3,13 @@
 
 use crate::api::extension::Extension;
 use crate::api::MigrateRequest;
-use crate::host::machine::HostMachine;
 use crate::machine::Machine;
+use crate::machine::ReadOnlyMachine;
 use crate::migrate::source::admit::both_sides;
 use crate::peer;
 use crate::plan::Plan;
 use crate::remedies;
 use crate::survey::Survey;
-use pmig_host::view;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Transport;
 use pmig_proto::system_error;
@@ -21,26 +20,22 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_state::earlier_peer;
 use pmig_sys::setns;
-use std::path::Path;
 
 /// The admission checks of one request.
 #[derive(Debug)]
 pub struct Explainer {
-    machine: HostMachine,
+    machine: Box<dyn Machine>,
     plan: Plan,
 }
 
 impl Explainer {
-    /// Prepares them. `state` is the agent's state directory.
+    /// Prepares them.
     pub fn new(
-        mut machine: HostMachine,
-        state: &Path,
+        ReadOnlyMachine(machine): ReadOnlyMachine,
         request: MigrateRequest,
         options: MigrateOptions,
         extension: &Extension,
     ) -> Self {
-        // `with_state` would also load the relays, whose records only the agent may write.
-        machine.copies = Some(view::on_host(&state.join("copies")));
         Self {
             machine,
             plan: Plan::requested(request, options).extended(extension),
@@ -93,7 +88,7 @@ impl Explainer {
     }
 
     /// The survey enters the target's namespaces, so it runs on another thread: the main thread must stay in the host's (see
-    /// [`view::on_host`]).
+    /// [`pmig_host::view::on_host`]).
     fn survey(&self) -> Result<Survey, Failure> {
         setns::aside(|| Ok(self.machine.survey(&self.plan))).map_err(system_error("the survey"))?
     }

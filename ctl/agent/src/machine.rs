@@ -94,6 +94,10 @@ pub(crate) trait Machine: Send + Sync + fmt::Debug {
     fn resume(&self, session: &SessionInfo) -> Result<Box<dyn PostcopyTransfer>, Failure>;
 }
 
+/// A host as `pmigctl` sees it beside its agent, for admission checks.
+#[derive(Debug)]
+pub struct ReadOnlyMachine(pub(crate) Box<dyn Machine>);
+
 /// The captured state of frozen processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Captured {

@@ -21,6 +21,7 @@ use pmig_agent::drain::report::Outcome;
 use pmig_agent::drain::run::Host;
 use pmig_agent::explain::Explainer;
 use pmig_agent::history::History;
+use pmig_agent::host::machine::read_only;
 use pmig_checkpoint::series;
 use pmig_cluster::placement;
 use pmig_cluster::placement::Demand;
@@ -169,8 +170,7 @@ impl<'a> LocalHost<'a> {
             ..MigrateRequest::of(Target::Process(process.pid))
         };
         let explainer = Explainer::new(
-            self.context.machine(),
-            &context::state_directory(),
+            read_only(self.context.machine(), &context::state_directory()),
             request,
             self.options.clone(),
             self.extension,

@@ -16,6 +16,7 @@ use pmig_agent::api::extension::Extension;
 use pmig_agent::api::MigrateRequest;
 use pmig_agent::client::Client;
 use pmig_agent::explain::Explainer;
+use pmig_agent::host::machine::read_only;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
@@ -139,8 +140,7 @@ fn collect_obstacles(
         ..MigrateRequest::of(target.clone())
     };
     let explainer = Explainer::new(
-        context.machine(),
-        &state_directory(),
+        read_only(context.machine(), &state_directory()),
         request,
         options,
         extension,

@@ -2,7 +2,6 @@
 //! Settles the data and fences of workloads that have no parked processes, as after a reboot.
 
 use crate::agent::Agent;
-use crate::ties::transition::Transition;
 use pmig_core::commit::State;
 use pmig_proto::Failure;
 use pmig_proto::MigrationId;
@@ -16,10 +15,13 @@ fn workloads(agent: &Agent) -> Option<Workloads> {
     agent.machine.state_directory().map(Workloads::new)
 }
 
-fn report(agent: &Agent, migration: MigrationId, role: Role, result: io::Result<()>) {
-    if let Err(error) = result {
-        Transition::new(agent.machine.ties(), migration, role)
-            .report(0, &[format!("the switchover is not finished: {error}")]);
+fn report(agent: &Agent, migration: MigrationId, result: io::Result<()>) {
+    if let (Err(error), Some(table)) = (result, agent.machine.ties()) {
+        table.failures.report(
+            migration,
+            0,
+            &format!("the switchover is not finished: {error}"),
+        );
     }
 }
 
@@ -33,12 +35,7 @@ pub(super) fn settle_source(
         workloads
             .decide(migration, Role::Source, outcome)
             .map_err(pmig_proto::system_error("the record of the switchover"))?;
-        report(
-            agent,
-            migration,
-            Role::Source,
-            workloads.recover(migration, Role::Source),
-        );
+        report(agent, migration, workloads.recover(migration, Role::Source));
     }
     Ok(())
 }
@@ -79,7 +76,7 @@ pub(super) fn recover(agent: &Agent, parked: &HashSet<(MigrationId, Role)>) -> i
             workloads.recover(migration, role)
         };
         if !parked.contains(&(migration, role)) {
-            report(agent, migration, role, settle());
+            report(agent, migration, settle());
         }
     }
     Ok(())

@@ -5,6 +5,7 @@ use crate::config::ConfigFile;
 use crate::host::common::failure;
 use crate::host::restart_probe;
 use crate::machine::Machine;
+use crate::machine::ReadOnlyMachine;
 use crate::tie_table::table::TieTable;
 use crate::ties::transition::Transition;
 use pmig_host::view;
@@ -46,6 +47,12 @@ pub struct HostMachine {
     pub(crate) ties: Option<Arc<TieTable>>,
     /// See [`Machine::take_remains`].
     pub(super) remains: Arc<Mutex<Vec<(MigrationId, ObstacleReport)>>>,
+}
+
+/// Gives `machine` the agent's `state` directory, without the relays, whose records only the agent may write.
+pub fn read_only(mut machine: HostMachine, state: &Path) -> ReadOnlyMachine {
+    machine.copies = Some(view::on_host(&state.join("copies")));
+    ReadOnlyMachine(Box::new(machine))
 }
 
 impl HostMachine {
