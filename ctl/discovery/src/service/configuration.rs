@@ -3,7 +3,6 @@
 
 use crate::claim::Claim;
 use crate::claim::Sign;
-use crate::host::Host;
 use crate::host::LOGIN_UIDS;
 use crate::layout::classify;
 use crate::layout::is_configuration;
