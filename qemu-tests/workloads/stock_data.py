@@ -299,7 +299,8 @@ def owner() -> None:
     settings = (f"StateDirectory={unit}", f"ExecStart=/usr/bin/perl {program}", "[Install]", "WantedBy=multi-user.target")
     with custom_unit(unit, *settings):
         pid = main_pid(0, unit)
-        run(1, f"echo {shlex.quote(Path(f'/etc/systemd/system/{unit}.service').read_text()[:-1])} >/etc/systemd/system/{unit}.service")
+        path = Path(f"/etc/systemd/system/{unit}.service")
+        run(1, f"printf '%s\\n' {shlex.join(path.read_text().splitlines())} >{path}")
         run(0, f"systemctl enable {unit}")
         for killed, fault, winner in ((1, "destination:transfer", 0), (0, "source:commit:end", 1)):
             ask("start", killed, f"--fault {fault}:kill")
