@@ -165,7 +165,10 @@ fn serve(
             Some(Order::Verify) => sender.verify().map(|()| None),
         };
         if let Some(mut round) = round.map_err(replication_failure)? {
-            tracing::info!(?round, "data");
+            match order {
+                Some(_) => tracing::info!(?round, "data"),
+                None => tracing::debug!(?round, "data"),
+            }
             round.bytes_transferred += last.bytes_transferred;
             last = round;
         }
