@@ -44,6 +44,8 @@ mod loading;
 pub mod peer;
 mod users;
 
+mod workload_call;
+
 pub mod commit;
 pub mod ties;
 

@@ -45,8 +45,9 @@ impl Survey {
         facts: &[u8],
     ) -> bool {
         plan.replicates &= earlier_peer::replicates_data(version);
+        plan.has_maintenance &= earlier_peer::has_maintenance(version);
         self.narrow_options(&mut plan.options, address, facts)
-            || (!plan.replicates && self.has_workload())
+            || (!plan.has_maintenance && self.has_workload())
     }
 }
 

@@ -43,6 +43,8 @@ pub(crate) enum CheckpointData {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) target: Target,
+    /// Further targets that move under the same commit.
+    pub(crate) companions: Vec<Target>,
     pub(crate) goal: Goal,
     pub(crate) checkpoint_data: CheckpointData,
     /// The destination as it was named; empty until it is chosen.
@@ -61,6 +63,8 @@ pub(crate) struct Plan {
     pub(crate) bandwidth: Option<NonZeroU64>,
     /// Whether the destination replicates data.
     pub(crate) replicates: bool,
+    /// See [`pmig_state::earlier_peer::has_maintenance`].
+    pub(crate) has_maintenance: bool,
     pub(crate) strategy: StrategyName,
     /// The directory of the page store.
     pub(crate) store: Option<PathBuf>,
@@ -85,6 +89,7 @@ impl Plan {
 
     pub(crate) fn extended(self, extension: &Extension) -> Self {
         Self {
+            companions: extension.companions.clone(),
             left_dirs: extension.left_dirs.clone(),
             bandwidth: extension.bandwidth,
             ..self
@@ -94,6 +99,7 @@ impl Plan {
     pub(crate) fn requested(request: MigrateRequest, options: MigrateOptions) -> Self {
         Self {
             target: request.target,
+            companions: Vec::new(),
             goal: Goal::Host,
             checkpoint_data: CheckpointData::Ignored,
             host: request.host,
@@ -105,6 +111,7 @@ impl Plan {
             left_dirs: Vec::new(),
             bandwidth: None,
             replicates: true,
+            has_maintenance: true,
             strategy: request.strategy,
             store: request.store,
             streams: request.streams,

@@ -24,6 +24,21 @@ pub struct Workload {
     /// The paths for which the administrator has chosen the destination's own files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<PathBuf>,
+    /// The workloads that move under one commit, itself among them, in the same order for each. Empty if it is alone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub group: Vec<Member>,
+    /// The node that has drained it temporarily, and may recall it. It is cleared when the workload is there again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub returns_to: Option<String>,
+}
+
+/// A workload of a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Member {
+    /// Its [`Workload::name`].
+    pub name: String,
+    /// The cgroup in or below which its processes are on the source, as in `/proc/PID/cgroup`.
+    pub cgroup: String,
 }
 
 /// What happens to a [`DataItem`].

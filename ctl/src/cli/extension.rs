@@ -47,6 +47,7 @@ fn flags(verb: &str) -> Vec<Arg> {
 
 fn extension(matches: &ArgMatches) -> Extension {
     Extension {
+        companions: Vec::new(),
         left_dirs: values(matches, "leave-dir"),
         bandwidth: values(matches, "bandwidth").pop(),
         with_data: values(matches, "with-data").contains(&true),

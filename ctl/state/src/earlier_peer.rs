@@ -21,6 +21,11 @@ pub fn replicates_data(version: &str) -> bool {
         .any(|series| version.starts_with(series))
 }
 
+/// Returns whether an agent of this `version` takes groups, triggers and the ties of a workload, and answers a recall of one.
+pub fn has_maintenance(version: &str) -> bool {
+    replicates_data(version)
+}
+
 /// Returns the obstacles to a survey that come from the `version` of the other agent. This host has `role`.
 ///
 /// No host fact tells 0.4.0 from 0.5.0.

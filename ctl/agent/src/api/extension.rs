@@ -12,6 +12,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Frame;
 use pmig_proto::FrameError;
+use pmig_proto::Target;
 use pmig_wire::message::MessageKind;
 use serde::Deserialize;
 use serde::Serialize;
@@ -28,6 +29,9 @@ const REMEDY: &str = "upgrade and restart pmig-agent.service";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Extension {
+    /// Further targets that move under the same commit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub companions: Vec<Target>,
     /// `--leave-dir`
     #[serde(skip_serializing_if = "is_default")]
     pub left_dirs: Vec<PathBuf>,
@@ -92,6 +96,7 @@ mod tests {
     #[test]
     fn options_arrive_with_their_request() {
         let all = Extension {
+            companions: vec![Target::Process(7)],
             left_dirs: vec!["/a".into()],
             bandwidth: NonZeroU64::new(5),
             with_data: true,
