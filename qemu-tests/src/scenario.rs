@@ -11,6 +11,8 @@ use anyhow::Result;
 
 use crate::agents::Agents;
 use crate::agents::TOOL;
+use crate::boot::Boot;
+use crate::boot::NEWEST_KERNEL;
 use crate::cluster::Cluster;
 use crate::rig;
 
@@ -108,8 +110,13 @@ pub fn serve(cluster: &Cluster, agents: &dyn Supervisor, request: &str) -> Resul
         }
         "reboot" => {
             guest.reboot_wait()?;
+            if rest == NEWEST_KERNEL {
+                guest.reboot_into(Boot::Newest)?;
+            }
             agents.control("booted", index, "")?;
         }
+        "show" if std::env::var_os("PMIG_SHOW").is_some() => println!("{rest}"),
+        "show" => {}
         "cut" => cluster.cut_link(index)?,
         "restore" => cluster.restore_link(index)?,
         _ => agents.control(verb, index, rest)?,

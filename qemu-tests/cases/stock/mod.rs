@@ -10,6 +10,7 @@ mod census;
 mod containers;
 mod data;
 mod jobs;
+mod maintenance;
 mod memory;
 mod programs;
 mod rings;
@@ -35,6 +36,7 @@ pub(crate) fn cases() -> Vec<Case> {
         services::cases(),
         data::cases(),
         census::cases(),
+        maintenance::cases(),
         volumes::cases(),
         containers::cases(),
         tutorial::cases(),

@@ -52,13 +52,11 @@ fn main() -> Result<ExitCode> {
 fn listen(rig: &Rig, socket: &Path) -> Result<()> {
     ensure!(UnixStream::connect(socket).is_err(), "they are up already");
     children::end_on_signals()?;
-    let builder = Builder::new(Shape::default().stock());
+    let builder = Builder::new(Shape::default().stock())
+        .guests(std::env::var("PMIG_SERVERS").map_or(Ok(2), |count| count.parse())?);
     let cluster = &builder.logs(rig.fresh_logs("servers")?).boot()?;
     cluster.mark_logs()?;
     let servers = &cluster.stock_servers()?;
-    let unlock =
-        "cp -a /pmig/workloads /var/tmp/ && mount --bind /var/tmp/workloads /pmig/workloads";
-    cluster.in_each_guest(|_, guest| guest.run_ok(unlock))?;
     if socket.exists() {
         fs::remove_file(socket)?;
     }
@@ -72,7 +70,7 @@ fn listen(rig: &Rig, socket: &Path) -> Result<()> {
         cluster.in_each_guest(|_, guest| monitor(guest, command))
     };
     count(0)?;
-    println!("node1 and node2 are up");
+    println!("the servers are up");
     thread::scope(|scope| loop {
         let (mut stream, _) = listener.accept()?;
         scope.spawn(move || {
@@ -92,6 +90,9 @@ fn listen(rig: &Rig, socket: &Path) -> Result<()> {
 fn serve(rig: &Rig, cluster: &Cluster, servers: &Servers<'_>, request: &str) -> Result<String> {
     if let Some(script) = request.strip_prefix("play ") {
         export(cluster, &rig.products().join("workloads"), "workloads")?;
+        let unlock = "mountpoint -q /pmig/workloads || \
+            { cp -au /pmig/workloads /var/tmp/ && mount --bind /var/tmp/workloads /pmig/workloads; }";
+        cluster.in_each_guest(|_, guest| guest.run_ok(unlock))?;
         cluster.in_each_guest(|_, guest| import(guest, "cp -au workloads /pmig/"))?;
         let output = scenario::play(cluster, servers, script)?;
         cluster.in_each_guest(|_, guest| guest.pass_log())?;

@@ -1,0 +1,56 @@
+// SPDX-License-Identifier: GPL-2.0
+
+//! Maintenance mode: a drain, a reboot and a recall.
+
+use qemu_tests::Case;
+
+use super::scenario;
+
+/// The length of `RESET_POINTS` in the script.
+const RESET_POINTS: usize = 10;
+
+fn case(name: &str, arguments: &str) -> Case {
+    scenario(name, &format!("stock_maintenance.py {arguments}")).timeout(900)
+}
+
+pub(super) fn cases() -> Vec<Case> {
+    let mut cases = vec![
+        case(
+            "recall_brings_a_service_home: one copy through a drain and a reboot",
+            "one_service",
+        ),
+        case(
+            "reboot_drains_and_recalls: with pmig-drain.service",
+            "at_shutdown",
+        )
+        .spoils(),
+        case(
+            "old_host_forwards: old and new clients keep their addresses",
+            "forwarding",
+        ),
+        case(
+            "site_outlives_a_reboot: nginx, php-fpm and MariaDB fail no request",
+            "site",
+        )
+        .guests(3)
+        .census_guest()
+        .spoils(),
+        case(
+            "server_outlives_a_kernel_update: a site, PostgreSQL, Compose and tmux",
+            "whole_server",
+        )
+        .guests(3)
+        .census_guest()
+        .spoils()
+        .timeout(3600),
+    ];
+    for (is_recall, command) in ["drain", "recall"].into_iter().enumerate() {
+        cases.extend((0..RESET_POINTS).map(|point| {
+            let name = format!("one_copy_after_a_reset: at point {point} of a {command}");
+            case(&name, &format!("reset {is_recall} {point}"))
+                .guests(3)
+                .thorough()
+        }));
+    }
+    cases
+}

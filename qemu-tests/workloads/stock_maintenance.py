@@ -1,0 +1,303 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""An administrator who drains node2, reboots it, and takes everything back. This script is on node1, and is the client."""
+
+import base64
+import socket
+import threading
+import urllib.request
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from functools import partial
+
+from home_harness import HERE, PATIENCE, ask, main, run, until, wait_for
+from stock_data import PG_VERSION, PSQL
+
+SERVER = 1
+SERVICE_ADDRESS = "10.77.0.100"
+REDIS = "redis-server"
+# Clients wait through the pause of a whole emulated server.
+CLIENT_TIMEOUT = 10 * PATIENCE
+
+# Asserts that something runs on the given host, and has not been restarted.
+Check = Callable[[int], None]
+
+
+def shown(host: int, command: str) -> str:
+    """Runs a command, which the demo prints with its output."""
+    ask("show", host, f"node{host + 1}# {command}")
+    output = run(host, command)
+    for line in output.splitlines():
+        ask("show", host, line)
+    return output
+
+
+def write(host: int, path: str, text: str) -> None:
+    run(host, f"mkdir -p $(dirname {path}) && base64 -d <<<{base64.b64encode(text.encode()).decode()} >{path}")
+
+
+def own_pid(host: int, host_pid: str) -> str:
+    """The PID that a process has in its own namespace, which a migration keeps."""
+    return run(host, f"grep ^NSpid /proc/$({host_pid})/status").split()[-1]
+
+
+def is_active(host: int, unit: str) -> bool:
+    return ask("run", host, f"systemctl is-active {unit}")[0] == 0
+
+
+def service(unit: str, spare: int) -> Check:
+    main_pid = f"systemctl show --value --property MainPID {unit}"
+    pid = own_pid(SERVER, main_pid)
+
+    def check(host: int) -> None:
+        assert own_pid(host, main_pid) == pid, unit
+        assert not is_active(SERVER + spare - host, unit), unit
+
+    return check
+
+
+def reboot(how: str = "") -> None:
+    ask("show", SERVER, "node2# systemctl reboot")
+    ask("reboot", SERVER, how)
+    until(SERVER, "systemctl is-active multi-user.target")
+
+
+def redis_with_data(spare: int) -> Check:
+    shown(SERVER, f"systemctl --quiet enable --now {REDIS}")
+    shown(SERVER, "redis-cli rpush words before")
+    return service(REDIS, spare)
+
+
+def remove_redis() -> None:
+    run(SERVER, f"systemctl disable --now {REDIS} && rm -f /var/lib/redis/dump.rdb")
+
+
+def one_service() -> None:
+    runs_on = redis_with_data(0)
+    shown(SERVER, f"pmigctl drain --temporary --service {REDIS} --to node1")
+    runs_on(0)
+    shown(0, "redis-cli rpush words away && redis-cli save")
+    reboot()
+    runs_on(0)
+    assert "node1" in shown(SERVER, f"systemctl status {REDIS} | head -n 1")
+    until(SERVER, "redis-cli ping")
+    shown(SERVER, "redis-cli rpush words forwarded")
+    shown(SERVER, "pmigctl undrain --recall")
+    runs_on(SERVER)
+    assert shown(SERVER, "redis-cli lrange words 0 -1").split() == ["before", "away", "forwarded"]
+    run(SERVER, "grep -q away /var/lib/redis/dump.rdb")
+    remove_redis()
+
+
+def at_shutdown() -> None:
+    runs_on = redis_with_data(0)
+    settings = "PMIG_DRAIN_TO=node1 PMIG_DRAIN_OPTIONS=--system PMIG_DRAIN_RECALL=yes"
+    run(SERVER, f"printf '%s\\n' {settings} >>/etc/default/pmig && systemctl enable --now pmig-drain")
+    reboot()
+    until(SERVER, "pgrep -x redis-server && ! systemctl list-jobs | grep -q pmig")
+    wait_for(lambda: not is_active(0, REDIS), "the recall")
+    runs_on(SERVER)
+    assert run(SERVER, "redis-cli lrange words 0 -1") == "before"
+    remove_redis()
+
+
+def forwarding() -> None:
+    """redis leaves node1, where this script has connections to it."""
+    path, configuration = "/run/redis/redis.sock", "/etc/redis/redis.conf"
+    settings = f"'bind * -::*' 'protected-mode no' 'unixsocket {path}'"
+    run(0, f"cp -a {configuration} /var/tmp/ && printf '%s\\n' {settings} >>{configuration} && systemctl start {REDIS}")
+
+    def connect() -> list[socket.socket]:
+        local = socket.socket(socket.AF_UNIX)
+        local.settimeout(PATIENCE)
+        local.connect(path)
+        return [local, *(socket.create_connection((host, 6379), PATIENCE) for host in ("127.0.0.1", "10.77.0.11"))]
+
+    def answers(client: socket.socket) -> None:
+        client.sendall(b"client info\r\n")
+        address = f"{path}:0" if client.family == socket.AF_UNIX else "{}:{}".format(*client.getsockname())
+        assert f" addr={address} " in (reply := client.recv(4096).decode()), reply
+
+    clients = connect()
+    for source in (0, 1, 0):
+        run(source, f"pmigctl migrate {REDIS}.service node{2 - source}")
+        clients += connect()
+        for client in clients:
+            answers(client)
+    run(1, f"systemctl restart {REDIS}")
+    assert all(client.recv(1) == b"" for client in clients)
+    for client in connect():
+        with client:
+            answers(client)
+    run(0, f"systemd-run --wait --pipe --property Requires={REDIS}.service redis-cli set dependent 1")
+    assert not is_active(0, REDIS) and run(1, "redis-cli get dependent") == "1"
+    run(1, f"pmigctl migrate {REDIS}.service node1")
+    run(0, f"systemctl stop {REDIS} && mv /var/tmp/redis.conf {configuration} && rm -f /var/lib/redis/dump.rdb")
+
+
+@contextmanager
+def steady_client(request: Callable[[], int]) -> Iterator[Callable[[], None]]:
+    """Repeats a request that adds a row and returns their number. Yields a function that waits for further answers."""
+    is_over, counts = threading.Event(), [request()]
+
+    def repeat() -> None:
+        while not is_over.wait(0.5):
+            counts.append(request())
+            assert counts[-1] == counts[-2] + 1, counts[-2:]
+
+    def is_served() -> None:
+        wanted = len(counts) + 2
+        wait_for(lambda: client.done() or len(counts) >= wanted, "answers")
+        assert not client.done(), repr(client.exception())
+
+    with ThreadPoolExecutor() as pool:
+        client = pool.submit(repeat)
+        try:
+            yield is_served
+        finally:
+            is_over.set()
+    client.result()
+    print(f"RESULT {len(counts)} requests")
+
+
+PAGE = """<?php $db = new mysqli("p:localhost", "www-data", "", "site");
+$db->query("insert into visits values ()");
+echo $db->query("select count(*) from visits")->fetch_column();"""
+SITE = f"""server {{
+    listen {SERVICE_ADDRESS}:80;
+    root /var/www/html;
+    fastcgi_read_timeout {CLIENT_TIMEOUT};
+    location ~ \\.php$ {{ include snippets/fastcgi-php.conf; fastcgi_pass unix:/run/php/php-fpm.sock; }}
+}}"""
+
+
+def site(spare: int, stack: ExitStack) -> list[Check]:
+    units = ("mariadb", "php8.4-fpm", "nginx")
+    write(SERVER, "/var/www/html/visit.php", PAGE)
+    write(SERVER, "/etc/nginx/sites-available/default", SITE)
+    run(SERVER, f"ip address replace {SERVICE_ADDRESS}/24 dev eth0 && systemctl enable --now {' '.join(units)}")
+    grant = 'grant all on site.* to "www-data"@localhost identified via unix_socket'
+    run(SERVER, f"mariadb -e 'create database if not exists site; create or replace table site.visits (id serial); {grant}'")
+
+    def visit() -> int:
+        with urllib.request.urlopen(f"http://{SERVICE_ADDRESS}/visit.php", timeout=CLIENT_TIMEOUT) as reply:
+            return int(reply.read())
+
+    is_served = stack.enter_context(steady_client(visit))
+    return [lambda _: is_served(), *(service(unit, spare) for unit in units)]
+
+
+def postgres(spare: int, _: ExitStack) -> list[Check]:
+    unit, hosts = f"postgresql@{PG_VERSION}-main", []
+    run(SERVER, f"pg_createcluster {PG_VERSION} main -- --no-sync && systemctl enable --now {unit}")
+    run(SERVER, f"{PSQL} 'create table visited (id serial, host int)'")
+
+    def writes(host: int) -> None:
+        hosts.append(str(host))
+        assert run(host, f"{PSQL} 'insert into visited (host) values ({host}); select host from visited order by id'").split() == hosts
+
+    return [service(unit, spare), writes]
+
+
+PROJECT = """services:
+  redis: {image: shop, command: redis-server --protected-mode no, restart: always}
+  worker:
+    image: shop
+    command: bash -c 'until redis-cli -h redis ping; do sleep 1; done; exec redis-cli -h redis -r -1 -i 1 incr n >>/data/counts'
+    volumes: [./data:/data]
+    restart: always
+"""
+
+
+def compose(spare: int, _: ExitStack) -> list[Check]:
+    counts = "/srv/shop/data/counts"
+    write(SERVER, "/srv/shop/compose.yaml", PROJECT)
+    for host in (spare, SERVER):
+        run(host, "systemctl enable --now docker")
+    run(SERVER, f"{HERE}/make_root.sh /tmp/shop bash sleep redis-server redis-cli && tar -cC /tmp/shop . | docker import - shop")
+    run(SERVER, "cd /srv/shop && docker compose up --detach")
+    until(SERVER, f"test -s {counts}")
+    identity = "docker exec shop-worker-1 redis-cli -h redis client list | grep cmd=incr | cut -d ' ' -f 1,2"
+    connection = run(SERVER, identity)
+
+    def counts_on(host: int) -> None:
+        until(host, f"test $(wc -l <{counts}) -gt {run(host, f'wc -l <{counts}')}")
+        numbers = [int(line) for line in run(host, f"cat {counts}").split()]
+        assert numbers == list(range(1, len(numbers) + 1)), numbers
+        assert connection and run(host, identity) == connection
+        assert run(SERVER + spare - host, "docker ps --quiet") == ""
+
+    return [counts_on]
+
+
+def tmux(_spare: int, _: ExitStack) -> list[Check]:
+    client = "runuser -u user -- env -C /home/user tmux"
+    run(SERVER, f"systemd-run --scope {client} new-session -d cat </dev/null &>/dev/null && {client} send-keys typed Enter")
+
+    def is_attached_at_home(host: int) -> None:
+        run(host, "pgrep -u user -x cat")
+        if host == SERVER:
+            assert run(host, f"{client} capture-pane -p").split() == ["typed"] * 2
+
+    return [is_attached_at_home]
+
+
+def maintain(parts: list[Callable[[int, ExitStack], list[Check]]], packages: str = "", kernel: str = "") -> None:
+    """dpkg-reconfigure runs the maintainer scripts of a reinstallation, for which guests have no archive."""
+    spare = 2
+    with ExitStack() as stack:
+        checks = [check for part in parts for check in part(spare, stack)]
+        shown(SERVER, "pmigctl drain --temporary --system --to node3")
+        for check in checks:
+            check(spare)
+        reboot(kernel)
+        if packages:
+            run(SERVER, f"dpkg-reconfigure --frontend noninteractive {packages}")
+        for check in checks:
+            check(spare)
+        shown(SERVER, "pmigctl undrain --recall")
+        for check in checks:
+            check(SERVER)
+
+
+def reset(is_recall: int, point: int) -> None:
+    """A host is reset while its agent is at a fault point. What redis has saved survives, in one copy."""
+    side, phase = RESET_POINTS[point]
+    source, destination = (2, SERVER) if is_recall else (SERVER, 2)
+    victim = source if side == "source" else destination
+    drain, recall = f"pmigctl drain --temporary --service {REDIS} --to node3", "pmigctl undrain --recall"
+    redis_with_data(2)
+    run(SERVER, "sync")
+    if is_recall:
+        run(SERVER, drain)
+    run(source, "redis-cli rpush words durable && redis-cli save")
+    ask("start", victim, f"--fault {side}:{phase}:delay=600000")
+    run(victim, "sync /etc/default/pmig")
+    run(SERVER, f"setsid --fork {recall if is_recall else drain} </dev/null &>/dev/null")
+    until(victim, f"pmigctl status | grep -qw {phase}")
+    ask("crash", victim)
+
+    def owners() -> list[int]:
+        is_running = "pgrep -r RS -x redis-server && timeout 10 redis-cli ping"
+        hosts = [host for host in (SERVER, 2) if ask("run", host, is_running)[0] == 0]
+        assert len(hosts) < 2
+        return hosts
+
+    until(victim, "systemctl is-active multi-user.target")
+    wait_for(owners, "one copy")
+    wait_for(lambda: ask("run", SERVER, recall)[0] == 0, "the recall")
+    assert owners() == [SERVER]
+    assert run(SERVER, "redis-cli lrange words 0 -1").split() == ["before", "durable"]
+    remove_redis()
+
+
+RESET_POINTS = [(side, phase) for phase in ("thaw", "commit", "release", "transfer", "precopy") for side in ("source", "destination")]
+
+if __name__ == "__main__":
+    packages = f"nginx php8.4-fpm mariadb-server postgresql-{PG_VERSION}"
+    main(
+        {scenario.__name__: scenario for scenario in (one_service, at_shutdown, forwarding, reset)}
+        | {part.__name__: partial(maintain, [part]) for part in (site, postgres, compose, tmux)}
+        | {"whole_server": partial(maintain, [postgres, compose, tmux, site], packages, "newest")}
+    )
