@@ -25,10 +25,7 @@ pub(crate) fn find(
     rivals: &[Rival<'_>],
 ) -> Option<String> {
     let item = &claim.item;
-    let holds = |path: &Path| {
-        path.strip_prefix(&item.path)
-            .is_ok_and(|part| !item.excluded.iter().any(|left| part.starts_with(left)))
-    };
+    let holds = |path: &Path| item.covers(path);
     // A container that watches the whole host has no share in what it sees.
     let meets = |path: &PathBuf| {
         holds(path)

@@ -38,11 +38,6 @@ pub(crate) struct Facts<'a> {
     pub(crate) rivals: &'a [Rival<'a>],
 }
 
-fn holds(item: &DataItem, path: &Path) -> bool {
-    path.strip_prefix(&item.path)
-        .is_ok_and(|part| !item.excluded.iter().any(|left| part.starts_with(left)))
-}
-
 fn is_managed(claim: &Claim) -> bool {
     claim.item.treatment == Treatment::Managed
 }
@@ -179,7 +174,7 @@ impl Facts<'_> {
                 if !is_managed(&claim) {
                     if let Some((outer, _)) = merged
                         .iter_mut()
-                        .find(|(outer, _)| holds(&outer.item, &path))
+                        .find(|(outer, _)| outer.item.covers(&path))
                     {
                         absorb(outer, claim);
                         continue;
@@ -218,7 +213,7 @@ impl Facts<'_> {
                 pending.extend(self.beyond(&claim, &tree)?);
                 let inside: Vec<_> = merged
                     .extract_if(.., |(inner, _)| {
-                        !is_managed(inner) && holds(&claim.item, &inner.item.path)
+                        !is_managed(inner) && claim.item.covers(&inner.item.path)
                     })
                     .collect();
                 for (inner, _) in inside {
@@ -335,7 +330,7 @@ impl Facts<'_> {
             .iter()
             .flat_map(|process| &process.written);
         if (item.treatment == Treatment::Copied || item.doubt.is_some())
-            && !written.any(|file| holds(&item, file))
+            && !written.any(|file| item.covers(file))
         {
             let digest = pmig_replica::digest(&self.host.reach(&item.path), &item.excluded);
             item.digest = existing(digest, &item.path)?.flatten();

@@ -3,6 +3,7 @@
 
 use serde::Deserialize;
 use serde::Serialize;
+use std::path::Path;
 use std::path::PathBuf;
 
 /// A service or container.
@@ -78,6 +79,14 @@ pub struct DataItem {
     pub digest: Option<String>,
     /// Why it may not be the workload's alone. Without an equal copy on the destination, it is refused.
     pub doubt: Option<String>,
+}
+
+impl DataItem {
+    /// Returns whether `path` is the item, or a part of it that is not excluded.
+    pub fn covers(&self, path: &Path) -> bool {
+        path.strip_prefix(&self.path)
+            .is_ok_and(|part| !self.excluded.iter().any(|left| part.starts_with(left)))
+    }
 }
 
 /// Who may enter a directory above a [`DataItem`].

@@ -18,17 +18,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 
-fn covers(item: &DataItem, path: &Path) -> bool {
-    path.strip_prefix(&item.path).is_ok_and(|rest| {
-        !item
-            .excluded
-            .iter()
-            .any(|excluded| rest.starts_with(excluded))
-    })
-}
-
 pub(crate) fn overlap(first: &DataItem, second: &DataItem) -> bool {
-    covers(first, &second.path) || covers(second, &first.path)
+    first.covers(&second.path) || second.covers(&first.path)
 }
 
 /// Returns the mount that has `path`, or would have it.
@@ -65,7 +56,7 @@ fn open_paths(pid: u32, items: &[&DataItem]) -> io::Result<Vec<PathBuf>> {
             continue;
         };
         // In a container, the same path is another file.
-        if items.iter().any(|item| covers(item, &path)) && inode(&link)? == inode(&path)? {
+        if items.iter().any(|item| item.covers(&path)) && inode(&link)? == inode(&path)? {
             paths.push(path);
         }
     }
@@ -94,9 +85,9 @@ pub(crate) fn users(items: &[&DataItem]) -> io::Result<HashMap<PathBuf, String>>
             let binds_it = |mount: &MountInfo| {
                 let rest = path_of(&mount.root).strip_prefix(path_of(&home.root));
                 mount.device == home.device
-                    && rest.is_ok_and(|rest| covers(item, &path_of(&home.point).join(rest)))
+                    && rest.is_ok_and(|rest| item.covers(&path_of(&home.point).join(rest)))
             };
-            if paths.iter().flatten().any(|path| covers(item, path)) {
+            if paths.iter().flatten().any(|path| item.covers(path)) {
                 users.insert(item.path.clone(), format!("open in process {pid}"));
             } else if mounts.iter().flatten().any(binds_it) {
                 users.insert(item.path.clone(), format!("mounted for process {pid}"));
