@@ -13,34 +13,28 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// In a larger tree, files above [`SMALL_FILE`] count by size and mtime, as for rsync.
-const SMALL_TREE: u64 = 32 << 20;
-const SMALL_FILE: u64 = 1 << 20;
+/// Both hosts read the tree during admission, which has a time limit.
+const MAX_BYTES: u64 = 1 << 30;
 const MAX_ENTRIES: usize = 20_000;
 
 /// Hashes the names, kinds, contents, link targets, modes, owners and xattrs of a directory tree, file or symlink.
 ///
-/// `excluded` are absolute, or relative to `path`. Returns `None`, before it reads any data, above 20,000 entries,
+/// `excluded` are absolute, or relative to `path`. Returns `None`, before it reads any data, above 20,000 entries or 1 GiB,
 /// or if the tree contains a mount point.
 pub fn digest(path: &Path, excluded: &[PathBuf]) -> io::Result<Option<String>> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let root = Inode::new(fs::open(path, flags, fs::Mode::empty())?)?;
     let excluded: Vec<_> = excluded.iter().map(|entry| path.join(entry)).collect();
     let is_excluded = |entry: &[u8]| excluded.contains(&path.join(inode::as_path(entry)));
-    let (entries, bytes) = match list(&root, is_excluded) {
+    let entries = match list(&root, is_excluded) {
         Ok(Some(entries)) => entries,
         Err(error) if error.kind() != io::ErrorKind::CrossesDevices => return Err(error),
         _ => return Ok(None),
     };
     let mut hasher = blake3::Hasher::new();
-    let max_read = if bytes > SMALL_TREE {
-        SMALL_FILE
-    } else {
-        SMALL_TREE
-    };
     for entry in entries {
         if let Some(inode) = find(&root, &entry)? {
-            hasher.update(&describe(&entry, inode, max_read)?);
+            hasher.update(&describe(&entry, inode)?);
         }
     }
     Ok(Some(hasher.finalize().to_string()))
@@ -54,11 +48,8 @@ fn find(root: &Inode, path: &[u8]) -> io::Result<Option<Inode>> {
     }
 }
 
-/// Returns the sorted paths and their size, unless the tree is too large.
-fn list(
-    root: &Inode,
-    is_excluded: impl Fn(&[u8]) -> bool,
-) -> io::Result<Option<(Vec<Vec<u8>>, u64)>> {
+/// Returns the sorted paths, unless the tree is too large.
+fn list(root: &Inode, is_excluded: impl Fn(&[u8]) -> bool) -> io::Result<Option<Vec<Vec<u8>>>> {
     let (mut paths, mut visited, mut bytes) = (vec![Vec::new()], 0, 0);
     while let Some(path) = paths.get(visited).cloned() {
         visited += 1;
@@ -80,18 +71,15 @@ fn list(
         }
     }
     paths.sort_unstable();
-    Ok(Some((paths, bytes)))
+    Ok((bytes <= MAX_BYTES).then_some(paths))
 }
 
-fn describe(path: &[u8], inode: Inode, max_read: u64) -> io::Result<Vec<u8>> {
+fn describe(path: &[u8], inode: Inode) -> io::Result<Vec<u8>> {
     let inode = inode.open(OFlags::RDONLY)?;
     let mut contents = blake3::Hasher::new();
     let attributes = Attributes::capture(&inode)?;
     if inode.file_type() == FileType::RegularFile {
-        match inode.size() > max_read {
-            true => contents.update(format!("{} {:?}", inode.size(), attributes.mtime).as_bytes()),
-            false => contents.update_reader((&inode.file).take(max_read + 1))?,
-        };
+        contents.update_reader((&inode.file).take(MAX_BYTES + 1))?;
     }
     let attributes = Attributes {
         atime: (0, 0),

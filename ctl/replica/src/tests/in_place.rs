@@ -80,14 +80,16 @@ fn a_digest_covers_all_but_times_and_exclusions() -> TestResult {
         "chown 7 d/f",
         "ln -sf b link",
         "mv d/f d/g",
-        "truncate -s 257M d/g",
-        "touch -d 2001-01-01 d/g",
+        "truncate -s 33M d/g; touch -d @0 d/g",
+        "echo c 1<> d/g; touch -d @0 d/g",
     ] {
         let before = digest(&fixture.source)?;
         fixture.shell(script)?;
         assert_ne!(digest(&fixture.source)?, before, "{script}");
     }
-    fixture.shell("seq 20000 | xargs touch")?;
+    fixture.shell("truncate -s 2G d/g")?;
+    assert_eq!(digest(&fixture.source)?, None);
+    fixture.shell("rm d/g; seq 20000 | xargs touch")?;
     assert_eq!(digest(&fixture.source)?, None);
     Ok(())
 }
