@@ -7,6 +7,8 @@ use crate::tracking::fanotify::NodeId;
 use crate::tracking::fanotify::Scope;
 use crate::tracking::fanotify::SharedWatcher;
 use crate::wire::Change;
+use rustix::fs::FileType;
+use std::collections::BTreeSet;
 use std::io;
 
 /// Numbers inodes as the sender's model does: in the order of the inventory, and then of their creation.
@@ -14,6 +16,8 @@ pub(super) struct Members {
     watcher: SharedWatcher,
     tree: usize,
     count: NodeId,
+    /// What a restore may alter: it renames the root, binds sockets and fills FIFOs.
+    restored: BTreeSet<NodeId>,
 }
 
 impl Members {
@@ -23,12 +27,19 @@ impl Members {
             watcher,
             tree,
             count: 0,
+            restored: [0].into(),
         }
     }
 
     pub(super) fn add(&mut self, inode: &Inode) -> io::Result<NodeId> {
         let (identity, node) = (Identity::of(inode)?, self.count);
         self.watcher.lock().watch(self.tree, inode, identity, node);
+        if matches!(
+            inode.file_type(),
+            FileType::Socket | FileType::Fifo | FileType::CharacterDevice
+        ) {
+            self.restored.insert(node);
+        }
         self.count += 1;
         Ok(node)
     }
@@ -46,11 +57,23 @@ impl Members {
             .copied())
     }
 
+    /// Returns whether another process has altered a member since [`Self::take_changes`].
+    pub(super) fn is_altered(&self) -> io::Result<bool> {
+        let mut watcher = self.watcher.lock();
+        watcher.poll();
+        let tree = &mut watcher.trees[self.tree];
+        match tree.take_gap() {
+            Some(cause) => Err(io::Error::other(cause)),
+            None => Ok(!tree.altered.is_subset(&self.restored)),
+        }
+    }
+
     pub(super) fn take_changes(&self, is_last: bool) -> Vec<(NodeId, Change)> {
         let mut watcher = self.watcher.lock();
         watcher.poll();
         let tree = &mut watcher.trees[self.tree];
         let mut found = Vec::from_iter(tree.take_gap().map(|cause| (0, Change::Unknown(cause))));
+        tree.altered.clear();
         let changes = &mut tree.changes;
         if is_last {
             // They may still be mapped. Events are merged, so opens and closes cannot be counted.

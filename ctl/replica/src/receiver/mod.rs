@@ -73,6 +73,19 @@ impl Receiver {
         sync::run(&self.replicas)
     }
 
+    /// Fails if another process has written, renamed or deleted a file since the last round. It opens no file.
+    ///
+    /// Opens and new names pass, because restored processes and container engines cause those too.
+    pub fn verify(&self) -> Result<()> {
+        self.replicas
+            .iter()
+            .try_for_each(|replica| match replica.members.is_altered() {
+                Ok(false) => Ok(()),
+                Ok(true) => Err(Error::ReplicaChanged(replica.source_path(b""))),
+                Err(error) => Err(Error::write(replica.source_path(b""), error)),
+            })
+    }
+
     fn receive(
         mut channel: Channel<'_>,
         directories: Vec<OwnedFd>,

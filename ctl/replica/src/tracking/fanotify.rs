@@ -176,6 +176,8 @@ impl Group {
 pub(crate) struct WatchedTree {
     pub(crate) nodes: HashMap<Identity, NodeId>,
     pub(crate) changes: Changes,
+    /// The inodes that have certainly been written, renamed, linked or unlinked.
+    pub(crate) altered: BTreeSet<NodeId>,
     /// Why some inodes are not watched.
     unwatched: Option<String>,
     /// Why events are missing since the last [`Self::take_gap`].
@@ -288,6 +290,10 @@ fn record(event: &[u8], mask: u64, device: u64, trees: &mut [WatchedTree]) -> Op
         Scope::Everything
     };
     let mut records = event.get(EVENT_HEADER..)?;
+    // Unlike other attributes, a changed link count is reported without a parent.
+    let is_relinked =
+        mask & libc::FAN_ATTRIB != 0 && records.first() == Some(&libc::FAN_EVENT_INFO_TYPE_FID);
+    let is_altered = is_relinked || mask & (libc::FAN_MODIFY | libc::FAN_MOVE_SELF) != 0;
     while let Some(length) = integer(records, 2, 2) {
         let record = records.split_off(..length as usize)?;
         let (handle, rest) = record
@@ -299,11 +305,20 @@ fn record(event: &[u8], mask: u64, device: u64, trees: &mut [WatchedTree]) -> Op
             continue;
         }
         let identity = Identity::new(device, handle);
-        for WatchedTree { nodes, changes, .. } in &mut *trees {
+        for WatchedTree {
+            nodes,
+            changes,
+            altered,
+            ..
+        } in &mut *trees
+        {
             let Some(&node) = nodes.get(&identity) else {
                 continue;
             };
             changes.add_inode(node, scope);
+            if is_altered && !is_parent {
+                altered.insert(node);
+            }
             if is_parent {
                 changes.add_entry(node, name);
             } else if mask & (libc::FAN_OPEN | libc::FAN_ONDIR) == libc::FAN_OPEN {

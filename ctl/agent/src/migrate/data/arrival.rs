@@ -90,6 +90,11 @@ impl DataArrival {
         self.thread.iter().try_for_each(ReceiverThread::wait)
     }
 
+    /// Fails if another process has changed the data since the last round. Call it after [`Self::sync`].
+    pub(crate) fn verify(&mut self) -> Result<(), Failure> {
+        self.thread.iter_mut().try_for_each(ReceiverThread::verify)
+    }
+
     /// Leaves the data to the outcome. The processes are parked.
     pub(crate) fn keep(&mut self) {
         self.guard.take().into_iter().for_each(ArrivalGuard::keep);
@@ -102,8 +107,9 @@ struct ReceiverThread {
     connection: Box<dyn Connection>,
     /// The results of the rounds, and then of the sync.
     results: mpsc::Receiver<Result<(), Failure>>,
-    /// Keeps the receiver, whose drop is slow.
     handle: Option<JoinHandle<Option<Receiver>>>,
+    /// Kept until after the thaw, because its drop is slow.
+    receiver: Option<Receiver>,
 }
 
 impl ReceiverThread {
@@ -132,8 +138,17 @@ impl ReceiverThread {
         Ok(Self {
             connection,
             results,
+            receiver: None,
             handle: Some(handle.map_err(system_error("a thread"))?),
         })
+    }
+
+    fn verify(&mut self) -> Result<(), Failure> {
+        if let Some(handle) = self.handle.take() {
+            self.receiver = handle.join().map_err(|_| thread_ended())?;
+        }
+        let receiver = self.receiver.as_ref().ok_or_else(thread_ended)?;
+        receiver.verify().map_err(replication_failure)
     }
 
     fn wait(&self) -> Result<(), Failure> {
