@@ -69,6 +69,7 @@ impl DestinationRun<'_> {
                     .ok_or_else(unbuilt)
                     .and_then(|vessel| vessel.rebuild(postcopy))
                     .and_then(|rebuilt| {
+                        self.data.verify()?;
                         let parked = held.take().ok_or_else(unbuilt)?.commit()?;
                         self.data.keep();
                         Ok((parked, rebuilt.encode()))
