@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
 //! A path that may be a workload's, and the evidence for that.
 
+use crate::host::Host;
 use crate::host::Resolved;
 use crate::layout::classify;
 use crate::layout::Class;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
+use std::io;
 use std::path::Path;
 
 /// The evidence, weakest first.
@@ -43,6 +45,12 @@ impl Claim {
             ..DataItem::default()
         };
         Self { sign, item }
+    }
+
+    /// Claims the network or FUSE file system that `path` is on, if any. That claim becomes no item.
+    pub(crate) fn remote(host: &Host, path: &Path) -> io::Result<Option<Self>> {
+        let point = host.remote_mount(path)?;
+        Ok(point.map(|point| Self::new(&point, Sign::Read, "a remote file system")))
     }
 
     /// Claims the symlinks by which the workload reaches `target`.

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads a host's files below a root directory. Only a missing file is an empty answer.
 
+use crate::layout::classify;
+use crate::layout::Class;
 use crate::mounts::Mounts;
 use nix::errno::Errno;
 use pmig_host::file_systems::is_shared;
@@ -16,11 +18,13 @@ use std::path::PathBuf;
 /// The UIDs of people, by the defaults of login.defs(5).
 pub(crate) const LOGIN_UIDS: Range<u32> = 1000..60000;
 const MAX_SYMLINKS: usize = 40;
-/// File systems that hold no data of this host. Knowing their names saves a call that a dead server would block.
+/// Knowing the names of these file systems saves a call that a dead server would block.
+const NETWORK: &[&str] = &["9p", "autofs", "ceph", "cifs", "nfs", "nfs4", "smb3"];
+/// File systems that hold no data.
 #[rustfmt::skip]
-const NOT_LOCAL: &[&str] = &[
-    "9p", "autofs", "bpf", "ceph", "cgroup", "cgroup2", "cifs", "devpts", "devtmpfs", "hugetlbfs", "mqueue", "nfs",
-    "nfs4", "nsfs", "proc", "rpc_pipefs", "smb3", "sysfs",
+const PSEUDO: &[&str] = &[
+    "bpf", "cgroup", "cgroup2", "devpts", "devtmpfs", "fuse.lxcfs", "fusectl", "hugetlbfs", "mqueue", "nsfs", "proc",
+    "rpc_pipefs", "sysfs",
 ];
 
 pub(crate) struct Account {
@@ -109,7 +113,8 @@ impl Host {
             .iter()
             .find(|mount| mount.point.as_os_str() == path.as_os_str())
         {
-            Some(mount) if NOT_LOCAL.contains(&mount.kind.as_str()) => Ok(true),
+            Some(mount) if NETWORK.contains(&mount.kind.as_str()) => Ok(true),
+            Some(mount) if PSEUDO.contains(&mount.kind.as_str()) => Ok(true),
             Some(mount) if mount.kind.starts_with("fuse") => Ok(true),
             Some(_) => Ok(existing(is_shared(&self.reach(path)), path)? == Some(true)),
             None => Ok(false),
@@ -118,6 +123,26 @@ impl Host {
 
     /// Follows symlinks. Returns `None` unless `path` leads to a directory or regular file on a local file system.
     pub(crate) fn resolve(&self, path: &Path) -> io::Result<Option<Resolved>> {
+        self.follow(path, &mut None)
+    }
+
+    /// Returns the mount point of the network or FUSE file system that `path` leads to, without entering it.
+    pub(crate) fn remote_mount(&self, path: &Path) -> io::Result<Option<PathBuf>> {
+        let mut point = None;
+        self.follow(path, &mut point)?;
+        Ok(point.filter(|point| {
+            let mount = self.mounts.holder(point);
+            classify(point) != Class::Host
+                && mount.is_some_and(|mount| !PSEUDO.contains(&mount.kind.as_str()))
+        }))
+    }
+
+    /// Like [`Self::resolve`]. It sets `foreign_mount` if it stops at one.
+    fn follow(
+        &self,
+        path: &Path,
+        foreign_mount: &mut Option<PathBuf>,
+    ) -> io::Result<Option<Resolved>> {
         let (mut done, mut rest) = (PathBuf::from("/"), path.to_owned());
         let mut links = Vec::new();
         loop {
@@ -131,7 +156,11 @@ impl Host {
                 Component::ParentDir => _ = done.pop(),
                 Component::Normal(name) => {
                     done.push(name);
-                    if links.len() > MAX_SYMLINKS || self.is_foreign_mount(&done)? {
+                    if links.len() > MAX_SYMLINKS {
+                        return Ok(None);
+                    }
+                    if self.is_foreign_mount(&done)? {
+                        *foreign_mount = Some(done);
                         return Ok(None);
                     }
                     let Some(metadata) = self.lstat(&done)? else {

@@ -26,6 +26,7 @@ use pmig_host::workload::Ancestor;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::io;
 use std::iter;
 use std::os::unix::fs::MetadataExt;
@@ -80,7 +81,8 @@ impl Facts<'_> {
                 ));
             }
         }
-        for (claim, tree) in self.merge(claims, &excluded)? {
+        let mut remote_mounts = BTreeSet::new();
+        for (claim, tree) in self.merge(claims, &excluded, &mut remote_mounts)? {
             let mut paths = claim
                 .item
                 .excluded
@@ -109,6 +111,8 @@ impl Facts<'_> {
             discovery.found.push(Found::new(note, object));
             discovery.workload.items.push(item);
         }
+        remote_mounts.retain(|point| !excluded.iter().any(|left| point.starts_with(left)));
+        discovery.workload.remote_mounts = Vec::from_iter(remote_mounts);
         discovery.workload.left = excluded;
         Ok(discovery)
     }
@@ -154,6 +158,7 @@ impl Facts<'_> {
         &self,
         mut pending: Vec<Claim>,
         excluded: &[PathBuf],
+        remote_mounts: &mut BTreeSet<PathBuf>,
     ) -> io::Result<Vec<(Claim, Tree)>> {
         let managed: Vec<PathBuf> = pending
             .iter()
@@ -172,6 +177,10 @@ impl Facts<'_> {
             for mut claim in std::mem::take(&mut pending) {
                 let path = claim.item.path.clone();
                 if !is_managed(&claim) {
+                    if self.host.is_foreign_mount(&path)? {
+                        remote_mounts.insert(path);
+                        continue;
+                    }
                     if let Some((outer, _)) = merged
                         .iter_mut()
                         .find(|(outer, _)| outer.item.covers(&path))
@@ -231,6 +240,7 @@ impl Facts<'_> {
         let mut claims = Vec::new();
         let mounts = &self.host.mounts;
         for point in &tree.boundaries {
+            claims.extend(Claim::remote(self.host, point)?);
             // A chroot has bind mounts of the operating system.
             let is_system = mounts
                 .translate(point, mounts)
@@ -254,6 +264,7 @@ impl Facts<'_> {
         }
         for (link, owner) in &tree.links {
             let Some(target) = self.host.resolve(link)? else {
+                claims.extend(Claim::remote(self.host, link)?);
                 continue;
             };
             // Whoever can plant a symlink must not be able to send another's files away.

@@ -15,6 +15,7 @@ mod layout;
 mod mentions;
 mod mounts;
 mod processes;
+mod remote;
 mod service;
 #[cfg(test)]
 mod tests;
@@ -83,6 +84,14 @@ pub fn missing_packages(packages: &[String]) -> io::Result<Vec<String>> {
         return Ok(Vec::new());
     }
     on_host(|host| Ok(Status::load(host)?.missing(packages)))
+}
+
+/// Refuses each network or FUSE file system of `workload` that this host lacks.
+pub fn missing_mounts(workload: &Workload) -> io::Result<Vec<Found>> {
+    if workload.remote_mounts.is_empty() {
+        return Ok(Vec::new());
+    }
+    on_host(|host| remote::missing(host, &workload.remote_mounts))
 }
 
 /// Runs `work` in the host's namespaces, whichever the caller has entered.

@@ -548,3 +548,33 @@ fn a_directory_that_only_its_group_may_write_is_its_own() {
         ["Moved /var/lib/zones"]
     );
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_destination_needs_the_remote_file_systems_that_hold_data() {
+    let mut host = web_server();
+    for (point, kind) in [
+        ("/mnt/linked", "cifs"),
+        ("/mnt/named", "fuse.sshfs"),
+        ("/mnt/unused", "nfs4"),
+        ("/var/www/nfs", "nfs4"),
+        ("/var/www/proc", "proc"),
+    ] {
+        host.create(0, &format!("{point}/"));
+        host.mounts.push(mount(point, "/", point, kind));
+    }
+    host.write("/etc/web/web.conf", "root /mnt/named/site;");
+    host.link(0, "/var/www/link", "/mnt/linked/files");
+    let needed = host.discover("web.service").workload.remote_mounts;
+    assert_eq!(needed, paths("/mnt/linked /mnt/named /var/www/nfs"));
+    host.overrides.excluded = paths("/mnt/named /var/www/nfs");
+    assert_eq!(
+        host.discover("web.service").workload.remote_mounts,
+        paths("/mnt/linked")
+    );
+    host.mounts.retain(|mount| mount.kind != "fuse.sshfs");
+    let missing = crate::remote::missing(&host.host(), &needed).expect("an answer");
+    assert!(
+        matches!(&missing[..], [found] if found.refuses() && found.object.starts_with("/mnt/named ("))
+    );
+}

@@ -22,6 +22,9 @@ pub struct Workload {
     pub packages: Vec<String>,
     /// Its data. No item contains another, unless it excludes that.
     pub items: Vec<DataItem>,
+    /// The network and FUSE file systems that it has data on. The destination must have them too.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remote_mounts: Vec<PathBuf>,
     /// The paths for which the administrator has chosen the destination's own files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<PathBuf>,

@@ -94,6 +94,7 @@ impl Search<'_> {
             }
         }
         let Some(target) = target.filter(|target| classify(&target.path) != Class::Host) else {
+            self.claims.extend(Claim::remote(self.host, path)?);
             return Ok(());
         };
         let is_file = target.metadata.is_file();

@@ -184,6 +184,7 @@ impl<'a> Search<'a> {
     /// Claims `path` if it can be data, and returns what it leads to.
     fn claim(&mut self, path: &Path, sign: Sign, reason: &str) -> io::Result<Option<Resolved>> {
         let Some(target) = self.host.resolve(path)? else {
+            self.claims.extend(Claim::remote(self.host, path)?);
             return Ok(None);
         };
         match classify(&target.path) {

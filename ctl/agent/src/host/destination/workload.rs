@@ -31,5 +31,7 @@ pub(super) fn check_data(machine: &HostMachine, tree: &Tree) -> io::Result<Vec<F
     let state = machine
         .state_directory()
         .ok_or_else(|| io::Error::other("this agent has no state directory"))?;
-    Workloads::new(state).check(&workload)
+    let mut found = pmig_discovery::missing_mounts(&workload)?;
+    found.extend(Workloads::new(state).check(&workload)?);
+    Ok(found)
 }
