@@ -1,19 +1,55 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds absolute paths in configuration text of any syntax.
+//! Finds paths and accounts in configuration text of any syntax.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-/// Returns what may be paths, outside comments. One with a variable or wildcard yields the directory before that.
+/// Returns the lines without their comments.
+fn lines(text: &str) -> impl Iterator<Item = &str> {
+    let is_comment = |line: &str| {
+        ["#", ";", "//", "-- "]
+            .iter()
+            .any(|mark| line.starts_with(mark))
+    };
+    text.lines()
+        .map(str::trim_start)
+        .filter(move |line| !is_comment(line))
+        .filter_map(|line| line.split(" #").next()?.split("\t#").next())
+}
+
+fn words(line: &str) -> impl Iterator<Item = &str> {
+    line.split(|letter| " \t=:,;\"'()[]<>".contains(letter))
+        .filter(|word| !word.is_empty())
+}
+
+/// Returns what may be relative paths: words with a slash, and the last word of each setting.
+pub(crate) fn relative_paths_in(text: &str) -> BTreeSet<&str> {
+    lines(text)
+        .flat_map(|line| {
+            words(line)
+                .filter(|word| word.contains('/'))
+                .chain(words(line).skip(1).last())
+        })
+        .filter(|word| !word.starts_with('/') && word.contains(char::is_alphanumeric))
+        .map(|word| word.trim_end_matches('/'))
+        .collect()
+}
+
+/// Returns the values of settings such as `guest_username` or `mail_uid`.
+pub(crate) fn accounts_in(text: &str) -> impl Iterator<Item = &str> {
+    let is_key = |word: &str| {
+        let word = word.to_ascii_lowercase();
+        ["account", "uid", "user", "username"]
+            .iter()
+            .any(|ending| word.ends_with(ending))
+    };
+    lines(text).filter_map(move |line| words(line).skip_while(|word| !is_key(word)).nth(1))
+}
+
+/// Returns what may be absolute paths, outside comments. One with a variable or wildcard yields the directory before that.
 pub(crate) fn paths_in(text: &str) -> BTreeSet<PathBuf> {
     let mut paths = BTreeSet::new();
-    for line in text.lines().map(str::trim_start) {
-        if matches!(
-            line.as_bytes(),
-            [] | [b'#' | b';', ..] | [b'/', b'/', ..] | [b'-', b'-', b' ', ..]
-        ) {
-            continue;
-        }
+    for line in lines(text) {
         for (start, _) in line.match_indices('/') {
             let (before, rest) = line.split_at(start);
             // systemd prefixes paths with these.
@@ -21,7 +57,7 @@ pub(crate) fn paths_in(text: &str) -> BTreeSet<PathBuf> {
             let begins_word = lead.is_empty()
                 || lead.ends_with([' ', '\t', '=', ':', ',', '"', '\'', '(', '[', '<', '>']);
             let is_url = rest.starts_with("//") && !rest.starts_with("///");
-            if !begins_word || is_url || before.contains(" #") || before.contains("\t#") {
+            if !begins_word || is_url {
                 continue;
             }
             let phrase = rest

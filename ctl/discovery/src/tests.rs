@@ -578,3 +578,76 @@ fn a_destination_needs_the_remote_file_systems_that_hold_data() {
         matches!(&missing[..], [found] if found.refuses() && found.object.starts_with("/mnt/named ("))
     );
 }
+
+#[test]
+#[ignore = "needs root"]
+fn the_accounts_of_sessions_bring_their_homes() {
+    let mut host = Fixture::new();
+    host.write(
+        "/etc/passwd",
+        &format!("{PASSWD}ftp:x:110:110::/srv/ftp:\nguest:x:111:111::/srv/guest:\n"),
+    );
+    host.install(
+        "ftpd",
+        "",
+        "/usr/lib/systemd/system/ftpd.service /etc/ftpd.conf",
+    );
+    host.write(
+        "/var/lib/dpkg/info/ftpd.postinst",
+        "U=\"${RET:-ftp}\"\nD=\"${RET:-/srv/ftp}\"\nadduser --home $D $U\n",
+    );
+    host.write("/etc/ftpd.conf", "guest_username=guest\n# user=db");
+    host.create(
+        0,
+        "/srv/ftp/file /srv/guest/file /var/lib/database/file /home/ann/file /var/mail/ann",
+    );
+    host.start("ftpd.service", &[0], &[]);
+    assert_eq!(
+        summary(&host.discover("ftpd.service"))[1..],
+        ["Moved /srv/ftp", "Moved /srv/guest?"]
+    );
+    host.install(
+        "ftpd",
+        "",
+        "/usr/lib/systemd/system/ftpd.service /etc/pam.d/ftpd",
+    );
+    host.write("/etc/ftpd.conf", "");
+    let found = host.discover("ftpd.service");
+    assert_eq!(
+        summary(&found)[2..],
+        ["Moved /home/ann?", "Moved /srv/ftp", "Moved /var/mail?"]
+    );
+    assert!(item(&found, "/home/ann").digest.is_some());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn relative_paths_and_those_in_scripts_are_found() {
+    let mut host = Fixture::new();
+    host.create(
+        0,
+        "/srv/app/store/1 /srv/app/unused/1 /srv/queue/1 /srv/spool/1 /srv/argument/1 /data/1",
+    );
+    host.write(
+        "/usr/local/bin/start.sh",
+        ". /usr/local/bin/start.sh\napp -c /srv/app/app.conf /srv/spool",
+    );
+    host.write(
+        "/srv/app/app.conf",
+        "dir = store # unused\nqueue ../queue 5\nkind data",
+    );
+    let command = r#"("/bin/sh", ["sh", "/usr/local/bin/start.sh", "--dir=srv/argument"], false)"#;
+    host.start("app.service", &[0], &[("ExecStart", command)])
+        .cwd = Some("/".into());
+    assert_eq!(
+        summary(&host.discover("app.service")),
+        [
+            "Copied /srv/app/app.conf",
+            "Moved /srv/app/store",
+            "Moved /srv/argument",
+            "Moved /srv/queue",
+            "Moved /srv/spool",
+            "Copied /usr/local/bin/start.sh"
+        ]
+    );
+}

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Claims the paths that a service's configuration names.
+//! Claims the paths that a service's configuration and scripts name.
 
 use crate::claim::Claim;
 use crate::claim::Sign;
@@ -9,7 +9,9 @@ use crate::layout::is_configuration;
 use crate::layout::is_shared_content;
 use crate::layout::name_of;
 use crate::layout::Class;
+use crate::mentions::accounts_in;
 use crate::mentions::paths_in;
+use crate::mentions::relative_paths_in;
 use crate::service::Search;
 use std::collections::BTreeSet;
 use std::io;
@@ -37,6 +39,13 @@ const INACTIVE: [&str; 11] = [
     "-available", "~", ".bak", ".dpkg-dist", ".dpkg-old", ".example", ".orig", ".proto", ".sample", ".ucf-dist", ".ucf-old",
 ];
 
+/// A script that is an interpreter's argument needs no `#!`.
+fn has_script_name(path: &Path) -> bool {
+    [".js", ".php", ".pl", ".py", ".rb", ".sh"]
+        .iter()
+        .any(|ending| name_of(path).ends_with(ending))
+}
+
 impl Search<'_> {
     /// Claims what the configuration at `path` names.
     pub(super) fn scan(&mut self, path: &Path) -> io::Result<()> {
@@ -58,8 +67,77 @@ impl Search<'_> {
         } else if metadata.is_file() && metadata.len() <= MAX_CONFIGURATION_BYTES {
             let text = self.host.text(path)?;
             if !text.starts_with("#!") && !text.contains('\0') {
-                for named in paths_in(&text) {
-                    self.mention(&named, &format!("named in {}", path.display()))?;
+                self.scan_text(path, &text)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn scan_text(&mut self, file: &Path, text: &str) -> io::Result<()> {
+        let reason = format!("named in {}", file.display());
+        for named in paths_in(text) {
+            self.mention(&named, &reason)?;
+        }
+        self.named_accounts
+            .extend(accounts_in(text).map(Into::into));
+        self.mention_relative(text, file.parent(), &reason)
+    }
+
+    /// Claims what `path` names, if it is a script of the administrator's, and so for the scripts that it runs.
+    pub(super) fn scan_script(&mut self, path: &Path) -> io::Result<()> {
+        let Some(script) = self.host.resolve(path)?.filter(|target| {
+            target.metadata.is_file()
+                && target.metadata.len() <= MAX_CONFIGURATION_BYTES
+                && (target.metadata.mode() & 0o111 != 0 || has_script_name(path))
+                && classify(&target.path) == Class::Data
+                && self.catalog.lists.owners(&target.path).is_empty()
+        }) else {
+            return Ok(());
+        };
+        let text = self.host.text(&script.path)?;
+        let is_script = (text.starts_with("#!") || has_script_name(path)) && !text.contains('\0');
+        if is_script && self.scripts.insert(script.path.clone()) {
+            self.scan_text(&script.path, &text)?;
+            for named in paths_in(&text) {
+                self.scan_script(&named)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Claims what `text` names relative to the working directory, or to the `directory` of its file.
+    pub(super) fn mention_relative(
+        &mut self,
+        text: &str,
+        directory: Option<&Path>,
+        reason: &str,
+    ) -> io::Result<()> {
+        let service = self.service;
+        let cwd = service.main_process().and_then(|main| main.cwd.as_deref());
+        // A daemon may have left the directory in which it was started.
+        let initial = paths_in(service.setting("WorkingDirectory"));
+        let bases: BTreeSet<&Path> = initial
+            .iter()
+            .map(AsRef::as_ref)
+            .chain(cwd)
+            .chain(directory)
+            .collect();
+        let words = relative_paths_in(text);
+        for base in bases {
+            // Elsewhere, a plain word would match the files of other programs by chance.
+            let is_private = classify(base) == Class::Data && !is_configuration(base);
+            for word in words.iter().filter(|word| is_private || word.contains('/')) {
+                let path = base.join(word);
+                match self.host.resolve(&path)? {
+                    Some(target) if classify(&target.path) == Class::Data => {
+                        self.claims.extend(Claim::links(&target));
+                        self.mention(&target.path, reason)?;
+                        if directory.is_none() {
+                            self.scan_script(&target.path)?;
+                        }
+                    }
+                    Some(_) => {}
+                    None => self.claims.extend(Claim::remote(self.host, &path)?),
                 }
             }
         }

@@ -2,6 +2,7 @@
 //! The rules by which a service claims paths.
 
 mod configuration;
+mod logins;
 mod packages;
 
 use crate::claim::Claim;
@@ -152,11 +153,14 @@ impl Service<'_> {
             claims: Vec::new(),
             scanned: BTreeSet::new(),
             mentioned: BTreeSet::new(),
+            scripts: BTreeSet::new(),
+            named_accounts: BTreeSet::new(),
         };
         let packages = search.packages()?;
         search.unit()?;
         search.open_files()?;
         search.accounts()?;
+        search.logins()?;
         Ok((search.claims, packages))
     }
 }
@@ -169,6 +173,8 @@ struct Search<'a> {
     claims: Vec<Claim>,
     scanned: BTreeSet<PathBuf>,
     mentioned: BTreeSet<PathBuf>,
+    scripts: BTreeSet<PathBuf>,
+    named_accounts: BTreeSet<String>,
 }
 
 impl<'a> Search<'a> {
@@ -344,9 +350,12 @@ impl<'a> Search<'a> {
             .split(',')
             .filter(|setting| setting.starts_with("Exec"));
         for setting in commands.chain(["Environment", "LoadCredential"]) {
-            for path in paths_in(service.setting(setting)) {
-                self.mention(&path, &format!("named in {setting}="))?;
+            let (text, reason) = (service.setting(setting), format!("named in {setting}="));
+            for path in paths_in(text) {
+                self.mention(&path, &reason)?;
+                self.scan_script(&path)?;
             }
+            self.mention_relative(text, None, &reason)?;
         }
         Ok(())
     }
