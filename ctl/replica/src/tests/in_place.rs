@@ -5,12 +5,15 @@ use super::fixture::*;
 use super::snapshot::assert_equal;
 use super::snapshot::snapshot;
 use crate::Error;
+use crate::Receiver;
+use crate::Sender;
 use crate::Source;
 use pmig_sys::memory::SharedMemory;
 use std::fs;
 use std::fs::File;
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
 use std::process::Stdio;
@@ -195,4 +198,32 @@ fn open_files_count_for_a_further_round_and_may_be_of_any_kind() -> TestResult {
         "/dev/null".into(),
     ];
     fixture.finish(replication, &others).map(drop)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_change_after_the_last_round_is_noticed_and_a_restore_is_not() -> TestResult {
+    for (script, is_change) in [
+        ("echo b >> d/f", true),
+        (": > d/f", true),
+        ("rm d/f", true),
+        (": > new; mv new d/f", true),
+        ("mv d e", true),
+        (": <> d/f; chown -R 7 .; mkdir point; echo a 1<> fifo; rm fifo; echo a > ghost; rm ghost", false),
+    ] {
+        let fixture = Fixture::new()?;
+        fixture.shell("mkdir d; echo a > d/f; mkfifo fifo")?;
+        let ((near, far), replica) = (UnixStream::pair()?, File::open(&fixture.replica)?);
+        let thread = std::thread::spawn(move || Receiver::run(far, vec![replica.into()], None));
+        let mut sender = Sender::start(near, vec![source_at(&fixture.source)?], fixture.control.clone())?;
+        sender.round(&[])?;
+        sender.last_round(&[])?;
+        let receiver = thread.join().map_err(|_| "the receiver has panicked")??;
+        fixture.shell(&format!("cd ../replica; {script}"))?;
+        match receiver.verify() {
+            Err(Error::ReplicaChanged(path)) if is_change => assert_eq!(path, fixture.source),
+            result => assert!(result.is_ok() && !is_change, "{script}: {result:?}"),
+        }
+    }
+    Ok(())
 }
