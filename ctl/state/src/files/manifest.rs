@@ -8,7 +8,6 @@ use crate::files::held;
 use crate::files::held::HeldFile;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::data::is_replicated;
-use crate::image::data::workload;
 use crate::image::file::OpenFile;
 use crate::image::file_rules;
 use crate::image::filesync::AncestorDirectory;
@@ -16,7 +15,6 @@ use crate::image::tree::Tree;
 use nix::sys::statfs;
 use pmig_host::file_systems::SHARED;
 use pmig_host::paths::ancestor_directories;
-use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
 use pmig_proto::CopyMode;
 use pmig_sys::file;
@@ -107,15 +105,12 @@ pub(crate) fn describe(
             }
         }
         let is_newer = tree.is_layered(&of.path);
-        // Another service of the same account may have such a file on both hosts.
-        let is_runtime_file = workload(tree).is_some()
-            && of.has(open::FOLLOWS)
-            && is_below(&of.path, b"/run")
-            && !tree.is_private(&of.path);
-        let mode = match () {
-            () if is_newer => CopyMode::Replace,
-            () if is_runtime_file => CopyMode::Memory,
-            () => mode,
+        let mode = match file_rules::runtime_file(tree, &of.path) {
+            _ if is_newer => CopyMode::Replace,
+            Some(file) if file.is_contested && of.has(open::FOLLOWS) => CopyMode::Memory,
+            // The service does not run on the destination, so what that has is stale.
+            Some(file) if !file.is_contested => CopyMode::Replace,
+            _ => mode,
         };
         let mut record = contents(of, &status, mode);
         if is_untraced {

@@ -2,11 +2,13 @@
 //! Captures the ancestor directories of unix sockets, FIFOs and deleted files, which the destination may lack.
 
 use crate::files::manifest::is_elsewhere;
+use crate::image::data;
 use crate::image::filesync::AncestorDirectory;
 use crate::image::tree::Tree;
 use nix::sys::statfs::statfs;
 use nix::sys::statfs::TMPFS_MAGIC;
 use pmig_host::paths::ancestor_directories;
+use pmig_host::paths::is_below;
 use pmig_proto::CopyMode;
 use pmig_sys::file;
 use pmig_sys::file::Status;
@@ -27,9 +29,9 @@ pub(crate) fn describe(tree: &mut Tree, copies: Option<CopyMode>) {
     let is_asked_for = copies.is_some_and(|mode| mode != CopyMode::Memory);
     let known = std::mem::take(&mut tree.ways).into_iter();
     let mut all: BTreeMap<_, _> = known.map(|way| (way.path, way.directory)).collect();
-    for path in tree.ghost_paths() {
+    for path in entries(tree) {
         let mut existing = Vec::new();
-        for way in ancestor_directories(path) {
+        for way in ancestor_directories(&path) {
             match status_of(way) {
                 Ok(status) if status.kind() == libc::S_IFDIR => existing.push((way, status)),
                 Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -55,6 +57,23 @@ pub(crate) fn describe(tree: &mut Tree, copies: Option<CopyMode>) {
     tree.ways = all
         .map(|(path, directory)| AncestorDirectory { directory, path })
         .collect();
+}
+
+/// Returns the paths whose ancestors must exist. A reboot removes the directories in `/run` that a service has open, such as
+/// its working directory.
+pub(super) fn entries(tree: &Tree) -> Vec<Vec<u8>> {
+    let is_service = data::workload(tree).is_some() && tree.is_plain_service();
+    let runtime = tree.files.iter().filter(|of| {
+        is_service
+            && of.kind() == FileKind::Directory
+            && !of.is_made()
+            && is_below(&of.path, b"/run")
+            && tree.is_hosts(&of.path)
+    });
+    let ghosts = tree.ghost_paths().into_iter().map(<[u8]>::to_vec);
+    ghosts
+        .chain(runtime.map(|of| [&of.path[..], b"/entry"].concat()))
+        .collect()
 }
 
 fn status_of(path: &[u8]) -> io::Result<Status> {

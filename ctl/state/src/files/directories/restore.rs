@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds the missing parent directories that must be created for unix sockets, FIFOs and deleted files.
 
+use crate::files::directories::capture::entries;
 use crate::files::plan::missing_ancestors;
 use crate::files::plan::Plan;
 use crate::image::filesync::AncestorDirectory;
@@ -20,12 +21,12 @@ pub(crate) fn missing(tree: &Tree) -> Vec<&AncestorDirectory> {
     let known: HashMap<&[u8], &AncestorDirectory> = known.collect();
     let of_file = |path: &[u8]| {
         let (missing, last) = missing_ancestors(path);
-        let ways = missing.iter().map(|way| known.get(way).copied());
+        let ways = missing.iter().map(|way| known.get(*way).copied());
         let ways: Option<Vec<&AncestorDirectory>> = ways.collect();
         ways.filter(|ways| !ways.is_empty() && is_writable(last))
     };
-    let paths = tree.ghost_paths().into_iter();
-    paths.filter_map(of_file).flatten().collect()
+    let paths = entries(tree).into_iter();
+    paths.filter_map(|path| of_file(&path)).flatten().collect()
 }
 
 fn is_writable(directory: &[u8]) -> bool {

@@ -2,6 +2,7 @@
 //! Creates the logs and runtime files that the destination lacks.
 
 use crate::image::file_rules;
+use crate::image::file_rules::Claim;
 use crate::image::file_rules::Ownership;
 use crate::image::file_rules::Rule;
 use crate::image::file_rules::RuntimeFile;
@@ -79,7 +80,18 @@ fn runtime_file(file: &RuntimeFile, process: Option<(u32, Option<&Path>)>) -> io
     let (path, ownership) = (parent.reach(&file.path), file.ownership);
     match &file.kind {
         RuntimeKind::Offered => Ok(()),
-        RuntimeKind::Directory(_) => unless_present(directory(&path, ownership)),
+        RuntimeKind::Directory(claim) => match directory(&path, ownership) {
+            // After a boot, it may be as tmpfiles.d has left it, without the changes of the service's start.
+            Err(error)
+                if error.kind() == ErrorKind::AlreadyExists
+                    && *claim != Claim::Entries
+                    && !file.is_contested
+                    && !path.is_symlink() =>
+            {
+                set_directory_ownership(&path, ownership)
+            }
+            created => unless_present(created),
+        },
         RuntimeKind::Symlink(target) => unless_present(
             symlink(path_of(target), &path)
                 .and_then(|()| lchown(&path, Some(ownership.uid), Some(ownership.gid))),
@@ -110,6 +122,10 @@ fn unless_present(created: io::Result<()>) -> io::Result<()> {
 
 fn directory(path: &Path, ownership: Ownership) -> io::Result<()> {
     fs::create_dir(path)?;
+    set_directory_ownership(path, ownership)
+}
+
+fn set_directory_ownership(path: &Path, ownership: Ownership) -> io::Result<()> {
     let flags = libc::O_DIRECTORY | libc::O_NOFOLLOW;
     set_ownership(
         &File::options().read(true).custom_flags(flags).open(path)?,

@@ -54,6 +54,9 @@ pub(crate) struct RuntimeFile {
     pub(crate) path: Vec<u8>,
     pub(crate) ownership: Ownership,
     pub(crate) kind: RuntimeKind,
+    /// Whether only its owner speaks for it, and other processes have that account too. It then replaces nothing.
+    #[serde(default)]
+    pub(crate) is_contested: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,4 +110,8 @@ pub(crate) fn runtime_files(tree: &Tree) -> &[RuntimeFile] {
     tree.parts
         .get::<FileRules>()
         .map_or(&[], |rules| &rules.runtime)
+}
+
+pub(crate) fn runtime_file<'a>(tree: &'a Tree, path: &[u8]) -> Option<&'a RuntimeFile> {
+    runtime_files(tree).iter().find(|file| file.path == path)
 }

@@ -19,7 +19,9 @@ use pmig_host::paths::path_of;
 use pmig_host::symlinks::Parent;
 use pmig_runtime::systemd::restore::runtime_directories;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
 use pmig_sys::setns;
+use pmig_wire::file::open;
 use std::collections::HashSet;
 use std::fs;
 use std::io;
@@ -65,13 +67,36 @@ pub(super) fn describe(tree: &mut Tree, mode: CaptureMode) -> io::Result<()> {
                 .collect()
         }
     };
-    describe_below(tree, Path::new("/run"), &declared, mode)
+    let shared_users = match mode {
+        CaptureMode::Running => setns::outside(|| users_outside(unit))?,
+        CaptureMode::Frozen => {
+            let contested = runtime_files(tree).iter().filter(|file| file.is_contested);
+            contested.map(|file| file.ownership.uid).collect()
+        }
+    };
+    describe_below(tree, Path::new("/run"), &declared, &shared_users, mode)
+}
+
+/// Returns the effective UIDs of the processes that are not in `unit`.
+fn users_outside(unit: &str) -> io::Result<HashSet<u32>> {
+    let mut users = HashSet::new();
+    for pid in procfs::tasks::processes()? {
+        let pid = pid?;
+        let cgroups = procfs::cgroup::read(pid).unless_unreadable()?;
+        let cgroup = cgroups.and_then(|cgroups| procfs::cgroup::path_in(&cgroups, ""));
+        if cgroup.is_some_and(|cgroup| cgroup.split('/').all(|name| name != unit)) {
+            let task = fs::metadata(procfs::path::task(pid)).unless_unreadable()?;
+            users.extend(task.map(|task| task.uid()));
+        }
+    }
+    Ok(users)
 }
 
 pub(super) fn describe_below(
     tree: &mut Tree,
     run: &Path,
     declared: &[PathBuf],
+    shared_users: &HashSet<u32>,
     mode: CaptureMode,
 ) -> io::Result<()> {
     let named = || tree.files.iter().filter(|of| of.can_be_offered());
@@ -82,6 +107,7 @@ pub(super) fn describe_below(
     let search = Search {
         tree,
         declared,
+        shared_users,
         devices: [run, &run.join("lock")]
             .map(|path| fs::metadata(path).ok().map(|found| found.dev())),
         users: tree
@@ -91,6 +117,10 @@ pub(super) fn describe_below(
             .filter(|uid| *uid != 0)
             .collect(),
         open: named().map(|of| path_of(&of.path)).collect(),
+        written: named()
+            .filter(|of| of.is_writable() && !of.has(open::FOLLOWS))
+            .map(|of| path_of(&of.path))
+            .collect(),
         surveyed: (mode == CaptureMode::Frozen).then(|| surveyed.collect()),
     };
     let found = search.list(run, Claim::Entries, 1)?;
@@ -116,7 +146,9 @@ struct Search<'a> {
     /// The file systems that it enters.
     devices: [Option<u64>; 2],
     users: HashSet<u32>,
+    shared_users: &'a HashSet<u32>,
     open: HashSet<&'a Path>,
+    written: HashSet<&'a Path>,
     surveyed: Option<HashSet<&'a Path>>,
 }
 
@@ -169,7 +201,12 @@ impl Search<'_> {
             libc::S_IFLNK if is_own || around != Claim::Entries => Some(RuntimeKind::Symlink(
                 fs::read_link(path)?.into_os_string().into_vec(),
             )),
-            libc::S_IFREG if self.open.contains(path) => is_own.then_some(RuntimeKind::Offered),
+            libc::S_IFREG if self.open.contains(path) => {
+                // A daemon may keep its PID file open, to hold a lock on it.
+                let is_pid_file = self.written.contains(path)
+                    && path.extension().is_some_and(|ending| ending == "pid");
+                (is_own || is_pid_file).then_some(RuntimeKind::Offered)
+            }
             libc::S_IFREG => match read_pid_file(path)? {
                 Some((pid, rest)) => {
                     let mut processes = self.tree.processes.iter();
@@ -185,6 +222,9 @@ impl Search<'_> {
             path: path.as_os_str().as_bytes().to_vec(),
             ownership: Ownership::from(&metadata),
             kind,
+            is_contested: claim == Claim::Account
+                && self.shared_users.contains(&metadata.uid())
+                && !self.written.contains(path),
         });
         Ok(file.into_iter().chain(below).collect())
     }

@@ -9,6 +9,7 @@ use crate::image::capture_mode::CaptureMode::Frozen;
 use crate::image::capture_mode::CaptureMode::Running;
 use crate::image::data;
 use crate::image::file_rules::rule;
+use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Rule;
 use crate::image::mounts::MountPoint;
 use crate::image::tree::Tree;
@@ -216,7 +217,7 @@ fn runtime_files_arrive_with_the_new_pid_and_without_those_of_others() -> TestRe
     let mut tree = workload(pid, &[]);
     for mode in [Running, Frozen] {
         tree.files.clear();
-        runtime_files::describe_below(&mut tree, run.path(), &[at("unit")], mode)?;
+        runtime_files::describe_below(&mut tree, run.path(), &[at("unit")], &[].into(), mode)?;
         let offered: Vec<_> = tree.files.iter().map(|of| of.display()).collect();
         assert_eq!(offered, [at("unit/state").display().to_string()]);
     }
@@ -225,5 +226,38 @@ fn runtime_files_arrive_with_the_new_pid_and_without_those_of_others() -> TestRe
     create::runtime_files(&tree, |_| Some(77))?;
     assert_eq!(fs::read_to_string(at("shared/own.lock"))?, "77\n5432\n");
     assert!(at("unit/empty").is_dir() && !at("shared/other.pid").exists());
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_runtime_file_replaces_a_stale_one_unless_it_is_contested() -> TestResult {
+    let run = tempfile::tempdir_in("/dev/shm")?;
+    let (directory, path) = (run.path().join("unit"), run.path().join("unit/args"));
+    fs::create_dir(&directory)?;
+    for (is_contested, expected) in [(false, "file-replaced"), (true, "file-differs")] {
+        fs::write(&path, "source")?;
+        fs::set_permissions(&directory, fs::Permissions::from_mode(0o750))?;
+        let mut tree = workload(std::process::id(), &[]);
+        runtime_files::describe_below(
+            &mut tree,
+            run.path(),
+            std::slice::from_ref(&directory),
+            &[].into(),
+            Running,
+        )?;
+        for file in &mut tree.parts.get_mut::<FileRules>().runtime {
+            file.is_contested = is_contested;
+        }
+        manifest::describe(&mut tree, CopyMode::Memory, Running)?;
+        fs::write(&path, "destination")?;
+        fs::set_permissions(&directory, fs::Permissions::from_mode(0o700))?;
+        assert_eq!(refusals(&tree, Running, None), [expected]);
+        create::runtime_files(&tree, |_| None)?;
+        assert_eq!(
+            directory.metadata()?.mode() & 0o777,
+            if is_contested { 0o700 } else { 0o750 }
+        );
+    }
     Ok(())
 }
