@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Names what a peer of release 0.4.0 or earlier would skip in silence, or reject as a protocol error.
 
-use crate::files::trees::service_data;
 use crate::image::tree::Tree;
 use crate::resources::accounts;
 use crate::resources::mounts::binds;
@@ -42,13 +41,18 @@ pub fn obstacles(version: &str, role: Role, records: &[u8]) -> Vec<ObstacleRepor
     } else {
         Vec::new()
     };
-    if tree.is_plain_service() {
-        found.push(Found::new(
-            &PEER_UNVERIFIED,
-            "the service's closed files and its configuration",
-        ));
-    }
+    found.extend(of_service(&tree, role));
     found.iter().map(Found::report).collect()
+}
+
+/// An earlier source does not look for a service's closed files, so nothing shows that it has none. This release, as the
+/// source, refuses the data that it finds.
+fn of_service(tree: &Tree, role: Role) -> Option<Found> {
+    let is_whole = tree.services.iter().any(|service| !service.is_parted);
+    tree.is_plain_service().then(|| match role {
+        Role::Destination if is_whole => Found::new(&PEER_OUTDATED, "the service's data"),
+        _ => Found::new(&PEER_UNVERIFIED, "the service's configuration"),
+    })
 }
 
 fn find(tree: &Tree, role: Role) -> Vec<Found> {
@@ -74,15 +78,13 @@ fn find(tree: &Tree, role: Role) -> Vec<Found> {
     if tree.is_plain_service() {
         unverified.extend(tree.copied.roots.iter().map(|root| data(&root.path)));
     }
-    if role == Role::Destination {
-        lost.extend(service_data::uncopied(tree).iter().map(|path| data(path)));
-        if tree
+    if role == Role::Destination
+        && tree
             .container
             .as_ref()
             .is_some_and(|container| !container.engine.is_system())
-        {
-            unverified.push("the ACLs and extended attributes of the container's directories, which it does not send".to_owned());
-        }
+    {
+        unverified.push("the ACLs and extended attributes of the container's directories, which it does not send".to_owned());
     }
     let lost = lost.iter().map(|text| Found::new(&PEER_OUTDATED, text));
     let unverified = unverified
@@ -99,7 +101,21 @@ mod tests {
     use crate::image::process::Image;
     use pmig_runtime::container::image::ContainerImage;
     use pmig_runtime::container::image::EngineKind;
+    use pmig_runtime::systemd::image::ServiceImage;
     use pmig_wire::syslog::LogSocket;
+
+    #[test]
+    fn a_service_from_an_earlier_source_is_refused() {
+        let mut tree = Tree::from(Image::empty(5));
+        tree.services.push(ServiceImage {
+            name: "db.service".into(),
+            main: 5,
+            is_parted: false,
+        });
+        let code = |role| of_service(&tree, role).map(|found| found.obstacle.code);
+        assert_eq!(code(Role::Destination), Some("peer-outdated"));
+        assert_eq!(code(Role::Source), Some("peer-unverified"));
+    }
 
     #[test]
     fn accounts_get_a_note_and_unknown_records_a_refusal() {
