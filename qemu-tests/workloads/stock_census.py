@@ -120,8 +120,10 @@ CENSUS = {
         fetch=f"ldapsearch {LDAP_LOGIN} -LLL -b {LDAP_BASE} ou",
         check=f"ldapdelete {LDAP_LOGIN} ou={{outward,homeward}},{LDAP_BASE}",
     ),
+    # It keeps the indexes and all folders but INBOX in ~/mail.
     "dovecot": Daemon(
         unit="dovecot",
+        doubtful="/home/user",
         directory="/var/mail",
         install="echo user:census | chpasswd",
         ready=listens(143),
@@ -132,6 +134,7 @@ CENSUS = {
     # The packaged shares are read-only.
     "samba": Daemon(
         unit="smbd",
+        companions=("nmbd",),
         directory=SHARE,
         install=f"install -d -o user {SHARE} && cp -a /etc/samba/smb.conf /run/smb.conf.packaged"
         rf" && printf '[census]\npath = {SHARE}\nread only = no\n' >>/etc/samba/smb.conf",
