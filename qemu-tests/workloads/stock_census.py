@@ -25,6 +25,10 @@ SHARE = "/srv/samba/census"
 SMBCLIENT = "smbclient //localhost/census -U user%census -c"
 FTP_SETTINGS = "anonymous_enable=YES write_enable=YES anon_upload_enable=YES anon_other_write_enable=YES anon_umask=022"
 ETCDCTL = f"etcdctl --dial-timeout {PATIENCE}s --command-timeout {PATIENCE}s"
+CALENDARS = f"{CURL} -u user:census localhost:5232/user/"
+BLOBS = "localhost:5000/v2/census/blobs"
+AMTOOL = "amtool --alertmanager.url=http://localhost:9093"
+RRD = "--daemon unix:/run/rrdcached.sock census.rrd"
 ORIGIN = "127.0.0.1:8099"
 THROUGH_SQUID = f"{CURL} --proxy localhost:3128 {ORIGIN}/census -H"
 
@@ -171,6 +175,96 @@ CENSUS = {
         store=f"{ETCDCTL} put census/$word $word",
         fetch=f"{ETCDCTL} get --prefix census/",
         remove="rm -rf /var/lib/etcd/default",
+    ),
+    "cron": Daemon(
+        unit="cron",
+        directory="/var/spool/cron",
+        store='echo "@yearly echo $word" | crontab -u user -',
+        fetch="crontab -u user -l",
+        check="crontab -u user -r",
+    ),
+    "atd": Daemon(
+        unit="atd",
+        directory="/var/spool/cron/atspool",
+        store="echo echo $word | at now + 1 year",
+        fetch="atq | cut -f 1 | sort | xargs at -c | grep ^echo",
+        check="atq | cut -f 1 | xargs atrm",
+    ),
+    # As packaged, it has no configuration.
+    "rsync": Daemon(
+        unit="rsync",
+        directory="/srv/rsync",
+        install=r"install -d -o nobody /srv/rsync && printf '[census]\npath = /srv/rsync\nread only = no\n' >/etc/rsyncd.conf",
+        ready=listens(873),
+        store="echo $word >/tmp/word && rsync --remove-source-files /tmp/word localhost::census",
+        fetch="rsync localhost::census/word /tmp/word && cat /tmp/word && rm /tmp/word",
+        remove="rm -r /etc/rsyncd.conf /srv/rsync",
+    ),
+    # As packaged, it only overwrites files that all may write.
+    "tftpd": Daemon(
+        unit="tftpd-hpa",
+        directory="/srv/tftp",
+        initialize="install -m 666 /dev/null /srv/tftp/census",
+        store=f"echo $word | {CURL} -T - tftp://127.0.0.1/census",
+        fetch=f"{CURL} tftp://127.0.0.1/census",
+        remove="rm -f /srv/tftp/census",
+    ),
+    # As packaged, it leaves authentication to a web server.
+    "radicale": Daemon(
+        unit="radicale",
+        directory="/var/lib/radicale/collections",
+        install=r"mv /etc/radicale/config /run/radicale.packaged && printf '[auth]\ntype = none\n' >/etc/radicale/config"
+        " && install -d -o radicale -g radicale /var/lib/radicale/collections",
+        ready=listens(5232),
+        store=f"{CALENDARS}$word/ -X MKCALENDAR",
+        fetch=f"{CALENDARS} -X PROPFIND -H 'Depth: 1' | grep -oE '/user/[a-z]+' | sort -u",
+        remove="mv /run/radicale.packaged /etc/radicale/config && rm -rf /var/lib/radicale/collections/*",
+    ),
+    # As packaged, it has no account to log in with.
+    "registry": Daemon(
+        unit="docker-registry",
+        directory="/var/lib/docker-registry",
+        install="sed -i.orig '/^auth:/,/path:/d' /etc/docker/registry/config.yml",
+        ready=listens(5000),
+        store=f"upload=$({CURL} -X POST -w '%header{{location}}' {BLOBS}/uploads/)"
+        f' && echo $word | {CURL} -T - "$upload&digest=sha256:$(echo $word | sha256sum | head -c 64)"',
+        fetch=f"for word in outward homeward; do curl -sS {BLOBS}/sha256:$(echo $word | sha256sum | head -c 64); done",
+        remove="mv /etc/docker/registry/config.yml{.orig,} && rm -rf /var/lib/docker-registry/docker",
+    ),
+    "alertmanager": Daemon(
+        unit="prometheus-alertmanager",
+        directory="/var/lib/prometheus/alertmanager",
+        ready=f"{CURL} localhost:9093/-/ready",
+        store=f"{AMTOOL} silence add --author census --comment census alertname=$word",
+        fetch=f"{AMTOOL} silence query | sort",
+        remove="rm -f /var/lib/prometheus/alertmanager/silences",
+    ),
+    "rrdcached": Daemon(
+        unit="rrdcached",
+        directory="/var/lib/rrdcached/db",
+        ready="test -S /run/rrdcached.sock",
+        store=f"rrdtool create {RRD} DS:$word:GAUGE:600:U:U RRA:LAST:0.5:1:9 && rrdtool update {RRD} N:7",
+        fetch=f"rrdtool info {RRD} | grep last_ds",
+        remove="rm -f /var/lib/rrdcached/db/census.rrd",
+    ),
+    # It keeps added records in memory.
+    "unbound": Daemon(
+        unit="unbound",
+        directory=None,
+        ready=listens(53),
+        store="unbound-control local_data census.test. TXT $word",
+        fetch="dig +short @127.0.0.1 census.test TXT",
+    ),
+    # As packaged, it has no zone.
+    "knot": Daemon(
+        unit="knot",
+        directory="/var/lib/knot",
+        install=r"cp -a /etc/knot/knot.conf /run/knot.conf.packaged && printf 'zone:\n  - domain: census.test\n' >>/etc/knot/knot.conf",
+        ready="knotc status",
+        initialize="echo '@ 60 SOA ns admin 1 60 60 60 60' >/var/lib/knot/census.test.zone && knotc -b zone-reload census.test",
+        store="knotc zone-begin census.test && knotc zone-set census.test @ 60 TXT $word && knotc zone-commit census.test",
+        fetch=eventually("knotc zone-read census.test @ SOA &>/dev/null") + " && knotc zone-read census.test @ TXT",
+        remove="mv /run/knot.conf.packaged /etc/knot/knot.conf && rm -rf /var/lib/knot/{census.test.zone,journal,timers}",
     ),
 }
 

@@ -7,7 +7,7 @@ use qemu_tests::Case;
 use super::scenario;
 
 /// The keys of `CENSUS` in the script.
-const DAEMONS: [&str; 14] = [
+const DAEMONS: [&str; 24] = [
     "postfix",
     "influxdb",
     "php-fpm",
@@ -22,6 +22,16 @@ const DAEMONS: [&str; 14] = [
     "lighttpd",
     "vsftpd",
     "etcd",
+    "cron",
+    "atd",
+    "rsync",
+    "tftpd",
+    "radicale",
+    "registry",
+    "alertmanager",
+    "rrdcached",
+    "unbound",
+    "knot",
 ];
 
 pub(super) fn cases() -> Vec<Case> {
