@@ -5,8 +5,9 @@
 # common.sh, chroot.sh, debian.sh and base.sh first; the ordinary guest must be there.
 
 CENSUS_PACKAGES=(
-	apache2 beanstalkd dovecot-imapd etcd-client etcd-server influxdb influxdb-client ldap-utils libfcgi-bin lighttpd
-	mosquitto mosquitto-clients php-fpm postfix prometheus samba slapd smbclient squid vsftpd
+	apache2 at beanstalkd cron docker-registry dovecot-imapd etcd-client etcd-server influxdb influxdb-client knot
+	ldap-utils libfcgi-bin lighttpd mosquitto mosquitto-clients php-fpm postfix prometheus prometheus-alertmanager
+	radicale rrdcached rrdtool samba slapd smbclient squid tftpd-hpa unbound vsftpd
 )
 
 census_key() {
