@@ -55,7 +55,7 @@ obstacles! {
         "the destination cannot check {object}",
         "remove the cause of that error on the destination, and try again";
     PEER_OUTDATED, Refusal, Destination, "O21", "peer-outdated",
-        "pmig 0.4.0 or earlier on one of the hosts could lose {object}",
+        "the earlier pmig on one of the hosts could lose {object}",
         "upgrade pmig on that host, which does not disturb its processes";
     PEER_UNVERIFIED, Note, Destination, "O21", "peer-unverified",
         "the earlier pmig on one of the hosts cannot compare {object}",
