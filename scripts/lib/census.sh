@@ -63,7 +63,7 @@ census_install() {
 
 	census_boot_files "$root" | grep -vxF "$boot_files" | xargs -d '\n' rm
 	for generator in "$root"/usr/lib/systemd/system-generators/postfix*; do
-		[ ! -e "$generator" ] || ln -s /dev/null "$root/etc/systemd/system-generators/${generator##*/}"
+		[ ! -e "$generator" ] || ln -sf /dev/null "$root/etc/systemd/system-generators/${generator##*/}"
 	done
 	mv "$1"/{hosts,machine-id,resolv.conf} "$root/etc/"
 	rm -rf "$root/usr/sbin/policy-rc.d" "$root/etc/apt/apt.conf.d/90pmig-host" "$root"/var/cache/apt/{*.bin,archives/*.deb} \
