@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bwrap;
+pub mod compose;
 pub mod container;
 pub mod docker;
 mod incus;

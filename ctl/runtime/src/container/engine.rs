@@ -15,6 +15,7 @@ use crate::incus::engine::Incus;
 use crate::lxc::engine::Lxc;
 use crate::podman::cli::Podman;
 use pmig_host::found::Found;
+use serde_json::Value;
 use std::io;
 use std::net::IpAddr;
 use std::net::SocketAddr;
@@ -36,6 +37,11 @@ pub(crate) trait Engine {
 
     /// Returns the container whose init process is `pid`.
     fn find(&self, pid: u32) -> io::Result<Option<Container>>;
+
+    /// Inspects the containers that match a filter of `ps --all`.
+    fn containers(&self, _filter: &str, _value: &str) -> io::Result<Vec<Value>> {
+        Ok(Vec::new())
+    }
 
     /// Returns the host ports published by containers other than `id`, whether or not they are bound.
     fn ports_of_others(&self, _id: &str) -> io::Result<Vec<SocketAddr>> {

@@ -81,6 +81,16 @@ impl Engine for Docker {
         own.map(|own| inspect::describe(&own, monitor)).transpose()
     }
 
+    fn containers(&self, filter: &str, value: &str) -> io::Result<Vec<Value>> {
+        if !api::is_running()? {
+            return Ok(Vec::new());
+        }
+        api::containers(filter, value)?
+            .iter()
+            .filter_map(|listed| api::inspect(text(listed, "/Id")).transpose())
+            .collect()
+    }
+
     fn ports_of_others(&self, id: &str) -> io::Result<Vec<SocketAddr>> {
         if !api::is_running()? {
             return Ok(Vec::new());

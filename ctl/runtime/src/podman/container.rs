@@ -186,7 +186,7 @@ impl Podman {
     }
 }
 
-fn is_installed() -> io::Result<bool> {
+pub(super) fn is_installed() -> io::Result<bool> {
     let path = std::env::var_os("PATH").unwrap_or("/bin:/usr/bin".into());
     for directory in std::env::split_paths(&path) {
         match view::on_host(&directory.join("podman")).try_exists() {

@@ -42,6 +42,23 @@ impl Engine for Podman {
         Self::find_any(pid)
     }
 
+    fn containers(&self, filter: &str, value: &str) -> io::Result<Vec<Value>> {
+        let mut found = Vec::new();
+        if container::is_installed()? {
+            let filter = format!("--filter={filter}={value}");
+            for id in self
+                .run(&["ps", "--all", "--quiet", "--no-trunc", &filter])?
+                .lines()
+            {
+                let inspected = self.inspect_if_known(id, "json")?;
+                found.extend(serde_json::from_str::<Vec<Value>>(
+                    inspected.as_deref().unwrap_or("[]"),
+                )?);
+            }
+        }
+        Ok(found)
+    }
+
     fn ports_of_others(&self, id: &str) -> io::Result<Vec<SocketAddr>> {
         container::published_by_others(id)
     }

@@ -48,7 +48,7 @@ const LINGERING: &str = "/var/lib/systemd/linger";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Returns the podman that has started the `conmon` with this PID, and the ID of its container.
-pub(super) fn of_monitor(pid: u32) -> io::Result<Option<(Podman, String)>> {
+pub(crate) fn of_monitor(pid: u32) -> io::Result<Option<(Podman, String)>> {
     let Some(id) = container::container_of(pid)? else {
         return Ok(None);
     };
