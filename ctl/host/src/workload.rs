@@ -4,6 +4,8 @@
 use serde::Deserialize;
 use serde::Serialize;
 use std::path::Path;
+use std::fmt;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 /// A service or container.
@@ -20,6 +22,9 @@ pub struct Workload {
     pub is_enabled: Option<bool>,
     /// The packages that a host needs to run it.
     pub packages: Vec<String>,
+    /// The networks of its container that a host can create.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub networks: Vec<Network>,
     /// Its data. No item contains another, unless it excludes that.
     pub items: Vec<DataItem>,
     /// The network and FUSE file systems that it has data on. The destination must have them too.
@@ -89,6 +94,59 @@ impl DataItem {
     pub fn covers(&self, path: &Path) -> bool {
         path.strip_prefix(&self.path)
             .is_ok_and(|part| !self.excluded.iter().any(|left| part.starts_with(left)))
+    }
+}
+
+/// A bridge network of a container engine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Network {
+    /// Its name on the source.
+    pub name: String,
+    /// Its subnets.
+    pub subnets: Vec<Subnet>,
+    /// The container's addresses in them, if its engine would choose others.
+    pub addresses: Vec<IpAddr>,
+    /// The engine's description of it, as JSON.
+    pub settings: String,
+}
+
+/// An IP subnet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Subnet {
+    /// An address in it.
+    pub address: IpAddr,
+    /// Prefix length in bits.
+    pub prefix: u8,
+}
+
+impl Subnet {
+    /// Parses CIDR notation.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (address, prefix) = text.split_once('/')?;
+        Some(Self {
+            address: address.parse().ok()?,
+            prefix: prefix.parse().ok()?,
+        })
+    }
+
+    /// Returns whether an address is in both.
+    pub fn overlaps(self, other: Self) -> bool {
+        let common_bits = match (self.address, other.address) {
+            (IpAddr::V4(first), IpAddr::V4(second)) => {
+                (first.to_bits() ^ second.to_bits()).leading_zeros()
+            }
+            (IpAddr::V6(first), IpAddr::V6(second)) => {
+                (first.to_bits() ^ second.to_bits()).leading_zeros()
+            }
+            _ => return false,
+        };
+        common_bits >= u32::from(self.prefix.min(other.prefix))
+    }
+}
+
+impl fmt::Display for Subnet {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{}/{}", self.address, self.prefix)
     }
 }
 

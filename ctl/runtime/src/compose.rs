@@ -7,9 +7,18 @@ use crate::container::json;
 use crate::container::json::text;
 use crate::docker::shim;
 use crate::podman::rootless;
+use pmig_core::obstacle::source::CONTAINER_STAYS;
+use pmig_host::found::Found;
 use pmig_host::process_tree;
+use pmig_host::workload::DataItem;
+use pmig_host::workload::Treatment;
+use pmig_sys::gone::UnlessGone;
 use serde_json::Value;
+use std::collections::BTreeSet;
+use std::fs;
 use std::io;
+use std::path::Path;
+use std::path::PathBuf;
 
 /// The label with the name of the project.
 const PROJECT: &str = "com.docker.compose.project";
@@ -64,4 +73,129 @@ pub fn project_of(pid: u32) -> io::Result<Option<String>> {
     let found = kind.engine().containers("id", &id)?;
     let container = found.iter().find(|container| init(container) == Some(pid));
     Ok(container.and_then(project).map(str::to_owned))
+}
+
+/// Returns the Compose files of a container's project, its `.env`, and the files that they name by a relative path, as
+/// `env_file` and `include` do.
+fn files(container: &Value) -> io::Result<BTreeSet<PathBuf>> {
+    let directory = Path::new(label(container, "project.working_dir"));
+    let listed = |name| {
+        label(container, name)
+            .split(',')
+            .map(|path| directory.join(path))
+    };
+    let is_file = |path: &PathBuf| path.is_absolute() && path.is_file();
+    let mut found =
+        BTreeSet::from_iter(listed("project.environment_file").chain([directory.join(".env")]));
+    for path in listed("project.config_files").filter(is_file) {
+        let content = fs::read(&path)?;
+        let content = String::from_utf8_lossy(&content);
+        let lines = content.lines().filter_map(|line| line.split('#').next());
+        let words = lines.flat_map(|line| line.split(|letter| " \t\"'[]{},".contains(letter)));
+        found.extend(
+            words
+                .filter(|word| !word.starts_with('/'))
+                .map(|word| directory.join(word).components().collect()),
+        );
+        found.insert(path);
+    }
+    found.retain(is_file);
+    Ok(found)
+}
+
+/// Returns the files of the project of an inspected container, and a note for each container that stays. The first
+/// running member has them for all.
+pub(crate) fn belongings(
+    kind: EngineKind,
+    container: &Value,
+) -> io::Result<(Vec<DataItem>, Vec<Found>)> {
+    let all = project(container).map_or(Ok(Vec::new()), |name| containers(kind, name))?;
+    belongings_among(container, &all)
+}
+
+fn belongings_among(container: &Value, all: &[Value]) -> io::Result<(Vec<DataItem>, Vec<Found>)> {
+    let (running, stopped): (Vec<&Value>, Vec<&Value>) =
+        all.iter().partition(|member| init(member).is_some());
+    if running
+        .first()
+        .is_none_or(|first| first["Id"] != container["Id"])
+    {
+        return Ok(Default::default());
+    }
+    let (mut paths, mut mounted) = (BTreeSet::new(), Vec::new());
+    for member in running {
+        paths.extend(files(member)?);
+        for mount in json::mounts(member, "bind") {
+            // A mount of the root directory is not copied.
+            mounted.extend(
+                fs::canonicalize(text(mount, "/Source"))
+                    .unless_gone()?
+                    .filter(|source| source.parent().is_some()),
+            );
+        }
+    }
+    let mut items = Vec::new();
+    for path in paths {
+        let target = fs::canonicalize(&path)?;
+        if !mounted.iter().any(|source| target.starts_with(source)) {
+            items.push(DataItem {
+                path,
+                is_file: true,
+                treatment: Treatment::Copied,
+                reason: "a file of its Compose project".into(),
+                ..DataItem::default()
+            });
+        }
+    }
+    let note = |member: &Value| {
+        let name = text(member, "/Name").trim_start_matches('/');
+        let volumes = json::mounts(member, "volume").map(|mount| text(mount, "/Name"));
+        let binds = json::mounts(member, "bind").map(|mount| text(mount, "/Source"));
+        let binds = binds.filter(|path| {
+            !mounted
+                .iter()
+                .any(|source| Path::new(path).starts_with(source))
+        });
+        match Vec::from_iter(volumes.chain(binds)).join(", ").as_str() {
+            "" => Found::new(&CONTAINER_STAYS, name),
+            data => Found::new(&CONTAINER_STAYS, format!("{name} (with {data})")),
+        }
+    };
+    Ok((items, stopped.into_iter().map(note).collect()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn the_first_member_brings_the_files_and_names_what_stays() -> io::Result<()> {
+        let top = tempfile::tempdir()?;
+        let at = |name: &str| top.path().join(name);
+        for name in [".env", "db.env", "notes", "mounted", "compose.yaml"] {
+            fs::write(
+                at(name),
+                "env_file: [./db.env, mounted] # notes\ncommand: /bin/sh",
+            )?;
+        }
+        let labels = json!({ "com.docker.compose.project.working_dir": top.path(), "com.docker.compose.project.config_files": at("compose.yaml") });
+        let member = |name: &str, pid: u32, mount: Value| json!({ "Id": name, "Name": name, "State": { "Pid": pid }, "Config": { "Labels": labels }, "Mounts": [mount] });
+        let all = [
+            member("backup", 0, json!({ "Type": "volume", "Name": "dumps" })),
+            member("db", 7, Value::Null),
+            member("web", 8, json!({ "Type": "bind", "Source": at("mounted") })),
+        ];
+        let (items, notes) = belongings_among(&all[1], &all)?;
+        assert_eq!(
+            Vec::from_iter(items.into_iter().map(|item| item.path)),
+            [".env", "compose.yaml", "db.env"].map(at)
+        );
+        assert_eq!(
+            (notes[0].obstacle.code, notes[0].object.as_str()),
+            ("container-stays", "backup (with dumps)")
+        );
+        assert!(belongings_among(&all[2], &all)?.0.is_empty());
+        Ok(())
+    }
 }

@@ -9,6 +9,7 @@ use crate::container::engine::Placeholder;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
+use crate::container::networks::Provided;
 use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
 use crate::systemd::service;
@@ -186,6 +187,7 @@ impl Engine for Bubblewrap {
         &self,
         one: &ContainerImage,
         parts: Parts<'_>,
+        _: &[Provided],
         _: &Workspace,
     ) -> io::Result<Placeholder> {
         let recipe: Recipe = serde_json::from_slice(parts.archive)?;

@@ -10,6 +10,7 @@ use crate::container::engine::MonitorAction;
 use crate::container::image::Container;
 use crate::container::image::EngineKind;
 use crate::container::image::Storage;
+use crate::container::networks;
 use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
 use crate::runtime::Arrival;
@@ -88,7 +89,18 @@ impl Runtime for Containers {
             image
                 .binds
                 .retain(|path| !data::will_provide(job.data, Path::new(path)));
-            image.engine.engine().obstacle(&image)
+            let (engine, wanted) = (image.engine.engine(), networks::wanted(job.workload));
+            image
+                .networks
+                .retain(|name| wanted.iter().all(|network| network.name != *name));
+            let found = engine.obstacle(&image);
+            let is_refused = found.as_ref().is_some_and(Found::refuses);
+            let Some(networks) = engine.networks().filter(|_| !is_refused) else {
+                return found;
+            };
+            networks::obstacle(networks, &wanted)
+                .unwrap_or_else(|error| Some(Found::new(&destination::CONTAINER_TOOL, error)))
+                .or(found)
         }))
     }
 
@@ -155,8 +167,13 @@ impl Runtime for Containers {
             .transpose()
             .map_err(&failed)?;
         let created = Arc::new(
-            CreatedContainer::from_parts(image, parts.reborrow(), directory(job)?)
-                .map_err(&failed)?,
+            CreatedContainer::from_parts(
+                image,
+                parts.reborrow(),
+                &networks::wanted(job.workload),
+                directory(job)?,
+            )
+            .map_err(&failed)?,
         );
         arrival.cgroup = Some(created.cgroup().map_err(&failed)?);
         arrival.note = created.note(image);
@@ -274,12 +291,16 @@ impl Guard for Leaving {
         Ok(())
     }
 
-    fn commit(&mut self, _: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
+    fn commit(&mut self, job: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
         self.wait()?;
         let own = &self.container.image;
         entries.left_container = Some((own.engine.qualify(&own.id), self.container.monitor));
         entries.restart.clone_from(&own.restart);
         entries.volumes = own.owned();
+        let joined = job.workload.iter().flat_map(|workload| &workload.networks);
+        entries
+            .volumes
+            .extend(joined.map(|network| networks::entry(&network.name)));
         self.is_committed = true;
         Ok(())
     }
@@ -300,6 +321,9 @@ impl Guard for Arc<CreatedContainer> {
         entries.container = Some((own.engine.qualify(self.id()), job.root));
         entries.restart.clone_from(&own.restart);
         entries.volumes = own.owned();
+        entries
+            .volumes
+            .extend(self.networks().iter().map(|name| networks::entry(name)));
         self.man(job.root).map_err(io::Error::other)?;
         match own.is_attached {
             true => attach::reserve(own.engine, self.id(), &own.id),

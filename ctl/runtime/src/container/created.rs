@@ -5,6 +5,8 @@ use crate::container::engine::Placeholder;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::json::SHORT_ID;
+use crate::container::networks;
+use crate::container::networks::Provided;
 use crate::container::replicas;
 use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
@@ -12,6 +14,7 @@ use crate::container::wrapper;
 use pmig_host::error::VesselError;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_directory;
+use pmig_host::workload::Network;
 use pmig_sys::namespace;
 use pmig_sys::process;
 use pmig_sys::procfs;
@@ -36,6 +39,7 @@ use std::sync::Mutex;
 pub struct CreatedContainer {
     engine: EngineKind,
     placeholder: Placeholder,
+    networks: Vec<Provided>,
     /// The placeholder's stdin, stdout and stderr.
     streams: Vec<OwnedFd>,
     /// The runtime wrapper enters the container only once this is closed.
@@ -61,6 +65,7 @@ impl CreatedContainer {
                 stream: None,
                 staged: &[],
             },
+            &[],
             directory,
         )
     }
@@ -68,6 +73,7 @@ impl CreatedContainer {
     pub(crate) fn from_parts(
         one: &ContainerImage,
         mut parts: Parts<'_>,
+        wanted: &[Network],
         directory: &Path,
     ) -> io::Result<Self> {
         one.engine.engine().load_image(&mut parts)?;
@@ -75,11 +81,15 @@ impl CreatedContainer {
         let mut created = Self {
             engine: one.engine,
             placeholder: Placeholder::default(),
+            networks: Vec::new(),
             streams: Vec::new(),
             gate: Some(UnixListener::bind(wrapper::socket(&workspace.path()))?),
             workspace,
             is_released: AtomicBool::new(false),
         };
+        wanted
+            .iter()
+            .try_for_each(|network| created.join(network))?;
         // An engine takes an existing volume for a new one, a failure removes the pod of that name, and another container may have arrived since the admission.
         let creation = creation_lock(one.engine);
         let lock = (!one.volumes.is_empty() || one.pod.is_some()).then(|| lock(&creation));
@@ -95,7 +105,7 @@ impl CreatedContainer {
         created.placeholder = one
             .engine
             .engine()
-            .create(one, parts, &created.workspace)
+            .create(one, parts, &created.networks, &created.workspace)
             // The source may first notice that the replicas of its volumes are being removed.
             .inspect_err(|error| tracing::warn!(%error, "cannot create the container"))?;
         replicas::require_placed(staged)?;
@@ -114,6 +124,32 @@ impl CreatedContainer {
                 .push(process::pidfd_getfd(pidfd.as_fd(), fd)?);
         }
         Ok(created)
+    }
+
+    fn join(&mut self, network: &Network) -> io::Result<()> {
+        let networks = self
+            .engine
+            .engine()
+            .networks()
+            .ok_or_else(|| io::Error::other("this engine has no networks"))?;
+        networks::provide(networks, network, |name| {
+            self.networks.push((network.clone(), name.to_owned()));
+            self.workspace.will_join(self.engine, &self.networks())
+        })
+    }
+
+    /// Returns the names of its networks on this host.
+    pub(crate) fn networks(&self) -> Vec<String> {
+        self.networks.iter().map(|(_, name)| name.clone()).collect()
+    }
+
+    /// Returns the names of its bridges that differ: on the source, and here.
+    pub fn bridges(&self) -> Vec<(&str, &str)> {
+        let names = self
+            .networks
+            .iter()
+            .map(|(old, new)| (old.name.as_str(), new.as_str()));
+        names.filter(|(old, new)| old != new).collect()
     }
 
     /// Returns the PID of its init process.
@@ -148,9 +184,18 @@ impl CreatedContainer {
             .addresses()
             .iter()
             .map(|(old, new)| format!("the address {new} instead of {old}"));
+        let bridges = self
+            .bridges()
+            .into_iter()
+            .map(|(old, new)| format!("the network {new} instead of {old}"));
         let omitted_mib = self.placeholder.omitted_log_bytes.div_ceil(1 << 20);
         let log = (omitted_mib != 0).then(|| format!("its log without the oldest {omitted_mib} MiB (see `pmigctl set-aside` on the source)"));
-        let all: Vec<String> = id.into_iter().chain(addresses).chain(log).collect();
+        let all: Vec<String> = id
+            .into_iter()
+            .chain(addresses)
+            .chain(bridges)
+            .chain(log)
+            .collect();
         (!all.is_empty()).then(|| {
             format!(
                 "{} has given the container {}",
@@ -179,6 +224,7 @@ impl Drop for CreatedContainer {
         self.gate = None;
         if !*self.is_released.get_mut() {
             self.workspace.undo();
+            networks::release(&*self.engine.engine(), &self.networks());
         }
     }
 }

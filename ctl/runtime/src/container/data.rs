@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! A container's data: what is replicated, and what its engine deletes with it.
 
+use crate::compose;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
@@ -9,6 +10,8 @@ use crate::container::json;
 use crate::container::json::text;
 use crate::container::volumes;
 use crate::lxc::directory;
+use pmig_core::obstacle::source::MOUNT_REPLACED;
+use pmig_host::found::Found;
 use pmig_host::paths::path_of;
 use pmig_host::set_aside::directory::Directory;
 use pmig_host::set_aside::Candidate;
@@ -38,14 +41,29 @@ fn replicated_root(image: &ContainerImage) -> Option<PathBuf> {
         .then(|| Path::new(&image.id).join(directory::ROOT))
 }
 
-/// The containers of a pod migrate separately, and may share a bind mount.
 fn has_replicas(image: &ContainerImage) -> bool {
-    matches!(image.engine, EngineKind::Docker | EngineKind::Podman) && image.siblings.is_empty()
+    matches!(image.engine, EngineKind::Docker | EngineKind::Podman)
 }
 
-/// Returns the name of a container as a workload, and its volumes and bind mounts, or LXC's root file system. With `None`,
-/// its volumes go into the file manifest, and its bind mounts are compared.
-pub fn candidates(container: &Container, init: u32) -> io::Result<Option<(String, Vec<DataItem>)>> {
+/// Returns the name of a container as a workload.
+pub fn workload_name(image: &ContainerImage) -> String {
+    // It has the project too.
+    let directory = image
+        .id
+        .rsplit('/')
+        .next()
+        .filter(|_| image.engine == EngineKind::Incus);
+    image.engine.workload_name(directory.unwrap_or(&image.name))
+}
+
+/// Returns what can be replicated of a container, and notes on what cannot. Other volumes go into the file manifest, and
+/// other bind mounts are compared. With `None` it is no workload. `has_maintenance` is false for a checkpoint, and for a
+/// destination up to release 0.6.
+pub fn candidates(
+    container: &Container,
+    init: u32,
+    has_maintenance: bool,
+) -> io::Result<Option<(Vec<DataItem>, Vec<Found>)>> {
     let image = &container.image;
     if let Some(path) = replicated_root(image) {
         let root = DataItem {
@@ -57,32 +75,50 @@ pub fn candidates(container: &Container, init: u32) -> io::Result<Option<(String
             excluded: vec![".lxc_keep".into()],
             ..DataItem::default()
         };
-        return Ok(Some((image.engine.workload_name(&image.name), vec![root])));
+        return Ok(Some((vec![root], Vec::new())));
     }
-    if !has_replicas(image) || image.odd.is_some() {
+    if image.odd.is_some()
+        || image.engine.is_sandbox()
+        || !(has_maintenance || image.siblings.is_empty())
+    {
         return Ok(None);
     }
-    let items = setns::outside(|| {
+    if !has_replicas(image) {
+        return Ok(has_maintenance.then(Default::default));
+    }
+    setns::outside(|| {
         let inspected = image.engine.foreground()?.inspect(&image.id)?;
-        mounted_items(
+        let (mut items, mut notes) = mounted_items(
             &inspected,
             &mountinfo::of("self")?,
             &mountinfo::of(&init.to_string())?,
-        )
-    })?;
-    Ok(items.map(|items| (image.engine.workload_name(&image.name), items)))
+        )?;
+        // The containers of a pod may share a bind mount.
+        items.retain(|item| image.siblings.is_empty() || item.treatment == Treatment::Managed);
+        if has_maintenance {
+            let (files, staying) = compose::belongings(image.engine, &inspected)?;
+            items.extend(files);
+            notes.extend(staying);
+        }
+        Ok(Some((items, notes)))
+    })
 }
 
-/// Returns `None` if the source of a mount is no longer where the engine would look for it.
+/// Also returns a note for each mount whose source is no longer where the engine would look for it.
 fn mounted_items(
     inspected: &Value,
     host: &[MountInfo],
     container: &[MountInfo],
-) -> io::Result<Option<Vec<DataItem>>> {
-    let mut items: Vec<DataItem> = Vec::new();
+) -> io::Result<(Vec<DataItem>, Vec<Found>)> {
+    let (mut items, mut notes) = (Vec::<DataItem>::new(), Vec::new());
     for mount in json::mounts(inspected, "volume").chain(json::mounts(inspected, "bind")) {
-        let Some(source) = fs::canonicalize(text(mount, "/Source")).unless_gone()? else {
-            return Ok(None);
+        let is_shown = |path: &PathBuf| !volumes::showing(path, host, container).0.is_empty();
+        let Some(source) = fs::canonicalize(text(mount, "/Source"))
+            .unless_gone()?
+            .filter(is_shown)
+        else {
+            notes.push(Found::new(&MOUNT_REPLACED, text(mount, "/Source")));
+            continue;
         };
         // Bind mounts are recursive. That of the root directory is a view of the host.
         let submounts = host
@@ -91,9 +127,6 @@ fn mounted_items(
             .filter(|point| source.parent().is_some() && point.starts_with(&source));
         for path in iter::once(source.as_path()).chain(submounts) {
             let (shown, _) = volumes::showing(path, host, container);
-            if shown.is_empty() && path == source {
-                return Ok(None);
-            }
             if shown.is_empty() || items.iter().any(|item| item.path == path) {
                 continue;
             }
@@ -119,7 +152,7 @@ fn mounted_items(
             });
         }
     }
-    Ok(Some(items))
+    Ok((items, notes))
 }
 
 /// Gives the managed items the paths at which this host's engine keeps volumes of their names. Docker will choose another
@@ -292,7 +325,7 @@ mod tests {
         ];
         let volume = serde_json::json!({ "Type": "volume", "Name": "db", "Source": at("volume") });
         let inspected = serde_json::json!({ "Mounts": [volume, volume, { "Type": "bind", "Source": at("link") }] });
-        let items = mounted_items(&inspected, &host, &container)?.expect("items");
+        let items = mounted_items(&inspected, &host, &container)?.0;
         let found: Vec<_> = items
             .iter()
             .map(|item| {
@@ -311,7 +344,12 @@ mod tests {
                 (at("site/disk"), Treatment::Moved, 1)
             ]
         );
-        assert_eq!(mounted_items(&inspected, &host, &container[1..])?, None);
+        let (rest, notes) = mounted_items(&inspected, &host, &container[1..])?;
+        assert_eq!(rest, items[..1]);
+        assert_eq!(
+            (notes[0].obstacle.code, &notes[0].object),
+            ("mount-replaced", &at("link"))
+        );
         fs::remove_dir_all(at("site"))?;
         assert!(will_provide(&items, Path::new(&at("link/page"))));
         assert!(!will_provide(&items, Path::new(&at("site2"))));

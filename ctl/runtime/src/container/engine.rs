@@ -7,6 +7,9 @@ use crate::container::data::Data;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
+use crate::container::networks;
+use crate::container::networks::Networks;
+use crate::container::networks::Provided;
 use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
 use crate::container::workspace::Workspace;
@@ -48,6 +51,11 @@ pub(crate) trait Engine {
         Ok(Vec::new())
     }
 
+    /// Returns its networks, if pmig creates them.
+    fn networks(&self) -> Option<&'static dyn Networks> {
+        None
+    }
+
     /// Returns the first obstacle to creating a container on this host.
     fn obstacle(&self, one: &ContainerImage) -> Option<Found>;
 
@@ -70,6 +78,7 @@ pub(crate) trait Engine {
         &self,
         one: &ContainerImage,
         parts: Parts<'_>,
+        networks: &[Provided],
         workspace: &Workspace,
     ) -> io::Result<Placeholder>;
 
@@ -167,8 +176,10 @@ pub(crate) fn restarts(policy: &str) -> bool {
 }
 
 /// Removes a container where that cannot fail any more.
-pub(crate) fn remove(engine: &dyn Engine, id: &str, volumes: &[String]) {
-    if let Err(error) = engine.remove(id, volumes) {
+pub(crate) fn remove(engine: &dyn Engine, id: &str, owned: &[String]) {
+    let (joined, owned) = networks::split(owned);
+    if let Err(error) = engine.remove(id, &owned) {
         tracing::error!(%error, id, engine = engine.kind().name(), "cannot remove a stale container");
     }
+    networks::release(engine, &joined);
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Reads the JSON in which engines describe containers. Paths are JSON pointers, and a missing value is empty.
 
+use serde_json::Map;
 use serde_json::Value;
 use std::net::IpAddr;
 use std::net::SocketAddr;
@@ -35,6 +36,13 @@ pub(crate) fn members<'a>(
         .and_then(Value::as_object)
         .into_iter()
         .flatten()
+}
+
+/// Returns the members of an object that have these keys.
+pub(crate) fn select(of: &Value, keys: &[&str]) -> Map<String, Value> {
+    keys.iter()
+        .filter_map(|key| Some(((*key).to_owned(), of.get(key)?.clone())))
+        .collect()
 }
 
 /// Returns the entries of `Mounts` that have this type.

@@ -18,6 +18,7 @@ pub mod exec;
 pub(crate) mod http;
 pub mod image;
 pub(crate) mod json;
+pub mod networks;
 pub mod oci;
 pub mod removal;
 pub mod replicas;

@@ -6,6 +6,7 @@
 
 use crate::container::data::Data;
 use crate::container::image::EngineKind;
+use crate::container::networks;
 use crate::runtime::Entries;
 use pmig_host::set_aside::Store;
 use pmig_sys::setns;
@@ -17,6 +18,7 @@ pub struct Removal {
     kind: EngineKind,
     id: String,
     owned: Vec<String>,
+    networks: Vec<String>,
     data: Data,
     store: Option<Store>,
     /// Why its files are not all set aside.
@@ -31,14 +33,16 @@ impl Removal {
             return Ok(None);
         };
         let (kind, id) = EngineKind::split(qualified)?;
+        let (networks, owned) = networks::split(&entries.volumes);
         let data = store
             .as_ref()
-            .map(|_| setns::outside(|| kind.engine().data(id, &entries.volumes)));
+            .map(|_| setns::outside(|| kind.engine().data(id, &owned)));
         let data = data.transpose()?.unwrap_or_default();
         let mut removal = Self {
             kind,
             id: id.to_owned(),
-            owned: entries.volumes.clone(),
+            owned,
+            networks,
             data,
             store,
             failure: None,
@@ -99,6 +103,7 @@ impl Removal {
             None => self.failure.take().map_or(Ok(()), Err),
         };
         let removed = kept.and_then(|()| self.kind.engine().remove(&self.id, &self.owned));
+        networks::release(&*self.kind.engine(), &self.networks);
         removed.map_err(|error| {
             io::Error::other(format!("{} {} ({error})", self.kind.label(), self.id))
         })

@@ -5,6 +5,7 @@
 use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::image::EngineKind;
+use crate::container::networks;
 use pmig_host::view;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
@@ -24,6 +25,8 @@ use std::sync::atomic::Ordering;
 const CREATED: &str = "container";
 /// Lines: the qualified ID of a container whose restart policy is off, then that policy.
 const SUSPENDED: &str = "restart";
+/// Lines: the engine, as an empty qualified ID, then the networks of the container that is being created.
+const JOINED: &str = "networks";
 /// Lines: the path of a sysctl, a space and its value.
 const SYSCTLS: &str = "sysctls";
 
@@ -69,6 +72,11 @@ impl Workspace {
         volumes: &[String],
     ) -> io::Result<()> {
         self.write(CREATED, &[&[engine.qualify(id)], volumes].concat())
+    }
+
+    /// Records networks for the next agent to release, before they are created.
+    pub(crate) fn will_join(&self, engine: EngineKind, names: &[String]) -> io::Result<()> {
+        self.write(JOINED, &[&[engine.qualify("")], names].concat())
     }
 
     /// Withdraws [`Self::will_create`], because that container is another's.
@@ -160,6 +168,12 @@ fn undo(directory: &Path, claimed: &[String], is_recovery: bool) -> bool {
             Ok(())
         })?;
         fs::remove_file(directory.join(CREATED)).unless_gone()?;
+        if is_recovery {
+            with(JOINED, &|engine, _, names| {
+                networks::release(engine, names);
+                Ok(())
+            })?;
+        }
         with(SUSPENDED, &|engine, id, policy| {
             engine.set_restart(id, &policy.concat())?;
             if is_recovery {

@@ -8,6 +8,7 @@ use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
 use crate::container::json::NETWORKS;
+use crate::container::networks::Provided;
 use crate::container::replicas;
 use crate::container::transfer::Parts;
 use crate::container::volumes;
@@ -17,6 +18,8 @@ use crate::docker::api;
 use crate::docker::image;
 use crate::docker::layer;
 use crate::docker::log;
+use crate::docker::networks::endpoint;
+use crate::docker::networks::keep_addresses;
 use crate::docker::shim;
 use pmig_host::view;
 use pmig_sys::procfs;
@@ -135,7 +138,6 @@ fn request(old: &Value, image: &str, is_attached: bool) -> io::Result<Value> {
             host["PortBindings"][port] = bound.clone();
         }
     }
-    let endpoint = |own: &Value| json!({ "IPAMConfig": own["IPAMConfig"], "Aliases": own["Aliases"], "DriverOpts": own["DriverOpts"] });
     let mut endpoints: serde_json::Map<_, _> = json::members(old, NETWORKS)
         .map(|(name, own)| (name.clone(), endpoint(own)))
         .collect();
@@ -210,11 +212,12 @@ fn is_blocked(error: &io::Error) -> bool {
 pub(super) fn create(
     one: &ContainerImage,
     parts: &Parts<'_>,
+    networks: &[Provided],
     workspace: &Workspace,
 ) -> io::Result<Placeholder> {
     const RETRIES: usize = 4;
     for _ in 0..RETRIES {
-        match attempt(one, parts, workspace) {
+        match attempt(one, parts, networks, workspace) {
             // The wrapper has not run, so the replicas are still staged.
             Err(error)
                 if is_blocked(&error) && parts.staged.iter().all(|(_, path)| path.exists()) =>
@@ -225,12 +228,13 @@ pub(super) fn create(
             result => return result,
         }
     }
-    attempt(one, parts, workspace)
+    attempt(one, parts, networks, workspace)
 }
 
 fn attempt(
     one: &ContainerImage,
     parts: &Parts<'_>,
+    networks: &[Provided],
     workspace: &Workspace,
 ) -> io::Result<Placeholder> {
     let archive: Archive = postcard::from_bytes(parts.archive).map_err(io::Error::other)?;
@@ -256,9 +260,11 @@ fn attempt(
             Some(&json!({ "Name": name, "Labels": volume["Labels"] })),
         )?;
     }
+    let mut body = request(&old, &image, one.is_attached)?;
+    keep_addresses(&mut body, &old, networks)?;
     let created = api::call(
         &format!("POST /containers/create?name={temporary}"),
-        Some(&request(&old, &image, one.is_attached)?),
+        Some(&body),
     )?;
     let id = text(&created, "/Id");
     workspace.will_create(EngineKind::Docker, id, &one.volumes)?;

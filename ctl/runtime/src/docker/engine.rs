@@ -12,6 +12,8 @@ use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::json;
 use crate::container::json::text;
+use crate::container::networks::Networks;
+use crate::container::networks::Provided;
 use crate::container::oci::State;
 use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
@@ -22,6 +24,7 @@ use crate::docker::image;
 use crate::docker::inspect;
 use crate::docker::layer;
 use crate::docker::log;
+use crate::docker::networks::DockerNetworks;
 use crate::docker::shim;
 use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
@@ -109,6 +112,10 @@ impl Engine for Docker {
         Ok(ports.filter_map(port).collect())
     }
 
+    fn networks(&self) -> Option<&'static dyn Networks> {
+        Some(&DockerNetworks)
+    }
+
     fn obstacle(&self, one: &ContainerImage) -> Option<Found> {
         inspect::obstacle(one)
             .unwrap_or_else(|error| Some(Found::new(&destination::CONTAINER_TOOL, error)))
@@ -130,9 +137,10 @@ impl Engine for Docker {
         &self,
         one: &ContainerImage,
         parts: Parts<'_>,
+        networks: &[Provided],
         workspace: &Workspace,
     ) -> io::Result<Placeholder> {
-        create::create(one, &parts, workspace)
+        create::create(one, &parts, networks, workspace)
     }
 
     fn adopt(&self, id: &str, init: u32) -> io::Result<()> {

@@ -16,6 +16,7 @@ use crate::docker::api;
 use crate::docker::clients::has_client;
 use crate::docker::image;
 use crate::docker::layer;
+use crate::docker::networks;
 use crate::docker::shim;
 use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
@@ -160,8 +161,7 @@ pub(super) fn obstacle(one: &ContainerImage) -> io::Result<Option<Found>> {
         }
     }
     for name in &one.networks {
-        let network = api::call_if_known(&format!("GET /networks/{}", http::encoded(name)))?;
-        if network.is_none_or(|own| text(&own, "/Name") != name) {
+        if networks::inspect(name)?.is_none() {
             return found(
                 &destination::CONTAINER_NETWORK,
                 &format!("{} (network {name})", one.name),

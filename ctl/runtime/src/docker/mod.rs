@@ -16,4 +16,5 @@ pub mod image;
 mod inspect;
 mod layer;
 pub mod log;
+mod networks;
 pub(crate) mod shim;

@@ -6,11 +6,13 @@ use crate::container::image::EngineKind;
 use crate::container::image::Storage;
 use crate::container::json;
 use crate::container::json::text;
+use crate::container::networks::Provided;
 use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
 use crate::incus::api;
 use crate::incus::instance;
 use crate::incus::instance::Instance;
+use crate::incus::networks::reconnect;
 use crate::lxc::directory;
 use crate::lxc::hooks;
 use crate::lxc::hooks::Hooks;
@@ -127,14 +129,16 @@ fn define(one: &ContainerImage, source: &Value, workspace: &Workspace) -> io::Re
 pub(super) fn create(
     one: &ContainerImage,
     parts: Parts<'_>,
+    networks: &[Provided],
     workspace: &Workspace,
 ) -> io::Result<u32> {
-    let (instance, source): (_, Value) = (
+    let (instance, mut source): (_, Value) = (
         Instance::of(&one.id)?,
         serde_json::from_slice(parts.archive)?,
     );
     let is_copied = one.storage == Storage::Copied;
     if is_copied {
+        reconnect(&mut source, networks)?;
         define(one, &source, workspace)?;
     }
     let get = || api::call(&format!("GET {}", instance.url("")), None);

@@ -9,6 +9,8 @@ use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::image::Storage;
 use crate::container::json::text;
+use crate::container::networks::Networks;
+use crate::container::networks::Provided;
 use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
 use crate::container::workspace::Workspace;
@@ -16,6 +18,7 @@ use crate::incus::api;
 use crate::incus::create;
 use crate::incus::instance;
 use crate::incus::instance::Instance;
+use crate::incus::networks::IncusNetworks;
 use crate::lxc::directory;
 use crate::lxc::monitor;
 use pmig_core::obstacle::destination;
@@ -131,6 +134,10 @@ impl Engine for Incus {
         }))
     }
 
+    fn networks(&self) -> Option<&'static dyn Networks> {
+        Some(&IncusNetworks)
+    }
+
     fn obstacle(&self, one: &ContainerImage) -> Option<Found> {
         obstacle(one).unwrap_or_else(|error| Some(Found::new(&destination::CONTAINER_TOOL, error)))
     }
@@ -154,11 +161,12 @@ impl Engine for Incus {
         &self,
         one: &ContainerImage,
         parts: Parts<'_>,
+        networks: &[Provided],
         workspace: &Workspace,
     ) -> io::Result<Placeholder> {
         Ok(Placeholder {
             id: one.id.clone(),
-            pid: create::create(one, parts, workspace)?,
+            pid: create::create(one, parts, networks, workspace)?,
             ..Placeholder::default()
         })
     }

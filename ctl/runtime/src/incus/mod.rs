@@ -5,3 +5,4 @@ mod api;
 mod create;
 pub(crate) mod engine;
 mod instance;
+mod networks;

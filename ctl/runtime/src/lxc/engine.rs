@@ -9,6 +9,7 @@ use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::image::Storage;
+use crate::container::networks::Provided;
 use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
 use crate::container::workspace::Workspace;
@@ -294,6 +295,7 @@ impl Engine for Lxc {
         &self,
         one: &ContainerImage,
         parts: Parts<'_>,
+        _: &[Provided],
         workspace: &Workspace,
     ) -> io::Result<Placeholder> {
         let (directory, archive): (_, Archive) =

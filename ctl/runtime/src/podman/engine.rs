@@ -10,12 +10,15 @@ use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::json::text;
+use crate::container::networks::Networks;
+use crate::container::networks::Provided;
 use crate::container::replicas;
 use crate::container::transfer::Parts;
 use crate::container::volumes;
 use crate::container::workspace::Workspace;
 use crate::podman::cli::Podman;
 use crate::podman::container;
+use crate::podman::networks::PodmanNetworks;
 use crate::podman::rootless;
 use crate::podman::unit;
 use pmig_host::found::Found;
@@ -63,6 +66,10 @@ impl Engine for Podman {
         container::published_by_others(id)
     }
 
+    fn networks(&self) -> Option<&'static dyn Networks> {
+        self.user.is_none().then_some(&PodmanNetworks)
+    }
+
     fn obstacle(&self, one: &ContainerImage) -> Option<Found> {
         self.lacks(one)
             .map(|(what, object)| Found::new(what, object))
@@ -76,6 +83,7 @@ impl Engine for Podman {
         &self,
         one: &ContainerImage,
         parts: Parts<'_>,
+        _: &[Provided],
         workspace: &Workspace,
     ) -> io::Result<Placeholder> {
         if self.user.is_none() {

@@ -262,6 +262,9 @@ obstacles! {
     CONTAINER_TAKEN, Refusal, Destination, "O19", "container-taken",
         "the engine on the destination already has a container or volume {object}",
         "remove or rename it on the destination";
+    SUBNET_TAKEN, Refusal, Destination, "O19", "subnet-taken",
+        "the container cannot keep its addresses on the destination, in the network {object}",
+        "remove what is in the way there, or give the network a subnet that is free on both hosts";
     CONTAINER_NETWORK, Refusal, Destination, "O19", "container-network",
         "the engine on the destination cannot give {object} the same network as on this host",
         "create a network with the same name and subnet on the destination";

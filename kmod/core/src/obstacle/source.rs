@@ -119,6 +119,12 @@ obstacles! {
     CONTAINER_REMAINS, Note, Source, "O19", "container-remains",
         "this host still has the stopped container or its volumes: {object}",
         "do not start it; remove it with its engine when you no longer need its files";
+    CONTAINER_STAYS, Note, Source, "O19", "container-stays",
+        "the stopped container {object} stays here, and `compose up` on the destination would create it afresh",
+        "start it before the migration, if it or its data is needed there";
+    MOUNT_REPLACED, Note, Source, "O19", "mount-replaced",
+        "{object} was renamed or replaced since the container mounted it, and is not copied",
+        "restart the container first, or copy what it sees there to that path on the destination";
     VOLUME_NOT_COPIED, Refusal, Source, "O19", "volume-not-copied",
         "{object} is in a volume or the writable layer of the container, and cannot be copied",
         "release its write lease, or move the engine's storage to a local file system";

@@ -45,6 +45,7 @@ impl HostDestination {
             .extend(self.machine.yield_to_homecoming(&tree, &Order::Yield)?);
         if let Some(created) = &self.arrival.container {
             renumber::apply(&mut tree, created.addresses());
+            renumber::rename_bridges(&mut tree, &created.bridges());
         }
         self.claim_locks(&mut tree)?;
         // What is mounted was decided from the survey.

@@ -77,6 +77,7 @@ impl HostDestination {
         options.hull = arrival.container.clone();
         if let Some(created) = &arrival.container {
             renumber::apply(&mut tree, created.addresses());
+            renumber::rename_bridges(&mut tree, &created.bridges());
         }
         let (group, missed) = cgroups::prepare_group(&tree, allowance)?;
         let note = arrival.note.take().or(missed);

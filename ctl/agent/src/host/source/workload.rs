@@ -39,12 +39,23 @@ impl HostMachine {
         };
         let mut discovery = match (&supervised.container, &supervised.services[..]) {
             (Some(container), _) if plan.replicates && container.image.odd.is_none() => {
-                let candidates =
-                    container::data::candidates(container, pids[0]).map_err(&failed)?;
-                let Some((name, items)) = candidates else {
+                let has_maintenance = plan.has_maintenance && !plan.options.is_checkpoint;
+                let candidates = container::data::candidates(container, pids[0], has_maintenance)
+                    .map_err(&failed)?;
+                let Some((items, notes)) = candidates else {
                     return Ok(None);
                 };
-                pmig_discovery::of_container(&name, &pids, items, &overrides(&name)?)
+                let name = container::data::workload_name(&container.image);
+                pmig_discovery::of_container(&name, &pids, items, &overrides(&name)?).and_then(
+                    |mut discovery| {
+                        discovery.found.extend(notes);
+                        if has_maintenance {
+                            discovery.workload.networks =
+                                container::networks::of(&container.image)?;
+                        }
+                        Ok(discovery)
+                    },
+                )
             }
             (None, [service]) if !service.is_parted => {
                 pmig_discovery::of_service(&service.name, &pids, &overrides(&service.name)?)

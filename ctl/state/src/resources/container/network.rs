@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Checks the bridges of a system container, before its root file system is copied.
 
+use crate::image::data;
 use crate::image::netns::device_name;
 use crate::image::tree::Tree;
 use crate::resources::netns::configuration;
@@ -29,10 +30,14 @@ pub fn obstacles(tree: &Tree) -> io::Result<Vec<Found>> {
     };
     for one in network.plugged() {
         let name = String::from_utf8_lossy(device_name(&one.bridge));
-        let Some(bridge) = devices::bridge(name.as_bytes())? else {
+        // Its engine finds or creates a bridge that has its gateway.
+        let is_provided = data::workload(tree)
+            .is_some_and(|workload| workload.networks.iter().any(|network| network.name == name));
+        let bridge = devices::bridge(name.as_bytes())?;
+        if bridge.is_none() && !is_provided {
             found.push(Found::new(&destination::BRIDGE_MISSING, name));
             continue;
-        };
+        }
         // Behind a bridge without an uplink, such as lxcbr0, the host is the router and has leased the addresses.
         if one.flags.get() & DEVICE_CLOSED == 0 {
             continue;
@@ -42,8 +47,10 @@ pub fn obstacles(tree: &Tree) -> io::Result<Vec<Found>> {
             configuration::on_device(&network.setup, one.index.get()),
         );
         let is_routers = |gateway: &IpAddr| {
-            here.iter()
-                .any(|own| (own.interface, own.address) == (bridge, *gateway))
+            is_provided
+                || here
+                    .iter()
+                    .any(|own| (Some(own.interface), own.address) == (bridge, *gateway))
         };
         for gateway in
             configuration::gateways(&setup).filter(|own| !is_link_local(own) && !is_routers(own))

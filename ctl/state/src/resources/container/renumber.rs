@@ -4,6 +4,7 @@
 
 use crate::image::inet::address_of;
 use crate::image::inet::to_wire;
+use crate::image::netns::device_name;
 use crate::image::tree::Tree;
 use pmig_wire::inet::OUTSIDE;
 use std::net::IpAddr;
@@ -30,6 +31,23 @@ pub fn apply(tree: &mut Tree, pairs: &[(IpAddr, IpAddr)]) {
         .filter(|one| one.flags.get() & OUTSIDE == 0)
     {
         replace(one.family.get(), &mut one.address);
+    }
+}
+
+/// Connects the devices on the first bridge of each pair to the second.
+pub fn rename_bridges(tree: &mut Tree, pairs: &[(&str, &str)]) {
+    for device in tree
+        .network
+        .iter_mut()
+        .flat_map(|network| &mut network.devices)
+    {
+        if let Some((_, new)) = pairs
+            .iter()
+            .find(|(old, _)| old.as_bytes() == device_name(&device.bridge))
+        {
+            device.bridge =
+                std::array::from_fn(|index| new.as_bytes().get(index).copied().unwrap_or(0));
+        }
     }
 }
 
