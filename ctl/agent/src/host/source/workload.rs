@@ -46,7 +46,12 @@ impl HostMachine {
                     return Ok(None);
                 };
                 let name = container::data::workload_name(&container.image);
-                pmig_discovery::of_container(&name, &pids, items, &overrides(&name)?).and_then(
+                // Root places no data for a rootless container.
+                let overrides = match container.image.engine.user() {
+                    None => overrides(&name)?,
+                    Some(_) => Default::default(),
+                };
+                pmig_discovery::of_container(&name, &pids, items, &overrides).and_then(
                     |mut discovery| {
                         discovery.found.extend(notes);
                         if has_maintenance {

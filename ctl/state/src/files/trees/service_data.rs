@@ -21,7 +21,7 @@ pub fn select(
     options: &MigrateOptions,
 ) -> Vec<Found> {
     let mut options = options.clone();
-    if data::workload(tree).is_some() {
+    if data::root_workload(tree).is_some() {
         options.copy_dirs.clear();
         return select::select(tree, copies_files, &options);
     }

@@ -11,6 +11,11 @@ pub fn workload(tree: &Tree) -> Option<&Workload> {
     tree.parts.get::<Option<Workload>>()?.as_ref()
 }
 
+/// Like [`workload`], but not for a rootless container, whose files are treated like those of any user's process.
+pub(crate) fn root_workload(tree: &Tree) -> Option<&Workload> {
+    workload(tree).filter(|_| tree.container_user().is_none())
+}
+
 /// Sets that workload.
 pub fn set_workload(tree: &mut Tree, workload: Option<Workload>) {
     *tree.parts.get_mut() = workload;

@@ -7,6 +7,7 @@ use crate::image::records::charge;
 use crate::image::records::parse;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
+use pmig_runtime::container::data::workload_name;
 use pmig_wire::filesync;
 use pmig_wire::record::Reader;
 use std::path::Component;
@@ -27,13 +28,29 @@ impl Resource for DataResource {
     }
 
     /// Root places the data, and fences the unit.
-    fn authorize(&self, _: &User, tree: &Tree, demands: &mut Demands) {
+    fn authorize(&self, user: &User, tree: &Tree, demands: &mut Demands) {
         demands.extend(
             data::workload(tree)
-                .iter()
+                .filter(|workload| {
+                    !(user.is_in_container() && only_names_container(tree, workload))
+                })
                 .map(|workload| format!("the data of {}", workload.name)),
         );
     }
+}
+
+/// Returns whether `workload` asks for nothing but a record of who owns the container of `tree`.
+fn only_names_container(tree: &Tree, workload: &Workload) -> bool {
+    tree.container.as_ref().is_some_and(|container| {
+        *workload
+            == Workload {
+                name: workload_name(container),
+                lineage: workload.lineage.clone(),
+                group: workload.group.clone(),
+                returns_to: workload.returns_to.clone(),
+                ..Workload::default()
+            }
+    })
 }
 
 /// Returns the workload in `records`, without decoding the rest.

@@ -103,7 +103,7 @@ fn validate(tree: &Tree) -> Result<(), ImageError> {
     let Some(rules) = tree.parts.get::<FileRules>() else {
         return Ok(());
     };
-    let is_workload = data::workload(tree).is_some();
+    let is_workload = data::root_workload(tree).is_some();
     for (id, rule) in &rules.by_file {
         let fits = tree.file(*id).is_some_and(|of| match rule {
             Rule::Digest(_) => {

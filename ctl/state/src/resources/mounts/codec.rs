@@ -224,7 +224,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
         }
         let is_good = match node.mode.get() & libc::S_IFMT {
             _ if one.is_hard_link() => {
-                data::workload(tree).is_some()
+                data::root_workload(tree).is_some()
                     && is_plain(&one.target)
                     && tree.is_layered(&one.target)
             }

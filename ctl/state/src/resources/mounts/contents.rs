@@ -65,7 +65,7 @@ pub(crate) fn contents(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
         .rootless_credentials()
         .map(|own| own.ranges.unwrap_or_default());
     // An earlier release and `extract` do not know hard links.
-    let takes_links = data::workload(tree).is_some() && !tree.copied.is_checkpoint;
+    let takes_links = data::root_workload(tree).is_some() && !tree.copied.is_checkpoint;
     let mut mounts = std::mem::take(&mut tree.mounts);
     for mount in &mut mounts {
         if !mount.source.has_own_files() || view::is_covered(&mount.path) {

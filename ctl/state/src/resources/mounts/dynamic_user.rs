@@ -34,7 +34,7 @@ pub(super) fn mark_id_mapped(tree: &mut Tree, theirs: &[MountInfo]) {
     if tree.services.is_empty() || tree.container.is_some() {
         return;
     }
-    let is_supported = data::workload(tree).is_some();
+    let is_supported = data::root_workload(tree).is_some();
     let is_mapped = |info: &&MountInfo| info.options.iter().any(|option| option == "idmapped");
     let mapped: Vec<_> = theirs
         .iter()
@@ -68,7 +68,7 @@ pub(super) fn map_ids(tree: &Tree, flags: u32, mount: OwnedFd) -> io::Result<Own
         .map(|image| image.file_user())
         .find(|(uid, _)| *uid != 0);
     // Only root migrates a workload.
-    let (uid, gid) = data::workload(tree)
+    let (uid, gid) = data::root_workload(tree)
         .and(user)
         .ok_or_else(|| io::Error::other("it is ID-mapped, but not for the user of a service"))?;
     let mut creator = users::start(namespace::unshare_user)?;
