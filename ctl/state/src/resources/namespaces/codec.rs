@@ -5,6 +5,7 @@
 use crate::image;
 use crate::image::error::ImageError;
 use crate::image::namespaces::device_sysctls;
+use crate::image::namespaces::is_conntrack_sysctl;
 use crate::image::namespaces::is_in;
 use crate::image::namespaces::lines;
 use crate::image::namespaces::NamespaceImage;
@@ -154,7 +155,9 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let devices = tree.network.iter().flat_map(|one| &one.devices);
     let of_devices = devices.flat_map(|one| device_sysctls(image::netns::device_name(&one.name)));
     let of_devices: Vec<String> = of_devices.collect();
-    let is_of_network = |name: &str| is_in(name, &NETWORK_SYSCTLS) || is_in(name, &of_devices);
+    let is_of_network = |name: &str| {
+        is_in(name, &NETWORK_SYSCTLS) || is_in(name, &of_devices) || is_conntrack_sysctl(name)
+    };
     let all = tree.ipc_namespace.iter().chain(&tree.network);
     let mut all = all.chain(&tree.cgroup_namespace);
     if all.any(|one| one.flags & !LOOPBACK_UP != 0) {

@@ -60,6 +60,14 @@ pub const NETWORK_SYSCTLS: [&str; 14] = [
     "net/ipv6/neigh/lo",
 ];
 
+/// The sysctl directory that a network namespace has once netfilter is loaded.
+pub(crate) const NETFILTER_SYSCTLS: &str = "net/netfilter";
+
+/// Returns whether `name` is a sysctl of conntrack. Others in its directory act on the whole host.
+pub(crate) fn is_conntrack_sysctl(name: &str) -> bool {
+    is_in(name, &[NETFILTER_SYSCTLS]) && name.contains("/nf_conntrack_")
+}
+
 /// Returns the sysctl directories of the network device `name`.
 pub fn device_sysctls(name: &[u8]) -> [String; 4] {
     let name = names::escape(name);

@@ -118,7 +118,7 @@ pub fn of_container(tree: &Tree, pid: u32) -> Result<PreparedNamespaces, VesselE
 }
 
 /// Returns the scratch network namespace.
-fn scratch_network() -> io::Result<File> {
+pub(crate) fn scratch_network() -> io::Result<File> {
     static SCRATCH: OnceLock<File> = OnceLock::new();
     let kind = CloneFlags::CLONE_NEWNET;
     if SCRATCH.get().is_none() {

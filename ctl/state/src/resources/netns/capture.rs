@@ -3,7 +3,9 @@
 
 use crate::engine::cause::Cause;
 use crate::image::namespaces::device_sysctls;
+use crate::image::namespaces::is_conntrack_sysctl;
 use crate::image::namespaces::NamespaceImage;
+use crate::image::namespaces::NETFILTER_SYSCTLS;
 use crate::image::namespaces::NETWORK_SYSCTLS;
 use crate::resources::namespaces;
 use crate::resources::namespaces::prepare::HostVethMode;
@@ -35,6 +37,19 @@ struct NetnsState {
     settings: Vec<(String, String)>,
 }
 
+/// Reads the conntrack sysctls that differ from those of a new namespace. With the others, a destination would need
+/// conntrack whenever the source has loaded it.
+fn changed_conntrack_sysctls() -> io::Result<Vec<(String, String)>> {
+    let read = || settings(&[NETFILTER_SYSCTLS.to_owned()]);
+    let mut found = read()?;
+    found.retain(|(name, _)| is_conntrack_sysctl(name));
+    if !found.is_empty() {
+        let defaults = setns::within(namespaces::prepare::scratch_network()?.as_fd(), read)?;
+        found.retain(|sysctl| !defaults.contains(sysctl));
+    }
+    Ok(found)
+}
+
 impl NetnsState {
     fn of(network: BorrowedFd<'_>, is_engines: bool) -> io::Result<Self> {
         setns::within(network, || {
@@ -49,7 +64,7 @@ impl NetnsState {
                 } else {
                     configuration::all()?
                 },
-                settings: settings(&paths)?,
+                settings: [settings(&paths)?, changed_conntrack_sysctls()?].concat(),
                 devices,
             })
         })
@@ -158,4 +173,23 @@ fn image(inside: &NetnsState, devices: Vec<NetworkDevice>) -> Result<NamespaceIm
 /// Captures the network namespace of a process. Returns `None` if that is not possible.
 pub fn network(pid: u32) -> Option<NamespaceImage> {
     describe(pid, false).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn only_a_changed_conntrack_sysctl_is_captured() -> io::Result<()> {
+        let image = NamespaceImage {
+            settings: vec![("net/netfilter/nf_conntrack_udp_timeout".into(), "77".into())],
+            ..NamespaceImage::default()
+        };
+        let (_, network) = namespaces::prepare::network(&image, HostVethMode::Trial)?;
+        let mut captured = NetnsState::of(network.as_fd(), true)?.settings;
+        captured.retain(|(name, _)| name.starts_with(NETFILTER_SYSCTLS));
+        assert_eq!(captured, image.settings);
+        Ok(())
+    }
 }
