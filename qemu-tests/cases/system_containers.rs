@@ -47,7 +47,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .thorough(),
         case(
             "incus_private_bridge",
-            "behind a bridge of Incus a container needs its gateway, and keeps its lease",
+            "behind a bridge of Incus a container takes its subnets along, and keeps its lease",
             1200,
         )
         .thorough(),

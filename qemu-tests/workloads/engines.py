@@ -261,14 +261,15 @@ def podman_pod_one_copy():
 
 def docker_refusals():
     prepare("docker")
-    run(0, "docker network create lan; mkdir /run/only; docker volume create shared; docker create --volume shared:/a box true")
-    run(1, "docker volume create taken")
+    run(0, "docker network create --subnet 10.91.0.0/24 lan")
+    run(0, "mkdir /run/only; docker volume create shared; docker create --volume shared:/a box true")
+    run(1, "docker volume create taken; docker network create --subnet 10.91.0.0/16 other")
     for options, *texts in [
         ("--cap-add NET_ADMIN", "container-kind", "CAP_NET_ADMIN"),
         ("--volume shared:/data", "container-kind", "is shared"),
         ("--volume taken:/data", "container-taken"),
         ("--volume /run/only:/data", "mount-missing"),
-        ("--network lan", "container-network"),
+        ("--network lan", "subnet-taken"),
     ]:
         count("docker", f"--restart always {options}")
         is_refused("container:box", *texts)

@@ -300,19 +300,24 @@ def incus_private_bridge():
     for host in (0, 1):
         run(host, "systemctl start --no-block incus")
     for host in (0, 1):
-        run(host, f"incus network create incusbr0 ipv4.address=10.{8 + host}.0.1/24 ipv4.nat=true ipv6.address=fd42::1/64")
+        run(host, f"incus network create incusbr0 ipv4.address=10.{8 + host}.0.1/24 ipv4.nat=true ipv6.address=fd42:{8 + host}::1/64")
         Incus.prepare(host, {"type": "nic", "network": "incusbr0"})
     Incus.launch("sed -i s/Address.*/DHCP=yes/ rootfs/etc/systemd/network/eth0.network")
     until(0, "incus list --format csv --columns 4 | grep -q 10.8")
+    until(0, "incus list --format csv --columns 6 | grep -q fd42:8:")
     inside(Incus, 0, "systemctl is-system-running --wait; true")
     look = "incus list --format csv --columns 46; incus exec box -- sh -c 'ip route; ip nexthop'; incus config show box | grep description"
     before = run(0, look)
-    is_refused("container:box", "container-network", "10.8.0.1")
-    run(1, "incus network set incusbr0 ipv4.address=10.8.0.1/24")
-    move(0)
-    assert (after := run(1, look)) == before and "description: mine" in after, (before, after)
-    run(1, f"curl --silent --fail --head {before.split()[0]}/large")
-    run(1, Incus.remove)
+    ipv6 = re.findall(r"fd42:8:[0-9a-f:]+", before)[0]
+    for host in (1, 0):
+        move(1 - host)
+        assert (after := run(host, look)) == before and "description: mine" in after, (before, after)
+        run(host, f"curl --silent --fail --head {before.split()[0]}/large && : </dev/tcp/{ipv6}/22")
+        inside(Incus, host, ": </dev/tcp/10.8.0.1/53")
+    until(0, Incus.is_settled)
+    assert run(0, "incus config device list box") == ""
+    until(1, "! ip link show pmigbr0")
+    run(0, Incus.remove)
 
 
 if __name__ == "__main__":

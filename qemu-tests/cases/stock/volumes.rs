@@ -10,6 +10,7 @@ pub(super) fn cases() -> Vec<Case> {
 scenario("partial_volumes_are_refused: subpath and overlays, also by a checkpoint", "stock_volumes.py partial_volumes_are_refused").thorough(),
 scenario("bind_mounts_arrive: and a restore compares them", "stock_volumes.py bind_mounts_arrive"),
 scenario("container_data_goes_there_and_back: a bind mount, hard links, idle files and a health check", "stock_volumes.py data_goes_there_and_back"),
+scenario("a_compose_project_is_drained_and_recalled: with its network, files and connections", "stock_compose.py drain_and_recall").spoils(),
 scenario("containerd_store_goes_there_and_back: with a MAC address", "stock_volumes.py containerd_store").spoils(),
 scenario("nothing_is_deleted_without_a_store: stopped, or frozen until an agent can set it aside", "stock_volumes.py nothing_is_deleted_without_a_store"),
 scenario("random_mounts_arrive: docker", "stock_volumes.py docker_random_mounts"),
