@@ -16,7 +16,7 @@ while echo INCR count >&3 && read -r answer <&3; do echo "${answer//[^0-9]/}" >>
 COMMON = {"image": "${IMAGE}", "stop_signal": "SIGKILL"}
 SERVICES = {
     "redis": COMMON | {"command": "redis-server --protected-mode no --dir /data", "volumes": ["db:/data"]},
-    "worker": COMMON | {"command": "bash /data/worker", "volumes": ["./work:/data"]},
+    "worker": COMMON | {"command": "bash /data/worker", "volumes": ["./work:/data", "db:/db"]},
 }
 
 
@@ -33,6 +33,7 @@ def works_on(host: int) -> None:
     ids = run(host, f"{COMPOSE} ps --quiet").split()
     run(host, f"{COMPOSE} up --detach")
     assert len(ids) == 2 and sorted(run(host, "docker ps --all --quiet --no-trunc").split()) == sorted(ids)
+    run(host, f"docker exec shop-worker-1 bash -c 'printf {host} >>/db/visits'")
     # The name comes from dockerd's resolver.
     run(host, "docker exec shop-worker-1 bash -c ': </dev/tcp/redis/6379'")
     has_nothing("docker", 1 - host)
@@ -62,6 +63,7 @@ def drain_and_recall() -> None:
         run(0, f"{TOOL} {command}")
         works_on(host)
         assert identity(host) == before
+    assert run(0, "cat /var/lib/docker/volumes/shop_db/_data/visits") == "10"
     run(0, f"{COMPOSE} down --volumes")
     for host in (0, 1):
         has_nothing("docker", host)

@@ -13,6 +13,7 @@ use crate::container::image::Storage;
 use crate::container::networks;
 use crate::container::transfer::Parts;
 use crate::container::workspace::Workspace;
+use crate::docker::shared_volumes;
 use crate::runtime::Arrival;
 use crate::runtime::Departure;
 use crate::runtime::Entries;
@@ -167,13 +168,8 @@ impl Runtime for Containers {
             .transpose()
             .map_err(&failed)?;
         let created = Arc::new(
-            CreatedContainer::from_parts(
-                image,
-                parts.reborrow(),
-                &networks::wanted(job.workload),
-                directory(job)?,
-            )
-            .map_err(&failed)?,
+            CreatedContainer::from_parts(image, parts.reborrow(), job.workload, directory(job)?)
+                .map_err(&failed)?,
         );
         arrival.cgroup = Some(created.cgroup().map_err(&failed)?);
         arrival.note = created.note(image);
@@ -301,6 +297,11 @@ impl Guard for Leaving {
         entries
             .volumes
             .extend(joined.map(|network| networks::entry(&network.name)));
+        entries.volumes.extend(
+            job.workload
+                .into_iter()
+                .flat_map(shared_volumes::successors),
+        );
         self.is_committed = true;
         Ok(())
     }

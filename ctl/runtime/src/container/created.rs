@@ -9,12 +9,14 @@ use crate::container::networks;
 use crate::container::networks::Provided;
 use crate::container::replicas;
 use crate::container::transfer::Parts;
+use crate::container::volumes;
 use crate::container::workspace::Workspace;
 use crate::container::wrapper;
 use pmig_host::error::VesselError;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_directory;
 use pmig_host::workload::Network;
+use pmig_host::workload::Workload;
 use pmig_sys::namespace;
 use pmig_sys::process;
 use pmig_sys::procfs;
@@ -65,7 +67,7 @@ impl CreatedContainer {
                 stream: None,
                 staged: &[],
             },
-            &[],
+            None,
             directory,
         )
     }
@@ -73,7 +75,7 @@ impl CreatedContainer {
     pub(crate) fn from_parts(
         one: &ContainerImage,
         mut parts: Parts<'_>,
-        wanted: &[Network],
+        workload: Option<&Workload>,
         directory: &Path,
     ) -> io::Result<Self> {
         one.engine.engine().load_image(&mut parts)?;
@@ -87,15 +89,24 @@ impl CreatedContainer {
             workspace,
             is_released: AtomicBool::new(false),
         };
-        wanted
+        networks::wanted(workload)
             .iter()
             .try_for_each(|network| created.join(network))?;
         // An engine takes an existing volume for a new one, a failure removes the pod of that name, and another container may have arrived since the admission.
         let creation = creation_lock(one.engine);
         let lock = (!one.volumes.is_empty() || one.pod.is_some()).then(|| lock(&creation));
         let must_check = lock.is_some() || one.engine.is_system();
+        // An earlier member of its group has brought the volumes that are replicated, but not staged.
+        let mut fresh = one.clone();
+        if let Some(workload) = workload.filter(|workload| !workload.group.is_empty()) {
+            fresh.volumes.retain(|name| {
+                let role = volumes::role(name);
+                parts.staged.iter().any(|(staged, _)| *staged == role)
+                    || workload.items.iter().all(|item| item.reason != role)
+            });
+        }
         if let Some(found) = must_check
-            .then(|| one.engine.engine().obstacle(one))
+            .then(|| one.engine.engine().obstacle(&fresh))
             .flatten()
             .filter(Found::refuses)
         {

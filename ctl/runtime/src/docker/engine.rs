@@ -25,6 +25,7 @@ use crate::docker::inspect;
 use crate::docker::layer;
 use crate::docker::log;
 use crate::docker::networks::DockerNetworks;
+use crate::docker::shared_volumes;
 use crate::docker::shim;
 use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
@@ -192,13 +193,17 @@ impl Engine for Docker {
             .iter()
             .flat_map(|own| json::mounts(own, "volume"))
             .map(|mount| text(mount, "/Name"));
-        let names: BTreeSet<&str> = mounted.chain(owned.iter().map(String::as_str)).collect();
+        let (successors, named): (Vec<&str>, Vec<&str>) = owned
+            .iter()
+            .map(String::as_str)
+            .partition(|entry| shared_volumes::is_member(entry));
+        let names: BTreeSet<&str> = mounted.chain(named).collect();
         let mut volumes = Vec::new();
         for name in names {
-            if api::containers("volume", name)?
-                .iter()
-                .all(|user| user["Id"] == id)
-            {
+            if api::containers("volume", name)?.iter().all(|user| {
+                user["Id"] == id
+                    || successors.contains(&shared_volumes::workload_name(user).as_str())
+            }) {
                 volumes.extend(api::call_if_known(&format!("GET /volumes/{name}"))?);
             }
         }
@@ -224,9 +229,12 @@ impl Engine for Docker {
             removed => removed?,
         };
         shim::end(id)?;
-        for name in volumes {
+        for name in volumes
+            .iter()
+            .filter(|entry| !shared_volumes::is_member(entry))
+        {
             match api::call_if_known(&format!("DELETE /volumes/{name}")) {
-                // Another container has started to use it.
+                // Another container uses it.
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {}
                 removed => drop(removed?),
             }

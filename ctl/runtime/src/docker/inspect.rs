@@ -87,7 +87,8 @@ fn unsupported(own: &Value, monitor: u32) -> io::Result<Option<String>> {
         return Ok(Some((*reason).to_owned()));
     }
     for name in json::mounts(own, "volume").map(|one| text(one, "/Name")) {
-        if api::containers("volume", name)?.len() != 1 {
+        // A named one may be shared within a group.
+        if !named_volumes(own).contains(&name) && api::containers("volume", name)?.len() != 1 {
             return Ok(Some(format!("its volume {name} is shared")));
         }
         let volume = api::call(&format!("GET /volumes/{}", http::encoded(name)), None)?;

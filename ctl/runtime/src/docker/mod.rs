@@ -17,4 +17,5 @@ mod inspect;
 mod layer;
 pub mod log;
 mod networks;
+pub mod shared_volumes;
 pub(crate) mod shim;

@@ -19,6 +19,7 @@ use pmig_proto::HomeMode;
 use pmig_proto::ObstacleReport;
 use pmig_runtime::container::image::Container;
 use pmig_runtime::container::supervisor;
+use pmig_runtime::docker::shared_volumes;
 use pmig_runtime::runtime::Supervised;
 use pmig_runtime::runtime::RUNTIMES;
 use pmig_runtime::systemd::image::ServiceImage;
@@ -162,6 +163,9 @@ impl HostMachine {
                 ));
             }
             if let Some(own) = &mut container {
+                let shared = shared_volumes::obstacle(&own.image, data::workload(&tree))
+                    .map_err(pmig_proto::system_error("the volumes"))?;
+                own.image.odd = own.image.odd.take().or(shared);
                 unsupported = own
                     .image
                     .odd
