@@ -31,6 +31,7 @@ impl Resource for DataResource {
     fn authorize(&self, user: &User, tree: &Tree, demands: &mut Demands) {
         demands.extend(
             data::workload(tree)
+                .into_iter()
                 .filter(|workload| {
                     !(user.is_in_container() && only_names_container(tree, workload))
                 })
