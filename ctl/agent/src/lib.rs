@@ -11,6 +11,8 @@ pub mod config;
 pub mod drain;
 pub mod faults;
 pub mod history;
+mod host_role;
+pub mod membership;
 mod process;
 pub mod registry;
 mod retry;

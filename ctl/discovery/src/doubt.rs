@@ -18,12 +18,14 @@ pub(crate) struct Rival<'a> {
     pub(crate) claims: Vec<Claim>,
 }
 
-pub(crate) fn find(
+/// Returns the processes that have a share in an item, each with the doubt that this causes.
+pub(crate) fn sharers(
     claim: &Claim,
     host: &Host,
     processes: &Processes,
     rivals: &[Rival<'_>],
-) -> Option<String> {
+) -> Vec<(u32, String)> {
+    let mut found = Vec::new();
     let item = &claim.item;
     let holds = |path: &Path| item.covers(path);
     // A container that watches the whole host has no share in what it sees.
@@ -38,12 +40,15 @@ pub(crate) fn find(
         if claim.sign != Sign::Read
             && mounts.any(|mount| view.translate(&mount.point, &host.mounts).iter().any(meets))
         {
-            return Some(format!("the container of process {pid} mounts it too"));
+            found.push((
+                *pid,
+                format!("the container of process {pid} mounts it too"),
+            ));
         }
     }
     // The engine's own processes use these.
     if item.treatment == Treatment::Managed {
-        return None;
+        return found;
     }
     for process in processes
         .staying
@@ -52,22 +57,45 @@ pub(crate) fn find(
     {
         let (name, pid) = (&process.name, process.pid);
         if let Some(file) = process.written.iter().find(|file| holds(file)) {
-            return Some(format!(
-                "{name} (PID {pid}) stays, and writes {}",
-                file.display()
+            found.push((
+                pid,
+                format!("{name} (PID {pid}) stays, and writes {}", file.display()),
+            ));
+        } else if vanishes && process.cwd.as_deref().is_some_and(holds) {
+            found.push((
+                pid,
+                format!("{name} (PID {pid}) stays, and has its working directory there"),
             ));
         }
-        if vanishes && process.cwd.as_deref().is_some_and(holds) {
-            return Some(format!(
-                "{name} (PID {pid}) stays, and has its working directory there"
-            ));
-        }
+    }
+    // A shared account alone does not contest what a package or a unit assigns.
+    let contests = |other: &Claim| {
+        meets(&other.item.path) && (other.sign != Sign::Account || claim.sign < Sign::Package)
+    };
+    for Rival { unit, .. } in rivals
+        .iter()
+        .filter(|rival| vanishes && rival.claims.iter().any(contests))
+    {
+        let first = processes
+            .staying
+            .iter()
+            .find(|process| process.unit.as_deref() == Some(unit));
+        found.extend(first.map(|process| (process.pid, format!("{unit} stays, and uses it too"))));
+    }
+    found
+}
+
+/// Returns why the path of an item suggests that it is the host's or a user's.
+pub(crate) fn of_path(claim: &Claim, host: &Host) -> Option<String> {
+    let item = &claim.item;
+    if item.treatment == Treatment::Managed {
+        return None;
     }
     let mut people = host
         .accounts
         .iter()
         .filter(|account| account.uid == 0 || LOGIN_UIDS.contains(&account.uid));
-    if let Some(account) = people.find(|account| holds(&account.home)) {
+    if let Some(account) = people.find(|account| item.covers(&account.home)) {
         return Some(format!("it holds the home of {}", account.name));
     }
     // The accounts of a directory service are not in /etc/passwd.
@@ -83,12 +111,5 @@ pub(crate) fn find(
     if classify(&item.path) == Class::Communal {
         return Some("it is a directory for the whole host".into());
     }
-    // A shared account alone does not contest what a package or a unit assigns.
-    let contests = |other: &Claim| {
-        meets(&other.item.path) && (other.sign != Sign::Account || claim.sign < Sign::Package)
-    };
-    let rival = rivals
-        .iter()
-        .find(|rival| vanishes && rival.claims.iter().any(contests))?;
-    Some(format!("{} stays, and uses it too", rival.unit))
+    None
 }

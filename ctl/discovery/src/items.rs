@@ -96,7 +96,7 @@ impl Facts<'_> {
                 discovery.found.push(Found::new(&DATA_IMMOVABLE, object));
                 continue;
             }
-            let item = self.complete(claim, &tree)?;
+            let item = self.complete(claim, &tree, overrides, &mut discovery.sharers)?;
             let note = if item.treatment == Treatment::Copied {
                 &DATA_COPIED
             } else {
@@ -306,13 +306,39 @@ impl Facts<'_> {
         }
     }
 
-    fn complete(&self, mut claim: Claim, tree: &Tree) -> io::Result<DataItem> {
-        if claim.item.treatment == Treatment::Copied && self.is_written(&claim, tree) {
+    fn complete(
+        &self,
+        mut claim: Claim,
+        tree: &Tree,
+        overrides: &Overrides,
+        sharers: &mut Vec<(u32, PathBuf)>,
+    ) -> io::Result<DataItem> {
+        let group_writes = overrides
+            .written_by_group
+            .iter()
+            .any(|path| claim.item.covers(path));
+        if claim.item.treatment == Treatment::Copied
+            && (group_writes || self.is_written(&claim, tree))
+        {
             claim.item.treatment = Treatment::Moved;
+        }
+        let others = doubt::sharers(&claim, self.host, self.processes, self.rivals);
+        let of_path = doubt::of_path(&claim, self.host);
+        // A directory of the whole host does not make its users one application.
+        if of_path.is_none() {
+            sharers.extend(
+                others
+                    .iter()
+                    .map(|(pid, _)| (*pid, claim.item.path.clone())),
+            );
         }
         let doubt = match claim.sign {
             Sign::Added => None,
-            _ => doubt::find(&claim, self.host, self.processes, self.rivals)
+            _ => others
+                .into_iter()
+                .next()
+                .map(|(_, cause)| cause)
+                .or(of_path)
                 .or(claim.item.doubt.take()),
         };
         let mut item = DataItem {
@@ -341,6 +367,7 @@ impl Facts<'_> {
             .iter()
             .flat_map(|process| &process.written);
         if (item.treatment == Treatment::Copied || item.doubt.is_some())
+            && !overrides.skips_digests
             && !written.any(|file| item.covers(file))
         {
             let digest = pmig_replica::digest(&self.host.reach(&item.path), &item.excluded);

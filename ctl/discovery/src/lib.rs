@@ -36,13 +36,19 @@ use std::io;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// What the administrator adds and takes away.
+/// What the administrator adds and takes away, and what its group changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Overrides {
     /// Absolute paths that move.
     pub added: Vec<PathBuf>,
     /// Absolute paths that stay.
     pub excluded: Vec<PathBuf>,
+    /// The cgroups of the workloads that move with it, and so put nothing in doubt.
+    pub group: Vec<String>,
+    /// The items that those write.
+    pub written_by_group: Vec<PathBuf>,
+    /// Whether the contents of the items are left unread.
+    pub skips_digests: bool,
 }
 
 /// A workload, with a note for each item and any refusals.
@@ -52,12 +58,14 @@ pub struct Discovery {
     pub workload: Workload,
     /// The source's obstacles.
     pub found: Vec<Found>,
+    /// The PID of each other process that has a share in an item, with the path of that.
+    pub sharers: Vec<(u32, PathBuf)>,
 }
 
 /// Finds the data of the service `unit`, whose running processes are `pids`.
 pub fn of_service(unit: &str, pids: &[u32], overrides: &Overrides) -> io::Result<Discovery> {
     on_host(|host| {
-        let processes = Processes::gather(pids, Some(unit), &host.mounts)?;
+        let processes = Processes::gather(pids, Some(unit), &overrides.group, &host.mounts)?;
         let query = |unit: &str| manager::properties(Some(unit), service::PROPERTIES);
         manager::with_one_connection(|| {
             workloads::service(host, &processes, unit, query, overrides)
@@ -73,7 +81,7 @@ pub fn of_container(
     overrides: &Overrides,
 ) -> io::Result<Discovery> {
     on_host(|host| {
-        let processes = Processes::gather(pids, None, &host.mounts)?;
+        let processes = Processes::gather(pids, None, &overrides.group, &host.mounts)?;
         workloads::container(host, &processes, name, candidates, overrides)
     })
 }

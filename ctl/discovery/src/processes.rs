@@ -4,6 +4,7 @@
 use crate::layout::classify;
 use crate::layout::Class;
 use crate::mounts::Mounts;
+use pmig_host::process;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::cgroup;
@@ -128,9 +129,23 @@ impl Namespaces {
     }
 }
 
+fn is_in(cgroups: &[String], pid: u32) -> io::Result<bool> {
+    if cgroups.is_empty() {
+        return Ok(false);
+    }
+    let own = process::cgroup_of(pid)?;
+    Ok(cgroups.iter().any(|cgroup| process::is_below(&own, cgroup)))
+}
+
 impl Processes {
-    /// Reads all processes. Those of the service `unit`, or of a container if that is `None`, are `pids`.
-    pub(crate) fn gather(pids: &[u32], unit: Option<&str>, host: &Mounts) -> io::Result<Self> {
+    /// Reads all processes. Those of the service `unit`, or of a container if that is `None`, are `pids`. Those in the cgroups of
+    /// its `group` do not stay.
+    pub(crate) fn gather(
+        pids: &[u32],
+        unit: Option<&str>,
+        group: &[String],
+        host: &Mounts,
+    ) -> io::Result<Self> {
         let mut all = Self::default();
         let mut namespaces =
             Namespaces([(fs::read_link("/proc/thread-self/ns/mnt")?, None)].into());
@@ -163,7 +178,7 @@ impl Processes {
         let root = Path::new("/");
         for pid in tasks::processes()? {
             let pid = pid?;
-            if known.contains(&pid) {
+            if known.contains(&pid) || is_in(group, pid)? {
                 continue;
             }
             let Some((view, is_first)) = namespaces.of(pid).unless_unreadable()? else {

@@ -261,12 +261,17 @@ fn what_two_services_claim_is_in_doubt_until_a_flag_settles_it() {
         "fpm.service stays, and uses it too; add --copy-dir /var/www or --leave-dir /var/www";
     assert_eq!(item(&found, "/var/www").doubt.as_deref(), Some(doubt));
     assert!(item(&found, "/var/www").digest.is_some());
+    assert_eq!(
+        Vec::from_iter(found.sharers.into_iter().map(|(_, path)| path)),
+        paths("/var/www")
+    );
     assert_eq!(summary(&host.discover("fpm.service")), ["Moved /var/www?"]);
     host.overrides.added = paths("/var/www/");
     assert_eq!(summary(&host.discover("fpm.service")), ["Moved /var/www"]);
     host.overrides = Overrides {
         added: paths("/var/www/uploads"),
         excluded: paths("/var/www /var/lib/web/body"),
+        ..Overrides::default()
     };
     let found = host.discover("web.service");
     assert_eq!(

@@ -87,6 +87,9 @@ pub struct DataItem {
     pub digest: Option<String>,
     /// Why it may not be the workload's alone. Without an equal copy on the destination, it is refused.
     pub doubt: Option<String>,
+    /// The other member of the group that replicates it, as one of its items or a part of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub carrier: Option<String>,
 }
 
 impl DataItem {

@@ -37,8 +37,13 @@ fn flags(verb: &str) -> Vec<Arg> {
         "Also save the data directories of a service, as `explain` lists them",
     )
     .action(ArgAction::SetTrue);
+    let only = flag(
+        "only",
+        "Do not add the services and containers that belong to the targets",
+    )
+    .action(ArgAction::SetTrue);
     match verb {
-        "migrate" | "explain" => vec![leave_dir, bandwidth],
+        "migrate" | "explain" => vec![only, leave_dir, bandwidth],
         "drain" => vec![bandwidth],
         "checkpoint" => vec![with_data],
         _ => Vec::new(),
@@ -48,6 +53,7 @@ fn flags(verb: &str) -> Vec<Arg> {
 fn extension(matches: &ArgMatches) -> Extension {
     Extension {
         companions: Vec::new(),
+        is_final: values(matches, "only").contains(&true),
         left_dirs: values(matches, "leave-dir"),
         bandwidth: values(matches, "bandwidth").pop(),
         with_data: values(matches, "with-data").contains(&true),

@@ -32,6 +32,9 @@ pub struct Extension {
     /// Further targets that move under the same commit.
     #[serde(skip_serializing_if = "is_default")]
     pub companions: Vec<Target>,
+    /// `--only`: nothing is added to the targets, but the rest of their pods.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_final: bool,
     /// `--leave-dir`
     #[serde(skip_serializing_if = "is_default")]
     pub left_dirs: Vec<PathBuf>,
@@ -97,6 +100,7 @@ mod tests {
     fn options_arrive_with_their_request() {
         let all = Extension {
             companions: vec![Target::Process(7)],
+            is_final: true,
             left_dirs: vec!["/a".into()],
             bandwidth: NonZeroU64::new(5),
             with_data: true,

@@ -109,6 +109,7 @@ impl Config {
         Overrides {
             added: self.copy_dirs.of(name),
             excluded: self.leave_dirs.of(name),
+            ..Overrides::default()
         }
     }
 

@@ -9,61 +9,14 @@ use crate::drain::selection::Choice;
 use crate::drain::selection::Criteria;
 use crate::drain::selection::LeftAlone;
 use crate::drain::selection::SESSION_SLICE;
+use crate::host_role::role;
+use crate::host_role::PROPERTIES;
 use pmig_host::process::ProcessFacts;
-use pmig_runtime::systemd::manager::word;
 use pmig_runtime::systemd::manager::Properties;
 use pmig_runtime::systemd::service::name_of;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::io;
-
-/// The unit properties queried for each service.
-const PROPERTIES: &str = "DefaultDependencies,BusName,TriggeredBy,Before,KillMode,TTYPath,BindsTo";
-
-/// The units through which a service declares that it provides a host facility (systemd.special(7)).
-const FACILITIES: [&str; 10] = [
-    "dbus.socket",
-    "syslog.socket",
-    "network-pre.target",
-    "network.target",
-    "network-online.target",
-    "nss-lookup.target",
-    "nss-user-lookup.target",
-    "remote-fs-pre.target",
-    "time-set.target",
-    "time-sync.target",
-];
-
-/// Returns why a service belongs to the host, if it does.
-fn role(unit: &Properties) -> Option<&'static str> {
-    let list = |name| word(unit, name).split_whitespace();
-    let mut provided = list("Before").chain(list("TriggeredBy"));
-    let roles = [
-        (
-            word(unit, "DefaultDependencies") == "no",
-            "it runs from early boot to late shutdown",
-        ),
-        (
-            provided.any(|name| FACILITIES.contains(&name)),
-            "it provides D-Bus, logging, networking, name lookup or time synchronization",
-        ),
-        (
-            !word(unit, "BusName").is_empty(),
-            "it has a name on the system bus",
-        ),
-        (
-            word(unit, "KillMode") == "process",
-            "it starts logins or jobs that outlive it",
-        ),
-        (
-            !word(unit, "TTYPath").is_empty()
-                || list("BindsTo").any(|one| one.ends_with(".device")),
-            "it serves a console or a device",
-        ),
-    ];
-    let mut roles = roles.into_iter();
-    roles.find_map(|(has_it, why)| has_it.then_some(why))
-}
 
 /// Returns whether a system daemon is selected only implicitly, by `--system` or by the cgroup of a slice.
 fn is_unnamed_daemon(process: &ProcessFacts, criteria: &Criteria) -> bool {

@@ -196,6 +196,9 @@ obstacles! {
     ORPHAN_STAYS, Note, Source, "F1", "orphan-stays",
         "{object} is an orphan that shares a standard stream with the job, and is neither saved nor stopped",
         "if it belongs to the job, end it, or checkpoint a cgroup that has both";
+    MEMBER_ADDED, Note, Source, "F1", "member-added",
+        "{object} moves too",
+        "to leave it on this host, name all that is to move, and add --only";
     HELPER_INCLUDED, Note, Source, "F1", "helper-included",
         "{object} is a detached helper that shares a file position with the process, and goes with it",
         "end it first if it must stay";
