@@ -204,6 +204,10 @@ impl Workloads {
             return Ok((accepted, vec![Found::new(&DATA_IN_USE, object)]));
         }
         for item in &workload.items {
+            // Its carrier places it. With a doubt of its own, it is shared or refused like any other.
+            if item.carrier.is_some() && item.doubt.is_none() {
+                continue;
+            }
             let is_managed = item.treatment == Treatment::Managed;
             let collides = |other: &Accepted<'_>| !is_managed && usage::overlap(item, other.item);
             // What another migration may yet take away cannot be shared either.
@@ -277,7 +281,7 @@ impl Workloads {
         for item in items.filter(|item| item.treatment != Treatment::Managed) {
             own.extend(disk::exists(&item.path)?.then_some(item));
         }
-        let (users, neighbours) = (usage::users(&own)?, self.neighbours(&workload.name)?);
+        let (users, neighbours) = (usage::users(&own)?, self.neighbours(workload)?);
         let judge =
             |item: &DataItem| match (usage::claimant(&neighbours, item), users.get(&item.path)) {
                 (Some(other), _) => finding(

@@ -32,7 +32,7 @@ fn moved(workload: &Workload) -> impl Iterator<Item = &DataItem> {
     workload
         .items
         .iter()
-        .filter(|item| item.treatment == Treatment::Moved)
+        .filter(|item| item.treatment == Treatment::Moved && item.carrier.is_none())
 }
 
 impl Workloads {

@@ -200,7 +200,7 @@ impl Workloads {
         let copies: Vec<_> = items
             .filter(|item| item.treatment == Treatment::Copied)
             .collect();
-        let (users, neighbours) = (usage::users(&copies)?, self.neighbours(&workload.name)?);
+        let (users, neighbours) = (usage::users(&copies)?, self.neighbours(workload)?);
         let mut left = Vec::new();
         for placement in placements.iter().rev() {
             let item = &placement.item;

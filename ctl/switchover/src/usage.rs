@@ -98,8 +98,8 @@ pub(crate) fn users(items: &[&DataItem]) -> io::Result<HashMap<PathBuf, String>>
 }
 
 impl Workloads {
-    /// Returns the workloads besides `name` that have arrived here, or are migrating.
-    pub(crate) fn neighbours(&self, name: &str) -> io::Result<Vec<Workload>> {
+    /// Returns the workloads besides `own` and its group that have arrived here, or are migrating.
+    pub(crate) fn neighbours(&self, own: &Workload) -> io::Result<Vec<Workload>> {
         let present = self
             .residences()?
             .into_iter()
@@ -111,7 +111,9 @@ impl Workloads {
         Ok(present
             .map(|residence| residence.workload)
             .chain(migrating)
-            .filter(|workload| workload.name != name)
+            .filter(|other| {
+                other.name != own.name && own.group.iter().all(|member| member.name != other.name)
+            })
             .collect())
     }
 }
