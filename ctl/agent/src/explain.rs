@@ -6,6 +6,7 @@ use crate::api::MigrateRequest;
 use crate::machine::Machine;
 use crate::machine::ReadOnlyMachine;
 use crate::migrate::source::admit::both_sides;
+use crate::migrate::source::attempts::extend_distinct;
 use crate::peer;
 use crate::plan::Plan;
 use crate::remedies;
@@ -44,12 +45,43 @@ impl Explainer {
 
     /// Returns this host's obstacles.
     pub fn here(self) -> Result<Vec<ObstacleReport>, Failure> {
-        self.finish(self.survey()?)
+        self.each(|member| member.finish(member.survey()?))
     }
 
     /// Returns the obstacles of this host and of the destination at `address`.
     pub fn towards(
+        self,
+        transport: &dyn Transport,
+        address: &PeerAddress,
+    ) -> Result<Vec<ObstacleReport>, Failure> {
+        self.each(|member| member.inspect(transport, address))
+    }
+
+    /// Runs `check` for each member of the target's group.
+    fn each(
         mut self,
+        check: impl Fn(&mut Self) -> Result<Vec<ObstacleReport>, Failure>,
+    ) -> Result<Vec<ObstacleReport>, Failure> {
+        let plans = setns::aside(|| Ok(self.machine.members(&self.plan)))
+            .map_err(system_error("the survey"))??;
+        if plans.is_empty() {
+            return check(&mut self);
+        }
+        let mut all = Vec::new();
+        for plan in plans {
+            self.plan = plan;
+            let mut own = check(&mut self)?;
+            if let Some(member) = &self.plan.member {
+                member.label(&mut own);
+            }
+            extend_distinct(&mut all, own);
+        }
+        all.sort_by_key(|obstacle| !obstacle.refuses());
+        Ok(all)
+    }
+
+    fn inspect(
+        &mut self,
         transport: &dyn Transport,
         address: &PeerAddress,
     ) -> Result<Vec<ObstacleReport>, Failure> {
@@ -63,6 +95,7 @@ impl Explainer {
                 survey = self.survey()?;
             }
         }
+        self.plan.ensure_group_is_taken()?;
         // The destination cannot check a refused target whose records do not form a valid tree.
         if survey.is_odd && survey.obstacles.iter().any(ObstacleReport::refuses) {
             return self.finish(survey);

@@ -54,7 +54,9 @@ pub(crate) trait Machine: Send + Sync + fmt::Debug {
     /// Returns the PIDs of the trees that must move together with `target`, itself among them; none if it is alone. The first
     /// brings what they share.
     fn group(&self, target: &Target) -> Result<Vec<u32>, Failure>;
-    /// Returns how many trees the group has that `survey` belongs to.
+    /// Returns a plan for each service and container that moves under `plan`; none if its target is alone, or is neither.
+    fn members(&self, plan: &Plan) -> Result<Vec<Plan>, Failure>;
+    /// Returns how many trees the pod has that `survey` belongs to.
     fn group_size(&self, survey: &Survey) -> usize;
     /// Returns the source's obstacles to the frozen processes in `records`.
     fn admit(&self, records: &[u8]) -> Result<Vec<ObstacleReport>, Failure>;

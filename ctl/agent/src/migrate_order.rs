@@ -92,6 +92,11 @@ impl MigrateOrder {
         let Some((relay, host)) = whereabouts::of_deputy(agent, pid).map_err(&failed)? else {
             return self.run_here(agent, client);
         };
+        if !self.extension.companions.is_empty() {
+            let text =
+                format!("process {pid} stands for a job that has left, and cannot move in a group");
+            return Err(Failure::new(FailureCode::NotMovable, text));
+        }
         let mut reply = if let Some(job) = whereabouts::local_job(agent, relay).map_err(&failed)? {
             self.request.target = Target::Process(job);
             self.run_here(agent, client)?

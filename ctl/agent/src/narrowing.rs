@@ -15,7 +15,11 @@ impl Survey {
         let is_limited =
             plan.bandwidth.is_some() && !(plan.options.home.is_drain() && plan.replicates);
         let has_flags = is_limited || !plan.left_dirs.is_empty();
-        if !has_flags || self.has_workload() || self.obstacles.iter().any(ObstacleReport::refuses) {
+        if !has_flags
+            || plan.grouped().is_some()
+            || self.has_workload()
+            || self.obstacles.iter().any(ObstacleReport::refuses)
+        {
             return Ok(());
         }
         let (code, need) = if plan.replicates || plan.user.is_some() {

@@ -10,7 +10,7 @@ use std::time::Duration;
 /// The settings of an agent.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The maximum number of concurrent migrations, both roles together.
+    /// The maximum number of concurrent migrations, both roles together. A group counts once.
     pub max_migrations: usize,
     /// The maximum number of open peer connections.
     pub max_connections: usize,
@@ -38,7 +38,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             max_migrations: 8,
-            max_connections: 64,
+            max_connections: 256,
             link: LinkOptions::default(),
             freeze_deadline: Duration::from_secs(20),
             step_limit: Duration::from_secs(600),

@@ -282,7 +282,7 @@ fn receive_migration(
     let mut begin = || {
         let (name, peer) = (connection.identity(), connection.peer());
         let policy = agent.options.config.read()?.peer(&name);
-        let permit = agent.arrivals.permit(&name, policy)?;
+        let permit = agent.arrivals.permit(&name, migration, policy)?;
         let mut info = JobInfo::among(&hello.facts).unwrap_or(JobInfo {
             home: name,
             is_pinned: true,
@@ -292,9 +292,13 @@ fn receive_migration(
         info.is_balanced &= permit.policy.users.is_none();
         agent.cluster.residents.expect(migration, info);
         agent.cluster.met(&peer, hello.port);
-        let active = agent
-            .registry
-            .begin(migration, Role::Destination, 0, peer, cancel.clone())?;
+        let active = agent.registry.begin_counted(
+            (migration, Role::Destination),
+            0,
+            peer,
+            cancel.clone(),
+            permit.policy.users.is_none(),
+        )?;
         // Checked after registering: a drain sets the cordon first, and then waits for the registered migrations.
         agent.options.cordon.ensure_lifted()?;
         welcome(agent, connection.as_mut(), true).map(|()| (active, permit))

@@ -7,10 +7,17 @@ use crate::api::MigrateRequest;
 use crate::policy::Allowance;
 use crate::residents::JobInfo;
 use pmig_checkpoint::reader::Checkpoint;
+use pmig_core::obstacle::source::MEMBER_ADDED;
+use pmig_discovery::Discovery;
+use pmig_host::found::Found;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::CopyMode;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Side;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
 use pmig_state::user::User;
@@ -39,12 +46,55 @@ pub(crate) enum CheckpointData {
     Saved,
 }
 
+/// What a member of a group knows of that.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct MemberPlan {
+    pub(crate) name: String,
+    /// Whether the request names it first.
+    pub(crate) is_named: bool,
+    /// See [`crate::membership::Linked::reason`].
+    pub(crate) reason: Option<String>,
+    /// The targets of all members.
+    pub(crate) targets: Vec<Target>,
+    /// How many members the destination creates before it.
+    pub(crate) predecessors: usize,
+    /// The number of containers in its pod, or 1.
+    pub(crate) pod_size: usize,
+    /// Whether any member replicates data for another.
+    pub(crate) shares_data: bool,
+    /// Found once for all members, so that they agree on who replicates what.
+    pub(crate) discovery: Option<Discovery>,
+}
+
+impl MemberPlan {
+    /// Says whose refusals `obstacles` are, and why it was added.
+    pub(crate) fn label(&self, obstacles: &mut Vec<ObstacleReport>) {
+        for refusal in obstacles
+            .iter_mut()
+            .filter(|obstacle| obstacle.refuses() && obstacle.side != Side::Both)
+        {
+            refusal.message = format!("{}: {}", self.name, refusal.message);
+        }
+        obstacles.splice(..0, self.note());
+    }
+
+    /// Returns the note that it was added, unless it was named.
+    pub(crate) fn note(&self) -> Option<ObstacleReport> {
+        let object = format!("{} ({})", self.name, self.reason.as_ref()?);
+        Some(Found::new(&MEMBER_ADDED, object).report())
+    }
+}
+
 /// The source's plan: a request, which `negotiate` and `admit` narrow to what the destination can do.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) target: Target,
     /// Further targets that move under the same commit.
     pub(crate) companions: Vec<Target>,
+    /// See [`Extension::is_final`].
+    pub(crate) is_final: bool,
+    /// Set once the request has been split into a plan for each service and container.
+    pub(crate) member: Option<MemberPlan>,
     pub(crate) goal: Goal,
     pub(crate) checkpoint_data: CheckpointData,
     /// The destination as it was named; empty until it is chosen.
@@ -87,9 +137,24 @@ impl Plan {
         Self::requested(MigrateRequest::of(target), MigrateOptions::default())
     }
 
+    /// Fails if it belongs to a group that the destination cannot take. Earlier releases know only pods.
+    pub(crate) fn ensure_group_is_taken(&self) -> Result<(), Failure> {
+        match &self.member {
+        Some(member) if !self.has_maintenance && member.pod_size != member.targets.len() => Err(Failure::new(
+            FailureCode::PeerVersion, "a group needs pmig 0.7.0 or later on the destination: upgrade it, or migrate one target with --only")),
+        _ => Ok(()),
+    }
+    }
+
+    /// Returns its part in a group, unless the destination is too old for that.
+    pub(crate) fn grouped(&self) -> Option<&MemberPlan> {
+        self.member.as_ref().filter(|_| self.has_maintenance)
+    }
+
     pub(crate) fn extended(self, extension: &Extension) -> Self {
         Self {
             companions: extension.companions.clone(),
+            is_final: extension.is_final,
             left_dirs: extension.left_dirs.clone(),
             bandwidth: extension.bandwidth,
             ..self
@@ -100,6 +165,8 @@ impl Plan {
         Self {
             target: request.target,
             companions: Vec::new(),
+            is_final: false,
+            member: None,
             goal: Goal::Host,
             checkpoint_data: CheckpointData::Ignored,
             host: request.host,

@@ -2,6 +2,7 @@
 //! Enforces each peer's [`PeerPolicy`] on incoming migrations.
 
 use crate::config::PeerPolicy;
+use crate::siblings;
 use crate::survey::Survey;
 use bytesize::ByteSize;
 use pmig_core::obstacle::destination::OVER_LIMIT;
@@ -10,6 +11,7 @@ use pmig_host::found::Found;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_state::authz::selection::tree_of;
 use pmig_state::authz::unprivileged_user::UnprivilegedUser;
@@ -27,6 +29,7 @@ use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::Mutex;
+use std::sync::Weak;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -41,8 +44,8 @@ pub(crate) struct Arrivals(Mutex<HashMap<String, Recent>>);
 
 #[derive(Debug, Default)]
 struct Recent {
-    /// Each [`Permit`] holds a reference, so the count is the number of active migrations plus one.
-    active: Arc<()>,
+    /// The groups that have a [`Permit`].
+    active: Vec<Weak<MigrationId>>,
     begun: Vec<Instant>,
 }
 
@@ -50,25 +53,39 @@ struct Recent {
 #[derive(Debug)]
 pub(crate) struct Permit {
     pub(crate) policy: PeerPolicy,
-    _counted: Arc<()>,
+    _counted: Arc<MigrationId>,
 }
 
 impl Arrivals {
-    /// Returns a permit, or fails if `peer` may send nothing or has reached a limit.
-    pub(crate) fn permit(&self, peer: &str, policy: PeerPolicy) -> Result<Permit, Failure> {
+    /// Returns a permit, or fails if `peer` may send nothing or has reached a limit. A group counts once, unless the peer is
+    /// restricted to users: it chooses the IDs.
+    pub(crate) fn permit(
+        &self,
+        peer: &str,
+        migration: MigrationId,
+        policy: PeerPolicy,
+    ) -> Result<Permit, Failure> {
         ensure_permitted(&policy)?;
         let mut all = lock(&self.0);
         all.retain(|_, one| {
             one.begun.retain(|begin| begin.elapsed() < MINUTE);
-            !one.begun.is_empty() || Arc::strong_count(&one.active) > 1
+            one.active.retain(|group| group.strong_count() != 0);
+            !one.begun.is_empty() || !one.active.is_empty()
         });
         let own = all.entry(peer.to_owned()).or_default();
+        let joined = own
+            .active
+            .iter()
+            .filter_map(Weak::upgrade)
+            .find(|first| siblings::are_together(**first, migration));
+        if let Some(group) = joined.filter(|_| policy.users.is_none()) {
+            return Ok(Permit {
+                policy,
+                _counted: group,
+            });
+        }
         for (count, most, when) in [
-            (
-                Arc::strong_count(&own.active) - 1,
-                policy.max_at_once,
-                "at a time",
-            ),
+            (own.active.len(), policy.max_at_once, "at a time"),
             (own.begun.len(), policy.max_per_minute, "in a minute"),
         ] {
             if let Some(most) = most.filter(|most| count >= *most) {
@@ -78,9 +95,11 @@ impl Arrivals {
             }
         }
         own.begun.push(Instant::now());
+        let group = Arc::new(migration);
+        own.active.push(Arc::downgrade(&group));
         Ok(Permit {
             policy,
-            _counted: own.active.clone(),
+            _counted: group,
         })
     }
 }
@@ -254,6 +273,26 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_group_counts_once_unless_its_peer_is_restricted() {
+        let [first, second] = [1, 2].map(|byte| MigrationId::from_bytes([byte; 16]));
+        for users in [None, Some(vec!["alice".to_owned()])] {
+            let policy = PeerPolicy {
+                max_at_once: Some(1),
+                max_per_minute: Some(1),
+                users,
+                ..PeerPolicy::default()
+            };
+            let arrivals = Arrivals::default();
+            let permits = [first, siblings::join(second, first), second]
+                .map(|id| arrivals.permit("a", id, policy.clone()));
+            assert_eq!(
+                permits.map(|permit| permit.is_ok()),
+                [true, policy.users.is_none(), false]
+            );
+        }
+    }
+
+    #[test]
     fn each_peer_has_its_own_counts() {
         let arrivals = Arrivals::default();
         let permit = |peer| {
@@ -262,7 +301,7 @@ mod tests {
                 max_per_minute: Some(2),
                 ..PeerPolicy::default()
             };
-            arrivals.permit(peer, policy)
+            arrivals.permit(peer, MigrationId::random().expect("an ID"), policy)
         };
         let first = permit("a").expect("the first");
         assert!(permit("a")

@@ -2,6 +2,7 @@
 //! The registry of this agent's active migrations.
 
 use std::collections::HashMap;
+use std::collections::HashSet;
 use std::sync::mpsc::sync_channel;
 use std::sync::mpsc::Receiver;
 use std::sync::mpsc::SyncSender;
@@ -12,6 +13,7 @@ use std::sync::PoisonError;
 use std::time::Duration;
 use std::time::Instant;
 
+use crate::siblings;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::Connection;
 use pmig_proto::ActiveMigration;
@@ -126,6 +128,18 @@ impl Registry {
         peer: String,
         cancel: Cancel,
     ) -> Result<ActiveGuard<'_>, Failure> {
+        self.begin_counted((migration, role), pid, peer, cancel, true)
+    }
+
+    /// Like [`Self::begin`]. The limit applies to each migration, unless the caller is trusted with `groups`.
+    pub(crate) fn begin_counted(
+        &self,
+        (migration, role): Key,
+        pid: u32,
+        peer: String,
+        cancel: Cancel,
+        groups: bool,
+    ) -> Result<ActiveGuard<'_>, Failure> {
         let mut inner = self.inner();
         if inner.stopping {
             return Err(Failure::new(
@@ -133,7 +147,9 @@ impl Registry {
                 "the agent is shutting down",
             ));
         }
-        if inner.active.len() >= self.limit {
+        let unit = |&(id, role): &Key| (if groups { siblings::group_of(id) } else { id }, role);
+        let counted: HashSet<Key> = inner.active.keys().map(unit).collect();
+        if counted.len() >= self.limit && !counted.contains(&unit(&(migration, role))) {
             let message = format!("the agent already runs {} migrations", inner.active.len());
             return Err(Failure::new(FailureCode::Busy, message));
         }

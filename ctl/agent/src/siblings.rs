@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Tells which migrations are decided together: those of the containers of a pod.
+//! Tells which migrations are decided together: those of the members of a group.
 //!
 //! Their IDs have the same second half. So both hosts and their journals know the group, without a message or a record.
 
 use pmig_proto::MigrationId;
 
+/// Each member has a connection and several threads on both hosts.
+pub(crate) const MAX_MEMBERS: usize = 100;
 const HALF: usize = 8;
 
 /// Returns `id` as a member of the group of `sibling`.

@@ -88,6 +88,9 @@ fn check_migration(user: User, plan: &Plan) -> Result<User, Failure> {
     {
         return Err(denied("only root may copy files, move addresses, use a page store or ssh, or have the agent look up a container"));
     }
+    if !plan.companions.is_empty() {
+        return Err(denied("only root may migrate several targets at once"));
+    }
     ensure_own(&user, &plan.target).map(|()| user)
 }
 

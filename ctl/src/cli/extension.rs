@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The flags that fill an [`Extension`]. The argument structs are released, and cannot get new fields.
 
+use crate::cli::companions;
 use crate::cli::directories::parse_directory;
 use crate::cli::Cli;
 use bytesize::ByteSize;
+use clap::error::ErrorKind;
 use clap::Arg;
 use clap::ArgAction;
 use clap::ArgMatches;
@@ -74,16 +76,21 @@ fn values<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, flag: &str) ->
 pub(crate) fn command() -> Command {
     Cli::command().mut_subcommands(|verb| {
         let flags = flags(verb.get_name());
-        verb.args(flags)
+        companions::allow(verb).args(flags)
     })
 }
 
 /// Parses this process's command line.
 pub(crate) fn parse() -> Result<(Cli, Extension), clap::Error> {
     let matches = command().try_get_matches()?;
-    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command()))?;
-    let extension = matches.subcommand().map(|(_, matches)| extension(matches));
-    Ok((cli.checked()?, extension.unwrap_or_default()))
+    let mut cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command()))?;
+    let mut options = Extension::default();
+    if let Some((_, matches)) = matches.subcommand() {
+        options = extension(matches);
+        options.companions = companions::take(&mut cli.command, matches)
+            .map_err(|text| command().error(ErrorKind::InvalidValue, text))?;
+    }
+    Ok((cli.checked()?, options))
 }
 
 fn parse_rate(text: &str) -> Result<NonZeroU64, &'static str> {

@@ -3,6 +3,7 @@
 
 mod checkpoint;
 mod cluster;
+mod companions;
 pub(crate) mod directories;
 mod duration;
 pub(crate) mod examples;

@@ -38,9 +38,16 @@ const TOLERANCE: f32 = 0.1;
 pub(super) fn describe(
     agent: &Agent,
     target: &Target,
+    companions: &[Target],
     labels: &[String],
 ) -> Result<(Demand, JobInfo), Failure> {
-    let pids = targets::roots(target).and_then(|roots| process_tree::below(&roots));
+    let trees = [target]
+        .into_iter()
+        .chain(companions)
+        .map(|target| process_tree::below(&targets::roots(target)?));
+    let pids = trees
+        .collect::<Result<Vec<_>, _>>()
+        .map(|trees| trees.concat());
     let pids = pids.map_err(system_error("the processes"))?;
     let first = *pids.first().ok_or_else(|| {
         Failure::new(
@@ -79,7 +86,7 @@ pub(super) fn ranking(
     target: &Target,
     labels: &[String],
 ) -> Result<Vec<Quote>, Failure> {
-    let (demand, _) = describe(agent, target, labels)?;
+    let (demand, _) = describe(agent, target, &[], labels)?;
     let others = agent
         .cluster
         .candidates()?

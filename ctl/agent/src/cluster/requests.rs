@@ -66,7 +66,8 @@ pub(crate) fn place(
     let admitted = uid
         .map(|uid| users::for_placement(uid, &plan))
         .transpose()?;
-    let (mut demand, mut info) = place::describe(agent, &plan.target, &placement.labels)?;
+    let (mut demand, mut info) =
+        place::describe(agent, &plan.target, &plan.companions, &placement.labels)?;
     let (mut is_selected, mut launch) = (false, None);
     if placement.is_new {
         let facts = ProcessFacts::read(plan.target.pid())

@@ -3,6 +3,7 @@
 //! simulate a killed agent at any point.
 
 pub(crate) mod destination;
+mod group;
 pub(crate) mod source;
 
 use crate::clock::realtime_ns;
@@ -56,6 +57,7 @@ pub struct FakeMachine {
     host: FakeHost,
     life: Arc<Mutex<Life>>,
     checkpoints: Option<Arc<FakeCheckpoints>>,
+    state: Option<std::path::PathBuf>,
 }
 
 /// What a fake machine needs to take checkpoints.
@@ -82,6 +84,7 @@ struct Life {
     refuses_built: u32,
     /// The processes that move together.
     pod: Vec<u32>,
+    group: Vec<u32>,
     /// A step that always fails.
     broken: Option<&'static str>,
 }
@@ -101,6 +104,7 @@ impl FakeMachine {
             host,
             life: Arc::default(),
             checkpoints: None,
+            state: None,
         }
     }
 
@@ -157,6 +161,21 @@ impl FakeMachine {
     #[doc(hidden)]
     pub fn form_pod(&self, pids: &[u32]) {
         self.life().pod = pids.to_vec();
+    }
+
+    /// Gives it a state directory, which workloads need.
+    #[doc(hidden)]
+    pub fn with_state(self, state: &Path) -> Self {
+        Self {
+            state: Some(state.into()),
+            ..self
+        }
+    }
+
+    /// Makes its processes `pids` workloads that belong together.
+    #[doc(hidden)]
+    pub fn form_group(&self, pids: &[u32]) {
+        self.life().group = pids.to_vec();
     }
 
     /// Makes every call of `step` fail.
@@ -256,6 +275,10 @@ impl Machine for FakeMachine {
         Ok(self.life().pod.clone())
     }
 
+    fn members(&self, plan: &Plan) -> Result<Vec<Plan>, Failure> {
+        Ok(group::plans(plan, &self.life().group))
+    }
+
     fn group_size(&self, _survey: &Survey) -> usize {
         self.life().pod.len().max(1)
     }
@@ -270,6 +293,7 @@ impl Machine for FakeMachine {
         if plan.options.is_checkpoint {
             records.clone_from(&self.checkpoints()?.records);
         }
+        records.extend(group::records(plan));
         Ok(Survey {
             pid,
             obstacles: self.obstacles(Side::Source),
@@ -314,7 +338,9 @@ impl Machine for FakeMachine {
     }
 
     fn state_directory(&self) -> Option<&Path> {
-        Some(&self.checkpoints.as_ref()?.directory)
+        self.state
+            .as_deref()
+            .or_else(|| Some(&self.checkpoints.as_ref()?.directory))
     }
 
     fn destination(

@@ -104,6 +104,10 @@ impl Machine for HostMachine {
         }
     }
 
+    fn members(&self, plan: &Plan) -> Result<Vec<Plan>, Failure> {
+        self.plan_members(plan)
+    }
+
     fn group_size(&self, survey: &Survey) -> usize {
         survey.pod_size()
     }

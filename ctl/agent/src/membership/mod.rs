@@ -14,6 +14,7 @@ use crate::membership::endpoints::Endpoints;
 use pmig_discovery::Overrides;
 use pmig_host::addresses;
 use pmig_host::process::cgroup_of;
+use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
 use pmig_proto::Target;
 use pmig_runtime::compose;
@@ -82,6 +83,16 @@ impl Search {
         if self.has(cgroup) {
             return Ok(true);
         }
+        // Most jobs that run within a service end the search here, before systemd or an engine is asked.
+        if let Target::Process(pid) = target {
+            let parent = process_tree::parent(*pid)
+                .map(ProcessFacts::read)
+                .transpose()?
+                .flatten();
+            if parent.is_some_and(|parent| parent.cgroup == cgroup && !parent.is_keeper()) {
+                return Ok(false);
+            }
+        }
         let (pids, mut found) = (process_tree::below(&roots)?, Supervised::default());
         for runtime in RUNTIMES {
             runtime
@@ -89,15 +100,19 @@ impl Search {
                 .map_err(io::Error::other)?;
         }
         let (name, target, pod) = match (&found.container, &found.services[..]) {
-            (Some(Container { image, .. }), _) if image.engine.user().is_none() => (
-                image.engine.workload_name(&image.name),
-                Target::Process(pids[0]),
-                if image.siblings.is_empty() {
-                    Vec::new()
-                } else {
-                    pod::inits(pids[0])?
-                },
-            ),
+            (Some(Container { image, .. }), _)
+                if image.engine.user().is_none() && !cgroup.ends_with(".service") =>
+            {
+                (
+                    image.engine.workload_name(&image.name),
+                    Target::Process(pids[0]),
+                    if image.siblings.is_empty() {
+                        Vec::new()
+                    } else {
+                        pod::inits(pids[0])?
+                    },
+                )
+            }
             (None, [service]) if !service.is_parted => (
                 service.name.clone(),
                 Target::Unit(service.name.clone()),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Migrations that succeed or fail together: those of the containers of a pod. Any other is a group of one.
+//! Migrations that succeed or fail together: those of a pod, or of workloads that belong together. Any other is a group of one.
 //!
 //! Each is an ordinary migration on its own thread, and the destination knows the others only as [`siblings`]. They keep in step
 //! by [`Group::agree`], and the source records all their decisions with one atomic write of its journal.
@@ -16,6 +16,7 @@ use pmig_proto::Owner;
 use pmig_sys::sync::lock;
 use std::panic;
 use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
 use std::sync::Condvar;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
@@ -42,8 +43,12 @@ struct State {
     votes: Vec<bool>,
     /// The outcome of each earlier one. The first is whether all are admitted.
     outcomes: Vec<bool>,
-    /// The first failure of a member.
-    failure: Option<Failure>,
+    /// The index of the member that has failed first.
+    failure: Option<usize>,
+    /// How many members the destination has created.
+    prepared: usize,
+    /// The records of the frozen members.
+    captures: Vec<Arc<[u8]>>,
     decisions: Vec<(MigrationId, Entry)>,
     recorded: Option<Result<(), Unrecorded>>,
 }
@@ -53,6 +58,7 @@ pub(crate) struct Group {
     tokens: Vec<Cancel>,
     state: Mutex<State>,
     changed: Condvar,
+    surveying: Mutex<()>,
 }
 
 impl Group {
@@ -62,6 +68,7 @@ impl Group {
             tokens,
             state: Mutex::default(),
             changed: Condvar::new(),
+            surveying: Mutex::default(),
         }
     }
 
@@ -80,7 +87,7 @@ impl Group {
             result
                 .map_err(panicked)
                 .and_then(|result| result)
-                .inspect_err(|failure| group.fail(failure))
+                .inspect_err(|_| group.fail(index))
         };
         let results: Vec<_> = thread::scope(|scope| {
             let start = |(index, token)| {
@@ -88,7 +95,7 @@ impl Group {
                     thread::Builder::new().spawn_scoped(scope, move || member(index, token));
                 started
                     .map_err(pmig_proto::system_error("a thread"))
-                    .inspect_err(|failure| group.fail(failure))
+                    .inspect_err(|_| group.fail(index))
             };
             let threads: Vec<_> = group.tokens.iter().enumerate().map(start).collect();
             threads
@@ -96,7 +103,8 @@ impl Group {
                 .map(|one| one?.join().map_err(panicked)?)
                 .collect()
         });
-        let Some(mut first) = lock(&group.state).failure.take() else {
+        let failed = lock(&group.state).failure;
+        let Some(mut first) = failed.and_then(|index| results[index].clone().err()) else {
             return results.into_iter().collect();
         };
         // One may still be in doubt. A destination of an earlier release gives up one that it cannot thaw.
@@ -109,7 +117,7 @@ impl Group {
             .collect();
         if !moved.is_empty() {
             first.message = format!(
-                "{}; other containers of the pod run on the destination: process {}",
+                "{}; other members of the group run on the destination: process {}",
                 first.message,
                 moved.join(", ")
             );
@@ -137,12 +145,51 @@ impl Group {
         self.tokens.len()
     }
 
-    fn fail(&self, failure: &Failure) {
+    /// Runs one survey at a time. Each new thread looks like a fork to the others, which would freeze their processes to be sure.
+    pub(super) fn survey<T>(&self, survey: impl FnOnce() -> T) -> T {
+        let _turn = lock(&self.surveying);
+        survey()
+    }
+
+    /// Waits until `count` members have called [`Self::end_turn`].
+    pub(super) fn wait_for_turn(&self, count: usize, cancel: &Cancel) -> Result<(), Failure> {
         let mut state = lock(&self.state);
-        state.failure.get_or_insert_with(|| failure.clone());
+        while state.prepared < count {
+            cancel.check()?;
+            state = self.sleep(state);
+        }
+        Ok(())
+    }
+
+    pub(super) fn end_turn(&self) {
+        lock(&self.state).prepared += 1;
+        self.changed.notify_all();
+    }
+
+    /// Returns the `records` of all members, once each has passed its own.
+    pub(super) fn exchange(
+        &self,
+        records: &[u8],
+        cancel: &Cancel,
+    ) -> Result<Vec<Arc<[u8]>>, Failure> {
+        lock(&self.state).captures.push(records.into());
+        self.agree(true, cancel)?;
+        Ok(lock(&self.state).captures.clone())
+    }
+
+    /// Stops the other members, since that at `index` is about to return a failure.
+    pub(super) fn fail(&self, index: usize) {
+        let mut state = lock(&self.state);
+        let first = *state.failure.get_or_insert(index);
         // Until then the others go on, so that all refusals are found at once.
         if !state.outcomes.is_empty() {
-            for token in &self.tokens {
+            // The first may still be waiting for the cause of its failure.
+            for (_, token) in self
+                .tokens
+                .iter()
+                .enumerate()
+                .filter(|(other, _)| *other != first)
+            {
                 token.trip(abandoned());
             }
         }
@@ -216,7 +263,7 @@ impl Group {
 fn abandoned() -> Failure {
     Failure::new(
         FailureCode::Cancelled,
-        "another container of the pod has not moved",
+        "another member of the group has not moved",
     )
 }
 

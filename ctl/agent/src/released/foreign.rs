@@ -65,6 +65,16 @@ impl Machine for Foreign<Arc<dyn traits::Machine>> {
         self.0.group(target)
     }
 
+    fn members(&self, plan: &Plan) -> Result<Vec<Plan>, Failure> {
+        match plan.companions.is_empty() {
+            true => Ok(Vec::new()),
+            false => Err(Failure::new(
+                pmig_proto::FailureCode::NotMovable,
+                "this agent migrates one target at a time",
+            )),
+        }
+    }
+
     fn group_size(&self, survey: &Survey) -> usize {
         survey.pod_size()
     }

@@ -86,7 +86,7 @@ impl Votes {
         if has(State::Aborted) {
             return Some(Verdict::GiveUp(match &self.failure {
                 Some((id, cause)) if group.contains(&(*id, State::Aborted)) => cause.clone(),
-                _ => "another container of the pod cannot run here".to_owned(),
+                _ => "another member of the group cannot run here".to_owned(),
             }));
         }
         let are_prepared = group.iter().all(|(id, _)| self.prepared.contains(id));

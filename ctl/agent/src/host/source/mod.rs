@@ -9,6 +9,7 @@ mod checkpoint_data;
 mod commit;
 mod describe;
 pub mod frozen;
+mod group;
 mod page_sink;
 mod pages;
 pub mod precopy;

@@ -12,8 +12,10 @@ use pmig_net::cancel::Cancel;
 use pmig_net::link::Link;
 use pmig_net::transport::Connection;
 use pmig_proto::system_error;
+use pmig_proto::Body;
 use pmig_proto::Failure;
 use pmig_proto::MigrationId;
+use pmig_proto::Wanted;
 use pmig_replica::Receiver;
 use pmig_switchover::ArrivalGuard;
 use std::os::fd::OwnedFd;
@@ -30,6 +32,8 @@ pub(crate) struct DataArrival {
     // Dropped first.
     thread: Option<ReceiverThread>,
     guard: Option<ArrivalGuard>,
+    is_in_group: bool,
+    is_complete: bool,
 }
 
 impl DataArrival {
@@ -41,6 +45,7 @@ impl DataArrival {
         (link, cancel): (&Link, &Cancel),
         accept: impl FnOnce() -> Result<Box<dyn Connection>, Failure>,
     ) -> Result<(), Failure> {
+        self.is_in_group = !workload.group.is_empty();
         let failed = error_of(&workload.name);
         let guard = workloads(agent)?.stage(migration, workload, &link.peer());
         let directories = self
@@ -61,11 +66,26 @@ impl DataArrival {
         Ok(())
     }
 
-    /// Returns how long a step of the source may take that includes rounds. Its heartbeats still count.
-    pub(crate) fn time_limit(&self, agent: &Agent) -> Duration {
-        self.thread
-            .as_ref()
-            .map_or(agent.options.step_limit, |_| Duration::MAX)
+    /// Waits for the source's next message. A member of a group may ask this host to `place` its data first.
+    pub(crate) fn receive<T: Body>(
+        &mut self,
+        agent: &Agent,
+        link: &Link,
+        place: impl FnOnce(&mut Self) -> Result<(), Failure>,
+    ) -> Result<T, Failure> {
+        // Its rounds, or those of another member, may take hours. Its heartbeats still count.
+        let limit = match self.thread.is_some() || self.is_in_group {
+            true => Duration::MAX,
+            false => agent.options.step_limit,
+        };
+        let frame = link.receive_frame(limit)?;
+        if !self.is_in_group || frame.kind != Wanted::KIND {
+            return Ok(frame.parse()?);
+        }
+        link.receive_records(frame.parse::<Wanted>()?.length, 0, agent.options.step_limit)?;
+        place(self)?;
+        peer::send_wanted(link, &[])?;
+        link.receive(limit)
     }
 
     /// Gives the replicas their paths. Returns the role and the directory of those that a container engine has to place.
@@ -81,6 +101,9 @@ impl DataArrival {
 
     /// Waits for the last round.
     pub(crate) fn complete(&mut self) -> Result<(), Failure> {
+        if std::mem::replace(&mut self.is_complete, true) {
+            return Ok(());
+        }
         self.thread.iter().try_for_each(ReceiverThread::wait)?;
         self.install().map(drop)
     }

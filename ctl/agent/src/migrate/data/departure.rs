@@ -24,6 +24,7 @@ use pmig_proto::Progress;
 use pmig_proto::Purpose;
 use pmig_replica::Round;
 use pmig_switchover::DepartureGuard;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Another round would not shorten the pause noticeably.
@@ -57,7 +58,10 @@ impl DataDeparture {
         let wanted = peer::receive_wanted(agent, link)?;
         for (index, item) in std::mem::take(&mut workload.items).into_iter().enumerate() {
             match wanted.get(index) {
-                Some(1) if item.doubt.is_none() => workload.items.push(item),
+                Some(0) if item.carrier.is_some() => workload.items.push(item),
+                Some(1) if item.doubt.is_none() && item.carrier.is_none() => {
+                    workload.items.push(item)
+                }
                 Some(0) if item.digest.is_some() => departure.shared.push(item),
                 _ => {
                     let text = format!(
@@ -70,9 +74,15 @@ impl DataDeparture {
         }
         let guard = workloads(agent)?.depart(migration, &workload, &plan.host);
         departure.guard = Some(guard.map_err(error_of(&workload.name))?);
+        workload.items.retain(|item| item.carrier.is_none());
         if !workload.items.is_empty() {
+            let sharing = plan.grouped().filter(|member| member.shares_data);
+            let writers = sharing.map_or_else(
+                || vec![plan.target.clone()],
+                |member| member.targets.clone(),
+            );
             let connection = peer::connect_for(agent, address, Purpose::Copies(migration), cancel)?;
-            let rounds = Rounds::start(connection, &workload.items, &plan.target, cancel)?;
+            let rounds = Rounds::start(connection, &workload.items, writers, cancel)?;
             rounds.control.set_limit(plan.bandwidth);
             departure.rounds = Some(rounds);
         }
@@ -92,6 +102,15 @@ impl DataDeparture {
         }
     }
 
+    /// Waits until the destination has put what was sent at its paths. Only a member of a group may ask for that.
+    pub(crate) fn place(&self, agent: &Agent, link: &Link) -> Result<(), Failure> {
+        if self.guard.is_some() {
+            peer::send_wanted(link, &[])?;
+            peer::receive_wanted(agent, link)?;
+        }
+        Ok(())
+    }
+
     /// Leaves as little as possible for the freeze.
     pub(crate) fn before_freeze(&mut self, phases: &Phases<'_>) -> Result<(), Failure> {
         self.verify_shared(|item| !is_verified_frozen(item))?;
@@ -99,9 +118,11 @@ impl DataDeparture {
     }
 
     /// Starts the last round for the frozen processes in `records`.
-    pub(crate) fn begin_last_round(&self, records: &[u8]) {
+    pub(crate) fn begin_last_round(&self, records: impl IntoIterator<Item = impl Into<Arc<[u8]>>>) {
         if let Some(rounds) = &self.rounds {
-            rounds.order(Order::LastRound(records.to_vec()));
+            rounds.order(Order::LastRound(
+                records.into_iter().map(Into::into).collect(),
+            ));
         }
     }
 

@@ -9,6 +9,9 @@
 //! | `transfer` | runs the last round | waits for it before it opens files |
 //! | `rebuild` | | has synced it before `Ready` |
 //! | `commit` | verifies that nothing has changed since, and fences the workload | |
+//!
+//! The members of a group have their data placed with another empty `Wanted`, which is answered in kind, and wait for each other: before
+//! `Prepare`, and if they share data, before `Capture` too.
 
 pub(super) mod arrival;
 pub(super) mod departure;

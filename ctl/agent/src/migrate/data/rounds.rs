@@ -40,8 +40,8 @@ pub(super) enum Order {
     Round,
     /// A round, after which the processes are frozen.
     RoundBeforeFreeze,
-    /// The last round, with the records of the frozen processes.
-    LastRound(Vec<u8>),
+    /// The last round, with the records of each frozen writer.
+    LastRound(Vec<Arc<[u8]>>),
     Verify,
 }
 
@@ -56,11 +56,11 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    /// Starts the thread for the `items` of `target`. If it fails, it trips `cancel`.
+    /// Starts the thread for the `items` of `writers`. If it fails, it trips `cancel`.
     pub(super) fn start(
         connection: Box<dyn Connection>,
         items: &[DataItem],
-        target: &Target,
+        writers: Vec<Target>,
         cancel: &Cancel,
     ) -> Result<Self, Failure> {
         let open = |item: &DataItem| source_of(item).map_err(error_of(item.path.display()));
@@ -75,7 +75,7 @@ impl Rounds {
             control: Arc::default(),
         };
         let guard = cancel.guard(connection.as_ref()).map_err(&lost)?;
-        let (control, cancel, target) = (rounds.control.clone(), cancel.clone(), target.clone());
+        let (control, cancel) = (rounds.control.clone(), cancel.clone());
         let span = tracing::Span::current();
         let work = move || {
             let _held = (span.enter(), guard);
@@ -85,7 +85,7 @@ impl Rounds {
             let served = sender
                 .as_mut()
                 .map_err(|failure| failure.clone())
-                .and_then(|sender| serve(sender, &target, &inbox, &outbox));
+                .and_then(|sender| serve(sender, &writers, &inbox, &outbox));
             if let Err(failure) = served {
                 cancel.trip(reason_or(&cancel, failure));
             }
@@ -144,11 +144,14 @@ fn source_of(item: &DataItem) -> io::Result<Source> {
 /// The answers count the bytes of all rounds.
 fn serve(
     sender: &mut Sender<'_>,
-    target: &Target,
+    writers: &[Target],
     inbox: &mpsc::Receiver<Order>,
     outbox: &mpsc::Sender<Round>,
 ) -> Result<(), Failure> {
-    let open = || open_files::of_running(&members(target)?).map_err(system_error("the open files"));
+    let open = || {
+        let pids = writers.iter().map(members).collect::<Result<Vec<_>, _>>()?;
+        open_files::of_running(&pids.concat()).map_err(system_error("the open files"))
+    };
     let (mut last, mut idle) = (Round::default(), Duration::MAX);
     loop {
         let order = match inbox.recv_timeout(idle) {
@@ -159,9 +162,13 @@ fn serve(
             None | Some(Order::Round | Order::RoundBeforeFreeze) => {
                 sender.round(&open()?).map(Some)
             }
-            Some(Order::LastRound(records)) => sender
-                .last_round(&open_files::of_frozen(&own_tree(records)?))
-                .map(Some),
+            Some(Order::LastRound(captures)) => {
+                let mut open = Vec::new();
+                for records in captures {
+                    open.extend(open_files::of_frozen(&own_tree(records)?));
+                }
+                sender.last_round(&open).map(Some)
+            }
             Some(Order::Verify) => sender.verify().map(|()| None),
         };
         if let Some(mut round) = round.map_err(replication_failure)? {

@@ -5,12 +5,14 @@ use crate::agent::Agent;
 use crate::clock::realtime_ns;
 use crate::config::PeerPolicy;
 use crate::migrate::container_image;
+use crate::migrate::data;
 use crate::migrate::destination::DestinationRun;
 use crate::migrate::destination::STEP_LIMIT;
 use crate::migrate::private_copies;
 use crate::policy;
 use crate::policy::max_records;
 use crate::policy::Allowance;
+use crate::siblings::MAX_MEMBERS;
 use crate::survey::Survey;
 use crate::ties;
 use pmig_core::phase::Phase;
@@ -181,8 +183,13 @@ impl DestinationRun<'_> {
             self.has_private_copies = private_copies::are_needed(&obstacles);
             self.lacks_image = container_image::is_needed(&obstacles);
             link.send(&Obstacles(obstacles.clone()))?;
-            // The source has its engine export a container meanwhile, and waits for the others of a pod.
+            // The source has its engine export a container meanwhile, and waits for the rest of its group.
+            let members = data::workload_of(&survey)?
+                .map_or(0, |workload| workload.group.len().min(MAX_MEMBERS));
             let limit = match container::codec::among(&survey.records) {
+                _ if members != 0 && policy.users.is_none() => {
+                    agent.options.step_limit.saturating_mul(members as u32)
+                }
                 Some(_) => agent.options.step_limit,
                 None => STEP_LIMIT,
             };

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The destination's phases from `prepare` to `transfer`.
 
+use crate::host::common::peer_tree;
 use crate::machine::Captured;
 use crate::machine::Destination;
 use crate::machine::Received;
@@ -37,6 +38,7 @@ use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
 use pmig_state::memory::strategy::MAX_STREAMS;
 use pmig_state::resources::container::codec;
+use pmig_state::vessels::pid_cursor::spare_pids;
 use std::sync::mpsc::Receiver;
 use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
@@ -82,7 +84,11 @@ impl DestinationRun<'_> {
                         .begin(agent, (migration, &workload), (link, cancel), || {
                             wait_for(&active.copies, cancel)
                         })?;
-                    link.receive(self.data.time_limit(agent))?
+                    self.data.receive(agent, link, |data| {
+                        // The helpers of one member would take the PIDs of the next.
+                        peer_tree(&survey.records).iter().for_each(spare_pids);
+                        data.install().map(drop)
+                    })?
                 }
                 None => first.parse()?,
             };
@@ -161,9 +167,12 @@ impl DestinationRun<'_> {
 
     /// Waits for the records of the frozen processes.
     pub(super) fn freeze(&mut self) -> Result<Captured, Failure> {
-        let (link, limit) = (self.link, self.data.time_limit(self.agent));
+        let link = self.link;
         self.phases.run(Phase::Freeze, |_| {
-            let capture: Capture = link.receive(limit)?;
+            let capture: Capture = self.data.receive(self.agent, link, |data| {
+                data.complete()
+                    .map_err(|failure| reason_or(&self.cancel, failure))
+            })?;
             let records =
                 link.receive_records(capture.length, max_records(self.policy), STEP_LIMIT)?;
             Ok(Captured {

@@ -62,7 +62,7 @@ impl SourceRun<'_> {
                     .job
                     .is_new
                     .then(|| thread::Builder::new().spawn_scoped(scope, connect));
-                let survey = survey_target(agent, plan);
+                let survey = self.group.survey(|| survey_target(agent, plan));
                 (survey, early.and_then(|thread| thread.ok()?.join().ok()))
             });
             let mut survey = survey?;
@@ -105,6 +105,7 @@ impl SourceRun<'_> {
                 survey = survey_target(agent, plan)?;
                 own.clone_from(&survey.obstacles);
             }
+            plan.ensure_group_is_taken()?;
             survey.ensure_flags_apply(plan)?;
             if let Some(unknown) = survey.unknown_container(&welcome.facts) {
                 return Err(refusal([own, vec![unknown]].concat()));

@@ -16,7 +16,6 @@ use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
-use pmig_proto::MigrationReport;
 use pmig_proto::Target;
 use std::time::Instant;
 
@@ -33,20 +32,30 @@ pub(crate) fn migrate(
     if address.is_by_ssh() {
         resolution::answer_queries(agent, &address)?;
     }
-    let (members, named) = members(agent, plan)?;
     let mut retries = Retries::of(Step::Migration);
     loop {
+        let (members, named) = members(agent, plan)?;
         let attempt = Group::run(cancel.attempts(members.len())?, |group, index, cancel| {
             let observer: Observer<'_> = if index == named { observer } else { &|_| {} };
-            migrate_once(agent, &members[index], &address, group, cancel, observer)
+            let plan = &members[index];
+            labelled(
+                plan,
+                migrate_once(agent, plan, &address, (group, index), cancel, observer),
+            )
         });
         match attempt {
             Err(failure) if retries.allow(&failure) => retries.back_off(),
-            Err(failure) => return Err(failure),
+            Err(mut failure) => {
+                let notes = members
+                    .iter()
+                    .filter_map(|plan| plan.member.as_ref()?.note());
+                extend_distinct(&mut failure.obstacles, notes);
+                return Err(failure);
+            }
             Ok(mut all) => {
                 let mut migrated = all.remove(named);
                 for other in all {
-                    add_to(&mut migrated.report, other.report);
+                    add_to(&mut migrated, other);
                 }
                 migrated.report.total_us = microseconds(begin.elapsed());
                 return Ok(migrated);
@@ -57,6 +66,13 @@ pub(crate) fn migrate(
 
 /// Returns the plans of all trees that move together, and the index of the one that `plan` names.
 fn members(agent: &Agent, plan: &Plan) -> Result<(Vec<Plan>, usize), Failure> {
+    let plans = agent.machine.members(plan)?;
+    if let Some(named) = plans
+        .iter()
+        .position(|plan| plan.member.as_ref().is_some_and(|member| member.is_named))
+    {
+        return Ok((plans, named));
+    }
     let pids = agent.machine.group(&plan.target)?;
     if pids.is_empty() {
         return Ok((vec![plan.clone()], 0));
@@ -80,11 +96,50 @@ fn members(agent: &Agent, plan: &Plan) -> Result<(Vec<Plan>, usize), Failure> {
     Ok((pids.into_iter().enumerate().map(member).collect(), named))
 }
 
-fn add_to(report: &mut MigrationReport, mut other: MigrationReport) {
+/// Names the member in its outcome.
+fn labelled(plan: &Plan, mut outcome: Result<Migrated, Failure>) -> Result<Migrated, Failure> {
+    let Some(member) = &plan.member else {
+        return outcome;
+    };
+    let name = &member.name;
+    match &mut outcome {
+        Ok(Migrated { report, .. }) => {
+            member.label(&mut report.obstacles);
+            for note in &mut report.notes {
+                *note = format!("{name}: {note}");
+            }
+            let summary = match report.dry_run {
+                true => format!("{name} can be moved"),
+                false => format!("{name} runs there as {}", report.destination_pid),
+            };
+            report.notes.insert(0, summary);
+        }
+        Err(failure) => {
+            member.label(&mut failure.obstacles);
+            failure.message = format!("{name}: {}", failure.message);
+        }
+    }
+    outcome
+}
+
+/// Appends those of `more` that `all` lacks.
+pub(crate) fn extend_distinct<T: PartialEq>(all: &mut Vec<T>, more: impl IntoIterator<Item = T>) {
+    let new: Vec<T> = more
+        .into_iter()
+        .filter(|item| !all.contains(item))
+        .collect();
+    all.extend(new);
+}
+
+fn add_to(all: &mut Migrated, member: Migrated) {
+    all.page_wait_us = all.page_wait_us.max(member.page_wait_us);
+    all.relay_failures.extend(member.relay_failures);
+    let (report, other) = (&mut all.report, member.report);
     report.downtime_us = report.downtime_us.max(other.downtime_us);
     report.bytes = report.bytes.saturating_add(other.bytes);
-    other
-        .obstacles
-        .retain(|note| !report.obstacles.contains(note));
-    report.obstacles.extend(other.obstacles);
+    report.pages = report.pages.saturating_add(other.pages);
+    report.pages_ahead = report.pages_ahead.saturating_add(other.pages_ahead);
+    report.zero_pages = report.zero_pages.saturating_add(other.zero_pages);
+    extend_distinct(&mut report.notes, other.notes);
+    extend_distinct(&mut report.obstacles, other.obstacles);
 }

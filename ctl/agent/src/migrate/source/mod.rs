@@ -53,7 +53,7 @@ fn migrate_once(
     agent: &Agent,
     plan: &Plan,
     address: &PeerAddress,
-    group: &Group,
+    (group, index): (&Group, usize),
     cancel: &Cancel,
     observer: Observer<'_>,
 ) -> Result<Migrated, Failure> {
@@ -100,6 +100,7 @@ fn migrate_once(
         sends_image: false,
         data: DataDeparture::default(),
         group,
+        index,
     }
     .run()
 }
@@ -128,6 +129,8 @@ struct SourceRun<'a> {
     data: DataDeparture,
     /// The migrations that it succeeds or fails with.
     group: &'a Group,
+    /// Its place among them.
+    index: usize,
     /// PID of the first process.
     pid: u32,
     /// The post-copy page server. Kept here because both starting and stopping it take time.
@@ -165,6 +168,8 @@ impl SourceRun<'_> {
                 })
             }
             Err(failure) => {
+                // The others must not stay frozen while this one waits for the destination.
+                self.group.fail(self.index);
                 // Best effort: nothing is committed, and the destination queries the outcome if it hears nothing.
                 if failure.owner == Owner::SourceRunning && !self.agent.is_ended() {
                     let _ = peer.link.send(&Abort(failure.clone()));
@@ -172,7 +177,7 @@ impl SourceRun<'_> {
                         return Err(self.cause_of(failure));
                     }
                     // Wait for its cleanup: what it has restored would conflict with the next attempt.
-                    if failure.side == Some(Side::Destination) {
+                    if failure.side == Some(Side::Destination) || self.plan.member.is_some() {
                         peer.link.wait_for_end(peer::REPLY_LIMIT);
                     }
                 }
@@ -259,7 +264,12 @@ impl SourceRun<'_> {
 
     /// Fails if a container would leave some of its pod behind.
     fn require_whole_group(&self, survey: &Survey) -> Result<(), Failure> {
-        match self.agent.machine.group_size(survey) == self.group.size() {
+        let planned = self
+            .plan
+            .member
+            .as_ref()
+            .map_or(self.group.size(), |member| member.pod_size);
+        match self.agent.machine.group_size(survey) == planned {
             true => Ok(()),
             false => Err(Failure::new(
                 FailureCode::CaptureFailed,

@@ -103,7 +103,9 @@ impl SourceRun<'_> {
                 source.forget_precopy();
             }
             // While the rounds of its data still run.
+            self.group.agree(true, cancel)?;
             source.wait_until_idle()?;
+            self.group.agree(true, cancel)?;
             self.data.before_freeze(phases)?;
             Ok((sent, pages))
         };

@@ -48,6 +48,14 @@ impl SourceRun<'_> {
                 cancel,
             )?;
             self.data.converge(phases)?;
+            if let Some(member) = plan.grouped() {
+                self.group.agree(true, cancel)?;
+                // A member may mount the data of another, and its unit may start that of another unless that is fenced.
+                self.data.place(agent, &peer.link)?;
+                self.group.agree(true, cancel)?;
+                // They may share volumes and networks, and each reloads systemd.
+                self.group.wait_for_turn(member.predecessors, cancel)?;
+            }
             let copies = survey.copies;
             let store = plan.store.clone().filter(|_| needs_store);
             let page_store = store
@@ -80,6 +88,7 @@ impl SourceRun<'_> {
             }
             source.prepare()?;
             let prepared: Prepared = peer.link.receive(agent.options.step_limit)?;
+            self.group.end_turn();
             if self.has_private_copies {
                 copied += private_copies::serve(agent, &peer.link, &survey.records)?;
             }

@@ -74,14 +74,26 @@ impl SourceRun<'_> {
     ) -> Result<PageTotals, Failure> {
         let agent = self.agent;
         self.phases.run(Phase::Transfer, |phases| {
-            self.data.begin_last_round(&captured.records);
+            let shares_data = self.plan.grouped().is_some_and(|member| member.shares_data);
+            if shares_data {
+                // No member opens its files on the destination before all data is complete.
+                self.data
+                    .begin_last_round(self.group.exchange(&captured.records, self.cancel)?);
+                self.data.end_last_round()?;
+                self.data.place(agent, link)?;
+                self.group.agree(true, self.cancel)?;
+            } else {
+                self.data.begin_last_round([&captured.records[..]]);
+            }
             let length = captured.records.len() as u64;
             link.send(&Capture {
                 length,
                 memory_bytes: captured.memory_bytes,
             })?;
             link.send_records(&captured.records)?;
-            self.data.end_last_round()?;
+            if !shares_data {
+                self.data.end_last_round()?;
+            }
             let mut copied = 0;
             if self.has_private_copies {
                 copied = private_copies::serve(agent, link, &captured.records)?;

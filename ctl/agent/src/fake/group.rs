@@ -1,0 +1,54 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Fake processes as the workloads of a group.
+
+use crate::plan::MemberPlan;
+use crate::plan::Plan;
+use pmig_host::workload::Member;
+use pmig_host::workload::Workload;
+use pmig_proto::Target;
+use pmig_state::image::data;
+use pmig_state::image::tree::Tree;
+
+pub(super) fn plans(plan: &Plan, pids: &[u32]) -> Vec<Plan> {
+    let targets = Vec::from_iter(pids.iter().copied().map(Target::Process));
+    let member = |(predecessors, target): (usize, &Target)| Plan {
+        target: target.clone(),
+        member: Some(MemberPlan {
+            name: name_of(target),
+            is_named: *target == plan.target,
+            reason: (*target != plan.target).then(|| "it is connected".to_owned()),
+            targets: targets.clone(),
+            predecessors,
+            pod_size: 1,
+            shares_data: true,
+            discovery: None,
+        }),
+        ..plan.clone()
+    };
+    targets.iter().enumerate().map(member).collect()
+}
+
+fn name_of(target: &Target) -> String {
+    format!("w{}", target.pid())
+}
+
+/// Returns the records of a member's workload.
+pub(super) fn records(plan: &Plan) -> Vec<u8> {
+    let Some(member) = plan.grouped() else {
+        return Vec::new();
+    };
+    let group = member.targets.iter().map(|target| Member {
+        name: name_of(target),
+        ..Member::default()
+    });
+    let mut tree = Tree::default();
+    data::set_workload(
+        &mut tree,
+        Some(Workload {
+            name: member.name.clone(),
+            group: group.collect(),
+            ..Workload::default()
+        }),
+    );
+    tree.to_records()
+}
