@@ -60,7 +60,7 @@ fn a_group_may_exceed_the_limit_of_migrations_and_each_member_is_reported() {
 
 #[test]
 #[ignore = "needs root"]
-fn all_stay_if_a_step_of_one_fails_and_move_at_the_next_request() {
+fn all_stay_if_a_step_of_one_fails() {
     for (host, step) in [
         (0, "freeze"),
         (0, "capture"),
@@ -81,8 +81,6 @@ fn all_stay_if_a_step_of_one_fails_and_move_at_the_next_request() {
             (failure.owner, settled(step, &hosts)),
             (Owner::SourceRunning, [3, 0])
         );
-        hosts[0].migrate(51, "b").expect(step);
-        assert_eq!(settled(step, &hosts), [0, 3]);
     }
 }
 

@@ -104,7 +104,7 @@ impl Search {
                 if image.engine.user().is_none() && !cgroup.ends_with(".service") =>
             {
                 (
-                    image.engine.workload_name(&image.name),
+                    container::data::workload_name(image),
                     Target::Process(pids[0]),
                     if image.siblings.is_empty() {
                         Vec::new()
@@ -269,11 +269,11 @@ fn data_links(
     overrides.skips_digests = true;
     let pids = process_tree::below(&targets::roots(target)?)?;
     let discovery = match container
-        .map(|container| container::data::candidates(container, *pid))
+        .map(|container| container::data::candidates(container, *pid, true))
         .transpose()?
     {
         None => pmig_discovery::of_service(name, &pids, &overrides)?,
-        Some(Some((_, items))) if !items.is_empty() => {
+        Some(Some((items, _))) if !items.is_empty() => {
             pmig_discovery::of_container(name, &pids, items, &overrides)?
         }
         Some(_) => return Ok(Vec::new()),
