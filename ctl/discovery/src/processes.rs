@@ -5,6 +5,7 @@ use crate::layout::classify;
 use crate::layout::Class;
 use crate::mounts::Mounts;
 use pmig_host::process;
+use pmig_host::process_tree;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::cgroup;
@@ -134,7 +135,9 @@ fn is_in(cgroups: &[String], pid: u32) -> io::Result<bool> {
         return Ok(false);
     }
     let own = process::cgroup_of(pid)?;
-    Ok(cgroups.iter().any(|cgroup| process::is_below(&own, cgroup)))
+    Ok(cgroups
+        .iter()
+        .any(|cgroup| process_tree::is_below(&own, cgroup)))
 }
 
 impl Processes {
