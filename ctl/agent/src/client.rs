@@ -44,6 +44,7 @@ use crate::api::extension::Extension;
 use crate::api::Event;
 use crate::api::MigrateRequest;
 use crate::api::Recalled;
+use crate::api::RecalledWorkload;
 use crate::api::RelayFailure;
 use crate::api::Reply;
 use crate::api::Request;
@@ -59,6 +60,20 @@ pub fn connect_with(path: &Path, extension: &Extension) -> Result<Client, Failur
     let mut client = Client::connect(path)?;
     extension.send(&mut client.stream)?;
     Ok(client)
+}
+
+/// Like [`Client::recall`], and also returns the services and containers.
+pub fn recall_all(path: &Path) -> Result<(Vec<Recalled>, Vec<RecalledWorkload>), Failure> {
+    let mut client = Client::connect(path)?;
+    let jobs = match client.follow(&Request::Recall, &[], drop)? {
+        Reply::Recalled(jobs) => jobs,
+        other => return Err(unexpected(other)),
+    };
+    match Frame::read(&mut client.stream) {
+        // An agent up to 0.6.0 recalls only jobs.
+        Err(FrameError::Closed) => Ok((jobs, Vec::new())),
+        frame => Ok((jobs, frame?.parse::<Answer<_>>()?.0?)),
+    }
 }
 
 impl Client {

@@ -6,7 +6,7 @@ use pmig_runtime::systemd::manager::Properties;
 
 /// The unit properties queried for each service.
 pub(crate) const PROPERTIES: &str =
-    "DefaultDependencies,BusName,TriggeredBy,Before,KillMode,TTYPath,BindsTo";
+    "DefaultDependencies,BusName,TriggeredBy,Before,KillMode,TTYPath,BindsTo,Type,Conditions,ExecStart";
 
 /// The units through which a service declares that it provides a host facility (systemd.special(7)).
 const FACILITIES: [&str; 10] = [
@@ -20,6 +20,14 @@ const FACILITIES: [&str; 10] = [
     "remote-fs-pre.target",
     "time-set.target",
     "time-sync.target",
+];
+
+/// Where container engines have the helpers that run as ordinary services.
+const ENGINE_DIRECTORIES: [&str; 4] = [
+    "/libexec/lxc/",
+    "/libexec/incus/",
+    "/lib/podman/",
+    "/libexec/podman/",
 ];
 
 /// Returns why a service belongs to the host, if it does.
@@ -47,6 +55,20 @@ pub(crate) fn role(unit: &Properties) -> Option<&'static str> {
             !word(unit, "TTYPath").is_empty()
                 || list("BindsTo").any(|one| one.ends_with(".device")),
             "it serves a console or a device",
+        ),
+        (
+            word(unit, "Conditions").contains("ConditionVirtualization"),
+            "it serves the hardware or the hypervisor",
+        ),
+        (
+            word(unit, "Type") == "oneshot",
+            "it is a task that sets up or maintains the host",
+        ),
+        (
+            ENGINE_DIRECTORIES
+                .iter()
+                .any(|directory| word(unit, "ExecStart").contains(directory)),
+            "it is part of a container engine",
         ),
     ];
     let mut roles = roles.into_iter();

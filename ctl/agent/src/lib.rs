@@ -44,6 +44,7 @@ pub mod agent;
 
 mod loading;
 pub mod peer;
+mod ticketing;
 mod users;
 
 mod workload_call;
@@ -56,10 +57,10 @@ pub mod host;
 pub mod migrate;
 
 pub mod explain;
-mod recall;
 mod watch;
 
 pub mod checkpoint;
+mod recall;
 
 pub mod cluster;
 

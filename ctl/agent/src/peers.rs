@@ -197,6 +197,10 @@ pub(crate) fn answer(
             welcome(agent, connection.as_mut(), false)?;
             ties::calls::answer(agent, connection, migration, epoch)
         }
+        crate::workload_call::RECALL => {
+            welcome(agent, connection.as_mut(), false)?;
+            recall::owner::answer(agent, connection)
+        }
         Purpose::Direct(migration, epoch) => {
             welcome(agent, connection.as_mut(), false)?;
             ties::direct::answer(agent, connection.as_ref(), migration, epoch)
@@ -209,7 +213,7 @@ pub(crate) fn answer(
             welcome(agent, connection.as_mut(), false)?;
             write_body(
                 connection.as_mut(),
-                &crate::api::cluster::Answer(recall::answer(agent, export)),
+                &crate::api::cluster::Answer(recall::visitors::answer(agent, export)),
             )
             .map_err(Into::into)
         }

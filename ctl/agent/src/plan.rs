@@ -125,6 +125,10 @@ pub(crate) struct Plan {
     /// The requesting user, unless root.
     pub(crate) user: Option<User>,
     pub(crate) job: JobInfo,
+    /// Whether this host may recall the processes, as it may after any temporary drain.
+    pub(crate) is_recallable: bool,
+    /// This node, if it may recall the workloads.
+    pub(crate) returns_to: Option<String>,
     /// The destination's agent, once it has admitted the processes.
     pub(crate) destination: Option<PeerAddress>,
     /// Whether pre-copy is directed by orders.
@@ -157,6 +161,7 @@ impl Plan {
             is_final: extension.is_final,
             left_dirs: extension.left_dirs.clone(),
             bandwidth: extension.bandwidth,
+            is_recallable: extension.recallable,
             ..self
         }
     }
@@ -186,6 +191,8 @@ impl Plan {
             max_downtime: request.max_downtime_ms.map(Duration::from_millis),
             user: request.user,
             job: JobInfo::default(),
+            is_recallable: false,
+            returns_to: None,
             destination: None,
             is_ordered: false,
         }

@@ -188,7 +188,7 @@ removed.and_then(list).map(Reply::Schedules)
         (Request::Ties, None) => Ok(Reply::Ties(ties::requests::list(agent))),
         (Request::RelayFailures, None) => Ok(Reply::RelayFailures(ties::requests::failures(agent))),
         (Request::Sever(pid), None) => ties::requests::sever(agent, pid).map(|()| Reply::Severed),
-        (Request::Recall, None) => Ok(Reply::Recalled(recall::all(agent))),
+        (Request::Recall, None) => return recall::home::serve(agent, &mut stream),
         (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),
         (Request::Relay(peer), None) => {
             return peers::answer(

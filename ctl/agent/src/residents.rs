@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The process trees that have migrated to this host, in `residents.json` of the state directory.
 
+use crate::drain::tickets::Ticket;
 use crate::process::Process;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
@@ -52,6 +53,8 @@ pub(crate) struct JobInfo {
     pub(crate) labels: Vec<String>,
     /// As last measured. At home it cannot be, and the job would be sent away again.
     pub(crate) relay_cost: f32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ticket: Option<Ticket>,
 }
 
 impl JobInfo {
@@ -66,8 +69,10 @@ impl JobInfo {
 
     pub(crate) fn among(facts: &[u8]) -> Option<Self> {
         let own = Self::deserialize(serde_json::from_slice::<Value>(facts).ok()?.get(KEY)?).ok()?;
-        (own.home.len() + own.labels.join(" ").len() <= 512 && (0.0..1e3).contains(&own.relay_cost))
-            .then_some(own)
+        let node = own.ticket.as_ref().map_or(0, |ticket| ticket.node.len());
+        (own.home.len() + node + own.labels.join(" ").len() <= 512
+            && (0.0..1e3).contains(&own.relay_cost))
+        .then_some(own)
     }
 }
 
@@ -160,8 +165,27 @@ impl Residents {
                 home: host,
                 ..JobInfo::default()
             },
-            |one| one.info.clone(),
+            |one| JobInfo {
+                // A descendant that leaves by itself is another job.
+                ticket: one.info.ticket.clone().filter(|_| one.process.pid == pid),
+                ..one.info.clone()
+            },
         )
+    }
+
+    /// Returns the PID of the job that has this ticket.
+    pub(crate) fn with_ticket(&self, id: MigrationId) -> Option<u32> {
+        let has_it = |resident: &Resident| {
+            resident
+                .info
+                .ticket
+                .as_ref()
+                .is_some_and(|ticket| ticket.id == id)
+        };
+        self.all()
+            .into_iter()
+            .find(has_it)
+            .map(|resident| resident.process.pid)
     }
 
     pub(crate) fn set_relay_cost(&self, pid: u32, cost: f32) {

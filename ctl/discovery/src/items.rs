@@ -113,6 +113,7 @@ impl Facts<'_> {
         }
         remote_mounts.retain(|point| !excluded.iter().any(|left| point.starts_with(left)));
         discovery.workload.remote_mounts = Vec::from_iter(remote_mounts);
+        discovery.workload.added.clone_from(&overrides.added);
         discovery.workload.left = excluded;
         Ok(discovery)
     }

@@ -30,6 +30,9 @@ pub struct Workload {
     /// The network and FUSE file systems that it has data on. The destination must have them too.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_mounts: Vec<PathBuf>,
+    /// The paths that the administrator has added to its data.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub added: Vec<PathBuf>,
     /// The paths for which the administrator has chosen the destination's own files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<PathBuf>,

@@ -34,6 +34,11 @@ fn flags(verb: &str) -> Vec<Arg> {
     )
     .value_name("RATE")
     .value_parser(parse_rate);
+    let recallable = flag(
+        "recallable",
+        "Let `undrain --recall` bring back what this drain moves, as --temporary does",
+    )
+    .action(ArgAction::SetTrue);
     let with_data = flag(
         "with-data",
         "Also save the data directories of a service, as `explain` lists them",
@@ -46,7 +51,7 @@ fn flags(verb: &str) -> Vec<Arg> {
     .action(ArgAction::SetTrue);
     match verb {
         "migrate" | "explain" => vec![only, leave_dir, bandwidth],
-        "drain" => vec![bandwidth],
+        "drain" => vec![bandwidth, recallable],
         "checkpoint" => vec![with_data],
         _ => Vec::new(),
     }
@@ -58,6 +63,7 @@ fn extension(matches: &ArgMatches) -> Extension {
         is_final: values(matches, "only").contains(&true),
         left_dirs: values(matches, "leave-dir"),
         bandwidth: values(matches, "bandwidth").pop(),
+        recallable: values(matches, "recallable").contains(&true),
         with_data: values(matches, "with-data").contains(&true),
     }
 }

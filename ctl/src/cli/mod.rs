@@ -311,7 +311,7 @@ pub enum Command {
     /// Accept incoming migrations again after a drain
     #[command(name = "undrain")]
     UndrainWith {
-        /// Also bring home the jobs that `drain --temporary` has sent away
+        /// Also bring home the jobs, services and containers that `drain --temporary` has sent away
         #[arg(long)]
         recall: bool,
     },
@@ -594,7 +594,7 @@ pub struct DrainArgs {
     /// Also migrate processes with pipes or connections that stay on this host. They break when it shuts down
     #[arg(long)]
     pub sever: bool,
-    /// This host will come back: jobs keep its files, and wait for them through the reboot. See `undrain --recall`
+    /// This host will come back: it stays drained until `undrain --recall`, and jobs wait for its files through the reboot
     #[arg(long, conflicts_with_all = ["sever", "checkpoint"])]
     pub temporary: bool,
     /// Save what no destination takes to this directory, and end it. `restore --all DIR` resumes it

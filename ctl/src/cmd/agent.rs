@@ -11,6 +11,7 @@ use nix::sys::resource::setrlimit;
 use nix::sys::resource::Resource;
 use pmig_agent::agent::Agent;
 use pmig_agent::drain::cordon::Cordon;
+use pmig_agent::drain::cordon::Maintenance;
 use pmig_agent::faults::Faults;
 use pmig_agent::history::History;
 use pmig_agent::journal::Journal;
@@ -85,6 +86,9 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
         cordon: Cordon::of(&context.socket),
         ..Options::default()
     };
+    Maintenance::of(&arguments.state_dir)
+        .restore(&options.cordon)
+        .context("cannot mark this host as drained")?;
     let faults = Faults::new(arguments.fault.clone());
     let agent = Agent::new(machine, transport, journal, options, faults);
     restorer::undo::clean_up();

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl doctor`
 
-use crate::cli;
 use crate::cli::output;
 use crate::cli::DoctorArgs;
+use crate::cmd::context;
 use crate::cmd::context::Context;
 use crate::cmd::self_test;
 use crate::cmd::table;
+use pmig_agent::drain::cordon::Maintenance;
+use pmig_agent::drain::tickets::Tickets;
 use pmig_agent::released;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::ExitStatus;
@@ -17,15 +19,15 @@ use pmig_state::doctor::checks;
 use pmig_state::doctor::checks::Check;
 use pmig_state::doctor::checks::CheckStatus;
 use pmig_state::doctor::checks::DoctorPaths;
+use pmig_switchover::Workloads;
 use pmig_sys::kernel::netlink::NetlinkKernel;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::kernel::KernelError;
 use pmig_sys::kernel::ModuleInfo;
 use serde::Serialize;
-use std::env;
 use std::io;
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::Path;
 
 /// The results of all checks.
 #[derive(Debug, Serialize)]
@@ -59,14 +61,24 @@ pub(super) fn run(
     tests_itself: bool,
 ) -> anyhow::Result<ExitStatus> {
     let module = module();
-    let state_directory = env::var_os("PMIG_STATE_DIR")
-        .map_or_else(|| PathBuf::from(cli::DEFAULT_STATE_DIR), PathBuf::from);
+    let state_directory = context::state_directory();
     let places = DoctorPaths {
         socket: &context.socket,
         state_directory: &state_directory,
         trust_directory: &context.trust_dir,
     };
-    let host = checks::check_host(&module, &places);
+    let mut host = checks::check_host(&module, &places);
+    match maintenance_checks(&state_directory, module.is_ok()) {
+        Ok(checks) => host.extend(checks),
+        // The state is root's.
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+        Err(error) => host.push(Check::new(
+            "away",
+            CheckStatus::Fail,
+            format!("cannot tell what is away: {error}"),
+            "",
+        )),
+    }
     let peer = match &arguments.peer {
         Some(peer) => {
             let address = PeerAddress::parse(peer, arguments.to_port)
@@ -110,7 +122,45 @@ pub(super) fn run(
     })
 }
 
-fn module() -> Result<ModuleInfo, KernelError> {
+/// Warns of a temporary drain that has not ended, and of what waits for a recall.
+fn maintenance_checks(state: &Path, has_module: bool) -> io::Result<Vec<Check>> {
+    let workloads =
+        Workloads::new(state)
+            .absent()?
+            .into_iter()
+            .filter_map(|(workload, absence)| {
+                Some(format!(
+                    "{} of {} went to {}",
+                    workload.name, workload.returns_to?, absence.host
+                ))
+            });
+    let jobs = Tickets::new(state).all()?.into_iter().map(|job| {
+        format!(
+            "job {} of {} went to {}",
+            job.ticket.pid, job.ticket.node, job.address.host
+        )
+    });
+    let warn = |name, detail: String| Check::new(name, CheckStatus::Warn, detail, "");
+    let drained = Maintenance::of(state).is_set().then(|| {
+        warn(
+            "maintenance",
+            "this host is drained, and refuses incoming migrations".to_owned(),
+        )
+    });
+    let mut checks: Vec<Check> = drained
+        .into_iter()
+        .chain(workloads.chain(jobs).map(|detail| warn("away", detail)))
+        .collect();
+    if let Some(last) = checks.last_mut() {
+        last.hint = match has_module {
+            true => "run `pmigctl undrain --recall` on the drained host",
+            false => "nothing can return without the module: install it, restart pmig-agent, and run `pmigctl undrain --recall`",
+        }.into();
+    }
+    Ok(checks)
+}
+
+pub(super) fn module() -> Result<ModuleInfo, KernelError> {
     NetlinkKernel::connect_any_version()?.hello()
 }
 

@@ -4,6 +4,7 @@
 use crate::cli::obstacles;
 use crate::cli::output;
 use crate::cli::DrainArgs;
+use crate::cmd::context;
 use crate::cmd::context::Context;
 use crate::cmd::drain_host;
 use crate::cmd::drain_host::LocalHost;
@@ -17,15 +18,20 @@ use nix::poll::PollFlags;
 use nix::poll::PollTimeout;
 use nix::sys::signal::raise;
 use nix::sys::signal::Signal;
+use nix::unistd::geteuid;
 use nix::unistd::User;
 use pmig_agent::api::extension::Extension;
 use pmig_agent::client::Client;
 use pmig_agent::drain::cordon::Cordon;
+use pmig_agent::drain::cordon::Maintenance;
 use pmig_agent::drain::report::DrainReport;
 use pmig_agent::drain::report::Item;
 use pmig_agent::drain::report::Outcome;
+use pmig_agent::drain::report::SYSTEM_DAEMON;
 use pmig_agent::drain::run::Drain;
 use pmig_agent::drain::selection::Criteria;
+use pmig_core::obstacle::source;
+use pmig_core::obstacle::Obstacle;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_proto::ExitStatus;
@@ -37,6 +43,7 @@ use pmig_proto::StatusReport;
 use pmig_proto::TieReport;
 use pmig_runtime::targets;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::io;
 use std::io::Write;
 use std::os::fd::AsFd;
@@ -50,6 +57,14 @@ const ARRIVAL_LIMIT: Duration = Duration::from_secs(60);
 
 /// Polling interval of that wait.
 const PAUSE: Duration = Duration::from_millis(500);
+
+/// The notes on sockets that work only while this host runs.
+static CUT_OFF: [&Obstacle; 4] = [
+    &source::TIE_LISTENER,
+    &source::TIE_CONNECTION,
+    &source::TIE_SOCKET,
+    &source::LISTENER_LEAVES,
+];
 
 /// Plans the drain and, unless this is a dry run, carries it out.
 pub(super) fn run(
@@ -83,7 +98,12 @@ pub(super) fn run(
         .map(|name| user(name))
         .collect();
     let excepted_users = excepted_users?;
-    let host = LocalHost::new(context, arguments, extension)?;
+    let maintenance = Maintenance::of(&context::state_directory());
+    let extension = Extension {
+        recallable: extension.recallable || (geteuid().is_root() && maintenance.is_set()),
+        ..extension.clone()
+    };
+    let host = LocalHost::new(context, arguments, &extension)?;
     let names = host.destinations();
     let mut arrivals = Vec::new();
     // Cordon before listing the processes: one that arrived later would be missed.
@@ -93,6 +113,14 @@ pub(super) fn run(
         Cordon::of(&context.socket)
             .set()
             .context("cannot mark this host as drained")?;
+        if arguments.temporary {
+            maintenance
+                .begin()
+                .context("cannot keep this host drained across reboots")?;
+        }
+        if arguments.deadline.is_none() {
+            wait_for_departures(&context.socket)?;
+        }
         arrivals = wait_for_arrivals(
             &context.socket,
             arguments
@@ -121,7 +149,9 @@ pub(super) fn run(
         drain.ask(&host);
         print_plan(drain.report())?;
     }
-    let status = finish(context, &drain.run(&host), &criteria, arguments)?;
+    let mut report = drain.run(&host);
+    host.add_checkpoint_notes(&mut report);
+    let status = finish(context, &report, &criteria, arguments)?;
     for migration in &arrivals {
         eprintln!("pmigctl: the incoming migration {migration} had not ended, so its job may be here: see `pmigctl status`, and drain again");
     }
@@ -191,6 +221,24 @@ fn wait_for_arrivals(socket: &Path, limit: Duration) -> Result<Vec<MigrationId>,
         }
         thread::sleep(PAUSE);
     }
+}
+
+/// Waits for the outgoing migrations that are under way, such as those of an interrupted drain.
+fn wait_for_departures(socket: &Path) -> Result<(), Failure> {
+    let active = || Ok::<_, Failure>(Client::connect(socket)?.status()?.active);
+    for earlier in active()?
+        .iter()
+        .filter(|earlier| earlier.role == Role::Source)
+    {
+        eprintln!("pmigctl: waiting for the migration {}", earlier.migration);
+        while active()?
+            .iter()
+            .any(|now| now.migration == earlier.migration)
+        {
+            thread::sleep(PAUSE);
+        }
+    }
+    Ok(())
 }
 
 fn user(name: &str) -> anyhow::Result<u32> {
@@ -270,7 +318,12 @@ fn finish(
         print_plan(report)?;
     } else {
         print_result(report)?;
-        if Cordon::of(&context.socket).is_set() {
+        if geteuid().is_root() && Maintenance::of(&context::state_directory()).is_set() {
+            writeln!(
+                io::stdout(),
+                "This host stays drained, also after a reboot, until `pmigctl undrain --recall`."
+            )?;
+        } else if Cordon::of(&context.socket).is_set() {
             writeln!(
                 io::stdout(),
                 "This host refuses incoming migrations until `pmigctl undrain` or the next boot."
@@ -328,7 +381,38 @@ fn print_plan(report: &DrainReport) -> io::Result<()> {
         report.stayed(),
         report.left_alone()
     )?;
-    print_items(&mut out, report)
+    print_items(&mut out, report)?;
+    print_daemons(&mut out, report)
+}
+
+/// Names the services that stop with this host.
+fn print_daemons(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
+    let (mut unselected, mut others) = (BTreeSet::new(), BTreeSet::new());
+    for item in &report.processes {
+        if let (Outcome::LeftAlone { reason }, Some(unit)) = (&item.outcome, &item.workload) {
+            let list = if reason == SYSTEM_DAEMON {
+                &mut unselected
+            } else {
+                &mut others
+            };
+            list.insert(unit.trim_end_matches(".service"));
+        }
+    }
+    for (units, heading) in [
+        (
+            unselected,
+            "These services stop with this host; --system or --service UNIT takes them along:",
+        ),
+        (
+            others,
+            "These are excepted, or serve the host itself and move only with --service UNIT:",
+        ),
+    ] {
+        if !units.is_empty() {
+            writeln!(out, "{heading}\n  {}", Vec::from_iter(units).join(" "))?;
+        }
+    }
+    Ok(())
 }
 
 fn print_result(report: &DrainReport) -> io::Result<()> {
@@ -351,14 +435,64 @@ fn print_items(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
         .iter()
         .filter(|item| !matches!(item.outcome, Outcome::LeftAlone { .. }));
     let rows: Vec<Vec<String>> = shown.flat_map(rows).collect();
-    table::write_rows(out, &rows)
+    table::write_rows(out, &rows)?;
+    print_notes(out, report)?;
+    let members = |outcome| {
+        report
+            .processes
+            .iter()
+            .filter(move |item| item.outcome == outcome)
+            .filter_map(|item| item.workload.as_ref())
+    };
+    let flags: Vec<String> = members(Outcome::Refused)
+        .map(|name| format!("--except {name}"))
+        .collect();
+    if !flags.is_empty() && members(Outcome::NotTried).next().is_some() {
+        writeln!(
+            out,
+            "Services and containers move together or not at all. To move the others, add: {}",
+            flags.join(" ")
+        )?;
+    }
+    Ok(())
+}
+
+/// Prints what happens to data and clients.
+fn print_notes(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
+    let (mut data, mut unsaved, mut clients) = (Vec::new(), Vec::new(), Vec::new());
+    for item in &report.processes {
+        for note in item.obstacles.iter().filter(|note| !note.refuses()) {
+            let list = match item.outcome {
+                Outcome::WouldMove if obstacles::is_of_data(note) => &mut data,
+                Outcome::WouldMove | Outcome::Moved { .. }
+                    if CUT_OFF.iter().any(|known| known.code == note.code) =>
+                {
+                    &mut clients
+                }
+                Outcome::Saved { .. } if note.code == source::DATA_UNSAVED.code => &mut unsaved,
+                _ => continue,
+            };
+            list.push(vec![format!("  {}", note.code), note.message.clone()]);
+        }
+    }
+    for (heading, rows) in [
+        ("Data:", data),
+        ("Data that stays on this host's disks:", unsaved),
+        ("The shutdown cuts off the clients of these. Those of a service address ([addresses] in pmig.toml) keep working:", clients),
+    ] {
+        if !rows.is_empty() {
+            writeln!(out, "{heading}")?;
+            table::write_rows(out, &rows)?;
+        }
+    }
+    Ok(())
 }
 
 fn rows(item: &Item) -> Vec<Vec<String>> {
-    let name = if item.command.is_empty() {
-        &item.name
-    } else {
-        &item.command
+    let name = match &item.workload {
+        Some(name) => name,
+        None if item.command.is_empty() => &item.name,
+        None => &item.command,
     };
     let (word, detail) = match &item.outcome {
         Outcome::WouldMove => {
@@ -392,6 +526,7 @@ fn rows(item: &Item) -> Vec<Vec<String>> {
             ),
         ),
         Outcome::Gone => ("exited", "before its turn".to_owned()),
+        Outcome::NotTried if item.workload.is_some() => ("stays", "with its group".to_owned()),
         Outcome::NotTried => ("stays", "not tried after the failure above".to_owned()),
         Outcome::LeftAlone { reason } => ("left", reason.clone()),
     };
@@ -402,21 +537,6 @@ fn rows(item: &Item) -> Vec<Vec<String>> {
         table::shortened(name, 48),
         detail,
     ]];
-    if item.outcome == Outcome::WouldMove {
-        for note in item
-            .obstacles
-            .iter()
-            .filter(|note| obstacles::is_of_data(note))
-        {
-            rows.push(
-                [
-                    vec![String::new(); 3],
-                    vec![note.code.clone(), note.message.clone()],
-                ]
-                .concat(),
-            );
-        }
-    }
     for refusal in obstacles::refusals(&item.obstacles) {
         rows.push(vec![
             String::new(),

@@ -17,6 +17,9 @@ use pmig_agent::client::Client;
 use pmig_agent::drain::deadline::storage_rate;
 use pmig_agent::drain::deadline::Deadline;
 use pmig_agent::drain::deadline::Route;
+use pmig_agent::drain::group;
+use pmig_agent::drain::group::Member;
+use pmig_agent::drain::report::DrainReport;
 use pmig_agent::drain::report::Outcome;
 use pmig_agent::drain::run::Host;
 use pmig_agent::explain::Explainer;
@@ -36,10 +39,14 @@ use pmig_proto::HomeMode;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
+use pmig_proto::ObstacleReport;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
 use pmig_sys::procfs::stat::Stat;
+use pmig_sys::sync::lock;
+use std::collections::HashMap;
 use std::path::Path;
+use std::sync::Mutex;
 use std::time::Instant;
 use std::time::UNIX_EPOCH;
 
@@ -90,6 +97,8 @@ pub(super) struct LocalHost<'a> {
     extras: MigrateExtras,
     options: MigrateOptions,
     deadline: Option<Deadline>,
+    /// The notes of each checkpoint, by PID. The released [`Outcome`] has no room for them.
+    checkpoint_notes: Mutex<HashMap<u32, Vec<ObstacleReport>>>,
 }
 
 impl<'a> LocalHost<'a> {
@@ -157,11 +166,22 @@ impl<'a> LocalHost<'a> {
                 .deadline
                 .filter(|_| !arguments.dry_run)
                 .map(deadline),
+            checkpoint_notes: Mutex::default(),
         })
     }
 
     pub(super) fn destinations(&self) -> Vec<String> {
         self.addresses.iter().map(ToString::to_string).collect()
+    }
+
+    /// Replaces the notes on a migration that has not happened with those of the checkpoint.
+    pub(super) fn add_checkpoint_notes(&self, report: &mut DrainReport) {
+        for item in &mut report.processes {
+            if let Some(notes) = lock(&self.checkpoint_notes).remove(&item.pid) {
+                item.obstacles.retain(ObstacleReport::refuses);
+                item.obstacles.extend(notes);
+            }
+        }
     }
 
     fn obstacles(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
@@ -173,7 +193,10 @@ impl<'a> LocalHost<'a> {
             read_only(self.context.machine(), &context::state_directory()),
             request,
             self.options.clone(),
-            self.extension,
+            &Extension {
+                is_final: true,
+                ..self.extension.clone()
+            },
         );
         let mut all: Vec<_> = explainer.here()?.iter().map(Found::from).collect();
         // A checkpoint is restored where the directory is.
@@ -185,13 +208,13 @@ impl<'a> LocalHost<'a> {
     fn in_time<T>(
         &self,
         what: &str,
-        pid: u32,
+        pids: &[u32],
         route: Route,
         work: impl FnOnce(Option<u64>, &Progress) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let (begin, bytes) = (
             Instant::now(),
-            process_tree::below(&[pid])
+            process_tree::below(pids)
                 .map_err(pmig_proto::system_error("the processes"))?
                 .into_iter()
                 .map(process_tree::resident_bytes)
@@ -208,7 +231,11 @@ impl<'a> LocalHost<'a> {
         } else {
             Progress::new
         };
-        let progress = display(&format!("{what} {pid}"), self.context.json);
+        let title = match pids {
+            [pid] => format!("{what} {pid}"),
+            group => format!("{what} {} services and containers", group.len()),
+        };
+        let progress = display(&title, self.context.json);
         let result = work(
             left.into_iter()
                 .chain(self.arguments.timeout)
@@ -222,6 +249,63 @@ impl<'a> LocalHost<'a> {
                 .iter()
                 .for_each(|own| own.learn(route, bytes, begin.elapsed()))
         })
+    }
+
+    /// Migrates these targets under one commit. Each comes with its first process.
+    fn send(
+        &self,
+        members: &[(u32, Target)],
+        to: usize,
+        is_dry: bool,
+    ) -> Result<MigrationReport, Failure> {
+        let (pids, mut companions): (Vec<u32>, Vec<Target>) = members.iter().cloned().unzip();
+        let target = companions.remove(0);
+        // A job needs no option, which an agent of an earlier release would refuse.
+        let is_final =
+            group::may_attract(pids[0]).map_err(pmig_proto::system_error("the process"))?;
+        let extension = Extension {
+            companions,
+            is_final,
+            ..self.extension.clone()
+        };
+        let unknown = || Failure::new(FailureCode::UnknownHost, "there is no such destination");
+        let address = self.addresses.get(to).ok_or_else(unknown)?;
+        self.context.ssh().log_in(address)?;
+        self.in_time(
+            if is_dry { "checking" } else { "moving" },
+            &pids,
+            Route::Link,
+            |timeout_ms, progress| {
+                let request = MigrateRequest {
+                    luggage: self.extras.clone(),
+                    target: target,
+                    host: address.host.clone(),
+                    port: address.port,
+                    dry_run: is_dry,
+                    // It sends each page once, and leaves none on this host.
+                    strategy: self
+                        .arguments
+                        .deadline
+                        .map_or(StrategyName::Auto, |_| StrategyName::StopAndCopy),
+                    timeout_ms,
+                    store: None,
+                    max_downtime_ms: None,
+                    streams: None,
+                    user: None,
+                };
+                let agent = client::connect_with(&self.context.socket, &extension)?;
+                let show = |event| progress.show(event);
+                match self.chooses {
+                    true => agent.migrate_to_best(
+                        &request,
+                        &self.options,
+                        &self.arguments.among.labels,
+                        show,
+                    ),
+                    false => agent.migrate_with(&request, &self.options, show),
+                }
+            },
+        )
     }
 
     fn save_to(
@@ -266,7 +350,10 @@ impl<'a> LocalHost<'a> {
             directory,
             progress,
         )
-        .map(|report| Outcome::Saved { path: report.path })
+        .map(|report| {
+            lock(&self.checkpoint_notes).insert(pid, report.obstacles);
+            Outcome::Saved { path: report.path }
+        })
     }
 }
 
@@ -280,44 +367,24 @@ impl Host for LocalHost<'_> {
     }
 
     fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure> {
-        let unknown = || Failure::new(FailureCode::UnknownHost, "there is no such destination");
-        let address = self.addresses.get(to).ok_or_else(unknown)?;
-        self.context.ssh().log_in(address)?;
-        self.in_time(
-            if is_dry { "checking" } else { "moving" },
-            pid,
-            Route::Link,
-            |timeout_ms, progress| {
-                let request = MigrateRequest {
-                    luggage: self.extras.clone(),
-                    target: Target::Process(pid),
-                    host: address.host.clone(),
-                    port: address.port,
-                    dry_run: is_dry,
-                    // It sends each page once, and leaves none on this host.
-                    strategy: self
-                        .arguments
-                        .deadline
-                        .map_or(StrategyName::Auto, |_| StrategyName::StopAndCopy),
-                    timeout_ms,
-                    store: None,
-                    max_downtime_ms: None,
-                    streams: None,
-                    user: None,
-                };
-                let agent = client::connect_with(&self.context.socket, self.extension)?;
-                let show = |event| progress.show(event);
-                match self.chooses {
-                    true => agent.migrate_to_best(
-                        &request,
-                        &self.options,
-                        &self.arguments.among.labels,
-                        show,
-                    ),
-                    false => agent.migrate_with(&request, &self.options, show),
-                }
-            },
-        )
+        self.send(&[(pid, Target::Process(pid))], to, is_dry)
+    }
+
+    fn group(&self, roots: &[&ProcessFacts]) -> Result<Vec<Member>, Failure> {
+        if !nix::unistd::geteuid().is_root() {
+            return Ok(Vec::new());
+        }
+        group::find(roots, &self.context.config.read()?)
+            .map_err(pmig_proto::system_error("the services and containers"))
+    }
+
+    fn migrate_group(
+        &self,
+        members: &[(u32, Target)],
+        to: usize,
+        is_dry: bool,
+    ) -> Result<MigrationReport, Failure> {
+        self.send(members, to, is_dry)
     }
 
     fn chooses(&self) -> bool {
@@ -332,7 +399,7 @@ impl Host for LocalHost<'_> {
         let directory = self.arguments.checkpoint.as_deref()?;
         Some(match is_dry {
             true => Ok(Outcome::WouldSave),
-            false => self.in_time("saving", pid, Route::Storage, |timeout_ms, progress| {
+            false => self.in_time("saving", &[pid], Route::Storage, |timeout_ms, progress| {
                 self.save_to(directory, pid, timeout_ms, progress)
             }),
         })

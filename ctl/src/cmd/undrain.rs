@@ -3,22 +3,30 @@
 
 use crate::cli::obstacles;
 use crate::cli::output;
+use crate::cmd::context;
 use crate::cmd::context::Context;
+use crate::cmd::doctor;
 use anyhow::Context as _;
 use pmig_agent::api::Recalled;
-use pmig_agent::client::Client;
+use pmig_agent::api::RecalledWorkload;
+use pmig_agent::client;
 use pmig_agent::drain::cordon::Cordon;
+use pmig_agent::drain::cordon::Maintenance;
 use pmig_proto::ExitStatus;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use serde_json::json;
 use std::io;
 use std::io::Write;
 
-/// Lets this host accept migrations again, and perhaps `recalls` its jobs.
+/// Lets this host accept migrations again, and perhaps `recalls` what it has drained.
 pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus> {
-    let lifted = Cordon::of(&context.socket).lift();
-    let was_drained = lifted.context("cannot undrain this host")?;
-    let recall = || Client::connect(&context.socket)?.recall();
-    let recalled = recalls.then(recall).transpose()?.unwrap_or_default();
+    let state = context::state_directory();
+    let lift =
+        || io::Result::Ok(Maintenance::of(&state).end()? | Cordon::of(&context.socket).lift()?);
+    let was_drained = lift().context("cannot undrain this host")?;
+    let recall = || client::recall_all(&context.socket).map_err(with_cause);
+    let (recalled, workloads) = recalls.then(recall).transpose()?.unwrap_or_default();
     if context.json {
         let row = |one: &Recalled| {
             let (home_pid, failure) = (one.result.as_ref().ok(), one.result.as_ref().err());
@@ -27,38 +35,80 @@ pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus
         let mut result = json!({ "was_drained": was_drained });
         if recalls {
             result["recalled"] = recalled.iter().map(row).collect();
+            result["workloads"] = json!(workloads);
         }
         output::print_json("undrain", result)?;
     } else {
-        print(was_drained, &recalled)?;
+        let mut out = io::stdout().lock();
+        match was_drained {
+            true => writeln!(out, "this host accepts migrations again")?,
+            false if !recalls => writeln!(out, "this host was not drained")?,
+            false => {}
+        }
+        if recalls {
+            print(&mut out, &recalled, &workloads)?;
+        }
     }
-    Ok(match recalled.iter().all(|one| one.result.is_ok()) {
+    let are_back = recalled.iter().all(|job| job.result.is_ok())
+        && workloads.iter().all(|workload| workload.failure.is_none());
+    Ok(match are_back {
         true => ExitStatus::Success,
         false => ExitStatus::Stayed,
     })
 }
 
-fn print(was_drained: bool, recalled: &[Recalled]) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    match was_drained {
-        true => writeln!(out, "this host accepts migrations again")?,
-        false => writeln!(out, "this host was not drained")?,
+/// After a kernel update, the likely reason for a missing agent is a missing module.
+fn with_cause(mut failure: Failure) -> Failure {
+    if failure.code == FailureCode::NoAgent {
+        if let Err(error) = doctor::module() {
+            failure.message = format!("nothing is recalled, because no agent can run: {error}; see `pmigctl doctor`, and recall again");
+        }
     }
-    for Recalled { pid, host, result } in recalled {
-        match result {
-            Ok(now) => writeln!(out, "{pid} is back from {host}, as {now}")?,
-            Err(failure) => {
-                writeln!(
-                    out,
-                    "{pid} stays on {host}: {} [{}]",
-                    output::headline(failure),
-                    failure.code
-                )?;
-                for refusal in obstacles::refusals(&failure.obstacles) {
-                    refusal.write(&mut out)?;
-                }
+    failure
+}
+
+fn print(out: &mut dyn Write, jobs: &[Recalled], workloads: &[RecalledWorkload]) -> io::Result<()> {
+    if jobs.is_empty() && workloads.is_empty() {
+        writeln!(out, "there is nothing to recall")?;
+    }
+    // The members of a group have one failure.
+    for group in workloads.chunk_by(|first, second| {
+        first.failure.is_some() && (&first.host, &first.failure) == (&second.host, &second.failure)
+    }) {
+        let names: Vec<&str> = group
+            .iter()
+            .map(|workload| workload.name.as_str())
+            .collect();
+        let RecalledWorkload {
+            name,
+            host,
+            failure,
+        } = &group[0];
+        match failure {
+            None => writeln!(out, "{name} is back from {host}")?,
+            Some(failure) if names.len() == 1 => print_failure(out, name, host, failure)?,
+            Some(failure) => {
+                print_failure(out, &format!("each of {}", names.join(", ")), host, failure)?
             }
         }
     }
+    for Recalled { pid, host, result } in jobs {
+        match result {
+            Ok(now) => writeln!(out, "{pid} is back from {host}, as {now}")?,
+            Err(failure) => print_failure(out, &pid.to_string(), host, failure)?,
+        }
+    }
     Ok(())
+}
+
+fn print_failure(out: &mut dyn Write, what: &str, host: &str, failure: &Failure) -> io::Result<()> {
+    writeln!(
+        out,
+        "{what} stays on {host}: {} [{}]",
+        output::headline(failure),
+        failure.code
+    )?;
+    obstacles::refusals(&failure.obstacles)
+        .iter()
+        .try_for_each(|refusal| refusal.write(out))
 }

@@ -5,6 +5,7 @@
 mod common;
 mod groups;
 mod pods;
+mod recall;
 mod released_traits;
 
 use common::*;

@@ -41,6 +41,9 @@ pub struct Extension {
     /// `--bandwidth`, in bytes per second.
     #[serde(skip_serializing_if = "is_default")]
     pub bandwidth: Option<NonZeroU64>,
+    /// `--recallable`
+    #[serde(skip_serializing_if = "is_default")]
+    pub recallable: bool,
     /// `--with-data`
     #[serde(skip_serializing_if = "is_default")]
     pub with_data: bool,
@@ -103,6 +106,7 @@ mod tests {
             is_final: true,
             left_dirs: vec!["/a".into()],
             bandwidth: NonZeroU64::new(5),
+            recallable: true,
             with_data: true,
         };
         for extension in [Extension::default(), all] {

@@ -179,6 +179,17 @@ pub struct Recalled {
     pub result: Result<u32, Failure>,
 }
 
+/// What has become of a service or container that was asked to come home.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecalledWorkload {
+    /// As the command line names it.
+    pub name: String,
+    /// Where it was.
+    pub host: String,
+    /// Why it is not back.
+    pub failure: Option<Failure>,
+}
+
 impl Body for Reply {
     const KIND: MessageKind = MessageKind::Reply;
 }

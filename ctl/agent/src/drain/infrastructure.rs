@@ -11,8 +11,10 @@ use crate::drain::selection::LeftAlone;
 use crate::drain::selection::SESSION_SLICE;
 use crate::host_role::role;
 use crate::host_role::PROPERTIES;
+use nix::unistd::geteuid;
 use pmig_host::process::ProcessFacts;
 use pmig_runtime::systemd::manager::Properties;
+use pmig_runtime::systemd::service::is_managed;
 use pmig_runtime::systemd::service::name_of;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
@@ -35,8 +37,15 @@ pub(crate) fn spare(
     criteria: &Criteria,
     ask: impl FnOnce(&[&str], &str) -> io::Result<Vec<Properties>>,
 ) -> io::Result<HashMap<u32, &'static str>> {
+    let may_ask = geteuid().is_root() && is_managed();
     let daemon = |choice: &Choice| match choice {
         Choice::Selected(process) if is_unnamed_daemon(process, criteria) => Some(process.clone()),
+        // So that the plan can tell which of them `--system` would take. Only root can ask.
+        Choice::Left(process, LeftAlone::SystemDaemon)
+            if may_ask && is_unnamed_daemon(process, criteria) =>
+        {
+            Some(process.clone())
+        }
         _ => None,
     };
     let daemons: Vec<ProcessFacts> = choices.iter().filter_map(daemon).collect();
@@ -72,7 +81,7 @@ mod tests {
     use super::*;
 
     /// Cgroups, each with the property that distinguishes its unit from an ordinary one. The PID of each is its index.
-    const HOST: [(&str, (&str, &str)); 12] = [
+    const HOST: [(&str, (&str, &str)); 15] = [
         (
             "/system.slice/redis.service",
             ("Before", "multi-user.target"),
@@ -108,6 +117,18 @@ mod tests {
         (
             "/user.slice/user-7.slice/user@7.service/session.slice/dbus.service",
             ("KillMode", "mixed"),
+        ),
+        (
+            "/system.slice/smartmontools.service",
+            (
+                "Conditions",
+                r#"("ConditionVirtualization", false, false, "no", 1)"#,
+            ),
+        ),
+        ("/system.slice/phpsessionclean.service", ("Type", "oneshot")),
+        (
+            "/system.slice/lxc-monitord.service",
+            ("ExecStart", r#"("/usr/libexec/lxc/lxc-monitord", [])"#),
         ),
     ];
 

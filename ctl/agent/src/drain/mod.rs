@@ -6,9 +6,11 @@
 
 pub mod cordon;
 pub mod deadline;
+pub mod group;
 pub mod infrastructure;
 pub(crate) mod logins;
 pub mod report;
 pub mod run;
 pub mod selection;
+pub mod tickets;
 pub(crate) mod workers;

@@ -4,7 +4,11 @@
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::ObstacleReport;
+use pmig_proto::Target;
 use serde::Serialize;
+
+/// Why a service is left alone that `--system` would take.
+pub const SYSTEM_DAEMON: &str = "a system daemon";
 
 /// The actual or planned outcome for one process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -28,7 +32,7 @@ pub enum Outcome {
     },
     /// It exited before its turn.
     Gone,
-    /// An earlier failure made it pointless to try.
+    /// An earlier failure, or that of another member of its group, made it pointless to try.
     NotTried,
     /// It was skipped without being checked.
     LeftAlone {
@@ -74,6 +78,12 @@ pub struct Item {
     pub resident_bytes: u64,
     /// The number of selected processes in its tree, itself included.
     pub processes: usize,
+    /// The service or container that it stands for, or the daemon that it is left with.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub workload: Option<String>,
+    /// Set if it is a member of the drain's group.
+    #[serde(skip)]
+    pub(crate) member: Option<Target>,
     /// The index of the destination that accepted it in the dry run.
     #[serde(skip)]
     pub(crate) planned: Option<usize>,

@@ -1,13 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Runs a drain: the destinations work in parallel, each on one migration at a time.
 
+use crate::drain::group;
 use crate::drain::infrastructure;
 use crate::drain::logins;
 use crate::drain::report::DrainReport;
 use crate::drain::report::Item;
 use crate::drain::report::Outcome;
+use crate::drain::report::SYSTEM_DAEMON;
 use crate::drain::selection::select;
 use crate::drain::selection::trees;
+use crate::drain::selection::with_relatives;
 use crate::drain::selection::Choice;
 use crate::drain::selection::Criteria;
 use crate::drain::selection::LeftAlone;
@@ -20,6 +23,7 @@ use pmig_host::process::ProcessFacts;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
+use pmig_runtime::systemd::service;
 use pmig_sys::sync::lock;
 use std::sync::atomic::AtomicBool;
 use std::sync::Mutex;
@@ -53,6 +57,32 @@ impl Drain {
         let mut spared =
             spared.map_err(|error| Failure::new(FailureCode::SystemError, error.to_string()))?;
         spared.extend(logins::spare(&mut choices, processes, criteria));
+        let roots = trees(&choices);
+        let roots: Vec<_> = processes
+            .iter()
+            .filter(|process| roots.contains_key(&process.pid))
+            .collect();
+        // Checkpoints are taken one by one.
+        let members = match destinations {
+            [] => Vec::new(),
+            _ => host.group(&roots)?,
+        };
+        let excepted = with_relatives(&criteria.excepted, processes);
+        for (member, count) in group::extract(members, &mut choices, processes, &excepted) {
+            let first = processes.iter().find(|process| process.pid == member.pid);
+            // Alone it would be refused for its links to the others, so only the group is checked.
+            items.push(Item {
+                pid: member.pid,
+                processes: count,
+                workload: Some(member.name),
+                member: Some(member.target),
+                ..item(
+                    &first.cloned().unwrap_or_default(),
+                    Outcome::WouldMove,
+                    Vec::new(),
+                )
+            });
+        }
         let trees = trees(&choices);
         for choice in choices {
             items.push(match choice {
@@ -68,18 +98,26 @@ impl Drain {
                     item(&process, Outcome::Refused, vec![found.report()])
                 }
                 Choice::Left(process, reason) => {
+                    let is_daemon = matches!(reason, LeftAlone::SystemDaemon | LeftAlone::Excepted)
+                        && process.cgroup.starts_with("/system.slice/");
+                    let workload = service::name_of(&process.cgroup)
+                        .filter(|_| is_daemon)
+                        .map(str::to_owned);
                     let reason = match reason {
                         LeftAlone::Protected(found) => found.message,
                         LeftAlone::SystemDaemon => match spared.get(&process.pid) {
                             Some(why) => format!("belongs to this host: {why}"),
-                            None => "a system daemon".to_owned(),
+                            None => SYSTEM_DAEMON.to_owned(),
                         },
                         LeftAlone::Excepted => "excepted".to_owned(),
                         LeftAlone::OwnSession => {
                             "part of the session that drain was started from".to_owned()
                         }
                     };
-                    item(&process, Outcome::LeftAlone { reason }, Vec::new())
+                    Item {
+                        workload,
+                        ..item(&process, Outcome::LeftAlone { reason }, Vec::new())
+                    }
                 }
             });
         }
@@ -128,17 +166,26 @@ impl Drain {
     fn run_workers(&mut self, host: &dyn Host, is_dry: bool) {
         let report = &mut self.report;
         report.dry_run = is_dry;
-        let mut rest = Vec::new();
+        let mut rest: Vec<Vec<&mut Item>> = Vec::new();
         for item in &mut report.processes {
-            if matches!(
-                item.outcome,
-                Outcome::WouldMove
-                    | Outcome::WouldSave
-                    | Outcome::Failed { .. }
-                    | Outcome::NotTried
-            ) {
+            // The group is tried whole, whichever member the plan has refused.
+            if item.member.is_some()
+                || matches!(
+                    item.outcome,
+                    Outcome::WouldMove
+                        | Outcome::WouldSave
+                        | Outcome::Failed { .. }
+                        | Outcome::NotTried
+                )
+            {
                 (item.outcome, item.destination) = (Outcome::NotTried, None);
-                rest.push(item);
+                match rest
+                    .iter_mut()
+                    .find(|batch| item.member.is_some() && batch[0].member.is_some())
+                {
+                    Some(group) => group.push(item),
+                    None => rest.push(vec![item]),
+                }
             }
         }
         let lost = report
@@ -163,7 +210,10 @@ impl Drain {
             }
         });
         let mut untried = lock(&work.rest);
-        untried.iter_mut().for_each(|item| work.save(item));
+        untried
+            .iter_mut()
+            .flatten()
+            .for_each(|item| work.save(item));
     }
 }
 
@@ -196,6 +246,8 @@ fn item(process: &ProcessFacts, outcome: Outcome, obstacles: Vec<ObstacleReport>
         command: process.command.clone(),
         resident_bytes: process.resident,
         processes: 1,
+        workload: None,
+        member: None,
         planned: None,
         destination: None,
         estimate_us: None,
@@ -213,6 +265,7 @@ mod tests {
     use pmig_proto::MigrationReport;
     use pmig_proto::Owner;
     use pmig_proto::Side;
+    use pmig_proto::Target;
 
     /// A fake host on which the PID determines the outcome.
     #[derive(Default)]
@@ -222,6 +275,8 @@ mod tests {
         peer_lost_at: u32,
         /// The first destination is busy for this many attempts.
         busy_for: usize,
+        /// A workload that belongs to the selected ones.
+        linked: Option<u32>,
     }
 
     impl FakeHost {
@@ -240,6 +295,44 @@ mod tests {
 
     impl Host for FakeHost {
         fn pause(&self) {}
+
+        fn group(&self, roots: &[&ProcessFacts]) -> Result<Vec<group::Member>, Failure> {
+            let member = |pid| group::Member {
+                name: format!("w{pid}"),
+                target: Target::Process(pid),
+                pid,
+                cgroup: contained(pid).cgroup,
+            };
+            let pids = roots
+                .iter()
+                .filter(|root| !root.cgroup.is_empty())
+                .map(|root| root.pid);
+            Ok(pids.chain(self.linked).map(member).collect())
+        }
+
+        fn migrate_group(
+            &self,
+            members: &[(u32, Target)],
+            to: usize,
+            is_dry: bool,
+        ) -> Result<MigrationReport, Failure> {
+            let mut report = MigrationReport {
+                destination: NAMES[to].to_owned(),
+                ..MigrationReport::default()
+            };
+            for (pid, _) in members {
+                self.migrate(*pid, to, is_dry).map_err(|mut failure| {
+                    for refusal in &mut failure.obstacles {
+                        refusal.message.insert_str(0, &format!("w{pid}: "));
+                    }
+                    failure
+                })?;
+                report
+                    .notes
+                    .push(format!("w{pid} runs there as {}", pid + 100));
+            }
+            Ok(report)
+        }
 
         fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure> {
             match process.pid {
@@ -307,6 +400,80 @@ mod tests {
             .find(|item| item.pid == pid)
             .expect("in the report")
             .outcome
+    }
+
+    fn contained(pid: u32) -> ProcessFacts {
+        ProcessFacts {
+            cgroup: format!("/lxc.payload.w{pid}"),
+            ..process(pid)
+        }
+    }
+
+    #[test]
+    fn workloads_go_to_the_one_host_that_takes_them_all() {
+        let host = FakeHost::default();
+        let report = plan_for(2, &[5, 6, REFUSED_THERE].map(contained), &host).run(&host);
+        assert!(matches!(
+            outcome(&report, 6),
+            Outcome::Moved {
+                destination_pid: 106,
+                ..
+            }
+        ));
+        assert_eq!(
+            report
+                .processes
+                .into_iter()
+                .flat_map(|item| item.destination)
+                .collect::<String>(),
+            "ccc"
+        );
+    }
+
+    #[test]
+    fn no_workload_moves_if_one_cannot() {
+        for culprit in [REFUSED_THERE, VANISHES_LATER, FAILS] {
+            let host = FakeHost::default();
+            let mut drain = plan_for(
+                1,
+                &[contained(5), contained(culprit), contained(20), process(6)],
+                &host,
+            );
+            drain.ask(&host);
+            let report = drain.run(&host);
+            assert!(matches!(outcome(&report, 6), Outcome::Moved { .. }));
+            assert_eq!((report.moved(), report.stayed()), (1, 3));
+            if culprit == REFUSED_THERE {
+                assert_eq!(
+                    [5, culprit].map(|pid| outcome(&report, pid)),
+                    [&Outcome::NotTried, &Outcome::Refused]
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_linked_workload_goes_along_unless_it_is_excepted() {
+        for (excepted, moved) in [(vec![], vec![(5, 0), (6, 0)]), (vec![6], vec![(5, 0)])] {
+            let host = FakeHost {
+                linked: Some(6),
+                ..FakeHost::default()
+            };
+            let criteria = Criteria {
+                pids: vec![5],
+                excepted,
+                ..Criteria::default()
+            };
+            let drain = Drain::plan(
+                &["b".into()],
+                &[5, 6].map(contained),
+                &criteria,
+                &OwnProcess::default(),
+                &host,
+            );
+            assert_eq!(drain.expect("a plan").run(&host).stayed(), 0);
+            assert_eq!(host.tried(), moved);
+        }
     }
 
     #[test]

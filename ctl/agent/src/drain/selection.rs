@@ -80,7 +80,7 @@ pub fn select(processes: &[ProcessFacts], criteria: &Criteria, own: &OwnProcess)
 }
 
 /// Returns `pids` with all their ancestors and descendants.
-fn with_relatives(pids: &[u32], processes: &[ProcessFacts]) -> HashSet<u32> {
+pub(super) fn with_relatives(pids: &[u32], processes: &[ProcessFacts]) -> HashSet<u32> {
     let parents: HashMap<u32, u32> = processes.iter().map(|one| (one.pid, one.parent)).collect();
     // Init is every process's ancestor, so it is left out.
     let line = |pid: &u32| {
@@ -108,10 +108,7 @@ pub(crate) fn trees(choices: &[Choice]) -> HashMap<u32, usize> {
         let Choice::Selected(process) = choice else {
             continue;
         };
-        let pod = process
-            .cgroup
-            .split('/')
-            .find(|part| part.contains(POD_CGROUP));
+        let pod = pod_of(&process.cgroup);
         if let Some(pod) = pod.filter(|_| !parents.contains_key(&process.parent)) {
             let first = *pods.entry(pod).or_insert(process.pid);
             parents.extend((first != process.pid).then_some((process.pid, first)));
@@ -129,6 +126,11 @@ pub(crate) fn trees(choices: &[Choice]) -> HashMap<u32, usize> {
         *trees.entry(root).or_default() += 1;
     }
     trees
+}
+
+/// Returns the name of the pod's cgroup that `cgroup` is in.
+pub(super) fn pod_of(cgroup: &str) -> Option<&str> {
+    cgroup.split('/').find(|part| part.contains(POD_CGROUP))
 }
 
 fn choose(process: &ProcessFacts, criteria: &Criteria, own: &OwnProcess) -> Choice {

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The threads of a drain, one for each destination, and which failures make them try another.
 
+use crate::drain::group::Member;
 use crate::drain::report::Item;
 use crate::drain::report::Outcome;
 use pmig_core::obstacle::source::DIRECTORY_LOST;
@@ -12,6 +13,7 @@ use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Owner;
 use pmig_proto::Side;
+use pmig_proto::Target;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::manager::Properties;
 use pmig_sys::sync::lock;
@@ -34,6 +36,25 @@ pub trait Host: Sync {
     fn explain(&self, process: &ProcessFacts) -> Result<Vec<Found>, Failure>;
     /// Migrates the process to the destination with index `to`, or makes a dry run of that.
     fn migrate(&self, pid: u32, to: usize, is_dry: bool) -> Result<MigrationReport, Failure>;
+
+    /// Returns the workloads that move as one group, given the `roots` of the selected trees.
+    #[doc(hidden)]
+    fn group(&self, _roots: &[&ProcessFacts]) -> Result<Vec<Member>, Failure> {
+        Ok(Vec::new())
+    }
+    /// Like [`Self::migrate`] for that group. Each member comes with its first process.
+    #[doc(hidden)]
+    fn migrate_group(
+        &self,
+        _members: &[(u32, Target)],
+        _to: usize,
+        _is_dry: bool,
+    ) -> Result<MigrationReport, Failure> {
+        Err(Failure::new(
+            FailureCode::NotMovable,
+            "this host moves no groups",
+        ))
+    }
 
     /// Checkpoints a process that no destination takes. Returns `None` if the drain takes no checkpoints.
     fn save(&self, _pid: u32, _is_dry: bool) -> Option<Result<Outcome, Failure>> {
@@ -65,11 +86,11 @@ pub(super) struct Work<'a> {
     pub(super) is_dry: bool,
     /// For each destination, whether it has been given up.
     pub(super) lost: Vec<AtomicBool>,
-    /// The processes not tried yet.
-    pub(super) rest: Mutex<Vec<&'a mut Item>>,
+    /// What is not tried yet: single jobs, and the group.
+    pub(super) rest: Mutex<Vec<Vec<&'a mut Item>>>,
 }
 
-impl Work<'_> {
+impl<'a> Work<'a> {
     fn is_lost(&self, to: usize) -> bool {
         let lost = self.lost.get(to);
         lost.is_none_or(|lost| lost.load(Ordering::Relaxed))
@@ -84,10 +105,10 @@ impl Work<'_> {
 
     /// Migrates one process after another to the destination `own`, falling back to the others.
     pub(super) fn run_worker(&self, own: usize) {
-        while let Some(item) = self.next(own) {
+        while let Some(mut batch) = self.next(own) {
             let others = (0..self.lost.len()).filter(|to| *to != own && !self.host.chooses());
-            self.offer(item, [own].into_iter().chain(others).collect());
-            self.save(item);
+            self.offer(&mut batch, [own].into_iter().chain(others).collect());
+            batch.into_iter().for_each(|item| self.save(item));
         }
     }
 
@@ -112,17 +133,18 @@ impl Work<'_> {
     }
 
     /// Takes the next process that is planned for the destination `to`, or for none yet.
-    fn next(&self, to: usize) -> Option<&mut Item> {
+    fn next(&self, to: usize) -> Option<Vec<&'a mut Item>> {
         let mut rest = lock(&self.rest);
-        let place = rest.iter().position(|item| {
-            item.planned
+        let place = rest.iter().position(|batch| {
+            batch[0]
+                .planned
                 .map_or(!self.is_lost(to), |planned| planned == to)
         })?;
         Some(rest.remove(place))
     }
 
     /// Offers a process to each destination in turn, and retries those that were busy.
-    fn offer(&self, item: &mut Item, mut left: Vec<usize>) {
+    fn offer(&self, batch: &mut [&mut Item], mut left: Vec<usize>) {
         for retry in (0..=RETRIES).take_while(|retry| *retry == 0 || self.host.has_time()) {
             if retry > 0 && !left.is_empty() {
                 self.host.pause();
@@ -131,10 +153,10 @@ impl Work<'_> {
                 .into_iter()
                 .filter(|to| !self.is_lost(*to))
             {
-                if !self.try_at(item, to) {
+                if !self.try_at(batch, to) {
                     return;
                 }
-                if matches!(&item.outcome, Outcome::Failed { failure }
+                if matches!(&batch[0].outcome, Outcome::Failed { failure }
                     if (failure.code, failure.side) == (FailureCode::Busy, Some(Side::Destination)))
                 {
                     left.push(to);
@@ -146,22 +168,32 @@ impl Work<'_> {
     }
 
     /// Tries one destination. Returns whether another should be tried.
-    fn try_at(&self, item: &mut Item, to: usize) -> bool {
-        let failure = match self.host.migrate(item.pid, to, self.is_dry) {
+    fn try_at(&self, batch: &mut [&mut Item], to: usize) -> bool {
+        let members: Vec<_> = batch
+            .iter()
+            .filter_map(|item| Some((item.pid, item.member.clone()?)))
+            .collect();
+        let result = match members.is_empty() {
+            true => self.host.migrate(batch[0].pid, to, self.is_dry),
+            false => self.host.migrate_group(&members, to, self.is_dry),
+        };
+        let failure = match result {
             Err(failure) => failure,
-            Ok(migration) => {
-                item.planned = Some(to);
-                item.destination = Some(migration.destination);
-                item.outcome = Outcome::WouldMove;
-                // Replace the obstacles found for an earlier destination.
-                item.obstacles = migration.obstacles;
-                if self.is_dry {
-                    item.estimate_us = Some(migration.downtime_us);
-                } else {
-                    item.outcome = Outcome::Moved {
-                        destination_pid: migration.destination_pid,
-                        downtime_us: migration.downtime_us,
-                    };
+            Ok(mut migration) => {
+                for item in batch {
+                    item.planned = Some(to);
+                    item.destination = Some(migration.destination.clone());
+                    item.outcome = Outcome::WouldMove;
+                    // Replace the obstacles found for an earlier destination. The first member has the notes of all.
+                    item.obstacles = std::mem::take(&mut migration.obstacles);
+                    if self.is_dry {
+                        item.estimate_us = Some(migration.downtime_us);
+                    } else {
+                        item.outcome = Outcome::Moved {
+                            destination_pid: destination_pid(item, &migration),
+                            downtime_us: migration.downtime_us,
+                        };
+                    }
                 }
                 return false;
             }
@@ -174,8 +206,62 @@ impl Work<'_> {
         } else if concerns_all(failure.code) || concerns_destination(failure.code) {
             self.lose(|one| one == to);
         }
-        (item.outcome, item.obstacles) = after(failure, std::mem::take(&mut item.obstacles));
+        match batch {
+            [item] => {
+                (item.outcome, item.obstacles) = after(failure, std::mem::take(&mut item.obstacles))
+            }
+            group => hold_back(group, &failure),
+        }
         goes_on
+    }
+}
+
+/// The released report has one PID, so those of a group are among its notes.
+fn destination_pid(item: &Item, report: &MigrationReport) -> u32 {
+    let own = |note: &String| {
+        note.strip_prefix(item.workload.as_ref()?)?
+            .strip_prefix(" runs there as ")?
+            .parse()
+            .ok()
+    };
+    report
+        .notes
+        .iter()
+        .find_map(own)
+        .unwrap_or(report.destination_pid)
+}
+
+/// Gives each member its own refusals, or else the failure of the group. One that has exited does not make the others gone.
+fn hold_back(group: &mut [&mut Item], failure: &Failure) {
+    let is_refused = failure.owner == Owner::SourceRunning
+        && failure.obstacles.iter().any(ObstacleReport::refuses);
+    for item in group.iter_mut() {
+        item.obstacles.clear();
+        item.outcome = match is_refused {
+            true => Outcome::NotTried,
+            false => Outcome::Failed {
+                failure: failure.clone(),
+            },
+        };
+    }
+    for refusal in failure
+        .obstacles
+        .iter()
+        .filter(|obstacle| is_refused && obstacle.refuses())
+    {
+        let is_its = |name: &String| refusal.message.starts_with(&format!("{name}: "));
+        let index = group
+            .iter()
+            .position(|item| item.workload.as_ref().is_some_and(is_its));
+        // One without a name, such as an unsuitable CPU, concerns all.
+        for (_, item) in group
+            .iter_mut()
+            .enumerate()
+            .filter(|(own, _)| index.is_none_or(|index| index == *own))
+        {
+            item.outcome = Outcome::Refused;
+            item.obstacles.push(refusal.clone());
+        }
     }
 }
 

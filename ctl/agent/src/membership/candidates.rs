@@ -18,7 +18,7 @@ pub(super) struct Candidate {
 }
 
 /// Returns the part of `cgroup` that is that of a system service or of root's container.
-pub(super) fn workload_cgroup(cgroup: &str) -> Option<&str> {
+pub(crate) fn workload_cgroup(cgroup: &str) -> Option<&str> {
     let (mut end, mut service) = (0, None);
     for name in cgroup.split('/').skip(1) {
         let parent = cgroup.get(..end)?;

@@ -4,7 +4,7 @@
 //! A workload joins a member if the two are connected, share written data or a service address, or are in one pod or Compose
 //! project; if the member requires it; or if it is bound to the member. The host's infrastructure, jobs and logins never join.
 
-mod candidates;
+pub(crate) mod candidates;
 mod endpoints;
 pub(crate) mod shared_data;
 

@@ -6,8 +6,11 @@ use crate::host::common::members;
 use crate::host::machine::HostMachine;
 use crate::machine::Machine;
 use crate::plan::Plan;
+use nix::unistd::geteuid;
 use pmig_discovery::Discovery;
 use pmig_discovery::Overrides;
+use pmig_host::view::on_host;
+use pmig_host::workload::Workload;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_runtime::container;
@@ -28,6 +31,25 @@ pub(super) fn overrides_of(config: &Config, plan: &Plan, name: &str) -> Override
     overrides.added.extend_from_slice(&plan.options.copy_dirs);
     overrides.excluded.extend_from_slice(&plan.left_dirs);
     overrides
+}
+
+/// Adds the choices of the host that has `drained` a workload, so that it gets the same data back.
+fn inherit(overrides: &mut Overrides, drained: Workload) {
+    let named = [&overrides.added[..], &overrides.excluded[..]].concat();
+    // The workload may have deleted one.
+    let added = drained
+        .added
+        .into_iter()
+        .filter(|path| on_host(path).try_exists().unwrap_or(true));
+    overrides
+        .added
+        .extend(added.filter(|path| !named.contains(path)));
+    overrides.excluded.extend(
+        drained
+            .left
+            .into_iter()
+            .filter(|path| !named.contains(path)),
+    );
 }
 
 impl HostMachine {
@@ -53,8 +75,16 @@ impl HostMachine {
             runtime.survey(&pids, &mut supervised)?;
         }
         let failed = system_error("finding its data");
-        let overrides =
-            |name: &str| Ok::<_, Failure>(adjust(overrides_of(&self.config.read()?, plan, name)));
+        let overrides = |name: &str| {
+            let mut overrides = overrides_of(&self.config.read()?, plan, name);
+            if let Some(state) = self.state_directory().filter(|_| geteuid().is_root()) {
+                let arrived = Workloads::new(state).resident(name).map_err(&failed)?;
+                if let Some(drained) = arrived.filter(|arrived| arrived.returns_to.is_some()) {
+                    inherit(&mut overrides, drained);
+                }
+            }
+            Ok::<_, Failure>(adjust(overrides))
+        };
         let mut discovery = match (&supervised.container, &supervised.services[..]) {
             (Some(container), _) if plan.replicates && container.image.odd.is_none() => {
                 let has_maintenance = plan.has_maintenance && !plan.options.is_checkpoint;
@@ -94,6 +124,10 @@ impl HostMachine {
             workloads
                 .identify(&mut discovery.workload)
                 .map_err(&failed)?;
+            // It returns to the first node that has drained it.
+            if discovery.workload.returns_to.is_none() {
+                discovery.workload.returns_to.clone_from(&plan.returns_to);
+            }
             discovery.found.extend(
                 workloads
                     .check_departure(&discovery.workload)
@@ -101,5 +135,27 @@ impl HostMachine {
             );
         }
         Ok(Some(discovery))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::path::Path;
+
+    #[test]
+    fn a_drained_workload_keeps_its_data_settings_unless_they_are_overruled() {
+        let drained = Workload {
+            added: ["/usr", "/etc", "/deleted"].map(Into::into).into(),
+            left: vec!["/cache".into()],
+            ..Workload::default()
+        };
+        let mut overrides = Overrides {
+            excluded: vec!["/etc".into()],
+            ..Overrides::default()
+        };
+        inherit(&mut overrides, drained);
+        assert_eq!(overrides.added, [Path::new("/usr")]);
+        assert_eq!(overrides.excluded, ["/etc", "/cache"].map(Path::new));
     }
 }

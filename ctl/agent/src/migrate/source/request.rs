@@ -9,6 +9,7 @@ use crate::migrate::source::attempts;
 use crate::outcome::Migrated;
 use crate::plan::Plan;
 use crate::residents::JobInfo;
+use crate::ticketing::with_ticket;
 use pmig_cluster::offer::Node;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
@@ -64,11 +65,13 @@ impl Agent {
     ) -> Result<Migrated, Failure> {
         let last = Mutex::new(None);
         let name = || lock(&last);
-        let result = attempts::migrate(self, plan, cancel, &|progress| {
-            if let Progress::Started(migration) = progress {
-                *name() = Some(migration);
-            }
-            observer(progress);
+        let result = with_ticket(self, plan, |plan| {
+            attempts::migrate(self, plan, cancel, &|progress| {
+                if let Progress::Started(migration) = progress {
+                    *name() = Some(migration);
+                }
+                observer(progress);
+            })
         });
         if !plan.dry_run {
             let report = result.clone().map(|migrated| migrated.report);

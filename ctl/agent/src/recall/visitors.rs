@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
-//! `undrain --recall`: the home node asks the hosts of the jobs that `drain --temporary` has sent away to send them back.
+//! The recall of jobs that use this host's files. Every release since 0.4.0 answers it.
 
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
 use crate::api::Recalled;
-use crate::outcome::Migrated;
+use crate::drain::tickets::Tickets;
 use crate::peer;
 use crate::plan::Plan;
 use crate::tie_table::record::End;
@@ -28,8 +28,6 @@ use std::time::Instant;
 /// How long the hosts may take to notice that this one is back.
 const LINK_LIMIT: Duration = Duration::from_secs(30);
 const LINK_INTERVAL: Duration = Duration::from_millis(100);
-/// How long one migration may take.
-const MIGRATION_LIMIT: Duration = Duration::from_secs(3600);
 
 /// Recalls one job after the other.
 pub(crate) fn all(agent: &Agent) -> Vec<Recalled> {
@@ -66,9 +64,7 @@ fn one(agent: &Agent, table: &TieTable, record: &Record, deadline: Instant) -> O
             &address,
             Purpose::Recall(record.migration),
         )?;
-        connection
-            .set_read_timeout(Some(MIGRATION_LIMIT))
-            .map_err(system_error("the connection"))?;
+        peer::leave_to_control_link(agent, connection.as_ref())?;
         let answer = read_body::<Answer<MigrationReport>>(connection.as_mut())?;
         answer
             .0
@@ -102,9 +98,14 @@ pub(crate) fn answer(agent: &Agent, export: MigrationId) -> Result<MigrationRepo
                 port: origin.port,
                 ..Plan::of(Target::Process(root))
             };
-            return agent
-                .migrate_to_host(plan, &Cancel::new(), &|_| {})
-                .map(Migrated::encode);
+            let ticket = agent.cluster.residents.info(root, String::new()).ticket;
+            let migrated = agent.migrate_to_host(plan, &Cancel::new(), &|_| {})?;
+            if let Some((ticket, state)) = ticket.zip(agent.machine.state_directory()) {
+                if let Err(error) = Tickets::new(state).remove(ticket.id) {
+                    tracing::warn!(%error, "cannot remove a used ticket");
+                }
+            }
+            return Ok(migrated.encode());
         }
     }
     let text = "its first process has ended, or that host restricts this one to users: migrate it from there";

@@ -1,0 +1,137 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The services and containers of a drain. They are one group, since an idle client has no connection that would tell.
+
+use crate::config::Config;
+use crate::drain::selection::pod_of;
+use crate::drain::selection::Choice;
+use crate::membership::belonging_to;
+use crate::membership::candidates::workload_cgroup;
+use pmig_host::process::cgroup_of;
+use pmig_host::process::ProcessFacts;
+use pmig_host::process_tree::is_below;
+use pmig_host::process_tree::lineage;
+use pmig_proto::Target;
+use pmig_runtime::systemd::manager::properties;
+use pmig_runtime::systemd::manager::word;
+use pmig_runtime::systemd::service;
+use std::collections::HashSet;
+use std::io;
+
+/// A service, a container or a pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Member {
+    pub(crate) name: String,
+    pub(crate) target: Target,
+    /// The process that stands for it in the report.
+    pub(crate) pid: u32,
+    pub(crate) cgroup: String,
+}
+
+/// Returns whether a process in `cgroup` is part of a container of root.
+pub(crate) fn is_in_container(cgroup: &str) -> bool {
+    workload_cgroup(cgroup).is_some_and(|cgroup| !cgroup.ends_with(".service"))
+}
+
+/// Returns whether the agent would look for workloads that belong to this process, unless told that the list is final.
+pub fn may_attract(pid: u32) -> io::Result<bool> {
+    Ok(workload_cgroup(&cgroup_of(pid)?).is_some())
+}
+
+/// Returns the services and containers among the `roots` of the selected trees, and those that belong to them.
+pub fn find(roots: &[&ProcessFacts], config: &Config) -> io::Result<Vec<Member>> {
+    let (mut members, mut targets) = (Vec::new(), Vec::new());
+    for root in roots {
+        if is_in_container(&root.cgroup) {
+            targets.push(Target::Process(root.pid));
+        } else if let Some(member) =
+            service_of(root)?.filter(|member| !targets.contains(&member.target))
+        {
+            targets.push(member.target.clone());
+            members.push(member);
+        }
+    }
+    let mut in_pods = Vec::new();
+    for linked in belonging_to(&targets, config)? {
+        let is_known = in_pods.contains(&linked.pid)
+            || members.iter().any(|member| member.target == linked.target);
+        if !is_known
+            && !matches!(&linked.target, Target::Unit(unit) if main_process(unit)?.is_none())
+        {
+            in_pods.extend(linked.pod);
+            members.push(Member {
+                name: linked.name,
+                target: linked.target,
+                pid: linked.pid,
+                cgroup: linked.cgroup,
+            });
+        }
+    }
+    Ok(members)
+}
+
+/// Returns the service whose main process is `root`. One that is still starting counts, so that it holds the others back.
+fn service_of(root: &ProcessFacts) -> io::Result<Option<Member>> {
+    let cgroup = workload_cgroup(&root.cgroup).filter(|_| service::is_managed());
+    let Some((cgroup, unit)) = cgroup.zip(service::name_of(&root.cgroup)) else {
+        return Ok(None);
+    };
+    let is_main = |main: &u32| *main == 0 || lineage(*main).contains(&root.pid);
+    Ok(main_process(unit)?.filter(is_main).map(|_| Member {
+        name: unit.to_owned(),
+        target: Target::Unit(unit.to_owned()),
+        pid: root.pid,
+        cgroup: cgroup.to_owned(),
+    }))
+}
+
+/// Returns 0 for a service that runs without one, and `None` for a transient unit, which is a job.
+fn main_process(unit: &str) -> io::Result<Option<u32>> {
+    let found = properties(Some(unit), "Transient,MainPID,SubState")?;
+    let main = word(&found, "MainPID").parse().ok();
+    Ok(main.filter(|main| {
+        word(&found, "Transient") != "yes" && (*main != 0 || word(&found, "SubState") == "running")
+    }))
+}
+
+/// Drops the members that have an `excepted` process, and takes the processes of the others out of `choices`. Returns each
+/// member with the number of its processes.
+pub(super) fn extract(
+    members: Vec<Member>,
+    choices: &mut Vec<Choice>,
+    processes: &[ProcessFacts],
+    excepted: &HashSet<u32>,
+) -> Vec<(Member, usize)> {
+    let mut extracted = Vec::new();
+    for member in members {
+        let pod = pod_of(&member.cgroup);
+        let is_inside = |process: &ProcessFacts| {
+            is_below(&process.cgroup, &member.cgroup)
+                || pod.is_some()
+                    && pod_of(&process.cgroup) == pod
+                    && is_in_container(&process.cgroup)
+        };
+        let pids: HashSet<u32> = processes
+            .iter()
+            .filter(|process| is_inside(process))
+            .map(|process| process.pid)
+            .collect();
+        if !pids.is_disjoint(excepted) {
+            continue;
+        }
+        // Its descendants go with it, whatever their cgroup.
+        let pids = with_descendants(pids, processes);
+        choices.retain(|choice| !matches!(choice, Choice::Selected(process) | Choice::Left(process, _) if pids.contains(&process.pid)));
+        extracted.push((member, pids.len()));
+    }
+    extracted
+}
+
+fn with_descendants(mut pids: HashSet<u32>, processes: &[ProcessFacts]) -> HashSet<u32> {
+    while let Some(child) = processes
+        .iter()
+        .find(|process| pids.contains(&process.parent) && !pids.contains(&process.pid))
+    {
+        pids.insert(child.pid);
+    }
+    pids
+}

@@ -1,0 +1,117 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Where the jobs of a temporary drain have gone, in the directory `recall` of the agent's state.
+//!
+//! Such a job carries a [`Ticket`]. Each host that it leaves keeps a copy with the next host, so a recall can follow it.
+//! Services and containers have ownership records instead, and only the flags of their drain are kept here.
+
+use pmig_host::view;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::CopyMode;
+use pmig_proto::MigrationId;
+use pmig_proto::Schema;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
+use pmig_sys::gone::UnlessGone;
+use serde::de::DeserializeOwned;
+use serde::Deserialize;
+use serde::Serialize;
+use std::fs;
+use std::io;
+use std::num::NonZeroU64;
+use std::path::Path;
+use std::path::PathBuf;
+
+const SCHEMA: Schema = Schema(1);
+const WORKLOAD_FLAGS: &str = "workloads.flags";
+
+/// The flags of a drain that apply to its recall.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Flags {
+    pub(crate) copies: Option<CopyMode>,
+    pub(crate) bandwidth: Option<NonZeroU64>,
+    pub(crate) severs: bool,
+}
+
+/// Lets a node recall a job.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ticket {
+    pub(crate) id: MigrationId,
+    /// The node that has drained it.
+    pub node: String,
+    /// The PID that it had there.
+    pub pid: u32,
+    pub(crate) flags: Flags,
+}
+
+/// A job that has left this host with a ticket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Departure {
+    /// Its ticket.
+    pub ticket: Ticket,
+    /// Where it went.
+    pub address: PeerAddress,
+}
+
+/// The stored departures.
+#[derive(Clone, Debug)]
+pub struct Tickets(PathBuf);
+
+impl Tickets {
+    /// Refers to those in the agent's `state` directory.
+    pub fn new(state: &Path) -> Self {
+        Self(view::on_host(state).join("recall"))
+    }
+
+    fn path(&self, id: MigrationId) -> PathBuf {
+        self.0.join(format!("{id}.json"))
+    }
+
+    /// Returns all of them, by PID.
+    pub fn all(&self) -> io::Result<Vec<Departure>> {
+        let mut all: Vec<Departure> = Vec::new();
+        for file in fs::read_dir(&self.0).unless_gone()?.into_iter().flatten() {
+            let path = file?.path();
+            if path.extension() == Some("json".as_ref()) {
+                all.extend(read(&path)?);
+            }
+        }
+        all.sort_by_key(|departure| departure.ticket.pid);
+        Ok(all)
+    }
+
+    pub(crate) fn get(&self, id: MigrationId) -> io::Result<Option<Departure>> {
+        read(&self.path(id))
+    }
+
+    pub(crate) fn save(&self, departure: &Departure) -> io::Result<()> {
+        self.write(&self.path(departure.ticket.id), departure)
+    }
+
+    pub(crate) fn remove(&self, id: MigrationId) -> io::Result<()> {
+        fs::remove_file(self.path(id)).unless_gone().map(drop)
+    }
+
+    pub(crate) fn workload_flags(&self) -> io::Result<Flags> {
+        Ok(read(&self.0.join(WORKLOAD_FLAGS))?.unwrap_or_default())
+    }
+
+    pub(crate) fn save_workload_flags(&self, flags: &Flags) -> io::Result<()> {
+        self.write(&self.0.join(WORKLOAD_FLAGS), flags)
+    }
+
+    fn write(&self, path: &Path, record: &impl Serialize) -> io::Result<()> {
+        if !self.0.try_exists()? {
+            fs::create_dir_all(&self.0)?;
+            atomic_file::sync_directory(&self.0)?;
+        }
+        let bytes = serde_json::to_vec(&SCHEMA.tag(record))?;
+        atomic_file::replace(path, &bytes, 0o600, Durability::Full).map(drop)
+    }
+}
+
+fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    let bytes = fs::read(path).unless_gone()?;
+    bytes
+        .map(|bytes| SCHEMA.parse(&bytes).map_err(|error| error.in_file(path)))
+        .transpose()
+}

@@ -1,0 +1,240 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The side of a recall that has the processes.
+
+use crate::agent::Agent;
+use crate::api::cluster::Answer;
+use crate::drain::tickets::Tickets;
+use crate::plan::Plan;
+use crate::recall::messages::Claim;
+use crate::recall::messages::Fate;
+use crate::recall::messages::Order;
+use crate::recall::messages::Wanted;
+use crate::watch::watched;
+use crate::workload_call;
+use pmig_net::cancel::Cancel;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::Connection;
+use pmig_proto::read_body;
+use pmig_proto::system_error;
+use pmig_proto::write_body;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::HomeMode;
+use pmig_proto::MigrationId;
+use pmig_proto::Target;
+use pmig_runtime::targets;
+use pmig_switchover::Workloads;
+use std::io;
+
+/// Carries out the order of the node that has drained them.
+pub(crate) fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Result<(), Failure> {
+    workload_call::accept(agent, connection.as_mut())?;
+    let order: Order = read_body(connection.as_mut())?;
+    let (identity, host) = (connection.identity(), connection.peer());
+    let fates = watched(&connection, None, |cancel, _| {
+        // Without certificates a caller has only an address.
+        if identity != host && identity != order.node {
+            return Err(Failure::new(
+                FailureCode::Forbidden,
+                format!("{identity} cannot recall for {}", order.node),
+            ));
+        }
+        Recall {
+            agent,
+            order: &order,
+            host: &host,
+            cancel,
+        }
+        .run()
+        .map_err(system_error("the recall"))
+    });
+    Ok(write_body(connection.as_mut(), &Answer(fates))?)
+}
+
+struct Recall<'a> {
+    agent: &'a Agent,
+    order: &'a Order,
+    /// The caller's address.
+    host: &'a str,
+    cancel: &'a Cancel,
+}
+
+impl Recall<'_> {
+    fn run(&self) -> io::Result<Vec<Fate>> {
+        let state = self
+            .agent
+            .machine
+            .state_directory()
+            .ok_or(io::ErrorKind::Unsupported)?;
+        match &self.order.wanted {
+            Wanted::Job(id) => Ok(vec![self.job(&Tickets::new(state), *id)?]),
+            Wanted::Workloads(claims) => self.workloads(&Workloads::new(state), claims),
+            Wanted::Forget(id) => Tickets::new(state).remove(*id).map(|()| Vec::new()),
+        }
+    }
+
+    fn send(&self, plan: Plan) -> Fate {
+        let plan = Plan {
+            host: self.host.to_owned(),
+            port: self.order.port,
+            copies: self.order.flags.copies,
+            bandwidth: self.order.flags.bandwidth,
+            ..plan
+        };
+        self.agent
+            .migrate_to_host(plan, self.cancel, &|_| {})
+            .map_or_else(Fate::Stays, |migrated| {
+                Fate::Home(migrated.report.destination_pid)
+            })
+    }
+
+    fn job(&self, tickets: &Tickets, id: MigrationId) -> io::Result<Fate> {
+        let Some(pid) = self.agent.cluster.residents.with_ticket(id) else {
+            // A trail that leads back to the drained node ends there.
+            let next = tickets
+                .get(id)?
+                .filter(|departure| departure.ticket.node != self.agent.cluster.name());
+            return Ok(next.map_or(Fate::Unknown, |departure| Fate::MovedOn(departure.address)));
+        };
+        let mut plan = Plan::of(Target::Process(pid));
+        plan.is_final = true;
+        // This host must not become its home node.
+        plan.options.home = match self.order.flags.severs {
+            true => HomeMode::Sever,
+            false => HomeMode::Drain,
+        };
+        let fate = self.send(plan);
+        if matches!(fate, Fate::Home(_)) {
+            tickets.remove(id)?;
+        }
+        Ok(fate)
+    }
+
+    fn workloads(&self, workloads: &Workloads, claims: &[Claim]) -> io::Result<Vec<Fate>> {
+        let locate = |claim| locate(workloads, claim, &self.order.node, self.agent.port());
+        let found: Vec<_> = claims.iter().map(locate).collect::<io::Result<_>>()?;
+        let mut running = found.iter().flatten().cloned();
+        let sent = running.next().map_or(Fate::Unknown, |first| {
+            self.send(Plan {
+                companions: running.collect(),
+                is_final: true,
+                ..Plan::of(first)
+            })
+        });
+        Ok(found
+            .into_iter()
+            .map(|found| found.err().unwrap_or_else(|| sent.clone()))
+            .collect())
+    }
+}
+
+/// Returns the processes of a workload that `node` may recall, or why there are none.
+fn locate(
+    workloads: &Workloads,
+    claim: &Claim,
+    node: &str,
+    port: u16,
+) -> io::Result<Result<Target, Fate>> {
+    let stays = |code, text: String| Ok(Err(Fate::Stays(Failure::new(code, text))));
+    let Claim { name, lineage } = claim;
+    let Some(workload) = workloads
+        .resident(name)?
+        .filter(|workload| workload.lineage == *lineage)
+    else {
+        // It may be about to get its record, and to take it back would then double it.
+        if !workloads.unsettled()?.is_empty() {
+            return stays(
+                FailureCode::Busy,
+                "a migration is not settled there: see `pmigctl status` there, and recall again"
+                    .to_owned(),
+            );
+        }
+        let mut absent = workloads.absent()?.into_iter();
+        return Ok(Err(
+            match absent
+                .find(|(workload, _)| workload.name == *name && workload.lineage == *lineage)
+            {
+                Some((_, absence)) => Fate::MovedOn(
+                    PeerAddress::parse(absence.address(), port).map_err(io::Error::other)?,
+                ),
+                None => Fate::Unknown,
+            },
+        ));
+    };
+    if workload.returns_to.as_deref() != Some(node) {
+        return stays(
+            FailureCode::Forbidden,
+            format!("it is not due to return: run `pmigctl migrate {name} {node}` there"),
+        );
+    }
+    let target = targets::try_settled(&name.parse().map_err(io::Error::other)?)?;
+    if targets::roots(&target)?.is_empty() {
+        return stays(
+            FailureCode::NoSuchProcess,
+            "it is stopped, and its current data is there: start it there, and recall again"
+                .to_owned(),
+        );
+    }
+    Ok(Ok(target))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_host::workload::Workload;
+    use serde_json::json;
+    use serde_json::Value;
+    use std::fs;
+
+    const NAME: &str = "recalled.service";
+
+    /// Returns what `node` is told of a service that `a` has drained, and that has no processes.
+    fn fate(absence: &Value, lineage: &str, node: &str) -> Fate {
+        let state = tempfile::tempdir().expect("a directory");
+        let workload = Workload {
+            name: NAME.into(),
+            lineage: "1".into(),
+            returns_to: Some("a".into()),
+            ..Workload::default()
+        };
+        let record = json!({"schema": 1, "workload": workload, "absence": absence, "brought": [], "left": []});
+        let directory = state.path().join("workloads");
+        fs::create_dir(&directory).expect("created");
+        fs::write(directory.join(format!("{NAME}.json")), record.to_string()).expect("written");
+        let claim = Claim {
+            name: NAME.into(),
+            lineage: lineage.into(),
+        };
+        locate(&Workloads::new(state.path()), &claim, node, 7)
+            .expect("read")
+            .expect_err("not sent")
+    }
+
+    #[test]
+    fn only_the_drained_node_recalls_and_only_its_own_workload() {
+        assert_eq!(fate(&Value::Null, "2", "a"), Fate::Unknown);
+        assert!(
+            matches!(fate(&Value::Null, "1", "c"), Fate::Stays(failure) if failure.code == FailureCode::Forbidden)
+        );
+    }
+
+    #[test]
+    fn a_stopped_workload_is_a_failure_with_a_remedy() {
+        assert!(
+            matches!(fate(&Value::Null, "1", "a"), Fate::Stays(failure) if failure.message.contains("start it there"))
+        );
+    }
+
+    #[test]
+    fn a_workload_that_has_moved_on_is_followed() {
+        let absence = json!({"host": "c", "time": 0});
+        assert_eq!(
+            fate(&absence, "1", "a"),
+            Fate::MovedOn(PeerAddress {
+                host: "c".into(),
+                port: 7
+            })
+        );
+        assert_eq!(fate(&absence, "2", "a"), Fate::Unknown);
+    }
+}
