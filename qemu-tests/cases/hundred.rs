@@ -69,7 +69,7 @@ fn set_up(cluster: &Cluster, index: usize) -> Result<()> {
     let guest = cluster.guest(index);
     for (number, (name, arguments, _)) in SERVICES.iter().enumerate() {
         let arguments = arguments.replace("ADDRESS", &address(number));
-        let unit = format!("[Unit]\nBefore=pmig-drain.service\n[Service]\nExecStart={name} {arguments}\nRestart=always\n");
+        let unit = format!("[Service]\nExecStart={name} {arguments}\nRestart=always\n");
         guest.run_ok(&format!(
             "rm -f /etc/systemd/system/{name}.service /etc/systemd/system/*.wants/{name}.service"
         ))?;

@@ -58,10 +58,7 @@ fn boot(cluster: &Cluster) -> Result<()> {
     )?;
     let start = |log: &str| format!("sh -c 'exec {JOB} {log}.end 8 >{log}'");
     let logs = ["/home/user/service", "/home/user/job"];
-    let unit = format!(
-        "[Unit]\nBefore=pmig-drain.service\n[Service]\nUser=user\nExecStart={}\n",
-        start(logs[0])
-    );
+    let unit = format!("[Service]\nUser=user\nExecStart={}\n", start(logs[0]));
     node.put("/etc/systemd/system/work.service", unit.as_bytes(), 0o644)?;
     // A host on its own is in no cluster.
     node.run_ok(
