@@ -15,11 +15,14 @@ pub struct Workload {
     pub name: String,
     /// Tells it from other workloads of that name, on all hosts that it visits.
     pub lineage: String,
-    /// Its systemd service.
+    /// Its systemd service, or the one that runs its container, and perhaps others.
     pub unit: Option<String>,
     /// Whether that is enabled, unless it is static, generated or the like.
     #[serde(default)]
     pub is_enabled: Option<bool>,
+    /// The units that start that service. Its fence covers them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub triggers: Vec<Trigger>,
     /// The packages that a host needs to run it.
     pub packages: Vec<String>,
     /// The networks of its container that a host can create.
@@ -42,6 +45,17 @@ pub struct Workload {
     /// The node that has drained it temporarily, and may recall it. It is cleared when the workload is there again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub returns_to: Option<String>,
+}
+
+/// A socket, timer or path unit, as it was on the source.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trigger {
+    /// Its name, such as `cups.socket`.
+    pub name: String,
+    /// See [`Workload::is_enabled`].
+    pub is_enabled: Option<bool>,
+    /// Whether it was started.
+    pub is_active: bool,
 }
 
 /// A workload of a group.

@@ -75,10 +75,20 @@ impl Switchover {
 /// Where a workload has gone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Absence {
-    /// The host that it went to.
+    /// The host that it went to, as that was named.
     pub host: String,
+    /// See [`Self::address`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) address: Option<String>,
     /// When its migration began, in seconds since the epoch. The data that it left is no older.
     pub time: u64,
+}
+
+impl Absence {
+    /// Returns the address of that host's agent, for `PeerAddress::parse`. In a record of 0.6.0 it may lack the port.
+    pub fn address(&self) -> &str {
+        self.address.as_ref().unwrap_or(&self.host)
+    }
 }
 
 /// A workload that is or was on this host.
@@ -229,6 +239,25 @@ impl Workloads {
 
     pub(crate) fn residences(&self) -> io::Result<Vec<Residence>> {
         self.read_all(&[RESIDENCE])
+    }
+
+    /// Returns the workloads that have left this host, as they left, by name.
+    pub fn absent(&self) -> io::Result<Vec<(Workload, Absence)>> {
+        let residences = self.residences()?.into_iter();
+        let mut absent: Vec<_> = residences
+            .filter_map(|residence| Some((residence.workload, residence.absence?)))
+            .collect();
+        absent.sort_by(|first, second| first.0.name.cmp(&second.0.name));
+        Ok(absent)
+    }
+
+    /// Returns the workload `name` as it arrived, if this host owns it. It need not be running.
+    pub fn resident(&self, name: &str) -> io::Result<Option<Workload>> {
+        let known = self.residence(name)?;
+        Ok(
+            (known.absence.is_none() && !known.workload.lineage.is_empty())
+                .then_some(known.workload),
+        )
     }
 
     pub(crate) fn save_residence(&self, residence: &Residence) -> io::Result<()> {

@@ -223,6 +223,7 @@ impl Workloads {
         });
         let absence = Some(Absence {
             host: peer.clone(),
+            address: None,
             time: *time,
         });
         let residence = Residence {

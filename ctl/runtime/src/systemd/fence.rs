@@ -35,7 +35,7 @@ pub enum Fenced {
     Arriving,
 }
 
-/// The fence of a service, which need not exist.
+/// The fence of a service or of one of its triggers, which need not exist.
 #[derive(Debug)]
 pub struct Fence(PathBuf);
 
@@ -44,12 +44,13 @@ impl Fence {
     pub fn new(root: &Path, unit: &str) -> io::Result<Self> {
         let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b":-_.\\@".contains(&byte);
         // The drop-ins of `a-.service` and `a@.service` apply to other units.
-        match unit.strip_suffix(".service") {
+        let suffixes = [".service", ".socket", ".timer", ".path"];
+        match suffixes.iter().find_map(|suffix| unit.strip_suffix(suffix)) {
             Some(stem) if stem.bytes().all(is_valid) && !stem.ends_with(['-', '@']) => {
                 Ok(Self(root.join(format!("{unit}.d"))))
             }
             _ => Err(io::Error::other(format!(
-                "{unit:?} is not the name of a service"
+                "{unit:?} is not the name of a service or its trigger"
             ))),
         }
     }
