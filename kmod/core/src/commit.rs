@@ -129,6 +129,16 @@ pub const fn recovers(role: Role, noted: Option<State>) -> Deed {
     }
 }
 
+/// Returns the side that may start a service or container again, by the journal of a host without a frozen copy. With `None` it is
+/// in doubt, and stays fenced.
+pub const fn owner(noted: Option<State>) -> Option<Role> {
+    match noted {
+        Some(State::Committed) => None,
+        Some(State::Done | State::Running | State::Released) => Some(Role::Destination),
+        Some(State::Ready | State::Aborted) | None => Some(Role::Source),
+    }
+}
+
 /// Returns the action for a journal entry without a frozen copy; `None` if nothing is left to do.
 pub const fn recovers_note(noted: State) -> Option<Deed> {
     match noted {

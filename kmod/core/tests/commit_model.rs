@@ -3,9 +3,13 @@
 //! host crashes from the freeze on: two copies never run at once, and in the end one runs. A parent on the source never sees
 //! its child end, and the destination's copy never runs without its relay. If the process comes home, its deputy's task is
 //! served as a deputy exactly while it is one.
+//!
+//! A service also starts afresh, at boot or when an agent settles its switchover. Its fence keeps that to one instance, on the
+//! newest data, and one runs in the end even if both hosts have crashed.
 
 use pmig_core::commit::destination_answers;
 use pmig_core::commit::hears;
+use pmig_core::commit::owner;
 use pmig_core::commit::recovers;
 use pmig_core::commit::recovers_note;
 use pmig_core::commit::source_answers;
@@ -20,7 +24,7 @@ use stateright::Property;
 
 /// How often agents die, and hosts lose their power.
 const AGENT_CRASHES: u8 = 2;
-const HOST_CRASHES: u8 = 1;
+const HOST_CRASHES: u8 = 2;
 
 /// What has become of a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -71,8 +75,20 @@ enum Recall {
     Forgotten,
 }
 
+/// A host's unit and switchover record, as `pmig-switchover` keeps them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Unit {
+    is_fenced: bool,
+    is_settled: bool,
+    /// Before the switchover was settled.
+    has_rebooted: bool,
+    /// A new instance runs.
+    is_started: bool,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Host {
+    unit: Unit,
     relay: Relay,
     step: Step,
     copy: Copy,
@@ -98,6 +114,11 @@ struct Hosts {
     is_lost: bool,
     /// The source has crashed, and the parent with it.
     is_orphan: bool,
+    is_enabled: bool,
+    /// The service has run on the destination, so the source's data is stale.
+    has_written: bool,
+    /// Its owner has crashed after the switchover, which ends any service that is not enabled.
+    has_crashed_later: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -109,11 +130,32 @@ enum Action {
     CrashAgent(Role),
     CrashHost(Role),
     Start(Role),
+    /// systemd starts the enabled service, with or without an agent.
+    StartUnit(Role),
+    SwitchOver(Role),
     /// The destination cannot let the copy run.
     FailThaw,
 }
 
 struct Protocol;
+
+impl Host {
+    fn serves(&self) -> bool {
+        self.copy == Copy::Runs || self.unit.is_started
+    }
+
+    fn switch_over(&mut self, role: Role) -> Option<()> {
+        if self.step != Step::Over || self.unit.is_settled {
+            return None;
+        }
+        if owner(self.noted)? == role {
+            self.unit.is_fenced = false;
+            self.unit.is_started |= self.unit.has_rebooted;
+        }
+        self.unit.is_settled = true;
+        Some(())
+    }
+}
 
 impl Hosts {
     fn of(&mut self, role: Role) -> &mut Host {
@@ -167,6 +209,7 @@ impl Hosts {
         match (role, self.of(role).step) {
             (Role::Source, Step::Begin) if self.is_ready && self.source.relay == Relay::Absent => {
                 self.source.relay = Relay::Planned;
+                self.source.unit.is_fenced = true;
             }
             (Role::Source, Step::Begin) if self.is_ready => {
                 self.source.copy = Copy::Committed;
@@ -286,6 +329,10 @@ impl Hosts {
         };
         self.crash_agent(role)?;
         self.is_lost |= owned;
+        let unit = &mut self.of(role).unit;
+        (unit.is_started, unit.has_rebooted) = (false, !unit.is_settled);
+        let is_settled_owner = unit.is_settled && !unit.is_fenced;
+        self.has_crashed_later |= is_settled_owner;
         self.is_orphan |= role == Role::Source;
         self.of(role).copy = Copy::Gone;
         self.of(role).relay = Relay::Absent;
@@ -326,15 +373,22 @@ impl Model for Protocol {
 
     fn init_states(&self) -> Vec<Hosts> {
         let host = Host {
+            unit: Unit::default(),
             relay: Relay::Absent,
             step: Step::Begin,
             copy: Copy::Frozen,
             noted: None,
             answer: None,
         };
-        let hosts = |recall| Hosts {
+        let hosts = |recall, is_enabled| Hosts {
             source: host.clone(),
-            destination: host.clone(),
+            destination: Host {
+                unit: Unit {
+                    is_fenced: true,
+                    ..host.unit
+                },
+                ..host.clone()
+            },
             recall,
             is_connected: true,
             is_ready: false,
@@ -344,8 +398,15 @@ impl Model for Protocol {
             host_crashes: 0,
             is_lost: false,
             is_orphan: false,
+            is_enabled,
+            has_written: false,
+            has_crashed_later: false,
         };
-        vec![hosts(None), hosts(Some(Recall::Served))]
+        vec![
+            hosts(None, true),
+            hosts(None, false),
+            hosts(Some(Recall::Served), false),
+        ]
     }
 
     fn actions(&self, _: &Hosts, actions: &mut Vec<Action>) {
@@ -358,6 +419,8 @@ impl Model for Protocol {
                 Action::CrashAgent(role),
                 Action::CrashHost(role),
                 Action::Start(role),
+                Action::StartUnit(role),
+                Action::SwitchOver(role),
             ]);
         }
     }
@@ -385,6 +448,12 @@ impl Model for Protocol {
                 next.crash_host(role)?;
             }
             Action::Start(role) => next.start(role)?,
+            Action::StartUnit(role) => {
+                let host = next.of(role);
+                host.unit.is_started |=
+                    last.is_enabled && !host.unit.is_fenced && host.copy == Copy::Gone;
+            }
+            Action::SwitchOver(role) => next.of(role).switch_over(role)?,
             Action::FailThaw if next.destination.step == Step::Thaw => {
                 next.settle(Role::Destination, Deed::GiveUp);
                 // The source's host has died with the other copy: two failures are more than can be borne.
@@ -392,6 +461,7 @@ impl Model for Protocol {
             }
             Action::FailThaw => return None,
         }
+        next.has_written |= next.destination.serves();
         (next != *last).then_some(next)
     }
 
@@ -402,7 +472,15 @@ impl Model for Protocol {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always("never two copies", |_, hosts: &Hosts| {
-                hosts.source.copy != Copy::Runs || hosts.destination.copy != Copy::Runs
+                !hosts.source.serves() || !hosts.destination.serves()
+            }),
+            Property::always("stale data is never served", |_, hosts: &Hosts| {
+                !hosts.has_written || !hosts.source.serves()
+            }),
+            Property::eventually("a service runs after the last crash", |_, hosts: &Hosts| {
+                let is_over = hosts.has_crashed_later && !hosts.is_enabled;
+                hosts.host_crashes == HOST_CRASHES
+                    && (is_over || hosts.source.serves() || hosts.destination.serves())
             }),
             Property::always(
                 "never none, unless its host has died",
