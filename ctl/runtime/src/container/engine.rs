@@ -115,6 +115,11 @@ pub(crate) trait Engine {
     /// Acts on the monitor of a container that leaves.
     fn control(&self, _id: &str, _monitor: u32, _action: MonitorAction) {}
 
+    /// Creates an empty volume, unless it exists.
+    fn ensure_volume(&self, _name: &str) -> io::Result<()> {
+        Err(io::Error::other("this engine has no volumes"))
+    }
+
     /// Returns the directory that has each volume in `NAME/_data`.
     fn volume_root(&self) -> io::Result<PathBuf> {
         Err(io::Error::other("this engine has no volumes"))

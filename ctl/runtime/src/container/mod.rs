@@ -20,6 +20,7 @@ pub mod image;
 pub(crate) mod json;
 pub mod networks;
 pub mod oci;
+pub mod ownership;
 pub mod removal;
 pub mod replicas;
 pub mod supervisor;

@@ -15,6 +15,8 @@ use std::path::PathBuf;
 
 /// The file in the workspace that pairs each staging directory with its volume.
 const RENAMES: &str = "replicas.json";
+/// Its name once the wrapper has begun.
+const PLACED: &str = "placed.json";
 
 /// Tells the wrapper in `workspace` what to place. `locate` maps a volume's name on the source to its directory here, which
 /// must be created for this container.
@@ -38,7 +40,7 @@ pub fn place(workspace: &Path) -> io::Result<()> {
     let Some(renames) = fs::read(&list).unless_gone()? else {
         return Ok(());
     };
-    fs::remove_file(list)?;
+    fs::rename(list, workspace.join(PLACED))?;
     for (replica, volume) in serde_json::from_slice::<Vec<(PathBuf, PathBuf)>>(&renames)? {
         fs::remove_dir_all(&volume)?;
         if !Directory::at(&replica)?.rename(&Directory::at(&volume)?)? {
@@ -46,6 +48,30 @@ pub fn place(workspace: &Path) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Undoes [`place`] before the engine removes the volumes, so that the next attempt sends only what has changed.
+pub(crate) fn withdraw(workspace: &Path) -> io::Result<()> {
+    let list = workspace.join(PLACED);
+    let Some(renames) = fs::read(&list).unless_gone()? else {
+        return Ok(());
+    };
+    fs::remove_file(list)?;
+    let renames: Vec<(PathBuf, PathBuf)> = serde_json::from_slice(&renames)?;
+    renames
+        .iter()
+        .try_for_each(|(replica, volume)| move_back(volume, replica))
+}
+
+/// Moves a `volume` back to where its `replica` was staged, if that has been placed.
+pub fn move_back(volume: &Path, replica: &Path) -> io::Result<()> {
+    pmig_sys::setns::outside(|| {
+        let is_placed = !replica.try_exists()? && volume.try_exists()?;
+        if is_placed && !Directory::at(volume)?.rename(&Directory::at(replica)?)? {
+            return Err(io::ErrorKind::CrossesDevices.into());
+        }
+        Ok(())
+    })
 }
 
 /// Fails if the container was created without one of its replicas.

@@ -6,6 +6,7 @@ use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::image::EngineKind;
 use crate::container::networks;
+use crate::container::replicas;
 use pmig_host::view;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
@@ -164,6 +165,9 @@ fn undo(directory: &Path, claimed: &[String], is_recovery: bool) -> bool {
         }
         // Never retried: by then these names may be those of a container that has arrived.
         with(CREATED, &|own, id, volumes| {
+            if let Err(error) = replicas::withdraw(directory) {
+                tracing::warn!(%error, id, "the replicas of its volumes are removed with a container");
+            }
             engine::remove(own, id, volumes);
             Ok(())
         })?;

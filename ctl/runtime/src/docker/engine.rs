@@ -182,6 +182,11 @@ impl Engine for Docker {
         Ok(shim::watched_id(monitor)?.as_deref() == Some(id))
     }
 
+    fn ensure_volume(&self, name: &str) -> io::Result<()> {
+        let body = serde_json::json!({ "Name": name });
+        api::call("POST /volumes/create", Some(&body)).map(drop)
+    }
+
     fn volume_root(&self) -> io::Result<PathBuf> {
         Ok(create::data_root()?.join("volumes"))
     }

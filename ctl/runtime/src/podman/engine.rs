@@ -126,11 +126,22 @@ impl Engine for Podman {
     }
 
     fn set_restart(&self, id: &str, policy: &str) -> io::Result<()> {
-        Podman::set_restart(*self, id, policy)
+        match policy {
+            "no" => self.forbid_restart(id),
+            _ => Podman::set_restart(*self, id, policy),
+        }
     }
 
+    /// `podman-restart.service` does.
     fn restarts_at_boot(&self) -> bool {
-        false
+        self.user.is_none()
+    }
+
+    fn revive(&self, id: &str, policy: &str) -> io::Result<()> {
+        match policy {
+            "always" if self.restarts_at_boot() => self.run(&["container", "start", id]).map(drop),
+            _ => Ok(()),
+        }
     }
 
     fn watches(&self, monitor: u32, id: &str) -> io::Result<bool> {
@@ -148,6 +159,10 @@ impl Engine for Podman {
     fn forbid_restart(&self, id: &str) -> io::Result<()> {
         self.run(&["container", "update", "--restart=no", id])
             .map(drop)
+    }
+
+    fn ensure_volume(&self, name: &str) -> io::Result<()> {
+        self.run(&["volume", "create", "--ignore", name]).map(drop)
     }
 
     fn volume_root(&self) -> io::Result<PathBuf> {

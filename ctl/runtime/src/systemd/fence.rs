@@ -23,7 +23,7 @@ pub const FENCES: &str = "/etc/systemd/system.attached";
 /// Sorts before the standby's drop-in, which resets the condition.
 const CONDITION: &str = "zz-pmig-fence.conf";
 const DESCRIPTION: &str = "zz-pmig-moved.conf";
-/// Empty, unless the service is arriving with its data.
+/// Empty, unless it says [`Fenced::Arriving`].
 const MARKER: &str = "moved-by-pmig";
 
 /// Why a service cannot start.
@@ -31,7 +31,7 @@ const MARKER: &str = "moved-by-pmig";
 pub enum Fenced {
     /// Another host owns it, or may.
     Away,
-    /// Its data is being replicated to this host.
+    /// Only processes that pmig brings may run: their data is being replicated to this host, or they have left it in place.
     Arriving,
 }
 
@@ -170,7 +170,12 @@ pub fn refresh(unit: &str) -> io::Result<()> {
 pub fn repeat_skipped_start(unit: &str) -> io::Result<()> {
     let found = properties(Some(unit), "ConditionResult,ConditionTimestamp")?;
     if word(&found, "ConditionResult") == "no" && word(&found, "ConditionTimestamp") != "0" {
-        Manager::System.call("StartUnit", &(unit, "replace"))?;
+        queue_start(unit)?;
     }
     Ok(())
+}
+
+/// Starts `unit` without waiting, since it may be ordered after the agent.
+pub fn queue_start(unit: &str) -> io::Result<()> {
+    Manager::System.call("StartUnit", &(unit, "replace"))
 }
