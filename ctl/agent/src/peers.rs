@@ -34,6 +34,7 @@ use pmig_proto::Welcome;
 use crate::agent::Agent;
 use crate::api::Reply;
 use crate::cluster::processes;
+use crate::commit::ownership;
 use crate::commit::resolution;
 use crate::migrate::destination;
 use crate::migrate_order;
@@ -160,6 +161,10 @@ pub(crate) fn answer(
         Purpose::Pages(migration) => deliver(agent, connection, migration, Channel::Pages),
         Purpose::Stripes(migration) => deliver(agent, connection, migration, Channel::Stripes),
         Purpose::Memory(migration) => deliver(agent, connection, migration, Channel::Memory),
+        crate::workload_call::OWNERSHIP => {
+            welcome(agent, connection.as_mut(), false)?;
+            ownership::answer(agent, connection.as_mut())
+        }
         Purpose::Query(migration) => settle(agent, connection, migration),
         Purpose::Status => {
             welcome(agent, connection.as_mut(), false)?;

@@ -14,6 +14,7 @@ use pmig_proto::Role;
 
 use crate::agent::Agent;
 use crate::checkpoint::schedules;
+use crate::commit::ownership;
 use crate::commit::recovery;
 use crate::commit::resolution;
 use crate::peers;
@@ -40,6 +41,7 @@ impl Agent {
     /// Accepts connections from other agents and resolves in-doubt migrations, until [`Agent::end`].
     pub fn serve(self: &Arc<Self>, listener: &dyn Listener) -> io::Result<()> {
         self.port.store(listener.port(), Ordering::Relaxed);
+        ownership::watch(self)?;
         let agent = self.clone();
         let settling = std::thread::Builder::new()
             .name("doubts".into())

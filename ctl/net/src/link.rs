@@ -105,6 +105,11 @@ impl Link {
         self.handle.peer()
     }
 
+    /// Returns the node name in the peer's certificate, if it has one.
+    pub fn node(&self) -> Option<String> {
+        Some(self.handle.identity()).filter(|name| *name != self.peer())
+    }
+
     /// Sends a message.
     pub fn send<T: Body>(&self, body: &T) -> Result<(), Failure> {
         Ok(write_body(lock(&self.writer).as_mut(), body)?)

@@ -28,6 +28,9 @@ pub struct SetAsideArgs {
     /// Forget where this service or container is, so that a new instance can start here; no data moves
     #[arg(long, value_name = "NAME", conflicts_with_all = ["restore", "remove", "to", "take_back"])]
     pub(crate) forget: Option<String>,
+    /// Settle a conflict for the other host: stop and fence this service or container here, and set its data aside
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["restore", "remove", "to", "take_back", "forget"])]
+    pub(crate) give_up: Option<String>,
     /// The agent's state directory
     #[arg(long, value_name = "DIR", env = "PMIG_STATE_DIR", default_value = DEFAULT_STATE_DIR)]
     pub(crate) state_dir: PathBuf,

@@ -68,6 +68,7 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
         .with_memories(arguments.keep_memory);
     let machine = Arc::new(machine);
     machine.learn()?;
+    pmig_agent::commit::recovery::complete_groups(&journal, &arguments.state_dir)?;
     let entry = |migration| journal.entry(migration, Role::Destination);
     machine.discard_orphans(|migration| {
         entry(migration).is_some_and(|of| of.state == State::Running)

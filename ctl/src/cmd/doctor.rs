@@ -106,7 +106,7 @@ pub(super) fn run(
         .all(|status| status != CheckStatus::Fail);
     let diagnosis = Diagnosis {
         healthy,
-        host,
+        host: [host, super::set_aside::ownership_checks()].concat(),
         peer,
         self_test,
     };

@@ -3,6 +3,7 @@
 
 use crate::cli::output;
 use crate::cli::set_aside::SetAsideArgs;
+use crate::cli::DEFAULT_STATE_DIR;
 use crate::cmd::context::Context;
 use crate::cmd::table;
 use anyhow::Context as _;
@@ -12,8 +13,12 @@ use pmig_proto::printable;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_state::doctor::checks::Check;
+use pmig_state::doctor::checks::CheckStatus;
+use pmig_switchover::Conflict;
 use pmig_switchover::Workloads;
 use serde_json::json;
+use std::env;
 use std::io;
 use std::io::Write;
 use std::path::Path;
@@ -43,6 +48,16 @@ pub(super) fn run(context: &Context, arguments: &SetAsideArgs) -> anyhow::Result
     };
     if let Some(name) = &arguments.take_back {
         take_back(context, &workloads, name)?;
+    } else if let Some(name) = &arguments.give_up {
+        let host = workloads.give_up(name)?.host;
+        match context.json {
+            true => output::print_json(VERB, json!({ "given_up": name, "host": host }))?,
+            false => writeln!(
+                io::stdout(),
+                "{name} belongs to {}. This host keeps its data until you remove that.",
+                printable(&host)
+            )?,
+        }
     } else if let Some(name) = &arguments.forget {
         workloads.forget(name)?;
         if context.json {
@@ -69,6 +84,31 @@ pub(super) fn run(context: &Context, arguments: &SetAsideArgs) -> anyhow::Result
         }
     }
     Ok(ExitStatus::Success)
+}
+
+/// Returns the workloads that another host owns too. Only root can read their records.
+pub(super) fn conflicts() -> io::Result<Vec<Conflict>> {
+    let state = env::var_os("PMIG_STATE_DIR").unwrap_or_else(|| DEFAULT_STATE_DIR.into());
+    match Workloads::new(&std::path::absolute(state)?).conflicts() {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(Vec::new()),
+        conflicts => conflicts,
+    }
+}
+
+/// Returns them for `doctor`.
+pub(super) fn ownership_checks() -> Vec<Check> {
+    let warning =
+        |detail: String, hint: &str| Check::new("ownership", CheckStatus::Warn, detail, hint);
+    match conflicts() {
+        Ok(all) => all
+            .iter()
+            .map(|conflict| warning(conflict.to_string(), &conflict.remedy()))
+            .collect(),
+        Err(error) => vec![warning(
+            error.to_string(),
+            "repair the directory `workloads` of the agent's state",
+        )],
+    }
 }
 
 fn restore(context: &Context, store: &Store, entry: &Entry, to: &Path) -> anyhow::Result<()> {
@@ -98,6 +138,9 @@ fn take_back(context: &Context, workloads: &Workloads, name: &str) -> anyhow::Re
         )?);
     }
     let (host, time) = (printable(&absence.host), date(absence.time));
+    if name.starts_with("container:") {
+        return Ok(writeln!(io::stdout(), "{name} has its volumes and bind mounts of {time} UTC again, without what it wrote on {host}. Create the container again, unless it is LXC's; `pmigctl set-aside` lists its other files. A unit that runs several containers starts once all are taken back.")?);
+    }
     Ok(writeln!(io::stdout(), "{name} can start here, with its data of {time} UTC. It lacks what it wrote on {host}, and must not run there again.")?)
 }
 

@@ -3,12 +3,14 @@
 
 use crate::cli::output;
 use crate::cmd::context::Context;
+use crate::cmd::set_aside;
 use crate::cmd::table;
 use crate::cmd::ties;
 use pmig_agent::api::RelayFailure;
 use pmig_agent::client::Client;
 use pmig_proto::ExitStatus;
 use pmig_proto::StatusReport;
+use pmig_switchover::Conflict;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
@@ -17,6 +19,7 @@ use std::io::Write;
 pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     let report = Client::connect(&context.socket)?.status()?;
     let relay_failures = Client::connect(&context.socket)?.relay_failures()?;
+    let conflicts = set_aside::conflicts()?;
     if context.json {
         #[derive(Serialize)]
         struct WithFailures<'a> {
@@ -24,6 +27,8 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
             report: &'a StatusReport,
             #[serde(skip_serializing_if = "Vec::is_empty")]
             relay_failures: Vec<RelayFailure>,
+            #[serde(skip_serializing_if = "Vec::is_empty")]
+            conflicts: Vec<Conflict>,
         }
         let report = &report;
         output::print_json(
@@ -31,11 +36,15 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
             WithFailures {
                 report,
                 relay_failures,
+                conflicts,
             },
         )?;
     } else {
         write(&mut io::stdout(), &report)?;
         ties::write_failures(&mut io::stdout(), &relay_failures)?;
+        for conflict in conflicts {
+            writeln!(io::stdout(), "conflict {conflict}: {}", conflict.remedy())?;
+        }
     }
     Ok(if report.in_doubt.is_empty() {
         ExitStatus::Success

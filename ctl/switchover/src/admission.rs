@@ -3,6 +3,7 @@
 
 use crate::disk;
 use crate::records::Workloads;
+use crate::units::units;
 use crate::usage;
 use crate::usage::mount_of;
 use nix::sys::statvfs::statvfs;
@@ -10,6 +11,7 @@ use nix::sys::statvfs::FsFlags;
 use pmig_core::obstacle::destination::DATA_DISPLACED;
 use pmig_core::obstacle::destination::DATA_IN_DOUBT;
 use pmig_core::obstacle::destination::DATA_IN_USE;
+use pmig_core::obstacle::destination::DATA_OVERWRITTEN;
 use pmig_core::obstacle::destination::DATA_SHARED;
 use pmig_core::obstacle::destination::DATA_UNPLACEABLE;
 use pmig_core::obstacle::Obstacle;
@@ -53,6 +55,22 @@ pub(crate) struct Accepted<'a> {
     pub(crate) holder: PathBuf,
     /// An earlier copy, to which only the differences are sent.
     pub(crate) basis: Option<Entry>,
+    /// Whether a copy of that is kept until the commit, for [`Workloads::take_back`].
+    pub(crate) keeps_spare: bool,
+}
+
+/// Returns whether `entry` is an earlier copy of `item`, which its arrival supersedes.
+pub(crate) fn is_basis(entry: &Entry, workload: &Workload, item: &DataItem) -> bool {
+    // An engine gives a writable layer a new path on each visit.
+    let is_same = match item.treatment {
+        Treatment::Managed => entry.role == item.reason,
+        _ => entry.origin == item.path,
+    };
+    is_same
+        && entry.is_file == item.is_file
+        && entry.owner == workload.name
+        && entry.lineage.as_ref() == Some(&workload.lineage)
+        && !entry.is_held
 }
 
 pub(crate) fn finding(obstacle: &'static Obstacle, item: &DataItem, cause: impl Display) -> Found {
@@ -176,21 +194,15 @@ impl Workloads {
         &self,
         workload: &'a Workload,
     ) -> io::Result<(Vec<Accepted<'a>>, Vec<Found>)> {
-        workload
-            .unit
-            .iter()
-            .try_for_each(|unit| Fence::new(&self.fences, unit).map(drop))?;
+        units(workload).try_for_each(|(unit, _)| Fence::new(&self.fences, unit).map(drop))?;
         let (mounts, mut entries, switchovers) = (
             mountinfo::of("self")?,
             self.store().entries()?,
             self.switchovers()?,
         );
-        entries.retain(|entry| {
-            entry.owner == workload.name
-                && entry.lineage.as_ref() == Some(&workload.lineage)
-                && !entry.is_held
-                && entry.path.is_dir()
-        });
+        entries.retain(|entry| entry.path.is_dir());
+        // The last is preferred, and an incomplete one needs no spare.
+        entries.sort_by_key(|entry| entry.is_partial);
         let (mut accepted, mut found) = (Vec::<Accepted<'a>>::new(), Vec::new());
         if let Some(earlier) = switchovers
             .iter()
@@ -237,27 +249,22 @@ impl Workloads {
                 found.push(finding(&DATA_UNPLACEABLE, item, cause));
             } else {
                 let holder = self.holder(item, &mounts)?;
-                // An engine gives a writable layer a new path on each visit.
-                let is_basis = |entry: &Entry| {
-                    (if is_managed {
-                        entry.role == item.reason
-                    } else {
-                        entry.origin == item.path
-                    }) && entry.is_file == item.is_file
-                        && entry.path.parent() == Some(&holder)
-                };
                 let basis = entries
                     .iter()
-                    .rposition(is_basis)
+                    .rposition(|entry| {
+                        is_basis(entry, workload, item) && entry.path.parent() == Some(&holder)
+                    })
                     .map(|index| entries.remove(index));
                 accepted.push(Accepted {
                     item,
                     holder,
                     basis,
+                    keeps_spare: false,
                 });
             }
         }
         found.extend(lack_of_space(&accepted)?);
+        found.extend(plan_spares(&mut accepted)?);
         found.extend(self.displacements(workload, accepted.iter().map(|accepted| accepted.item))?);
         Ok((accepted, found))
     }
@@ -268,7 +275,10 @@ impl Workloads {
         workload: &Workload,
         items: impl Iterator<Item = &'a DataItem>,
     ) -> io::Result<Vec<Found>> {
-        if let Some(unit) = self.live_unit(workload) {
+        if let (Some(unit), false) = (
+            self.live_unit(workload),
+            self.shares_arriving_unit(workload)?,
+        ) {
             let state = properties(Some(unit), "ActiveState")?;
             if !matches!(
                 word(&state, "ActiveState"),
@@ -297,6 +307,33 @@ impl Workloads {
             };
         Ok(own.into_iter().map(judge).collect())
     }
+}
+
+/// Keeps a spare of each whole basis while half of the free space remains. Returns a note for each of the others.
+fn plan_spares(accepted: &mut [Accepted<'_>]) -> io::Result<Vec<Found>> {
+    let (mut totals, mut notes) = (HashMap::<PathBuf, u64>::new(), Vec::new());
+    for new in accepted.iter().filter(|accepted| accepted.basis.is_none()) {
+        let total = totals.entry(new.holder.clone()).or_default();
+        *total = total.saturating_add(new.item.bytes);
+    }
+    for accepted in accepted {
+        if accepted.basis.as_ref().is_none_or(|basis| basis.is_partial) {
+            continue;
+        }
+        let space = statvfs(&accepted.holder)?;
+        let total = totals.entry(accepted.holder.clone()).or_default();
+        let needed = total.saturating_add(accepted.item.bytes);
+        accepted.keeps_spare = needed
+            <= space
+                .blocks_available()
+                .saturating_mul(space.fragment_size())
+                / 2;
+        match accepted.keeps_spare {
+            true => *total = needed,
+            false => notes.push(Found::new(&DATA_OVERWRITTEN, accepted.item.path.display())),
+        }
+    }
+    Ok(notes)
 }
 
 /// Only the first round can tell what an item with a basis needs, and checks that itself.

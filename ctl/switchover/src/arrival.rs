@@ -14,6 +14,8 @@ use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_runtime::container::ownership;
+use pmig_runtime::container::replicas;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fenced;
 use pmig_runtime::systemd::manager::properties;
@@ -32,6 +34,7 @@ impl Workloads {
         workload: &Workload,
         source: &str,
     ) -> io::Result<ArrivalGuard> {
+        let mut spares = Vec::new();
         let switchover = self.locked(|| {
             self.require_settled(&workload.name)?;
             let (accepted, found) = self.admit(workload)?;
@@ -41,6 +44,7 @@ impl Workloads {
                 item,
                 holder,
                 basis,
+                keeps_spare,
             } in accepted
             {
                 let mut copy = Entry {
@@ -54,8 +58,10 @@ impl Workloads {
                         format!("copied from {source}"),
                     )?
                 };
-                if let Some(basis) = basis {
-                    (copy.id, copy.path) = (basis.id, basis.path);
+                match basis {
+                    Some(basis) if keeps_spare => spares.push((basis, copy.clone())),
+                    Some(basis) => (copy.id, copy.path) = (basis.id, basis.path),
+                    None => {}
                 }
                 placements.push(Placement {
                     item: item.clone(),
@@ -64,10 +70,22 @@ impl Workloads {
                     is_installed: false,
                 });
             }
-            self.begin(migration, Role::Destination, workload, source, placements)
+            self.begin(
+                migration,
+                Role::Destination,
+                workload,
+                source.into(),
+                placements,
+            )
         })?;
         let rollback = RollbackGuard::new(self, switchover);
         setns::outside(|| {
+            for (basis, copy) in &spares {
+                self.save_entry(copy)?;
+                if let Err(error) = self.store().duplicate(basis, copy) {
+                    tracing::warn!(%error, path = ?copy.origin, "cannot duplicate the earlier copy, so all data is sent");
+                }
+            }
             rollback
                 .switchover
                 .placements
@@ -80,6 +98,19 @@ impl Workloads {
         Ok(ArrivalGuard {
             rollback,
             is_installed: false,
+        })
+    }
+
+    /// Takes the replicas out of the volumes of a parked container that will not run, before its engine deletes them.
+    pub fn withdraw_volumes(&self, migration: MigrationId) -> io::Result<()> {
+        let Some((switchover, None)) = self.switchover(migration, Role::Destination)? else {
+            return Ok(());
+        };
+        let mut volumes = switchover.placements.iter().filter(|placement| {
+            placement.is_managed() && ownership::is_volume(&placement.item.reason)
+        });
+        volumes.try_for_each(|placement| {
+            replicas::move_back(&placement.item.path, &placement.copy.path)
         })
     }
 

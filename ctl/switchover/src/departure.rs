@@ -7,6 +7,7 @@ use crate::disk;
 use crate::placement::Placement;
 use crate::records::held_entry;
 use crate::records::random_id;
+use crate::records::Handover;
 use crate::records::Residence;
 use crate::records::Workloads;
 use crate::settle::RollbackGuard;
@@ -36,7 +37,8 @@ fn moved(workload: &Workload) -> impl Iterator<Item = &DataItem> {
 }
 
 impl Workloads {
-    /// Adds what this host knows about a workload that runs here: whether it is enabled, and its lineage, unless it has one.
+    /// Adds what this host knows about a workload that runs here: whether it is enabled, where it returns to, and its lineage,
+    /// unless it has one.
     pub fn identify(&self, workload: &mut Workload) -> io::Result<()> {
         if let Some(unit) = self.live_unit(workload) {
             // Nothing starts a transient unit again, and its name is free for the next job.
@@ -49,10 +51,20 @@ impl Workloads {
             .map(fence::is_enabled)
             .transpose()?
             .flatten();
-        if !workload.lineage.is_empty() {
-            return Ok(());
+        if workload.lineage.is_empty() {
+            workload.lineage = self.lineage(workload)?;
         }
-        workload.lineage = self.locked(|| {
+        let arrived = self
+            .resident(&workload.name)?
+            .filter(|arrived| arrived.lineage == workload.lineage);
+        if let Some(home) = arrived.and_then(|arrived| arrived.returns_to) {
+            workload.returns_to = Some(home);
+        }
+        Ok(())
+    }
+
+    fn lineage(&self, workload: &Workload) -> io::Result<String> {
+        self.locked(|| {
             let known = self.residence(&workload.name)?;
             // What runs under the name of an absent workload is another one.
             if known.absence.is_none()
@@ -65,15 +77,16 @@ impl Workloads {
             let workload = Workload {
                 lineage: lineage.clone(),
                 items: Vec::new(),
+                returns_to: None,
                 ..workload.clone()
             };
             self.save_residence(&Residence {
                 workload,
+                rival: known.rival,
                 ..Residence::default()
             })?;
             Ok(lineage)
-        })?;
-        Ok(())
+        })
     }
 
     /// Returns whether a volume is younger than the record of that name, which is then that of a deleted container.
@@ -117,8 +130,9 @@ impl Workloads {
         &self,
         migration: MigrationId,
         workload: &Workload,
-        destination: &str,
+        handover: impl Into<Handover>,
     ) -> io::Result<DepartureGuard> {
+        let handover: Handover = handover.into();
         require_none(self.check_departure(workload)?)?;
         let switchover = self.locked(|| {
             self.require_settled(&workload.name)?;
@@ -134,7 +148,10 @@ impl Workloads {
                         && !moved(workload).any(|other| usage::overlap(item, other))
                 });
             let mut placements = Vec::new();
-            for item in moved(workload).chain(copies) {
+            for item in moved(workload)
+                .chain(copies)
+                .filter(|_| !handover.leaves_data)
+            {
                 let (holder, role) = (self.holder(item, &mounts)?, item.path.display().to_string());
                 let copy = Entry {
                     lineage: Some(workload.lineage.clone()),
@@ -143,7 +160,7 @@ impl Workloads {
                         workload,
                         item,
                         role,
-                        format!("moved to {destination}"),
+                        format!("moved to {}", handover.peer),
                     )?
                 };
                 let arrived = brought
@@ -160,17 +177,18 @@ impl Workloads {
                     is_installed: true,
                 });
             }
-            self.begin(migration, Role::Source, workload, destination, placements)
+            self.begin(migration, Role::Source, workload, handover, placements)
         })?;
         let guard = DepartureGuard(RollbackGuard::new(self, switchover));
-        self.with_fence(workload, Fence::prepare)?;
+        // The members of a group may share a unit.
+        self.locked(|| self.with_fence(workload, Fence::prepare))?;
         Ok(guard)
     }
 }
 
 /// A departure, which is rolled back on drop.
 #[derive(Debug)]
-pub struct DepartureGuard(RollbackGuard);
+pub struct DepartureGuard(pub(crate) RollbackGuard);
 
 impl DepartureGuard {
     /// Fences the frozen workload on disk, before the decision is journaled.
@@ -178,7 +196,10 @@ impl DepartureGuard {
         self.0
             .workloads
             .with_fence(&self.0.switchover.workload, |fence| {
-                fence.close(Fenced::Away)
+                fence.close(match self.0.switchover.handover.leaves_data {
+                    true => Fenced::Arriving,
+                    false => Fenced::Away,
+                })
             })
     }
 

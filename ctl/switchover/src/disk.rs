@@ -107,6 +107,18 @@ pub(crate) fn unlink(path: &Path) -> io::Result<()> {
     parent.sync_all()
 }
 
+pub(crate) fn remove_empty(path: &Path) -> io::Result<()> {
+    crash_point()?;
+    let (parent, name) = open_parent(path)?;
+    unlinkat(&parent, name, UnlinkatFlags::RemoveDir).map_err(|errno| {
+        io::Error::other(format!(
+            "{} is in the way: {}",
+            path.display(),
+            errno.desc()
+        ))
+    })
+}
+
 /// Creates a directory with `mode`, and its missing ancestors, unless it exists.
 pub(crate) fn create(path: &Path, mode: u32) -> io::Result<()> {
     if exists(path)? {

@@ -10,23 +10,32 @@
 //! | source | data in place; fenced from just before the commit | data set aside; fenced | unfenced |
 //! | destination | fenced; own data displaced by the replica | unfenced | replica set aside; own data and fence as before |
 //!
+//! After a reboot, the side that turns out to own the workload starts it.
+//!
 //! Whatever is not in place, be it staged, displaced or left behind, is an entry of the set-aside store.
 #![forbid(unsafe_code)]
 
 mod admission;
 mod arrival;
+mod conflict;
 mod departure;
 mod disk;
 mod placement;
 mod reclaim;
 mod records;
 mod settle;
+mod suspension;
 #[cfg(test)]
 mod tests;
+mod units;
 mod usage;
 
 pub use arrival::ArrivalGuard;
+pub use conflict::Conflict;
+pub use conflict::Standing;
 pub use departure::DepartureGuard;
 pub use records::Absence;
+pub use records::Handover;
 pub use records::Outcome;
+pub use records::Rival;
 pub use records::Workloads;

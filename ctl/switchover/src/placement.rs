@@ -66,6 +66,8 @@ impl Placement {
             match (disk::exists(path)?, disk::exists(&self.copy.content())?) {
                 (true, false) => self.set_aside(&self.copy)?,
                 (true, true) if is_staged && self.item.is_file => disk::unlink(path)?,
+                // After a crash between the two renames, systemd-tmpfiles may have created it again.
+                (true, true) if own.is_some() && !self.item.is_file => disk::remove_empty(path)?,
                 _ => {}
             }
             own.iter().try_for_each(|own| disk::rename(own, path))?;

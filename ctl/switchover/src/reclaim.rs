@@ -7,10 +7,13 @@ use crate::records::random_id;
 use crate::records::Absence;
 use crate::records::Outcome;
 use crate::records::Residence;
+use crate::records::Rival;
 use crate::records::Workloads;
+use crate::usage;
 use pmig_host::set_aside::Entry;
 use pmig_host::workload::Workload;
 use pmig_proto::Role;
+use pmig_runtime::container::ownership;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use std::io;
@@ -20,9 +23,15 @@ impl Workloads {
     pub fn fenced(&self) -> io::Result<Vec<(String, Absence)>> {
         let residences = self.residences()?.into_iter();
         let mut fenced: Vec<_> = residences
-            .filter_map(|residence| residence.workload.unit.zip(residence.absence))
+            .filter_map(|residence| {
+                residence
+                    .workload
+                    .unit
+                    .zip(residence.absence.or(residence.suspension))
+            })
             .collect();
         fenced.sort_by(|first, second| first.0.cmp(&second.0));
+        fenced.dedup_by(|first, second| first.0 == second.0);
         Ok(fenced)
     }
 
@@ -44,30 +53,106 @@ impl Workloads {
         }
     }
 
-    /// Puts back all the data that the workload `name` left here, or none, and lets it start.
+    /// Fails if the workload would start without data that has left with another member of its group.
+    fn require_shared_data(&self, own: &Residence) -> io::Result<()> {
+        let needs = |user: &Residence, holder: &Residence| {
+            user.workload.items.iter().any(|item| {
+                holder
+                    .left
+                    .iter()
+                    .any(|left| usage::overlap(item, &left.item))
+                    || holder.managed.iter().any(|entry| entry.origin == item.path)
+            })
+        };
+        for member in &own.workload.group {
+            let other = self.residence(&member.name)?;
+            // If each needs the other, one has to be the first.
+            if needs(own, &other) && !needs(&other, own) {
+                return Err(io::Error::other(format!(
+                    "{} shares data with {}: take that back first",
+                    own.workload.name, member.name
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn require_whole<'a>(&self, copies: impl Iterator<Item = &'a Entry>) -> io::Result<()> {
+        let entries = self.store().entries()?;
+        for copy in copies {
+            let is_whole = entries
+                .iter()
+                .any(|entry| entry.id == copy.id && !entry.is_partial);
+            if !is_whole || !disk::exists(&copy.content())? {
+                return Err(io::Error::other(format!(
+                    "this host has no whole copy of {} any more: restore a backup, and use --forget",
+                    copy.origin.display()
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Puts back the data that the workload `name` left here, if all of it is whole, and lets it start.
     pub fn take_back(&self, name: &str) -> io::Result<Absence> {
         self.locked(|| {
             self.require_settled(name)?;
-            let Residence { workload, absence, left, .. } = self.residence(name)?;
-            let absence = absence.ok_or_else(|| io::Error::other(format!("{name} has not left this host")))?;
-            let (entries, mut placements) = (self.store().entries()?, Vec::new());
-            for placement in left {
-                let is_whole = entries.iter().any(|entry| entry.id == placement.copy.id && !entry.is_partial);
-                if !is_whole || !disk::exists(&placement.copy.content())? {
-                    return Err(io::Error::other(format!(
-                        "this host has no whole copy of {} any more: restore a backup, and use --forget",
-                        placement.item.path.display()
-                    )));
-                }
-                placements.push(Placement { displaced: None, is_installed: false, ..placement });
+            let mut known = self.residence(name)?;
+            let Residence {
+                workload,
+                absence,
+                left,
+                ..
+            } = known.clone();
+            let absence = absence.ok_or_else(|| {
+                io::Error::other(match &known.suspension {
+                    Some(_) => format!("{name} has left its data in place: use --forget"),
+                    None => format!("{name} has not left this host"),
+                })
+            })?;
+            self.require_shared_data(&known)?;
+            self.require_whole(
+                left.iter()
+                    .map(|placement| &placement.copy)
+                    .chain(&known.managed),
+            )?;
+            while let Some(entry) = known.managed.pop() {
+                ownership::put_back(&self.store(), &entry)?;
+                self.save_residence(&known)?;
             }
+            let placements = Vec::from_iter(left.into_iter().map(|placement| Placement {
+                displaced: None,
+                is_installed: false,
+                ..placement
+            }));
             // If the lost host returns, its copy is another workload, and overwrites nothing of this one.
             let (migration, role) = (random_id()?, Role::Destination);
-            let workload = Workload { lineage: migration.to_string(), ..workload };
-            let mut switchover = self.begin(migration, role, &workload, &absence.host, placements)?;
-            let held = switchover.placements.iter().try_for_each(|placement| self.save_entry(&placement.copy));
+            let workload = Workload {
+                lineage: migration.to_string(),
+                returns_to: None,
+                ..workload
+            };
+            let mut switchover = self.begin(
+                migration,
+                role,
+                &workload,
+                absence.host.as_str().into(),
+                placements,
+            )?;
+            let held = switchover
+                .placements
+                .iter()
+                .try_for_each(|placement| self.save_entry(&placement.copy));
             let installed = held.and_then(|()| self.install(&mut switchover));
-            self.decide(migration, role, if installed.is_ok() { Outcome::Committed } else { Outcome::Aborted })?;
+            self.decide(
+                migration,
+                role,
+                if installed.is_ok() {
+                    Outcome::Committed
+                } else {
+                    Outcome::Aborted
+                },
+            )?;
             self.finish_locked(migration, role)?;
             installed?;
             self.live_unit(&workload).map_or(Ok(()), fence::refresh)?;
@@ -79,7 +164,15 @@ impl Workloads {
     pub fn forget(&self, name: &str) -> io::Result<()> {
         self.locked(|| {
             self.require_settled(name)?;
-            let known = self.residence(name)?.workload;
+            let residence = self.residence(name)?;
+            let known = residence.workload.clone();
+            if residence.suspension.is_some() {
+                self.end_suspension(residence)?;
+                return self.live_unit(&known).map_or(Ok(()), fence::refresh);
+            }
+            let rival = residence
+                .absence
+                .map(|absence| Rival::at(&absence, &known.lineage));
             // A fence outlives a state directory that is lost.
             let is_fenced = Fence::new(&self.fences, name)
                 .map_or(Ok(None), |fence| fence.state())?
@@ -93,13 +186,19 @@ impl Workloads {
             let workload = Workload {
                 name: name.to_owned(),
                 unit,
+                triggers: known.triggers,
+                lineage: match rival {
+                    Some(_) => random_id()?.to_string(),
+                    None => String::new(),
+                },
                 ..Workload::default()
             };
-            self.with_fence(&workload, Fence::remove)?;
             self.save_residence(&Residence {
                 workload: workload.clone(),
+                rival,
                 ..Residence::default()
             })?;
+            self.reset_fence(&workload)?;
             self.live_unit(&workload).map_or(Ok(()), fence::refresh)
         })
     }

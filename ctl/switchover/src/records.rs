@@ -13,13 +13,13 @@ use pmig_host::workload::Workload;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_proto::Schema;
-use pmig_runtime::systemd::fence::Fence;
+use pmig_runtime::container::ownership::LeavingContainer;
 use pmig_runtime::systemd::fence::FENCES;
-use pmig_runtime::systemd::service::is_managed;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::sync_directory;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
 use pmig_sys::setns;
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
@@ -52,12 +52,42 @@ fn extension(outcome: Option<Outcome>) -> &'static str {
     }
 }
 
+/// How a workload leaves.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Handover {
+    /// The name of the other host.
+    pub peer: String,
+    /// The address of its agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<String>,
+    /// The container that the workload is.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container: Option<LeavingContainer>,
+    /// Whether only the processes leave: into a checkpoint, or to a release that takes no data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub leaves_data: bool,
+}
+
+impl From<&str> for Handover {
+    fn from(peer: &str) -> Self {
+        Self {
+            peer: peer.to_owned(),
+            ..Self::default()
+        }
+    }
+}
+
 /// One side of a migration that is not settled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Switchover {
     pub(crate) migration: MigrationId,
     pub(crate) role: Role,
-    pub(crate) peer: String,
+    /// A destination has only the peer.
+    #[serde(flatten)]
+    pub(crate) handover: Handover,
+    /// The boot in which it began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) boot_id: Option<String>,
     /// When it began, in seconds since the epoch.
     pub(crate) time: u64,
     pub(crate) workload: Workload,
@@ -66,6 +96,19 @@ pub(crate) struct Switchover {
 }
 
 impl Switchover {
+    pub(crate) fn has_rebooted(&self) -> io::Result<bool> {
+        let current = boot_id()?;
+        Ok(self.boot_id.as_ref().is_some_and(|begun| *begun != current))
+    }
+
+    pub(crate) fn absence(&self) -> Absence {
+        Absence {
+            host: self.handover.peer.clone(),
+            address: self.handover.address.clone(),
+            time: self.time,
+        }
+    }
+
     /// Returns whether it is [`Workloads::take_back`], which names the new lineage after it.
     pub(crate) fn is_take_back(&self) -> bool {
         self.workload.lineage == self.migration.to_string()
@@ -75,7 +118,7 @@ impl Switchover {
 /// Where a workload has gone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Absence {
-    /// The host that it went to, as that was named.
+    /// The node that it went to, or else that host as it was named.
     pub host: String,
     /// See [`Self::address`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -91,6 +134,30 @@ impl Absence {
     }
 }
 
+/// Another host that may own a copy of a workload, because one of the two has taken it back or forgotten it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rival {
+    /// Its name.
+    pub host: String,
+    /// The address of its agent.
+    pub address: String,
+    /// The lineage of its copy.
+    pub lineage: String,
+    /// Whether it has said that it owns that.
+    pub is_confirmed: bool,
+}
+
+impl Rival {
+    pub(crate) fn at(absence: &Absence, lineage: &str) -> Self {
+        Self {
+            host: absence.host.clone(),
+            address: absence.address().to_owned(),
+            lineage: lineage.to_owned(),
+            is_confirmed: false,
+        }
+    }
+}
+
 /// A workload that is or was on this host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Residence {
@@ -101,6 +168,20 @@ pub(crate) struct Residence {
     pub(crate) brought: Vec<Placement>,
     /// What was set aside when it left.
     pub(crate) left: Vec<Placement>,
+    /// What its engine's adapter set aside then, and can put back.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) managed: Vec<Entry>,
+    /// Where its processes are, if they have left its data in place.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) suspension: Option<Absence>,
+    /// The units that its arrival has enabled or disabled, and whether they were enabled before.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) toggled: Vec<(String, bool)>,
+    /// The migration that has brought it, and the boot in which that was settled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) arrival: Option<(MigrationId, String)>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) rival: Option<Rival>,
 }
 
 /// The workloads of this host. All methods, and those of its guards, work from any mount namespace.
@@ -108,6 +189,11 @@ pub(crate) struct Residence {
 pub struct Workloads {
     pub(crate) state: PathBuf,
     pub(crate) fences: PathBuf,
+}
+
+pub(crate) fn boot_id() -> io::Result<String> {
+    let text = procfs::read_to_string(procfs::path::sysctl("kernel/random/boot_id"))?;
+    Ok(text.trim().to_owned())
 }
 
 pub(crate) fn random_id() -> io::Result<MigrationId> {
@@ -167,26 +253,6 @@ impl Workloads {
     pub(crate) fn save_entry(&self, entry: &Entry) -> io::Result<()> {
         crash_point()?;
         self.store().save(entry)
-    }
-
-    pub(crate) fn with_fence(
-        &self,
-        workload: &Workload,
-        change: impl FnOnce(&Fence) -> io::Result<()>,
-    ) -> io::Result<()> {
-        crash_point()?;
-        workload
-            .unit
-            .as_ref()
-            .map_or(Ok(()), |unit| change(&Fence::new(&self.fences, unit)?))
-    }
-
-    /// Returns the workload's unit, if a running systemd reads these fences.
-    pub(crate) fn live_unit<'a>(&self, workload: &'a Workload) -> Option<&'a str> {
-        workload
-            .unit
-            .as_deref()
-            .filter(|_| self.fences == Path::new(FENCES) && is_managed())
     }
 
     fn directory(&self) -> PathBuf {
@@ -319,6 +385,12 @@ impl Workloads {
         crash_point()?;
         fs::rename(from, &to)?;
         sync_directory(&to)
+    }
+
+    /// Returns whether a reboot has interrupted this switchover.
+    pub fn has_rebooted(&self, migration: MigrationId, role: Role) -> io::Result<bool> {
+        self.switchover(migration, role)?
+            .map_or(Ok(false), |(switchover, _)| switchover.has_rebooted())
     }
 
     /// Returns the switchovers that are not finished.

@@ -1,13 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Begins a switchover, and carries out its outcome.
 
+use crate::admission::is_basis;
 use crate::disk;
 use crate::placement::Placement;
-use crate::records::Absence;
+use crate::records::boot_id;
+use crate::records::Handover;
 use crate::records::Outcome;
 use crate::records::Residence;
+use crate::records::Rival;
 use crate::records::Switchover;
 use crate::records::Workloads;
+use crate::units::units;
 use crate::usage;
 use pmig_host::set_aside::now;
 use pmig_host::set_aside::Entry;
@@ -15,6 +19,7 @@ use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_runtime::container::ownership;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
@@ -49,7 +54,7 @@ impl Workloads {
         migration: MigrationId,
         role: Role,
         workload: &Workload,
-        peer: &str,
+        handover: Handover,
         mut placements: Vec<Placement>,
     ) -> io::Result<Switchover> {
         if self.switchover(migration, role)?.is_some() {
@@ -61,7 +66,8 @@ impl Workloads {
         let switchover = Switchover {
             migration,
             role,
-            peer: peer.to_owned(),
+            handover,
+            boot_id: Some(boot_id()?),
             time: now()?,
             workload: workload.clone(),
             placements,
@@ -92,9 +98,27 @@ impl Workloads {
             return Ok(());
         };
         if (role == Role::Destination) == (outcome == Outcome::Committed) {
-            fence::repeat_skipped_start(unit)?;
+            units(&switchover.workload)
+                .try_for_each(|(unit, _)| fence::repeat_skipped_start(unit))?;
         }
         fence::refresh(unit)
+    }
+
+    /// Starts the service that `migration` has brought, if the host has rebooted since, and only once. It is for a migration that
+    /// had not ended by then.
+    pub fn restart_arrived(&self, migration: MigrationId) -> io::Result<()> {
+        let current = boot_id()?;
+        for mut known in self.residences()? {
+            if known
+                .arrival
+                .take()
+                .is_some_and(|(id, boot)| id == migration && boot != current)
+            {
+                self.start(&known.workload)?;
+                self.locked(|| self.save_residence(&known))?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns `false` if the switchover is undecided.
@@ -106,6 +130,9 @@ impl Workloads {
             return Ok(false);
         };
         let finished = match (role, outcome) {
+            (Role::Source, Outcome::Committed) if switchover.handover.leaves_data => {
+                self.complete_suspension(&switchover)
+            }
             (Role::Source, Outcome::Committed) => self.complete_departure(&switchover),
             (Role::Source, Outcome::Aborted) => {
                 self.with_fence(&switchover.workload, Fence::remove)
@@ -115,32 +142,56 @@ impl Workloads {
         };
         finished
             .map_err(|error| io::Error::other(format!("{}: {error}", switchover.workload.name)))?;
-        let enabled = match (
-            role,
-            outcome,
-            self.live_unit(&switchover.workload)
-                .zip(switchover.workload.is_enabled),
-        ) {
-            (Role::Destination, Outcome::Committed, Some((unit, wanted))) => {
-                fence::set_enabled(unit, wanted)
-            }
-            _ => Ok(()),
-        };
-        // That is not retried: a unit that cannot be enabled must still be able to leave.
+        let is_owner = (role == Role::Destination) == (outcome == Outcome::Committed);
+        let supervised = is_owner.then(|| self.supervise(&switchover)).transpose();
+        // That is not retried: a unit that cannot be enabled or started must still be able to leave.
         self.remove_switchover(&switchover, outcome)?;
-        enabled.map(|()| true)
+        supervised.map(|_| true)
     }
 
-    fn complete_arrival(
-        &self,
-        Switchover {
+    /// On the owner: enables the workload as it was, and starts it if a reboot has ended its processes.
+    fn supervise(&self, switchover: &Switchover) -> io::Result<()> {
+        let (workload, mut result) = (&switchover.workload, Ok(()));
+        if switchover.role == Role::Destination {
+            for (unit, was_enabled) in self.residence(&workload.name)?.toggled {
+                result = result.and(fence::set_enabled(&unit, !was_enabled));
+            }
+        }
+        if switchover.has_rebooted()? {
+            if let Some(container) = &switchover.handover.container {
+                result = result.and(container.revive());
+            }
+            result = result.and(self.start(workload));
+        }
+        result
+    }
+
+    fn complete_arrival(&self, switchover: &Switchover) -> io::Result<()> {
+        let Switchover {
+            migration,
             workload,
             placements,
             ..
-        }: &Switchover,
-    ) -> io::Result<()> {
-        self.with_fence(workload, Fence::remove)?;
-        let mut brought = self.residence(&workload.name)?.brought;
+        } = switchover;
+        let known = self.residence(&workload.name)?;
+        if !switchover.is_take_back() {
+            // It may have left with other triggers.
+            self.with_fence(&known.workload, Fence::remove)?;
+            self.with_fence(workload, Fence::remove)?;
+        }
+        let rival = match &known.absence {
+            Some(absence) if switchover.is_take_back() => {
+                Some(Rival::at(absence, &known.workload.lineage))
+            }
+            _ => known
+                .rival
+                .filter(|_| known.workload.lineage == workload.lineage),
+        };
+        let toggled = match known.arrival {
+            Some((repeated, _)) if repeated == *migration => known.toggled,
+            _ => self.toggles(workload)?,
+        };
+        let mut brought = known.brought;
         brought.retain(|earlier| {
             placements
                 .iter()
@@ -155,12 +206,48 @@ impl Workloads {
         self.save_residence(&Residence {
             workload: workload.clone(),
             brought,
+            toggled,
+            rival,
+            arrival: Some((*migration, boot_id()?)),
             ..Residence::default()
         })?;
+        if switchover.is_take_back() {
+            self.reset_fence(workload)?;
+        }
+        self.drop_spares(switchover)?;
         for placement in placements {
             match placement.is_installed {
                 true => self.store().remove(&placement.copy)?,
                 false => self.release(&placement.copy)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes the earlier copies that were kept in case the arrival broke off.
+    fn drop_spares(
+        &self,
+        Switchover {
+            workload,
+            placements,
+            ..
+        }: &Switchover,
+    ) -> io::Result<()> {
+        for entry in self.store().entries()? {
+            if placements.iter().any(|placement| {
+                entry.id != placement.copy.id && is_basis(&entry, workload, &placement.item)
+            }) {
+                // The source waits for this. What the thread does not delete has expired.
+                let (store, entry) = (
+                    self.store(),
+                    Entry {
+                        time: 0,
+                        lineage: None,
+                        ..entry
+                    },
+                );
+                self.save_entry(&entry)?;
+                let _ = thread::Builder::new().spawn(move || store.remove(&entry));
             }
         }
         Ok(())
@@ -179,12 +266,12 @@ impl Workloads {
         {
             placement.withdraw(true)?;
         }
-        let is_absent = self.residence(&workload.name)?.absence.is_some();
-        self.with_fence(workload, |fence| match fence.state()? {
-            Some(Fenced::Away) => Ok(()),
-            Some(Fenced::Arriving) if is_absent => fence.close(Fenced::Away),
-            _ => fence.remove(),
-        })?;
+        // Otherwise the arrival has not touched the fence, which outlives a state directory that is lost.
+        if self.fence_state(workload)? != Some(Fenced::Away)
+            || self.residence(&workload.name)?.absence.is_some()
+        {
+            self.reset_fence(workload)?;
+        }
         self.release_all(placements)
     }
 
@@ -192,10 +279,19 @@ impl Workloads {
         let Switchover {
             workload,
             placements,
-            peer,
-            time,
+            handover,
             ..
         } = switchover;
+        if let (Some(container), true) = (&handover.container, switchover.has_rebooted()?) {
+            container.remove(self.store())?;
+        }
+        let known = self.residence(&workload.name)?;
+        // While the unit files that it has brought are in place.
+        for (unit, was_enabled) in &known.toggled {
+            if let Err(error) = fence::set_enabled(unit, *was_enabled) {
+                tracing::warn!(%error, unit, "cannot restore whether a fenced unit is enabled");
+            }
+        }
         let items = placements.iter().map(|placement| &placement.item);
         let copies: Vec<_> = items
             .filter(|item| item.treatment == Treatment::Copied)
@@ -215,45 +311,65 @@ impl Workloads {
                 left.push(placement.clone());
             }
         }
-        self.claim_managed(switchover)?;
-        let mut brought = self.residence(&workload.name)?.brought;
+        let managed = self.claim_managed(switchover)?;
+        let mut brought = known.brought;
         brought.retain(|earlier| {
             left.iter()
                 .all(|placement| placement.item.path != earlier.item.path)
         });
-        let absence = Some(Absence {
-            host: peer.clone(),
-            address: None,
-            time: *time,
-        });
         let residence = Residence {
             workload: workload.clone(),
-            absence,
+            absence: Some(switchover.absence()),
             brought,
             left,
+            managed,
+            // A host that is still lost has yet to be told.
+            rival: known
+                .rival
+                .filter(|rival| !rival.is_confirmed && rival.host != handover.peer),
+            ..Residence::default()
         };
         self.save_residence(&residence)?;
-        self.with_fence(workload, |fence| fence.describe(peer))?;
-        self.release_all(&residence.left)
+        self.with_fence(workload, |fence| fence.describe(&handover.peer))?;
+        // Without a lineage it is the losing copy of a conflict, with writes that no other has.
+        let (superseded, unique): (Vec<_>, Vec<_>) = residence
+            .left
+            .into_iter()
+            .partition(|placement| placement.copy.lineage.is_some());
+        unique
+            .iter()
+            .flat_map(|placement| &placement.displaced)
+            .try_for_each(|own| self.release(own))?;
+        self.release_all(&superseded)
     }
 
-    /// Makes what an engine's adapter has set aside the basis for the way back.
-    fn claim_managed(&self, Switchover { workload, time, .. }: &Switchover) -> io::Result<()> {
-        for entry in self.store().entries()? {
+    /// Makes what an engine's adapter has set aside the basis for the way back. Returns what it can put back.
+    fn claim_managed(
+        &self,
+        Switchover { workload, time, .. }: &Switchover,
+    ) -> io::Result<Vec<Entry>> {
+        let mut entries = self.store().entries()?;
+        entries.retain(|entry| {
+            entry.owner == workload.name
+                && entry.time >= *time
+                && !entry.is_partial
+                && !entry.is_held
+        });
+        for entry in &entries {
             let item = workload
                 .items
                 .iter()
                 .find(|item| item.treatment == Treatment::Managed && item.path == entry.origin);
-            if let Some(item) = item.filter(|_| entry.owner == workload.name && entry.time >= *time)
-            {
+            if let Some(item) = item {
                 self.save_entry(&Entry {
                     lineage: Some(workload.lineage.clone()),
                     role: item.reason.clone(),
-                    ..entry
+                    ..entry.clone()
                 })?;
             }
         }
-        Ok(())
+        entries.retain(|entry| ownership::can_put_back(entry) && entry.path.exists());
+        Ok(entries)
     }
 
     fn release_all(&self, placements: &[Placement]) -> io::Result<()> {

@@ -15,6 +15,7 @@ use crate::checkpoint::saved::Saved;
 use crate::checkpoint::saved::Summary;
 use crate::clock::microseconds;
 use crate::clock::realtime_ns;
+use crate::commit::switchover;
 use crate::host::common::enter;
 use crate::host::common::failure;
 use crate::host::common::own_tree;
@@ -68,6 +69,7 @@ use pmig_state::image::tree::Tree;
 use pmig_state::resources::ties;
 use pmig_state::user::User;
 use pmig_state::vessels::spawn_options::PreparedNamespaces;
+use pmig_switchover::DepartureGuard;
 use pmig_sys::procfs;
 use pmig_sys::procfs::system::available_memory;
 use std::io;
@@ -289,6 +291,10 @@ impl Save<'_> {
             .try_clone()
             .and_then(|to| Writer::new(Box::new(to), id, baseline, cache));
         let mut writer = writer.map_err(unwritable)?;
+        let departure = match stops && self.user.is_none() {
+            true => switchover::suspend(agent, id, &own_tree(&survey.records)?, "a checkpoint")?,
+            false => None,
+        };
         let (mut source, mut summary) = phases.run(Phase::Prepare, |_| {
             let mut source = agent.machine.source(id, &self.plan(), survey, None)?;
             source.prepare()?;
@@ -343,7 +349,7 @@ impl Save<'_> {
         match frozen {
             Some(source) => survey
                 .obstacles
-                .extend(self.stop(id, source, output, phases)?),
+                .extend(self.stop(id, source, departure, output, phases)?),
             None => output.publish()?,
         }
         output.rotate(&agent.checkpoints, baseline);
@@ -424,9 +430,14 @@ impl Save<'_> {
         &self,
         id: MigrationId,
         source: Box<dyn Source>,
+        mut departure: Option<DepartureGuard>,
         output: &mut Output<'_>,
         phases: &mut Phases<'_>,
     ) -> Result<Option<ObstacleReport>, Failure> {
+        departure
+            .iter_mut()
+            .try_for_each(DepartureGuard::fence)
+            .map_err(system_error("the fence"))?;
         let store = &self.agent.checkpoints;
         if let Some(stop) = output.stop().map_err(unwritable)? {
             store
@@ -435,6 +446,7 @@ impl Save<'_> {
         }
         let mut parked = None;
         let committed = driver::commit(source, &mut parked, || {
+            departure.into_iter().for_each(DepartureGuard::keep);
             output.publish().map_err(|mut failure| {
                 // The fsync of the directory can fail after the rename.
                 let error = store.withdraw(id).err().filter(|_| !output.is_absent());

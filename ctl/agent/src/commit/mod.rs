@@ -2,6 +2,7 @@
 //! Resolves migrations whose outcome is unknown, after a lost link or an agent restart.
 
 mod outcome;
+pub(crate) mod ownership;
 pub mod recovery;
 pub mod resolution;
 pub(crate) mod switchover;

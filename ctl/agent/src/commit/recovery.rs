@@ -13,8 +13,10 @@
 //! | destination, committed | nothing | kills: the source was never told that it is ready |
 //! | destination, supplied | running | resumes post-copy |
 //! | none | destination ready | journals that the process never ran here |
+//! | none, after a reboot | a workload is ready, and another of its group running | journals that it runs here too, and starts it |
 
 use std::collections::HashSet;
+use std::path::Path;
 use std::time::Duration;
 
 use pmig_core::commit;
@@ -23,15 +25,42 @@ use pmig_core::commit::State;
 use pmig_proto::Failure;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_switchover::Workloads;
 use pmig_sys::kernel::SessionInfo;
 use pmig_wire::netlink::SessionState;
 
 use crate::agent::Agent;
 use crate::commit::switchover;
 use crate::journal::Entry;
+use crate::journal::Journal;
 use crate::loading;
 use crate::machine::Parked;
 use crate::shared::doubt::Doubt;
+
+/// Keeps a group of workloads on one host if this one has crashed between the thaws of its members. It precedes the replay of the
+/// undo logs.
+pub fn complete_groups(journal: &Journal, state_directory: &Path) -> Result<(), Failure> {
+    let workloads = Workloads::new(state_directory);
+    let has_run =
+        |(_, state): &(MigrationId, State)| matches!(state, State::Running | State::Released);
+    for (migration, entry) in journal.entries() {
+        if entry.state == State::Ready
+            && journal.group(migration, &entry).iter().any(has_run)
+            && workloads
+                .has_rebooted(migration, entry.role)
+                .map_err(pmig_proto::system_error("the record of the switchover"))?
+        {
+            journal.write(
+                migration,
+                Entry {
+                    state: State::Running,
+                    ..entry
+                },
+            )?;
+        }
+    }
+    Ok(())
+}
 
 /// Recovers the migrations that the previous agent left unfinished.
 pub(crate) fn recover(agent: &Agent) -> Result<(), Failure> {

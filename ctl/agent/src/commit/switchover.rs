@@ -2,16 +2,19 @@
 //! Settles the data and fences of workloads that have no parked processes, as after a reboot.
 
 use crate::agent::Agent;
+use pmig_core::commit;
 use pmig_core::commit::State;
 use pmig_proto::Failure;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_state::image::tree::Tree;
+use pmig_switchover::DepartureGuard;
 use pmig_switchover::Outcome;
 use pmig_switchover::Workloads;
 use std::collections::HashSet;
 use std::io;
 
-fn workloads(agent: &Agent) -> Option<Workloads> {
+pub(super) fn workloads(agent: &Agent) -> Option<Workloads> {
     agent.machine.state_directory().map(Workloads::new)
 }
 
@@ -22,6 +25,21 @@ fn report(agent: &Agent, migration: MigrationId, result: io::Result<()>) {
             0,
             &format!("the switchover is not finished: {error}"),
         );
+    }
+}
+
+/// Prepares the fence of the service that `tree` is, whose processes go to `place` without its data.
+pub(crate) fn suspend(
+    agent: &Agent,
+    migration: MigrationId,
+    tree: &Tree,
+    place: &str,
+) -> Result<Option<DepartureGuard>, Failure> {
+    match (workloads(agent), tree.service(), &tree.container) {
+        (Some(workloads), Some(service), None) => workloads
+            .suspend(migration, &service.name, place)
+            .map_err(pmig_proto::system_error("the fence")),
+        _ => Ok(None),
     }
 }
 
@@ -59,24 +77,27 @@ pub(super) fn recover(agent: &Agent, parked: &HashSet<(MigrationId, Role)>) -> i
     };
     for (migration, role) in workloads.unsettled()? {
         let settle = || {
-            let outcome = match agent
-                .journal
-                .entry(migration, role)
-                .map(|entry| entry.state)
-            {
-                // In doubt: it stays fenced, with its data in place.
-                Some(State::Committed) => return Ok(()),
-                Some(State::Done | State::Running | State::Released) => Outcome::Committed,
+            let noted = match agent.journal.entry(migration, role) {
                 None if role == Role::Source && agent.checkpoints.has_stopped(migration)? => {
-                    Outcome::Committed
+                    Some(State::Done)
                 }
-                Some(State::Ready | State::Aborted) | None => Outcome::Aborted,
+                entry => entry.map(|entry| entry.state),
+            };
+            let outcome = match commit::owner(noted).map(Role::from) {
+                None => return Ok(()),
+                Some(Role::Destination) => Outcome::Committed,
+                Some(Role::Source) => Outcome::Aborted,
             };
             workloads.decide(migration, role, outcome)?;
             workloads.recover(migration, role)
         };
         if !parked.contains(&(migration, role)) {
             report(agent, migration, settle());
+        }
+    }
+    for (migration, entry) in agent.journal.entries() {
+        if entry.state == State::Running {
+            report(agent, migration, workloads.restart_arrived(migration));
         }
     }
     Ok(())

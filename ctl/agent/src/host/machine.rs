@@ -115,11 +115,13 @@ impl HostMachine {
             if runs(migration) {
                 placement::recover(&mut undo_log);
                 undo_log.announce(self.open()?.as_mut());
+                self.resume_arrival(migration, &undo_log.runtime_entries());
                 undo_log.settle();
             } else {
                 tracing::warn!(%migration, "removing staged files that the previous agent left behind");
                 let remains = self.resume_removal(&undo_log.runtime_entries());
                 lock(&self.remains).extend(remains.map(|note| (migration, note)));
+                self.withdraw_volumes(migration);
                 undo_log.discard_outside();
             }
             self.transition(migration, Role::Destination)

@@ -157,11 +157,15 @@ impl HostParked {
         workloads
             .decide(migration, role, outcome)
             .inspect_err(report)?;
-        let finished = match self.arrives && !runs_here {
-            // The standby's last reload is over.
+        let is_reloaded = self.arrives || self.supervisor.left_container.is_some();
+        let finished = match is_reloaded && !runs_here {
+            // The last reload for a standby, or for a container's unit, is over.
             true => workloads.recover(migration, role),
             false => workloads.finish(migration, role),
         };
+        let arrived = self.supervisor.service.as_ref().filter(|_| runs_here);
+        let finished =
+            finished.and_then(|()| arrived.map_or(Ok(()), |(unit, _)| workloads.resume(unit)));
         Ok(finished.err().inspect(report))
     }
 
@@ -256,6 +260,9 @@ impl Parked for HostParked {
         // Before the module unblocks packets: this host no longer knows the connections.
         self.undo_log
             .release_addresses(process_tree::first_alive(self.pid));
+        if self.arrives {
+            self.machine.withdraw_volumes(self.ties.key().0);
+        }
         let removal = self.machine.begin_removal(&self.supervisor)?;
         runtime::notify(Event::Killing, &mut self.supervisor);
         match enter(self.view.as_deref()) {

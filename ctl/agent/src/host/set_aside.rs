@@ -8,7 +8,10 @@ use pmig_host::found::Found;
 use pmig_host::set_aside::Store;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
+use pmig_proto::Role;
+use pmig_runtime::container::ownership;
 use pmig_runtime::container::removal::Removal;
 use pmig_runtime::runtime::Entries;
 use pmig_switchover::Workloads;
@@ -45,6 +48,27 @@ impl HostMachine {
         // `UndoLog::doom` has named it as both. Otherwise it may have to run here.
         entries.container.as_ref()?;
         report(Removal::resume(entries, self.store()))
+    }
+
+    /// See [`Workloads::withdraw_volumes`].
+    pub(super) fn withdraw_volumes(&self, migration: MigrationId) {
+        let withdraw = |state| Workloads::new(state).withdraw_volumes(migration);
+        if let Some(Err(error)) = self.state_directory().map(withdraw) {
+            tracing::warn!(%error, %migration, "the replicas of its volumes are removed with a container");
+        }
+    }
+
+    /// Lets a service or container start that had arrived when an earlier agent, or the host, died.
+    pub(super) fn resume_arrival(&self, migration: MigrationId, entries: &Entries) {
+        let resumed = match (&entries.service, &entries.container, self.state_directory()) {
+            (Some((unit, _)), _, Some(state)) => Workloads::new(state).resume(unit),
+            (None, Some((id, _)), _) => ownership::revive(id, &entries.restart),
+            _ => Ok(()),
+        };
+        if let Err(error) = resumed {
+            self.transition(migration, Role::Destination)
+                .report(0, &[format!("it has arrived, but may not start: {error}")]);
+        }
     }
 
     /// Starts the thread that deletes expired directories, and retries switchovers that could not be finished.

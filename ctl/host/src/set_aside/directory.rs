@@ -7,7 +7,9 @@ use crate::symlinks::Parent;
 use nix::errno::Errno;
 use nix::fcntl::openat;
 use nix::fcntl::renameat;
+use nix::fcntl::renameat2;
 use nix::fcntl::OFlag;
+use nix::fcntl::RenameFlags;
 use nix::sys::stat::fstat;
 use nix::sys::stat::Mode;
 use nix::sys::statvfs::fstatvfs;
@@ -116,6 +118,18 @@ impl Directory {
         renamed?;
         to.parent.sync_all()?;
         self.parent.sync_all().map(|()| true)
+    }
+
+    /// Swaps it with `other`, which has the same parent.
+    pub(super) fn exchange(&self, other: &Self) -> io::Result<()> {
+        renameat2(
+            &self.parent,
+            self.name(),
+            &other.parent,
+            other.name(),
+            RenameFlags::RENAME_EXCHANGE,
+        )?;
+        self.parent.sync_all()
     }
 
     /// Makes its name, which must be free, a hard link to `file`.

@@ -237,6 +237,14 @@ impl Store {
         self.remove(entry)
     }
 
+    /// Gives the saved entry `to` the directory of `from`, and leaves a copy in its place, by reflink if possible. `from` is whole
+    /// at all times.
+    pub fn duplicate(&self, from: &Entry, to: &Entry) -> io::Result<()> {
+        let (from, to) = (from.directory()?, to.directory()?);
+        from.copy(&to)?;
+        from.exchange(&to)
+    }
+
     /// Deletes a directory and its record.
     pub fn remove(&self, entry: &Entry) -> io::Result<()> {
         if let Some(directory) = entry.directory().unless_gone()? {

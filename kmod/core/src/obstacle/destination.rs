@@ -178,6 +178,9 @@ obstacles! {
     DATA_DISPLACED, Note, Destination, "F2", "data-displaced",
         "the destination's own {object} is set aside until the workload leaves",
         "nothing to do";
+    DATA_OVERWRITTEN, Note, Destination, "F2", "data-overwritten",
+        "the destination has no room to keep its earlier copy of {object}, and updates it in place",
+        "free space there, or `set-aside --take-back` is impossible if this move breaks off";
     PACKAGE_MISSING, Refusal, Destination, "T20", "package-missing",
         "the destination lacks packages of the service: {object}",
         "install them there, and stop their services";

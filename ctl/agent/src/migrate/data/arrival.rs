@@ -47,7 +47,12 @@ impl DataArrival {
     ) -> Result<(), Failure> {
         self.is_in_group = !workload.group.is_empty();
         let failed = error_of(&workload.name);
-        let guard = workloads(agent)?.stage(migration, workload, &link.peer());
+        let mut arriving = workload.clone();
+        arriving
+            .returns_to
+            .take_if(|home| *home == agent.cluster.name());
+        let source = link.node().unwrap_or_else(|| link.peer());
+        let guard = workloads(agent)?.stage(migration, &arriving, &source);
         let directories = self
             .guard
             .insert(guard.map_err(&failed)?)

@@ -2,6 +2,8 @@
 //! The source's side.
 
 use crate::agent::Agent;
+use crate::commit::switchover;
+use crate::host::common::own_tree;
 use crate::migrate::data::error_of;
 use crate::migrate::data::rounds::Order;
 use crate::migrate::data::rounds::Rounds;
@@ -22,9 +24,13 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::Progress;
 use pmig_proto::Purpose;
+use pmig_proto::Wanted;
 use pmig_replica::Round;
+use pmig_runtime::container::ownership::LeavingContainer;
+use pmig_state::resources::container::codec;
 use pmig_switchover::DepartureGuard;
 use std::sync::Arc;
+use pmig_switchover::Handover;
 use std::time::Duration;
 
 /// Another round would not shorten the pause noticeably.
@@ -51,11 +57,23 @@ impl DataDeparture {
         cancel: &Cancel,
     ) -> Result<Self, Failure> {
         let mut departure = Self::default();
+        let node = link.node().unwrap_or_else(|| plan.host.clone());
         let Some(mut workload) = workload_of(survey)? else {
+            if !plan.replicates && plan.user.is_none() && agent.machine.state_directory().is_some()
+            {
+                departure.guard =
+                    switchover::suspend(agent, migration, &own_tree(&survey.records)?, &node)?;
+            }
             return Ok(departure);
         };
         peer::send_wanted(link, &[])?;
-        let wanted = peer::receive_wanted(agent, link)?;
+        // The destination may first duplicate its earlier copy. Its heartbeats still count.
+        let length = link.receive::<Wanted>(Duration::MAX)?.length;
+        let wanted = link.receive_records(
+            length,
+            workload.items.len() as u64,
+            agent.options.step_limit,
+        )?;
         for (index, item) in std::mem::take(&mut workload.items).into_iter().enumerate() {
             match wanted.get(index) {
                 Some(0) if item.carrier.is_some() => workload.items.push(item),
@@ -72,7 +90,16 @@ impl DataDeparture {
                 }
             }
         }
-        let guard = workloads(agent)?.depart(migration, &workload, &plan.host);
+        workload.returns_to.take_if(|home| *home == node);
+        let handover = Handover {
+            peer: node,
+            address: Some(address.to_string()),
+            container: codec::among(&survey.records)
+                .as_ref()
+                .map(LeavingContainer::of),
+            leaves_data: false,
+        };
+        let guard = workloads(agent)?.depart(migration, &workload, handover);
         departure.guard = Some(guard.map_err(error_of(&workload.name))?);
         workload.items.retain(|item| item.carrier.is_none());
         if !workload.items.is_empty() {

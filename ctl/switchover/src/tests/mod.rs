@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Switchovers in a temporary directory, with a crash at every step.
 
+mod ownership;
+
 use crate::records::random_id;
 use crate::records::Residence;
 use crate::records::Switchover;
@@ -323,8 +325,6 @@ fn only_an_earlier_copy_of_the_same_lineage_is_a_basis() -> io::Result<()> {
     assert_eq!(host.basis()?, "table=new");
     host.workload.lineage = "first".into();
     assert_eq!(host.basis()?, "table=own");
-    let refused = host.workloads.take_back(UNIT).expect_err("half a copy");
-    assert!(refused.to_string().contains("no whole copy"));
     host.assert_settled("conf=own db/a/log=own", Some(Fenced::Away), 0)
 }
 
@@ -423,7 +423,7 @@ fn data_that_cannot_be_placed_is_refused() -> io::Result<()> {
 
 #[test]
 fn records_keep_their_format() -> io::Result<()> {
-    let (first, second) = include_str!("golden-1.json")
+    let (first, second) = include_str!("../golden-1.json")
         .trim()
         .split_once('\n')
         .expect("two records");

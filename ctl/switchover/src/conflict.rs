@@ -1,0 +1,186 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Two hosts that both own a workload, because one has taken it back or forgotten it while the other was lost.
+//!
+//! Their copies have different lineages, so neither overwrites the other. Each host asks its [`Rival`] until that has no copy.
+
+use crate::records::random_id;
+use crate::records::Absence;
+use crate::records::Handover;
+use crate::records::Outcome;
+use crate::records::Rival;
+use crate::records::Workloads;
+use crate::units::units;
+use crate::usage;
+use pmig_host::workload::Treatment;
+use pmig_host::workload::Workload;
+use pmig_proto::printable;
+use pmig_proto::Role;
+use pmig_runtime::container::ownership;
+use pmig_runtime::systemd::fence;
+use pmig_runtime::systemd::manager::Manager;
+use serde::Deserialize;
+use serde::Serialize;
+use std::fmt;
+use std::io;
+
+/// What a host knows about one lineage of a workload.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Standing {
+    /// It owns that.
+    Owned,
+    /// It has passed that on.
+    Moved(Rival),
+    /// It has given that up.
+    Gone,
+}
+
+/// A workload that another host owns too.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Conflict {
+    /// Its name.
+    pub workload: String,
+    /// The other host.
+    pub host: String,
+}
+
+impl Conflict {
+    /// Returns how to settle it.
+    pub fn remedy(&self) -> String {
+        format!("run `pmigctl set-aside --give-up {}` on the host whose copy is to go, or --forget to keep both", printable(&self.workload))
+    }
+}
+
+impl fmt::Display for Conflict {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [workload, host] = [&self.workload, &self.host].map(|text| printable(text));
+        write!(formatter, "both this host and {host} own {workload}")
+    }
+}
+
+impl Workloads {
+    /// Returns the workloads that another host may own too.
+    pub fn rivals(&self) -> io::Result<Vec<(Workload, Rival)>> {
+        let residences = self.residences()?.into_iter();
+        Ok(residences
+            .filter_map(|known| Some((known.workload, known.rival?)))
+            .collect())
+    }
+
+    /// Returns those of which that is certain.
+    pub fn conflicts(&self) -> io::Result<Vec<Conflict>> {
+        let confirmed = self
+            .rivals()?
+            .into_iter()
+            .filter(|(_, rival)| rival.is_confirmed);
+        Ok(confirmed
+            .map(|(workload, rival)| Conflict {
+                workload: workload.name,
+                host: rival.host,
+            })
+            .collect())
+    }
+
+    /// Tells `asker`, which owns another copy of `name`, what has become of `lineage`. A conflict is recorded.
+    pub fn answer_rival(&self, name: &str, lineage: &str, asker: Rival) -> io::Result<Standing> {
+        self.locked(|| {
+            if self
+                .switchovers()?
+                .iter()
+                .any(|other| other.workload.name == name)
+            {
+                return Err(io::Error::other(format!("{name} is migrating")));
+            }
+            let mut known = self.residence(name)?;
+            if lineage.is_empty() || known.workload.lineage != lineage {
+                return Ok(Standing::Gone);
+            }
+            if let Some(absence) = &known.absence {
+                return Ok(Standing::Moved(Rival::at(absence, lineage)));
+            }
+            if !known.rival.as_ref().is_some_and(|rival| rival.is_confirmed) {
+                known.rival = Some(Rival {
+                    is_confirmed: true,
+                    ..asker
+                });
+                self.save_residence(&known)?;
+            }
+            Ok(Standing::Owned)
+        })
+    }
+
+    /// Records the answer of the rival that was `asked` about `name`.
+    pub fn hear_rival(&self, name: &str, asked: &Rival, standing: Standing) -> io::Result<()> {
+        self.locked(|| {
+            let mut known = self.residence(name)?;
+            let rival = match standing {
+                Standing::Owned if known.absence.is_none() => Some(Rival {
+                    is_confirmed: true,
+                    ..asked.clone()
+                }),
+                // If this host's copy has moved on, the rival follows it by itself.
+                Standing::Owned | Standing::Gone => None,
+                Standing::Moved(next) => Some(next),
+            };
+            if known.rival.as_ref() != Some(asked) || known.rival == rival {
+                return Ok(());
+            }
+            known.rival = rival;
+            self.save_residence(&known)
+        })
+    }
+
+    /// Settles a conflict for the other host: stops and fences the workload `name`, and sets its data aside without expiry.
+    pub fn give_up(&self, name: &str) -> io::Result<Absence> {
+        let known = self.residence(name)?;
+        let rival = known
+            .rival
+            .filter(|rival| rival.is_confirmed)
+            .ok_or_else(|| io::Error::other(format!("no other host is known to own {name}")))?;
+        if known.workload.unit.is_none() && ownership::is_running(name)? {
+            return Err(io::Error::other(format!(
+                "{name} runs here: remove the container first, but not its volumes"
+            )));
+        }
+        let mut workload = Workload {
+            lineage: rival.lineage,
+            returns_to: None,
+            ..known.workload
+        };
+        // Those are this host's own, of which the source had an equal copy.
+        workload.items.retain(|item| item.doubt.is_none());
+        let handover = Handover {
+            address: Some(rival.address),
+            ..rival.host.as_str().into()
+        };
+        let migration = random_id()?;
+        let mut guard = self.depart(migration, &workload, handover)?;
+        for placement in &mut guard.0.switchover.placements {
+            placement.copy.lineage = None;
+        }
+        self.save_switchover(&guard.0.switchover)?;
+        guard.fence()?;
+        if let Some(service) = self.live_unit(&workload) {
+            fence::refresh(service)?;
+            let mut triggers = units(&workload).skip(1);
+            triggers.try_for_each(|(trigger, _)| Manager::System.stop(trigger))?;
+            Manager::System.stop(service)?;
+        }
+        let items = guard
+            .0
+            .switchover
+            .placements
+            .iter()
+            .map(|placement| &placement.item);
+        let moved = Vec::from_iter(items.filter(|item| item.treatment == Treatment::Moved));
+        if let Some((path, user)) = usage::users(&moved)?.into_iter().next() {
+            return Err(io::Error::other(format!(
+                "{name} is stopped, but {} is {user}: stop that too, and try again",
+                path.display()
+            )));
+        }
+        let absence = guard.0.switchover.absence();
+        self.decide(migration, Role::Source, Outcome::Committed)?;
+        guard.keep();
+        self.recover(migration, Role::Source).map(|()| absence)
+    }
+}

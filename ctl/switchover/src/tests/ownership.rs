@@ -1,0 +1,225 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Who owns a workload after a broken return, a checkpoint, or the loss of a host.
+
+use super::*;
+use crate::Rival;
+use crate::Standing;
+use pmig_host::workload::Member;
+use pmig_host::workload::Trigger;
+
+const LEFT: &str = "conf=own db/a/log=own";
+
+/// Returns a host whose own data is that of the workload.
+fn home() -> io::Result<Host> {
+    let mut host = Host::new()?;
+    host.workload.items.truncate(2);
+    Ok(host)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_broken_return_can_be_taken_back_after_any_crash() -> io::Result<()> {
+    for steps in 0.. {
+        let (host, migration) = (home()?, random_id()?);
+        host.leave()?;
+        let has_crashed = crashes(steps, || host.receive(migration).map(ArrivalGuard::keep));
+        host.settle(migration, Role::Destination, Outcome::Aborted)?;
+        assert_eq!(host.fence()?, Some(Fenced::Away));
+        host.workloads.take_back(UNIT)?;
+        assert_eq!((files(&host.data)?.as_str(), host.fence()?), (OWN, None));
+        if !has_crashed {
+            break;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_return_without_room_for_a_spare_says_so() -> io::Result<()> {
+    let mut host = home()?;
+    host.leave()?;
+    host.workload.items[0].bytes = u64::MAX;
+    let found = host.workloads.check(&host.workload)?;
+    assert!(found
+        .iter()
+        .any(|found| found.obstacle.code == "data-overwritten"));
+    assert_eq!(host.basis()?, "table=own");
+    let refused = host.workloads.take_back(UNIT).expect_err("half a copy");
+    assert!(refused.to_string().contains("no whole copy"));
+    host.assert_settled(LEFT, Some(Fenced::Away), 0)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_return_displaces_what_a_package_has_created_meanwhile() -> io::Result<()> {
+    let host = home()?;
+    host.leave()?;
+    fs::write(host.data.join("db/fresh"), "postinst")?;
+    host.arrive()?;
+    assert_eq!(
+        files(&host.data)?,
+        format!("{LEFT} db/nested/table=new db/stale=own db/table=new")
+    );
+    let mut kept = host.workloads.store().entries()?;
+    kept.retain(|entry| entry.time != 0);
+    assert_eq!(
+        (kept.len(), files(&kept[0].path)?.as_str()),
+        (1, "fresh=postinst")
+    );
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_shared_unit_and_its_trigger_stay_fenced_until_all_are_taken_back() -> io::Result<()> {
+    let mut host = Host::new()?;
+    host.workload.items.clear();
+    host.workload.triggers.push(Trigger {
+        name: "db.timer".into(),
+        ..Trigger::default()
+    });
+    let timer = Fence::new(&host.workloads.fences, "db.timer")?;
+    for name in ["web", "worker"] {
+        host.workload.name = name.into();
+        host.leave()?;
+    }
+    drop(host.receive(random_id()?)?);
+    for name in ["web", "worker"] {
+        assert_eq!([host.fence()?, timer.state()?], [Some(Fenced::Away); 2]);
+        host.workloads.take_back(name)?;
+    }
+    assert_eq!(files(&host.workloads.fences)?, "");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_checkpoint_fences_a_service_and_leaves_its_data() -> io::Result<()> {
+    let host = Host::new()?;
+    host.arrive()?;
+    for lift in [Workloads::resume, Workloads::forget] {
+        let migration = random_id()?;
+        let mut guard = host
+            .workloads
+            .suspend(migration, UNIT, "a checkpoint")?
+            .expect("a unit");
+        guard.fence().map(|()| guard.keep())?;
+        host.settle(migration, Role::Source, Outcome::Committed)?;
+        drop(host.receive(random_id()?)?);
+        host.assert_settled(ARRIVED, Some(Fenced::Arriving), 3)?;
+        assert_eq!(host.workloads.absent()?, []);
+        lift(&host.workloads, UNIT)?;
+        host.assert_settled(ARRIVED, None, 3)?;
+    }
+    host.leave()?;
+    host.assert_settled(OWN, Some(Fenced::Away), 0)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_take_back_asks_the_lost_host_until_that_has_no_copy() -> io::Result<()> {
+    let mut host = home()?;
+    host.workload.returns_to = Some("a".into());
+    host.leave()?;
+    host.workloads.take_back(UNIT)?;
+    for (standing, conflicts) in [(Standing::Owned, 1), (Standing::Gone, 0)] {
+        let (workload, rival) = host.workloads.rivals()?.remove(0);
+        assert_eq!(
+            (&*rival.address, &*rival.lineage, workload.returns_to),
+            ("b", "first", None)
+        );
+        host.workloads.hear_rival(UNIT, &rival, standing)?;
+        assert_eq!(host.workloads.conflicts()?.len(), conflicts);
+    }
+    assert_eq!(host.workloads.rivals()?, []);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_copy_that_is_given_up_neither_expires_nor_is_overwritten() -> io::Result<()> {
+    let mut host = Host::new()?;
+    host.arrive()?;
+    assert!(host.workloads.give_up(UNIT).is_err());
+    let asker = Rival {
+        host: "a".into(),
+        address: "a:1".into(),
+        lineage: "second".into(),
+        is_confirmed: true,
+    };
+    assert_eq!(
+        host.workloads.answer_rival(UNIT, "first", asker.clone())?,
+        Standing::Owned
+    );
+    assert_eq!(host.workloads.conflicts()?[0].host, "a");
+    assert_eq!(host.workloads.give_up(UNIT)?.address(), "a:1");
+    assert_eq!(
+        host.workloads.answer_rival(UNIT, "first", asker)?,
+        Standing::Gone
+    );
+    assert_eq!(host.workloads.conflicts()?, []);
+    host.workload.lineage = "second".into();
+    assert_eq!(host.basis()?, "");
+    host.assert_settled(OWN, Some(Fenced::Away), 4)?;
+    host.workloads.take_back(UNIT)?;
+    host.assert_settled(ARRIVED, None, 3)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_failed_arrival_keeps_the_replica_of_a_volume() -> io::Result<()> {
+    let (mut host, migration) = (Host::new()?, random_id()?);
+    let volume = host.data.join("_data");
+    host.workload.items = vec![DataItem {
+        path: volume.clone(),
+        treatment: Treatment::Managed,
+        reason: "volume db".into(),
+        ..DataItem::default()
+    }];
+    let guard = host.receive(migration)?;
+    fs::rename(&guard.managed()[0].1, &volume)?;
+    host.workloads.withdraw_volumes(migration)?;
+    drop(guard);
+    assert_eq!(host.basis()?, "table=new");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_visitor_remembers_where_it_returns_to() -> io::Result<()> {
+    let mut host = Host::new()?;
+    host.workload.returns_to = Some("a".into());
+    host.arrive()?;
+    let mut found = Workload {
+        name: UNIT.into(),
+        ..Workload::default()
+    };
+    host.workloads.identify(&mut found)?;
+    assert_eq!(
+        (&*found.lineage, found.returns_to.as_deref()),
+        ("first", Some("a"))
+    );
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn shared_data_is_taken_back_before_its_reader() -> io::Result<()> {
+    let mut host = home()?;
+    host.workload.group = vec![Member {
+        name: UNIT.into(),
+        ..Member::default()
+    }];
+    host.leave()?;
+    (host.workload.name, host.workload.unit) = ("reader".into(), None);
+    host.workload.items.truncate(1);
+    host.workload.items[0].treatment = Treatment::Copied;
+    host.leave()?;
+    let refused = host.workloads.take_back("reader").expect_err("no data");
+    assert!(refused.to_string().contains("shares data with db.service"));
+    host.workloads.take_back(UNIT)?;
+    host.workloads.take_back("reader")?;
+    assert_eq!(files(&host.data)?, OWN);
+    Ok(())
+}
