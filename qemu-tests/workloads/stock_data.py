@@ -329,7 +329,8 @@ def owner() -> None:
         pid = main_pid(0, unit)
         path = Path(f"/etc/systemd/system/{unit}.service")
         run(1, f"printf '%s\\n' {shlex.join(path.read_text().splitlines())} >{path}")
-        run(0, f"systemctl enable {unit}")
+        for host in (0, 1):
+            run(host, f"systemctl daemon-reload && systemctl enable {unit}")
         for killed, fault, winner in ((1, "destination:transfer", 0), (0, "source:commit:end", 1)):
             ask("start", killed, f"--fault {fault}:kill")
             assert ask("run", 0, f"pmigctl migrate {unit}.service node2")[0] != 0
@@ -341,6 +342,43 @@ def owner() -> None:
         state = run(1, f"systemctl show --property UnitFileState,ConditionResult,ExecMainPID {unit}")
         assert sorted(state.split()) == ["ConditionResult=no", "ExecMainPID=0", "UnitFileState=enabled"], state
         counts_only_on(0)
+
+
+def is_fenced(host: int, unit: str, owner: str) -> None:
+    until(host, f"systemctl show --property Description {unit} | grep -q 'moved to {owner} by'")
+    run(host, f"systemctl start {unit} && ! systemctl is-active {unit}")
+
+
+def stopped() -> None:
+    unit, checkpoint = "sleeper", "/var/tmp/sleeper.pmig"
+    with custom_unit(unit, "ExecStart=/usr/bin/sleep infinity"):
+        for lift in (f"restore --detach {checkpoint}", f"set-aside --forget {unit}.service"):
+            run(0, f"pmigctl checkpoint --stop {unit}.service {checkpoint}")
+            is_fenced(0, unit, "a checkpoint")
+            run(0, f"pmigctl {lift} && rm {checkpoint}* && systemctl daemon-reload")
+            run(0, f"systemctl restart {unit} && systemctl is-active {unit}")
+
+
+def conflict() -> None:
+    """The service is taken back from a host that still runs it."""
+    unit, file = "twin", "/var/lib/twin/file"
+    install = ("[Install]", "WantedBy=multi-user.target")
+    with custom_unit(unit, f"StateDirectory={unit}", "ExecStart=/usr/bin/sleep infinity", *install):
+        run(0, f"echo home >{file} && systemctl enable {unit}")
+        move(unit, 0)
+        is_fenced(0, unit, "node2")
+        link = f"/etc/systemd/system/multi-user.target.wants/{unit}.service"
+        run(1, f"test -L {link} && echo away >{file}")
+        run(0, f"pmigctl set-aside --take-back {unit}.service && systemctl start {unit}")
+        for host in (0, 1):
+            until(host, f"pmigctl status | grep 'node{2 - host} own {unit}.service'")
+            assert "--give-up" in ask("run", host, "pmigctl doctor")[1]
+        run(1, f"pmigctl set-aside --give-up {unit}.service && ! systemctl is-active {unit} && test ! -L {link}")
+        for host in (0, 1):
+            until(host, f"! pmigctl status | grep 'own {unit}.service'")
+        run(1, f"test ! -e {file} && grep -x away /var/lib/pmig/set-aside/*/file")
+        assert run(0, f"systemctl -q is-active {unit} && systemctl -q disable {unit} && cat {file}") == "home"
+    run(0, f"rm -r /var/lib/{unit}")
 
 
 def saved() -> None:
@@ -384,5 +422,5 @@ def equal_file() -> None:
 
 if __name__ == "__main__":
     daemons = {name: partial(census, daemon) for name, daemon in CENSUS.items()}
-    others = (churn, retry, doubt, owner, saved, refusals, equal_file)
+    others = (churn, retry, doubt, owner, stopped, conflict, saved, refusals, equal_file)
     main(daemons | {scenario.__name__: scenario for scenario in others})

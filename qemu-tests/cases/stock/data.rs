@@ -45,6 +45,14 @@ pub(super) fn cases() -> Vec<Case> {
         )
         .spoils(),
         scenario(
+            "checkpoint_fences_its_service: until a restore or --forget",
+            "stock_data.py stopped",
+        ),
+        scenario(
+            "two_owners_are_reported: on both hosts, until one gives its copy up",
+            "stock_data.py conflict",
+        ),
+        scenario(
             "checkpoint_saves_data: on request, and a restore mixes it with no other",
             "stock_data.py saved",
         ),
