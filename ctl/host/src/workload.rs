@@ -23,6 +23,12 @@ pub struct Workload {
     /// The units that start that service. Its fence covers them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub triggers: Vec<Trigger>,
+    /// The sockets that it shares with its socket units, by their inode numbers on the source.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub activated_sockets: Vec<u64>,
+    /// The service that runs its container through the engine's command line.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub launcher: Option<Launcher>,
     /// The packages that a host needs to run it.
     pub packages: Vec<String>,
     /// The networks of its container that a host can create.
@@ -45,6 +51,19 @@ pub struct Workload {
     /// The node that has drained it temporarily, and may recall it. It is cleared when the workload is there again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub returns_to: Option<String>,
+}
+
+/// A service with a command such as `docker run` or `docker compose up`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Launcher {
+    /// Its name. It is the [`Workload::unit`] of the first container alone.
+    pub unit: String,
+    /// The names of its running containers.
+    pub containers: Vec<String>,
+    /// Whether they are a Compose project.
+    pub is_compose: bool,
+    /// Whether its command has exited, with `RemainAfterExit=`.
+    pub has_exited: bool,
 }
 
 /// A socket, timer or path unit, as it was on the source.

@@ -23,7 +23,7 @@ use std::path::PathBuf;
 /// The label with the name of the project.
 const PROJECT: &str = "com.docker.compose.project";
 
-fn label<'a>(container: &'a Value, name: &str) -> &'a str {
+pub(crate) fn label<'a>(container: &'a Value, name: &str) -> &'a str {
     text(
         container,
         &format!("/Config/Labels/com.docker.compose.{name}"),
@@ -31,18 +31,18 @@ fn label<'a>(container: &'a Value, name: &str) -> &'a str {
 }
 
 /// Returns the project of an inspected container. An image that Compose has built passes on the name, but no hash.
-fn project(container: &Value) -> Option<&str> {
+pub(crate) fn project(container: &Value) -> Option<&str> {
     let is_member = !label(container, "config-hash").is_empty()
         && !text(container, "/Name").contains(DEPUTY_MARK);
     Some(label(container, "project")).filter(|name| is_member && !name.is_empty())
 }
 
-fn init(container: &Value) -> Option<u32> {
+pub(crate) fn init(container: &Value) -> Option<u32> {
     Some(json::number(container, "/State/Pid") as u32).filter(|pid| *pid != 0)
 }
 
 /// Inspects the containers of the project `name`, also the stopped ones.
-fn containers(kind: EngineKind, name: &str) -> io::Result<Vec<Value>> {
+pub(crate) fn containers(kind: EngineKind, name: &str) -> io::Result<Vec<Value>> {
     let mut found = kind
         .engine()
         .containers("label", &format!("{PROJECT}={name}"))?;

@@ -22,6 +22,7 @@ use crate::runtime::Guard;
 use crate::runtime::Job;
 use crate::runtime::Runtime;
 use crate::runtime::Supervised;
+use crate::systemd::adapter::container_unit;
 use crate::systemd::restore;
 use crate::systemd::restore::StandbyService;
 use crate::systemd::service::ServiceDeparture;
@@ -75,7 +76,10 @@ impl Runtime for Containers {
 
     fn check(&self, job: &Job<'_>, _: &mut Option<Vec<PathBuf>>) -> Result<Option<Found>, Failure> {
         let own = job.container;
-        if let Some(name) = own.and_then(|one| one.unit.as_ref()) {
+        if let Some(name) = own
+            .and_then(|one| one.unit.as_ref())
+            .filter(|_| container_unit(job).is_none())
+        {
             if restore::directories(name)
                 .map_err(failed(FailureCode::SystemError))?
                 .is_none()
@@ -164,7 +168,7 @@ impl Runtime for Containers {
         let standby = image
             .unit
             .as_deref()
-            .map(StandbyService::start)
+            .map(|name| StandbyService::start_as(name, None, job.workload))
             .transpose()
             .map_err(&failed)?;
         let created = Arc::new(

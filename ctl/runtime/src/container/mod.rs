@@ -25,6 +25,7 @@ pub mod removal;
 pub mod replicas;
 pub mod supervisor;
 pub mod transfer;
+pub mod unit;
 pub(crate) mod volumes;
 pub mod workspace;
 pub mod wrapper;

@@ -2,7 +2,7 @@
 //! Keeps a supervisor from starting a container again after it has left.
 //!
 //! Any program can be one, so no client may see the container end: it gets a [deputy](super::attach), or the move is refused.
-//! A systemd service that is known to restart is refused even so, since its client also ends when the container is restarted
+//! A systemd service that cannot [migrate with it](super::unit) and is known to restart is refused even so, since its client also ends when the container is restarted
 //! on its new host.
 
 use crate::container::image::ContainerImage;
@@ -83,7 +83,7 @@ fn invoker(pid: u32, invocations: &Path) -> io::Result<Option<String>> {
 }
 
 /// Returns the services that a process may belong to. Rootless podman and PAM sessions leave the cgroup of theirs.
-fn services_of(pid: u32) -> io::Result<BTreeSet<(Manager, String)>> {
+pub(super) fn services_of(pid: u32) -> io::Result<BTreeSet<(Manager, String)>> {
     let mut services = BTreeSet::new();
     for pid in session(pid)?.into_iter().chain([pid]) {
         let cgroup = process::cgroup_of(pid)?;
@@ -132,7 +132,7 @@ fn restarting_services(container: &ContainerImage, monitor: u32) -> io::Result<V
     Ok(found)
 }
 
-fn session(pid: u32) -> io::Result<Option<u32>> {
+pub(super) fn session(pid: u32) -> io::Result<Option<u32>> {
     Ok(Stat::read(pid)
         .unless_gone()?
         .and_then(|stat| stat.session()))

@@ -13,12 +13,19 @@ use crate::runtime::Supervised;
 use crate::systemd::fence;
 use crate::systemd::hooks::hides_hooks;
 use crate::systemd::image::ServiceImage;
+use crate::systemd::launcher;
+use crate::systemd::launcher::LauncherGuard;
+use crate::systemd::manager::properties;
 use crate::systemd::manager::with_one_connection;
+use crate::systemd::manager::word;
+use crate::systemd::manager::Manager;
 use crate::systemd::obstacles;
 use crate::systemd::restore;
 use crate::systemd::restore::StandbyService;
 use crate::systemd::service;
 use crate::systemd::service::ServiceDeparture;
+use crate::systemd::service::LAUNCHER;
+use crate::systemd::triggers;
 use pmig_core::obstacle::destination::SERVICE_MISSING;
 use pmig_core::obstacle::destination::SERVICE_UNAVAILABLE;
 use pmig_host::found::Found;
@@ -44,13 +51,44 @@ fn unit_files<'a>(job: &Job<'a>) -> impl Iterator<Item = &'a PathBuf> {
         .filter(|path| path.iter().any(|part| part == "systemd"))
 }
 
-/// Returns whether the unit file of the service `name`, or its template, is among the job's data.
+/// Returns whether the file of the unit `name`, its template or its quadlet is among the job's data.
 fn brings_unit(job: &Job<'_>, name: &str) -> bool {
-    let template = name.split_once('@').map_or_else(
-        || name.to_owned(),
-        |(prefix, _)| format!("{prefix}@.service"),
-    );
-    unit_files(job).any(|path| path.ends_with(name) || path.ends_with(&template))
+    let (stem, kind) = name.rsplit_once('.').unwrap_or_default();
+    let template = stem.split_inclusive('@').next().unwrap_or(stem);
+    let files = [
+        name.to_owned(),
+        format!("{template}.{kind}"),
+        format!("{template}.container"),
+    ];
+    unit_files(job).any(|path| files.iter().any(|file| path.ends_with(file)))
+}
+
+/// Returns the service that migrates with the job's container.
+pub(crate) fn container_unit<'a>(job: &Job<'a>) -> Option<&'a str> {
+    job.container.and(job.workload)?.unit.as_deref()
+}
+
+/// Returns a trigger, or the service of a container, that this host will not be able to start.
+fn unavailable<'a>(job: &Job<'a>) -> io::Result<Option<&'a str>> {
+    let triggers = job
+        .workload
+        .into_iter()
+        .flat_map(|workload| &workload.triggers);
+    for name in triggers
+        .map(|trigger| trigger.name.as_str())
+        .chain(container_unit(job))
+    {
+        let is_available = service::is_managed()
+            && match word(&properties(Some(name), "LoadState")?, "LoadState") {
+                "loaded" => true,
+                "not-found" => brings_unit(job, name),
+                _ => false,
+            };
+        if !is_available {
+            return Ok(Some(name));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns whether the job must not run outside its unit, which could then be started on the same data.
@@ -74,6 +112,9 @@ impl Runtime for Systemd {
         job: &Job<'_>,
         directories: &mut Option<Vec<PathBuf>>,
     ) -> Result<Option<Found>, Failure> {
+        if let Some(name) = with_one_connection(|| unavailable(job)).map_err(failed)? {
+            return Ok(Some(Found::new(&SERVICE_UNAVAILABLE, name)));
+        }
         let Some(own) = job.service.filter(|_| job.container.is_none()) else {
             return Ok(None);
         };
@@ -96,9 +137,17 @@ impl Runtime for Systemd {
         is_leaving: bool,
         departure: &mut Departure,
     ) -> Result<(), Failure> {
-        if let Some(own) = job.service.filter(|_| is_leaving) {
-            let guard = with_one_connection(|| ServiceDeparture::announce(&own.name, job.main))
-                .map_err(failed)?;
+        let launcher = container_unit(job).filter(|_| {
+            job.workload
+                .is_some_and(|workload| workload.launcher.is_some())
+        });
+        let service = job.service.map(|service| (service.name.as_str(), job.main));
+        if let Some((name, main)) = service
+            .or(launcher.zip(Some(LAUNCHER)))
+            .filter(|_| is_leaving)
+        {
+            let guard =
+                with_one_connection(|| ServiceDeparture::announce(name, main)).map_err(failed)?;
             departure.guards.push(Box::new(guard));
         }
         Ok(())
@@ -110,6 +159,15 @@ impl Runtime for Systemd {
         _: &mut Parts<'_>,
         arrival: &mut Arrival,
     ) -> Result<(), Failure> {
+        if let (Some(name), Some(container), Some(workload)) =
+            (container_unit(job), job.container, job.workload)
+        {
+            restore::load(name).map_err(failed)?;
+            if let Some(launcher) = &workload.launcher {
+                let guard = LauncherGuard::new(name, container.engine, launcher, workload);
+                arrival.guards.push(Box::new(guard.map_err(failed)?));
+            }
+        }
         let Some(own) = job.service else {
             return Ok(());
         };
@@ -117,7 +175,7 @@ impl Runtime for Systemd {
             if unit_files(job).next().is_some() {
                 restore::load(&own.name)?;
             }
-            StandbyService::start_as(&own.name, job.uid)
+            StandbyService::start_as(&own.name, job.uid, job.workload)
         };
         match with_one_connection(start) {
             Ok(standby) => {
@@ -147,11 +205,33 @@ impl Runtime for Systemd {
                 .take()
                 .into_iter()
                 .for_each(|(name, main)| service::stay(&name, main)),
-            (Event::Killed, _) => entries
+            (Event::Killing, _) => {
+                if let Some(Err(error)) = entries
+                    .departs
+                    .as_ref()
+                    .map(|(name, _)| triggers::stop(name))
+                {
+                    tracing::error!(%error, "cannot stop the triggers of a migrated service");
+                }
+            }
+            (Event::Killed, _) => {
+                if let Some((name, main)) = entries.departs.take() {
+                    stop_launcher(&name, main);
+                    service::left(&name);
+                }
+            }
+            // The agent has died between the kill and the stop.
+            (Event::Orphaned, _) if entries.container.is_some() => entries
                 .departs
-                .take()
-                .into_iter()
-                .for_each(|(name, _)| service::left(&name)),
+                .iter()
+                .for_each(|(name, main)| stop_launcher(name, *main)),
+            (Event::Settled, Some((name, LAUNCHER))) => {
+                if let Err(error) = launcher::take_over(name) {
+                    entries
+                        .failures
+                        .push(format!("{name} does not supervise its container: {error}"));
+                }
+            }
             (Event::Settled, Some((name, main))) => restore::take_over(name, *main),
             (Event::Discarded, Some((name, _))) => restore::dismiss(name),
             _ => {}
@@ -162,6 +242,13 @@ impl Runtime for Systemd {
         let parked = logs.iter().filter(|(_, is_parked)| *is_parked);
         let services = parked.flat_map(|(log, _)| log.service.iter().chain(&log.departs));
         restore::clean_up(&services.map(|(name, _)| name.clone()).collect::<Vec<_>>());
+    }
+}
+
+/// Unlike other services, a launcher need not end with the processes that have left.
+fn stop_launcher(name: &str, main: u32) {
+    if let Some(Err(error)) = (main == LAUNCHER).then(|| Manager::System.stop_alone(name)) {
+        tracing::error!(%error, service = name, "cannot stop the service of a migrated container");
     }
 }
 
@@ -184,7 +271,7 @@ fn disable_hooks(entries: &mut Entries) {
     let Some((name, main)) = entries.hooked.take() else {
         return;
     };
-    if let Err(error) = service::hide_hooks(&name) {
+    if let Err(error) = service::hide_hooks(&name, main) {
         tracing::error!(%error, service = name, "its hooks will run although its job has not ended");
     }
     (entries.service, entries.departs) = (None, Some((name, main)));
@@ -204,6 +291,8 @@ impl Guard for Option<ServiceDeparture> {
 
 impl Guard for Option<StandbyService> {
     fn commit(&mut self, job: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
+        self.iter()
+            .try_for_each(|standby| standby.follow(job.main))?;
         // The service is stopped if the undo log is replayed, and otherwise waits for the thaw.
         entries.service = self
             .take_if(|_| job.main != 0)

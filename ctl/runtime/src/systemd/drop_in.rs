@@ -8,6 +8,7 @@ use crate::systemd::manager::Reload;
 use pmig_host::view;
 use pmig_sys::atomic_file;
 use pmig_sys::atomic_file::Durability;
+use pmig_sys::gone::UnlessGone;
 use std::fs;
 use std::io;
 use std::path::Path;
@@ -20,6 +21,12 @@ pub const MANAGED: &str = "/run/systemd/system";
 /// Name of our drop-in. Drop-ins apply in lexical order, and the last one wins.
 pub const DROP_IN: &str = "zz-pmig.conf";
 
+/// Begins a comment in the drop-in of a service, which names a trigger that pmig starts. The next agent finds it there.
+pub(super) const STARTS: &str = "# Starts ";
+/// The drop-in of such a trigger, which is still fenced. A socket may listen on an address that has yet to arrive.
+const TRIGGER: &str = "[Unit]\nConditionPathExists=\n";
+const SOCKET: &str = "[Socket]\nFreeBind=yes\n";
+
 /// A temporary drop-in that overrides the settings of a service.
 #[derive(Debug)]
 #[must_use]
@@ -31,10 +38,15 @@ pub struct DropIn {
 impl DropIn {
     /// Refers to the drop-in of the service `name`, whether or not it exists.
     pub fn of(name: &str) -> Self {
+        Self::named(name, DROP_IN)
+    }
+
+    /// Like [`Self::of`], for another file, which only [`Self::store`] and [`Self::unlink`] handle.
+    pub(super) fn named(name: &str, file: &str) -> Self {
         let directory = Path::new(MANAGED).join(format!("{name}.d"));
         Self {
             name: name.to_owned(),
-            file: view::on_host(&directory.join(DROP_IN)),
+            file: view::on_host(&directory.join(file)),
         }
     }
 
@@ -55,7 +67,9 @@ impl DropIn {
         let settled = entries.filter(|entry| entry.path().join(DROP_IN).exists());
         let name = |entry: fs::DirEntry| {
             let name = entry.file_name().into_string().ok()?;
-            name.strip_suffix(".d").map(str::to_owned)
+            name.strip_suffix(".d")
+                .filter(|unit| unit.ends_with(".service"))
+                .map(str::to_owned)
         };
         settled.filter_map(name).collect()
     }
@@ -78,14 +92,57 @@ impl DropIn {
     /// that nothing refers to is loaded anew for each use.
     pub fn write(&self, text: &str) -> io::Result<Option<Reload>> {
         let had_another = self.is_loaded()?;
+        self.unlink_triggers()?;
+        self.store(text)?;
+        let triggers = self.triggers()?;
+        for trigger in &triggers {
+            let socket = if trigger.ends_with(".socket") {
+                SOCKET
+            } else {
+                ""
+            };
+            Self::of(trigger).store(&[TRIGGER, socket].concat())?;
+        }
+        (had_another || !triggers.is_empty() || !self.is_loaded()?)
+            .then(|| Manager::System.reload())
+            .transpose()
+    }
+
+    /// Writes the file, without a reload.
+    pub(super) fn store(&self, text: &str) -> io::Result<()> {
         if let Some(directory) = self.file.parent() {
             fs::create_dir_all(directory)?;
         }
         // Another reload must not see half of it.
-        atomic_file::replace(&self.file, text.as_bytes(), 0o666, Durability::Volatile)?;
-        (had_another || !self.is_loaded()?)
-            .then(|| Manager::System.reload())
-            .transpose()
+        atomic_file::replace(&self.file, text.as_bytes(), 0o666, Durability::Volatile).map(drop)
+    }
+
+    /// Removes the file, without a reload.
+    pub(super) fn unlink(&self) -> io::Result<()> {
+        fs::remove_file(&self.file).unless_gone()?;
+        if let Some(directory) = self.file.parent() {
+            // The directory may hold other drop-ins.
+            let _ = fs::remove_dir(directory);
+        }
+        Ok(())
+    }
+
+    /// Returns the triggers that it [names](STARTS).
+    pub(super) fn triggers(&self) -> io::Result<Vec<String>> {
+        let text = fs::read_to_string(&self.file)
+            .unless_gone()?
+            .unwrap_or_default();
+        Ok(text
+            .lines()
+            .filter_map(|line| line.strip_prefix(STARTS))
+            .map(str::to_owned)
+            .collect())
+    }
+
+    fn unlink_triggers(&self) -> io::Result<()> {
+        self.triggers()?
+            .iter()
+            .try_for_each(|trigger| Self::of(trigger).unlink())
     }
 
     fn is_loaded(&self) -> io::Result<bool> {
@@ -106,14 +163,8 @@ impl DropIn {
     }
 
     fn remove(&self) -> io::Result<Option<Reload>> {
-        match fs::remove_file(&self.file) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        if let Some(directory) = self.file.parent() {
-            // The directory may hold other drop-ins.
-            let _ = fs::remove_dir(directory);
-        }
+        self.unlink_triggers()?;
+        self.unlink()?;
         self.is_loaded()
             .unwrap_or(true)
             .then(|| Manager::System.reload())

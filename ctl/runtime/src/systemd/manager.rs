@@ -1,15 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Queries and controls the systemd system manager or a user manager (org.freedesktop.systemd1(5)).
 
+use crate::systemd::dbus::decode;
 use crate::systemd::dbus::Connection;
 use crate::systemd::dbus::MANAGER;
 use crate::systemd::dbus::MANAGER_PATH;
 use pmig_sys::process;
 use pmig_sys::setns;
+use pmig_sys::sync::lock;
 use serde::Serialize;
 use std::cell::Cell;
 use std::collections::HashMap;
 use std::io;
+use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::Weak;
+use std::time::Instant;
 use zbus::zvariant::DynamicType;
 use zbus::zvariant::OwnedObjectPath;
 use zbus::zvariant::Value;
@@ -77,11 +83,57 @@ impl Manager {
 
     /// Begins to reload the unit files, like `systemctl daemon-reload`. systemd serves no later client until it has finished.
     pub fn reload(self) -> io::Result<Reload> {
-        let mut connection = self.connect()?;
-        let serial = connection
-            .send((MANAGER_PATH, MANAGER, "Reload"), &())
-            .map_err(failed("Reload"))?;
-        Ok(Reload { connection, serial })
+        static LATEST: LatestReload = Mutex::new(None);
+        let send = || {
+            let mut connection = self.connect()?;
+            let serial = connection
+                .send((MANAGER_PATH, MANAGER, "Reload"), &())
+                .map_err(failed("Reload"))?;
+            Ok(Reload::from(ReloadState::Sent(connection, serial)))
+        };
+        match self {
+            Self::System => Reload::coalesce(&LATEST, Instant::now(), send),
+            Self::User(_) => send(),
+        }
+    }
+
+    /// Starts a unit without those that it requires or wants, and waits for the job.
+    pub(super) fn start_alone(self, name: &str) -> io::Result<()> {
+        self.run_job("StartUnit", name, &(name, "ignore-requirements"))
+    }
+
+    /// Stops a unit without its dependents, and ahead of the stop jobs of a shutdown. Waits for the job.
+    pub(super) fn stop_alone(self, name: &str) -> io::Result<()> {
+        self.run_job("StopUnit", name, &(name, "ignore-dependencies"))
+    }
+
+    /// Returns the services that are active although their commands have exited.
+    pub(crate) fn exited_services(self) -> io::Result<Vec<String>> {
+        type Unit = (
+            String,
+            String,
+            String,
+            String,
+            String,
+            String,
+            OwnedObjectPath,
+            u32,
+            String,
+            OwnedObjectPath,
+        );
+        let reply = self.talk(|connection| {
+            connection.call_manager("ListUnitsByPatterns", &(vec!["exited"], vec!["*.service"]))
+        });
+        let units: Vec<Unit> = decode(&reply.map_err(failed("ListUnitsByPatterns"))?)?;
+        Ok(units.into_iter().map(|unit| unit.0).collect())
+    }
+
+    /// Returns the commands of a service's `setting`, such as `ExecStop`.
+    pub(crate) fn commands(self, name: &str, setting: &str) -> io::Result<Vec<ExecCommand>> {
+        let value = self.talk(|connection| {
+            connection.property(&unit_path(name), "Service", &format!("{setting}Ex"))
+        });
+        ExecCommand::list(value.map_err(failed(name))?.into())
     }
 
     /// Starts a unit and waits for the job.
@@ -94,9 +146,9 @@ impl Manager {
         self.run_job("StopUnit", name, &(name, "replace"))
     }
 
-    /// Queues a job that stops a unit, and does not wait for it.
+    /// Queues a job that stops only this unit, and does not wait for it.
     pub fn queue_stop(self, name: &str) -> io::Result<()> {
-        self.call("StopUnit", &(name, "replace"))
+        self.call("StopUnit", &(name, "ignore-dependencies"))
     }
 
     /// Creates a transient unit, starts it with this job mode, and waits for the job. Fails if the unit exists.
@@ -173,22 +225,102 @@ impl Manager {
     }
 }
 
+/// A command of a service, before the expansion of variables.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct ExecCommand {
+    pub(crate) program: String,
+    /// Without `argv[0]`.
+    pub(crate) arguments: Vec<String>,
+    /// Its prefixes, such as `ignore-failure` for `-`.
+    pub(crate) flags: Vec<String>,
+}
+
+impl ExecCommand {
+    fn list(value: Value<'_>) -> io::Result<Vec<Self>> {
+        type Entry = (
+            String,
+            Vec<String>,
+            Vec<String>,
+            u64,
+            u64,
+            u64,
+            u64,
+            u32,
+            i32,
+            i32,
+        );
+        let entries = Vec::<Entry>::try_from(value).map_err(io::Error::other)?;
+        let command = |(program, argv, flags, ..): Entry| Self {
+            program,
+            arguments: argv.into_iter().skip(1).collect(),
+            flags,
+        };
+        Ok(entries.into_iter().map(command).collect())
+    }
+}
+
 /// A reload that systemd has been asked for.
 #[derive(Debug)]
 #[must_use]
-pub struct Reload {
-    connection: Connection,
-    serial: u32,
+pub struct Reload(Arc<Mutex<ReloadState>>);
+
+#[derive(Debug)]
+enum ReloadState {
+    /// With the serial of the call.
+    Sent(Connection, u32),
+    Finished(Result<(), String>),
+}
+
+/// With a time before it was sent.
+type LatestReload = Mutex<Option<(Instant, Weak<Mutex<ReloadState>>)>>;
+
+impl From<ReloadState> for Reload {
+    fn from(state: ReloadState) -> Self {
+        Self(Arc::new(Mutex::new(state)))
+    }
 }
 
 impl Reload {
-    /// Waits until the manager has reloaded.
-    pub fn wait(mut self) -> io::Result<()> {
-        self.connection
-            .reply(self.serial)
-            .map(drop)
-            .map_err(failed("Reload"))
+    /// Returns a reload that was sent after `requested`. All who ask during one reload share the next.
+    fn coalesce(
+        latest: &LatestReload,
+        requested: Instant,
+        send: impl FnOnce() -> io::Result<Self>,
+    ) -> io::Result<Self> {
+        let mut latest = lock(latest);
+        match latest
+            .as_ref()
+            .and_then(|(sent, state)| Some((*sent, Self(state.upgrade()?))))
+        {
+            Some((sent, reload)) if sent > requested => return Ok(reload),
+            // Its sender gets the result too.
+            Some((_, earlier)) => drop(earlier.wait()),
+            None => {}
+        }
+        let (sent, reload) = (Instant::now(), send()?);
+        *latest = Some((sent, Arc::downgrade(&reload.0)));
+        Ok(reload)
     }
+
+    /// Waits until the manager has reloaded.
+    pub fn wait(self) -> io::Result<()> {
+        let mut state = lock(&self.0);
+        let result = match &mut *state {
+            ReloadState::Sent(connection, serial) => connection
+                .reply(*serial)
+                .map(drop)
+                .map_err(|error| format!("systemd: Reload: {error}")),
+            ReloadState::Finished(result) => result.clone(),
+        };
+        *state = ReloadState::Finished(result.clone());
+        result.map_err(io::Error::other)
+    }
+}
+
+/// Returns whether a unit neither runs, starts nor stops.
+pub(super) fn is_inactive(name: &str) -> io::Result<bool> {
+    let found = properties(Some(name), "ActiveState")?;
+    Ok(matches!(word(&found, "ActiveState"), "inactive" | "failed"))
 }
 
 /// Properties of a unit or of the manager, as text: booleans are `yes` or `no`, and lists are separated by spaces.
@@ -233,7 +365,7 @@ fn query(connection: &mut Connection, name: Option<&str>, wanted: &str) -> io::R
 fn interface_of(name: Option<&str>, property: &str) -> Option<&'static str> {
     match property {
         "SystemState" if name.is_none() => Some("Manager"),
-        "ActiveState" | "DropInPaths" if name.is_some() => Some("Unit"),
+        "ActiveState" | "DropInPaths" | "TriggeredBy" if name.is_some() => Some("Unit"),
         "MainPID" | "ControlGroup" | "PIDFile" if name?.ends_with(".service") => Some("Service"),
         _ => None,
     }
@@ -292,7 +424,7 @@ pub fn is_rebooting() -> io::Result<bool> {
         OwnedObjectPath,
     );
     let reply = Manager::System.connect()?.call_manager("ListJobs", &());
-    let jobs: Vec<Job> = super::dbus::decode(&reply.map_err(failed("ListJobs"))?)?;
+    let jobs: Vec<Job> = decode(&reply.map_err(failed("ListJobs"))?)?;
     Ok(jobs
         .iter()
         .any(|job| TARGETS.contains(&job.1.as_str()) && job.2 == "start"))
@@ -306,6 +438,52 @@ pub fn is_init() -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reload_serves_only_the_requests_before_it() -> io::Result<()> {
+        let (latest, early) = (
+            Mutex::new(None),
+            Instant::now() - std::time::Duration::from_millis(1),
+        );
+        let request = |time, name: &str| {
+            Reload::coalesce(&latest, time, || {
+                Ok(ReloadState::Finished(Err(name.into())).into())
+            })
+        };
+        let reloads = [
+            request(early, "a")?,
+            request(early, "b")?,
+            request(Instant::now(), "c")?,
+        ];
+        assert_eq!(
+            reloads.map(|reload| reload.wait().expect_err("its name").to_string()),
+            ["a", "a", "c"]
+        );
+        Ok(())
+    }
+
+    #[test]
+    fn commands_are_decoded() -> io::Result<()> {
+        let entry = (
+            "/bin/a",
+            vec!["a", "b c"],
+            vec!["privileged"],
+            0u64,
+            0u64,
+            0u64,
+            0u64,
+            0u32,
+            0,
+            0,
+        );
+        let expected = ExecCommand {
+            program: "/bin/a".into(),
+            arguments: vec!["b c".into()],
+            flags: vec!["privileged".into()],
+        };
+        assert_eq!(ExecCommand::list(vec![entry].into())?, [expected]);
+        Ok(())
+    }
 
     #[test]
     fn unit_names_are_escaped_in_object_paths() {

@@ -15,14 +15,18 @@
 pub mod accounting;
 pub(crate) mod adapter;
 mod dbus;
+mod dependencies;
 pub mod drop_in;
 pub mod dynamic_user;
 pub mod fence;
 pub mod hooks;
 pub mod image;
+pub(crate) mod launcher;
 pub mod login;
 pub mod manager;
 pub mod obstacles;
+mod pid_namespace;
 pub mod restore;
 pub mod scope;
 pub mod service;
+pub mod triggers;

@@ -96,7 +96,7 @@ pub(crate) fn triggers(manager: Manager, unit: &Properties) -> io::Result<Vec<Fo
 }
 
 /// A socket with `Accept=yes` starts a new instance for each connection, never the same one again.
-fn is_armed(trigger: &Properties) -> bool {
+pub(super) fn is_armed(trigger: &Properties) -> bool {
     let is_idle = matches!(word(trigger, "ActiveState"), "inactive" | "failed");
     !is_idle && word(trigger, "Accept") != "yes"
 }

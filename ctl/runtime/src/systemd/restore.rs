@@ -4,6 +4,7 @@
 //! The service is started with a placeholder, which has its limits but none of its commands, while the processes are
 //! created in its cgroup. Once they run, systemd is told which is the main process.
 
+use crate::systemd::dependencies;
 use crate::systemd::drop_in::DropIn;
 use crate::systemd::dynamic_user::UidHint;
 use crate::systemd::fence;
@@ -11,15 +12,18 @@ use crate::systemd::fence::Fenced;
 use crate::systemd::hooks::has_hooks;
 use crate::systemd::hooks::hides_hooks;
 use crate::systemd::hooks::NO_HOOKS;
+use crate::systemd::manager::is_inactive;
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Properties;
+use crate::systemd::pid_namespace;
 use crate::systemd::service::is_managed;
 use crate::systemd::service::main_process;
 use crate::systemd::service::notify;
 use crate::systemd::service::watch;
 use crate::systemd::service::watchdog;
+use crate::systemd::triggers;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
@@ -27,9 +31,11 @@ use pmig_host::process::is_removed;
 use pmig_host::process::CGROUPS;
 use pmig_host::process_tree::is_ending;
 use pmig_host::view;
+use pmig_host::workload::Workload;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::sync::lock;
+use std::collections::BTreeSet;
 use std::fs;
 use std::fs::OpenOptions;
 use std::io;
@@ -37,8 +43,9 @@ use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::path::PathBuf;
+use std::sync::Condvar;
 use std::sync::Mutex;
-use std::sync::MutexGuard;
+use std::sync::PoisonError;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
@@ -202,11 +209,28 @@ fn members(name: &str) -> io::Result<(Option<u32>, bool)> {
     Ok((placeholder, has_others))
 }
 
-/// Serializes changes to services, since two migrations may want the same one.
-static SERVICE_LOCK: Mutex<()> = Mutex::new(());
+/// The services that are being changed.
+static LOCKED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+static UNLOCKED: Condvar = Condvar::new();
 
-fn lock_services() -> MutexGuard<'static, ()> {
-    lock(&SERVICE_LOCK)
+/// Serializes changes to one service, since two migrations may want it. The members of a group share their reloads.
+struct ServiceLock<'a>(&'a str);
+
+impl<'a> ServiceLock<'a> {
+    fn new(name: &'a str) -> Self {
+        let locked = UNLOCKED.wait_while(lock(&LOCKED), |locked| locked.contains(name));
+        locked
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(name.to_owned());
+        Self(name)
+    }
+}
+
+impl Drop for ServiceLock<'_> {
+    fn drop(&mut self) {
+        lock(&LOCKED).remove(self.0);
+        UNLOCKED.notify_all();
+    }
 }
 
 /// A service that waits for its processes. It is stopped on drop.
@@ -214,22 +238,37 @@ fn lock_services() -> MutexGuard<'static, ()> {
 pub struct StandbyService {
     name: String,
     cgroup: PathBuf,
+    /// The drop-in that it needs if it gets a PID namespace.
+    pid_namespace: Option<String>,
 }
 
 impl StandbyService {
     /// Starts the service `name` with the placeholder. Fails if it is already running.
     pub fn start(name: &str) -> io::Result<Self> {
-        Self::start_as(name, None)
+        Self::start_as(name, None, None)
     }
 
-    /// Like [`Self::start`]. A dynamic user gets `uid`.
-    pub(super) fn start_as(name: &str, uid: Option<u32>) -> io::Result<Self> {
-        let _guard = lock_services();
+    /// Like [`Self::start`]. A dynamic user gets `uid`, and the triggers of the `workload` start too.
+    pub(crate) fn start_as(
+        name: &str,
+        uid: Option<u32>,
+        workload: Option<&Workload>,
+    ) -> io::Result<Self> {
+        let _guard = ServiceLock::new(name);
         if directories(name)?.is_none() {
             return Err(io::Error::other(format!(
                 "{name} is missing, masked or already running there"
             )));
         }
+        let none = Workload::default();
+        let workload = workload.unwrap_or(&none);
+        if pid_namespace::remove(name)? {
+            load(name)?;
+        }
+        let pid_namespace = match workload.name == name {
+            true => pid_namespace::settings(name, workload)?,
+            false => None,
+        };
         let start = || {
             // The placeholder's exit must not trigger the unit's hooks.
             let hooks = if has_hooks(name)? { NO_HOOKS } else { "" };
@@ -242,9 +281,16 @@ impl StandbyService {
                 ))),
                 None => "",
             };
-            let _settings =
-                DropIn::of(name).set(&[SETTINGS, &directory, hooks, conditions].concat())?;
-            Manager::System.start(name)?;
+            let triggers = triggers::to_start(workload)?;
+            let settings = DropIn::of(name)
+                .set(&[SETTINGS, &directory, hooks, conditions, &triggers].concat())?;
+            let (sockets, others): (Vec<_>, Vec<_>) = settings
+                .triggers()?
+                .into_iter()
+                .partition(|trigger| trigger.ends_with(".socket"));
+            for unit in [sockets, vec![name.to_owned()], others].concat() {
+                dependencies::start(&unit, workload)?;
+            }
             let main = main_process(name)?;
             if main == 0 {
                 return Err(io::Error::other(format!(
@@ -263,6 +309,7 @@ impl StandbyService {
             Ok(cgroup) => Ok(Self {
                 name: name.to_owned(),
                 cgroup,
+                pid_namespace,
             }),
             Err(error) => {
                 end(name);
@@ -274,6 +321,13 @@ impl StandbyService {
     /// Makes `main` the main process of a released service, and restores the unit's own settings.
     pub fn hand_over(name: &str, main: u32) {
         take_over(name, main);
+    }
+
+    /// Adapts the unit's commands to the PID namespace of `main`, if it has one.
+    pub(super) fn follow(&self, main: u32) -> io::Result<()> {
+        self.pid_namespace
+            .iter()
+            .try_for_each(|settings| pid_namespace::install(&self.name, main, settings))
     }
 
     /// Returns the directory of the service's cgroup.
@@ -297,7 +351,7 @@ impl Drop for StandbyService {
 
 /// Stops a service whose processes will not arrive, killing everything in it.
 pub fn dismiss(name: &str) {
-    let _guard = lock_services();
+    let _guard = ServiceLock::new(name);
     end(name);
 }
 
@@ -305,7 +359,15 @@ pub fn dismiss(name: &str) {
 fn end(name: &str) {
     let stopped = has_real_main(name).and_then(|is_foreign| match is_foreign {
         true => Ok(()),
-        false => Manager::System.stop(name),
+        false => {
+            for trigger in DropIn::of(name).triggers()? {
+                if !is_inactive(&trigger)? {
+                    Manager::System.stop_alone(&trigger)?;
+                }
+            }
+            pid_namespace::remove(name)?;
+            Manager::System.stop_alone(name)
+        }
     });
     if let Err(error) = stopped {
         // The drop-in stays, so that the next agent finds the service.
@@ -318,7 +380,7 @@ fn end(name: &str) {
 /// Makes `main`, which runs in the service, its main process. If it has already exited, that counts as the exit of the
 /// main process.
 pub fn take_over(name: &str, main: u32) {
-    let _guard = lock_services();
+    let _guard = ServiceLock::new(name);
     // A service with hooks was taken over before the thaw.
     if DropIn::of(name).is_absent() {
         return;
@@ -389,9 +451,9 @@ fn write_pid_file(name: &str, main: u32) -> io::Result<()> {
 
 /// Cleans up the services that a dead agent left. `claimed` are those whose processes await a commit decision.
 pub fn clean_up(claimed: &[String]) {
-    let _guard = lock_services();
     let left = DropIn::all().into_iter();
     for name in left.filter(|name| !claimed.contains(name)) {
+        let _guard = ServiceLock::new(&name);
         match members(&name).and_then(|members| Ok((members, has_real_main(&name)?))) {
             Ok(((Some(_), true), false)) => tracing::warn!(
                 service = name,

@@ -6,10 +6,12 @@ use crate::systemd::drop_in::MANAGED;
 use crate::systemd::hooks;
 use crate::systemd::hooks::has_hooks;
 use crate::systemd::hooks::NO_HOOKS;
+use crate::systemd::manager::is_inactive;
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Reload;
+use crate::systemd::pid_namespace;
 use nix::sys::socket::sendmsg;
 use nix::sys::socket::ControlMessage;
 use nix::sys::socket::MsgFlags;
@@ -42,11 +44,22 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 const LEAVING: &str = "[Service]
 Restart=no
 RestartForceExitStatus=
-RemainAfterExit=no
 SuccessExitStatus=SIGKILL
 ExecStop=
 ExecStopPost=
 ";
+
+/// Stands for the main PID of a service that only runs a container's client. No process of it migrates.
+pub(super) const LAUNCHER: u32 = 0;
+
+fn leaving(main: u32) -> String {
+    let ending = match main {
+        // A client would pass SIGTERM on to its containers.
+        LAUNCHER => "KillMode=control-group\nKillSignal=SIGKILL\nSuccessExitStatus=137\n",
+        _ => "RemainAfterExit=no\n",
+    };
+    [LEAVING, ending].concat()
+}
 
 /// A service whose main process is among the processes to migrate.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -199,10 +212,7 @@ impl ServiceDeparture {
     /// Like [`Self::begin`], but systemd reloads in the background. [`Self::wait`] must precede the freeze.
     pub fn announce(name: &str, main: u32) -> io::Result<Option<Self>> {
         let has_hooks = has_hooks(name)?;
-        // A host that is shutting down restarts nothing, but still runs hooks.
-        if !has_hooks && Manager::System.is_stopping()? {
-            return Ok(None);
-        }
+        // Even during a shutdown: `ExecStop=` could reach the migrated service over the network. A reload keeps all jobs.
         let mut departure = Self {
             name: name.to_owned(),
             main,
@@ -210,7 +220,7 @@ impl ServiceDeparture {
             reload: None,
         };
         if !has_hooks {
-            departure.reload = DropIn::of(name).write(LEAVING)?;
+            departure.reload = DropIn::of(name).write(&leaving(main))?;
         }
         set_watchdog(main, false)?;
         Ok(Some(departure))
@@ -224,7 +234,7 @@ impl ServiceDeparture {
     /// Turns the hooks of the service off. Its processes must be frozen, so that its job cannot end meanwhile.
     pub fn commit(&self) -> io::Result<()> {
         match self.has_hooks {
-            true => hide_hooks(&self.name),
+            true => hide_hooks(&self.name, self.main),
             false => Ok(()),
         }
     }
@@ -244,8 +254,8 @@ impl Drop for ServiceDeparture {
 }
 
 /// Tells systemd that the exit of a service with hooks triggers nothing.
-pub fn hide_hooks(name: &str) -> io::Result<()> {
-    let _settings = DropIn::of(name).set(&[LEAVING, NO_HOOKS].concat())?;
+pub fn hide_hooks(name: &str, main: u32) -> io::Result<()> {
+    let _settings = DropIn::of(name).set(&(leaving(main) + NO_HOOKS))?;
     hooks::ensure_hidden(name)
 }
 
@@ -259,7 +269,7 @@ pub fn stay(name: &str, main: u32) {
 /// service can be started again.
 pub fn left(name: &str) {
     let end = Instant::now() + STOP_TIMEOUT;
-    while !is_inactive(name) {
+    while !is_inactive(name).unwrap_or(false) {
         if Instant::now() < end {
             thread::sleep(Duration::from_millis(20));
             continue;
@@ -271,12 +281,10 @@ pub fn left(name: &str) {
         }
         break;
     }
+    if let Err(error) = pid_namespace::remove(name) {
+        tracing::warn!(%error, service = name, "cannot remove a drop-in");
+    }
     DropIn::of(name).forget_in_background();
-}
-
-fn is_inactive(name: &str) -> bool {
-    let found = properties(Some(name), "ActiveState").unwrap_or_default();
-    matches!(word(&found, "ActiveState"), "inactive" | "failed")
 }
 
 #[cfg(test)]

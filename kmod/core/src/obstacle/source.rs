@@ -134,6 +134,9 @@ obstacles! {
     CONTAINER_SUPERVISED, Refusal, Source, "O19", "container-supervised",
         "{object} waits for the container, and would restart and run a second copy here",
         "set Restart=no (systemctl edit UNIT), which stops nothing; disable the unit too, or the next boot starts it";
+    CONTAINER_UNIT_PARTED, Refusal, Source, "O19", "container-unit-parted",
+        "{object} starts this container and others, so it can neither move with it nor stay",
+        "migrate the whole Compose project, or give each container a unit of its own";
     CONTAINER_AWAITED, Refusal, Source, "O19", "container-awaited",
         "a client waits for the container {object}, and would take it for ended",
         "make sure that nothing restarts that client, then use --home=never, or --sever for a drain or checkpoint";
