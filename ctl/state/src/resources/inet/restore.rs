@@ -10,6 +10,7 @@ use crate::image::tree::Tree;
 use crate::resources::inet::conntrack::plain;
 use crate::resources::netns::configuration;
 use crate::resources::netns::devices;
+use crate::resources::service::activation;
 use crate::resources::sockopt;
 use crate::resources::sockopt::restore::Filter;
 use crate::undo_log::network::NatMapping;
@@ -350,6 +351,9 @@ fn make_one(
     end: &InetSocketImage,
     borrows_reuseport: bool,
 ) -> Result<u32, VesselError> {
+    if activation::is_activated(restorer.tree, end.id()) {
+        return activation::adopt_inet(restorer, end);
+    }
     let socket = &end.socket;
     let mut list = List::new();
     // A connection in an accept queue belongs to the owner of the listener.
@@ -663,7 +667,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         if is_stream && !end.is_listening() && end.socket.state.get() != state::CLOSE {
             continue;
         }
-        if tree.is_disconnected(end) {
+        if tree.is_disconnected(end) || activation::is_activated(tree, end.id()) {
             continue;
         }
         let name = match end.socket.protocol.get() {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The records of the services that a tree runs as. systemd takes them over, see [`pmig_runtime`].
 
+pub mod activation;
 pub mod codec;
 pub mod resource;

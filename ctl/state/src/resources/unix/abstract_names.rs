@@ -2,6 +2,7 @@
 //! Checks that the tree's abstract unix socket names are free.
 
 use crate::image::tree::Tree;
+use crate::resources::service::activation;
 use pmig_core::obstacle::destination;
 use pmig_host::report::Report;
 use pmig_sys::procfs;
@@ -26,7 +27,7 @@ fn in_use(text: &[u8]) -> HashSet<Vec<u8>> {
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let own = tree.unix_sockets.iter().map(|end| end.name.as_slice());
     let own: HashSet<Vec<u8>> = own
-        .filter(|name| name.first() == Some(&0))
+        .filter(|name| name.first() == Some(&0) && !activation::binds(tree, name))
         .map(shown)
         .collect();
     if own.is_empty() {

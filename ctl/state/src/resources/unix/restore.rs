@@ -4,6 +4,7 @@
 use crate::engine::fdstore::FileRestorer;
 use crate::image::tree::Tree;
 use crate::image::unix::UnixSocketImage;
+use crate::resources::service::activation;
 use crate::resources::syslog;
 use crate::resources::unix::address::address;
 use crate::resources::unix::options::set_option;
@@ -78,8 +79,13 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         pairs: Vec::new(),
     };
     let all = &restorer.tree.unix_sockets;
-    for end in all.iter().filter(|end| end.has(property::LISTENING)) {
-        builder.listener(end)?;
+    for end in all {
+        if activation::is_activated(restorer.tree, end.id()) {
+            // New clients may be in its queue, so its accepted sockets come from a temporary listener.
+            builder.keep(end, activation::adopt_unix(restorer, end)?);
+        } else if end.has(property::LISTENING) {
+            builder.listener(end)?;
+        }
     }
     let pending = &restorer.tree.socket_states.pending;
     let is_pending = |end: &UnixSocketImage| {

@@ -12,6 +12,7 @@ use crate::files::credentials::act;
 use crate::files::directories;
 use crate::image::tree::Tree;
 use crate::image::unix::UnixSocketImage;
+use crate::resources::service::activation;
 use crate::resources::unix::address::address;
 use crate::undo_log;
 use crate::undo_log::files::Entry;
@@ -407,6 +408,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let mut names: Vec<&[u8]> = all.map(|end| tree.unix_path(end)).collect();
     names.sort_unstable();
     names.dedup();
+    names.retain(|name| !activation::binds(tree, name));
     if names.is_empty() {
         return;
     }
