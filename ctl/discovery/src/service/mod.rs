@@ -286,9 +286,21 @@ impl<'a> Search<'a> {
         let drop_ins = words("DropInPaths").filter(|path| {
             !name_of(Path::new(path)).contains("pmig") && !path.contains("/service.d/")
         });
+        let triggers: Vec<String> = words("TriggeredBy")
+            .filter_map(|name| {
+                let (stem, kind) = name.rsplit_once('.')?;
+                let template = stem.split_inclusive('@').next()?;
+                Some([
+                    name.to_owned(),
+                    format!("{name}.d"),
+                    format!("{template}.{kind}"),
+                ])
+            })
+            .flatten()
+            .collect();
         for file in words("FragmentPath")
             .chain(words("SourcePath"))
-            .chain(words("TriggeredBy"))
+            .chain(triggers.iter().map(String::as_str))
             .chain(drop_ins)
         {
             self.claim(
