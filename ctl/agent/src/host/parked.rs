@@ -300,10 +300,7 @@ impl Parked for HostParked {
         wait_until_reaped(&killed);
         self.leftovers.remove();
         // A service's last reload is to read its fence. A container's data is in use until its removal.
-        let early = self
-            .supervisor
-            .departs
-            .is_some()
+        let early = (self.supervisor.departs.is_some() && self.supervisor.left_container.is_none())
             .then(|| self.switch_over(false));
         runtime::notify(Event::Killed, &mut self.supervisor);
         let removal = removal.filter(|_| self.supervisor.left_container.is_some());

@@ -38,6 +38,7 @@ use pmig_state::resources::ghost_files;
 use pmig_state::resources::ghost_files::capture::Content;
 use pmig_state::resources::mounts::binds;
 use pmig_state::resources::pipe;
+use pmig_state::resources::service::activation;
 use pmig_state::resources::vdso;
 use pmig_state::undo_log::network::HostVeth;
 use pmig_state::vessels::restore_plan::RestorePlan;
@@ -170,6 +171,7 @@ impl HostSource {
         let mut tree = own_tree(&frozen.kernel.capture(frozen.session, &frozen.pids)?)?;
         tree.addresses = addresses.to_vec();
         data::set_workload(&mut tree, data::workload(&self.survey).cloned());
+        activation::discount(&mut tree);
         let services = self
             .survey
             .services

@@ -20,9 +20,11 @@ use pmig_proto::ObstacleReport;
 use pmig_runtime::container::image::Container;
 use pmig_runtime::container::supervisor;
 use pmig_runtime::docker::shared_volumes;
+use pmig_runtime::container::unit;
 use pmig_runtime::runtime::Supervised;
 use pmig_runtime::runtime::RUNTIMES;
 use pmig_runtime::systemd::image::ServiceImage;
+use pmig_runtime::systemd::triggers;
 use pmig_state::admission::causes::NamespaceCauses;
 use pmig_state::error::CaptureError;
 use pmig_state::files::chattr;
@@ -35,6 +37,7 @@ use pmig_state::resources::accounts;
 use pmig_state::resources::homefs;
 use pmig_state::resources::inet;
 use pmig_state::resources::mounts;
+use pmig_state::resources::service::activation;
 use pmig_state::resources::ties;
 use pmig_sys::credentials::CredentialsGuard;
 use pmig_sys::kernel::Kernel;
@@ -130,6 +133,10 @@ impl HostMachine {
         let (mut copies, options) = (plan.copies, &plan.options);
         let mut leaving = None;
         let replicated = discovery.filter(|_| plan.replicates);
+        // The client of its container ends here, and another attaches there.
+        let has_launcher =
+            replicated.is_some_and(|discovery| discovery.workload.launcher.is_some());
+        let mut parted = None;
         let mut causes = NamespaceCauses::default();
         let mut selector = Selector {
             machine: self,
@@ -150,6 +157,7 @@ impl HostMachine {
                 &mut tree,
                 replicated.map(|discovery| discovery.workload.clone()),
             );
+            activation::discount(&mut tree);
             // It was starting or reloading when its data was looked for.
             if discovery.is_none()
                 && tree.service().is_some()
@@ -175,6 +183,9 @@ impl HostMachine {
                 // A pod's clients cannot stay attached.
                 let is_severed = options.home == HomeMode::Sever && own.image.pod.is_some();
                 own.image.is_attached &= options.home != HomeMode::Never && !is_severed;
+                own.image.is_attached &= !has_launcher;
+                parted = data::workload(&tree)
+                    .and_then(|workload| unit::parted(own.image.engine, workload));
                 if options.is_checkpoint {
                     own.image.stay();
                 }
@@ -216,7 +227,8 @@ impl HostMachine {
             leaving = container.filter(|_| !options.is_checkpoint);
         }
         drop(still);
-        if let Some(container) = leaving {
+        selector.found.extend(parted);
+        if let Some(container) = leaving.filter(|_| !has_launcher) {
             selector.found.extend(supervisor::obstacles(
                 &container.image,
                 pid,
@@ -232,6 +244,9 @@ impl HostMachine {
                 .filter(|found| plan.replicates || found.refuses())
                 .map(Found::report),
         );
+        if let Some(discovery) = replicated {
+            triggers::admit(&discovery.workload, &mut obstacles);
+        }
         // What is refused may be described in part. The destination would take such records for a protocol error.
         if obstacles.iter().any(ObstacleReport::refuses) && Tree::from_records(&records).is_err() {
             is_odd = true;

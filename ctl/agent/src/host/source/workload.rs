@@ -14,8 +14,10 @@ use pmig_host::workload::Workload;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_runtime::container;
+use pmig_runtime::container::unit::ContainerUnit;
 use pmig_runtime::runtime::Supervised;
 use pmig_runtime::runtime::RUNTIMES;
+use pmig_runtime::systemd::triggers;
 use pmig_switchover::Workloads;
 
 /// Returns what the administrator has said about the data of `name`.
@@ -85,15 +87,21 @@ impl HostMachine {
             }
             Ok::<_, Failure>(adjust(overrides))
         };
+        let moves_units = plan.has_maintenance && plan.replicates && !plan.options.is_checkpoint;
+        let mut container_unit = None;
         let mut discovery = match (&supervised.container, &supervised.services[..]) {
             (Some(container), _) if plan.replicates && container.image.odd.is_none() => {
                 let has_maintenance = plan.has_maintenance && !plan.options.is_checkpoint;
                 let candidates = container::data::candidates(container, pids[0], has_maintenance)
                     .map_err(&failed)?;
-                let Some((items, notes)) = candidates else {
+                let Some((mut items, notes)) = candidates else {
                     return Ok(None);
                 };
                 let name = container::data::workload_name(&container.image);
+                if moves_units && container.image.engine.user().is_none() {
+                    container_unit =
+                        Some(ContainerUnit::of(container, &mut items).map_err(&failed)?);
+                }
                 // Root places no data for a rootless container.
                 let overrides = match container.image.engine.user() {
                     None => overrides(&name)?,
@@ -116,6 +124,9 @@ impl HostMachine {
             _ => return Ok(None),
         }
         .map_err(&failed)?;
+        if let Some(unit) = container_unit {
+            discovery.found.extend(unit.assign(&mut discovery.workload));
+        }
         if let Some(workloads) = self
             .state_directory()
             .filter(|_| plan.replicates && !plan.options.is_checkpoint)
@@ -133,6 +144,9 @@ impl HostMachine {
                     .check_departure(&discovery.workload)
                     .map_err(&failed)?,
             );
+        }
+        if moves_units {
+            triggers::describe(&mut discovery.workload, &pids).map_err(&failed)?;
         }
         Ok(Some(discovery))
     }
