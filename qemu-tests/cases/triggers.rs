@@ -164,16 +164,20 @@ fn triggers(cluster: &Cluster) -> Result<()> {
     let obstacles = items[0]["obstacles"].as_array().context("no obstacles")?;
     for unit in TRIGGERS.split(' ') {
         let names_it = |one: &Value| one["code"] == "service-triggered" && one["object"] == unit;
-        ensure!(obstacles.iter().any(names_it), "{unit}: {obstacles:#?}");
+        // Timers and paths move with the service.
+        ensure!(
+            obstacles.iter().any(names_it) == (unit == "job.target"),
+            "{unit}: {obstacles:#?}"
+        );
     }
     refuses_to(&agents, MIGRATE, "service-triggered")?;
 
-    node1.run_ok(&format!(
-        "systemctl stop --job-mode=ignore-requirements {TRIGGERS} ssh"
-    ))?;
+    node1.run_ok("systemctl stop --job-mode=ignore-requirements job.target ssh")?;
     let output = agents.pmigctl(0, MIGRATE)?;
     ensure!(output.success(), "{output}");
     ensure_hooks(node2, "active", "")?;
+    node1.run_ok("! systemctl is-active job.path job.timer")?;
+    node2.run_ok("systemctl is-active job.path && systemctl is-active job.timer && systemctl stop job.path job.timer")?;
     signal_job(node2, "USR1")?;
     ensure_hooks(node2, "inactive", "post success\nsuccess")?;
     ensure_hooks(node1, "inactive", "")?;

@@ -164,20 +164,18 @@ def podman_quadlet():
     unit = "[Container]\\nImage=localhost/box\\nContainerName=box\\nVolume=/shared:/shared\\nExec=bash /shared/count\\n"
     unit += "[Service]\\nRestart=always\\nMemoryMax=300M"
     run(0, f"echo {shlex.quote(COUNT)} >/shared/count")
-    install = f"mkdir -p /etc/containers/systemd; printf '{unit}' >/etc/containers/systemd/box.container; "
-    install += "rm -f /etc/systemd/system-generators/podman-system-generator; systemctl daemon-reload"
-    run(0, f"{install}; systemctl start box")
-    is_refused("box.service", "container-tool", "box.service")
-    run(1, install)
+    generate = "rm -f /etc/systemd/system-generators/podman-system-generator; systemctl daemon-reload"
+    run(0, f"mkdir -p /etc/containers/systemd; printf '{unit}' >/etc/containers/systemd/box.container; {generate}; systemctl start box")
+    run(1, generate)
     look = "systemctl show box --property ActiveState,Restart,NRestarts,MemoryMax,DropInPaths; cat /proc/$(systemctl show box -P MainPID)/comm"
     before = run(0, look)
     for source, command in enumerate(("migrate box.service node2", "drain --to node1")):
         run(source, f"{TOOL} {command}" + source * " --cgroup /system.slice/box.service")
-        until(1 - source, 'test -z "$(systemctl show box -P DropInPaths)"')
+        until(1 - source, "! systemctl show box -P DropInPaths | grep zz-pmig")
         assert (after := run(1 - source, look)) == before, (before, after)
         counts_on("podman", 1 - source)
         has_nothing("podman", source)
-        assert run(source, "systemctl show box -P ActiveState") == "inactive"
+        assert run(source, "systemctl start box; systemctl show box -P ActiveState") == "inactive"
     run(0, "podman kill box")
     until(0, "systemctl show box -P NRestarts | grep -q 1 && systemctl --quiet is-active box")
     run(0, "systemctl stop box")

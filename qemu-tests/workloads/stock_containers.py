@@ -102,39 +102,51 @@ def stop_needs_the_host():
 
 
 @contextlib.contextmanager
-def unit(engine, command):
-    Path("/run/systemd/system/box.service").write_text(f"[Service]\nRestart=always\nKillSignal=KILL\nWorkingDirectory={WORK}\nExecStart={command}\n")
+def unit(engine, command, settings="Restart=always"):
+    Path("/etc/systemd/system/box.service").write_text(f"[Service]\n{settings}\nKillSignal=KILL\nWorkingDirectory={WORK}\nExecStart={command}\n")
     try:
         run(0, "systemctl daemon-reload; systemctl start box")
         until(0, f'pgrep -fx "sleep 9999" && {engine} ps | grep -w box')
         yield
     finally:
-        run(0, "systemctl stop box; rm -r /{etc,run}/systemd/system/box.service*; systemctl reset-failed box; true")
+        run(0, "systemctl stop box; rm /etc/systemd/system/box.service; systemctl reset-failed box; true")
+
+
+def moves_with_its_unit(engine: str) -> None:
+    """There and back. What the container has in /dev/shm would not survive a restart."""
+    run(0, f"{engine} exec box bash -c ': >/dev/shm/first'")
+    for source, destination in ((0, 1), (1, 0)):
+        move(source)
+        until(destination, "systemctl is-active box && ! systemctl show --property DropInPaths box | grep zz-pmig.conf")
+        run(destination, f"{engine} exec box bash -c 'test -e /dev/shm/first'")
+        run(source, "systemctl start box && ! systemctl is-active box")
+        has_nothing(engine, source)
+    run(1, f"{TOOL} set-aside --forget container:{engine}/box")
 
 
 def compose_unit():
     with image("docker", (0, 1)):
+        run(1, f"mkdir -p {WORK}")
         (WORK / "compose.yaml").write_text(json.dumps(COMPOSE))
+        with unit("docker", "docker compose up --detach", "Type=oneshot\nRemainAfterExit=yes\nExecStop=docker compose down -t 0"):
+            moves_with_its_unit("docker")
+        has_nothing("docker", 0)
         with unit("docker", "docker compose up"):
-            refused("migrate container:docker/box node2", "container-supervised", "box.service")
             refused(f"checkpoint --stop container:docker/box {WORK}/box.pmig", "container-supervised", "box.service")
-            run(0, r"printf '[Service]\nRestart=no\n' | systemctl edit --stdin box.service")
-            move(0)
-            run(1, "docker exec box bash -c 'echo from node2 >/proc/1/fd/1'")
-            until(0, 'journalctl -u box -I -o cat | grep "from node2"')
-            run(0, "systemctl is-active box && ! pgrep -fx 'sleep 9999'")
-            run(1, "docker kill box")
-            until(0, "! systemctl is-active box")
-            has_nothing("docker", 0)
+            moves_with_its_unit("docker")
+            run(0, "docker kill box")
+            until(0, "docker exec box bash -c 'test ! -e /dev/shm/first'")
 
 
 def client_units(engine):
-    with image(engine):
-        commands = [f"{engine} run --name box --network none tools sleep 9999", f"sh -c '{engine} start -a box; exit'"]
-        for command in [*commands, f"sh -c '{engine} start box; exec {engine} wait box'"]:
+    with image(engine, (0, 1)):
+        run(1, f"mkdir -p {WORK}")
+        with unit(engine, f"{engine} run --name box --network none tools sleep 9999"):
+            moves_with_its_unit(engine)
+        for command in [f"sh -c '{engine} start -a box; exit'", f"sh -c '{engine} start box; exec {engine} wait box'"]:
+            ask("run", 0, f"{engine} kill box; {engine} stop -t 0 box")
             with unit(engine, command):
                 refused(f"explain container:{engine}/box", "container-supervised", "box.service")
-            ask("run", 0, f"{engine} kill box; {engine} stop -t 0 box")
 
 
 def waiting_client() -> None:

@@ -8,6 +8,14 @@ from pathlib import Path
 
 from home_harness import PATIENCE, ask, main, run, until, wait_for
 
+ACTIVATED = """import os, select, socket
+listeners = [socket.socket(fileno=fd) for fd in (3, 4)]
+while True:
+    with select.select(listeners, [], [])[0][0].accept()[0] as client:
+        client.recv(999)
+        client.sendall(b"HTTP/1.0 200 OK\\r\\n\\r\\n" + os.environ["INVOCATION_ID"].encode())
+"""
+
 
 def is_refused(arguments, obstacle, *texts):
     code, text = ask("run", 0, f"pmigctl migrate {arguments} node2")
@@ -50,6 +58,32 @@ def drain():
     assert run(0, "redis-cli get saved") == "1"
     for host in (0, 1):
         run(host, f"systemctl disable --now {unit} && rm /var/lib/redis/dump.rdb")
+
+
+def triggers() -> None:
+    def instance(host: int) -> str:
+        by_port, by_path = (run(host, f"curl -sS {options} 127.0.0.1:7411") for options in ("", "--unix-socket /run/activated.sock"))
+        assert by_port == by_path, (by_port, by_path)
+        return by_port
+
+    units = {
+        "service": "[Service]\nExecStart=/usr/bin/python3 /usr/local/bin/activated\n",
+        "socket": "[Socket]\nListenStream=0.0.0.0:7411\nListenStream=/run/activated.sock\n[Install]\nWantedBy=sockets.target\n",
+        "timer": "[Timer]\nOnActiveSec=1d\n",
+    }
+    Path("/usr/local/bin/activated").write_text(ACTIVATED)
+    for kind, text in units.items():
+        Path(f"/etc/systemd/system/activated.{kind}").write_text(text)
+    run(0, "systemctl enable --now activated.socket && systemctl start activated.timer")
+    for source, destination in ((0, 1), (1, 0)):
+        before = instance(source)
+        run(source, f"pmigctl migrate activated.service node{destination + 1}")
+        assert instance(destination) == before
+        until(source, "! systemctl is-active activated.service activated.socket activated.timer")
+        until(destination, "! systemctl show --property DropInPaths activated | grep zz-pmig.conf")
+        run(destination, "systemctl is-active activated.timer && systemctl is-enabled activated.socket && systemctl stop activated.service")
+        assert instance(destination) != before
+    run(0, "systemctl disable --now activated.socket activated.timer activated.service; rm /etc/systemd/system/activated.* /usr/local/bin/activated")
 
 
 def accounts():
@@ -96,4 +130,4 @@ def placement():
 
 
 if __name__ == "__main__":
-    main({"drain": drain, "accounts": accounts, "placement": placement})
+    main({"drain": drain, "triggers": triggers, "accounts": accounts, "placement": placement})

@@ -19,11 +19,11 @@ pub(super) fn cases() -> Vec<Case> {
             "stock_containers.py stop_needs_the_host",
         ),
         super::scenario(
-            "compose_unit: a unit that runs `docker compose up` starts no second copy",
+            "compose_unit: a unit that runs `docker compose up` moves with its container, and starts no second copy",
             "stock_containers.py compose_unit",
         ),
         super::scenario(
-            "docker_client_units: units that restart `run`, `start -a` and `wait` are named",
+            "docker_client_units: a unit that runs `docker run` moves too, and one with a script is named",
             "stock_containers.py docker_client_units",
         ),
         super::scenario(

@@ -13,6 +13,10 @@ pub(super) fn cases() -> Vec<Case> {
             "stock_services.py drain",
         ),
         scenario(
+            "triggers_move_with_their_service: it shares its listeners with the socket unit there, and a client restarts it",
+            "stock_services.py triggers",
+        ),
+        scenario(
             "accounts_must_match: neither a service nor a visitor runs as a stranger",
             "stock_services.py accounts",
         ),
