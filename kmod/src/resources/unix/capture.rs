@@ -67,11 +67,11 @@ fn find_in_flight(task: &Task, socket: UnixRef<'_>, found: &mut KVVec<FileRef>) 
 /// The accept queues of all listeners, read once, so that both ends of a connection are described alike even if it is accepted
 /// meanwhile.
 struct Queues {
-    /// The connections whose clients are known or closed, each with the IDs of its listener and its client.
+    /// The connections, each with the IDs of its listener and its client; 0 for a client that is closed or outside.
     connections: KVVec<(Pending, u32, u32)>,
     /// The IDs of these connections, by client ID.
     of_client: RBTree<u32, u32>,
-    /// Listeners that have other connections.
+    /// Listeners that have other connections, or clients outside.
     incomplete: KVVec<u32>,
 }
 
@@ -92,18 +92,20 @@ impl Queues {
         Ok(all)
     }
 
-    /// Adds the queue of one socket. Returns whether all of it can be described.
+    /// Adds the queue of one socket. Returns whether all of it can be restored.
     fn add(&mut self, files: &Files, task: &Task, id: u32, socket: UnixRef<'_>) -> Result<bool> {
         let mut is_complete = socket.pending(MAX_PENDING).is_none();
         for pending in (0..MAX_PENDING).map_while(|index| socket.pending(index)) {
             let facts = pending.socket().facts(task);
             let client = files.id_at(facts.peer.file);
             // `accept` reports the name even of a closed client, which is not restored.
-            let is_known = client != 0 || (facts.peer.is_closed && !facts.peer.has_name);
-            if !is_known || self.of_client.get(&client).is_some() {
+            let is_lost = client == 0 && facts.peer.is_closed && facts.peer.has_name;
+            if is_lost || self.of_client.get(&client).is_some() {
                 is_complete = false;
                 continue;
             }
+            // The agent may find the client in another tree that migrates too.
+            is_complete &= client != 0 || facts.peer.is_closed;
             if client != 0 {
                 let own = FIRST_PENDING
                     .saturating_add(u32::try_from(self.connections.len()).map_err(|_| E2BIG)?);
@@ -180,7 +182,7 @@ pub(crate) fn capture(records: &mut Records, files: &Files, is_frozen: bool) -> 
         let mut facts = pending.socket().facts(task);
         // It inherits its name from the listener.
         (facts.name, facts.file) = (Name::NONE, None);
-        facts.peer.is_closed = *client == 0;
+        facts.peer.is_closed &= *client == 0;
         whole(records, id, pending.socket(), &facts, *client)?;
         records.add(&UnixPending {
             socket: U32::new(id),

@@ -160,7 +160,10 @@ fn is_pending(tree: &Tree, id: u32, listener: u32) -> bool {
         Some(client) => {
             client.peer() == id && client.id() < FIRST_PENDING && !client.has(property::LISTENING)
         }
-        None => end.has(property::PEER_CLOSED),
+        None => {
+            end.has(property::PEER_CLOSED)
+                || end.has(property::PEER_OUTSIDE) && listener.has(property::PENDING)
+        }
     };
     id >= FIRST_PENDING
         && has_client
