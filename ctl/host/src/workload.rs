@@ -6,6 +6,7 @@ use serde::Serialize;
 use std::path::Path;
 use std::fmt;
 use std::net::IpAddr;
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 /// A service or container.
@@ -45,6 +46,9 @@ pub struct Workload {
     /// The paths for which the administrator has chosen the destination's own files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<PathBuf>,
+    /// The host's IP addresses that move with it. They follow it back after a temporary drain.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub addresses: Vec<IpAddr>,
     /// The workloads that move under one commit, itself among them, in the same order for each. Empty if it is alone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub group: Vec<Member>,

@@ -51,6 +51,7 @@ use crate::resources::private_copies::resource::PrivateCopiesResource;
 use crate::resources::process::resource::ProcessResource;
 use crate::resources::ptrace::resource::PtraceResource;
 use crate::resources::service::resource::ServiceResource;
+use crate::resources::siblings::resource::SiblingsResource;
 use crate::resources::socket_states::resource::SocketStatesResource;
 use crate::resources::sockopt::resource::SockoptResource;
 use crate::resources::syslog::resource::SyslogResource;
@@ -128,8 +129,9 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     &PacketResource,
     // After `mounts`: where a socket file is decides whether it is in a private mount.
     &UnixResource,
-    // These two come after `unix`: their validators look up its sockets.
+    // These three come after `unix`: their validators look up its sockets.
     &SocketStatesResource,
+    &SiblingsResource,
     &SyslogResource,
     // After `namespaces` and `mounts`: once the decoder has seen a nested namespace, it gives it all mounts and host
     // names. After `unix`: its capture reads where the socket files are.

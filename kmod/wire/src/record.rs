@@ -347,6 +347,8 @@ pub enum Kind {
     Workload = 261,
     /// [`crate::filesync::FileRule`]
     FileRule = 262,
+    /// [`crate::unix::SocketLink`]
+    SocketLink = 263,
 }
 
 impl Kind {
@@ -503,7 +505,7 @@ impl Kind {
     ];
 
     /// The kinds of later releases, in numerical order.
-    const LATER: &[Kind] = &[Kind::Workload, Kind::FileRule];
+    const LATER: &[Kind] = &[Kind::Workload, Kind::FileRule, Kind::SocketLink];
 
     /// Returns every kind, in numerical order.
     pub fn all() -> impl Iterator<Item = Self> {

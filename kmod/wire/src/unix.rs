@@ -21,7 +21,7 @@ pub mod property {
     pub const PEER_CLOSED: u32 = 1 << 2;
     /// It is connected to a listener that none of the processes has, and is not accepted yet.
     pub const PEER_PENDING: u32 = 1 << 3;
-    /// Its accept queue has connections that no [`super::UnixPending`] describes.
+    /// Its accept queue has connections that no [`super::UnixPending`] describes, or that have [`PEER_OUTSIDE`].
     pub const PENDING: u32 = 1 << 4;
     /// Out-of-band data is queued (`MSG_OOB`).
     pub const URGENT: u32 = 1 << 5;
@@ -173,6 +173,34 @@ pub struct UnixPending {
 }
 const _: () = assert!(size_of::<UnixPending>() == 8);
 payload!(UnixPending, UnixPending);
+
+/// Values of [`SocketLink::role`].
+pub mod link {
+    /// An IP socket. The inode is 0.
+    pub const INET: u32 = 1;
+    /// A unix socket that is created together with its peer. The inode is the peer's.
+    pub const CREATES: u32 = 2;
+    /// That peer. The inode is its own.
+    pub const TAKES: u32 = 3;
+    /// A unix datagram socket that is connected one way. The inode is the peer's.
+    pub const SENDS_TO: u32 = 4;
+}
+
+/// A socket whose peer is in another workload that migrates under the same commit. Only the source agent writes it.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct SocketLink {
+    /// ID of the socket. With [`link::CREATES`] and [`link::TAKES`] it has [`property::PEER_CLOSED`].
+    pub socket: U32,
+    /// One of [`link`].
+    pub role: U32,
+    /// An inode number on the source.
+    pub inode: U64,
+}
+const _: () = assert!(size_of::<SocketLink>() == 16);
+payload!(SocketLink, SocketLink);
 
 /// Bits of [`UnixMessage::flags`].
 pub mod message {

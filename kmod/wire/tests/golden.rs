@@ -171,6 +171,7 @@ use pmig_wire::tty::Terminal;
 use pmig_wire::tty::TerminalData;
 use pmig_wire::tty::TerminalFile;
 use pmig_wire::tun::Tun;
+use pmig_wire::unix::SocketLink;
 use pmig_wire::unix::UnixFile;
 use pmig_wire::unix::UnixMessage;
 use pmig_wire::unix::UnixPeer;
@@ -369,6 +370,17 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                     item: half(1).into(),
                 },
                 b"{}",
+            ),
+        ),
+        (
+            "socket link",
+            record(
+                &SocketLink {
+                    socket: half(1).into(),
+                    role: half(2).into(),
+                    inode: u64::from(half(3)).into(),
+                },
+                b"",
             ),
         ),
         (

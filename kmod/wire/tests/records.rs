@@ -153,6 +153,7 @@ use pmig_wire::tty::Terminal;
 use pmig_wire::tty::TerminalData;
 use pmig_wire::tty::TerminalFile;
 use pmig_wire::tun::Tun;
+use pmig_wire::unix::SocketLink;
 use pmig_wire::unix::UnixFile;
 use pmig_wire::unix::UnixMessage;
 use pmig_wire::unix::UnixPeer;
@@ -271,6 +272,7 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::UnixPeer => record.parse::<UnixPeer>().map(drop),
         Kind::UnixFile => record.parse::<UnixFile>().map(drop),
         Kind::UnixPlace => record.parse::<UnixPlace>().map(drop),
+        Kind::SocketLink => record.parse::<SocketLink>().map(drop),
         Kind::UnixPending => record.parse::<UnixPending>().map(drop),
         Kind::InetShutdown => record.parse::<InetShutdown>().map(drop),
         Kind::LogSocket => record.parse::<LogSocket>().map(drop),
@@ -431,6 +433,7 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::UnixPeer => of::<UnixPeer>(),
         Kind::UnixFile => of::<UnixFile>(),
         Kind::UnixPlace => of::<UnixPlace>(),
+        Kind::SocketLink => of::<SocketLink>(),
         Kind::UnixPending => of::<UnixPending>(),
         Kind::InetShutdown => of::<InetShutdown>(),
         Kind::LogSocket => of::<LogSocket>(),

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Passes open files from the agent into the fdstore, through a socket pair.
 
+use crate::engine::fdstore::lift;
 use crate::engine::fdstore::FileRestorer;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use pmig_host::error::VesselError;
 use pmig_sys::net::rights;
 use pmig_sys::process;
@@ -12,13 +14,31 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 
+/// A restore helper, and the first fd of its fdstore.
+#[derive(Clone, Copy)]
+pub(crate) struct Recipient<'a> {
+    pub(crate) helper: &'a Vessel,
+    pub(crate) scratch: u32,
+}
+
+impl<'a> From<&FileRestorer<'a>> for Recipient<'a> {
+    fn from(restorer: &FileRestorer<'a>) -> Self {
+        Self {
+            helper: restorer.restore_helper,
+            scratch: restorer.scratch,
+        }
+    }
+}
+
 fn failed() -> impl FnOnce(io::Error) -> VesselError {
     VesselError::agent("pass files to the restore helper")
 }
 
 /// Has the restore helper create the mailbox. Returns its fd of its own end, and the agent's end.
-pub(crate) fn make_mailbox(restorer: &FileRestorer<'_>) -> Result<(u32, OwnedFd), VesselError> {
-    let helper = restorer.restore_helper;
+pub(crate) fn make_mailbox<'a>(
+    recipient: impl Into<Recipient<'a>>,
+) -> Result<(u32, OwnedFd), VesselError> {
+    let Recipient { helper, scratch } = recipient.into();
     let mut list = List::new();
     let room = list.room(8);
     let arguments = args![libc::AF_UNIX, libc::SOCK_SEQPACKET, 0, room];
@@ -27,18 +47,18 @@ pub(crate) fn make_mailbox(restorer: &FileRestorer<'_>) -> Result<(u32, OwnedFd)
     let mailbox = process::copy_descriptor((helper.pid(), other)).map_err(failed())?;
     let mut list = List::new();
     list.call("close a file descriptor", libc::SYS_close, args![other]);
-    let lifted = restorer.lift(&mut list, own);
+    let lifted = lift(&mut list, own, scratch);
     Ok((helper.run(&list)?.of(lifted) as u32, mailbox))
 }
 
 /// Passes files through the mailbox into the fdstore. Returns their fds there.
-pub(crate) fn give(
-    restorer: &FileRestorer<'_>,
+pub(crate) fn give<'a>(
+    recipient: impl Into<Recipient<'a>>,
     (mailbox, own_end): (BorrowedFd<'_>, u32),
     files: &[BorrowedFd<'_>],
 ) -> Result<Vec<u32>, VesselError> {
     const HEADER: usize = size_of::<libc::cmsghdr>();
-    let helper = restorer.restore_helper;
+    let Recipient { helper, scratch } = recipient.into();
     let mut numbers = Vec::new();
     for some in files.chunks(rights::MAX_FILES) {
         rights::send(mailbox, &[0], some).map_err(failed())?;
@@ -64,7 +84,7 @@ pub(crate) fn give(
             .chunks_exact(4)
             .filter_map(<[u8]>::first_chunk);
         let lifted: Vec<_> = received
-            .map(|fd| restorer.lift(&mut list, u32::from_ne_bytes(*fd)))
+            .map(|fd| lift(&mut list, u32::from_ne_bytes(*fd), scratch))
             .collect();
         let answers = helper.run(&list)?;
         numbers.extend(lifted.into_iter().map(|call| answers.of(call) as u32));

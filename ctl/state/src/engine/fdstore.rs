@@ -283,15 +283,16 @@ impl<'a> FileRestorer<'a> {
 
     /// Appends the calls that move a new fd into the fdstore range. Returns the call whose result is the new fd.
     pub(crate) fn lift(&self, list: &mut List, fresh: impl Into<Argument> + Copy) -> Call {
-        let arguments = [
-            fresh.into(),
-            libc::F_DUPFD_CLOEXEC.into(),
-            self.scratch.into(),
-        ];
-        let call = list.call("move a file descriptor", libc::SYS_fcntl, &arguments);
-        list.call("close a file descriptor", libc::SYS_close, &[fresh.into()]);
-        call
+        lift(list, fresh, self.scratch)
     }
+}
+
+/// See [`FileRestorer::lift`].
+pub(crate) fn lift(list: &mut List, fresh: impl Into<Argument> + Copy, scratch: u32) -> Call {
+    let arguments = [fresh.into(), libc::F_DUPFD_CLOEXEC.into(), scratch.into()];
+    let call = list.call("move a file descriptor", libc::SYS_fcntl, &arguments);
+    list.call("close a file descriptor", libc::SYS_close, &[fresh.into()]);
+    call
 }
 
 impl FileRestorer<'_> {

@@ -10,6 +10,7 @@ pub(crate) mod needs;
 pub(crate) mod obstacles;
 pub(crate) mod prelude;
 pub mod proxy;
+pub mod rendezvous;
 pub mod resource;
 pub mod stage;
 pub(crate) mod states;

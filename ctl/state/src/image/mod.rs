@@ -76,6 +76,8 @@ pub mod packet;
 pub mod pipe;
 #[path = "../resources/private_copies/image.rs"]
 pub mod private_copies;
+#[path = "../resources/siblings/image.rs"]
+pub mod siblings;
 #[path = "../resources/socket_states/image.rs"]
 pub mod socket_states;
 #[path = "../resources/sockopt/image.rs"]

@@ -40,6 +40,7 @@ pub mod private_copies;
 pub mod process;
 pub mod ptrace;
 pub mod service;
+pub mod siblings;
 pub mod socket_states;
 pub mod sockopt;
 pub mod syslog;

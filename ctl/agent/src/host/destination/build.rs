@@ -44,7 +44,10 @@ impl HostDestination {
         self.yielded
             .extend(self.machine.yield_to_homecoming(&tree, &Order::Yield)?);
         if let Some(created) = &self.arrival.container {
-            renumber::apply(&mut tree, created.addresses());
+            // Its peers in the group may have new addresses too.
+            let mut pairs = created.addresses().to_vec();
+            pairs.extend(self.participant.iter().flat_map(|own| own.renumbered()));
+            renumber::apply(&mut tree, &pairs);
             renumber::rename_bridges(&mut tree, &created.bridges());
         }
         self.claim_locks(&mut tree)?;

@@ -32,8 +32,10 @@ use pmig_proto::Role;
 use pmig_runtime::runtime::Arrival;
 use pmig_runtime::systemd::login;
 use pmig_state::compat::facts::HostClocks;
+use pmig_state::engine::rendezvous::Participant;
 use pmig_state::files::staging::StagedFiles;
 use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::siblings;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
@@ -43,6 +45,7 @@ use pmig_state::resources::homefs::locks::reclaim;
 use pmig_state::resources::homefs::restore::NewClient;
 use pmig_state::resources::private_copies::transfer::Ask;
 use pmig_state::resources::private_copies::transfer::Fetcher;
+use pmig_state::resources::siblings::addresses::blocked_on_arrival;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
 use pmig_state::vessels::spawn_options::SpawnOptions;
 use pmig_sys::kernel::Kernel;
@@ -135,9 +138,13 @@ impl VesselSession {
 
     /// Blocks packets, so that this host does not answer for connections that are not restored yet.
     pub(super) fn block_packets(&mut self, tree: &Tree) -> Result<(), Failure> {
-        match tree.inet_sockets.is_empty() && !tree.has_siblings() {
-            true => Ok(()),
-            false => block_packets(self.kernel.as_mut(), self.session, &tree.addresses),
+        match siblings::has_addresses(tree) {
+            false => Ok(()),
+            true => block_packets(
+                self.kernel.as_mut(),
+                self.session,
+                &blocked_on_arrival(tree),
+            ),
         }
     }
 
@@ -214,6 +221,8 @@ pub(crate) struct HostDestination {
     pub(crate) scope: Option<PreparedCgroup>,
     /// Why they could not get their service, their cgroup or their deputy's place.
     pub(crate) note: Option<String>,
+    /// Their part in a group.
+    participant: Option<Arc<Participant>>,
     /// Keeps this thread in their namespaces until the other fields are dropped.
     pub(crate) _view: Option<NamespaceViewGuard>,
 }
@@ -351,6 +360,7 @@ impl Destination for HostDestination {
             kernel.share(*session, &records)?;
         }
         kernel.share(*session, &restorer.shares(&self.tree).map_err(&failed)?)?;
+        restorer.set_group(self.participant.clone());
         restorer.settle(&self.tree).map_err(&failed)?;
         self.copies.place_private(&self.tree).map_err(&failed)?;
         restorer.finish(&self.tree).map_err(&failed)?;

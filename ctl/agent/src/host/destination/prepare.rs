@@ -15,6 +15,7 @@ use crate::host::destination::VesselSession;
 use crate::host::machine::HostMachine;
 use crate::host::streams::Streams;
 use crate::plan::ArrivalPlan;
+use crate::siblings::group_of;
 use pmig_core::obstacle;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_directory;
@@ -24,8 +25,10 @@ use pmig_relay::mailbox::Order;
 use pmig_runtime::container::transfer::Parts;
 use pmig_runtime::runtime::Arrival;
 use pmig_runtime::runtime::RUNTIMES;
+use pmig_state::engine::rendezvous::Participant;
 use pmig_state::files::staging::StagedFiles;
 use pmig_state::image::capture_mode::CaptureMode;
+use pmig_state::image::siblings;
 use pmig_state::image::tree::Tree;
 use pmig_state::memory::precopy::receive::PrecopiedPages;
 use pmig_state::resources::container::renumber;
@@ -104,6 +107,13 @@ impl HostDestination {
         }
         let vessels = VesselSession::new(machine, migration, &tree, &options)?;
 
+        let renumbered = arrival
+            .container
+            .as_ref()
+            .map_or(&[][..], |created| created.addresses());
+        let size = siblings::group(&tree).len();
+        let participant =
+            (size != 0).then(|| Participant::join(group_of(migration), size, renumbered));
         let saved = plan.checkpoint.clone().map(PrecopiedPages::in_checkpoint);
         let copies = StagedFiles::new(machine.copies.as_deref(), migration);
         Ok(Self {
@@ -135,6 +145,7 @@ impl HostDestination {
             scope,
             options,
             note,
+            participant,
             _view: view,
         })
     }

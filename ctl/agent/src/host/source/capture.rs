@@ -113,6 +113,9 @@ impl HostSource {
             export.find_locks(&tree).map_err(ties::failed)?;
         }
         require_complete(&tree)?;
+        if let Some(found) = self.group.as_ref().and_then(|group| group.mismatch(&tree)) {
+            return Err(Failure::not_movable(vec![found.report()]));
+        }
         // Without a view, admission refuses a mount.
         let changed = self.view.as_ref().map(|_| match self.saver {
             Some(_) => binds::record(&mut tree, self.is_leaving),
@@ -142,7 +145,7 @@ impl HostSource {
     /// Stops their traffic, and has the module capture them.
     fn read_records(&mut self) -> Result<Tree, Failure> {
         let (addresses, frozen) = (moving_addresses(&self.survey), &mut self.frozen);
-        if !self.survey.inet_sockets.is_empty() || self.survey.has_siblings() {
+        if image::siblings::has_addresses(&self.survey) {
             // The other end of a connection may be in a sibling, which is captured at another time.
             let has_siblings = self.survey.has_siblings() && self.survey.network.is_some();
             let loopback = [
@@ -164,6 +167,11 @@ impl HostSource {
             // Block packets in their network namespace, so that connection state does not change from here on.
             let _view = enter(self.view.as_ref())?;
             block_packets(frozen.kernel.as_mut(), frozen.session, addresses)?;
+        }
+        if let Some(group) = &self.group {
+            group
+                .await_handshakes()
+                .map_err(failure(FailureCode::CaptureFailed))?;
         }
         if let Some(ties) = &mut self.ties {
             ties.begin(&self.machine, frozen, addresses, self.plan.options.home)?;

@@ -89,7 +89,7 @@ impl HostSource {
         let moving: Vec<_> = moving
             .filter(|one| self.survey.network.is_none() || one.flags.get() & OUTSIDE != 0)
             .collect();
-        if moving.is_empty() || self.survey.is_follower() {
+        if moving.is_empty() || !image::siblings::assigns_addresses(&self.survey) {
             return Ok(Vec::new());
         }
         let mut here = addresses::all().map_err(pmig_proto::system_error("addresses"))?;

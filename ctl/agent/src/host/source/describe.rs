@@ -15,6 +15,7 @@ use pmig_state::capture;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::inet;
+use pmig_state::resources::siblings;
 use pmig_state::resources::unix::in_flight;
 use pmig_sys::kernel::Kernel;
 
@@ -51,6 +52,7 @@ impl Description<'_> {
         let failed = failure(FailureCode::CaptureFailed);
         tree.copied.is_unprivileged = self.options.is_unprivileged;
         tree.installed.is_enabled = self.options.offers_private_copies();
+        siblings::capture::link(tree, self.mode).map_err(&failed)?;
         if !tree.unix_messages.is_empty() {
             in_flight::borrow_in_flight(tree, selection.kernel()?, self.mode).map_err(&failed)?;
         }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The real [`Source`]: captures and sends the processes of an outgoing migration.
 
+mod addresses;
 pub mod admission;
 pub mod admission_retries;
 mod capture;
@@ -53,6 +54,7 @@ use pmig_state::files::deltas::Delta;
 use pmig_state::files::deltas::Deltas;
 use pmig_state::files::stream;
 use pmig_state::image::ranges;
+use pmig_state::image::siblings;
 use pmig_state::image::tree::Tree;
 use pmig_state::image::trees::CopiedTrees;
 use pmig_state::memory::page_cache::DepartingProcesses;
@@ -63,11 +65,13 @@ use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_state::memory::shmem::send::PrecopyShmem;
 use pmig_state::resources::ghost_files::capture::Content;
 use pmig_state::resources::homefs::export::Export;
+use pmig_state::resources::siblings::census::FrozenGroup;
 use pmig_state::undo_log::UndoLog;
 use pmig_state::user::User;
 use pmig_sys::kernel::PageTotals;
 use pmig_wire::inet::MovedAddress;
 use pmig_wire::pages::PageRange;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Pages are sent in batches of about this size, so that progress can be shown.
@@ -80,6 +84,8 @@ pub(crate) struct HostSource {
     /// The file server, if this host becomes their home node. It may hold their locks, so it is dropped before they thaw.
     export: Option<Export>,
     frozen: Frozen,
+    /// Their group, once they are frozen.
+    group: Option<Arc<FrozenGroup>>,
     pub(crate) plan: Plan,
     /// The surveyed processes.
     survey: Tree,
@@ -202,6 +208,8 @@ impl Source for HostSource {
 
     fn freeze(&mut self, deadline: Duration) -> Result<(), Failure> {
         self.frozen.freeze(deadline)?;
+        self.group = FrozenGroup::join(&self.survey, &self.frozen.pids)
+            .map_err(pmig_proto::system_error("the sockets of the group"))?;
         let is_secret = |pid: &&u32| {
             self.reader
                 .as_ref()
@@ -331,9 +339,9 @@ fn wants(records: &[u8]) -> Result<Vec<BlockRequest>, Failure> {
 
 /// Returns the IP addresses that move with the surveyed processes.
 fn moving_addresses(survey: &Tree) -> &[MovedAddress] {
-    match survey.inet_sockets.is_empty() && !survey.has_siblings() {
-        true => &[],
-        false => &survey.addresses,
+    match siblings::has_addresses(survey) {
+        true => &survey.addresses,
+        false => &[],
     }
 }
 

@@ -69,6 +69,7 @@ impl HostSource {
             view: view_of(&known)?,
             machine: machine.clone(),
             frozen,
+            group: None,
             plan: plan.clone(),
             survey: known,
             tree: Tree::default(),

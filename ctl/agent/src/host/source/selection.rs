@@ -38,6 +38,7 @@ use pmig_state::resources::homefs;
 use pmig_state::resources::inet;
 use pmig_state::resources::mounts;
 use pmig_state::resources::service::activation;
+use pmig_state::resources::siblings;
 use pmig_state::resources::ties;
 use pmig_sys::credentials::CredentialsGuard;
 use pmig_sys::kernel::Kernel;
@@ -218,6 +219,7 @@ impl HostMachine {
                 .addresses
                 .map_or_else(find, Ok)
                 .map_err(failure(FailureCode::CaptureFailed))?;
+            siblings::addresses::remember(&mut tree);
             selector.found.extend(chattr::lost_flags(&tree));
             drop((view, still.take()));
             accounts::capture::describe(&mut tree)

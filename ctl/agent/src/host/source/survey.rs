@@ -59,10 +59,13 @@ impl HostMachine {
                 ..Survey::default()
             });
         }
-        let discovery = match options.is_checkpoint {
+        let mut discovery = match options.is_checkpoint {
             true => None,
             false => self.discover(plan)?,
         };
+        if let Some(discovery) = discovery.as_mut().filter(|_| plan.has_maintenance) {
+            discovery.workload.addresses = self.addresses_of(&discovery.workload)?;
+        }
         let mut frozen_limit = FROZEN_LIMITS.0;
         loop {
             let is_last = !retries.next();

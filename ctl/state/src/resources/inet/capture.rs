@@ -5,10 +5,12 @@ use crate::error::io;
 use crate::error::CaptureError;
 use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::data;
 use crate::image::inet::address_of;
 use crate::image::inet::to_wire;
 use crate::image::inet::InetSocketImage;
 use crate::image::process::Image;
+use crate::image::siblings;
 use crate::image::sockopt::OptionValue;
 use crate::image::tree::Tree;
 use crate::resources::inet::conntrack;
@@ -134,20 +136,29 @@ fn is_routed(tree: &Tree) -> bool {
 }
 
 /// Returns the addresses that migrate: those in `wanted`, and those that belong to the tree. An address belongs to the
-/// tree if it is a secondary or a /32 or /128 address, and only the tree uses it.
+/// tree if it is a secondary or a /32 or /128 address, and only the tree uses it. The members of a group or pod must
+/// agree, so only `wanted` addresses and those of their workload move with them.
 pub fn migrating_addresses(
     tree: &Tree,
     wanted: &[IpAddr],
 ) -> Result<Vec<MovedAddress>, CaptureError> {
-    if tree.inet_sockets.is_empty() && !tree.has_siblings() {
+    if !siblings::has_addresses(tree) {
         return Ok(Vec::new());
     }
+    let known = data::workload(tree).map_or(&[][..], |workload| &workload.addresses);
+    let wanted = &[wanted, known].concat();
+    let is_alone = siblings::group(tree).is_empty();
     let failed = || io("list the addresses of this host");
     if tree.network.is_none() {
         let mut here = addresses::all().map_err(failed())?;
         let brought: HashSet<IpAddr> = configuration::of_tuns(&tree.tuns).collect();
         here.retain(|one| !brought.contains(&one.address));
-        let used = tree.inet_sockets.iter().map(own_address).collect();
+        let used = tree
+            .inet_sockets
+            .iter()
+            .filter(|_| is_alone)
+            .map(own_address)
+            .collect();
         let others = others(tree, &used).map_err(io("list the sockets of this host"))?;
         return select_addresses(&here, wanted, &used, &others, 0).map_err(failed());
     }
@@ -162,8 +173,7 @@ pub fn migrating_addresses(
         .iter()
         .filter_map(InetSocketImage::outside);
     let used = ends.chain(ports.iter().copied()).map(|end| end.ip());
-    // All containers of a pod must agree, so only the `wanted` move.
-    let used = used.filter(|_| !tree.has_siblings()).collect();
+    let used = used.filter(|_| is_alone && !tree.has_siblings()).collect();
     let id = tree.container.as_ref().map(|own| own.id.as_str());
     let outside = setns::outside(|| {
         let here = addresses::all()?;
@@ -186,18 +196,28 @@ fn select_addresses(
     others: &HashSet<IpAddr>,
     flags: u32,
 ) -> std::io::Result<Vec<MovedAddress>> {
-    // A DHCPv6 lease is a /128 too, and belongs to the host.
-    let leased = addresses::leased()?;
-    let is_apart = |one: &InterfaceAddress| {
-        one.is_secondary || one.prefix == if one.address.is_ipv4() { 32 } else { 128 }
-    };
+    let movable = service_addresses(here)?;
     let moves = |one: &&InterfaceAddress| {
-        let is_own = used.contains(&one.address) && is_apart(one) && !others.contains(&one.address);
-        let is_own = is_own && !leased.contains(&one.address);
+        let is_own = used.contains(&one.address)
+            && movable.contains(&one.address)
+            && !others.contains(&one.address);
         !one.address.is_loopback() && (wanted.contains(&one.address) || is_own)
     };
     let selected = here.iter().filter(moves);
     Ok(selected.map(|one| to_move(one, flags)).collect())
+}
+
+/// Returns the addresses of `here` that may belong to a program rather than to the host.
+pub(crate) fn service_addresses(here: &[InterfaceAddress]) -> std::io::Result<Vec<IpAddr>> {
+    // A DHCPv6 lease is a /128 too, and belongs to the host.
+    let leased = addresses::leased()?;
+    let is_apart = |one: &&InterfaceAddress| {
+        one.is_secondary || one.prefix == if one.address.is_ipv4() { 32 } else { 128 }
+    };
+    let apart = here.iter().filter(is_apart).map(|one| one.address);
+    Ok(apart
+        .filter(|address| !address.is_loopback() && !leased.contains(address))
+        .collect())
 }
 
 fn to_move(one: &InterfaceAddress, flags: u32) -> MovedAddress {
@@ -267,16 +287,17 @@ fn moved(tree: &Tree) -> HashSet<IpAddr> {
 }
 
 /// A socket listed in `/proc/net`.
-struct Listed {
-    is_tcp: bool,
-    end: SocketAddr,
-    peer: SocketAddr,
+pub(crate) struct Listed {
+    pub(crate) is_tcp: bool,
+    pub(crate) end: SocketAddr,
+    pub(crate) peer: SocketAddr,
+    pub(crate) state: u32,
     /// 0 if it has no open file.
-    inode: u64,
+    pub(crate) inode: u64,
 }
 
 /// Lists all TCP and UDP sockets of the calling thread's network namespace.
-fn listed() -> std::io::Result<Vec<Listed>> {
+pub(crate) fn listed() -> std::io::Result<Vec<Listed>> {
     let mut found = Vec::new();
     for name in ["tcp", "tcp6", "udp", "udp6"] {
         match procfs::read_to_string(procfs::path::net(name)) {
@@ -302,7 +323,8 @@ fn line(text: &str) -> Option<Listed> {
         is_tcp: false,
         end: end_in(words.nth(1)?)?,
         peer: end_in(words.next()?)?,
-        inode: words.nth(6)?.parse().ok()?,
+        state: u32::from_str_radix(words.next()?, 16).ok()?,
+        inode: words.nth(5)?.parse().ok()?,
     })
 }
 
@@ -356,15 +378,20 @@ pub(crate) fn share_orphans(tree: &mut Tree) -> std::io::Result<()> {
     let own: HashSet<u16> = own.map(|end| end.own().port()).collect();
     let is_first = !tree.is_follower();
     let is_own = |port| own.contains(&port) || is_first && !all.contains(&port);
+    keep_orphans(tree, |end| is_own(end.own().port()));
+    Ok(())
+}
+
+/// Drops the orphans other than those that are the tree's own.
+pub(crate) fn keep_orphans(tree: &mut Tree, is_own: impl Fn(&InetSocketImage) -> bool) {
     let shutdowns = &mut tree.socket_states.shutdowns;
     tree.inet_sockets.retain(|end| {
-        let stays = !end.is_closed() || is_own(end.own().port());
+        let stays = !end.is_closed() || is_own(end);
         if !stays {
             shutdowns.remove(&end.id());
         }
         stays
     });
-    Ok(())
 }
 
 /// Returns whether the other end of a connection is in an accept queue of the tree's network namespace, or open in a process of that.
@@ -417,7 +444,9 @@ pub fn stranded_sockets(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
     };
     let is_inside = |end: &InetSocketImage| {
         let (own, peer) = (end.own(), end.peer());
-        ends.contains(&(peer, own)) || (end.socket.protocol.get() != TCP && is_open(peer))
+        ends.contains(&(peer, own))
+            || siblings::link(tree, end.id()).is_some()
+            || (end.socket.protocol.get() != TCP && is_open(peer))
     };
     let is_outside = |end: &InetSocketImage| {
         end.peer().port() != 0 && is_here(end) && !is_inside(end) && !is_pods

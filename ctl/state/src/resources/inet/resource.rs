@@ -80,7 +80,7 @@ impl Resource for InetResource {
             OpenChannels(inet::restore::make),
             ModuleSockets(pending),
             UndoHandOver(|tree, _, log| {
-                if !tree.is_follower() {
+                if image::siblings::assigns_addresses(tree) {
                     log.arriving = inet::restore::arriving(tree)?;
                 }
                 log.translations = inet::restore::translations(tree);

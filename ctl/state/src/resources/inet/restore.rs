@@ -640,7 +640,7 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
             report.add(&destination::BRIDGE_MISSING, name);
         }
     }
-    if tree.inet_sockets.is_empty() {
+    if tree.inet_sockets.is_empty() && tree.host_addresses().next().is_none() {
         return;
     }
     let Some(here) = report.checked("its addresses", setns::outside(addresses::all)) else {

@@ -9,6 +9,7 @@ pub mod abstract_names;
 pub mod address;
 pub mod capture;
 pub mod codec;
+mod exchange;
 pub mod in_flight;
 mod options;
 pub(crate) mod queues;

@@ -6,6 +6,7 @@ use crate::image::tree::Tree;
 use crate::image::unix::UnixQueuedMessage;
 use crate::image::unix::UnixSocketImage;
 use crate::resources::unix::address::address;
+use crate::resources::unix::exchange;
 use crate::resources::unix::options::settings;
 use crate::resources::unix::restore::TemporaryPeers;
 use crate::resources::unix::restore::CLOSE_ON_EXEC;
@@ -45,6 +46,7 @@ pub(crate) fn fill(
         sender.send(waiting)?;
     }
     sender.flush()?;
+    exchange::await_queues(tree, store)?;
     for some in tree.unix_sockets.chunks(BATCH) {
         let mut list = List::new();
         let is_open = |end: &&UnixSocketImage| !tree.socket_states.pending.contains_key(&end.id());

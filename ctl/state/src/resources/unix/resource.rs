@@ -85,6 +85,7 @@ finding
             }),
             CheckPaths(|tree, check| socket_paths::check(tree, &mut check.report)),
             OpenChannels(unix::restore::make),
+            RestoreLateFiles(unix::exchange::exchange),
             RestoreQueues(|tree, restore| unix::queues::fill(restore.helper, tree, restore.store)),
             ModulePeers(|tree, process, out| {
                 out.records(&unix::codec::makers(tree, process.uses, process.index))

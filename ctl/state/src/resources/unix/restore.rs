@@ -2,14 +2,14 @@
 //! Creates, binds and connects unix sockets, when the other files are restored.
 
 use crate::engine::fdstore::FileRestorer;
+use crate::image::siblings;
+use crate::image::siblings::Link;
 use crate::image::tree::Tree;
 use crate::image::unix::UnixSocketImage;
 use crate::resources::service::activation;
 use crate::resources::syslog;
-use crate::resources::unix::address::address;
 use crate::resources::unix::options::set_option;
 use crate::resources::unix::options::INHERITED;
-use crate::resources::unix::socket_paths::enter;
 use crate::resources::unix::socket_paths::SocketPaths;
 use crate::vessels::batch::BATCH;
 use crate::vessels::syscall_list::args;
@@ -165,13 +165,7 @@ impl<'a> Builder<'a> {
     /// Appends `connect` to the socket that was bound as `end`.
     fn join(&self, list: &mut List, socket: impl Into<Argument>, end: &UnixSocketImage) {
         let paths = self.restorer.states.get::<SocketPaths>();
-        let (name, working) = paths.approach(list, end);
-        let (place, length) = address(list, name);
-        let arguments = [socket.into(), place.into(), length.into()];
-        list.call("connect a unix socket", libc::SYS_connect, &arguments);
-        if let Some(working) = working {
-            enter(list, working);
-        }
+        paths.connect(list, socket, end);
     }
 
     /// Returns the key that a listener shares with the sockets that it accepted.
@@ -197,10 +191,11 @@ impl<'a> Builder<'a> {
 
     /// Creates a socket together with its peer.
     fn end(&mut self, end: &'a UnixSocketImage) -> Result<(), VesselError> {
-        if self.begun.contains(&end.id()) {
+        let tree = self.restorer.tree;
+        let is_taken = matches!(siblings::link(tree, end.id()), Some(Link::Takes(_)));
+        if is_taken || self.begun.contains(&end.id()) {
             return Ok(());
         }
-        let tree = self.restorer.tree;
         let peer = tree.unix_socket(end.peer());
         let is_closed = end.has(property::PEER_CLOSED);
         if end.socket.kind.get() == DATAGRAM {
@@ -420,6 +415,6 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// The restore helper's fds of temporary peers, by the ID of the socket whose real peer is closed.
+/// The restore helper's fds of temporary peers, by the ID of the socket whose real peer is closed or a sibling's.
 #[derive(Default)]
 pub(crate) struct TemporaryPeers(pub(crate) HashMap<u32, u32>);

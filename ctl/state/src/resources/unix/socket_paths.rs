@@ -20,6 +20,7 @@ use crate::undo_log::files::Stamp;
 use crate::undo_log::UndoLog;
 use crate::vessels::opener::Opener;
 use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::Argument;
 use crate::vessels::syscall_list::Call;
 use crate::vessels::syscall_list::List;
 use nix::errno::Errno;
@@ -333,6 +334,22 @@ impl SocketPaths {
         let directory = open_directory(list, Opener::Root, directory);
         enter(list, directory);
         (name, Some(working))
+    }
+
+    /// Appends `connect` to the socket that was bound as `end`.
+    pub(crate) fn connect(
+        &self,
+        list: &mut List,
+        socket: impl Into<Argument>,
+        end: &UnixSocketImage,
+    ) {
+        let (name, working) = self.approach(list, end);
+        let (place, length) = address(list, name);
+        let arguments = [socket.into(), place.into(), length.into()];
+        list.call("connect a unix socket", libc::SYS_connect, &arguments);
+        if let Some(working) = working {
+            enter(list, working);
+        }
     }
 
     /// Hands the files over to the undo log, which renames them on commit or removes them on abort.

@@ -15,6 +15,7 @@ use crate::engine::fdstore::FdStore;
 use crate::engine::fdstore::FileRestorer;
 use crate::engine::needs::Needs;
 use crate::engine::proxy::StartedProxy;
+use crate::engine::rendezvous::Participant;
 use crate::engine::stage::ModuleRecords;
 use crate::engine::stage::PendingSocket;
 use crate::engine::stage::Restore;
@@ -327,6 +328,11 @@ impl TreeRestorer {
         let host_tid = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
         let records = tree.shares(host_tid);
         records.ok_or(VesselError::Incomplete(Kind::Thread))
+    }
+
+    /// Lets [`TreeRestorer::settle`] meet the other members of the tree's group.
+    pub fn set_group(&mut self, participant: Option<Arc<Participant>>) {
+        *self.store.states.get_mut() = participant;
     }
 
     /// Ends the helpers and installs the file descriptors. All processes must exist.

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The sockets whose peer is in another member of the group.
+
+use crate::image::data;
+use crate::image::inet::address_of;
+use crate::image::tree::Tree;
+use pmig_host::workload::Member;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// How such a socket is restored. Inode numbers are those of the source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Link {
+    /// An IP socket, which finds its peer by address.
+    Inet,
+    /// A unix socket that is created together with its peer, which had this inode.
+    Creates(u64),
+    /// That peer, with the same inode.
+    Takes(u64),
+    /// A unix datagram socket that is connected one way to the named socket with this inode.
+    SendsTo(u64),
+}
+
+/// By socket ID.
+pub(crate) type Links = BTreeMap<u32, Link>;
+
+/// Returns the links of the sockets that the tree still has.
+pub(crate) fn links(tree: &Tree) -> impl Iterator<Item = (u32, Link)> + '_ {
+    let all = tree.parts.get::<Links>().into_iter().flatten();
+    all.map(|(id, link)| (*id, *link))
+        .filter(|(id, _)| tree.knows_socket(*id))
+}
+
+/// Returns the link of the socket `id`.
+pub(crate) fn link(tree: &Tree, id: u32) -> Option<Link> {
+    tree.parts.get::<Links>()?.get(&id).copied()
+}
+
+/// Returns the members of its group, or none if it moves alone.
+pub fn group(tree: &Tree) -> &[Member] {
+    data::workload(tree).map_or(&[], |workload| &workload.group)
+}
+
+/// Returns its index among them.
+pub(crate) fn index(tree: &Tree) -> Option<usize> {
+    let name = &data::workload(tree)?.name;
+    group(tree).iter().position(|member| member.name == *name)
+}
+
+/// Returns whether addresses may move with it: for its own sockets, or for those of its pod or group.
+pub fn has_addresses(tree: &Tree) -> bool {
+    !tree.inet_sockets.is_empty() || tree.has_siblings() || !group(tree).is_empty()
+}
+
+/// Returns whether it is the one member that removes and assigns the host's addresses.
+pub fn assigns_addresses(tree: &Tree) -> bool {
+    !tree.is_follower() && index(tree).is_none_or(|index| index == 0)
+}
+
+/// Returns the host's addresses that move.
+pub(crate) fn host_addresses(tree: &Tree) -> impl Iterator<Item = IpAddr> + '_ {
+    tree.host_addresses()
+        .map(|moved| address_of(moved.family.get(), moved.address))
+}
