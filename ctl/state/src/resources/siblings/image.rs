@@ -54,7 +54,7 @@ pub fn has_addresses(tree: &Tree) -> bool {
 
 /// Returns whether it is the one member that removes and assigns the host's addresses.
 pub fn assigns_addresses(tree: &Tree) -> bool {
-    !tree.is_follower() && index(tree).is_none_or(|index| index == 0)
+    index(tree).map_or(!tree.is_follower(), |index| index == 0)
 }
 
 /// Returns the host's addresses that move.
