@@ -26,7 +26,8 @@ use std::net::IpAddr;
 use std::net::SocketAddr;
 
 fn network_of(tree: &Tree) -> u64 {
-    tree.first().map_or(0, |image| image.namespaces.net.get())
+    tree.first()
+        .map_or(0, |image| image.namespaces.net.get().into())
 }
 
 fn is_local(end: &InetSocketImage) -> bool {
