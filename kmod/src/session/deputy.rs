@@ -5,6 +5,7 @@
 use super::Session;
 use crate::kx::deputy::Deputy;
 use crate::kx::file::FileRef;
+use crate::kx::inet::MigratingSocket;
 use crate::kx::netlink::Failure;
 use crate::kx::park::ParkState;
 use crate::kx::park::TaskRequest;
@@ -27,6 +28,13 @@ impl Session {
                 EBUSY,
                 format_args!("the session leaves no socket behind"),
             ));
+        }
+        // One that has been captured already goes on at once.
+        if let Some(socket) = MigratingSocket::of(socket) {
+            if inner.moving.iter().any(|moving| moving.is(&socket)) {
+                inner.moving.retain(|moving| !moving.is(&socket));
+                socket.wake(0);
+            }
         }
         let (Ok(index) | Err(index)) = inner.staying.binary_search(&socket.key());
         inner.staying.reserve(1, GFP_KERNEL)?;
