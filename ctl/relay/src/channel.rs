@@ -87,6 +87,18 @@ pub struct Flow {
     pub(crate) is_offered: bool,
 }
 
+impl Flow {
+    /// Returns that of a connection which has been reset.
+    pub fn reset() -> Self {
+        Self {
+            is_read_out: true,
+            is_written_out: true,
+            is_reset: true,
+            ..Self::default()
+        }
+    }
+}
+
 /// One end of a channel.
 #[derive(Debug)]
 pub(crate) struct Channel {
@@ -503,7 +515,7 @@ pub(crate) fn errno(error: std::io::Error) -> Errno {
 }
 
 /// Makes closing a TCP socket reset its connection.
-pub(crate) fn reset(socket: &OwnedFd) {
+pub fn reset(socket: &OwnedFd) {
     let at_once = libc::linger {
         l_onoff: 1,
         l_linger: 0,

@@ -23,6 +23,7 @@ mod doorbell;
 mod failure;
 pub mod files;
 pub mod filter;
+pub mod forwarder;
 pub mod frame;
 pub mod homecoming;
 mod link;
@@ -84,6 +85,11 @@ pub fn run(startup: Startup, homefs: Homefs) -> io::Result<()> {
             // A client that stays would block every access to its mounts.
             drop(std::panic::take_hook());
             homefs(mailbox, setup, files)
+        }
+        (mailbox, Setup::Forwarder { is_home }, _) => {
+            // Nobody takes its end for that of a process, and its agent reports it.
+            drop(std::panic::take_hook());
+            forwarder::run(mailbox, is_home)
         }
         (mailbox, Setup::Session { uid }, _fifo) => session::run(&mailbox, uid),
         (mailbox, Setup::Trial, _) => {

@@ -14,6 +14,7 @@ use crate::doorbell::Doorbell;
 use crate::files::Grant;
 use crate::files::JobRights;
 use crate::files::StandIn;
+use crate::spec::Forwarded;
 use crate::spec::Origin;
 use crate::spec::Setup;
 use nix::sys::socket::socketpair;
@@ -109,6 +110,10 @@ pub enum Order {
     Frozen,
     /// To a file server: no request gets more than these rights.
     Limit(JobRights),
+    /// To a forwarder: relay the sockets that come with this.
+    Forward(Vec<Forwarded>),
+    /// To the forwarder at home: exit once all connections have ended.
+    Retire,
 }
 
 /// Creates a socket pair that keeps the boundaries of messages.

@@ -46,6 +46,8 @@ pub const INSTALLED: &str = "/usr/libexec/pmig/pmig-relay";
 pub(crate) const PROXY: &std::ffi::CStr = c"pmig-proxy";
 /// The `comm` of a deputy's successor.
 pub(crate) const SUCCESSOR: &std::ffi::CStr = c"pmig-deputy";
+/// The `comm` of a forwarder.
+pub const FORWARDER: &std::ffi::CStr = c"pmig-forward";
 /// The `comm` of a homefs server.
 pub const FILE_SERVER: &std::ffi::CStr = c"pmig-export";
 /// The `comm` of a homefs client.

@@ -113,6 +113,28 @@ impl ChannelSpec {
     }
 }
 
+/// A connection of a forwarder.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Forwarded {
+    /// Its channel.
+    pub spec: ChannelSpec,
+    /// The UID and GID in whose name data is written to a unix socket.
+    pub sender: Option<[u32; 2]>,
+}
+
+impl Forwarded {
+    /// Returns the end that speaks for the peer of the workload. An unknown peer is `nobody`, and never root.
+    pub fn from_peer(spec: ChannelSpec) -> Self {
+        const NOBODY: u32 = 65534;
+        let sender = match spec.endpoint {
+            Endpoint::Unix { peer_ids, .. } if peer_ids.contains(&u32::MAX) => Some([NOBODY; 2]),
+            Endpoint::Unix { peer_ids, .. } => Some(peer_ids),
+            _ => None,
+        };
+        Self { spec, sender }
+    }
+}
+
 /// The first message in a mailbox.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Setup {
@@ -133,6 +155,11 @@ pub enum Setup {
     Session {
         /// The user.
         uid: u32,
+    },
+    /// A [forwarder](crate::forwarder).
+    Forwarder {
+        /// Whether it is on the old host.
+        is_home: bool,
     },
 }
 

@@ -22,6 +22,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
+use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 
 /// The options that a connection inherits from its listener, and that change what its system calls do.
@@ -56,16 +57,17 @@ impl MovedListeners {
         let (name, listener) = found.ok_or(io::ErrorKind::ConnectionRefused)?;
         self.0.insert(address, name);
         let (own, accepted) = network.pair(client, local)?;
-        for option in INHERITED {
-            let value = net::option(listener.as_fd(), option, 16)?;
-            net::set_option(accepted.as_fd(), option, &value)?;
-        }
-        let queued = Netlink
-            .open()
-            .map_err(io::Error::other)?
-            .enqueue(accepted.as_fd(), listener.as_fd());
-        queued.map(|()| own).map_err(io::Error::other)
+        enqueue(accepted.as_fd(), listener.as_fd()).map(|()| own)
     }
+}
+
+/// Moves a new connection into the accept queue of `listener`.
+pub fn enqueue(accepted: BorrowedFd<'_>, listener: BorrowedFd<'_>) -> io::Result<()> {
+    for option in INHERITED {
+        net::set_option(accepted, option, &net::option(listener, option, 16)?)?;
+    }
+    let mut kernel = Netlink.open().map_err(io::Error::other)?;
+    kernel.enqueue(accepted, listener).map_err(io::Error::other)
 }
 
 fn open_listener(name: (u32, u32), address: SocketAddr) -> Option<OwnedFd> {
@@ -85,12 +87,15 @@ fn sockets_of_descendants() -> io::Result<impl Iterator<Item = (u32, u32)>> {
         }
         next += 1;
     }
-    Ok(all.into_iter().skip(1).flat_map(|pid| {
-        let entries = fs::read_dir(procfs::path::fds(pid)).into_iter().flatten();
-        entries.flatten().filter_map(move |entry| {
-            let target = fs::read_link(entry.path()).ok()?;
-            target.to_str()?.strip_prefix("socket:")?;
-            Some((pid, entry.file_name().to_str()?.parse().ok()?))
-        })
-    }))
+    Ok(all.into_iter().skip(1).flat_map(sockets_of))
+}
+
+/// Returns the PID and fd of each socket of a process.
+pub fn sockets_of(pid: u32) -> impl Iterator<Item = (u32, u32)> {
+    let entries = fs::read_dir(procfs::path::fds(pid)).into_iter().flatten();
+    entries.flatten().filter_map(move |entry| {
+        let target = fs::read_link(entry.path()).ok()?;
+        target.to_str()?.strip_prefix("socket:")?;
+        Some((pid, entry.file_name().to_str()?.parse().ok()?))
+    })
 }

@@ -9,7 +9,7 @@ mod demand;
 mod detached;
 pub mod hand_over;
 mod job;
-mod listeners;
+pub mod listeners;
 pub mod network;
 
 use crate::channel;

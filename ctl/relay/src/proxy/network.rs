@@ -27,13 +27,14 @@ const HANDSHAKE_LIMIT: Duration = Duration::from_secs(2);
 
 /// A scratch network namespace, for a thread that is in another.
 #[derive(Debug)]
-pub(super) struct ScratchNetwork {
+pub struct ScratchNetwork {
     scratch: OwnedFd,
     own: File,
 }
 
 impl ScratchNetwork {
-    pub(super) fn of(scratch: OwnedFd) -> io::Result<Self> {
+    /// Takes the file of the namespace.
+    pub fn of(scratch: OwnedFd) -> io::Result<Self> {
         let own = pmig_sys::setns::file(THREAD_SELF, CloneFlags::CLONE_NEWNET)?;
         Ok(Self { scratch, own })
     }
@@ -46,7 +47,7 @@ impl ScratchNetwork {
     }
 
     /// Returns both ends of a new TCP connection, the client's first.
-    pub(super) fn pair(&self, from: SocketAddr, to: SocketAddr) -> io::Result<(OwnedFd, OwnedFd)> {
+    pub fn pair(&self, from: SocketAddr, to: SocketAddr) -> io::Result<(OwnedFd, OwnedFd)> {
         let listener = self.socket(to)?;
         socket::listen(&listener, socket::Backlog::new(1)?)?;
         let client = self.connect(from, to)?;
