@@ -21,6 +21,7 @@ pub(crate) mod json;
 pub mod networks;
 pub mod oci;
 pub mod ownership;
+pub mod ports;
 pub mod removal;
 pub mod replicas;
 pub mod supervisor;

@@ -366,7 +366,9 @@ fn interface_of(name: Option<&str>, property: &str) -> Option<&'static str> {
     match property {
         "SystemState" if name.is_none() => Some("Manager"),
         "ActiveState" | "DropInPaths" | "TriggeredBy" if name.is_some() => Some("Unit"),
-        "MainPID" | "ControlGroup" | "PIDFile" if name?.ends_with(".service") => Some("Service"),
+        "MainPID" | "ControlGroup" | "PIDFile" | "IPAddressDeny" if name?.ends_with(".service") => {
+            Some("Service")
+        }
         _ => None,
     }
 }
