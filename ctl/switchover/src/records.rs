@@ -259,6 +259,11 @@ impl Workloads {
         self.state.join("workloads")
     }
 
+    /// Returns when a record was last written, renamed or removed.
+    pub fn changed_at(&self) -> io::Result<std::time::SystemTime> {
+        fs::metadata(self.directory())?.modified()
+    }
+
     /// Runs `work` in the host's namespaces, while no other thread or process changes the records.
     pub(crate) fn locked<T: Send>(
         &self,
