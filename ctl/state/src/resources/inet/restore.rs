@@ -471,6 +471,9 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
     });
     let (borrowers, mut reset) = (reuseport_borrowers(&first), List::new());
     for end in first.into_iter().chain(then) {
+        if restorer.tree.ties.provided.0.contains_key(&end.id()) {
+            continue;
+        }
         let borrows = borrowers.contains(&end.id());
         let number = make_one(restorer, end, borrows)?;
         if borrows {

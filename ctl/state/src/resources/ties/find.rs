@@ -63,7 +63,7 @@ pub(super) fn copy(uses: &Uses<'_>, id: u32) -> io::Result<OwnedFd> {
 }
 
 /// Returns whether an open file can be replaced: a lock on it would not be relayed.
-fn is_plain(of: &OpenFile) -> bool {
+pub(super) fn is_plain(of: &OpenFile) -> bool {
     !of.has(open::NOT_A_DESCRIPTOR) && !of.has(open::LOCKED)
 }
 

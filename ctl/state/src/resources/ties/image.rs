@@ -10,6 +10,7 @@ use pmig_wire::record::Reader;
 use pmig_wire::ties::Ties;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
@@ -40,6 +41,18 @@ pub struct TiesImage {
 }
 
 impl TiesImage {
+    /// Returns the empty image of a service or container. It names no job, and its host need not connect back.
+    pub(crate) fn forwarded() -> Self {
+        let mut image = Self::default();
+        image.state.is_drained = true;
+        image
+    }
+
+    /// Returns whether forwarders relay it, instead of a deputy and a proxy.
+    pub fn is_forwarded(&self) -> bool {
+        self.job.pid == 0
+    }
+
     /// Returns the ties in the records of a tree. A tree without any is not decoded.
     pub fn among(records: &[u8]) -> Option<Self> {
         let all = Reader::new(records).map_while(Result::ok);
@@ -70,7 +83,27 @@ pub struct TieRecords {
     pub(crate) is_continued: bool,
     /// Set by the home node, if the process takes its deputy's place.
     pub place: Option<Arc<DeputyPlace>>,
+    pub(crate) provided: ProvidedSockets,
 }
+
+impl TieRecords {
+    /// Returns the image, if the processes have a proxy.
+    pub fn of_job(&self) -> Option<&TiesImage> {
+        self.image.as_ref().filter(|image| !image.is_forwarded())
+    }
+}
+
+/// The sockets that the destination's agent has for a workload, by file ID. They are never encoded.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ProvidedSockets(pub(crate) BTreeMap<u32, Arc<OwnedFd>>);
+
+impl PartialEq for ProvidedSockets {
+    fn eq(&self, other: &Self) -> bool {
+        self.0.keys().eq(other.0.keys())
+    }
+}
+
+impl Eq for ProvidedSockets {}
 
 /// What a process gets of its deputy. It is never encoded.
 #[derive(Debug)]

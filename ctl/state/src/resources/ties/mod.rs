@@ -7,15 +7,16 @@
 //! the other ends and becomes the proxy ([`restore`]). If the processes have a proxy already, its state moves with them
 //! ([`onward`]), and at home again they take the deputy's place ([`homecoming`]). [`pmig_relay`] describes both programs.
 //!
-//! A tree has no ties, and is refused as without a deputy, if it is a service or a container, has an init, other mounts
-//! or a network or user namespace, or is confined by AppArmor: its deputy could not be executed, or would not be what its
-//! manager expects.
+//! A tree gets no deputy if it is a service or a container, has an init, other mounts or a network or user namespace, or is
+//! confined by AppArmor: that could not be executed, or would not be what its manager expects. The sockets of a service or
+//! container are left to [`forwarding`], and all other ties of such trees are refused.
 
 pub mod capture;
 pub mod checkpoint;
 pub mod deputy;
 mod endpoints;
 mod find;
+pub mod forwarding;
 pub mod homecoming;
 pub mod listeners;
 pub mod notes;

@@ -1,8 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for ties.
 
+use crate::engine::obstacles::of_file;
 use crate::engine::obstacles::withdraw;
 use crate::engine::prelude::*;
+use crate::image::data;
 use crate::image::limits::MAX_FILES;
 use crate::image::records::once;
 use crate::image::records::parse;
@@ -35,7 +37,14 @@ impl Resource for TiesResource {
         }
     }
 
-    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {
+    fn authorize(&self, _: &User, tree: &Tree, found: &mut Demands) {
+        found.add_if(
+            "a forwarded connection",
+            tree.ties
+                .image
+                .as_ref()
+                .is_some_and(TiesImage::is_forwarded),
+        );
         // The proxy acts only on the processes and their new files. `endpoints` gives those the user's credentials.
     }
 
@@ -57,20 +66,21 @@ impl Resource for TiesResource {
                     is_forbidden(tree, mode).then(|| Found::process(&source::RELAY_FORBIDDEN)),
                 );
             }),
+            AdmitPlan(|tree, _, found| admit_bound_sockets(tree, found)),
             CheckHost(check_host),
             RestorePrebuild(|tree, restore| ties::restore::open_proxy_terminal(restore, tree)),
-            OpenChannels(
-                |restorer| match (&restorer.tree.ties.image, &restorer.tree.ties.place) {
+            OpenChannels(|restorer| {
+                match (restorer.tree.ties.of_job(), &restorer.tree.ties.place) {
                     (Some(image), Some(place)) => ties::restore::inherit(restorer, image, place),
                     (Some(image), None) => ties::restore::make(restorer, image),
-                    (None, _) => Ok(()),
-                },
-            ),
+                    (None, _) => ties::forwarding::restore::install(restorer),
+                }
+            }),
             RestoreSessionLeader(|tree, restore, index| {
                 let pid = tree.processes[index].pid();
                 ties::restore::control(restore.vessel(index)?, tree, pid, restore.store)
             }),
-            RestoreSessions(|tree, restore| match &tree.ties.image {
+            RestoreSessions(|tree, restore| match tree.ties.of_job() {
                 Some(image) => ties::restore::give_terminal(restore, tree, image),
                 None => Ok(()),
             }),
@@ -82,6 +92,10 @@ fn obstacles(tree: &Tree, mode: CaptureMode, found: &mut Vec<Found>) {
     let (Some(image), CaptureMode::Running) = (&tree.ties.image, mode) else {
         return;
     };
+    if image.is_forwarded() {
+        let is_missing = ties::deputy::check_host().is_err();
+        return found.extend(is_missing.then(|| Found::process(&source::RELAY_MISSING)));
+    }
     // The proxy stands for the parent, the session and the process group.
     if image.has_parent {
         withdraw(
@@ -99,6 +113,21 @@ fn obstacles(tree: &Tree, mode: CaptureMode, found: &mut Vec<Found>) {
     }
     if ties::deputy::check_host().is_err() || ties::deputy::lacks_libraries(tree) {
         found.push(Found::process(&source::RELAY_MISSING));
+    }
+}
+
+/// A workload's socket that is only bound to an address which stays is restored with `IP_FREEBIND`.
+fn admit_bound_sockets(tree: &Tree, found: &mut Vec<Found>) {
+    if tree
+        .ties
+        .image
+        .as_ref()
+        .is_some_and(TiesImage::is_forwarded)
+    {
+        for end in tree.inet_sockets.iter().filter(|end| !end.has_peer()) {
+            let refusal = of_file(tree, end.id(), &source::ADDRESS_STAYS);
+            found.retain(|other| other.message != refusal.message);
+        }
     }
 }
 
@@ -160,6 +189,13 @@ fn flaw(tree: &Tree, image: &TiesImage) -> Option<&'static str> {
         > 1
     {
         return Some("several controlling terminals");
+    }
+    if image.is_forwarded() {
+        let is_valid = data::workload(tree).is_some()
+            && image
+                .channels()
+                .all(|spec| spec.endpoint.is_socket() && !spec.is_shared);
+        return (!is_valid).then_some("only the sockets of a workload are forwarded");
     }
     let is_member = |pid| tree.place_of(pid).is_some();
     if !is_member(image.job.pid) || (image.leader != 0 && !is_member(image.leader)) {

@@ -7,6 +7,7 @@ use crate::engine::fdstore::FdStore;
 use crate::engine::fdstore::FileRestorer;
 use crate::engine::proxy::PendingProxy;
 use crate::engine::stage::Restore;
+use crate::image::data;
 use crate::image::ties::DeputyPlace;
 use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
@@ -52,8 +53,9 @@ pub(crate) fn proxy_pid(tree: &Tree) -> u32 {
 
 /// Returns the number of file descriptors that the restore helper needs for ties, besides one for each open file.
 pub(crate) fn limit(tree: &Tree) -> usize {
-    let image = tree.ties.image.as_ref();
-    image.map_or(0, |image| {
+    // A workload may be provided with sockets that its survey does not show.
+    let spare = data::workload(tree).map_or(0, |_| rights::MAX_FILES + 8);
+    tree.ties.of_job().map_or(spare, |image| {
         rights::MAX_FILES + 8 + 2 * image.state.channels.len()
     })
 }
@@ -228,8 +230,18 @@ fn make_ends(
         };
         all.insert(spec.id, ends.map_err(failed())?);
     }
+    let network = make_inet_ends(image, inet, &mut all).map_err(failed())?;
+    Ok((network, all))
+}
+
+/// Adds the ends of the IP sockets `inet` to `all`. Returns their scratch network namespace.
+pub(super) fn make_inet_ends(
+    image: &TiesImage,
+    mut inet: Vec<&ChannelSpec>,
+    all: &mut HashMap<ChannelId, Ends>,
+) -> io::Result<Option<OwnedFd>> {
     if inet.is_empty() {
-        return Ok((None, all));
+        return Ok(None);
     }
     // A connection cannot be bound to the port of a listener.
     inet.sort_by_key(|spec| matches!(spec.endpoint, Endpoint::Listener { .. }));
@@ -246,10 +258,9 @@ fn make_ends(
         })
     };
     if !apart.is_empty() {
-        make(apart).map_err(failed())?;
+        make(apart)?;
     }
-    let network = make(inet).map_err(failed())?;
-    Ok((Some(network), all))
+    make(inet).map(Some)
 }
 
 /// Returns whether a channel needs a second scratch namespace, because the other end of its connection is a channel too, or

@@ -34,7 +34,7 @@ fn is_plain(tree: &Tree) -> bool {
         || !tree.spaces.is_empty()
         || match tree.container {
             // Its engine has created the others. The proxy's terminal would be opened by its init.
-            Some(_) => tree.place_of(1).is_none() || tree.ties.image.is_some(),
+            Some(_) => tree.place_of(1).is_none() || tree.ties.of_job().is_some(),
             None => {
                 tree.place_of(1).is_some()
                     || tree.host_names.is_some()

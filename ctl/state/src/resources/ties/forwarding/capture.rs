@@ -1,0 +1,436 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Takes the connections that stay out of a workload's image, and plans what its old host forwards.
+
+use crate::image::data;
+use crate::image::inet::address_of;
+use crate::image::inet::InetSocketImage;
+use crate::image::ties::TiesImage;
+use crate::image::tree::Tree;
+use crate::image::tree::Uses;
+use crate::resources::inet::capture::stranded_sockets;
+use crate::resources::ties::capture::drop_sockets;
+use crate::resources::ties::capture::relayed;
+use crate::resources::ties::capture::take_out;
+use crate::resources::ties::find;
+use crate::resources::ties::forwarding::port::Port;
+use crate::resources::ties::notes::obstacle_of;
+use crate::resources::ties::options;
+use pmig_core::obstacle::source;
+use pmig_core::obstacle::Obstacle;
+use pmig_host::file_systems;
+use pmig_host::found::Found;
+use pmig_host::paths::path_of;
+use pmig_host::view;
+use pmig_proto::HomeMode;
+use pmig_relay::channel::Flow;
+use pmig_relay::spec::ChannelSpec;
+use pmig_relay::spec::Endpoint;
+use pmig_relay::spec::Forwarded;
+use pmig_sys::procfs::stat::Stat;
+use pmig_wire::inet::property;
+use pmig_wire::inet::UDP;
+use pmig_wire::unix;
+use serde::Deserialize;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::collections::HashSet;
+use std::fs;
+use std::io;
+use std::net::IpAddr;
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// A TID of the frozen processes, and one of its file descriptors.
+pub type Holder = (u32, u32);
+
+/// A listener whose accept queue the old host forwards.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedListener {
+    /// Where it listens.
+    pub port: Port,
+    /// Who has it.
+    pub holder: Holder,
+    /// What must not be forwarded.
+    pub migrated: MigratedQueue,
+}
+
+/// The connections of an accept queue that have migrated. To forward one would deliver its data twice.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigratedQueue {
+    /// The local and remote address of each TCP connection.
+    pub tcp: Vec<[SocketAddr; 2]>,
+    /// The number of unix connections, which are first in the queue.
+    pub unix: usize,
+}
+
+impl MigratedQueue {
+    /// Returns what `tree` has of the queue of the listener `id`.
+    pub(super) fn of(tree: &Tree, id: u32) -> Self {
+        let queued = tree
+            .inet_sockets
+            .iter()
+            .filter(|end| end.socket.listener.get() == id);
+        let pending = tree.socket_states.pending.values();
+        Self {
+            tcp: queued.map(|end| [end.own(), end.peer()]).collect(),
+            unix: pending.filter(|listener| **listener == id).count(),
+        }
+    }
+}
+
+/// What the old host takes from the frozen processes before it kills them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForwardingPlan {
+    /// The connections that it relays.
+    pub connections: Vec<(Forwarded, Holder)>,
+    /// The listeners.
+    pub listeners: Vec<PlannedListener>,
+    /// Where it goes on listening.
+    pub ports: Vec<Port>,
+}
+
+/// What decides besides the tree.
+#[derive(Debug, Default)]
+pub struct Circumstances {
+    /// What happens to ties.
+    pub mode: HomeMode,
+    /// Whether the processes are frozen.
+    pub is_frozen: bool,
+    /// Whether the old host may go on listening.
+    pub keeps_ports: bool,
+    /// Whether its unit restricts the addresses of its clients.
+    pub is_filtered: bool,
+    /// The connections that earlier hosts forward to it, if any host does. They are in a scratch network namespace.
+    pub forwarded: Option<Vec<Endpoint>>,
+    /// The published TCP ports of a container, each with the port inside.
+    pub published: Vec<(SocketAddr, u16)>,
+}
+
+/// Replaces the connections that stay with relayed files, and returns the plan and its notes. What cannot be relayed is left
+/// for admission to refuse. The image must be complete, and the calling thread in its view.
+pub fn lift(
+    tree: &mut Tree,
+    circumstances: &Circumstances,
+) -> io::Result<(ForwardingPlan, Vec<Found>)> {
+    let mut lifter = Lifter {
+        tree,
+        uses: tree.uses(),
+        circumstances,
+        plan: ForwardingPlan::default(),
+        notes: Vec::new(),
+        image: None,
+        listeners: Vec::new(),
+        dropped: HashSet::new(),
+    };
+    lifter.inet_listeners();
+    lifter.unix_listeners();
+    if circumstances.mode != HomeMode::Never {
+        lifter.connections()?;
+    }
+    let Lifter {
+        mut plan,
+        notes,
+        mut image,
+        listeners,
+        dropped,
+        ..
+    } = lifter;
+    drop_sockets(tree, |end| dropped.contains(&end.id()));
+    if let Some(image) = &mut image {
+        image.files.sort_by_key(|relayed| relayed.file);
+        let ids: HashSet<u32> = image.files.iter().map(|relayed| relayed.file).collect();
+        take_out(tree, &ids);
+        tree.socket_states.places.retain(|id, _| !ids.contains(id));
+    }
+    tree.ties.image = image;
+    let is_alone = data::workload(tree).is_some_and(|workload| workload.group.is_empty());
+    for (id, port, holder) in listeners {
+        let migrated = MigratedQueue::of(tree, id);
+        // Clients that stay cannot be told from others in the same queue.
+        if migrated.unix == 0 && is_alone {
+            let own = tree.unix_sockets.iter_mut().filter(|end| end.id() == id);
+            own.for_each(|end| end.socket.flags &= !unix::property::PENDING);
+        }
+        plan.listeners.push(PlannedListener {
+            port,
+            holder,
+            migrated,
+        });
+    }
+    Ok((plan, notes))
+}
+
+struct Lifter<'a> {
+    tree: &'a Tree,
+    uses: Uses<'a>,
+    circumstances: &'a Circumstances,
+    plan: ForwardingPlan,
+    notes: Vec<Found>,
+    image: Option<TiesImage>,
+    listeners: Vec<(u32, Port, Holder)>,
+    /// The connections without a file that stay.
+    dropped: HashSet<u32>,
+}
+
+impl Lifter<'_> {
+    /// Returns who has the open file `id`, unless it is shared with a process that stays.
+    fn holder(&self, id: u32) -> Option<Holder> {
+        self.tree
+            .file(id)
+            .filter(|of| of.file.outside.get() == 0 && find::is_plain(of))?;
+        Some(self.uses.descriptors(id).first()?.name())
+    }
+
+    fn moves(&self, address: IpAddr) -> bool {
+        let mut moved = self.tree.addresses.iter();
+        moved.any(|moved| address_of(moved.family.get(), moved.address) == address.to_canonical())
+    }
+
+    fn note(&mut self, note: Found) {
+        if self.notes.iter().all(|known| known.message != note.message) {
+            self.notes.push(note);
+        }
+    }
+
+    fn note_as(&mut self, obstacle: &'static Obstacle, object: String, predicate: &str) {
+        let message = format!("{object} {predicate}");
+        self.note(Found {
+            obstacle,
+            object,
+            message,
+        });
+    }
+
+    /// Plans to forward the accept queue of the listener `id`. Returns whether that is possible.
+    fn take_listener(&mut self, id: u32, port: &Port) -> bool {
+        // On its way back, systemd has to bind the addresses of a socket unit.
+        let mut triggers = data::workload(self.tree)
+            .into_iter()
+            .flat_map(|workload| &workload.triggers);
+        let is_activated =
+            triggers.any(|trigger| trigger.is_active && trigger.name.ends_with(".socket"));
+        let holder = self
+            .holder(id)
+            .filter(|_| !is_activated && self.circumstances.mode != HomeMode::Never);
+        self.listeners
+            .extend(holder.map(|holder| (id, port.clone(), holder)));
+        holder.is_some()
+    }
+
+    fn keep_port(&mut self, port: Port, is_possible: bool) {
+        if !is_possible || !self.circumstances.keeps_ports {
+            return self.note(Found::new(&source::LISTENER_LEAVES, port));
+        }
+        self.note_as(
+            &source::TIE_LISTENER,
+            port.to_string(),
+            "is forwarded to the destination while this host runs",
+        );
+        if !self.plan.ports.contains(&port) {
+            self.plan.ports.push(port);
+        }
+    }
+
+    fn inet_listeners(&mut self) {
+        let (tree, circumstances) = (self.tree, self.circumstances);
+        for end in &tree.inet_sockets {
+            let address = end.own();
+            let option = |level, name| end.options.iter().find(|option| option.is(level, name));
+            let v6_only = option(libc::IPPROTO_IPV6, libc::IPV6_V6ONLY);
+            let is_v6_only =
+                v6_only.is_some_and(|option| option.value.iter().any(|byte| *byte != 0));
+            let port = Port::Tcp {
+                address,
+                is_v6_only,
+            };
+            let is_plain = end.is_listening() && is_unfiltered(end);
+            if tree.network.is_some() || self.moves(address.ip()) {
+                if is_plain && circumstances.forwarded.is_some() {
+                    self.take_listener(end.id(), &port);
+                }
+            } else if end.is_listening() {
+                let is_taken = is_plain && self.take_listener(end.id(), &port);
+                self.keep_port(port, is_taken && !circumstances.is_filtered);
+            } else if end.protocol() == UDP && end.has(property::OWN_PORT) && !end.has_peer() {
+                self.note_as(
+                    &source::LISTENER_LEAVES,
+                    format!("UDP {address}"),
+                    "will no longer answer on this host: UDP ports are not forwarded",
+                );
+            }
+        }
+        for (address, target) in circumstances.published.iter().copied() {
+            if !self.moves(address.ip()) {
+                self.keep_port(Port::Published { address, target }, !tree.has_siblings());
+            }
+        }
+    }
+
+    fn unix_listeners(&mut self) {
+        let tree = self.tree;
+        let listeners = tree
+            .unix_sockets
+            .iter()
+            .filter(|end| end.has(unix::property::LISTENING));
+        for end in listeners.filter(|_| tree.container.is_none()) {
+            let name = tree.unix_path(end);
+            let path = path_of(name);
+            let is_plain = name == end.name && path.is_absolute() && tree.is_reachable(end);
+            let port = is_plain.then(|| Port::of_file(path, end.socket.kind.get() as i32));
+            match port {
+                Some(Ok(port)) => {
+                    let is_taken = self.take_listener(end.id(), &port);
+                    // Its data is set aside, and nothing may take that place.
+                    self.keep_port(
+                        port,
+                        is_taken && !data::is_replicated(tree, name) && is_on_host(path),
+                    );
+                }
+                _ => self.note(Found::new(&source::LISTENER_LEAVES, printable(name))),
+            }
+        }
+    }
+
+    fn connections(&mut self) -> io::Result<()> {
+        let (tree, mode) = (self.tree, self.circumstances.mode);
+        let mut stranded: BTreeMap<_, _> = stranded_sockets(tree).into_iter().collect();
+        stranded.retain(|_, why| **why != source::ADDRESS_CHANGES);
+        let forwarded = self.circumstances.forwarded.as_deref().unwrap_or_default();
+        for end in &tree.inet_sockets {
+            let endpoint = find::endpoint_of(end);
+            let is_forwarded = endpoint
+                .as_ref()
+                .is_some_and(|endpoint| forwarded.contains(endpoint));
+            let why = stranded.get(&end.id()).copied();
+            if why.is_none() && !is_forwarded {
+                continue;
+            }
+            // Its route ends with the network namespace.
+            let is_reset = !is_forwarded && why == Some(&source::CONNECTION_ROUTED);
+            if is_reset && mode != HomeMode::Sever {
+                continue;
+            }
+            if tree.file(end.id()).is_none() {
+                let is_taken = self
+                    .listeners
+                    .iter()
+                    .any(|(id, ..)| *id == end.socket.listener.get());
+                self.dropped
+                    .extend((is_reset || is_taken).then(|| end.id()));
+            } else if mode == HomeMode::Drain && why.is_some() {
+                // The shutdown would cut it off, so it is refused.
+            } else if !end.has_peer() {
+                self.image.get_or_insert_with(TiesImage::forwarded);
+            } else if let Some(endpoint) = endpoint {
+                let is_served = |other: &InetSocketImage| {
+                    other.is_listening() && other.own().port() == end.own().port()
+                };
+                if end.peer().ip().to_canonical().is_loopback()
+                    && !tree.inet_sockets.iter().any(is_served)
+                {
+                    self.note(Found::process(&source::LOCAL_SERVICES));
+                }
+                let object = format!("the connection of {} with {}", end.own(), end.peer());
+                self.relay(end.id(), endpoint, object, is_reset)?;
+            }
+        }
+        if mode == HomeMode::Drain {
+            return Ok(());
+        }
+        for tie in find::unix_sockets(tree, &self.uses)? {
+            let end = tie.files.first().and_then(|id| tree.unix_socket(*id));
+            let (Some(end), Endpoint::Unix { names, .. }) = (end, &tie.endpoint) else {
+                continue;
+            };
+            if !names[1].is_empty() {
+                self.note(Found::process(&source::LOCAL_SERVICES));
+            }
+            let name = names.iter().find(|name| !name.is_empty());
+            let name = name.map_or_else(|| "a socket pair".to_owned(), |name| printable(name));
+            let object = format!("the connection of {name} with {}", self.peer_of(end.id())?);
+            self.relay(end.id(), tie.endpoint, object, false)?;
+        }
+        Ok(())
+    }
+
+    /// Names the process at the other end of a unix socket.
+    fn peer_of(&self, id: u32) -> io::Result<String> {
+        use nix::sys::socket;
+        let pid = socket::getsockopt(
+            &find::copy(&self.uses, id)?,
+            socket::sockopt::PeerCredentials,
+        )?
+        .pid();
+        let stat = Stat::read(pid as u32).ok();
+        Ok(match stat.as_ref().and_then(Stat::comm) {
+            Some(name) => format!("process {pid} ({})", printable(name)),
+            None => "another process".to_owned(),
+        })
+    }
+
+    fn relay(
+        &mut self,
+        file: u32,
+        endpoint: Endpoint,
+        object: String,
+        is_reset: bool,
+    ) -> io::Result<()> {
+        let Some(holder) = self.holder(file) else {
+            return Ok(());
+        };
+        let predicate = match is_reset {
+            true => "is reset by the migration",
+            false => "is relayed, and is reset when this host shuts down",
+        };
+        if !self.circumstances.is_frozen {
+            self.note_as(obstacle_of(&endpoint), object, predicate);
+        }
+        let image = self.image.get_or_insert_with(TiesImage::forwarded);
+        let spec = ChannelSpec {
+            id: image.files.len() as u32 + 1,
+            endpoint,
+            is_shared: false,
+        };
+        let mut relayed = relayed(file, spec.id);
+        if self.circumstances.is_frozen {
+            relayed.options = options::capture(find::copy(&self.uses, file)?.as_fd())?;
+        }
+        image.files.push(relayed);
+        if is_reset {
+            image.state.channels.push((spec, Flow::reset()));
+            return Ok(());
+        }
+        image.state.channels.push((spec.clone(), Flow::default()));
+        let first = self.uses.descriptors(file).first();
+        let process = first.and_then(|holder| self.tree.processes.get(holder.place));
+        let sender = process.map(|process| process.file_user().into());
+        self.plan
+            .connections
+            .push((Forwarded { spec, sender }, holder));
+        Ok(())
+    }
+}
+
+/// Returns whether any listener on the same address would accept the same clients.
+pub(super) fn is_unfiltered(listener: &InetSocketImage) -> bool {
+    listener.socket.interface.get() == 0
+        && !listener.has(property::FILTER)
+        && !listener.has(property::MULTIPATH)
+}
+
+/// Returns whether the host has the same file at `path` as the calling thread, and no other host has.
+fn is_on_host(path: &Path) -> bool {
+    let inode = |path: &Path| {
+        fs::metadata(path)
+            .map(|status| (status.dev(), status.ino()))
+            .ok()
+    };
+    inode(path) == inode(&view::on_host(path)) && matches!(file_systems::is_shared(path), Ok(false))
+}
+
+fn printable(name: &[u8]) -> String {
+    let name = String::from_utf8_lossy(name);
+    pmig_proto::printable(&name.trim_end_matches('\0').replace('\0', "@"))
+}

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Gives a workload the sockets that the agent has: new ends of relayed connections, and listeners that were forwarded.
+
+use crate::engine::fd_passing::give;
+use crate::engine::fd_passing::make_mailbox;
+use crate::engine::fdstore::FileRestorer;
+use crate::image::inet::InetSocketImage;
+use crate::image::tree::Tree;
+use crate::resources::ties::endpoints;
+use crate::resources::ties::forwarding::capture::is_unfiltered;
+use crate::resources::ties::forwarding::capture::MigratedQueue;
+use crate::resources::ties::options;
+use crate::resources::ties::restore::make_inet_ends;
+use crate::vessels::opener::status_flags;
+use nix::fcntl::fcntl;
+use nix::fcntl::FcntlArg;
+use nix::fcntl::OFlag;
+use nix::sys::socket;
+use nix::sys::socket::sockopt;
+use nix::sys::socket::Backlog;
+use pmig_host::error::VesselError;
+use pmig_relay::channel;
+use pmig_relay::channel::Flow;
+use pmig_relay::spec::Endpoint;
+use pmig_relay::spec::Forwarded;
+use pmig_sys::net;
+use pmig_sys::setns;
+use pmig_wire::inet::property;
+use std::collections::HashMap;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+
+/// Creates the relayed connections of a frozen `tree`, and returns the forwarder's ends.
+pub fn connect(tree: &mut Tree) -> io::Result<Vec<(Forwarded, OwnedFd)>> {
+    let Some(image) = tree.ties.image.clone().filter(|image| image.is_forwarded()) else {
+        return Ok(Vec::new());
+    };
+    let mut all = HashMap::new();
+    setns::outside(|| {
+        for spec in image.channels() {
+            if let Endpoint::Unix {
+                kind,
+                names,
+                peer_ids,
+            } = &spec.endpoint
+            {
+                all.insert(spec.id, endpoints::unix(*kind, names, *peer_ids)?);
+            }
+        }
+        let inet = image.channels().filter(|spec| spec.endpoint.is_inet());
+        make_inet_ends(&image, inet.collect(), &mut all)
+    })?;
+    let mut relayed = Vec::new();
+    for (spec, flow) in &image.state.channels {
+        let ends = all.remove(&spec.id).ok_or(io::ErrorKind::InvalidData)?;
+        let (file, own) = image
+            .files_of(spec.id)
+            .next()
+            .zip(ends.proxy)
+            .ok_or(io::ErrorKind::InvalidData)?;
+        for (name, value) in &file.options {
+            options::restore(ends.process.as_fd(), *name, value, true)?;
+        }
+        provide(tree, file.file, ends.process)?;
+        match *flow == Flow::reset() {
+            true => channel::reset(&own),
+            false => relayed.push((Forwarded::from_peer(spec.clone()), own)),
+        }
+    }
+    Ok(relayed)
+}
+
+fn provide(tree: &mut Tree, id: u32, socket: OwnedFd) -> io::Result<()> {
+    let flags = status_flags(tree.file(id).ok_or(io::ErrorKind::NotFound)?);
+    fcntl(&socket, FcntlArg::F_SETFL(OFlag::from_bits_retain(flags)))?;
+    tree.ties.provided.0.insert(id, Arc::new(socket));
+    Ok(())
+}
+
+/// Lets a frozen `tree` use the `listeners` that this host has on `address`, so that the port is never closed. Returns what
+/// the restore adds to the queue of each, or `None` if the tree's own listeners differ.
+pub fn adopt_listeners(
+    tree: &mut Tree,
+    address: SocketAddr,
+    listeners: &[&OwnedFd],
+) -> io::Result<Option<Vec<MigratedQueue>>> {
+    let wanted = tree
+        .inet_sockets
+        .iter()
+        .filter(|end| end.is_listening() && end.own() == address);
+    let wanted: Vec<_> = wanted.cloned().collect();
+    let fits =
+        |(end, listener): (_, &&OwnedFd)| is_unfiltered(end) && configure(listener, end).is_ok();
+    if tree.network.is_some()
+        || wanted.len() != listeners.len()
+        || !wanted.iter().zip(listeners).all(fits)
+    {
+        return Ok(None);
+    }
+    for (end, listener) in wanted.iter().zip(listeners) {
+        provide(tree, end.id(), listener.try_clone()?)?;
+    }
+    Ok(Some(
+        wanted
+            .iter()
+            .map(|end| MigratedQueue::of(tree, end.id()))
+            .collect(),
+    ))
+}
+
+/// Fails if an option differs that cannot be set once the socket is bound.
+fn configure(listener: &OwnedFd, end: &InetSocketImage) -> io::Result<()> {
+    for option in &end.options {
+        let name = (option.level as i32, option.name as i32);
+        if net::option(listener.as_fd(), name, option.value.len())? != option.value {
+            net::set_option(listener.as_fd(), name, &option.value)?;
+        }
+    }
+    // The kernel doubles the sizes.
+    if end.has(property::SEND_BUFFER) {
+        socket::setsockopt(
+            listener,
+            sockopt::SndBufForce,
+            &(end.socket.send_buffer.get() as usize / 2),
+        )?;
+    }
+    if end.has(property::RECEIVE_BUFFER) {
+        socket::setsockopt(
+            listener,
+            sockopt::RcvBufForce,
+            &(end.socket.receive_buffer.get() as usize / 2),
+        )?;
+    }
+    let backlog = Backlog::new(end.socket.backlog.get() as i32);
+    Ok(socket::listen(
+        listener,
+        backlog.unwrap_or(Backlog::MAXALLOWABLE),
+    )?)
+}
+
+/// Puts the provided sockets into the fdstore.
+pub(crate) fn install(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
+    let provided = &restorer.tree.ties.provided.0;
+    if provided.is_empty() {
+        return Ok(());
+    }
+    let (own_end, mailbox) = make_mailbox(restorer)?;
+    let sockets: Vec<_> = provided.values().map(AsFd::as_fd).collect();
+    let fds = give(restorer, (mailbox.as_fd(), own_end), &sockets)?;
+    for (id, fd) in provided.keys().zip(fds) {
+        restorer.keep(*id, fd);
+    }
+    Ok(())
+}
