@@ -206,6 +206,10 @@ pub(crate) fn answer(
             welcome(agent, connection.as_mut(), false)?;
             recall::owner::answer(agent, connection)
         }
+        crate::workload_call::FORWARDING => {
+            welcome(agent, connection.as_mut(), false)?;
+            ties::forwarding::inlet::answer(agent, connection)
+        }
         Purpose::Direct(migration, epoch) => {
             welcome(agent, connection.as_mut(), false)?;
             ties::direct::answer(agent, connection.as_ref(), migration, epoch)

@@ -4,6 +4,7 @@
 use pmig_core::obstacle::destination::CONTAINER_TOOL;
 use pmig_core::obstacle::source::DIRECTORY_LOST;
 use pmig_core::obstacle::source::PARENT_WAITS;
+use pmig_core::obstacle::source::TIE_LISTENER;
 use pmig_core::obstacle::source::VISIT_IMPOSSIBLE;
 use pmig_core::obstacle::Obstacle;
 use pmig_host::found::Found;
@@ -116,7 +117,7 @@ impl Survey {
         let has_view = HomefsImage::among(&self.records).map(|image| image.view.is_some());
         (options.without_directories && select::has_selected(&self.obstacles))
             || (!relays && TiesImage::among(&self.records).is_some())
-            || (!relays && self.has(&[&PARENT_WAITS]))
+            || (!relays && self.has(&[&PARENT_WAITS, &TIE_LISTENER]))
             || (!relays && container.is_some_and(|own| own.is_attached))
             || (options.without_private_copies && InstalledFiles::has_deleted(&self.records))
             || (options.without_homefs && has_view == Some(false))

@@ -297,6 +297,7 @@ impl Parked for HostParked {
             }
             result => result?,
         }
+        self.ties.after_kill();
         wait_until_reaped(&killed);
         self.leftovers.remove();
         // A service's last reload is to read its fence. A container's data is in use until its removal.

@@ -22,6 +22,7 @@ use pmig_proto::Role;
 use pmig_proto::TieReport;
 
 use crate::tie_table::failures::Failures;
+use crate::tie_table::forwarding::Forwardings;
 use crate::tie_table::record::End;
 use crate::tie_table::record::Key;
 use crate::tie_table::record::Record;
@@ -56,6 +57,7 @@ pub struct TieTable {
     state: Mutex<State>,
     changed: Condvar,
     pub(crate) failures: Failures,
+    pub(crate) forwardings: Forwardings,
 }
 
 impl TieTable {
@@ -69,6 +71,7 @@ impl TieTable {
                 &format!("a relay cannot be resumed: {error}"),
             )
         };
+        let forwardings = Forwardings::load(directory.with_file_name("forwarding"), report);
         let all = Record::all(directory, report).into_iter();
         let entries = all.map(|record| (record.key(), Entry::new(record)));
         Self {
@@ -78,6 +81,7 @@ impl TieTable {
                 is_closed: false,
             }),
             changed: Condvar::new(),
+            forwardings,
             failures,
         }
     }

@@ -7,12 +7,13 @@
 //! [`transition`] starts and ends relays at the commit,
 //! and [`homecoming`] suspends one whose process arrives.
 //! [`homefs`] does the same for served directories. Only [`liveness`] says that an end has died, and `failures` tells
-//! the user.
+//! the user. Services and containers have [`forwarding`] instead.
 
 pub(crate) mod caller;
 pub(crate) mod calls;
 mod carrier;
 pub(crate) mod direct;
+pub(crate) mod forwarding;
 mod home;
 pub(crate) mod homecoming;
 pub(crate) mod homefs;

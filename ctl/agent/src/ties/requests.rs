@@ -3,6 +3,7 @@
 
 use crate::agent::Agent;
 use crate::api::RelayFailure;
+use crate::ties::forwarding;
 use crate::ties::home;
 use crate::ties::homefs;
 use crate::ties::record::End;
@@ -40,7 +41,9 @@ pub(crate) struct Attachment {
 
 pub(crate) fn list(agent: &Agent) -> Vec<TieReport> {
     let table = agent.machine.ties();
-    table.map(|table| table.reports()).unwrap_or_default()
+    table
+        .map(|table| [table.reports(), forwarding::requests::list(&table)].concat())
+        .unwrap_or_default()
 }
 
 pub(crate) fn failures(agent: &Agent) -> Vec<RelayFailure> {
@@ -156,7 +159,13 @@ pub(crate) fn sever(agent: &Agent, pid: u32) -> Result<(), Failure> {
     match &proxy {
         Ok(proxy) => order(*proxy).map_err(failed)?,
         Err(_) if had_files => {}
-        Err(failure) => return Err(failure.clone()),
+        Err(failure) => {
+            let severed = table.map_or(Ok(false), |table| forwarding::requests::sever(&table, pid));
+            return severed
+                .map_err(failed)?
+                .then_some(())
+                .ok_or_else(|| failure.clone());
+        }
     }
     // A migration that has begun since the first check may have paused the proxy ahead of the order.
     check().map_err(|failure| Failure {

@@ -3,6 +3,7 @@
 
 use crate::agent::Agent;
 use crate::ties::calls;
+use crate::ties::forwarding::outlet;
 use crate::ties::home;
 use crate::ties::homefs;
 use crate::ties::record::End;
@@ -30,6 +31,18 @@ const SPAWN_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) fn serve(agent: &Arc<Agent>, table: &Arc<TieTable>) {
     table.failures.publish_to(&agent.events);
     let mut deputies: Vec<JoinHandle<()>> = Vec::new();
+    let forwarding = agent.clone();
+    match thread::Builder::new()
+        .name("outlets".into())
+        .spawn(move || outlet::serve(&forwarding))
+    {
+        Ok(thread) => deputies.push(thread),
+        Err(error) => table.failures.report(
+            MigrationId::HIDDEN,
+            0,
+            &format!("nothing is forwarded until the agent is restarted: {error}"),
+        ),
+    }
     while let Some((record, callers)) = table.next_unserved() {
         deputies.retain(|thread| !thread.is_finished());
         let key = record.key();
@@ -52,6 +65,7 @@ pub(crate) fn serve(agent: &Arc<Agent>, table: &Arc<TieTable>) {
             }
         }
     }
+    table.forwardings.wake();
     deputies.into_iter().for_each(|thread| drop(thread.join()));
 }
 

@@ -11,6 +11,7 @@
 //! Each step reads the records, so a later agent can take it.
 
 use crate::process::Process;
+use crate::ties::forwarding;
 use crate::ties::home;
 use crate::ties::homecoming;
 use crate::ties::homecoming::recalled_by;
@@ -110,12 +111,12 @@ pub(crate) fn recover(
     sessions: &[SessionInfo],
     has_run: impl Fn(MigrationId) -> bool,
 ) -> io::Result<()> {
-    let is_parked = |key: Key| {
-        let mut all = sessions
-            .iter()
-            .filter(|one| one.state == SessionState::Committed);
-        all.any(|one| (one.migration, one.role.into()) == key)
-    };
+    let parked = sessions
+        .iter()
+        .filter(|one| one.state == SessionState::Committed);
+    let parked: Vec<Key> = parked.map(|one| (one.migration, one.role.into())).collect();
+    let is_parked = |key: Key| parked.contains(&key);
+    forwarding::transition::recover(table, &parked, &has_run)?;
     for record in table
         .records()
         .iter()
@@ -289,6 +290,9 @@ impl Transition {
 
     /// After the copy on this host was thawed, or was never committed.
     pub(crate) fn after_thaw(&self) {
+        if let Some(table) = &self.table {
+            forwarding::transition::after_thaw(table, self.key);
+        }
         if let Some((table, deputy)) = self.recalled() {
             return table.remove(deputy.key());
         }
@@ -323,6 +327,7 @@ impl Transition {
     /// lives on.
     pub(crate) fn before_kill(&self) -> Option<u32> {
         if let Some((table, own, leaving)) = self.records() {
+            forwarding::transition::before_kill(table, self.key);
             let arriving = own.filter(|_| self.key.1 == Role::Destination);
             arriving
                 .or(leaving)
@@ -331,6 +336,13 @@ impl Transition {
         let (table, deputy) = self.recalled()?;
         homecoming::resume(table, deputy.key());
         Some(deputy.process.pid)
+    }
+
+    /// After the copy on this host was killed.
+    pub(crate) fn after_kill(&self) {
+        if let Some(table) = &self.table {
+            forwarding::transition::after_kill(table, self.key);
+        }
     }
 
     /// Ends the source's `session` with a deputy, if one is planned. Returns its PID, or `None` if the session is still to

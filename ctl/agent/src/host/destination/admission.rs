@@ -103,6 +103,7 @@ impl HostMachine {
             });
         }
         all.extend(findings.into_iter().map(found));
+        ties::forwarding::takeover::excuse(self.ties.as_deref(), &tree, &mut all);
         Ok(reports(&all))
     }
 

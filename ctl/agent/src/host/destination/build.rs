@@ -9,6 +9,7 @@ use crate::host::destination::build_error;
 use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;
 use crate::machine::Captured;
+use crate::ties::forwarding::takeover;
 use pmig_host::error::VesselError;
 use pmig_host::found::Found;
 use pmig_proto::Failure;
@@ -68,11 +69,12 @@ impl HostDestination {
         let needed = captured
             .memory_bytes
             .saturating_add(self.settle_staged(&tree));
-        let obstacles: Vec<Found> = restorer::check_again(&tree, &self.tree, needed)
+        let mut obstacles: Vec<Found> = restorer::check_again(&tree, &self.tree, needed)
             .into_iter()
             .filter(|finding| !self.vessels.restorer.staged().shmem.explains(finding))
             .map(found)
             .collect();
+        takeover::excuse(self.machine.ties.as_deref(), &tree, &mut obstacles);
         if obstacles.iter().any(Found::refuses) {
             return Err(Failure::not_movable(reports(&obstacles)));
         }
@@ -80,6 +82,9 @@ impl HostDestination {
             .confirm_frozen(&tree, captured.memory_bytes, needed)?;
         self.mode = CaptureMode::Frozen;
         self.copies.prepare(&tree, self.mode).map_err(&failed)?;
+        self.takeover
+            .provide(&mut tree, self.source.as_ref())
+            .map_err(pmig_proto::system_error("the forwarded sockets"))?;
         if !self.build_at_home(&mut tree)? {
             self.build_anew(&tree)?;
         }

@@ -45,7 +45,7 @@ pub(super) fn prepare_scope(
 }
 
 fn proxy_scope(tree: &Tree) -> Result<Option<PreparedCgroup>, Failure> {
-    match tree.ties.image {
+    match tree.ties.of_job() {
         Some(_) => {
             PreparedCgroup::for_proxy().map_err(system_error("cannot create a scope for the proxy"))
         }

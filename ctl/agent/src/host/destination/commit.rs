@@ -37,6 +37,7 @@ impl HostDestination {
         } = self.vessels;
         let (pids, staged) = (restorer.pids(&self.tree), std::mem::take(restorer.staged()));
         restorer.release();
+        self.takeover.keep();
         if let Some(deputy) = self.deputy {
             deputy.keep();
         }

@@ -16,6 +16,7 @@ use crate::outcome::Precopied;
 use crate::outcome::Rebuilt;
 use crate::plan::ArrivalPlan;
 use crate::policy::Allowance;
+use crate::ties::forwarding::takeover::TakeoverGuard;
 use crate::ties::homecoming::AwaitedDeputy;
 use crate::ties::homefs::LinkedClient;
 use pmig_core::obstacle::destination::PID_TAKEN;
@@ -191,6 +192,7 @@ pub(crate) struct HostDestination {
     pub(crate) vessels: VesselSession,
     /// The deputy whose place they take.
     pub(crate) deputy: Option<AwaitedDeputy>,
+    takeover: TakeoverGuard,
     pub(crate) copies: StagedFiles,
     /// Set if the survey has needed private copies.
     pub(crate) private_copies: Option<Fetcher>,

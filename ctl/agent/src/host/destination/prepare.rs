@@ -16,6 +16,8 @@ use crate::host::machine::HostMachine;
 use crate::host::streams::Streams;
 use crate::plan::ArrivalPlan;
 use crate::siblings::group_of;
+use crate::ties::forwarding::takeover;
+use crate::ties::forwarding::takeover::TakeoverGuard;
 use pmig_core::obstacle;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_directory;
@@ -57,6 +59,8 @@ impl HostDestination {
         let pids = machine.yield_to_homecoming(&tree, &Order::YieldPids)?;
         machine.decide_homefs(&mut tree, allowance.unprivileged.is_some())?;
         machine.return_listeners(&mut tree)?;
+        let takeover = TakeoverGuard::begin(machine.ties.clone(), migration, &tree)
+            .map_err(pmig_proto::system_error("the forwarded ports"))?;
         let mounted = tree
             .homefs
             .image
@@ -103,7 +107,7 @@ impl HostDestination {
         // Vessels inherit this thread's namespaces, except for the mount namespace.
         let view = enter(view.as_deref())?;
         if let Some(created) = &options.hull {
-            check_container(&tree, created.pid())?;
+            check_container(machine, &tree, created.pid())?;
         }
         let vessels = VesselSession::new(machine, migration, &tree, &options)?;
 
@@ -128,6 +132,7 @@ impl HostDestination {
             allowance: allowance.clone(),
             vessels,
             deputy: None,
+            takeover,
             copies,
             ahead: Arc::new(saved.unwrap_or_default()),
             precopy_failure: None,
@@ -174,13 +179,14 @@ fn prepare_namespaces(
 }
 
 /// Makes the admission checks that had to wait for the container, in which the process `pid` and this thread are.
-fn check_container(tree: &Tree, pid: u32) -> Result<(), Failure> {
+fn check_container(machine: &HostMachine, tree: &Tree, pid: u32) -> Result<(), Failure> {
     let findings = restorer::check(tree, CaptureMode::Running, 0).into_iter();
-    let obstacles: Vec<Found> = findings
+    let mut obstacles: Vec<Found> = findings
         .map(found)
         .chain(binds::differing(tree))
         .chain(network_mismatch(tree, pid))
         .collect();
+    takeover::excuse(machine.ties.as_deref(), tree, &mut obstacles);
     match obstacles.iter().any(Found::refuses) {
         true => Err(Failure::not_movable(reports(&obstacles))),
         false => Ok(()),

@@ -107,6 +107,9 @@ impl HostSource {
         let entered = description.run(&mut tree, &mut selection)?;
         let (_guard, view) = entered.ok_or_else(unreadable)?;
         self.view = view;
+        if let Some(forwarding) = &mut self.forwarding {
+            forwarding.lift(&mut tree, true)?;
+        }
         if let Some(export) = &mut self.export {
             require_same_user(&self.survey, &tree)?;
             // This also limits the server to the rights that they have now.

@@ -110,6 +110,9 @@ impl HostSource {
             log.write().map_err(failure(FailureCode::SystemError))?;
         }
         ties.map_or(Ok(()), |own| own.commit(transition))?;
+        if let Some(forwarding) = self.forwarding.take() {
+            forwarding.commit(&mut self.frozen, &self.plan)?;
+        }
         export.map_or(Ok(()), |own| {
             own.keep()
                 .map_err(pmig_proto::system_error("the file server"))

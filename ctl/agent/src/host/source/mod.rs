@@ -9,6 +9,7 @@ mod checkpoint;
 mod checkpoint_data;
 mod commit;
 mod describe;
+mod forwarding;
 pub mod frozen;
 mod group;
 mod page_sink;
@@ -26,6 +27,7 @@ use crate::host::common::failure;
 use crate::host::common::own_tree;
 use crate::host::machine::HostMachine;
 use crate::host::parked::is_gone;
+use crate::host::source::forwarding::SourceForwarding;
 use crate::host::source::frozen::Frozen;
 use crate::host::source::ties::SourceTies;
 use crate::host::streams::Streams;
@@ -103,6 +105,7 @@ pub(crate) struct HostSource {
     departure: Departure,
     /// What they leave on this host.
     ties: Option<SourceTies>,
+    forwarding: Option<SourceForwarding>,
     /// Reads their files, if they go into a checkpoint.
     saver: Option<FileSaver>,
     /// Whether the processes end on this host.

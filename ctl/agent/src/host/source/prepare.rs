@@ -5,6 +5,7 @@ use crate::host::common::failure;
 use crate::host::common::own_tree;
 use crate::host::machine::HostMachine;
 use crate::host::source::admission::view_of;
+use crate::host::source::forwarding::SourceForwarding;
 use crate::host::source::frozen::Frozen;
 use crate::host::source::ties::SourceTies;
 use crate::host::source::HostSource;
@@ -63,6 +64,7 @@ impl HostSource {
         let is_trackable = !rounds::has_untracked_writes(&known);
         let mut source = Self {
             ties: SourceTies::of(&known),
+            forwarding: SourceForwarding::of(machine, plan, &known, known.container.as_ref())?,
             export: machine
                 .export(migration, &known)
                 .map_err(pmig_proto::system_error("the file server"))?,

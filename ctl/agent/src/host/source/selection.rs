@@ -5,6 +5,7 @@ use crate::host::common::failure;
 use crate::host::machine::HostMachine;
 use crate::host::source::describe::Description;
 use crate::host::source::describe::Selection;
+use crate::host::source::forwarding::SourceForwarding;
 use crate::host::source::frozen::FreezeGuard;
 use crate::host::source::vfork::VforkChildren;
 use crate::plan::Plan;
@@ -191,6 +192,8 @@ impl HostMachine {
                     own.image.stay();
                 }
             }
+            let image = container.as_ref().map(|container| &container.image);
+            let forwarding = SourceForwarding::of(self, plan, &tree, image)?;
             let mode = copies.unwrap_or(CopyMode::Memory);
             let description = Description {
                 mode: CaptureMode::Running,
@@ -221,6 +224,9 @@ impl HostMachine {
                 .map_err(failure(FailureCode::CaptureFailed))?;
             siblings::addresses::remember(&mut tree);
             selector.found.extend(chattr::lost_flags(&tree));
+            if let Some(mut forwarding) = forwarding {
+                selector.found.extend(forwarding.lift(&mut tree, false)?);
+            }
             drop((view, still.take()));
             accounts::capture::describe(&mut tree)
                 .map_err(pmig_proto::system_error("the accounts"))?;

@@ -40,7 +40,7 @@ pub(super) fn failed(error: CaptureError) -> Failure {
 
 impl SourceTies {
     pub(crate) fn of(survey: &Tree) -> Option<Self> {
-        let mut channels = survey.ties.image.as_ref()?.channels();
+        let mut channels = survey.ties.of_job()?.channels();
         let has_sockets =
             channels.any(|spec| spec.endpoint.is_inet()) || !survey.inet_sockets.is_empty();
         Some(Self {

@@ -1,0 +1,136 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What this host is to forward for a service or container that leaves it.
+
+use crate::host::machine::HostMachine;
+use crate::host::source::frozen::Frozen;
+use crate::machine::Machine;
+use crate::plan::Plan;
+use crate::tie_table::forwarding::OutletRecord;
+use crate::tie_table::forwarding::WorkloadId;
+use crate::tie_table::table::TieTable;
+use crate::ties::forwarding::inlet;
+use crate::ties::forwarding::transition;
+use pmig_host::found::Found;
+use pmig_proto::system_error;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use pmig_proto::HomeMode;
+use pmig_relay::spec::Endpoint;
+use pmig_runtime::container::image::ContainerImage;
+use pmig_runtime::container::ports;
+use pmig_runtime::systemd::manager;
+use pmig_state::image::data;
+use pmig_state::image::tree::Tree;
+use pmig_state::resources::ties::deputy;
+use pmig_state::resources::ties::forwarding::capture;
+use pmig_state::resources::ties::forwarding::capture::Circumstances;
+use pmig_state::resources::ties::forwarding::capture::ForwardingPlan;
+use pmig_switchover::Workloads;
+use pmig_sys::process::copy_descriptor;
+use std::os::fd::AsFd;
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub(super) struct SourceForwarding {
+    table: Arc<TieTable>,
+    workload: WorkloadId,
+    circumstances: Circumstances,
+    plan: ForwardingPlan,
+}
+
+impl SourceForwarding {
+    /// Returns `None` unless `survey` is a workload that goes to a host which knows of forwarding.
+    pub(super) fn of(
+        machine: &HostMachine,
+        plan: &Plan,
+        survey: &Tree,
+        container: Option<&ContainerImage>,
+    ) -> Result<Option<Self>, Failure> {
+        let workload =
+            data::workload(survey).filter(|_| plan.has_maintenance && !plan.options.is_checkpoint);
+        let (Some(workload), Some(table), Some(state)) =
+            (workload, &machine.ties, machine.state_directory())
+        else {
+            return Ok(None);
+        };
+        let resident = Workloads::new(state)
+            .resident(&workload.name)
+            .map_err(system_error("the record of the workload"))?;
+        let is_visitor = resident.is_some_and(|resident| resident.returns_to.is_some());
+        let is_possible = !deputy::is_forbidden() && pmig_relay::program::open().is_ok();
+        let mode = match plan.options.home {
+            _ if !is_possible => HomeMode::Never,
+            // No connection keeps a visitor from going home.
+            HomeMode::Drain if is_visitor => HomeMode::Temporary,
+            mode => mode,
+        };
+        // Its filter would not see the clients of another host.
+        let unit = workload
+            .unit
+            .as_deref()
+            .filter(|_| container.is_none() && !survey.inet_sockets.is_empty());
+        let denied = unit
+            .map(|unit| manager::properties(Some(unit), "IPAddressDeny"))
+            .transpose()
+            .map_err(system_error("the unit"))?;
+        let is_filtered = denied.is_some_and(|denied| denied.values().any(|list| !list.is_empty()));
+        let published = container
+            .map(ports::published_tcp)
+            .transpose()
+            .map_err(system_error("the published ports"))?;
+        Ok(Some(Self {
+            table: table.clone(),
+            workload: workload.into(),
+            circumstances: Circumstances {
+                mode,
+                keeps_ports: mode != HomeMode::Never && !is_visitor,
+                is_filtered,
+                published: published.unwrap_or_default(),
+                ..Circumstances::default()
+            },
+            plan: ForwardingPlan::default(),
+        }))
+    }
+
+    /// See [`capture::lift`]. Returns the notes.
+    pub(super) fn lift(&mut self, tree: &mut Tree, is_frozen: bool) -> Result<Vec<Found>, Failure> {
+        let failed = |error: std::io::Error| {
+            Failure::new(
+                FailureCode::CaptureFailed,
+                format!("cannot describe the connections that stay: {error}"),
+            )
+        };
+        self.circumstances.is_frozen = is_frozen;
+        self.circumstances.forwarded =
+            inlet::connections_of(&self.table, &self.workload).map_err(failed)?;
+        let notes;
+        (self.plan, notes) = capture::lift(tree, &self.circumstances).map_err(failed)?;
+        Ok(notes)
+    }
+
+    /// Has the module leave the relayed connections alone, and makes the plan outlive this agent.
+    pub(super) fn commit(self, frozen: &mut Frozen, plan: &Plan) -> Result<(), Failure> {
+        let failed = system_error("the record of the forwarding");
+        if self.plan == ForwardingPlan::default() {
+            return Ok(());
+        }
+        for (connection, holder) in &self.plan.connections {
+            if matches!(connection.spec.endpoint, Endpoint::Tcp(_)) {
+                let socket = copy_descriptor(*holder).map_err(&failed)?;
+                frozen.kernel.stay(frozen.session, socket.as_fd())?;
+            }
+        }
+        let destination = plan.destination.clone();
+        let record = OutletRecord {
+            id: frozen.migration,
+            workload: self.workload,
+            pid: frozen.pids.first().copied().unwrap_or(0),
+            destination: destination
+                .ok_or_else(|| failed(std::io::ErrorKind::NotConnected.into()))?,
+            ports: Vec::new(),
+            plan: None,
+            session: None,
+        };
+        transition::depart(&self.table, record, self.plan).map_err(failed)
+    }
+}

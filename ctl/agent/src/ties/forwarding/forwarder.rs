@@ -1,0 +1,148 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The agent's handle on a [forwarder](pmig_relay::forwarder) of its host.
+
+use crate::process::Process;
+use crate::ties::carrier::Carrier;
+use crate::ties::liveness;
+use crate::ties::liveness::Liveness;
+use pmig_net::transport::Connection;
+use pmig_relay::forwarder::Inventory;
+use pmig_relay::frame::Notice;
+use pmig_relay::mailbox;
+use pmig_relay::mailbox::Order;
+use pmig_relay::mailbox::Signs;
+use pmig_relay::program::Spawned;
+use pmig_relay::program::FORWARDER;
+use pmig_relay::spec::Forwarded;
+use pmig_relay::spec::Setup;
+use pmig_runtime::systemd::scope;
+use pmig_sys::process;
+use pmig_sys::setns;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::BorrowedFd;
+use std::os::fd::OwnedFd;
+use std::thread;
+use std::time::Duration;
+
+/// How often a link checks that it is still needed.
+const INTERVAL: Duration = Duration::from_millis(200);
+/// How long a forwarder may take to answer.
+const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct Forwarder {
+    pub(super) process: Process,
+    pidfd: OwnedFd,
+    mailbox: OwnedFd,
+}
+
+impl Forwarder {
+    /// Starts one in the host's namespaces.
+    pub(super) fn start(is_home: bool) -> io::Result<Self> {
+        setns::outside(|| {
+            let spawned = Spawned::new(FORWARDER)?;
+            let pid = spawned.pid;
+            let (process, pidfd) = (Process::of(pid)?, process::pidfd_open(pid)?);
+            let exempted = spawned.exempt_from_oom_killer();
+            // No downtime waits for systemd, and it works in the agent's cgroup too.
+            thread::Builder::new().name("scope".into()).spawn(move || {
+                if let Err(error) = scope::adopt_relay(pid).and(exempted) {
+                    tracing::warn!(pid, %error, "cannot protect a forwarder");
+                }
+            })?;
+            spawned.set_up(&Setup::Forwarder { is_home }, &[])?;
+            Ok(Self {
+                process,
+                pidfd,
+                mailbox: spawned.mailbox,
+            })
+        })
+    }
+
+    /// Returns `None` if it has ended.
+    pub(super) fn open(process: &Process) -> io::Result<Option<Self>> {
+        let Liveness::Alive { pidfd, mailbox } = liveness::insist(|| liveness::of(process))? else {
+            return Ok(None);
+        };
+        Ok(Some(Self {
+            process: process.clone(),
+            pidfd: pidfd.as_fd().try_clone_to_owned()?,
+            mailbox,
+        }))
+    }
+
+    /// Waits at most `limit` for its end. Returns whether it has ended.
+    pub(super) fn wait(&self, limit: Duration) -> bool {
+        process::pidfd_wait(self.pidfd.as_fd(), limit)
+    }
+
+    /// After its end: returns whether that was orderly.
+    pub(super) fn has_finished(&self) -> bool {
+        let mut signs = Signs::default();
+        signs.read(self.mailbox.as_fd());
+        signs.is_finished
+    }
+
+    pub(super) fn order(&self, order: &Order) -> io::Result<()> {
+        mailbox::send(self.mailbox.as_fd(), order, &[])
+    }
+
+    /// Has it reset its connections, and waits for its end.
+    pub(super) fn sever(&self) -> io::Result<()> {
+        let ordered = self.order(&Order::Sever);
+        match self.wait(ANSWER_LIMIT) {
+            true => Ok(()),
+            false => ordered.and(Err(io::ErrorKind::TimedOut.into())),
+        }
+    }
+
+    pub(super) fn relay<'a>(
+        &self,
+        all: impl IntoIterator<Item = (Forwarded, BorrowedFd<'a>)>,
+    ) -> io::Result<()> {
+        let (connections, sockets): (_, Vec<_>) = all.into_iter().unzip();
+        mailbox::send(self.mailbox.as_fd(), &Order::Forward(connections), &sockets)
+    }
+
+    pub(super) fn inventory(&self) -> io::Result<Inventory> {
+        let (own, theirs) = mailbox::pair()?;
+        mailbox::send(
+            self.mailbox.as_fd(),
+            &Order::Describe { pause: false },
+            &[theirs.as_fd()],
+        )?;
+        drop(theirs);
+        if !mailbox::wait(&[own.as_fd()], ANSWER_LIMIT)? {
+            return Err(io::ErrorKind::TimedOut.into());
+        }
+        match mailbox::receive(own.as_fd()) {
+            Err(_) if self.wait(ANSWER_LIMIT) => Ok(Inventory::default()),
+            answer => Ok(answer?.0),
+        }
+    }
+
+    /// Carries its frames over `connection`, until either ends.
+    pub(super) fn link(
+        &self,
+        connection: Box<dyn Connection>,
+        is_needed: impl Fn() -> bool,
+        report: impl Fn(&str),
+    ) -> io::Result<()> {
+        let mut carrier = Carrier::start(connection, self.mailbox.as_fd(), &Order::Link)?;
+        while is_needed() && !carrier.is_lost() && !carrier.is_local_closed() {
+            let frames = carrier.read(self.pidfd.as_fd(), INTERVAL)?;
+            for frame in &frames {
+                if let Some(Notice::Failed(text)) = frame.notice() {
+                    report(&text);
+                }
+            }
+            carrier.send(&frames);
+            carrier
+                .take_failures()
+                .into_iter()
+                .for_each(|text| report(&text));
+        }
+        Ok(())
+    }
+}

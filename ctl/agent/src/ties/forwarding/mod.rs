@@ -1,0 +1,23 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Forwards the clients of a service or container from its old host.
+//!
+//! ```text
+//! client ── forwarder ── agent (outlet) ═══ TLS ═══ agent (inlet) ── forwarder ── workload
+//! ```
+//!
+//! The old host's agent has the listeners, and offers each new client to the new host's, which connects it to the workload.
+//! Both then give their end to a [`forwarder`], which outlives them. None runs until there is a connection.
+//!
+//! To a later migration a forwarder is a peer like any other. So a connection passes through each host that it has seen,
+//! while new clients go straight to the present one.
+
+mod forwarder;
+pub(crate) mod inlet;
+pub(crate) mod outlet;
+mod ports;
+mod protocol;
+pub(crate) mod requests;
+pub(crate) mod takeover;
+#[cfg(test)]
+mod tests;
+pub(crate) mod transition;

@@ -1,0 +1,58 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What the old host asks the new one. Variants are only ever added at the end.
+
+use crate::agent::Agent;
+use crate::api::cluster::Answer;
+use crate::tie_table::forwarding::WorkloadId;
+use crate::workload_call;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::Connection;
+use pmig_proto::read_body;
+use pmig_proto::write_body;
+use pmig_proto::MigrationId;
+use pmig_relay::spec::ChannelId;
+use pmig_state::resources::ties::forwarding::delivery::Client;
+use serde::Deserialize;
+use serde::Serialize;
+use std::io;
+
+/// A request about one session.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) enum Call {
+    /// Start its forwarder.
+    Start(WorkloadId),
+    /// Link that forwarder to this connection.
+    Link,
+    /// Connect a client, as this channel.
+    Open(ChannelId, Client),
+    /// End its forwarder.
+    End,
+}
+
+/// The answer, unless the request has failed and may be repeated.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Verdict {
+    Done,
+    /// The session has no forwarder here.
+    Unknown,
+    /// The workload has gone to this host.
+    Moved(String),
+    /// The client cannot be connected now, for this reason.
+    Later(String),
+    /// Nor can it later.
+    Refused(String),
+}
+
+pub(super) fn connect(agent: &Agent, address: &PeerAddress) -> io::Result<Box<dyn Connection>> {
+    workload_call::call(agent, address, workload_call::FORWARDING).map_err(io::Error::other)
+}
+
+pub(super) fn ask(
+    connection: &mut dyn Connection,
+    session: MigrationId,
+    call: Call,
+) -> io::Result<Verdict> {
+    write_body(connection, &Answer(Ok((session, call)))).map_err(io::Error::other)?;
+    let Answer(verdict) = read_body(connection).map_err(io::Error::other)?;
+    verdict.map_err(|failure| io::Error::other(failure.sanitized()))
+}

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Forwarding in `pmigctl ties` and `pmigctl sever`.
+
+use crate::process::Process;
+use crate::tie_table::table::TieTable;
+use crate::ties::forwarding::forwarder::Forwarder;
+use crate::ties::forwarding::inlet;
+use pmig_proto::TieReport;
+use pmig_relay::channel;
+use pmig_sys::atomic_file::Durability;
+use pmig_sys::sync::lock;
+use std::io;
+
+/// Returns the name of a workload, and what is forwarded for it.
+fn kinds(name: String, has_ports: bool, forwarder: Option<&Process>) -> Vec<String> {
+    let inventory = || {
+        forwarder
+            .map_or(Ok(None), Forwarder::open)?
+            .map(|forwarder| forwarder.inventory())
+            .transpose()
+    };
+    let is_idle =
+        inventory().is_ok_and(|inventory| inventory.unwrap_or_default().endpoints.is_empty());
+    let kinds = [
+        has_ports.then_some("listener"),
+        (!is_idle).then_some("forwarded-connection"),
+    ];
+    [name]
+        .into_iter()
+        .chain(kinds.into_iter().flatten().map(str::to_owned))
+        .collect()
+}
+
+pub(crate) fn list(table: &TieTable) -> Vec<TieReport> {
+    let mut all = Vec::new();
+    for outlet in table.forwardings.outlets() {
+        let outlet = lock(&outlet);
+        let (record, connected) = (outlet.record.clone(), !outlet.is_unreachable);
+        drop(outlet);
+        let forwarder = record.session.and_then(|session| session.forwarder);
+        all.extend(record.plan.is_none().then(|| TieReport {
+            pid: record.pid,
+            is_home: true,
+            peer: record.destination.host,
+            connected,
+            ties: kinds(
+                record.workload.name,
+                !record.ports.is_empty(),
+                forwarder.as_ref(),
+            ),
+        }));
+    }
+    let inlets = table
+        .forwardings
+        .inlets()
+        .into_iter()
+        .filter(|inlet| inlet.is_active);
+    all.extend(inlets.map(|inlet| TieReport {
+        pid: inlet.forwarder.pid,
+        is_home: false,
+        peer: inlet.peer,
+        connected: inlet.links != 0,
+        ties: kinds(inlet.workload.name, false, Some(&inlet.forwarder)),
+    }));
+    all.retain(|report| report.ties.len() > 1);
+    all.sort_by_key(|report| report.pid);
+    all
+}
+
+/// Ends what [`list`] shows for `pid`. Returns whether there was anything.
+pub(crate) fn sever(table: &TieTable, pid: u32) -> io::Result<bool> {
+    let mut is_found = false;
+    for outlet in table.forwardings.outlets() {
+        let mut outlet = lock(&outlet);
+        if outlet.record.pid != pid || outlet.record.plan.is_some() {
+            continue;
+        }
+        if outlet.lent_to.is_some() {
+            return Err(io::Error::other("it is being migrated to this host"));
+        }
+        is_found = true;
+        outlet.give_up_ports()?;
+        outlet
+            .waiting
+            .drain(..)
+            .for_each(|client| channel::reset(&client.socket));
+        table
+            .forwardings
+            .save_outlet(&outlet.record, Durability::Full)?;
+        let forwarder = outlet
+            .record
+            .session
+            .clone()
+            .and_then(|session| session.forwarder);
+        drop(outlet);
+        if let Some(forwarder) = forwarder.as_ref().map_or(Ok(None), Forwarder::open)? {
+            forwarder.sever()?;
+        }
+    }
+    for inlet in table.forwardings.inlets() {
+        if inlet.forwarder.pid == pid && inlet.is_active {
+            is_found = true;
+            inlet::end(table, &inlet)?;
+        }
+    }
+    Ok(is_found)
+}

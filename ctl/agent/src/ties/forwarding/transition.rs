@@ -1,0 +1,218 @@
+// SPDX-License-Identifier: GPL-2.0
+//! What the commit of a migration does to forwarding. Once it is decided, a failure is reported and changes nothing.
+
+use crate::tie_table::forwarding::listener;
+use crate::tie_table::forwarding::listener::Listener;
+use crate::tie_table::forwarding::Inlet;
+use crate::tie_table::forwarding::Outlet;
+use crate::tie_table::forwarding::OutletRecord;
+use crate::tie_table::forwarding::Session;
+use crate::tie_table::record::Key;
+use crate::tie_table::table::TieTable;
+use crate::ties::forwarding::forwarder::Forwarder;
+use crate::ties::forwarding::inlet;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
+use pmig_relay::channel;
+use pmig_relay::spec::Endpoint;
+use pmig_state::resources::ties::forwarding::capture::ForwardingPlan;
+use pmig_sys::atomic_file::Durability;
+use pmig_sys::process::copy_descriptor;
+use pmig_sys::sync::lock;
+use std::io;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+
+/// On the source, before the module commits.
+pub(crate) fn depart(
+    table: &TieTable,
+    mut record: OutletRecord,
+    plan: ForwardingPlan,
+) -> io::Result<()> {
+    record.session = (!plan.connections.is_empty()).then_some(Session {
+        id: record.id,
+        forwarder: None,
+    });
+    record.ports.clone_from(&plan.ports);
+    record.plan = Some(plan);
+    let saved = table.forwardings.save_outlet(&record, Durability::Volatile);
+    // Its thread saves it again, and reports a failure.
+    if record.session.is_some() {
+        saved?;
+    }
+    table.forwardings.add_outlet(record.into());
+    Ok(())
+}
+
+/// After the copy on this host was thawed, or was never committed.
+pub(crate) fn after_thaw(table: &TieTable, (migration, role): Key) {
+    if role == Role::Source {
+        return table.forwardings.remove_outlet(migration);
+    }
+    for outlet in table.forwardings.outlets() {
+        let mut outlet = lock(&outlet);
+        if outlet
+            .lent_to
+            .take_if(|borrower| *borrower == migration)
+            .is_some()
+        {
+            if let Err(error) = outlet.give_up_ports() {
+                outlet.record.report(&table.failures, error);
+            }
+        }
+    }
+    if let Some(inlet) = table.forwardings.inlet(migration) {
+        if let Err(error) = table.forwardings.save_inlet(Inlet {
+            is_active: true,
+            ..inlet.clone()
+        }) {
+            inlet::report(table, &inlet, &error.to_string());
+        }
+    }
+}
+
+/// Before the copy on this host is killed: the source takes its sockets.
+pub(crate) fn before_kill(table: &TieTable, (migration, role): Key) {
+    let Some(outlet) = table
+        .forwardings
+        .outlet(migration)
+        .filter(|_| role == Role::Source)
+    else {
+        return;
+    };
+    let mut outlet = lock(&outlet);
+    let is_first_attempt = outlet.taken.is_empty() && outlet.listeners.is_empty();
+    if let Some(plan) = outlet.record.plan.clone().filter(|_| is_first_attempt) {
+        if let Err(error) = take_sockets(&mut outlet, plan) {
+            outlet.record.report(
+                &table.failures,
+                format!("cannot take over its sockets: {error}"),
+            );
+        }
+    }
+}
+
+fn take_sockets(outlet: &mut Outlet, plan: ForwardingPlan) -> io::Result<()> {
+    let connections = plan
+        .connections
+        .iter()
+        .map(|(_, holder)| copy_descriptor(*holder));
+    outlet.taken = connections.collect::<io::Result<_>>()?;
+    for planned in plan.listeners {
+        let inode = plan
+            .ports
+            .contains(&planned.port)
+            .then(|| planned.port.inode());
+        outlet.listeners.push(Listener {
+            socket: copy_descriptor(planned.holder)?,
+            inode: inode.transpose()?.flatten(),
+            port: planned.port,
+            migrated: planned.migrated,
+            is_adopted: false,
+        });
+    }
+    Ok(())
+}
+
+/// After the copy on this host was killed, or was never committed.
+pub(crate) fn after_kill(table: &TieTable, (migration, role): Key) {
+    if role == Role::Destination {
+        return abort_arrival(table, migration);
+    }
+    let Some(outlet) = table.forwardings.outlet(migration) else {
+        return;
+    };
+    let mut outlet = lock(&outlet);
+    let sockets = std::mem::take(&mut outlet.taken);
+    if let Some(plan) = outlet
+        .record
+        .plan
+        .take()
+        .filter(|plan| !plan.connections.is_empty())
+    {
+        if let Err(error) = relay(&mut outlet.record, plan, &sockets) {
+            sockets.iter().for_each(channel::reset);
+            outlet.record.report(
+                &table.failures,
+                format!("the connections that stayed on this host are lost: {error}"),
+            );
+        }
+    }
+    table.forwardings.wake();
+}
+
+fn relay(record: &mut OutletRecord, plan: ForwardingPlan, sockets: &[OwnedFd]) -> io::Result<()> {
+    if sockets.is_empty() {
+        return Err(io::Error::other("the agent has not taken them over"));
+    }
+    let connections = plan
+        .connections
+        .into_iter()
+        .map(|(connection, _)| connection);
+    let connections: Vec<_> = connections.zip(sockets.iter().map(AsFd::as_fd)).collect();
+    for (connection, socket) in &connections {
+        if matches!(connection.spec.endpoint, Endpoint::Tcp(_)) {
+            listener::resume(*socket)?;
+        }
+    }
+    let forwarder = Forwarder::start(true)?;
+    forwarder
+        .relay(connections)
+        .or_else(|error| forwarder.sever().and(Err(error)))?;
+    record.session = Some(Session {
+        id: record.id,
+        forwarder: Some(forwarder.process),
+    });
+    Ok(())
+}
+
+/// Ends the forwarder that `migration` has started here, and takes back the ports that it has borrowed.
+fn abort_arrival(table: &TieTable, migration: MigrationId) {
+    if let Some(inlet) = table.forwardings.inlet(migration) {
+        if let Err(error) = pmig_sys::setns::outside(|| inlet::end(table, &inlet)) {
+            inlet::report(table, &inlet, &format!("cannot end the forwarder: {error}"));
+        }
+    }
+    for outlet in table.forwardings.outlets() {
+        let mut outlet = lock(&outlet);
+        if outlet
+            .lent_to
+            .take_if(|borrower| *borrower == migration)
+            .is_some()
+        {
+            outlet
+                .listeners
+                .iter_mut()
+                .for_each(|listener| listener.is_adopted = false);
+        }
+    }
+}
+
+/// Settles what the previous agent has left, except for the migrations that are `parked`.
+pub(crate) fn recover(
+    table: &TieTable,
+    parked: &[Key],
+    has_run: impl Fn(MigrationId) -> bool,
+) -> io::Result<()> {
+    for outlet in table.forwardings.outlets() {
+        let arrivals = parked.iter().filter(|(_, role)| *role == Role::Destination);
+        lock(&outlet).awaited = arrivals.copied().collect();
+        let key = (lock(&outlet).record.id, Role::Source);
+        // If the workload has stayed, the switchover's records end the outlet.
+        if !parked.contains(&key) {
+            after_kill(table, key);
+        }
+    }
+    for inlet in table.forwardings.inlets() {
+        let key = (inlet.session, Role::Destination);
+        if inlet.forwarder.has_ended()? {
+            table.forwardings.remove_inlet(inlet.session);
+        } else if !inlet.is_active && !parked.contains(&key) {
+            match has_run(inlet.session) {
+                true => after_thaw(table, key),
+                false => after_kill(table, key),
+            }
+        }
+    }
+    Ok(())
+}
