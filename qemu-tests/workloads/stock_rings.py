@@ -15,10 +15,10 @@ console.log(`pid ${process.pid}.`);
 require("readline").createInterface({ input: process.stdin }).on("line", (line) =>
   require("child_process").execFile("echo", [line], (_, text) => console.log(`answer ${++count}: ${text}`)));
 """
-# It asks no other server, and does not listen on the host's own addresses, which cannot move.
+# It asks no other server.
 NAMED = """options {
   directory "/var/cache/bind"; recursion no; dnssec-validation no; version "moved";
-  listen-on { 127.0.0.1; }; listen-on-v6 { ::1; };
+  listen-on-v6 { any; };
 };"""
 
 
@@ -99,6 +99,9 @@ def mariadb() -> None:
 
 
 def bind() -> None:
+    def ask(host: int, server: str, transport: str) -> None:
+        assert run(host, f"dig +short +timeout=30 {transport} @{server} version.bind chaos txt") == '"moved"'
+
     configuration = Path("/etc/bind/named.conf.options")
     packaged = configuration.read_text()
     configuration.write_text(NAMED)
@@ -106,7 +109,10 @@ def bind() -> None:
     for host in (1, 0):
         move_service("named.service", 1 - host, "--copy-files")
         for transport in ("+notcp", "+tcp"):
-            assert run(host, f"dig +short +timeout=30 {transport} @127.0.0.1 version.bind chaos txt") == '"moved"'
+            ask(host, "127.0.0.1", transport)
+        ask(1 - host, "127.0.0.1", "+tcp")
+        ask(1, "node1", "+tcp")
+    ask(1, "node1", "+notcp")
     run(0, "systemctl stop named")
     configuration.write_text(packaged)
 
