@@ -58,6 +58,12 @@ def relays(host):
     return json.loads(run(host, f"{TOOL} --json ties"))["relays"]
 
 
+def free_ports(host: int, workload: str) -> None:
+    """Ends the forwarding to a service or container that has left `host`."""
+    for pid in {relay["pid"] for relay in relays(host) if relay["ties"][:2] == [workload, "listener"]}:
+        run(host, f"{TOOL} sever {pid}")
+
+
 def tcp_pair(host):
     with socket.create_server((host, 0), family=socket.AF_INET6 if ":" in host else socket.AF_INET) as server:
         client = socket.create_connection(server.getsockname()[:2])

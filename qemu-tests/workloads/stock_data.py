@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from home_harness import HERE, ask, main, run, until, wait_for
+from home_harness import HERE, ask, free_ports, main, run, until, wait_for
 from stock_services import is_refused, main_pid, runs_only_on
 
 BALLAST_BYTES = 4 << 20
@@ -226,6 +226,7 @@ def census(daemon: Daemon) -> None:
     run(0, f"systemctl stop {unit} {companions}")
     for host in (0, 1):
         run(host, daemon.remove)
+        free_ports(host, f"{unit}.service")
 
 
 @contextmanager
