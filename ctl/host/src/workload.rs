@@ -3,10 +3,10 @@
 
 use serde::Deserialize;
 use serde::Serialize;
-use std::path::Path;
 use std::fmt;
 use std::net::IpAddr;
 use std::net::IpAddr;
+use std::path::Path;
 use std::path::PathBuf;
 
 /// A service or container.

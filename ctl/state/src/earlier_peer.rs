@@ -22,7 +22,7 @@ pub fn replicates_data(version: &str) -> bool {
 
 /// Returns whether an agent of this `version` takes groups, triggers and the ties of a workload, and answers a recall of one.
 pub fn has_maintenance(version: &str) -> bool {
-    replicates_data(version)
+    replicates_data(version) && !version.starts_with("0.6.")
 }
 
 /// Returns the obstacles to a survey that come from the `version` of the other agent. This host has `role`.

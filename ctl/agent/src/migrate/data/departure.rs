@@ -29,8 +29,8 @@ use pmig_replica::Round;
 use pmig_runtime::container::ownership::LeavingContainer;
 use pmig_state::resources::container::codec;
 use pmig_switchover::DepartureGuard;
-use std::sync::Arc;
 use pmig_switchover::Handover;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Another round would not shorten the pause noticeably.
