@@ -5,7 +5,6 @@ use serde::Deserialize;
 use serde::Serialize;
 use std::fmt;
 use std::net::IpAddr;
-use std::net::IpAddr;
 use std::path::Path;
 use std::path::PathBuf;
 
