@@ -290,7 +290,7 @@ def emigrants():
         assert status == expected and "directory-lost" in text and "--temporary" in text, text
     run(0, f"kill {pid}")
 
-    # Nor can a job wait through a reboot with a file on tmpfs.
+    # Nor can a job wait through a reboot with a file on a tmpfs other than /tmp.
     pid = int(run(0, "cd /; setsid sleep 7047 </dev/null >/run/visitor.out 2>&1 & echo $!"))
     until(0, f"grep -q ^sleep /proc/{pid}/comm")
     status, text = ask("run", 0, f"{TOOL} drain --temporary --pid {pid} --to node2")

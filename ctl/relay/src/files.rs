@@ -6,6 +6,9 @@ use serde::Deserialize;
 use serde::Serialize;
 use std::path::PathBuf;
 
+/// The most data of deleted files and of /tmp that a server carries through a reboot. It passes through memory.
+pub const MAX_VOLATILE_BYTES: u64 = 256 << 20;
+
 /// The credentials with which files are accessed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileUser {

@@ -11,13 +11,16 @@ mod sockets;
 mod stand_ins;
 pub(crate) mod suspend;
 mod tracker;
+mod volatile;
 mod watches;
 mod writers;
 
 use crate::server::grants::Grants;
+use crate::server::session::SavedSession;
 use crate::server::session::Session;
 use crate::server::stand_ins::StandIns;
 use crate::server::suspend::Saved;
+use crate::server::volatile::VolatileFiles;
 use crate::store::paths::Roots;
 use crate::store::SessionId;
 use crate::store::Store;
@@ -69,6 +72,7 @@ pub(crate) fn run(
 
 /// Goes on where a server has been suspended.
 pub(crate) fn resume(mailbox: &Mailbox, suspended: Suspended, root: OwnedFd) -> io::Result<()> {
+    let mut files = VolatileFiles::default();
     let (sessions, store, rights, bases) =
         match postcard::from_bytes(&suspended.state).map_err(io::Error::other)? {
             Saved::First { sessions, store } => (sessions, store, None, Vec::new()),
@@ -83,19 +87,35 @@ pub(crate) fn resume(mailbox: &Mailbox, suspended: Suspended, root: OwnedFd) -> 
                 rights,
                 bases,
             } => (sessions, store, Some(rights), bases),
+            Saved::Fourth {
+                sessions,
+                store,
+                rights,
+                bases,
+                volatile,
+            } => {
+                files = volatile;
+                (sessions, store, Some(rights), bases)
+            }
         };
+    drop(suspended.state);
     let mut server = Server::new(suspended.user, true, vec![root])?;
     if let Some(rights) = rights {
         server.limit(rights)?;
     }
     let root = server.roots.find(&crate::sockets::root())?;
-    server.store = Store::resume(&root, store)?;
+    let (renewed, failure) = files.restore(&root);
+    server.store = Store::resume(&root, &renewed, store)?;
     server.store.resume_bases(&bases)?;
     for (id, saved) in sessions {
         let mut session = Session::new(id, server.roots.clone(), true);
-        session.resume(&root, saved, &server.store)?;
+        session.resume(&root, &renewed, saved, &server.store)?;
+        if let Some(text) = &failure {
+            session.report(text);
+        }
         server.sessions.insert(id, session);
     }
+    drop(renewed);
     server.run(mailbox)
 }
 
@@ -166,14 +186,20 @@ impl Server {
             sessions.extend(session.save(&root, &self.grants)?.map(|saved| (*id, saved)));
         }
         let store = self.store.save(&root)?;
+        let open = self.sessions.keys().flat_map(|id| self.store.files_of(*id));
+        let known = sessions
+            .iter()
+            .flat_map(|(_, saved)| SavedSession::trails(saved));
+        let volatile = VolatileFiles::save(&root, open.map(|(_, file)| file), known)?;
         let rights = self.grants.rights.job.clone();
         Ok(Suspended {
             user: self.grants.rights.user.clone(),
-            state: postcard::to_stdvec(&Saved::Third {
+            state: postcard::to_stdvec(&Saved::Fourth {
                 sessions,
                 store,
                 rights,
                 bases: self.store.take_bases(),
+                volatile,
             })
             .map_err(io::Error::other)?,
         })

@@ -9,6 +9,7 @@ use crate::protocol::Attributes;
 use crate::protocol::NodeNumber;
 use crate::server::automount;
 use crate::server::grants::Grants;
+use crate::server::suspend::Renewed;
 use crate::server::suspend::Trail;
 use crate::store::paths;
 use crate::store::paths::Roots;
@@ -127,10 +128,15 @@ impl Nodes {
         Ok((self.last, all))
     }
 
-    pub(super) fn resume(&mut self, root: &File, (last, all): SavedNodes) -> io::Result<()> {
+    pub(super) fn resume(
+        &mut self,
+        root: &File,
+        renewed: &Renewed,
+        (last, all): SavedNodes,
+    ) -> io::Result<()> {
         self.last = last;
         for (number, references, trail) in all {
-            if let Some((file, _)) = trail.follow(root)? {
+            if let Some((file, _)) = trail.follow(root, renewed)? {
                 let own = paths::stat(&file)?;
                 let identity = identity(&file, &own)?;
                 self.bind(number, &file, &own, identity)?;

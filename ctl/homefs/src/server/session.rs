@@ -17,6 +17,8 @@ use crate::server::grants::Grants;
 use crate::server::nodes::SavedNodes;
 use crate::server::sockets::SavedListeners;
 use crate::server::sockets::Sockets;
+use crate::server::suspend::Renewed;
+use crate::server::suspend::Trail;
 use crate::server::tracker::Tracker;
 use crate::store::paths::Roots;
 use crate::store::SessionId;
@@ -71,6 +73,16 @@ pub(super) struct SavedSession {
     has_failed: bool,
 }
 
+impl SavedSession {
+    /// Returns the files that the client knows.
+    pub(super) fn trails(&self) -> impl Iterator<Item = &Trail> {
+        self.nodes
+            .iter()
+            .flat_map(|(_, all)| all)
+            .map(|(_, _, trail)| trail)
+    }
+}
+
 impl Session {
     /// Returns `None` if its client is gone.
     pub(super) fn save(
@@ -93,6 +105,7 @@ impl Session {
     pub(super) fn resume(
         &mut self,
         root: &File,
+        renewed: &Renewed,
         saved: SavedSession,
         store: &Store,
     ) -> io::Result<()> {
@@ -103,7 +116,7 @@ impl Session {
             .or(saved.has_failed.then(|| Errno::EIO.into()));
         if let Some(nodes) = saved.nodes {
             let tracker = self.tracker.insert(Tracker::new(self.id, &self.roots)?.0);
-            tracker.resume(root, nodes, store)?;
+            tracker.resume(root, renewed, nodes, store)?;
         }
         if let Some((sockets, listeners)) = self.sockets.as_mut().zip(saved.listeners) {
             sockets.resume(listeners);

@@ -2,11 +2,12 @@
 //! The state of a server across a reboot of its host.
 //!
 //! It has the streams, so no request is lost or carried out twice, and a client notices only the wait. Files are found again by
-//! their paths, and only if they are the same inodes.
+//! their paths, and only if they are the same inodes or [have been restored](super::volatile).
 
 use crate::credentials;
 use crate::server::automount;
 use crate::server::session::SavedSession;
+use crate::server::volatile::VolatileFiles;
 use crate::store::paths;
 use crate::store::paths::path_of;
 use crate::store::SavedBase;
@@ -19,9 +20,12 @@ use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 /// It is stored, and may be read by a later release. So variants are only ever added.
 #[derive(Debug, Serialize, Deserialize)]
@@ -41,10 +45,20 @@ pub(super) enum Saved {
         rights: JobRights,
         bases: Vec<SavedBase>,
     },
+    Fourth {
+        sessions: Vec<(SessionId, SavedSession)>,
+        store: SavedStore,
+        rights: JobRights,
+        bases: Vec<SavedBase>,
+        volatile: VolatileFiles,
+    },
 }
 
+/// The files that take the place of those that the reboot has destroyed.
+pub(crate) type Renewed = BTreeMap<Trail, File>;
+
 /// How a file is found again.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Trail {
     /// Below the root directory.
     path: Vec<u8>,
@@ -61,13 +75,17 @@ fn handle_of(file: &File) -> io::Result<Option<(i32, Vec<u8>)>> {
 }
 
 impl Trail {
-    /// Returns `None` for a file without a name.
+    pub(super) fn path(&self) -> &Path {
+        Path::new(OsStr::from_bytes(&self.path))
+    }
+
+    /// Returns `None` for a file outside `root`, and for a deleted one that is not regular.
     pub(crate) fn of(root: &File, file: &File) -> io::Result<Option<Self>> {
         let (path, own) = (path_of(file)?, paths::stat(file)?);
         let Some(path) = path
             .strip_prefix(path_of(root)?)
             .ok()
-            .filter(|_| own.links != 0)
+            .filter(|_| own.links != 0 || own.mode & libc::S_IFMT == libc::S_IFREG)
         else {
             return Ok(None);
         };
@@ -78,10 +96,19 @@ impl Trail {
         }))
     }
 
-    /// Opens the file with `O_PATH`. Returns `None` if it is gone, and otherwise also whether it is the same inode.
-    pub(crate) fn follow(&self, root: &File) -> io::Result<Option<(File, bool)>> {
+    /// Opens the file. Returns `None` if it is gone, and otherwise also whether it is the same inode or its copy.
+    pub(crate) fn follow(
+        &self,
+        root: &File,
+        renewed: &Renewed,
+    ) -> io::Result<Option<(File, bool)>> {
+        if let Some(file) = renewed.get(self) {
+            return Ok(Some((file.try_clone()?, true)));
+        }
         let gone = |error: io::Error| match error.raw_os_error() {
-            Some(libc::ELOOP | libc::ENOTDIR | libc::EACCES) => Errno::ENOENT.into(),
+            Some(libc::ELOOP | libc::ENOTDIR | libc::EACCES | libc::ENAMETOOLONG) => {
+                Errno::ENOENT.into()
+            }
             _ => error,
         };
         // The user has had that very inode. A file server may trust only him.

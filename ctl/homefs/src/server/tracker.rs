@@ -23,6 +23,7 @@ use crate::server::grants::Grants;
 use crate::server::nodes::Nodes;
 use crate::server::nodes::SavedNodes;
 use crate::server::opens::Opens;
+use crate::server::suspend::Renewed;
 use crate::server::watches::Watches;
 use crate::store::paths;
 use crate::store::paths::Roots;
@@ -97,10 +98,11 @@ impl Tracker {
     pub(super) fn resume(
         &mut self,
         root: &File,
+        renewed: &Renewed,
         nodes: SavedNodes,
         store: &Store,
     ) -> io::Result<()> {
-        self.nodes.resume(root, nodes)?;
+        self.nodes.resume(root, renewed, nodes)?;
         for (handle, file) in store.files_of(self.session) {
             let flags = nix::fcntl::fcntl(file, nix::fcntl::FcntlArg::F_GETFL)?;
             if let Some(number) = self

@@ -6,6 +6,7 @@ use crate::protocol::Handle;
 use crate::protocol::Lock;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
+use crate::server::suspend::Renewed;
 use crate::server::suspend::Trail;
 use crate::store::paths;
 use crate::store::SessionId;
@@ -57,10 +58,13 @@ impl Store {
     }
 
     /// A file that is gone, or whose lock another process has taken, is [lost](Self::lost).
-    pub(crate) fn resume(root: &File, saved: SavedStore) -> io::Result<Self> {
+    pub(crate) fn resume(root: &File, renewed: &Renewed, saved: SavedStore) -> io::Result<Self> {
         let (mut store, mut mapped) = (Self::default(), Vec::new());
         for one in saved.files {
-            let found = one.trail.map(|trail| trail.follow(root)).transpose()?;
+            let found = one
+                .trail
+                .map(|trail| trail.follow(root, renewed))
+                .transpose()?;
             let Some((found, true)) = found.flatten() else {
                 store.lost.insert(one.key);
                 continue;

@@ -152,3 +152,32 @@ print(n)";
     );
     assert!(log.lines().eq((1..=count).map(|n| n.to_string())));
 }
+
+#[test]
+#[ignore = "needs root"]
+fn temporary_files_outlive_a_reboot() {
+    let mut view = Served::view();
+    let program = "import os, stat
+os.makedirs('/tmp/job', 0o750); os.chdir('/tmp/job')
+os.mknod('socket', stat.S_IFSOCK | 0o600)
+files = [open(name, 'w+b', 0) for name in ('named', 'deleted')]
+os.unlink('deleted')
+for file in files: file.write(b'before'); os.fsync(file)
+os.mkdir('/ready')
+while not os.path.exists('/stop'): pass
+for file in files:
+    file.write(b' after'); os.fsync(file)
+    print(os.pread(file.fileno(), 99, 0).decode())
+print(*sorted(os.listdir()))";
+    let child = view.spawn(&format!("exec python3 -I - <<'END'\n{program}\nEND"));
+    let job = view.home.join("tmp/job");
+    view.0.reboot(|| fs::remove_dir_all(&job).expect("removed"));
+    view.at_home("touch stop");
+    let output = child.wait_with_output().expect("a status");
+    assert_eq!(
+        String::from_utf8_lossy(&output.stdout),
+        "before after\nbefore after\nnamed socket\n",
+        "{output:?}"
+    );
+    view.at_home("cd tmp/job && test -S socket && test $(stat -c %a .) = 750 && grep -qx 'before after' named");
+}

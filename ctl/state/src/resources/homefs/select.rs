@@ -26,10 +26,14 @@ use pmig_proto::HomeMode;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_relay::files::FileUser;
+use pmig_relay::files::MAX_VOLATILE_BYTES;
 use pmig_relay::program;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use std::collections::HashMap;
 use std::ffi::CString;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
 
 /// What [`source::TIE_FILES`] calls the files of a view.
 const VIEW: &str = "every path outside the operating system";
@@ -185,6 +189,21 @@ pub(super) fn new_export() -> Result<MigrationId, CaptureError> {
     id.map_err(io("name the file server"))
 }
 
+/// Returns whether the file server of the user `uid` restores a file that a reboot destroys.
+fn is_restored(of: &OpenFile, uid: u32) -> bool {
+    if of.has(open::UNLINKED) {
+        return of.kind() == FileKind::Regular;
+    }
+    let (path, tmp) = (path_of(&of.path), Path::new("/tmp"));
+    let mut below = path.ancestors().take_while(|one| *one != tmp);
+    let device = tmp.metadata().ok().map(|own| own.dev());
+    path.starts_with(tmp)
+        && below.all(|one| {
+            one.metadata()
+                .is_ok_and(|own| own.uid() == uid && Some(own.dev()) == device)
+        })
+}
+
 /// Sets the image for a first migration.
 fn visit(tree: &mut Tree, options: &MigrateOptions) -> Result<Vec<Found>, CaptureError> {
     let Some(user) = user_of(tree) else {
@@ -199,6 +218,7 @@ fn visit(tree: &mut Tree, options: &MigrateOptions) -> Result<Vec<Found>, Captur
         is_confined: false,
         pids: intercept::other_pids(tree, user.uid).map_err(io("list the processes"))?,
     };
+    let (uid, mut sizes) = (user.uid, HashMap::new());
     let image = HomefsImage::of_view(new_export()?, user, view);
     let Some(image) = image else {
         return Ok(vec![refusal(
@@ -222,9 +242,18 @@ fn visit(tree: &mut Tree, options: &MigrateOptions) -> Result<Vec<Found>, Captur
             FileKind::Regular | FileKind::Directory
                 if options.home == HomeMode::Temporary && is_data =>
             {
-                match of.has(open::UNLINKED) || manifest::is_on_tmpfs(&of.path) {
-                    true => "it would not outlive the reboot",
-                    false => continue,
+                if !of.has(open::UNLINKED) && !manifest::is_on_tmpfs(&of.path) {
+                    continue;
+                }
+                sizes.insert(of.object(), of.file.size.get());
+                match is_restored(of, uid) {
+                    false => "it would not outlive the reboot",
+                    true if sizes.values().copied().fold(0, u64::saturating_add)
+                        > MAX_VOLATILE_BYTES =>
+                    {
+                        "too much temporary data to keep through the reboot"
+                    }
+                    true => continue,
                 }
             }
             _ => continue,
