@@ -170,6 +170,7 @@ for file in files:
     print(os.pread(file.fileno(), 99, 0).decode())
 print(*sorted(os.listdir()))";
     let child = view.spawn(&format!("exec python3 -I - <<'END'\n{program}\nEND"));
+    until(|| view.home.join("ready").exists());
     let job = view.home.join("tmp/job");
     view.0.reboot(|| fs::remove_dir_all(&job).expect("removed"));
     view.at_home("touch stop");
