@@ -16,6 +16,7 @@ use crate::image::file_rules::RuntimeFile;
 use crate::image::file_rules::RuntimeKind;
 use crate::image::tree::Tree;
 use pmig_host::paths::path_of;
+use pmig_host::symlinks;
 use pmig_host::symlinks::Parent;
 use pmig_runtime::systemd::restore::runtime_directories;
 use pmig_sys::gone::UnlessGone;
@@ -106,6 +107,7 @@ pub(super) fn describe_below(
     let surveyed = runtime_files(tree).iter().map(|file| path_of(&file.path));
     let search = Search {
         tree,
+        run,
         declared,
         shared_users,
         devices: [run, &run.join("lock")]
@@ -142,6 +144,7 @@ pub(super) fn describe_below(
 
 struct Search<'a> {
     tree: &'a Tree,
+    run: &'a Path,
     declared: &'a [PathBuf],
     /// The file systems that it enters.
     devices: [Option<u64>; 2],
@@ -177,6 +180,27 @@ impl Search<'_> {
         Ok(found)
     }
 
+    /// Returns the target of a symlink, without a detour out of `/run` and back. php-fpm's `ExecStartPost=` makes one through
+    /// `/etc/alternatives`, which the destination lacks.
+    fn target_of(&self, link: &Path) -> io::Result<Vec<u8>> {
+        let target = fs::read_link(link)?;
+        if target.is_absolute() && !target.starts_with(self.run) {
+            match symlinks::resolve(link.as_os_str().as_bytes(), true) {
+                Ok(end) if path_of(&end).starts_with(self.run) => return Ok(end),
+                Err(error)
+                    if !matches!(
+                        error.raw_os_error(),
+                        Some(libc::ENOENT | libc::ENOTDIR | libc::ELOOP | libc::EACCES)
+                    ) =>
+                {
+                    return Err(error)
+                }
+                _ => {}
+            }
+        }
+        Ok(target.into_os_string().into_vec())
+    }
+
     /// Returns what belongs to the service at and below `path`.
     fn visit(&self, path: &Path, around: Claim, depth: usize) -> io::Result<Vec<RuntimeFile>> {
         let metadata = fs::symlink_metadata(path)?;
@@ -198,9 +222,9 @@ impl Search<'_> {
                 below = self.list(path, claim, depth + 1)?;
                 (is_own || !below.is_empty()).then_some(RuntimeKind::Directory(claim))
             }
-            libc::S_IFLNK if is_own || around != Claim::Entries => Some(RuntimeKind::Symlink(
-                fs::read_link(path)?.into_os_string().into_vec(),
-            )),
+            libc::S_IFLNK if is_own || around != Claim::Entries => {
+                Some(RuntimeKind::Symlink(self.target_of(path)?))
+            }
             libc::S_IFREG if self.open.contains(path) => {
                 // A daemon may keep its PID file open, to hold a lock on it.
                 let is_pid_file = self.written.contains(path)

@@ -212,6 +212,10 @@ fn runtime_files_arrive_with_the_new_pid_and_without_those_of_others() -> TestRe
     fs::create_dir_all(at("unit/empty"))?;
     fs::create_dir(at("shared"))?;
     fs::write(at("unit/state"), "state")?;
+    let alternatives = testing::directory();
+    let detour = alternatives.path().join("alias");
+    std::os::unix::fs::symlink(at("unit/state"), &detour)?;
+    std::os::unix::fs::symlink(&detour, at("unit/alias"))?;
     fs::write(at("shared/own.lock"), format!("{pid}\n5432\n"))?;
     fs::write(at("shared/other.pid"), format!("{}\n", pid + 1))?;
     let mut tree = workload(pid, &[]);
@@ -225,6 +229,7 @@ fn runtime_files_arrive_with_the_new_pid_and_without_those_of_others() -> TestRe
     fs::remove_dir_all(at("shared"))?;
     create::runtime_files(&tree, |_| Some(77))?;
     assert_eq!(fs::read_to_string(at("shared/own.lock"))?, "77\n5432\n");
+    assert_eq!(fs::read_link(at("unit/alias"))?, at("unit/state"));
     assert!(at("unit/empty").is_dir() && !at("shared/other.pid").exists());
     Ok(())
 }
