@@ -277,6 +277,8 @@ mod tests {
         busy_for: usize,
         /// A workload that belongs to the selected ones.
         linked: Option<u32>,
+        /// The first destination takes no groups.
+        is_old: bool,
     }
 
     impl FakeHost {
@@ -316,6 +318,9 @@ mod tests {
             to: usize,
             is_dry: bool,
         ) -> Result<MigrationReport, Failure> {
+            if self.is_old && to == 0 && members.len() > 1 {
+                return Err(Failure::new(FailureCode::PeerVersion, "no groups"));
+            }
             let mut report = MigrationReport {
                 destination: NAMES[to].to_owned(),
                 ..MigrationReport::default()
@@ -428,6 +433,19 @@ mod tests {
                 .collect::<String>(),
             "ccc"
         );
+    }
+
+    #[test]
+    fn workloads_move_one_by_one_if_no_destination_takes_groups() {
+        for (destinations, to) in [(1, 0), (2, 1)] {
+            let host = FakeHost {
+                is_old: true,
+                ..FakeHost::default()
+            };
+            let report = plan_for(destinations, &[5, 6].map(contained), &host).run(&host);
+            assert_eq!((report.moved(), report.stayed()), (2, 0));
+            assert_eq!(host.tried(), [(5, to), (6, to)]);
+        }
     }
 
     #[test]

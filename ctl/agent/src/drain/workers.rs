@@ -145,6 +145,7 @@ impl<'a> Work<'a> {
 
     /// Offers a process to each destination in turn, and retries those that were busy.
     fn offer(&self, batch: &mut [&mut Item], mut left: Vec<usize>) {
+        let mut without_groups = Vec::new();
         for retry in (0..=RETRIES).take_while(|retry| *retry == 0 || self.host.has_time()) {
             if retry > 0 && !left.is_empty() {
                 self.host.pause();
@@ -161,10 +162,20 @@ impl<'a> Work<'a> {
                 {
                     left.push(to);
                 }
+                if matches!(&batch[0].outcome, Outcome::Failed { failure } if takes_no_group(batch.len(), failure))
+                {
+                    without_groups.push(to);
+                }
             }
         }
         // Give up on those still busy, or every other process would wait as long.
         self.lose(|to| left.contains(&to));
+        if !without_groups.is_empty() {
+            tracing::warn!("the destination's release takes no groups: services and containers move one by one");
+            for single in batch.chunks_mut(1) {
+                self.offer(single, without_groups.clone());
+            }
+        }
     }
 
     /// Tries one destination. Returns whether another should be tried.
@@ -203,7 +214,9 @@ impl<'a> Work<'a> {
             && !is_gone(failure.code);
         if concerns_all(failure.code) && failure.side != Some(Side::Destination) {
             self.lose(|_| true);
-        } else if concerns_all(failure.code) || concerns_destination(failure.code) {
+        } else if concerns_all(failure.code)
+            || (concerns_destination(failure.code) && !takes_no_group(batch.len(), &failure))
+        {
             self.lose(|one| one == to);
         }
         match batch {
@@ -214,6 +227,11 @@ impl<'a> Work<'a> {
         }
         goes_on
     }
+}
+
+/// Returns whether a destination that is too old for a batch of this `size` may take its members one by one.
+fn takes_no_group(size: usize, failure: &Failure) -> bool {
+    size > 1 && failure.code == FailureCode::PeerVersion
 }
 
 /// The released report has one PID, so those of a group are among its notes.
