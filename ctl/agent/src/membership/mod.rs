@@ -113,13 +113,19 @@ impl Search {
                     },
                 )
             }
-            (None, [service]) if !service.is_parted => (
+            // One that belongs to a member joins even while it starts, so that its refusal holds the group back.
+            (None, [service]) if !service.is_parted || reason.is_some() => (
                 service.name.clone(),
                 Target::Unit(service.name.clone()),
                 Vec::new(),
             ),
             _ => return Ok(false),
         };
+        let is_parted = found.services.iter().any(|service| service.is_parted);
+        let reason = reason.map(|reason| match is_parted && found.container.is_none() {
+            true => format!("{reason}, but it is starting, stopping or partly outside its unit"),
+            false => reason,
+        });
         let in_pod = format!("it is in the pod of {name}");
         let member = Linked {
             name,
