@@ -8,6 +8,7 @@ use pmig_host::workload::Workload;
 /// Leaves each item that lies within that of another member to this one. `members` are in the order of their creation on the
 /// destination. An item that holds a moved one must be moved itself.
 pub(crate) fn assign_carriers(members: &mut [&mut Workload]) -> Result<(), String> {
+    let left_by: Vec<_> = members.iter().map(|member| member.left.clone()).collect();
     let mut items = Vec::new();
     for (
         turn,
@@ -27,6 +28,7 @@ pub(crate) fn assign_carriers(members: &mut [&mut Workload]) -> Result<(), Strin
             *turn,
         )
     });
+    let paths: Vec<_> = items.iter().map(|(_, _, item)| item.path.clone()).collect();
     let mut carried: Vec<(usize, &str, &DataItem)> = Vec::new();
     for (turn, name, item) in items {
         let Some(&(carrier_turn, carrier, outer)) = carried
@@ -46,6 +48,11 @@ pub(crate) fn assign_carriers(members: &mut [&mut Workload]) -> Result<(), Strin
                 "{user} uses a volume of {owner} by the path {}: mount it as a volume",
                 path.display()
             ));
+        }
+        for left in &left_by[carrier_turn] {
+            if item.covers(left) && !outer.covers(left) && !paths.contains(left) {
+                return Err(format!("{name} uses {0}, which {carrier} leaves behind: add --copy-dir {0} or --leave-dir {0}", left.display()));
+            }
         }
         for left in &outer.excluded {
             item.excluded.extend(
@@ -109,6 +116,20 @@ mod tests {
             ]
         );
         assert_eq!(web.items[1].excluded, [Path::new("cache")]);
+    }
+
+    #[test]
+    fn one_member_cannot_leave_the_data_of_another_behind() {
+        let [mut app, mut web] = ["app", "web"].map(|name| workload(name, &[("/www", Moved)]));
+        app.left = vec!["/www/uploads".into()];
+        app.items[0].excluded = vec!["uploads".into()];
+        let refusal = assign_carriers(&mut [&mut app, &mut web]).expect_err("refused");
+        assert!(
+            refusal.starts_with("web uses /www/uploads, which app leaves"),
+            "{refusal}"
+        );
+        web.items[0].excluded = vec!["uploads".into()];
+        assert_eq!(assign_carriers(&mut [&mut app, &mut web]), Ok(()));
     }
 
     #[test]
