@@ -57,7 +57,13 @@ impl HostMachine {
             let first_of_pod = members
                 .iter()
                 .position(|other| member.pod.contains(&other.pid));
-            let leader = first_of_pod.map_or(member.pid, |first| members[first].pod[0]);
+            // Each container lists its pod in its own order, and that of the named one counts.
+            let leader = members
+                .iter()
+                .filter(|other| member.pod.contains(&other.pid))
+                .min_by_key(|other| other.pid != named)
+                .and_then(|other| other.pod.first().copied())
+                .unwrap_or(member.pid);
             let mut own = plan_for(plan, member);
             own.options.is_follower = leader != member.pid;
             own.addresses.extend(&addresses);
