@@ -51,7 +51,7 @@ pub(crate) fn assign_carriers(members: &mut [&mut Workload]) -> Result<(), Strin
         }
         for left in &left_by[carrier_turn] {
             if item.covers(left) && !outer.covers(left) && !paths.contains(left) {
-                return Err(format!("{name} uses {0}, which {carrier} leaves behind: add --copy-dir {0} or --leave-dir {0}", left.display()));
+                return Err(format!("{name} uses {}, which {carrier} leaves behind: list it in [leave-dirs] for both or neither", left.display()));
             }
         }
         for left in &outer.excluded {
