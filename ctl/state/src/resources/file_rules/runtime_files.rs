@@ -15,6 +15,7 @@ use crate::image::file_rules::Ownership;
 use crate::image::file_rules::RuntimeFile;
 use crate::image::file_rules::RuntimeKind;
 use crate::image::tree::Tree;
+use crate::resources::siblings::census::FrozenGroup;
 use pmig_host::paths::path_of;
 use pmig_host::symlinks;
 use pmig_host::symlinks::Parent;
@@ -125,7 +126,13 @@ pub(super) fn describe_below(
             .collect(),
         surveyed: (mode == CaptureMode::Frozen).then(|| surveyed.collect()),
     };
-    let found = search.list(run, Claim::Entries, 1)?;
+    let mut found = search.list(run, Claim::Entries, 1)?;
+    if mode == CaptureMode::Frozen {
+        let of_siblings = FrozenGroup::files_of_siblings(tree);
+        found.retain(|file| {
+            !of_siblings.contains(&file.path) || search.open.contains(path_of(&file.path))
+        });
+    }
     for file in found
         .iter()
         .filter(|file| file.kind == RuntimeKind::Offered)

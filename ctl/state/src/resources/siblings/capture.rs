@@ -12,6 +12,7 @@ use crate::resources::siblings::inet;
 use crate::resources::siblings::unix;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
+use pmig_host::paths::path_of;
 use pmig_sys::sync::lock;
 use std::collections::HashSet;
 use std::thread;
@@ -81,6 +82,13 @@ impl FrozenGroup {
                 message,
                 ..Found::new(&source::ADDRESS_STAYS, address)
             });
+        }
+        if let Some(path) = self.doubled_file(tree) {
+            let object = format!(
+                "{} (two members of the group use it in /run)",
+                path_of(&path).display()
+            );
+            return Some(Found::new(&source::DATA_IMMOVABLE, object));
         }
         let peer = inet::torn_connection(tree, self)?;
         let message =

@@ -2,6 +2,8 @@
 //! Finds which sockets and network namespaces the members of a group have.
 
 use crate::engine::rendezvous::Registry;
+use crate::image::file_rules::runtime_files;
+use crate::image::file_rules::RuntimeKind;
 use crate::image::siblings;
 use crate::image::tree::Tree;
 use nix::sched::CloneFlags;
@@ -13,6 +15,7 @@ use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::setns;
 use pmig_sys::sync::lock;
+use pmig_wire::file::open;
 use pmig_wire::inet::TcpConnection;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
@@ -127,6 +130,10 @@ pub struct FrozenGroup {
     pub(super) addresses: Mutex<BTreeMap<usize, HashSet<IpAddr>>>,
     /// The captured ends of their connections, by network namespace, local and remote address.
     pub(super) connections: Mutex<HashMap<(u64, SocketAddr, SocketAddr), TcpConnection>>,
+    /// The member that brings each surveyed file in `/run`, after whether it has that open. The greatest wins.
+    carriers: Mutex<HashMap<Vec<u8>, (bool, usize)>>,
+    /// The member that has captured each file in `/run`.
+    captured_files: Mutex<HashMap<Vec<u8>, usize>>,
 }
 
 impl FrozenGroup {
@@ -147,8 +154,43 @@ impl FrozenGroup {
         lock(&group.census).add(index, pids)?;
         lock(&group.addresses).insert(index, siblings::host_addresses(survey).collect());
         lock(&group.connections).clear();
+        lock(&group.captured_files).clear();
+        for path in offered_runtime_files(survey) {
+            let is_open = survey
+                .files
+                .iter()
+                .any(|of| of.path == *path && !of.has(open::FOLLOWS));
+            let mut carriers = lock(&group.carriers);
+            let carrier = carriers.entry(path.clone()).or_default();
+            *carrier = (is_open, index).max(*carrier);
+        }
         Ok(Some(group))
     }
+
+    /// Returns the files in `/run` that the siblings of a frozen tree bring. They may share a `RuntimeDirectory=` or an account.
+    pub(crate) fn files_of_siblings(tree: &Tree) -> HashSet<Vec<u8>> {
+        let Some(index) = siblings::index(tree) else {
+            return HashSet::new();
+        };
+        let mut carriers = lock(&Self::of(tree).carriers).clone();
+        carriers.retain(|_, (_, carrier)| *carrier != index);
+        carriers.into_keys().collect()
+    }
+
+    /// Returns a file in `/run` that another member has captured too. Each would get a copy of its own.
+    pub(super) fn doubled_file(&self, tree: &Tree) -> Option<Vec<u8>> {
+        let (index, mut captured) = (siblings::index(tree)?, lock(&self.captured_files));
+        offered_runtime_files(tree)
+            .find(|path| *captured.entry(path.to_vec()).or_insert(index) != index)
+            .cloned()
+    }
+}
+
+fn offered_runtime_files(tree: &Tree) -> impl Iterator<Item = &Vec<u8>> {
+    runtime_files(tree)
+        .iter()
+        .filter(|file| file.kind == RuntimeKind::Offered)
+        .map(|file| &file.path)
 }
 
 /// A listing of sockets, and who has them.
