@@ -7,6 +7,7 @@ use crate::cli::DEFAULT_STATE_DIR;
 use crate::cmd::context::Context;
 use crate::cmd::table;
 use anyhow::Context as _;
+use pmig_agent::client::Client;
 use pmig_host::set_aside::Entry;
 use pmig_host::set_aside::Store;
 use pmig_proto::printable;
@@ -22,9 +23,15 @@ use std::env;
 use std::io;
 use std::io::Write;
 use std::path::Path;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
 use time::OffsetDateTime;
 
 const VERB: &str = "set-aside";
+/// How long the agent may take to free the ports of a workload.
+const PORTS_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Lists, restores or removes directories that were set aside. It needs no agent.
 pub(super) fn run(context: &Context, arguments: &SetAsideArgs) -> anyhow::Result<ExitStatus> {
@@ -60,6 +67,7 @@ pub(super) fn run(context: &Context, arguments: &SetAsideArgs) -> anyhow::Result
         }
     } else if let Some(name) = &arguments.forget {
         workloads.forget(name)?;
+        wait_for_ports(context, name)?;
         if context.json {
             output::print_json(VERB, json!({ "forgotten": name }))?;
         }
@@ -131,6 +139,7 @@ fn restore(context: &Context, store: &Store, entry: &Entry, to: &Path) -> anyhow
 
 fn take_back(context: &Context, workloads: &Workloads, name: &str) -> anyhow::Result<()> {
     let absence = workloads.take_back(name)?;
+    wait_for_ports(context, name)?;
     if context.json {
         return Ok(output::print_json(
             VERB,
@@ -142,6 +151,32 @@ fn take_back(context: &Context, workloads: &Workloads, name: &str) -> anyhow::Re
         return Ok(writeln!(io::stdout(), "{name} has its volumes and bind mounts of {time} UTC again, without what it wrote on {host}. Create the container again, unless it is LXC's; `pmigctl set-aside` lists its other files. A unit that runs several containers starts once all are taken back.")?);
     }
     Ok(writeln!(io::stdout(), "{name} can start here, with its data of {time} UTC. It lacks what it wrote on {host}, and must not run there again.")?)
+}
+
+/// Waits until the agent, which follows the records, no longer listens for the workload `name`.
+fn wait_for_ports(context: &Context, name: &str) -> anyhow::Result<()> {
+    let deadline = Instant::now() + PORTS_TIMEOUT;
+    let listening = [name.to_owned(), "listener".to_owned()];
+    loop {
+        let relays = match Client::connect(&context.socket).and_then(Client::ties) {
+            Err(failure) if failure.code == FailureCode::NoAgent => return Ok(()),
+            relays => relays.with_context(|| {
+                format!("{name} belongs to this host now, but its ports may still be forwarded")
+            })?,
+        };
+        let Some(relay) = relays
+            .iter()
+            .find(|relay| relay.ties.starts_with(&listening))
+        else {
+            return Ok(());
+        };
+        anyhow::ensure!(
+            Instant::now() < deadline,
+            "{name} belongs to this host now, but its ports are still forwarded: run `pmigctl sever {}`",
+            relay.pid
+        );
+        thread::sleep(POLL_INTERVAL);
+    }
 }
 
 fn date(seconds: u64) -> String {
