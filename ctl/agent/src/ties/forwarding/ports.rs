@@ -15,6 +15,7 @@ use pmig_relay::mailbox;
 use pmig_state::resources::ties::forwarding::port::Port;
 use pmig_switchover::Workloads;
 use pmig_sys::atomic_file::Durability;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::sync::lock;
 use std::io;
 use std::os::fd::AsFd;
@@ -108,7 +109,8 @@ impl<'a> PortKeeper<'a> {
         if outlet.record.ports.is_empty() {
             return Ok(());
         }
-        let changed_at = self.workloads.changed_at()?;
+        let changed_at = self.workloads.changed_at().unless_gone()?;
+        let changed_at = changed_at.unwrap_or(SystemTime::UNIX_EPOCH);
         if self.records_read == Some(changed_at) {
             return Ok(());
         }
