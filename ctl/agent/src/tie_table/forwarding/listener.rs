@@ -6,6 +6,7 @@ use nix::fcntl::FcntlArg;
 use nix::fcntl::OFlag;
 use nix::sys::socket;
 use nix::sys::socket::sockopt;
+use pmig_host::symlinks::Parent;
 use pmig_relay::spec::Endpoint;
 use pmig_state::resources::ties::forwarding::capture::MigratedQueue;
 use pmig_state::resources::ties::forwarding::port::Port;
@@ -17,6 +18,7 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::UnixListener;
 use std::time::Instant;
 
@@ -122,7 +124,10 @@ impl Listener {
         }
         if let Port::Unix { path, .. } = &self.port {
             if self.inode.is_some() && self.port.inode()? == self.inode {
-                std::fs::remove_file(path)?;
+                // The workload's user may replace a directory with a symlink.
+                let name = path.as_os_str().as_bytes();
+                let parent = Parent::of(name)?;
+                std::fs::remove_file(parent.reach(name))?;
             }
             // Later clients are refused, and the queue stays.
             socket::shutdown(self.socket.as_raw_fd(), socket::Shutdown::Read)?;

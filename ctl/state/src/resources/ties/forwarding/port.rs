@@ -8,25 +8,29 @@ use nix::sys::socket::SockaddrStorage;
 use nix::sys::socket::UnixAddr;
 use nix::sys::stat::umask;
 use nix::sys::stat::Mode;
+use nix::unistd::geteuid;
 use pmig_host::symlinks::Parent;
 use pmig_host::workload::Ancestor;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::net;
+use pmig_sys::procfs;
 use pmig_sys::setns;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fmt;
 use std::fs;
 use std::fs::DirBuilder;
+use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::lchown;
+use std::os::unix::fs::chown;
 use std::os::unix::fs::DirBuilderExt;
 use std::os::unix::fs::FileTypeExt;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::path::PathBuf;
@@ -142,7 +146,20 @@ fn create(
     let path = parent.reach(name);
     umask(Mode::from_bits_truncate(!access.mode & 0o777));
     make(&path)?;
-    lchown(path, Some(access.uid), Some(access.gid))
+    // The owner of the directory may have put another user's file in its place.
+    let file = File::options()
+        .read(true)
+        .custom_flags(libc::O_PATH | libc::O_NOFOLLOW)
+        .open(path)?;
+    let (status, pinned) = (file.metadata()?, procfs::path::own_fd(file.as_raw_fd()));
+    let is_new = match status.is_dir() {
+        true => fs::read_dir(&pinned)?.next().is_none(),
+        false => status.file_type().is_socket() && status.nlink() == 1,
+    };
+    if !is_new || status.uid() != geteuid().as_raw() {
+        return Err(io::Error::other("another process has replaced the file"));
+    }
+    chown(pinned, Some(access.uid), Some(access.gid))
 }
 
 fn bind_unix(path: &Path, kind: i32, access: &[Ancestor]) -> io::Result<OwnedFd> {
@@ -173,4 +190,25 @@ pub fn is_stale(path: &Path) -> io::Result<bool> {
         && UnixDatagram::unbound()?
             .connect(path)
             .is_err_and(is_refused))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_file_that_replaces_the_socket_keeps_its_owner() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let path = directory.path().join("socket");
+        let access = Ancestor {
+            uid: 7,
+            gid: 7,
+            mode: 0o600,
+        };
+        let created = setns::aside(|| create(&path, &access, |new| fs::write(new, "secret")));
+        assert!(created.is_err());
+        assert_eq!(fs::metadata(&path)?.uid(), 0);
+        Ok(())
+    }
 }
