@@ -78,6 +78,8 @@ impl SourceForwarding {
             .map(ports::published_tcp)
             .transpose()
             .map_err(system_error("the published ports"))?;
+        let published = published.unwrap_or_default();
+        let firewalled = container.map(|container| ports::firewalled(container, &published));
         Ok(Some(Self {
             table: table.clone(),
             workload: workload.into(),
@@ -85,7 +87,8 @@ impl SourceForwarding {
                 mode,
                 keeps_ports: mode != HomeMode::Never && !is_visitor,
                 is_filtered,
-                published: published.unwrap_or_default(),
+                published,
+                firewalled: firewalled.unwrap_or_default(),
                 ..Circumstances::default()
             },
             plan: ForwardingPlan::default(),

@@ -106,6 +106,8 @@ pub struct Circumstances {
     pub forwarded: Option<Vec<Endpoint>>,
     /// The published TCP ports of a container, each with the port inside.
     pub published: Vec<(SocketAddr, u16)>,
+    /// Those whose firewall rules a listener on the host would bypass.
+    pub firewalled: Vec<SocketAddr>,
 }
 
 /// Replaces the connections that stay with relayed files, and returns the plan and its notes. What cannot be relayed is left
@@ -262,7 +264,16 @@ impl Lifter<'_> {
             }
         }
         for (address, target) in circumstances.published.iter().copied() {
-            if !self.moves(address.ip()) {
+            if self.moves(address.ip()) {
+                continue;
+            }
+            if circumstances.firewalled.contains(&address) {
+                self.note_as(
+                    &source::LISTENER_LEAVES,
+                    format!("TCP {address}"),
+                    "is not forwarded: the chain DOCKER-USER has rules, or cannot be read",
+                );
+            } else {
                 self.keep_port(Port::Published { address, target }, !tree.has_siblings());
             }
         }
