@@ -68,6 +68,11 @@ impl HostMachine {
                 container::network::obstacles(&tree)
                     .map_err(pmig_proto::system_error("the bridges"))?,
             );
+            let table = self.ties.as_deref();
+            all.extend(ties::forwarding::takeover::published_conflicts(
+                table, &tree,
+            ));
+            ties::forwarding::takeover::excuse(table, &tree, &mut all);
             return Ok(reports(&all));
         }
         all.extend(memory_limits::check(self, &tree, survey)?);

@@ -20,12 +20,38 @@ use pmig_state::resources::ties::forwarding::port::Port;
 use pmig_state::resources::ties::forwarding::restore;
 use pmig_sys::sync::lock;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 fn outlets_of(table: &TieTable, workload: &WorkloadId) -> Vec<SharedOutlet> {
     let mut outlets = table.forwardings.outlets();
     outlets.retain(|outlet| lock(outlet).record.workload == *workload);
     outlets
+}
+
+/// Refuses the published ports of a container that this host forwards. [`excuse`] withdraws or explains each.
+pub(crate) fn published_conflicts(table: Option<&TieTable>, tree: &Tree) -> Vec<Found> {
+    let mut held = Vec::new();
+    for outlet in table.iter().flat_map(|table| table.forwardings.outlets()) {
+        let outlet = lock(&outlet);
+        for listener in &outlet.listeners {
+            if let Port::Tcp { address, .. } | Port::Published { address, .. } = &listener.port {
+                held.push(*address);
+            }
+        }
+    }
+    let overlap = |first: &SocketAddr, second: &SocketAddr| {
+        (first.port(), first.is_ipv6()) == (second.port(), second.is_ipv6())
+            && (first.ip() == second.ip()
+                || first.ip().is_unspecified()
+                || second.ip().is_unspecified())
+    };
+    tree.container
+        .iter()
+        .flat_map(|container| &container.ports)
+        .filter(|wanted| held.iter().any(|address| overlap(address, wanted)))
+        .map(|wanted| Found::new(&PORT_TAKEN, format!("TCP {wanted}")))
+        .collect()
 }
 
 /// Withdraws the refusals that only the forwarding for `tree` causes, and explains those that another one does.

@@ -228,7 +228,7 @@ impl Lifter<'_> {
         self.note_as(
             &source::TIE_LISTENER,
             port.to_string(),
-            "is forwarded to the destination while this host runs",
+            "stays in use here, and is forwarded to the destination until `pmigctl sever`",
         );
         if !self.plan.ports.contains(&port) {
             self.plan.ports.push(port);
