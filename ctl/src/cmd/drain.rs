@@ -335,13 +335,19 @@ fn finish(
         // Those wait through the reboot.
         own.ties
             .retain(|kind| !arguments.temporary || kind != "files");
-        ties::is_hard(&own)
+        ties::is_hard(&own) || !arguments.temporary && ties::forwards_connections(one)
     };
     let would_break = protects_ties && dependents.iter().any(breaks);
     if !context.json && !dependents.is_empty() {
         let mut out = io::stdout().lock();
         writeln!(out, "Processes elsewhere whose home node this is:")?;
         ties::write(&mut out, &dependents)?;
+        if dependents.iter().any(ties::forwards_connections) {
+            writeln!(
+                out,
+                "Forwarded connections are reset when this host shuts down."
+            )?;
+        }
         if would_break {
             writeln!(
                 out,

@@ -59,6 +59,11 @@ pub(super) fn is_hard(relay: &TieReport) -> bool {
     hard.any(|(_, kind, _)| relay.ties.iter().any(|own| own == kind))
 }
 
+/// Returns whether it carries connections of a service or container.
+pub(super) fn forwards_connections(relay: &TieReport) -> bool {
+    relay.ties.iter().any(|kind| kind == "forwarded-connection")
+}
+
 pub(super) fn write(out: &mut dyn Write, relays: &[TieReport]) -> io::Result<()> {
     let row = |one: &TieReport| {
         let place = match (one.is_home, one.peer.as_str()) {

@@ -6,6 +6,7 @@ use crate::cli::output;
 use crate::cmd::context;
 use crate::cmd::context::Context;
 use crate::cmd::doctor;
+use crate::cmd::ties;
 use anyhow::Context as _;
 use pmig_agent::api::Recalled;
 use pmig_agent::api::RecalledWorkload;
@@ -49,12 +50,36 @@ pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus
             print(&mut out, &recalled, &workloads)?;
         }
     }
+    if !workloads.is_empty() {
+        note_detours(context, &workloads);
+    }
     let are_back = recalled.iter().all(|job| job.result.is_ok())
         && workloads.iter().all(|workload| workload.failure.is_none());
     Ok(match are_back {
         true => ExitStatus::Success,
         false => ExitStatus::Stayed,
     })
+}
+
+/// Names the hosts that connections of the recalled `workloads` still depend on.
+fn note_detours(context: &Context, workloads: &[RecalledWorkload]) {
+    let relays = match client::Client::connect(&context.socket).and_then(client::Client::ties) {
+        Ok(relays) => relays,
+        Err(failure) => {
+            eprintln!("pmigctl: cannot tell whether connections still pass through other hosts: {failure}");
+            return;
+        }
+    };
+    for RecalledWorkload { name, .. } in workloads {
+        for relay in &relays {
+            if !relay.is_home
+                && relay.ties.first() == Some(name)
+                && ties::forwards_connections(relay)
+            {
+                eprintln!("pmigctl: note: open connections of {name} still pass through {}, and are reset if it shuts down", relay.peer);
+            }
+        }
+    }
 }
 
 /// After a kernel update, the likely reason for a missing agent is a missing module.
