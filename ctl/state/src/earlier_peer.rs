@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Names what a peer of release 0.4.0 or earlier would skip in silence, or reject as a protocol error.
 
+use crate::files::trees::service_data;
 use crate::image::tree::Tree;
 use crate::resources::accounts;
 use crate::resources::mounts::binds;
@@ -45,12 +46,20 @@ pub fn obstacles(version: &str, role: Role, records: &[u8]) -> Vec<ObstacleRepor
     found.iter().map(Found::report).collect()
 }
 
-/// An earlier source does not look for a service's closed files, so nothing shows that it has none. This release, as the
+/// An earlier source does not look for a service's closed files, so the user must name its data. This release, as the
 /// source, refuses the data that it finds.
 fn of_service(tree: &Tree, role: Role) -> Option<Found> {
     let is_whole = tree.services.iter().any(|service| !service.is_parted);
+    let is_named = tree.copied.roots.iter().any(|root| !root.is_optional);
     tree.is_plain_service().then(|| match role {
-        Role::Destination if is_whole => Found::new(&PEER_OUTDATED, "the service's data"),
+        Role::Destination if is_whole && !is_named => Found::new(
+            &PEER_OUTDATED,
+            "the service's data, which no --copy-dir names",
+        ),
+        Role::Destination => Found::new(
+            &PEER_UNVERIFIED,
+            "the service's closed files and its configuration",
+        ),
         _ => Found::new(&PEER_UNVERIFIED, "the service's configuration"),
     })
 }
@@ -78,6 +87,9 @@ fn find(tree: &Tree, role: Role) -> Vec<Found> {
     if tree.is_plain_service() {
         unverified.extend(tree.copied.roots.iter().map(|root| data(&root.path)));
     }
+    if role == Role::Destination {
+        lost.extend(service_data::uncopied(tree).iter().map(|path| data(path)));
+    }
     if role == Role::Destination
         && tree
             .container
@@ -99,13 +111,14 @@ fn find(tree: &Tree, role: Role) -> Vec<Found> {
 mod tests {
     use super::*;
     use crate::image::process::Image;
+    use crate::image::trees::Root;
     use pmig_runtime::container::image::ContainerImage;
     use pmig_runtime::container::image::EngineKind;
     use pmig_runtime::systemd::image::ServiceImage;
     use pmig_wire::syslog::LogSocket;
 
     #[test]
-    fn a_service_from_an_earlier_source_is_refused() {
+    fn a_service_from_an_earlier_source_needs_copy_dir() {
         let mut tree = Tree::from(Image::empty(5));
         tree.services.push(ServiceImage {
             name: "db.service".into(),
@@ -115,6 +128,17 @@ mod tests {
         let code = |role| of_service(&tree, role).map(|found| found.obstacle.code);
         assert_eq!(code(Role::Destination), Some("peer-outdated"));
         assert_eq!(code(Role::Source), Some("peer-unverified"));
+        for (is_optional, refuses) in [(true, true), (false, false)] {
+            tree.copied.roots = vec![Root {
+                path: b"/var/lib/db".to_vec(),
+                is_optional,
+                is_shared: false,
+            }];
+            assert_eq!(
+                of_service(&tree, Role::Destination).map(|found| found.refuses()),
+                Some(refuses)
+            );
+        }
     }
 
     #[test]

@@ -374,7 +374,7 @@ pub(crate) fn is_system(path: &[u8], origin: Origin) -> bool {
 
 /// Returns whether `path` is a home directory, or contains that of the root process. NSS is not asked, because its
 /// server may be among the frozen processes.
-fn is_home(tree: &Tree, path: &[u8]) -> bool {
+pub(super) fn is_home(tree: &Tree, path: &[u8]) -> bool {
     // The home of a system account holds the data of its service.
     if tree.is_plain_service() && !tree.copied.is_checkpoint && is_below(path, b"/var/lib") {
         return false;
