@@ -104,21 +104,30 @@ impl Workloads {
         fence::refresh(unit)
     }
 
-    /// Starts the service that `migration` has brought, if the host has rebooted since, and only once. It is for a migration that
-    /// had not ended by then.
-    pub fn restart_arrived(&self, migration: MigrationId) -> io::Result<()> {
-        let current = boot_id()?;
-        for mut known in self.residences()? {
-            if known
-                .arrival
-                .take()
-                .is_some_and(|(id, boot)| id == migration && boot != current)
-            {
-                self.start(&known.workload)?;
-                self.locked(|| self.save_residence(&known))?;
-            }
+    /// Ends a migration that its source has not released. Starts the service that it has brought if the host has rebooted
+    /// since, and leaves all later boots to systemd.
+    pub fn end_arrival(&self, migration: MigrationId) -> io::Result<()> {
+        // The migration of a job must not wait for the lock.
+        let is_brought =
+            |known: &Residence| matches!(known.arrival, Some((id, _)) if id == migration);
+        if !self.residences()?.iter().any(is_brought) {
+            return Ok(());
         }
-        Ok(())
+        self.locked(|| {
+            // An unfinished switchover still needs the record of the arrival.
+            if self.switchover(migration, Role::Destination)?.is_some() {
+                return Ok(());
+            }
+            for mut known in self.residences()? {
+                if let Some((_, boot)) = known.arrival.take_if(|(id, _)| *id == migration) {
+                    if boot != boot_id()? {
+                        self.start(&known.workload)?;
+                    }
+                    self.save_residence(&known)?;
+                }
+            }
+            Ok(())
+        })
     }
 
     /// Returns `false` if the switchover is undecided.

@@ -70,6 +70,13 @@ pub(crate) fn release(agent: &Agent, migration: MigrationId) -> Result<(), Failu
     Ok(agent.journal.write_released(migration)?)
 }
 
+/// See [`Workloads::end_arrival`].
+pub(crate) fn end_arrival(agent: &Agent, migration: MigrationId) {
+    if let Some(workloads) = workloads(agent) {
+        report(agent, migration, workloads.end_arrival(migration));
+    }
+}
+
 /// Settles what the previous agent has left, except for the migrations that are `parked`.
 pub(super) fn recover(agent: &Agent, parked: &HashSet<(MigrationId, Role)>) -> io::Result<()> {
     let Some(workloads) = workloads(agent) else {
@@ -97,7 +104,7 @@ pub(super) fn recover(agent: &Agent, parked: &HashSet<(MigrationId, Role)>) -> i
     }
     for (migration, entry) in agent.journal.entries() {
         if entry.state == State::Running {
-            report(agent, migration, workloads.restart_arrived(migration));
+            end_arrival(agent, migration);
         }
     }
     Ok(())

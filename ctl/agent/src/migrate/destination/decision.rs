@@ -176,6 +176,8 @@ impl DestinationRun<'_> {
         self.phases.run(Phase::Release, |_| {
             if hears && link.receive_sealed::<Released>(RELEASED_LIMIT).is_ok() {
                 switchover::release(agent, migration)?;
+            } else {
+                switchover::end_arrival(agent, migration);
             }
             Ok(())
         })
