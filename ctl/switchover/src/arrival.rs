@@ -82,9 +82,10 @@ impl Workloads {
         setns::outside(|| {
             for (basis, copy) in &spares {
                 self.save_entry(copy)?;
-                if let Err(error) = self.store().duplicate(basis, copy) {
-                    tracing::warn!(%error, path = ?copy.origin, "cannot duplicate the earlier copy, so all data is sent");
-                }
+                self.store().duplicate(basis, copy).map_err(|error| {
+                    let (path, id) = (copy.origin.display(), &basis.id);
+                    io::Error::other(format!("cannot duplicate the earlier copy of {path}: {error}; after `pmigctl set-aside --delete {id}` on the destination, all data is sent"))
+                })?;
             }
             rollback
                 .switchover
