@@ -13,12 +13,15 @@ use pmig_agent::api::RecalledWorkload;
 use pmig_agent::client;
 use pmig_agent::drain::cordon::Cordon;
 use pmig_agent::drain::cordon::Maintenance;
+use pmig_agent::drain::tickets::Tickets;
+use pmig_proto::printable;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use serde_json::json;
 use std::io;
 use std::io::Write;
+use std::path::Path;
 
 /// Lets this host accept migrations again, and perhaps `recalls` what it has drained.
 pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus> {
@@ -26,8 +29,10 @@ pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus
     let lift =
         || io::Result::Ok(Maintenance::of(&state).end()? | Cordon::of(&context.socket).lift()?);
     let was_drained = lift().context("cannot undrain this host")?;
-    let recall = || client::recall_all(&context.socket).map_err(with_cause);
-    let (recalled, workloads) = recalls.then(recall).transpose()?.unwrap_or_default();
+    let (recalled, workloads) = recalls
+        .then(|| recall(context, &state))
+        .transpose()?
+        .unwrap_or_default();
     if context.json {
         let row = |one: &Recalled| {
             let (home_pid, failure) = (one.result.as_ref().ok(), one.result.as_ref().err());
@@ -80,6 +85,25 @@ fn note_detours(context: &Context, workloads: &[RecalledWorkload]) {
             }
         }
     }
+}
+
+/// Names the jobs that the agent gives up, since their host cannot tell one that has ended from one whose record it has lost.
+fn recall(
+    context: &Context,
+    state: &Path,
+) -> anyhow::Result<(Vec<Recalled>, Vec<RecalledWorkload>)> {
+    let tickets = Tickets::new(state);
+    // The agent's refusal of a user says more than this error.
+    let before = tickets.all();
+    let (jobs, workloads) = client::recall_all(&context.socket).map_err(with_cause)?;
+    let after = tickets.all()?;
+    for departure in before? {
+        let (pid, host) = (departure.ticket.pid, printable(&departure.address.host));
+        if !after.contains(&departure) && jobs.iter().all(|job| job.pid != pid) {
+            eprintln!("pmigctl: {pid} is no longer known on {host}: unless it has ended or is back, migrate it from there");
+        }
+    }
+    Ok((jobs, workloads))
 }
 
 /// After a kernel update, the likely reason for a missing agent is a missing module.
