@@ -95,8 +95,9 @@ def at_shutdown() -> None:
     settings = "PMIG_DRAIN_TO=node1 PMIG_DRAIN_OPTIONS=--system PMIG_DRAIN_RECALL=yes"
     run(SERVER, f"printf '%s\\n' {settings} >>/etc/default/pmig && systemctl enable --now pmig-drain")
     reboot()
-    until(SERVER, "pgrep -x redis-server && ! systemctl list-jobs | grep -q pmig")
-    wait_for(lambda: not is_active(0, REDIS), "the recall")
+    until(SERVER, "! systemctl list-jobs | grep -q pmig && ! systemctl is-active pmig-recall")
+    until(SERVER, f"journalctl --boot --unit pmig-recall | grep '{REDIS}.service is back'")
+    wait_for(lambda: not is_active(0, REDIS), "the end of the other copy")
     runs_on(SERVER)
     assert run(SERVER, "redis-cli lrange words 0 -1") == "before"
     remove_redis()
