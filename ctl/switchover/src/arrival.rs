@@ -84,7 +84,7 @@ impl Workloads {
                 self.save_entry(copy)?;
                 self.store().duplicate(basis, copy).map_err(|error| {
                     let (path, id) = (copy.origin.display(), &basis.id);
-                    io::Error::other(format!("cannot duplicate the earlier copy of {path}: {error}; after `pmigctl set-aside --delete {id}` on the destination, all data is sent"))
+                    io::Error::other(format!("cannot duplicate the earlier copy of {path}: {error}; mend that, or have all data sent with `pmigctl set-aside --remove {id}` on the destination"))
                 })?;
             }
             rollback
