@@ -78,7 +78,15 @@ pub fn blocked_on_arrival(tree: &Tree) -> Vec<MovedAddress> {
 
 /// Notes in a surveyed workload the moving addresses at which it can be reached.
 pub fn remember(tree: &mut Tree) {
-    let addresses = served(tree);
+    // The destination admits none in the workload of a rootless container.
+    let addresses = match tree
+        .container
+        .as_ref()
+        .and_then(|container| container.engine.user())
+    {
+        Some(_) => Vec::new(),
+        None => served(tree),
+    };
     if let Some(workload) = tree.parts.get_mut::<Option<Workload>>() {
         workload.addresses = addresses;
     }
