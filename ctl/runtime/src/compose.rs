@@ -7,6 +7,7 @@ use crate::container::json;
 use crate::container::json::text;
 use crate::docker::shim;
 use crate::podman::rootless;
+use pmig_core::obstacle::source::CONTAINER_KIND;
 use pmig_core::obstacle::source::CONTAINER_STAYS;
 use pmig_host::found::Found;
 use pmig_host::process_tree;
@@ -103,7 +104,7 @@ fn files(container: &Value) -> io::Result<BTreeSet<PathBuf>> {
     Ok(found)
 }
 
-/// Returns the files of the project of an inspected container, and a note for each container that stays. The first
+/// Returns the files of the project of an inspected container, and an obstacle for each container that stays. The first
 /// running member has them for all.
 pub(crate) fn belongings(
     kind: EngineKind,
@@ -123,7 +124,7 @@ fn belongings_among(container: &Value, all: &[Value]) -> io::Result<(Vec<DataIte
         return Ok(Default::default());
     }
     let (mut paths, mut mounted) = (BTreeSet::new(), Vec::new());
-    for member in running {
+    for member in &running {
         paths.extend(files(member)?);
         for mount in json::mounts(member, "bind") {
             // A mount of the root directory is not copied.
@@ -147,8 +148,20 @@ fn belongings_among(container: &Value, all: &[Value]) -> io::Result<(Vec<DataIte
             });
         }
     }
-    let note = |member: &Value| {
+    let is_stranded = |volume: &&Value| {
+        let mut brought = running
+            .iter()
+            .flat_map(|member| json::mounts(member, "volume"));
+        let is_empty =
+            fs::read_dir(text(volume, "/Source")).is_ok_and(|mut entries| entries.next().is_none());
+        !is_empty && brought.all(|other| other["Name"] != volume["Name"])
+    };
+    let obstacle = |member: &Value| {
         let name = text(member, "/Name").trim_start_matches('/');
+        if let Some(volume) = json::mounts(member, "volume").find(is_stranded) {
+            let volume = text(volume, "/Name");
+            return Found::new(&CONTAINER_KIND, format!("{name} (stopped, so its volume {volume} would stay: start or remove the container)"));
+        }
         let volumes = json::mounts(member, "volume").map(|mount| text(mount, "/Name"));
         let binds = json::mounts(member, "bind").map(|mount| text(mount, "/Source"));
         let binds = binds.filter(|path| {
@@ -161,7 +174,7 @@ fn belongings_among(container: &Value, all: &[Value]) -> io::Result<(Vec<DataIte
             data => Found::new(&CONTAINER_STAYS, format!("{name} (with {data})")),
         }
     };
-    Ok((items, stopped.into_iter().map(note).collect()))
+    Ok((items, stopped.into_iter().map(obstacle).collect()))
 }
 
 #[cfg(test)]
@@ -181,8 +194,13 @@ mod tests {
         }
         let labels = json!({ "com.docker.compose.project.working_dir": top.path(), "com.docker.compose.project.config_files": at("compose.yaml") });
         let member = |name: &str, pid: u32, mount: Value| json!({ "Id": name, "Name": name, "State": { "Pid": pid }, "Config": { "Labels": labels }, "Mounts": [mount] });
+        fs::create_dir(at("dumps"))?;
         let all = [
-            member("backup", 0, json!({ "Type": "volume", "Name": "dumps" })),
+            member(
+                "backup",
+                0,
+                json!({ "Type": "volume", "Name": "dumps", "Source": at("dumps") }),
+            ),
             member("db", 7, Value::Null),
             member("web", 8, json!({ "Type": "bind", "Source": at("mounted") })),
         ];
@@ -196,6 +214,9 @@ mod tests {
             ("container-stays", "backup (with dumps)")
         );
         assert!(belongings_among(&all[2], &all)?.0.is_empty());
+        fs::write(at("dumps/monday"), "rows")?;
+        let refusal = belongings_among(&all[1], &all)?.1.remove(0);
+        assert!(refusal.refuses() && refusal.object.contains("volume dumps"));
         Ok(())
     }
 }
