@@ -110,6 +110,14 @@ fn conflict(wanted: &Network, present: &Value) -> Option<String> {
     })
 }
 
+/// Docker takes a static address only in a subnet that it has not chosen itself, and does not tell whether it has. So an
+/// idle network is defined again, with the subnet that it has.
+fn needs_redefinition(wanted: &Network, present: &Value) -> bool {
+    !wanted.addresses.is_empty()
+        && present["Labels"][LABEL].is_null()
+        && json::members(present, "/Containers").next().is_none()
+}
+
 /// Makes the request `new` ask for the IP and MAC addresses of the container `old`, where it must keep them. Elsewhere it
 /// asks for what its user had configured.
 pub(super) fn keep_addresses(
@@ -175,11 +183,18 @@ impl Networks for DockerNetworks {
 
     fn counterpart(&self, network: &Network) -> io::Result<Counterpart> {
         let name = network.name.clone();
-        Ok(match inspect(&name)? {
-            None => Counterpart::Missing(name),
-            Some(present) => conflict(network, &present)
-                .map_or(Counterpart::Present(name), Counterpart::Conflicting),
-        })
+        let Some(present) = inspect(&name)? else {
+            return Ok(Counterpart::Missing(name));
+        };
+        let mut cause = conflict(network, &present);
+        if cause.is_none() && needs_redefinition(network, &present) {
+            // It knows the network by its ID, and could not start again.
+            cause = api::containers("network", &name)?.first().map(|stopped| {
+                let stopped = text(stopped, "/Names/0").trim_start_matches('/');
+                format!("the stopped container {stopped} is connected to it")
+            });
+        }
+        Ok(cause.map_or(Counterpart::Present(name), Counterpart::Conflicting))
     }
 
     fn create(&self, name: &str, network: &Network) -> io::Result<()> {
@@ -187,37 +202,18 @@ impl Networks for DockerNetworks {
         api::call("POST /networks/create", Some(&body)).map(drop)
     }
 
-    /// Docker takes a static address only in a subnet that it has not chosen itself, and does not tell whether it has. So
-    /// an idle network is defined again, with the subnet that it has.
+    /// If this is interrupted, the next attempt creates the missing network.
     fn prepare(&self, network: &Network) -> io::Result<()> {
         let name = &network.name;
-        let needs_it = |present: &Value| {
-            !network.addresses.is_empty()
-                && present["Labels"][LABEL].is_null()
-                && json::members(present, "/Containers").next().is_none()
-        };
-        let Some(present) = inspect(name)?.filter(needs_it) else {
+        let Some(present) = inspect(name)?.filter(|present| needs_redefinition(network, present))
+        else {
             return Ok(());
         };
-        let (path, stopped) = (
-            format!("/networks/{}", encoded(name)),
-            api::containers("network", name)?,
-        );
-        api::call(&format!("DELETE {path}"), None)?;
-        api::call(
-            "POST /networks/create",
-            Some(&request(name, &present, "redefined")),
-        )?;
-        // They know it by its ID.
-        for id in stopped.iter().map(|container| text(container, "/Id")) {
-            let settings = endpoint(&api::container(id)?["NetworkSettings"]["Networks"][name]);
+        if api::containers("network", name)?.is_empty() {
+            api::call(&format!("DELETE /networks/{}", encoded(name)), None)?;
             api::call(
-                &format!("POST {path}/disconnect"),
-                Some(&json!({ "Container": id })),
-            )?;
-            api::call(
-                &format!("POST {path}/connect"),
-                Some(&json!({ "Container": id, "EndpointConfig": settings })),
+                "POST /networks/create",
+                Some(&request(name, &present, "redefined")),
             )?;
         }
         Ok(())
