@@ -14,7 +14,6 @@ use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
-use pmig_runtime::container::ownership;
 use pmig_runtime::container::replicas;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fenced;
@@ -102,14 +101,15 @@ impl Workloads {
         })
     }
 
-    /// Takes the replicas out of the volumes of a parked container that will not run, before its engine deletes them.
+    /// Takes the replicas out of a parked container that will not run, before its engine deletes them.
     pub fn withdraw_volumes(&self, migration: MigrationId) -> io::Result<()> {
         let Some((switchover, None)) = self.switchover(migration, Role::Destination)? else {
             return Ok(());
         };
-        let mut volumes = switchover.placements.iter().filter(|placement| {
-            placement.is_managed() && ownership::is_volume(&placement.item.reason)
-        });
+        let mut volumes = switchover
+            .placements
+            .iter()
+            .filter(|placement| placement.is_managed());
         volumes.try_for_each(|placement| {
             replicas::move_back(&placement.item.path, &placement.copy.path)
         })

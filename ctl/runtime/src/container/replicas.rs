@@ -50,6 +50,14 @@ pub fn place(workspace: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Records for [`withdraw`] that the caller is about to rename `replica` to `target`.
+pub(crate) fn will_place(workspace: &Path, replica: &Path, target: &Path) -> io::Result<()> {
+    fs::write(
+        workspace.join(PLACED),
+        serde_json::to_vec(&[(replica, target)])?,
+    )
+}
+
 /// Undoes [`place`] before the engine removes the volumes, so that the next attempt sends only what has changed.
 pub(crate) fn withdraw(workspace: &Path) -> io::Result<()> {
     let list = workspace.join(PLACED);
@@ -90,6 +98,19 @@ pub(crate) fn require_placed(staged: &[(String, PathBuf)]) -> io::Result<()> {
 mod tests {
     use super::*;
     use std::os::unix::fs::MetadataExt;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_root_file_system_returns_to_where_it_was_staged() -> io::Result<()> {
+        let top = tempfile::tempdir()?;
+        let (replica, root) = (top.path().join("staged"), top.path().join("rootfs"));
+        fs::create_dir_all(replica.join("etc"))?;
+        will_place(top.path(), &replica, &root)?;
+        fs::rename(&replica, &root)?;
+        withdraw(top.path())?;
+        assert!(replica.join("etc").exists() && !root.exists());
+        Ok(())
+    }
 
     #[test]
     fn the_replica_itself_replaces_what_the_engine_has_copied_up() -> io::Result<()> {

@@ -10,6 +10,7 @@ use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::image::Storage;
 use crate::container::networks::Provided;
+use crate::container::replicas;
 use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
 use crate::container::workspace::Workspace;
@@ -312,7 +313,9 @@ impl Engine for Lxc {
         if one.storage == Storage::Copied {
             directory::receive(directory, parts.stream)?;
             if let [(_, replica)] = parts.staged {
-                fs::rename(on_host(replica), on_host(&directory.join(directory::ROOT)))?;
+                let root = directory.join(directory::ROOT);
+                replicas::will_place(&on_host(&workspace.path()), replica, &root)?;
+                fs::rename(on_host(replica), on_host(&root))?;
                 fs::File::open(on_host(directory))?.sync_all()?;
             }
         }
