@@ -128,20 +128,23 @@ fn files(name: &str) -> io::Result<Vec<DataItem>> {
 fn launcher(container: &Container, found: &mut Vec<Found>) -> io::Result<Option<Launcher>> {
     let (image, engine) = (&container.image, container.image.engine.foreground()?);
     let inspected = engine.inspect(&image.id)?;
-    let mut waiting = BTreeSet::new();
+    let (mut waiting, mut has_other_clients) = (BTreeSet::new(), false);
     for pid in engine
         .waiters(image, container.monitor)?
         .into_iter()
         .filter(|pid| !process::is_pmig(*pid))
     {
+        let mut is_of_service = false;
         for (manager, name) in services_of(pid)? {
             let main: u32 = word(&manager.properties(Some(&name), "MainPID")?, "MainPID")
                 .parse()
                 .map_err(io::Error::other)?;
             if session(main)? == session(pid)? {
                 waiting.insert((manager, name, main));
+                is_of_service = true;
             }
         }
+        has_other_clients |= !is_of_service;
     }
     let project = compose::project(&inspected);
     let (unit, is_compose, has_exited) = match &Vec::from_iter(waiting)[..] {
@@ -172,6 +175,11 @@ fn launcher(container: &Container, found: &mut Vec<Found>) -> io::Result<Option<
             .collect(),
         None => vec![image.name.clone()],
     };
+    // A container that moves with its unit leaves no deputy.
+    found.extend(has_other_clients.then(|| Found {
+        message: format!("clients of {} outside {unit} will see it end", image.name),
+        ..Found::new(&source::CONTAINER_CLIENT, &image.name)
+    }));
     Ok(Some(Launcher {
         unit,
         containers,
