@@ -27,6 +27,7 @@ use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use serde_json::Value;
 use std::collections::BTreeSet;
+use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -208,15 +209,13 @@ fn is_compose_client(command: &CommandLine) -> Option<bool> {
 /// Returns the service that has started a container and exited, and whether it ran Compose.
 fn exited_unit(container: &Value, found: &mut Vec<Found>) -> io::Result<Option<(String, bool)>> {
     for name in Manager::System.exited_services()? {
-        let commands: Vec<_> = Manager::System
-            .commands(&name, "ExecStart")?
-            .iter()
-            .filter_map(start_command)
-            .collect();
-        if commands.is_empty() {
+        let all = Manager::System.commands(&name, "ExecStart")?;
+        let commands: Vec<_> = all.iter().filter_map(start_command).collect();
+        let script = all.iter().map(script_of).collect::<io::Result<String>>()?;
+        if !CLIENTS.iter().any(|client| script.contains(*client)) {
             continue;
         }
-        let unit = properties(Some(&name), "WorkingDirectory")?;
+        let unit = properties(Some(&name), "WorkingDirectory,UnitFileState")?;
         let directory =
             Path::new("/").join(word(&unit, "WorkingDirectory").trim_start_matches(['!', '-']));
         let Some((_, verb, arguments)) = commands
@@ -224,6 +223,16 @@ fn exited_unit(container: &Value, found: &mut Vec<Found>) -> io::Result<Option<(
             .find(|command| starts(command, &directory, container))
             .and_then(CommandLine::subcommand)
         else {
+            // A script may do more than that, so its unit cannot move.
+            if !["disabled", "linked", "masked", "transient"]
+                .contains(&word(&unit, "UnitFileState"))
+                && script_starts(&script, &directory, container)
+            {
+                found.push(Found {
+                    message: format!("a script of {name} starts the container, and would start a second copy at boot"),
+                    ..Found::new(&source::CONTAINER_SUPERVISED, &name)
+                });
+            }
             continue;
         };
         if commands.len() == 1 && (verb != "start" || arguments.len() == 1) {
@@ -232,6 +241,57 @@ fn exited_unit(container: &Value, found: &mut Vec<Found>) -> io::Result<Option<(
         found.push(Found::new(&source::CONTAINER_UNIT_PARTED, name));
     }
     Ok(None)
+}
+
+/// Returns a command as a line of text, followed by the script files that it runs.
+fn script_of(command: &ExecCommand) -> io::Result<String> {
+    const MAX_BYTES: u64 = 64 << 10;
+    let mut script = format!("{} {}\n", command.program, command.arguments.join(" "));
+    let is_shell = ["sh", "bash", "dash"]
+        .iter()
+        .any(|shell| Path::new(&command.program).ends_with(shell));
+    let arguments = command.arguments.iter().filter(|_| is_shell);
+    for path in arguments.chain([&command.program]) {
+        let path = view::on_host(Path::new(path));
+        if path
+            .metadata()
+            .is_ok_and(|status| status.is_file() && status.len() <= MAX_BYTES)
+        {
+            let content = fs::read(path)?;
+            if !content.contains(&0) {
+                script.push_str(&String::from_utf8_lossy(&content));
+                script.push('\n');
+            }
+        }
+    }
+    Ok(script)
+}
+
+/// Returns whether a line of `script` starts the container, in `directory` or at a path that the script names.
+fn script_starts(script: &str, directory: &Path, container: &Value) -> bool {
+    let script = script.replace("\\\n", " ").replace(['"', '\''], "");
+    let lines = script.lines().filter_map(|line| line.split('#').next());
+    let (mut directories, mut commands) = (vec![directory], Vec::new());
+    for line in lines.flat_map(|line| line.split([';', '&', '|', '(', ')'])) {
+        for path in line
+            .split([' ', '\t', '='])
+            .map(Path::new)
+            .filter(|path| path.is_absolute())
+        {
+            // A script may change to its own directory.
+            directories.extend(path.parent().filter(|_| view::on_host(path).is_file()));
+            directories.push(path);
+        }
+        commands.extend(start_command(&ExecCommand {
+            arguments: line.split_whitespace().map(str::to_owned).collect(),
+            ..ExecCommand::default()
+        }));
+    }
+    commands.iter().any(|command| {
+        directories
+            .iter()
+            .any(|directory| starts(command, directory, container))
+    })
 }
 
 /// Returns the words of a command that starts containers, also through `env` or `sh -c`.
@@ -312,6 +372,18 @@ mod tests {
             "com.docker.compose.project": "shop",
             "com.docker.compose.project.working_dir": "/usr",
         }}});
+        for (script, expected) in [
+            ("cd '/usr' && docker compose up -d", true),
+            ("cd /etc\ndocker compose up -d", false),
+            ("#!/bin/sh\ndocker run -d \\\n\t--name \"web\" nginx", true),
+            ("# docker start web\ndocker start db; echo web", false),
+        ] {
+            assert_eq!(
+                script_starts(script, Path::new("/"), &container),
+                expected,
+                "{script}"
+            );
+        }
         for (line, directory, expected) in [
             ("/usr/bin/docker compose up -d", "/usr", true),
             ("docker compose up -d", "/etc", false),
