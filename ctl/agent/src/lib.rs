@@ -8,17 +8,19 @@
 // Each paragraph is a floor, which imports only from those before it.
 mod clock;
 pub mod config;
-pub mod drain;
 pub mod faults;
 pub mod history;
 mod host_role;
-pub mod membership;
 mod process;
-pub mod registry;
 mod retry;
 mod shares;
 mod siblings;
 mod survey;
+
+pub mod membership;
+pub mod registry;
+
+pub mod drain;
 
 pub mod api;
 pub mod journal;
