@@ -12,19 +12,24 @@ use anyhow::Context;
 use anyhow::Result;
 
 use crate::accel::Accel;
+use crate::cluster::Mode;
 
 const VARIABLE: &str = "PMIG_CLOCK_SLOWDOWN";
 
 const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 
-/// Applies the factor in `PMIG_CLOCK_SLOWDOWN`. With KVM or `-icount`, a guest's time is not that of QEMU's process.
-pub(crate) fn slow_down(qemu: &mut Command, accel: Accel) -> Result<()> {
-    let Ok(factor) = std::env::var(VARIABLE) else {
-        return Ok(());
+/// At the normal rate, timer ticks and idle daemons take a third of a stock server's CPU.
+const STOCK_FACTOR: u32 = 5;
+
+/// Applies the factor in `PMIG_CLOCK_SLOWDOWN`, or that of `mode`. With KVM or `-icount`, a guest's time is not that of QEMU's process.
+pub(crate) fn slow_down(qemu: &mut Command, accel: Accel, mode: Mode) -> Result<()> {
+    let factor: u32 = match std::env::var(VARIABLE) {
+        Ok(factor) => factor
+            .parse()
+            .with_context(|| format!("{VARIABLE}={factor} is not a whole number"))?,
+        Err(_) if mode == Mode::Stock => STOCK_FACTOR,
+        Err(_) => 1,
     };
-    let factor: u32 = factor
-        .parse()
-        .with_context(|| format!("{VARIABLE}={factor} is not a whole number"))?;
     if factor > 1 && matches!(accel, Accel::Tcg | Accel::RoundRobin) {
         ensure!(
             Path::new(LIBRARY).exists(),

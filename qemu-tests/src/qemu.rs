@@ -223,7 +223,7 @@ impl Spec {
             &["--cache", "never", "--allow-mmap"],
         )?;
         let mut command = self.rig.tool("usr/bin/qemu-system-x86_64");
-        clock::slow_down(&mut command, self.accel)?;
+        clock::slow_down(&mut command, self.accel, self.mode)?;
         for path in self.rig.firmware() {
             command.arg("-L").arg(path);
         }

@@ -106,7 +106,6 @@ debug_make() {
 # debug_kernel_build makes the debug kernel unless it is there. It takes its time. Call it under the lock `debug`.
 debug_kernel_build() {
 	local dest link
-	host_packages libfaketime
 	with_lock setup tools_packages clang lld llvm
 	dest=$PMIG_CACHE/$DEBUG_KIND-kernel-$(cache_release)-$(debug_key)
 	if [ ! -d "$dest" ]; then
