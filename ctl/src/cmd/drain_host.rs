@@ -28,6 +28,7 @@ use pmig_agent::host::machine::read_only;
 use pmig_checkpoint::series;
 use pmig_cluster::placement;
 use pmig_cluster::placement::Demand;
+use pmig_core::obstacle::source::DATA_UNSAVED;
 use pmig_core::obstacle::source::DIRECTORY_LOST;
 use pmig_host::found::Found;
 use pmig_host::process::ProcessFacts;
@@ -350,7 +351,10 @@ impl<'a> LocalHost<'a> {
             directory,
             progress,
         )
-        .map(|report| {
+        .map(|mut report| {
+            report
+                .obstacles
+                .retain(|note| note.code == DATA_UNSAVED.code);
             lock(&self.checkpoint_notes).insert(pid, report.obstacles);
             Outcome::Saved { path: report.path }
         })
