@@ -253,11 +253,12 @@ impl Drop for Handle {
 
 impl Machine for FakeMachine {
     fn facts(&self) -> Result<Vec<u8>, Failure> {
-        Ok(b"fake".to_vec())
+        // Only JSON can carry what a host remembers of a job.
+        Ok(self.state_directory().map_or("fake", |_| "{}").into())
     }
 
     fn compare(&self, facts: &[u8], _role: Role) -> Result<Vec<ObstacleReport>, Failure> {
-        if facts == b"fake" {
+        if facts == b"fake" || facts.starts_with(b"{") {
             Ok(self.obstacles(Side::Both))
         } else {
             Err(Failure::new(

@@ -49,6 +49,7 @@ pub(crate) fn check_file(
             let request = read_body(&mut stream).expect("a request");
             sender.send(request).expect("the test waits");
             reply.write(&mut stream).expect("sent");
+            stream.shutdown(std::net::Shutdown::Write).expect("closed");
             // File descriptors may follow the request.
             drop(io::copy(&mut stream, &mut io::sink()));
         }
