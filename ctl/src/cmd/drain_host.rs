@@ -30,6 +30,8 @@ use pmig_cluster::placement;
 use pmig_cluster::placement::Demand;
 use pmig_core::obstacle::source::DATA_UNSAVED;
 use pmig_core::obstacle::source::DIRECTORY_LOST;
+use pmig_core::obstacle::source::DIRECTORY_NOT_COPIED;
+use pmig_core::obstacle::source::FILE_NOT_COPIED;
 use pmig_host::found::Found;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
@@ -352,9 +354,11 @@ impl<'a> LocalHost<'a> {
             progress,
         )
         .map(|mut report| {
+            let losses =
+                [&DATA_UNSAVED, &DIRECTORY_NOT_COPIED, &FILE_NOT_COPIED].map(|note| note.code);
             report
                 .obstacles
-                .retain(|note| note.code == DATA_UNSAVED.code);
+                .retain(|note| losses.contains(&note.code.as_str()));
             lock(&self.checkpoint_notes).insert(pid, report.obstacles);
             Outcome::Saved { path: report.path }
         })
