@@ -20,6 +20,11 @@ pub(crate) const TIDY: &str = "pkill -KILL -u user; tc qdisc del dev eth0 root 2
 /// Emulated guests may stand still for seconds.
 const AGENT_OPTIONS: &str = "--peer-timeout 20";
 
+/// These generators have nothing to do in a guest, and take almost half of each `daemon-reload` under emulation.
+const MASK_GENERATORS: &str =
+    "for name in debug getty gpt-auto hibernate-resume rc-local run ssh system-update tpm2; do
+    ln -sf /dev/null /etc/systemd/system-generators/systemd-$name-generator; done";
+
 /// The agents of stock servers, which systemd runs.
 #[derive(Debug)]
 pub struct Servers<'cluster>(&'cluster Cluster);
@@ -36,7 +41,7 @@ impl Cluster {
         if first.run(&format!("[ -d {TRUST} ]"))?.success() {
             return Ok(Servers(self));
         }
-        let install = install_script();
+        let install = format!("{MASK_GENERATORS}; {}", install_script());
         self.in_each_guest(|_, guest| guest.run_ok_within(180, &install))?;
         let printed = first.run_ok("pmigctl trust init")?;
         let join = printed.lines().last().context("no invitation")?;
