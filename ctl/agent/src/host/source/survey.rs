@@ -181,9 +181,14 @@ impl HostMachine {
             }
             let refusals = survey.obstacles.iter().filter(|one| one.refuses());
             let refusals: Vec<String> = refusals.map(|one| one.message.clone()).collect();
+            // Only in frozen processes can PID 1's reference to a listener be told from that of a `select`.
+            let is_activated = discovery
+                .as_ref()
+                .is_some_and(|found| !found.workload.activated_sockets.is_empty());
             // Exiting processes hold resources that are about to be released.
             let moves = !refusals.is_empty()
                 && (!are_settled
+                    || is_activated
                     || are_others
                     || pids.iter().copied().any(process_tree::is_ending)
                     || members_with(target, &helpers)? != pids);
