@@ -52,6 +52,7 @@ def service(unit: str, spare: int) -> Check:
 
     def check(host: int) -> None:
         assert own_pid(host, main_pid) == pid, unit
+        assert run(host, f"systemctl is-enabled {unit}") == "enabled"
         assert not is_active(SERVER + spare - host, unit), unit
 
     return check

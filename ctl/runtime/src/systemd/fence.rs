@@ -131,13 +131,17 @@ pub fn state_of(unit: &str) -> io::Result<Option<Fenced>> {
 
 /// Returns whether `unit` is enabled, or `None` if it is neither that nor disabled.
 pub fn is_enabled(unit: &str) -> io::Result<Option<bool>> {
-    Ok(
-        match word(&properties(Some(unit), "UnitFileState")?, "UnitFileState") {
-            "enabled" => Some(true),
-            "disabled" => Some(false),
-            _ => None,
-        },
-    )
+    let found = properties(Some(unit), "FragmentPath")?;
+    // It may be yet to arrive, or have just left.
+    let file = word(&found, "FragmentPath");
+    if file.is_empty() || !view::on_host(Path::new(file)).try_exists()? {
+        return Ok(None);
+    }
+    Ok(match Manager::System.unit_file_state(unit)?.as_str() {
+        "enabled" => Some(true),
+        "disabled" => Some(false),
+        _ => None,
+    })
 }
 
 /// Enables or disables `unit`, without a reload.

@@ -128,6 +128,12 @@ impl Manager {
         Ok(units.into_iter().map(|unit| unit.0).collect())
     }
 
+    /// Returns what `systemctl is-enabled` prints. The property `UnitFileState` is cached until the next reload.
+    pub(super) fn unit_file_state(self, name: &str) -> io::Result<String> {
+        let reply = self.talk(|connection| connection.call_manager("GetUnitFileState", &(name,)));
+        decode(&reply.map_err(failed("GetUnitFileState"))?)
+    }
+
     /// Returns the commands of a service's `setting`, such as `ExecStop`.
     pub(crate) fn commands(self, name: &str, setting: &str) -> io::Result<Vec<ExecCommand>> {
         let value = self.talk(|connection| {
@@ -365,7 +371,9 @@ fn query(connection: &mut Connection, name: Option<&str>, wanted: &str) -> io::R
 fn interface_of(name: Option<&str>, property: &str) -> Option<&'static str> {
     match property {
         "SystemState" if name.is_none() => Some("Manager"),
-        "ActiveState" | "DropInPaths" | "TriggeredBy" if name.is_some() => Some("Unit"),
+        "ActiveState" | "DropInPaths" | "FragmentPath" | "TriggeredBy" if name.is_some() => {
+            Some("Unit")
+        }
         "MainPID" | "ControlGroup" | "PIDFile" | "IPAddressDeny" if name?.ends_with(".service") => {
             Some("Service")
         }
