@@ -33,6 +33,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use std::io;
 use std::path::PathBuf;
+use std::thread;
 
 pub(crate) struct Systemd;
 
@@ -200,11 +201,15 @@ impl Runtime for Systemd {
         with_one_connection(|| match (event, &entries.service) {
             (Event::Thawing, _) => entries.hooked = enable_hooks(entries),
             (Event::ThawFailed, _) => disable_hooks(entries),
-            (Event::Thawed, _) => entries
-                .departs
-                .take()
-                .into_iter()
-                .for_each(|(name, main)| service::stay(&name, main)),
+            (Event::Thawed, _) => {
+                if let Some((name, main)) = entries.departs.take() {
+                    service::stay(&name, main);
+                }
+                // Its last reload has preceded the removal of its fence, which `systemctl status` would still show.
+                if let Some((name, _)) = entries.hooked.clone() {
+                    let _ = thread::Builder::new().spawn(move || fence::refresh(&name));
+                }
+            }
             (Event::Killing, _) => {
                 if let Some(Err(error)) = entries
                     .departs
