@@ -245,6 +245,18 @@ def tmux(_spare: int, _: ExitStack) -> list[Check]:
     return [is_attached_at_home]
 
 
+def temporary_file(_spare: int, _: ExitStack) -> list[Check]:
+    job = "import signal, tempfile; file = tempfile.TemporaryFile(buffering=0); file.write(b'kept'); signal.pause()"
+    run(SERVER, f'systemd-run --scope runuser -u user -- env -C /home/user setsid --fork python3 -c "{job}" </dev/null &>/dev/null')
+    contents = "runuser -u user -- cat /proc/$(pgrep -u user -x python3)/fd/3"
+    until(SERVER, f"{contents} | grep -q kept")
+
+    def is_readable(host: int) -> None:
+        assert run(host, contents) == "kept"
+
+    return [is_readable]
+
+
 def maintain(parts: list[Callable[[int, ExitStack], list[Check]]], packages: str = "", kernel: str = "") -> None:
     """dpkg-reconfigure runs the maintainer scripts of a reinstallation, for which guests have no archive."""
     spare = 2
@@ -300,6 +312,7 @@ if __name__ == "__main__":
     packages = f"nginx php8.4-fpm mariadb-server postgresql-{PG_VERSION}"
     main(
         {scenario.__name__: scenario for scenario in (one_service, at_shutdown, forwarding, reset)}
-        | {part.__name__: partial(maintain, [part]) for part in (site, postgres, compose, tmux)}
+        | {part.__name__: partial(maintain, [part]) for part in (site, postgres, compose, temporary_file)}
+        | {"jobs": partial(maintain, [tmux, temporary_file])}
         | {"whole_server": partial(maintain, [postgres, compose, tmux, site], packages, "newest")}
     )

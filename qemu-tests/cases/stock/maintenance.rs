@@ -16,6 +16,12 @@ fn case(name: &str, arguments: &str) -> Case {
 pub(super) fn cases() -> Vec<Case> {
     let mut cases = vec![
         case(
+            "jobs_keep_tmp: the socket of tmux and a deleted file outlive a reboot",
+            "jobs",
+        )
+        .guests(3)
+        .spoils(),
+        case(
             "recall_brings_a_service_home: one copy through a drain and a reboot",
             "one_service",
         ),
