@@ -115,3 +115,40 @@ fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
         .map(|bytes| SCHEMA.parse(&bytes).map_err(|error| error.in_file(path)))
         .transpose()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DEPARTURE: &str = r#"{"schema":1,"address":{"host":"b","port":7788},
+        "ticket":{"id":"0102030405060708090a0b0c0d0e0f10","node":"a","pid":7,
+        "flags":{"copies":"update","bandwidth":50,"severs":true}}}"#;
+    const FLAGS: &str = r#"{"schema":1,"copies":"update","bandwidth":50,"severs":true}"#;
+
+    #[test]
+    fn tickets_and_flags_keep_their_format() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let id = "0102030405060708090a0b0c0d0e0f10";
+        fs::write(directory.path().join(format!("{id}.json")), DEPARTURE)?;
+        fs::write(directory.path().join("workloads.flags"), FLAGS)?;
+        let tickets = Tickets(directory.path().to_owned());
+        let flags = Flags {
+            copies: Some(CopyMode::Update),
+            bandwidth: NonZeroU64::new(50),
+            severs: true,
+        };
+        let ticket = Ticket {
+            id: id.parse().expect("an ID"),
+            node: "a".into(),
+            pid: 7,
+            flags,
+        };
+        let address = PeerAddress {
+            host: "b".into(),
+            port: 7788,
+        };
+        assert_eq!(tickets.all()?, [Departure { ticket, address }]);
+        assert_eq!(tickets.workload_flags()?, flags);
+        Ok(())
+    }
+}

@@ -192,4 +192,25 @@ mod tests {
         let saved = postcard::take_from_bytes(&third);
         assert!(matches!(saved, Ok((Saved::Third { bases, .. }, [])) if bases.len() == 1));
     }
+
+    #[test]
+    fn version_4_adds_the_volatile_files_to_version_3() {
+        let second: Suspended =
+            postcard::from_bytes(include_bytes!("../../tests/suspended-2")).expect("it parses");
+        let files: &[u8] = &[1, 1, 97, 2, 0, 1, 3, 4, 5, 6, 1, 7, 8, 1, 1, b'x'];
+        let fourth = [&[3], &second.state[1..], &[0], files].concat();
+        let Ok((Saved::Fourth { volatile, .. }, [])) = postcard::take_from_bytes::<Saved>(&fourth)
+        else {
+            panic!("it does not parse whole");
+        };
+        let text = format!("{volatile:?}");
+        for part in [
+            "path: [97], inode: 2, handle: None",
+            "is_deleted: true, mode: 3, gid: 4",
+            "contents: [7]",
+            r#"bytes: 8, failures: {"x"}"#,
+        ] {
+            assert!(text.contains(part), "no {part} in {text}");
+        }
+    }
 }

@@ -433,3 +433,19 @@ fn records_keep_their_format() -> io::Result<()> {
     assert_eq!(serde_json::to_string(&SCHEMA.tag(&residence))?, second);
     Ok(())
 }
+
+#[test]
+fn the_fields_of_release_0_7_0_keep_their_format() -> io::Result<()> {
+    let (first, second) = include_str!("../golden-0.7.0.json")
+        .trim()
+        .split_once('\n')
+        .expect("two records");
+    let switchover: Switchover = SCHEMA.parse(first.as_bytes()).expect("a switchover");
+    let residence: Residence = SCHEMA.parse(second.as_bytes()).expect("a residence");
+    assert_eq!(switchover.absence().address(), "b:7788");
+    assert_eq!(switchover.workload.returns_to.as_deref(), Some("a"));
+    assert_eq!(residence.toggled, [("db.socket".to_owned(), true)]);
+    assert_eq!(serde_json::to_string(&SCHEMA.tag(&switchover))?, first);
+    assert_eq!(serde_json::to_string(&SCHEMA.tag(&residence))?, second);
+    Ok(())
+}

@@ -294,3 +294,23 @@ impl Forwardings {
         *waited.unwrap_or_else(PoisonError::into_inner).0 = false;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_keep_their_format() -> io::Result<()> {
+        let (first, second) = include_str!("golden-1.json")
+            .trim()
+            .split_once('\n')
+            .expect("two records");
+        let outlet: OutletRecord = SCHEMA.parse(first.as_bytes()).expect("an outlet");
+        let inlet: Inlet = SCHEMA.parse(second.as_bytes()).expect("an inlet");
+        assert_eq!((outlet.pid, outlet.destination.port), (7, 7788));
+        assert_eq!((inlet.session, inlet.forwarder.pid), (outlet.id, 8));
+        assert_eq!(serde_json::to_string(&SCHEMA.tag(&outlet))?, first);
+        assert_eq!(serde_json::to_string(&SCHEMA.tag(&inlet))?, second);
+        Ok(())
+    }
+}
