@@ -138,10 +138,7 @@ impl Forwarder {
                 }
             }
             carrier.send(&frames);
-            carrier
-                .take_failures()
-                .into_iter()
-                .for_each(|text| report(&text));
+            carrier.take_failures().for_each(|text| report(&text));
         }
         Ok(())
     }
