@@ -629,7 +629,8 @@ pub(crate) fn translations(tree: &Tree) -> Vec<NatMapping> {
 /// Checks that the addresses can move to this host, and that the interfaces exist and the ports are free.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let devices = tree.network.iter().flat_map(NamespaceImage::plugged);
-    for one in devices {
+    // An engine plugs the container in itself, and Docker's bridges have other names on each host.
+    for one in devices.filter(|_| !tree.has_engines_network()) {
         let bridge = device_name(&one.bridge);
         if one.flags.get() & DEVICE_MACVLAN != 0 {
             if let Ok(None) = setns::outside(|| devices::index_of(bridge)) {
