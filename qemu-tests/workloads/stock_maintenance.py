@@ -97,7 +97,7 @@ def at_shutdown() -> None:
     run(SERVER, f"printf '%s\\n' {settings} >>/etc/default/pmig && systemctl enable --now pmig-drain")
     reboot()
     until(SERVER, "! systemctl list-jobs | grep -q pmig && ! systemctl is-active pmig-recall")
-    until(SERVER, f"journalctl --boot --unit pmig-recall | grep '{REDIS}.service is back'")
+    until(SERVER, f"journalctl --boot --unit pmig-recall | grep {REDIS}.service.is.back")
     wait_for(lambda: not is_active(0, REDIS), "the end of the other copy")
     runs_on(SERVER)
     assert run(SERVER, "redis-cli lrange words 0 -1") == "before"
