@@ -15,9 +15,9 @@ from home_harness import HERE, TOOL, ask, main, run, until
 # A login does not have the harness's protection from the OOM killer.
 ROOTLESS = "env -C / choom -n 0 -- runuser -u user -- env XDG_RUNTIME_DIR=/run/user/1000 podman"
 STORE = "/var/lib/pmig/set-aside"
-# Checking this many files during the freeze takes a guest about 25 seconds.
+# Checking this many files during the freeze takes about 5 seconds of a guest's slowed clock.
 IDLE_FILES = 10_000
-MAX_DOWNTIME_US = 10_000_000
+MAX_DOWNTIME_US = 2_000_000
 # The image has no /proc. It has files in /m/N, and the symlinks /link/N and /above to it and to its parent.
 SPELLINGS = ["/m/{}", "/m/{}/", "//m/./{}", "/m/../m/{}", "/link/{}", "/above/{}/"]
 KINDS = ["named", "named", "anonymous", "mount", "tmpfs", "bind"]
