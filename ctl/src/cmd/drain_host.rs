@@ -281,7 +281,7 @@ impl<'a> LocalHost<'a> {
             |timeout_ms, progress| {
                 let request = MigrateRequest {
                     luggage: self.extras.clone(),
-                    target: target,
+                    target,
                     host: address.host.clone(),
                     port: address.port,
                     dry_run: is_dry,
