@@ -45,7 +45,9 @@ impl FakeDestination {
         let kernel = machine.open()?;
         let session =
             kernel.call(|kernel| kernel.session_new(Role::Destination.into(), plan.migration))?;
-        let pid = (1000u32..)
+        // An agent remembers only arrivals that procfs shows.
+        let first = machine.state.as_ref().map_or(1000, |_| std::process::id());
+        let pid = (first..)
             .find(|pid| machine.host.spawn_vessel(*pid, session))
             .unwrap_or(0);
         kernel.call(|kernel| kernel.vessel(session, pid, 0..4096))?;
