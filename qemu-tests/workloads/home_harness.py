@@ -9,6 +9,7 @@ import os
 import pty
 import re
 import select
+import shlex
 import socket
 import struct
 import subprocess
@@ -39,7 +40,8 @@ def run(host, script):
 
 
 def until(host, condition):
-    run(host, f"timeout {PATIENCE} bash -c 'until {condition}; do sleep 0.1; done'")
+    loop = f"until {condition}; do sleep 0.1; done"
+    run(host, f"timeout {PATIENCE} bash -c {shlex.quote(loop)}")
 
 
 def wait_for(condition, what, extra_seconds=0):
