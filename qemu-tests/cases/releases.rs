@@ -43,7 +43,8 @@ pub(crate) fn cases() -> Vec<Case> {
             "previous_release_renews_keys: TLS keys are renewed while memory is sent to the previous release",
             &[1],
             rekey,
-        ),
+        )
+        .kernels(&[NEWEST_KERNEL]),
         with_previous(
             "previous_release_takes_ties: a job with ties goes to a host with the previous release, and comes home",
             &[1],

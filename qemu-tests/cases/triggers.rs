@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
+use qemu_tests::boot::NEWEST_KERNEL;
 use qemu_tests::extent::is_thorough;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
@@ -57,7 +58,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .spoils()
         .timeout(900),
         Case::new("f8_leases: only permanent addresses move by themselves", leases).shares_agents(),
-        Case::new("tls_keys_are_renewed: TLS keys are renewed while memory is sent", rekey).timeout(240).thorough(),
+        Case::new("tls_keys_are_renewed: TLS keys are renewed while memory is sent", rekey).kernels(&[NEWEST_KERNEL]).timeout(240).thorough(),
     ]
 }
 
@@ -350,7 +351,7 @@ fn leases(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// The module receives the pages of a frozen process, the agent those of a pre-copy.
+/// The module receives the pages of a frozen process, the agent those of a pre-copy. kTLS of 6.12 cannot rekey.
 pub(crate) fn rekey(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let renewed = |index: usize, direction: &str| -> Result<u64> {
