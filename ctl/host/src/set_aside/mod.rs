@@ -207,7 +207,12 @@ impl Store {
     /// Returns all records, oldest first. After a crash, one may name a directory that has not moved.
     pub fn entries(&self) -> io::Result<Vec<Entry>> {
         let mut entries: Vec<Entry> = Vec::new();
-        for file in fs::read_dir(&self.0).unless_gone()?.into_iter().flatten() {
+        let files = match fs::read_dir(&self.0) {
+            // A file in its place holds no entries. Only an attempt to add one fails.
+            Err(error) if error.kind() == io::ErrorKind::NotADirectory => None,
+            files => files.unless_gone()?,
+        };
+        for file in files.into_iter().flatten() {
             let path = file?.path();
             if path.extension() != Some("json".as_ref()) {
                 continue;

@@ -79,6 +79,7 @@ fn a_directory_outlives_its_parent_and_comes_back() -> io::Result<()> {
 fn a_failure_leaves_the_directory_where_it_is() -> io::Result<()> {
     for mounts in [
         "mount -t tmpfs -o ro none state",
+        "touch state/set-aside",
         "mount -t tmpfs -o size=8k none state; mount -t tmpfs none disk/engine/volume",
         "mount -t tmpfs none disk; install -d -m 700 -o 7 disk/.pmig-set-aside",
     ] {
