@@ -44,6 +44,13 @@ pub(crate) struct WorkloadId {
     pub(crate) lineage: String,
 }
 
+impl WorkloadId {
+    /// Returns what stands for a PID in `pmigctl ties` and `sever` on its old host. It is above `PID_MAX_LIMIT`.
+    pub(crate) fn handle(&self) -> u32 {
+        10_000_000 + crc32c::crc32c(self.name.as_bytes()) % 90_000_000
+    }
+}
+
 impl From<&pmig_host::workload::Workload> for WorkloadId {
     fn from(workload: &pmig_host::workload::Workload) -> Self {
         Self {
@@ -66,7 +73,7 @@ pub(crate) struct OutletRecord {
     /// The migration that took the workload away; random once it has moved on.
     pub(crate) id: MigrationId,
     pub(crate) workload: WorkloadId,
-    /// The PID that it had here, by which `pmigctl ties` and `sever` name this.
+    /// The PID that it had here.
     pub(crate) pid: u32,
     pub(crate) destination: PeerAddress,
     /// Where this host listens for it.
@@ -83,7 +90,7 @@ impl OutletRecord {
             "forwarding to {} on {}: {cause}",
             self.workload.name, self.destination.host
         );
-        failures.report(self.id, self.pid, &text);
+        failures.report(self.id, self.workload.handle(), &text);
     }
 }
 

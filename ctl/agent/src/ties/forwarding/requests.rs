@@ -8,7 +8,10 @@ use crate::ties::forwarding::inlet;
 use pmig_proto::TieReport;
 use pmig_relay::channel;
 use pmig_sys::atomic_file::Durability;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs::stat::Stat;
 use pmig_sys::sync::lock;
+use std::collections::BTreeSet;
 use std::io;
 
 /// Returns the name of a workload, and what is forwarded for it.
@@ -39,7 +42,7 @@ pub(crate) fn list(table: &TieTable) -> Vec<TieReport> {
         drop(outlet);
         let forwarder = record.session.and_then(|session| session.forwarder);
         all.extend(record.plan.is_none().then(|| TieReport {
-            pid: record.pid,
+            pid: record.workload.handle(),
             is_home: true,
             peer: record.destination.host,
             connected,
@@ -67,12 +70,26 @@ pub(crate) fn list(table: &TieTable) -> Vec<TieReport> {
     all
 }
 
+/// Returns the handle that `pid` stands for. A workload's former PID does, unless it has been used again.
+fn handle_of(table: &TieTable, pid: u32) -> io::Result<u32> {
+    let mut handles = BTreeSet::new();
+    for outlet in table.forwardings.outlets() {
+        let outlet = lock(&outlet);
+        if outlet.record.pid == pid {
+            handles.insert(outlet.record.workload.handle());
+        }
+    }
+    let is_unique = handles.len() == 1 && Stat::read(pid).unless_gone()?.is_none();
+    Ok(handles.pop_first().filter(|_| is_unique).unwrap_or(pid))
+}
+
 /// Ends what [`list`] shows for `pid`. Returns whether there was anything.
 pub(crate) fn sever(table: &TieTable, pid: u32) -> io::Result<bool> {
+    let handle = handle_of(table, pid)?;
     let mut is_found = false;
     for outlet in table.forwardings.outlets() {
         let mut outlet = lock(&outlet);
-        if outlet.record.pid != pid || outlet.record.plan.is_some() {
+        if outlet.record.workload.handle() != handle || outlet.record.plan.is_some() {
             continue;
         }
         if outlet.lent_to.is_some() {

@@ -78,9 +78,12 @@ pub(crate) fn excuse(table: Option<&TieTable>, tree: &Tree, obstacles: &mut Vec<
                     }
                 });
             if is_held && !is_own {
-                let (name, pid) = (&outlet.record.workload.name, outlet.record.pid);
+                let (name, handle) = (
+                    &outlet.record.workload.name,
+                    outlet.record.workload.handle(),
+                );
                 found.message +=
-                    &format!(": it is forwarded to {name}, until `pmigctl sever {pid}` there");
+                    &format!(": it is forwarded to {name}, until `pmigctl sever {handle}` there");
             }
             // A relayed connection has the name of its listener.
             !(is_own

@@ -3,6 +3,7 @@
 
 use crate::tie_table::forwarding::listener::Listener;
 use crate::tie_table::forwarding::OutletRecord;
+use crate::tie_table::forwarding::WorkloadId;
 use crate::tie_table::table::TieTable;
 use crate::ties::forwarding::inlet;
 use crate::ties::forwarding::outlet;
@@ -63,7 +64,8 @@ use std::time::Instant;
 use zerocopy::FromZeros;
 
 const LIMIT: Duration = Duration::from_secs(30);
-const OLD_PID: u32 = 4711;
+/// `PID_MAX_LIMIT`, so that no process has it.
+const OLD_PID: u32 = 1 << 22;
 
 /// Tells each client its IDs, and then makes a new listener, as a restart would. Ends with its standard input.
 const SERVER: &str = "
@@ -321,6 +323,42 @@ fn sever_resets_both_ends() -> io::Result<()> {
 }
 
 #[test]
+fn a_reused_pid_severs_no_forwarding() -> io::Result<()> {
+    let root = tempfile::tempdir()?;
+    let table = TieTable::load(&root.path().join("ties"));
+    let own = std::process::id();
+    for (name, pid) in [("a", own), ("b", OLD_PID), ("c", OLD_PID)] {
+        let record = OutletRecord {
+            id: MigrationId::random().expect("an ID"),
+            workload: WorkloadId {
+                name: name.into(),
+                lineage: "l".into(),
+            },
+            pid,
+            destination: PeerAddress {
+                host: "new".into(),
+                port: 1,
+            },
+            ports: vec![Port::Tcp {
+                address: ([127, 0, 0, 1], 0).into(),
+                is_v6_only: false,
+            }],
+            plan: None,
+            session: None,
+        };
+        table.forwardings.add_outlet(record.into());
+    }
+    assert!(!requests::sever(&table, own)? && !requests::sever(&table, OLD_PID)?);
+    let mut listed = requests::list(&table);
+    assert_eq!(listed.len(), 3);
+    while let Some(last) = listed.pop() {
+        assert!(last.pid > OLD_PID && requests::sever(&table, last.pid)?);
+        assert_eq!(requests::list(&table), listed);
+    }
+    Ok(())
+}
+
+#[test]
 #[ignore = "needs root"]
 fn a_socket_file_passes_on_credentials_until_the_workload_is_taken_back() -> io::Result<()> {
     let (root, run) = (tempfile::tempdir()?, tempfile::tempdir()?);
@@ -495,7 +533,8 @@ fn a_port_stays_open_from_the_departure_to_the_return() -> io::Result<()> {
     transition::after_kill(table, (record.id, Role::Source));
     let mut obstacles = vec![Found::new(&PORT_TAKEN, format!("TCP {address}"))];
     takeover::excuse(Some(table), &Tree::default(), &mut obstacles);
-    assert!(obstacles[0].message.contains("pmigctl sever 4711"));
+    let remedy = format!("`pmigctl sever {}`", requests::list(table)[0].pid);
+    assert!(obstacles[0].message.contains(&remedy));
     takeover::excuse(Some(table), &tree, &mut obstacles);
     assert!(obstacles.is_empty());
 
