@@ -9,6 +9,7 @@ use crate::tie_table::table::TieTable;
 use crate::ties::forwarding::forwarder::Forwarder;
 use crate::ties::forwarding::protocol::Call;
 use crate::ties::forwarding::protocol::Verdict;
+use crate::ties::forwarding::protocol::GROUP_PROBE;
 use crate::workload_call;
 use pmig_net::transport::Connection;
 use pmig_proto::read_body;
@@ -22,6 +23,7 @@ use pmig_relay::spec::ChannelSpec;
 use pmig_relay::spec::Endpoint;
 use pmig_relay::spec::Forwarded;
 use pmig_state::resources::ties::forwarding::delivery::Client;
+use pmig_state::resources::ties::forwarding::delivery::ClientGroup;
 use pmig_state::resources::ties::forwarding::delivery::Delivery;
 use pmig_switchover::Workloads;
 use std::io;
@@ -158,10 +160,14 @@ impl Caller<'_> {
             (Call::Start(workload), None) => {
                 start(self.table, id, workload, self.peer.clone(), &[])?
             }
+            (Call::End, None) if id == GROUP_PROBE => {}
             (_, None) => return Ok(Verdict::Unknown),
             (Call::End, Some(inlet)) => end(self.table, &inlet)?,
             (_, Some(inlet)) if !self.enter(&inlet)? => return Ok(Verdict::Unknown),
-            (Call::Open(channel, client), _) => return self.open(channel, &client),
+            (Call::Open(channel, client), _) => return self.open(channel, &client, None),
+            (Call::OpenUnix(channel, client, group), _) => {
+                return self.open(channel, &client, Some(&group))
+            }
             (Call::Start(_) | Call::Link, _) => {}
         }
         Ok(Verdict::Done)
@@ -181,7 +187,12 @@ impl Caller<'_> {
         Ok(self.session.is_some())
     }
 
-    fn open(&mut self, id: ChannelId, client: &Client) -> io::Result<Verdict> {
+    fn open(
+        &mut self,
+        id: ChannelId,
+        client: &Client,
+        group: Option<&ClientGroup>,
+    ) -> io::Result<Verdict> {
         let Some((inlet, forwarder, delivery)) = &mut self.session else {
             return Ok(Verdict::Unknown);
         };
@@ -203,14 +214,17 @@ impl Caller<'_> {
                 },
             );
         }
-        let connected = delivery.connect(client, |endpoint, socket| {
+        let relay = |endpoint: Endpoint, socket: OwnedFd| {
             let connection = Forwarded::from_peer(ChannelSpec {
                 id,
                 endpoint,
                 is_shared: false,
             });
             forwarder.relay([(connection, socket.as_fd())])
-        });
+        };
+        let connected = group
+            .map_or(Ok(()), ClientGroup::check)
+            .and_then(|()| delivery.connect(client, relay));
         Ok(match connected {
             Ok(()) => Verdict::Done,
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {

@@ -13,6 +13,7 @@ use crate::ties::forwarding::ports::PortKeeper;
 use crate::ties::forwarding::protocol;
 use crate::ties::forwarding::protocol::Call;
 use crate::ties::forwarding::protocol::Verdict;
+use crate::ties::forwarding::protocol::GROUP_PROBE;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::MigrationId;
@@ -25,6 +26,7 @@ use pmig_relay::spec::Forwarded;
 use pmig_runtime::systemd::manager;
 use pmig_state::resources::ties::forwarding::delivery::user_name;
 use pmig_state::resources::ties::forwarding::delivery::Client;
+use pmig_state::resources::ties::forwarding::delivery::ClientGroup;
 use pmig_state::resources::ties::forwarding::port::Port;
 use pmig_switchover::Workloads;
 use pmig_sys::atomic_file::Durability;
@@ -104,6 +106,7 @@ fn keep_ports(host: &Arc<Host>, outlet: &SharedOutlet, record: OutletRecord) {
         outlet: outlet.clone(),
         record: record.clone(),
         control: None,
+        compares_groups: false,
         forwarder: None,
         last_id: 0,
         is_retired: false,
@@ -188,6 +191,8 @@ struct Dispatcher {
     /// For the fields that never change.
     record: OutletRecord,
     control: Option<Box<dyn Connection>>,
+    /// Whether the new host has confirmed [`GROUP_PROBE`].
+    compares_groups: bool,
     /// That of the record's session, once it has a link thread.
     forwarder: Option<(MigrationId, Arc<Forwarder>)>,
     last_id: ChannelId,
@@ -349,7 +354,11 @@ impl Dispatcher {
             endpoint: waiting.endpoint.clone(),
             user,
         };
-        let verdict = self.ask(session, Call::Open(self.last_id, client))?;
+        let call = match self.group_of(&waiting.endpoint)? {
+            Some(group) => Call::OpenUnix(self.last_id, client, group),
+            None => Call::Open(self.last_id, client),
+        };
+        let verdict = self.ask(session, call)?;
         if verdict == Verdict::Done {
             let spec = ChannelSpec {
                 id: self.last_id,
@@ -359,6 +368,24 @@ impl Dispatcher {
             forwarder.relay([(Forwarded { spec, sender }, waiting.socket.as_fd())])?;
         }
         Ok(verdict)
+    }
+
+    /// Returns the group of a unix client, if the new host can compare it.
+    fn group_of(&mut self, endpoint: &Endpoint) -> io::Result<Option<ClientGroup>> {
+        let Endpoint::Unix { peer_ids, .. } = endpoint else {
+            return Ok(None);
+        };
+        // A new connection may reach another release.
+        if !self.compares_groups || self.control.is_none() {
+            self.compares_groups = self.ask(GROUP_PROBE, Call::End)? == Verdict::Done;
+        }
+        if !self.compares_groups {
+            let text =
+                "the GIDs of clients are not compared by name until that host has pmig 0.8.0";
+            self.record.report(&self.host.table.failures, text);
+            return Ok(None);
+        }
+        ClientGroup::of(peer_ids[1]).map(Some)
     }
 
     /// Returns an outlet without ports for the host that the workload has moved on to.

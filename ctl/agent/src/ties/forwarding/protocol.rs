@@ -12,9 +12,14 @@ use pmig_proto::write_body;
 use pmig_proto::MigrationId;
 use pmig_relay::spec::ChannelId;
 use pmig_state::resources::ties::forwarding::delivery::Client;
+use pmig_state::resources::ties::forwarding::delivery::ClientGroup;
 use serde::Deserialize;
 use serde::Serialize;
 use std::io;
+
+/// No session has this ID. A host that knows [`Call::OpenUnix`] answers [`Call::End`] for it with [`Verdict::Done`].
+/// Release 0.7.0 answers [`Verdict::Unknown`], and would hang up on that call.
+pub(super) const GROUP_PROBE: MigrationId = MigrationId::from_bytes(1u128.to_be_bytes());
 
 /// A request about one session.
 #[derive(Debug, Serialize, Deserialize)]
@@ -27,6 +32,8 @@ pub(super) enum Call {
     Open(ChannelId, Client),
     /// End its forwarder.
     End,
+    /// [`Self::Open`] for a unix client. See [`GROUP_PROBE`].
+    OpenUnix(ChannelId, Client, ClientGroup),
 }
 
 /// The answer, unless the request has failed and may be repeated.

@@ -7,5 +7,5 @@
 pub mod capture;
 pub mod check;
 mod image;
-mod nss;
+pub(crate) mod nss;
 pub mod resource;

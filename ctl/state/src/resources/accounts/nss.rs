@@ -25,7 +25,7 @@ pub(super) fn id_of(name: &str, like: Id) -> io::Result<Option<Id>> {
     })
 }
 
-fn entry<T>(result: nix::Result<Option<T>>) -> io::Result<Option<T>> {
+pub(crate) fn entry<T>(result: nix::Result<Option<T>>) -> io::Result<Option<T>> {
     match result {
         // Some modules report a missing entry this way; see getpwnam_r(3).
         Err(Errno::ENOENT | Errno::ESRCH) => Ok(None),

@@ -3,6 +3,7 @@
 //!
 //! No listener is kept open, since the workload may close it or be restarted.
 
+use crate::resources::accounts::nss;
 use crate::resources::ties::endpoints;
 use crate::resources::ties::forwarding::port::Port;
 use nix::sys::socket;
@@ -10,6 +11,7 @@ use nix::sys::socket::sockopt;
 use nix::sys::socket::UnixAddr;
 use nix::sys::stat::fstat;
 use nix::unistd;
+use nix::unistd::Group;
 use nix::unistd::User;
 use pmig_host::process_tree;
 use pmig_proto::Target;
@@ -47,7 +49,36 @@ pub struct Client {
 
 /// Returns the name of an account of this host.
 pub fn user_name(uid: u32) -> io::Result<Option<String>> {
-    Ok(User::from_uid(uid.into())?.map(|user| user.name))
+    Ok(nss::entry(User::from_uid(uid.into()))?.map(|user| user.name))
+}
+
+/// The GID of a unix client, and its name on the old host.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ClientGroup {
+    gid: u32,
+    name: Option<String>,
+}
+
+impl ClientGroup {
+    /// Looks `gid` up on this host.
+    pub fn of(gid: u32) -> io::Result<Self> {
+        let name = nss::entry(Group::from_gid(gid.into()))?.map(|group| group.name);
+        Ok(Self { gid, name })
+    }
+
+    /// Fails with `PermissionDenied` if the GID is another group's on this host.
+    pub fn check(&self) -> io::Result<()> {
+        match Self::of(self.gid)?.name {
+            Some(name) if Some(&name) != self.name.as_ref() => {
+                let text = format!(
+                    "its GID {} belongs to another group there, {name}",
+                    self.gid
+                );
+                Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
+            }
+            _ => Ok(()),
+        }
+    }
 }
 
 /// Where a listener was last seen.
@@ -227,6 +258,24 @@ fn connect_as([uid, gid]: [u32; 2], pid: u32, path: &Path, kind: i32) -> io::Res
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_client_never_joins_another_group() -> io::Result<()> {
+        let check = |gid, name: Option<&str>| {
+            let name = name.map(str::to_owned);
+            ClientGroup { gid, name }.check()
+        };
+        for name in [Some("staff"), None] {
+            let error = check(0, name).expect_err("a refusal");
+            assert_eq!(error.kind(), io::ErrorKind::PermissionDenied);
+            assert_eq!(
+                error.to_string(),
+                "its GID 0 belongs to another group there, root"
+            );
+        }
+        check(0, Some("root"))?;
+        check(987_654, Some("only-on-the-old-host"))
+    }
 
     #[test]
     fn a_container_never_takes_a_client_of_its_published_port_for_localhost() {
