@@ -107,6 +107,8 @@ pub(crate) struct Outlet {
     pub(crate) lent_to: Option<MigrationId>,
     /// The arrivals that were parked when this agent started. Any may have the ports.
     pub(crate) awaited: Vec<Key>,
+    /// Whether its ports have been closed since the previous agent ended.
+    pub(crate) is_interrupted: bool,
     pub(crate) is_served: bool,
     pub(crate) is_unreachable: bool,
 }
@@ -122,6 +124,7 @@ impl From<OutletRecord> for Outlet {
             taken: Vec::new(),
             lent_to: None,
             awaited: Vec::new(),
+            is_interrupted: false,
             is_served: false,
             is_unreachable: false,
         }

@@ -132,6 +132,12 @@ fn keep_ports(host: &Arc<Host>, outlet: &SharedOutlet, record: OutletRecord) {
             }
         }
     }
+    if !lock(outlet).listeners.is_empty() {
+        tracing::warn!(
+            workload = record.workload.name,
+            "new clients are refused until the agent runs again"
+        );
+    }
     // A shutdown resets the connections at both ends.
     let session = lock(outlet).record.session.clone();
     if let Some(session) = session.filter(|_| matches!(manager::is_shutting_down(), Ok(true))) {

@@ -131,6 +131,19 @@ impl<'a> PortKeeper<'a> {
         }
     }
 
+    /// A port that had to be bound was closed before.
+    fn report_gap(&self, outlet: &mut Outlet, port: &Port) {
+        let workload = &outlet.record.workload.name;
+        tracing::warn!(%workload, %port, "a forwarded port was closed to new clients until now");
+        if std::mem::take(&mut outlet.is_interrupted) {
+            let now = humantime::format_rfc3339_seconds(SystemTime::now());
+            outlet.record.report(
+                &self.table.failures,
+                format!("any new client was refused while the agent was down, until {now}"),
+            );
+        }
+    }
+
     fn bind(&mut self, outlet: &mut Outlet) -> io::Result<()> {
         let ports = outlet.record.ports.clone();
         outlet.close(|listener| !ports.contains(&listener.port) || listener.has_lost_file())?;
@@ -144,7 +157,10 @@ impl<'a> PortKeeper<'a> {
                 continue;
             }
             match Listener::bind(port) {
-                Ok(listener) => outlet.listeners.push(listener),
+                Ok(listener) => {
+                    outlet.listeners.push(listener);
+                    self.report_gap(outlet, port);
+                }
                 Err(error) => {
                     is_complete = false;
                     if self.complete_at.elapsed() >= QUIET_LIMIT {

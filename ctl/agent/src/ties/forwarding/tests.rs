@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Two hosts in one process, with real forwarders. A new TCP client needs the module, and is left to the guests.
 
+use crate::api::RelayFailure;
 use crate::tie_table::forwarding::listener::Listener;
 use crate::tie_table::forwarding::OutletRecord;
 use crate::tie_table::forwarding::WorkloadId;
@@ -244,7 +245,8 @@ impl Agents {
         Ok((client, new))
     }
 
-    fn await_end(&self) {
+    /// Returns the failures that the old host has reported.
+    fn await_end(&self) -> Vec<RelayFailure> {
         until(|| {
             self.tables[0]
                 .forwardings
@@ -253,7 +255,7 @@ impl Agents {
                 .then_some(())
         });
         assert_eq!(self.tables[1].forwardings.inlets(), []);
-        assert_eq!(self.tables[0].failures.list(), []);
+        self.tables[0].failures.list()
     }
 }
 
@@ -300,7 +302,7 @@ fn a_connection_outlives_both_agents_and_leaves_nothing_behind() -> io::Result<(
     let writer = thread::spawn(move || workload.write_all(answer().as_bytes()));
     assert!(io::read_to_string(client)? == answer());
     writer.join().expect("no panic")?;
-    agents.await_end();
+    assert_eq!(agents.await_end(), []);
     Ok(())
 }
 
@@ -318,7 +320,7 @@ fn sever_resets_both_ends() -> io::Result<()> {
             Err(io::ErrorKind::ConnectionReset)
         );
     }
-    agents.await_end();
+    assert_eq!(agents.await_end(), []);
     Ok(())
 }
 
@@ -411,7 +413,12 @@ fn a_socket_file_passes_on_credentials_until_the_workload_is_taken_back() -> io:
         root.path()
             .join(format!("old/workloads/{}.json", server.id())),
     )?;
-    agents.await_end();
+    let failures = agents.await_end();
+    let expected = "refused while the agent was down";
+    assert!(
+        matches!(&failures[..], [only] if only.message.contains(expected)),
+        "{failures:?}"
+    );
     assert!(!path.exists() && server.wait()?.success());
     Ok(())
 }
@@ -553,7 +560,7 @@ fn a_port_stays_open_from_the_departure_to_the_return() -> io::Result<()> {
     guard.provide(&mut tree, None)?;
     guard.keep();
     transition::after_thaw(table, (back, Role::Destination));
-    agents.await_end();
+    assert_eq!(agents.await_end(), []);
     TcpStream::connect(address)?;
     drop(tree);
     until(|| TcpListener::bind(address).ok());

@@ -200,6 +200,7 @@ pub(crate) fn recover(
         let key = (lock(&outlet).record.id, Role::Source);
         // If the workload has stayed, the switchover's records end the outlet.
         if !parked.contains(&key) {
+            lock(&outlet).is_interrupted = true;
             after_kill(table, key);
         }
     }
