@@ -49,18 +49,7 @@ pub(crate) fn after_thaw(table: &TieTable, (migration, role): Key) {
     if role == Role::Source {
         return table.forwardings.remove_outlet(migration);
     }
-    for outlet in table.forwardings.outlets() {
-        let mut outlet = lock(&outlet);
-        if outlet
-            .lent_to
-            .take_if(|borrower| *borrower == migration)
-            .is_some()
-        {
-            if let Err(error) = outlet.give_up_ports() {
-                outlet.record.report(&table.failures, error);
-            }
-        }
-    }
+    end_loans(table, migration, Outlet::give_up_ports);
     if let Some(inlet) = table.forwardings.inlet(migration) {
         if let Err(error) = table.forwardings.save_inlet(Inlet {
             is_active: true,
@@ -173,17 +162,23 @@ fn abort_arrival(table: &TieTable, migration: MigrationId) {
             inlet::report(table, &inlet, &format!("cannot end the forwarder: {error}"));
         }
     }
+    end_loans(table, migration, |outlet| {
+        for listener in &mut outlet.listeners {
+            listener.is_adopted = false;
+        }
+        Ok(())
+    });
+}
+
+/// Takes back each outlet that is lent to `migration`, and passes it to `settle`.
+fn end_loans(table: &TieTable, migration: MigrationId, settle: fn(&mut Outlet) -> io::Result<()>) {
     for outlet in table.forwardings.outlets() {
         let mut outlet = lock(&outlet);
-        if outlet
-            .lent_to
-            .take_if(|borrower| *borrower == migration)
-            .is_some()
-        {
-            outlet
-                .listeners
-                .iter_mut()
-                .for_each(|listener| listener.is_adopted = false);
+        if outlet.lent_to == Some(migration) {
+            outlet.lent_to = None;
+            if let Err(error) = settle(&mut outlet) {
+                outlet.record.report(&table.failures, error);
+            }
         }
     }
 }
