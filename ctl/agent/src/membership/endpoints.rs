@@ -1,13 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tells from their sockets whether two sets of processes are connected, or use the same address.
 
-use neli::consts::nl::NlmF;
-use neli::consts::socket::NlFamily;
+use pmig_state::resources::siblings::unix_diag;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::path;
 use pmig_sys::procfs::tasks;
-use pmig_sys::rtnetlink::attributes;
-use pmig_sys::rtnetlink::Rtnetlink;
 use pmig_sys::setns;
 use procfs::net::TcpNetEntries;
 use procfs::net::UdpNetEntries;
@@ -21,10 +18,6 @@ use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
-
-const SOCK_DIAG_BY_FAMILY: u16 = 20;
-const UDIAG_SHOW_PEER: u32 = 4;
-const UNIX_DIAG_PEER: u16 = 2;
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Endpoint {
@@ -127,28 +120,12 @@ impl Tables {
     }
 
     fn read_unix(&mut self) -> io::Result<()> {
-        // `struct unix_diag_req`: family, states, inode, `udiag_show`, cookie.
-        let request =
-            [libc::AF_UNIX as u32, u32::MAX, 0, UDIAG_SHOW_PEER, 0, 0].map(u32::to_ne_bytes);
-        let replies = Rtnetlink::connect(NlFamily::SockOrInetDiag)?.send(
-            SOCK_DIAG_BY_FAMILY,
-            NlmF::DUMP,
-            request.concat(),
-        );
-        let replies = replies.map_err(|error| io::Error::other(format!("unix_diag: {error}")))?;
-        let number = |bytes: &[u8]| Some(u64::from(u32::from_ne_bytes(*bytes.first_chunk()?)));
-        self.sockets.extend(replies.iter().filter_map(|reply| {
-            // `struct unix_diag_msg` has 16 bytes, with the inode at offset 4.
-            let inode = number(reply.get(4..)?)?;
-            let (_, peer) = attributes(reply.get(16..)?)
-                .into_iter()
-                .find(|(kind, _)| *kind == UNIX_DIAG_PEER)
-                .unwrap_or_default();
-            Some((
-                inode,
-                (Endpoint::Unix(inode), number(peer).map(Endpoint::Unix)),
-            ))
-        }));
+        let all =
+            unix_diag::all().map_err(|error| io::Error::other(format!("unix_diag: {error}")))?;
+        for (inode, facts) in all {
+            let peer = (facts.peer != 0).then_some(Endpoint::Unix(facts.peer));
+            self.sockets.insert(inode, (Endpoint::Unix(inode), peer));
+        }
         Ok(())
     }
 }

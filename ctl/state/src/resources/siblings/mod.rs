@@ -13,4 +13,4 @@ pub(crate) mod resource;
 #[cfg(test)]
 mod tests;
 mod unix;
-mod unix_diag;
+pub mod unix_diag;

@@ -18,15 +18,16 @@ const UNIX_DIAG_ICONS: u16 = 3;
 
 /// A unix socket. One that is closed or not yet accepted has the inode number 0.
 #[derive(Debug, Default)]
-pub(super) struct UnixFacts {
+pub struct UnixFacts {
     pub(super) has_name: bool,
-    pub(super) peer: u64,
+    /// The inode number of its peer, or 0.
+    pub peer: u64,
     /// The clients in its accept queue, in order.
     pub(super) clients: Vec<u64>,
 }
 
 /// Returns the sockets of the calling thread's network namespace, each with its inode number.
-pub(super) fn all() -> io::Result<Vec<(u64, UnixFacts)>> {
+pub fn all() -> io::Result<Vec<(u64, UnixFacts)>> {
     // `struct unix_diag_req`: family, states, inode, `udiag_show`, cookie.
     let request = [libc::AF_UNIX as u32, u32::MAX, 0, SHOW_FLAGS, 0, 0].map(u32::to_ne_bytes);
     let kernel = Rtnetlink::connect(NlFamily::SockOrInetDiag)?;
