@@ -71,13 +71,7 @@ impl Tables {
             }
             for link in tasks::fd_links(pid)? {
                 let name = fs::read_link(link).unless_unreadable()?;
-                let inode = name.and_then(|name| {
-                    name.to_str()?
-                        .strip_prefix("socket:[")?
-                        .strip_suffix(']')?
-                        .parse::<u64>()
-                        .ok()
-                });
+                let inode = name.and_then(pmig_sys::procfs::socket_inode);
                 let Some(&(local, peer)) = inode.and_then(|inode| self.sockets.get(&inode)) else {
                     continue;
                 };

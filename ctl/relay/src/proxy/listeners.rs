@@ -94,8 +94,7 @@ fn sockets_of_descendants() -> io::Result<impl Iterator<Item = (u32, u32)>> {
 pub fn sockets_of(pid: u32) -> impl Iterator<Item = (u32, u32)> {
     let entries = fs::read_dir(procfs::path::fds(pid)).into_iter().flatten();
     entries.flatten().filter_map(move |entry| {
-        let target = fs::read_link(entry.path()).ok()?;
-        target.to_str()?.strip_prefix("socket:")?;
+        procfs::socket_inode(fs::read_link(entry.path()).ok()?)?;
         Some((pid, entry.file_name().to_str()?.parse().ok()?))
     })
 }

@@ -84,13 +84,7 @@ pub fn sockets(pid: u32) -> io::Result<BTreeMap<u64, u32>> {
     for fd in tasks::fds(pid)? {
         let fd = fd?;
         let link = fs::read_link(procfs::path::fd(pid, fd)).unless_gone()?;
-        let inode = link.and_then(|link| {
-            link.to_str()?
-                .strip_prefix("socket:[")?
-                .strip_suffix(']')?
-                .parse::<u64>()
-                .ok()
-        });
+        let inode = link.and_then(procfs::socket_inode);
         found.extend(inode.map(|inode| (inode, fd)));
     }
     Ok(found)

@@ -76,9 +76,21 @@ pub fn numbers(text: &str) -> Vec<u32> {
     words.filter_map(|word| word.parse().ok()).collect()
 }
 
+/// Returns the inode number in the target of a file descriptor's magic link, if that is a socket.
+pub fn socket_inode(target: impl AsRef<Path>) -> Option<u64> {
+    let rest = target.as_ref().to_str()?.strip_prefix("socket:[")?;
+    rest.strip_suffix(']')?.parse().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_link_of_a_socket_gives_an_inode() {
+        let targets = ["socket:[72]", "pipe:[72]", "/socket:[72]"];
+        assert_eq!(targets.map(socket_inode), [Some(72), None, None]);
+    }
 
     #[test]
     fn fields_are_found_by_their_whole_key() {

@@ -62,13 +62,7 @@ pub(super) fn copy(holder: Holder) -> io::Result<(OwnedFd, u64)> {
 /// Returns the inode number of a socket, or `None` for another or no file.
 pub(super) fn socket_at((task, fd): Holder) -> io::Result<Option<u64>> {
     let link = fs::read_link(procfs::path::fd(task, fd)).unless_gone()?;
-    Ok(link.and_then(|link| {
-        link.to_str()?
-            .strip_prefix("socket:[")?
-            .strip_suffix(']')?
-            .parse()
-            .ok()
-    }))
+    Ok(link.and_then(procfs::socket_inode))
 }
 
 fn numbers(status: &Status, key: &str) -> Vec<u32> {

@@ -271,11 +271,7 @@ fn others(tree: &Tree, used: &HashSet<IpAddr>) -> std::io::Result<HashSet<IpAddr
 fn sockets(tid: u32) -> Vec<u64> {
     let all = fs::read_dir(procfs::path::fds(tid));
     let links = all.into_iter().flatten().flatten();
-    let inode = |link: fs::DirEntry| {
-        let name = fs::read_link(link.path()).ok()?;
-        let number = name.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?;
-        number.parse().ok()
-    };
+    let inode = |link: fs::DirEntry| procfs::socket_inode(fs::read_link(link.path()).ok()?);
     links.filter_map(inode).collect()
 }
 

@@ -108,16 +108,10 @@ impl Census {
 }
 
 fn sockets_of(tid: u32) -> io::Result<Vec<u64>> {
-    let inode = |name: &str| {
-        name.strip_prefix("socket:[")?
-            .strip_suffix(']')?
-            .parse::<u64>()
-            .ok()
-    };
     let mut all = Vec::new();
     for entry in fs::read_dir(procfs::path::fds(tid))? {
         let name = fs::read_link(entry?.path()).unless_gone()?;
-        all.extend(name.and_then(|name| inode(name.to_str()?)));
+        all.extend(name.and_then(procfs::socket_inode));
     }
     Ok(all)
 }
