@@ -57,9 +57,14 @@ impl SourceForwarding {
             .resident(&workload.name)
             .map_err(system_error("the record of the workload"))?;
         let is_visitor = resident.is_some_and(|resident| resident.returns_to.is_some());
-        let is_possible = !deputy::is_forbidden() && pmig_relay::program::open().is_ok();
+        let unavailable = match deputy::is_forbidden() {
+            true => Some("kernel.yama.ptrace_scope is 3 on this host".to_owned()),
+            false => pmig_relay::program::open()
+                .err()
+                .map(|error| format!("this host cannot open pmig-relay: {error}")),
+        };
         let mode = match plan.options.home {
-            _ if !is_possible => HomeMode::Never,
+            _ if unavailable.is_some() => HomeMode::Never,
             // No connection keeps a visitor from going home.
             HomeMode::Drain if is_visitor => HomeMode::Temporary,
             mode => mode,
@@ -86,6 +91,7 @@ impl SourceForwarding {
             circumstances: Circumstances {
                 mode,
                 keeps_ports: mode != HomeMode::Never && !is_visitor,
+                unavailable,
                 is_filtered,
                 published,
                 firewalled: firewalled.unwrap_or_default(),

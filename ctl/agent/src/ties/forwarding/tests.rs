@@ -493,6 +493,37 @@ fn tree_with(sockets: &[(RawFd, [SocketAddr; 2])]) -> Tree {
     tree
 }
 
+/// Returns a workload that only listens on 127.0.0.1:80.
+fn listening_tree() -> Tree {
+    tree_with(&[(3, [([127, 0, 0, 1], 80).into(), ([0; 4], 0).into()])])
+}
+
+fn assert_not_forwarded(
+    mut tree: Tree,
+    circumstances: &Circumstances,
+    cause: &str,
+) -> io::Result<()> {
+    let (plan, notes) = capture::lift(&mut tree, circumstances)?;
+    assert_eq!(plan.ports, []);
+    let notes: Vec<_> = notes
+        .into_iter()
+        .map(|note| (note.obstacle.code, note.message))
+        .collect();
+    let expected = format!("TCP 127.0.0.1:80 is not forwarded from this host: {cause}");
+    assert_eq!(notes, [("listener-leaves", expected)]);
+    Ok(())
+}
+
+#[test]
+fn a_host_that_cannot_forward_says_why() -> io::Result<()> {
+    let circumstances = Circumstances {
+        mode: HomeMode::Never,
+        unavailable: Some("no pmig-relay".into()),
+        ..Circumstances::default()
+    };
+    assert_not_forwarded(listening_tree(), &circumstances, "no pmig-relay")
+}
+
 #[test]
 #[ignore = "needs root"]
 fn a_port_stays_open_from_the_departure_to_the_return() -> io::Result<()> {

@@ -100,6 +100,8 @@ pub struct Circumstances {
     pub is_frozen: bool,
     /// Whether the old host may go on listening.
     pub keeps_ports: bool,
+    /// Why this host can forward nothing, if so. The mode is then [`HomeMode::Never`].
+    pub unavailable: Option<String>,
     /// Whether its unit restricts the addresses of its clients.
     pub is_filtered: bool,
     /// The connections that earlier hosts forward to it, if any host does. They are in a scratch network namespace.
@@ -130,6 +132,13 @@ pub fn lift(
     lifter.unix_listeners();
     if circumstances.mode != HomeMode::Never {
         lifter.connections()?;
+    } else if let Some(cause) = &circumstances.unavailable {
+        if stranded_sockets(lifter.tree)
+            .iter()
+            .any(|(_, why)| why.refuses())
+        {
+            lifter.not_forwarded("a connection that stays".to_owned(), cause);
+        }
     }
     let Lifter {
         mut plan,
@@ -205,6 +214,11 @@ impl Lifter<'_> {
         });
     }
 
+    fn not_forwarded(&mut self, object: String, cause: &str) {
+        let predicate = format!("is not forwarded from this host: {cause}");
+        self.note_as(&source::LISTENER_LEAVES, object, &predicate);
+    }
+
     /// Plans to forward the accept queue of the listener `id`. Returns whether that is possible.
     fn take_listener(&mut self, id: u32, port: &Port) -> bool {
         // On its way back, systemd has to bind the addresses of a socket unit.
@@ -222,7 +236,11 @@ impl Lifter<'_> {
     }
 
     fn keep_port(&mut self, port: Port, is_possible: bool) {
-        if !is_possible || !self.circumstances.keeps_ports {
+        let circumstances = self.circumstances;
+        if let Some(cause) = &circumstances.unavailable {
+            return self.not_forwarded(port.to_string(), cause);
+        }
+        if !is_possible || !circumstances.keeps_ports {
             return self.note(Found::new(&source::LISTENER_LEAVES, port));
         }
         self.note_as(
