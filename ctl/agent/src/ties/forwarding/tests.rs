@@ -15,6 +15,7 @@ use crate::ties::forwarding::takeover::TakeoverGuard;
 use crate::ties::forwarding::transition;
 use pmig_core::obstacle::destination::PORT_TAKEN;
 use pmig_host::found::Found;
+use pmig_host::workload::Trigger;
 use pmig_host::workload::Workload;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::unix::UnixConnection;
@@ -522,6 +523,26 @@ fn a_host_that_cannot_forward_says_why() -> io::Result<()> {
         ..Circumstances::default()
     };
     assert_not_forwarded(listening_tree(), &circumstances, "no pmig-relay")
+}
+
+#[test]
+fn a_unit_that_prevents_forwarding_is_named_as_the_cause() -> io::Result<()> {
+    let mut tree = listening_tree();
+    let circumstances = Circumstances {
+        mode: HomeMode::Temporary,
+        keeps_ports: true,
+        is_filtered: true,
+        ..Circumstances::default()
+    };
+    assert_not_forwarded(tree.clone(), &circumstances, "its unit has IPAddressDeny=")?;
+    let mut workload = data::workload(&tree).expect("a workload").clone();
+    workload.triggers.push(Trigger {
+        name: "db.socket".into(),
+        is_active: true,
+        ..Trigger::default()
+    });
+    data::set_workload(&mut tree, Some(workload));
+    assert_not_forwarded(tree, &circumstances, "its service has a socket unit")
 }
 
 #[test]

@@ -219,28 +219,31 @@ impl Lifter<'_> {
         self.note_as(&source::LISTENER_LEAVES, object, &predicate);
     }
 
-    /// Plans to forward the accept queue of the listener `id`. Returns whether that is possible.
-    fn take_listener(&mut self, id: u32, port: &Port) -> bool {
+    /// Plans to forward the accept queue of the listener `id`. Returns what prevents that, if anything.
+    fn take_listener(&mut self, id: u32, port: &Port) -> Option<&'static str> {
         // On its way back, systemd has to bind the addresses of a socket unit.
         let mut triggers = data::workload(self.tree)
             .into_iter()
             .flat_map(|workload| &workload.triggers);
-        let is_activated =
-            triggers.any(|trigger| trigger.is_active && trigger.name.ends_with(".socket"));
-        let holder = self
-            .holder(id)
-            .filter(|_| !is_activated && self.circumstances.mode != HomeMode::Never);
-        self.listeners
-            .extend(holder.map(|holder| (id, port.clone(), holder)));
-        holder.is_some()
+        if triggers.any(|trigger| trigger.is_active && trigger.name.ends_with(".socket")) {
+            return Some("its service has a socket unit");
+        }
+        if self.circumstances.mode == HomeMode::Never {
+            return Some("forwarding is turned off");
+        }
+        let Some(holder) = self.holder(id) else {
+            return Some("the agent cannot take its socket over");
+        };
+        self.listeners.push((id, port.clone(), holder));
+        None
     }
 
-    fn keep_port(&mut self, port: Port, is_possible: bool) {
+    fn keep_port(&mut self, port: Port, hindrance: Option<&str>) {
         let circumstances = self.circumstances;
-        if let Some(cause) = &circumstances.unavailable {
+        if let Some(cause) = circumstances.unavailable.as_deref().or(hindrance) {
             return self.not_forwarded(port.to_string(), cause);
         }
-        if !is_possible || !circumstances.keeps_ports {
+        if !circumstances.keeps_ports {
             return self.note(Found::new(&source::LISTENER_LEAVES, port));
         }
         self.note_as(
@@ -271,8 +274,16 @@ impl Lifter<'_> {
                     self.take_listener(end.id(), &port);
                 }
             } else if end.is_listening() {
-                let is_taken = is_plain && self.take_listener(end.id(), &port);
-                self.keep_port(port, is_taken && !circumstances.is_filtered);
+                let hindrance = match is_plain {
+                    true => self.take_listener(end.id(), &port),
+                    false => {
+                        Some("it is bound to an interface, has a socket filter, or uses MPTCP")
+                    }
+                };
+                let filter = circumstances
+                    .is_filtered
+                    .then_some("its unit has IPAddressDeny=");
+                self.keep_port(port, hindrance.or(filter));
             } else if end.protocol() == UDP && end.has(property::OWN_PORT) && !end.has_peer() {
                 self.note_as(
                     &source::LISTENER_LEAVES,
@@ -286,13 +297,11 @@ impl Lifter<'_> {
                 continue;
             }
             if circumstances.firewalled.contains(&address) {
-                self.note_as(
-                    &source::LISTENER_LEAVES,
-                    format!("TCP {address}"),
-                    "is not forwarded: the chain DOCKER-USER has rules, or cannot be read",
-                );
+                let cause = "the chain DOCKER-USER has rules, or cannot be read";
+                self.not_forwarded(format!("TCP {address}"), cause);
             } else {
-                self.keep_port(Port::Published { address, target }, !tree.has_siblings());
+                let hindrance = tree.has_siblings().then_some("it belongs to a pod");
+                self.keep_port(Port::Published { address, target }, hindrance);
             }
         }
     }
@@ -310,12 +319,15 @@ impl Lifter<'_> {
             let port = is_plain.then(|| Port::of_file(path, end.socket.kind.get() as i32));
             match port {
                 Some(Ok(port)) => {
-                    let is_taken = self.take_listener(end.id(), &port);
-                    // Its data is set aside, and nothing may take that place.
-                    self.keep_port(
-                        port,
-                        is_taken && !data::is_replicated(tree, name) && is_on_host(path),
-                    );
+                    let hindrance = self.take_listener(end.id(), &port).or_else(|| {
+                        // Its data is set aside, and nothing may take that place.
+                        if data::is_replicated(tree, name) {
+                            return Some("it is within the data that moves");
+                        }
+                        (!is_on_host(path))
+                            .then_some("it is on a private mount or a shared file system")
+                    });
+                    self.keep_port(port, hindrance);
                 }
                 _ => self.note(Found::new(&source::LISTENER_LEAVES, printable(name))),
             }
