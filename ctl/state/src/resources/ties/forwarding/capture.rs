@@ -2,6 +2,9 @@
 //! Takes the connections that stay out of a workload's image, and plans what its old host forwards.
 
 use crate::image::data;
+use crate::image::file_rules::runtime_files;
+use crate::image::file_rules::Claim;
+use crate::image::file_rules::RuntimeKind;
 use crate::image::inet::address_of;
 use crate::image::inet::InetSocketImage;
 use crate::image::ties::TiesImage;
@@ -246,11 +249,11 @@ impl Lifter<'_> {
         if !circumstances.keeps_ports {
             return self.note(Found::new(&source::LISTENER_LEAVES, port));
         }
-        self.note_as(
-            &source::TIE_LISTENER,
-            port.to_string(),
-            "stays in use here, and is forwarded to the destination until `pmigctl sever`",
-        );
+        let mut predicate =
+            "stays in use here, and is forwarded to the destination until `pmigctl sever`"
+                .to_owned();
+        predicate += gap_of(self.tree, &port);
+        self.note_as(&source::TIE_LISTENER, port.to_string(), &predicate);
         if !self.plan.ports.contains(&port) {
             self.plan.ports.push(port);
         }
@@ -454,6 +457,23 @@ impl Lifter<'_> {
     }
 }
 
+/// Returns a clause that says when the migration closes `port`, if it does.
+fn gap_of(tree: &Tree, port: &Port) -> &'static str {
+    let is_removed = |path: &Path| {
+        runtime_files(tree).iter().any(|file| {
+            file.kind == RuntimeKind::Directory(Claim::Unit)
+                && path.starts_with(path_of(&file.path))
+        })
+    };
+    match port {
+        Port::Published { .. } => "; it refuses new clients while the engine removes the container",
+        Port::Unix { path, .. } if is_removed(path) => {
+            "; it refuses new clients for a moment if systemd removes its directory"
+        }
+        _ => "",
+    }
+}
+
 /// Returns whether any listener on the same address would accept the same clients.
 pub(super) fn is_unfiltered(listener: &InetSocketImage) -> bool {
     listener.socket.interface.get() == 0
@@ -474,4 +494,34 @@ fn is_on_host(path: &Path) -> bool {
 fn printable(name: &[u8]) -> String {
     let name = String::from_utf8_lossy(name);
     pmig_proto::printable(&name.trim_end_matches('\0').replace('\0', "@"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::file_rules::FileRules;
+    use crate::image::file_rules::Ownership;
+    use crate::image::file_rules::RuntimeFile;
+
+    #[test]
+    fn only_a_socket_in_a_runtime_directory_has_a_gap() {
+        let mut tree = Tree::default();
+        tree.parts.get_mut::<FileRules>().runtime.push(RuntimeFile {
+            path: b"/run/db".to_vec(),
+            ownership: Ownership {
+                uid: 0,
+                gid: 0,
+                mode: 0o755,
+            },
+            kind: RuntimeKind::Directory(Claim::Unit),
+            is_contested: false,
+        });
+        let port = |path: &str| Port::Unix {
+            path: path.into(),
+            kind: libc::SOCK_STREAM,
+            access: Vec::new(),
+        };
+        assert!(gap_of(&tree, &port("/run/db/socket")).contains("systemd removes its directory"));
+        assert_eq!(gap_of(&tree, &port("/run/db.socket")), "");
+    }
 }
