@@ -133,6 +133,7 @@ pub fn lift(
     };
     lifter.inet_listeners();
     lifter.unix_listeners();
+    lifter.unsupported_ports();
     if circumstances.mode != HomeMode::Never {
         lifter.connections()?;
     } else if let Some(cause) = &circumstances.unavailable {
@@ -337,6 +338,30 @@ impl Lifter<'_> {
         }
     }
 
+    /// Names the other places where clients reach the workload.
+    fn unsupported_ports(&mut self) {
+        let (tree, circumstances) = (self.tree, self.circumstances);
+        if let Some(container) = &tree.container {
+            for address in other_published(&container.ports, &circumstances.published) {
+                if !self.moves(address.ip()) {
+                    let cause = "only the TCP ports of root's Docker and podman are";
+                    self.not_forwarded(format!("the published port {address}"), cause);
+                }
+            }
+            return;
+        }
+        for end in &tree.unix_sockets {
+            if end.socket.kind.get() == unix::DATAGRAM
+                && end.has(unix::property::PATH)
+                && !end.has(unix::property::PEER_OUTSIDE)
+                && end.peer() == 0
+                && !end.is_gone()
+            {
+                self.not_forwarded(printable(tree.unix_path(end)), "it is a datagram socket");
+            }
+        }
+    }
+
     fn connections(&mut self) -> io::Result<()> {
         let (tree, mode) = (self.tree, self.circumstances.mode);
         let mut stranded: BTreeMap<_, _> = stranded_sockets(tree).into_iter().collect();
@@ -457,6 +482,17 @@ impl Lifter<'_> {
     }
 }
 
+/// Returns what is left of a container's ports without those for `tcp`. `all` has an address once for each protocol.
+fn other_published(all: &[SocketAddr], tcp: &[(SocketAddr, u16)]) -> Vec<SocketAddr> {
+    let (mut others, mut seen) = (all.to_vec(), HashSet::new());
+    others.retain(|address| {
+        let is_tcp =
+            tcp.iter().any(|(known, _)| known.port() == address.port()) && seen.insert(*address);
+        address.port() != 0 && !is_tcp
+    });
+    others
+}
+
 /// Returns a clause that says when the migration closes `port`, if it does.
 fn gap_of(tree: &Tree, port: &Port) -> &'static str {
     let is_removed = |path: &Path| {
@@ -502,6 +538,15 @@ mod tests {
     use crate::image::file_rules::FileRules;
     use crate::image::file_rules::Ownership;
     use crate::image::file_rules::RuntimeFile;
+
+    #[test]
+    fn a_published_udp_port_is_found_beside_its_tcp_twin() {
+        let [dns, http, ntp] = [53, 80, 123].map(|port| SocketAddr::from(([0; 4], port)));
+        assert_eq!(
+            other_published(&[dns, dns, http, ntp], &[(dns, 53), (http, 80)]),
+            [dns, ntp]
+        );
+    }
 
     #[test]
     fn only_a_socket_in_a_runtime_directory_has_a_gap() {
