@@ -4,13 +4,16 @@
 use super::tree::Tree;
 use crate::inode::Inode;
 use crate::tracking::fanotify::Identity;
+use crate::tracking::fanotify::NodeId;
 use crate::tracking::fanotify::Scope;
 use crate::tracking::fanotify::SharedWatcher;
+use pmig_sys::file_changes;
 use rustix::fs;
 use rustix::fs::AtFlags;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -70,7 +73,30 @@ impl Tree {
         Ok(())
     }
 
-    /// Ends a round. What is open from now on has been named in it, or opened since the end of the round before.
+    /// Makes a file count as open unless the kernel says that it has no writer. A listing of running processes can miss one.
+    pub(super) fn check_for_writer(&mut self, node: NodeId, inode: &Inode) {
+        // The lease would fail a simultaneous non-blocking open for writing, so a file that is being opened is left alone.
+        if inode.file_type() != fs::FileType::RegularFile || self.pending.opened.contains(&node) {
+            return;
+        }
+        match file_changes::has_writer(inode.file.as_fd()) {
+            Ok(has_writer) => self.pending.opened.extend(has_writer.then_some(node)),
+            Err(error) => {
+                self.watcher.lock().trees[self.index]
+                    .unwatched
+                    .get_or_insert_with(|| format!("file leases: {error}"));
+            }
+        }
+    }
+
+    /// Begins a round, which checks again what may have been open.
+    pub(super) fn recheck_open_files(&mut self) {
+        for &node in &self.recently_open {
+            self.pending.add_inode(node, Scope::Attributes);
+        }
+    }
+
+    /// Ends a round. What is open for writing from now on has had a writer in it, or was opened since the round before.
     pub(super) fn remember_open_files(&mut self) {
         self.collect_events();
         self.recently_open = std::mem::take(&mut self.pending.opened);
