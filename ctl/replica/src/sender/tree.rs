@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! One tree of a sender: its model, its pending changes, and the way from a node to its inode.
 
+use super::model::Body;
 use super::model::Model;
 use super::model::ROOT;
 use super::session::Session;
@@ -29,6 +30,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
+
+/// The events of a few folios can cover a smaller file.
+const MIN_REPORTED_SIZE: u64 = 8 << 20;
 
 /// A tree to replicate.
 #[derive(Debug)]
@@ -241,11 +245,20 @@ impl Tree {
                 }
             }
         }
+        let mut has_whole_file = false;
         for (&number, new) in changed.into_iter().flatten() {
             for (&(_, node), ranges) in self.traced.range_mut((number, 0)..=(number, NodeId::MAX)) {
                 new.below(u64::MAX).for_each(|range| ranges.insert(range));
                 self.pending.add_inode(node, Scope::Everything);
+                if let Body::File(blocks) = &self.model[node].body {
+                    let size = blocks.size();
+                    has_whole_file |=
+                        size >= MIN_REPORTED_SIZE && new.below(size).next() == Some(0..size);
+                }
             }
+        }
+        if has_whole_file {
+            self.report_whole_files("the kernel has reported all of a file as changed", session);
         }
     }
 

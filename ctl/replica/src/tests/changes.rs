@@ -219,6 +219,23 @@ fn each_way_to_write_a_large_file_is_tracked() -> TestResult {
 
 #[test]
 #[ignore = "needs root"]
+fn an_event_that_covers_a_large_file_is_reported() -> TestResult {
+    let fixture = Fixture::new()?;
+    let file = open(fixture.source.join("large"))?;
+    file.write_all_at(b"a", 8 * MIB)?;
+    let replication = fixture.precopy()?;
+    file.set_len(0)?;
+    file.set_len(8 * MIB + 1)?;
+    let round = fixture.finish(replication, &[])?;
+    assert!(
+        matches!(round.fallbacks.first(), Some(Fallback::WholeFiles(..))),
+        "{round:?}"
+    );
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
 fn lost_events_are_made_up_for_and_reported() -> TestResult {
     let fixture = Fixture::new()?;
     let (file, mut aio) = (open(fixture.source.join("large"))?, AioContext::new()?);

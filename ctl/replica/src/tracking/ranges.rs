@@ -30,6 +30,9 @@ use std::os::fd::AsFd;
 
 const WHOLE: Range<u64> = 0..u64::MAX;
 const EXT4_BLOCK: u64 = 4096;
+/// Routine results of direct I/O: io_uring and XFS first try without blocking, and btrfs without page faults. The retry has its
+/// own event. If there is none, the writer is told that nothing was written.
+const RETRIED: [i32; 2] = [-libc::EAGAIN, -libc::EFAULT];
 
 /// Computes the changed bytes from the fields after the inode number.
 type Decode = fn(u64, u64) -> Range<u64>;
@@ -98,6 +101,7 @@ fn folio(index: u64, _: u64) -> Range<u64> {
 /// The event does not tell reads from writes. A failed write may have changed a part of its range, which is unknown.
 fn direct_io(position: u64, result: u64) -> Range<u64> {
     match result as i64 {
+        ..0 if RETRIED.contains(&(result as i32)) => 0..0,
         ..0 => WHOLE,
         _ => position.saturating_sub(result)..position,
     }
@@ -250,5 +254,18 @@ impl Tracer {
             }
             Some(())
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn direct_io_that_is_retried_does_not_mark_the_whole_file() {
+        let failed = |errno: i32| direct_io(8192, i64::from(-errno) as u64);
+        assert!(failed(libc::EAGAIN).is_empty() && failed(libc::EFAULT).is_empty());
+        assert_eq!(failed(libc::EIO), WHOLE);
+        assert_eq!(direct_io(8192, 512), 7680..8192);
     }
 }
