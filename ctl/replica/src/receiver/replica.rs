@@ -219,7 +219,7 @@ impl Replica {
             (Request::Remove { name }, _) => remove_tree(directory, name)?,
             (Request::Select { name, flags }, _) => {
                 let (node, inode) = self.reach(directory, name)?;
-                let inode = inode.open(OFlags::NONBLOCK)?;
+                let (inode, is_writable) = open_selected(inode)?;
                 match inode.is_open {
                     true => self.unsynced.add(node, self.path()),
                     false => self.unsynced.add(self.entered.0, self.location[0].clone()),
@@ -229,7 +229,7 @@ impl Replica {
                     attributes::REPLICATED_FLAGS,
                     IFlags::from_bits_retain(*flags),
                 )?;
-                (self.selected, self.dirty_bytes, self.is_writable) = (Some(inode), 0, false);
+                (self.selected, self.dirty_bytes, self.is_writable) = (Some(inode), 0, is_writable);
             }
             (Request::Resize { size }, Some(inode)) => inode.file.set_len(*size)?,
             (Request::Write { offset }, Some(inode)) => {
@@ -256,6 +256,18 @@ impl Replica {
         }
         Ok(())
     }
+}
+
+/// Returns whether `inode` was opened for writing. An empty file is about to be filled, so that saves a second open.
+fn open_selected(mut inode: Inode) -> io::Result<(Inode, bool)> {
+    if inode.file_type() == FileType::RegularFile && inode.size() == 0 {
+        // It may be immutable. A write opens it again, and reports the error.
+        if let Ok(file) = inode.reopen(OFlags::WRONLY | OFlags::NONBLOCK) {
+            (inode.file, inode.is_open) = (file.into(), true);
+            return Ok((inode, true));
+        }
+    }
+    Ok((inode.open(OFlags::NONBLOCK)?, false))
 }
 
 fn checked(name: &[u8]) -> Result<&[u8]> {

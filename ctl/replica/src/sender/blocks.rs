@@ -15,6 +15,8 @@ const GROUP: u64 = 512;
 #[derive(Debug, Default)]
 pub(super) struct Blocks {
     size: u64,
+    /// The digests that are not holes.
+    data_blocks: u64,
     /// Sorted by their first blocks. Missing digests are holes.
     groups: Vec<(u64, Vec<Digest>)>,
 }
@@ -39,12 +41,7 @@ impl Blocks {
 
     /// Returns about how many bytes are not in holes.
     pub(super) fn allocated(&self) -> u64 {
-        self.groups
-            .iter()
-            .flat_map(|(_, digests)| digests)
-            .filter(|&digest| *digest != HOLE)
-            .count() as u64
-            * BLOCK
+        self.data_blocks * BLOCK
     }
 
     /// Returns whether the block had another digest.
@@ -64,7 +61,10 @@ impl Blocks {
             });
         let digests = &mut self.groups[position].1;
         digests.resize(digests.len().max(index + 1), HOLE);
-        std::mem::replace(&mut digests[index], digest) != digest
+        let old = std::mem::replace(&mut digests[index], digest);
+        self.data_blocks += u64::from(digest != HOLE);
+        self.data_blocks -= u64::from(old != HOLE);
+        old != digest
     }
 
     /// Turns the blocks that overlap `bytes` into holes. Returns whether any had data.
@@ -73,7 +73,7 @@ impl Blocks {
         let skipped = self
             .groups
             .partition_point(|group| group.0 + GROUP <= start);
-        let mut had_data = false;
+        let before = self.data_blocks;
         for (first, digests) in self.groups[skipped..]
             .iter_mut()
             .take_while(|group| group.0 < end)
@@ -83,10 +83,10 @@ impl Blocks {
                 .take((end - *first) as usize)
                 .skip(start.saturating_sub(*first) as usize)
             {
-                had_data |= std::mem::replace(digest, HOLE) != HOLE;
+                self.data_blocks -= u64::from(std::mem::replace(digest, HOLE) != HOLE);
             }
         }
-        had_data
+        self.data_blocks != before
     }
 
     /// Follows a truncation of the replica. Returns the bytes that have to be compared because of it.
@@ -98,5 +98,24 @@ impl Blocks {
             self.replace(kept / BLOCK, UNKNOWN);
         }
         kept / BLOCK * BLOCK..size
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_allocated_size_follows_writes_holes_and_truncation() {
+        let mut blocks = Blocks::default();
+        blocks.resize(1000 * BLOCK);
+        for block in [0, 1, 1, 999] {
+            blocks.replace(block, [1; 16]);
+        }
+        assert_eq!(blocks.allocated(), 3 * BLOCK);
+        assert!(blocks.punch(&(0..BLOCK)));
+        assert!(!blocks.punch(&(0..BLOCK)));
+        blocks.resize(2 * BLOCK);
+        assert_eq!(blocks.allocated(), BLOCK);
     }
 }

@@ -46,7 +46,7 @@ impl Tree {
             let (Body::File(blocks), Scope::Everything) = (&self.model[node].body, scope) else {
                 continue;
             };
-            let replicated = (!session.is_last_round).then(|| blocks.allocated());
+            let replicated = blocks.allocated();
             let Some(inode) = self
                 .find(node)
                 .map_err(|error| self.locate(error, node, b""))?
@@ -81,7 +81,7 @@ impl Tree {
             total += allocated.min(ranges.map_or(inode.size(), |ranges| {
                 ranges.map(|range| range.end - range.start).sum()
             }));
-            growth += replicated.map_or(0, |replicated| allocated.saturating_sub(replicated));
+            growth += allocated.saturating_sub(replicated);
         }
         session.control.add_total(total);
         Ok((growth, has_traced))
@@ -217,13 +217,22 @@ fn send_delta(
     mut send: impl FnMut(&mut Session<'_>, &Request, &[u8]) -> Result<()>,
 ) -> Result<(), FileError> {
     let size = inode.size();
+    // An empty file that one write fills needs no `Resize`. The first extent shows that.
+    let mut is_resize_deferred = blocks.size() == 0;
     if size != blocks.size() {
         ranges.insert(blocks.resize(size));
-        send(session, &Request::Resize { size }, &[])?;
+        if !is_resize_deferred {
+            send(session, &Request::Resize { size }, &[])?;
+        }
     }
     for range in ranges.below(size) {
         digest::read_extents::<FileError>(&inode.file, range, buffer, |extent| {
             session.control.check()?;
+            if std::mem::take(&mut is_resize_deferred)
+                && !matches!(extent, Extent::Data(_, data) if data.len() as u64 == size)
+            {
+                send(session, &Request::Resize { size }, &[])?;
+            }
             match extent {
                 Extent::Hole(hole) if blocks.punch(&hole) => {
                     let length = (hole.end - hole.start).next_multiple_of(BLOCK);
