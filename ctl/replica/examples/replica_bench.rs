@@ -1,11 +1,13 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Measures the engine over a socket pair, as root, in a temporary directory below `DIR`. Caches are warm.
+//! Measures the engine, as root, in a temporary directory below `DIR`. Caches are warm.
 //!
-//! | arguments | measures |
-//! |---|---|
-//! | `DIR files COUNT` | the last round with ten changed files among `COUNT`, against 1,000; the peak memory |
-//! | `DIR file MIB` | the first copy of one file, against rsync; the way back after 1 % of its pages have changed; the last round with 100 changed pages, against a tenth of the size |
-//! | `DIR tree PATH` | the first copy of a tree, against rsync; the way back after 1 % of its files were rewritten |
+//! | arguments | measures | space |
+//! |---|---|---|
+//! | `DIR files COUNT` | the last round with ten changed files among `COUNT`, against 1,000; the peak memory of each side | 8 KiB a file |
+//! | `DIR file MIB` | the first copy of one file, against rsync; the way back after every 100th page of 8 KiB has changed | 3 copies |
+//! | `DIR tree PATH` | the same for a tree | 6 copies |
+//!
+//! As with a local rsync, the two sides are processes on a socket pair, and a copy is timed from their start to their end.
 
 use pmig_replica::Receiver;
 use pmig_replica::Round;
@@ -15,195 +17,258 @@ use std::fs;
 use std::fs::File;
 use std::io;
 use std::io::Read;
+use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
+use std::process::Stdio;
 use std::time::Duration;
 use std::time::Instant;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
-const PAGE: u64 = 8192;
-const RUNS: usize = 3;
+const PAGE: usize = 8192;
+/// First copies are repeated so often, as far as they fit into the budget.
+const RUNS: u32 = 3;
+const BUDGET: Duration = Duration::from_secs(70);
 
 struct Run {
-    first: Round,
+    /// All but the last.
+    rounds: Vec<Round>,
     last: Round,
-    total: Duration,
+    receiver_memory: String,
 }
 
-/// Calls `change` before the last round.
-fn replicate(from: &Path, to: &Path, change: impl Fn() -> Result) -> Result<Run> {
-    fs::create_dir_all(to)?;
-    let ((near, far), directory, start) = (UnixStream::pair()?, File::open(to)?, Instant::now());
-    let receiver = std::thread::spawn(|| Receiver::run(far, vec![directory.into()], None)?.sync());
-    let mut sender = Sender::start(
-        near,
-        vec![Source::new(File::open(from)?.into(), from)],
-        Default::default(),
-    )?;
-    let first = sender.round(&[])?;
-    sender.round(&[])?;
-    change()?;
-    let last = sender.last_round(&[])?;
-    receiver.join().map_err(|_| "the receiver has panicked")??;
-    first
-        .fallbacks
-        .union(&last.fallbacks)
-        .for_each(|fallback| eprintln!("{fallback}"));
-    Ok(Run {
-        first,
-        last,
-        total: start.elapsed(),
-    })
+fn peak_memory() -> Result<String> {
+    let status = fs::read_to_string("/proc/self/status")?;
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:"));
+    Ok(peak.ok_or("no VmHWM")?.trim().to_owned())
 }
 
-/// Prints the medians of two measurements, which take turns.
-fn compare(what: &str, measure: impl Fn(usize) -> Result<Duration>) -> Result {
-    let mut times = [Vec::new(), Vec::new()];
-    for run in 0..2 * RUNS {
-        times[run % 2].push(measure(run % 2)?);
-        times[run % 2].sort();
-    }
-    let [own, reference] = times.map(|times| times[RUNS / 2]);
-    println!(
-        "{what}: {own:.2?} / {reference:.2?} = {:.2}",
-        own.div_duration_f64(reference)
-    );
+fn median(times: impl IntoIterator<Item = Duration>) -> Duration {
+    let mut times = Vec::from_iter(times);
+    times.sort();
+    (times[(times.len() - 1) / 2] + times[times.len() / 2]) / 2
+}
+
+fn print_ratio(what: &str, own: Duration, reference: Duration) {
+    let ratio = own.div_duration_f64(reference);
+    println!("{what}: {own:.2?} / {reference:.2?} = {ratio:.2}");
+}
+
+/// The child of [`replicate`].
+fn receive(directory: &str) -> Result {
+    let stream = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    Receiver::run(stream, vec![File::open(directory)?.into()], None)?.sync()?;
+    print!("{}", peak_memory()?);
     Ok(())
 }
 
-/// Leaves the copies `0` and `1` in `top`.
-fn first_copy(source: &Path, top: &Path) -> Result {
-    compare("first copy / rsync -aHAXS and sync", |side| {
-        let copy = top.join(side.to_string());
-        if copy.exists() {
-            // ext4 is slow to allocate inodes after many deletions.
-            fs::rename(&copy, tempfile::tempdir_in(top)?.keep())?;
-        }
-        rustix::fs::sync();
-        if side == 0 {
-            return Ok(replicate(source, &copy, || Ok(()))?.total);
-        }
-        let start = Instant::now();
-        if !Command::new("rsync")
-            .arg("-aHAXS")
-            .arg(source.join(""))
-            .arg(&copy)
-            .status()?
-            .success()
-        {
-            return Err("rsync has failed".into());
-        }
-        rustix::fs::syncfs(File::open(copy)?)?;
-        Ok(start.elapsed())
+/// Runs `count` rounds, each followed by `change`, and then the last one.
+fn replicate(from: &Path, to: &Path, count: usize, change: impl Fn() -> Result) -> Result<Run> {
+    fs::create_dir_all(to)?;
+    let (near, far) = UnixStream::pair()?;
+    let sources = vec![Source::new(File::open(from)?.into(), from)];
+    let receiver = Command::new(std::env::current_exe()?)
+        .arg(to)
+        .arg("receive")
+        .stdin(OwnedFd::from(far))
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let mut sender = Sender::start(near, sources, Default::default())?;
+    let mut rounds = Vec::new();
+    for _ in 0..count {
+        rounds.push(sender.round(&[])?);
+        change()?;
+    }
+    let last = sender.last_round(&[])?;
+    drop(sender);
+    let output = receiver.wait_with_output()?;
+    if !output.status.success() {
+        return Err("the receiver has failed".into());
+    }
+    for fallback in rounds
+        .iter()
+        .chain([&last])
+        .flat_map(|round| &round.fallbacks)
+    {
+        eprintln!("{fallback}");
+    }
+    Ok(Run {
+        rounds,
+        last,
+        receiver_memory: String::from_utf8(output.stdout)?,
     })
 }
 
-fn way_back(top: &Path) -> Result {
-    let run = replicate(&top.join("0"), &top.join("1"), || Ok(()))?;
-    let (bytes, data) = (
-        run.first.bytes_transferred + run.last.bytes_transferred,
-        run.first.bytes_compared,
+fn rsync(from: &Path, to: &Path) -> Result {
+    let status = Command::new("rsync")
+        .arg("-aHAXS")
+        .arg(from.join(""))
+        .arg(to)
+        .status()?;
+    if !status.success() {
+        return Err("rsync has failed".into());
+    }
+    Ok(rustix::fs::syncfs(File::open(to)?)?)
+}
+
+fn time(work: impl FnOnce() -> Result) -> Result<Duration> {
+    rustix::fs::sync();
+    let start = Instant::now();
+    work()?;
+    Ok(start.elapsed())
+}
+
+/// Returns the regular files below `directory`, with their sizes.
+fn list(directory: &Path) -> Result<Vec<(PathBuf, u64)>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let status = entry.metadata()?;
+        if status.is_dir() {
+            files.extend(list(&entry.path())?);
+        } else if status.is_file() {
+            files.push((entry.path(), status.len()));
+        }
+    }
+    Ok(files)
+}
+
+fn measure_copies(source: &Path, top: &Path) -> Result {
+    let files = list(source)?;
+    for (path, _) in &files {
+        io::copy(&mut File::open(path)?, &mut io::sink())?;
+    }
+    let copies = [top.join("replica"), top.join("rsync")];
+    let (mut own, mut reference, start) = (Vec::new(), Vec::new(), Instant::now());
+    for run in 1..=RUNS {
+        for copy in copies.iter().filter(|copy| copy.exists()) {
+            if files.len() == 1 {
+                fs::remove_dir_all(copy)?;
+            } else {
+                // ext4 is slow to allocate inodes after many deletions.
+                fs::rename(copy, copy.with_extension(run.to_string()))?;
+            }
+        }
+        own.push(time(|| {
+            replicate(source, &copies[0], 1, || Ok(())).map(drop)
+        })?);
+        reference.push(time(|| rsync(source, &copies[1]))?);
+        if start.elapsed() / run * (run + 1) > BUDGET {
+            break;
+        }
+    }
+    println!("{} files: {own:.2?}, rsync {reference:.2?}", files.len());
+    print_ratio(
+        "first copy / rsync -aHAXS and sync",
+        median(own),
+        median(reference),
     );
+    measure_way_back(
+        &copies[0],
+        &copies[1],
+        files.iter().map(|file| file.1).sum(),
+    )
+}
+
+fn measure_way_back(from: &Path, to: &Path, data: u64) -> Result {
+    let files = list(from)?;
+    let pages = files.iter().flat_map(|(path, size)| {
+        (0..*size)
+            .step_by(PAGE)
+            .map(move |offset| (path, offset, PAGE.min((size - offset) as usize)))
+    });
+    let (mut page, mut changed) = ([0; PAGE], 0);
+    for (path, offset, length) in pages.step_by(100) {
+        getrandom::fill(&mut page)?;
+        File::options()
+            .write(true)
+            .open(path)?
+            .write_all_at(&page[..length], offset)?;
+        changed += length;
+    }
+    let run = replicate(from, to, 1, || Ok(()))?;
+    let bytes = run.rounds[0].bytes_transferred + run.last.bytes_transferred;
     println!(
-        "bytes of the way back / data: {bytes} / {data} = {:.4}",
+        "bytes of the way back / data: {bytes} / {data} = {:.4}, with {changed} changed",
         bytes as f64 / data as f64
     );
     Ok(())
 }
 
-fn write_random(path: &Path, length: u64) -> Result {
-    fs::create_dir_all(path.parent().ok_or("no parent")?)?;
-    io::copy(
-        &mut File::open("/dev/urandom")?.take(length),
-        &mut File::create(path)?,
-    )?;
-    Ok(())
-}
-
-fn change_pages(path: &Path, count: u64) -> Result {
-    let (file, mut page) = (File::options().write(true).open(path)?, [0; PAGE as usize]);
-    for _ in 0..count {
-        getrandom::fill(&mut page)?;
-        file.write_all_at(
-            &page,
-            getrandom::u64()? % (file.metadata()?.len() / PAGE) * PAGE,
-        )?;
-    }
-    Ok(())
-}
-
-fn change_files(directory: &Path, seen: &mut u64) -> Result {
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let status = entry.metadata()?;
-        *seen += 1;
-        if status.is_dir() {
-            change_files(&entry.path(), seen)?;
-        } else if status.is_file() && seen.is_multiple_of(100) {
-            write_random(&entry.path(), status.len())?;
+fn write_small_files(root: &Path, count: u64) -> Result {
+    let mut contents = [0; 100];
+    getrandom::fill(&mut contents)?;
+    for index in 0..count {
+        let directory = root.join((index / 1000).to_string());
+        if index.is_multiple_of(1000) {
+            fs::create_dir_all(&directory)?;
         }
+        fs::write(directory.join(format!("file-{index}")), contents)?;
     }
+    Ok(())
+}
+
+/// A replication has only one last round. The rounds before it have the same changes, and show whether it is an outlier.
+fn measure_last_round(top: &Path, count: u64) -> Result {
+    let measure = |name: &str, count: u64| -> Result<Run> {
+        let source = top.join(name);
+        write_small_files(&source, count)?;
+        replicate(&source, &source.with_extension("copy"), 32, || {
+            write_small_files(&source, 10)
+        })
+    };
+    let small = (0..5)
+        .map(|run| measure(&format!("small-{run}"), 1000))
+        .collect::<Result<Vec<_>>>()?;
+    let large = measure("large", count)?;
+    let earlier = |run: &Run| median(run.rounds[1..].iter().map(|round| round.duration));
+    print_ratio(
+        "last round / that with 1,000 files",
+        large.last.duration,
+        median(small.iter().map(|run| run.last.duration)),
+    );
+    print_ratio(
+        "the same for the median of 31 earlier rounds",
+        earlier(&large),
+        median(small.iter().map(earlier)),
+    );
+    println!(
+        "peak memory: sender {}, receiver {}",
+        peak_memory()?,
+        large.receiver_memory
+    );
     Ok(())
 }
 
 fn main() -> Result {
-    const USAGE: &str = "usage: replica_bench DIR (files COUNT | file MIB | tree PATH)";
-    let [_, directory, mode, argument] = &std::env::args().collect::<Vec<_>>()[..] else {
-        return Err(USAGE.into());
-    };
-    let top = tempfile::tempdir_in(directory)?;
-    let top = top.path();
-    let sources = [top.join("large"), top.join("small")];
-    let last_round = |what, change: &dyn Fn(&Path) -> Result| {
-        compare(what, |side| {
-            Ok(replicate(&sources[side], &top.join(side.to_string()), || {
-                change(&sources[side])
-            })?
-            .last
-            .duration)
-        })
-    };
-    match mode.as_str() {
-        "files" => {
-            let write = |root: &Path, count: u64| {
-                (0..count).try_for_each(|index| {
-                    write_random(&root.join(format!("{}/file-{index}", index / 1000)), 100)
-                })
-            };
-            write(&sources[0], argument.parse()?)?;
-            write(&sources[1], 1000)?;
-            last_round("last round / that with 1,000 files", &|root| {
-                write(root, 10)
-            })?;
-            let status = fs::read_to_string("/proc/self/status")?;
-            println!(
-                "{}",
-                status
-                    .lines()
-                    .find(|line| line.starts_with("VmHWM"))
-                    .ok_or("no VmHWM")?
-            );
-            Ok(())
+    let arguments = Vec::from_iter(std::env::args().skip(1));
+    let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
+    match arguments[..] {
+        [directory, "receive"] => receive(directory),
+        [directory, "files", count] => {
+            measure_last_round(tempfile::tempdir_in(directory)?.path(), count.parse()?)
         }
-        "file" => {
-            let size = argument.parse::<u64>()? << 20;
-            write_random(&sources[0].join("file"), size)?;
-            write_random(&sources[1].join("file"), size / 10)?;
-            first_copy(&sources[0], top)?;
-            change_pages(&top.join("0/file"), size / PAGE / 100)?;
-            way_back(top)?;
-            last_round("last round / that with a tenth of the size", &|root| {
-                change_pages(&root.join("file"), 100)
-            })
+        [directory, "tree", path] => {
+            measure_copies(Path::new(path), tempfile::tempdir_in(directory)?.path())
         }
-        "tree" => {
-            first_copy(Path::new(argument), top)?;
-            change_files(&top.join("0"), &mut 0)?;
-            way_back(top)
+        [directory, "file", mebibytes] => {
+            let top = tempfile::tempdir_in(directory)?;
+            let source = top.path().join("source");
+            fs::create_dir(&source)?;
+            let noise = blake3::Hasher::new()
+                .finalize_xof()
+                .take(mebibytes.parse::<u64>()? << 20);
+            io::copy(
+                &mut io::BufReader::with_capacity(1 << 20, noise),
+                &mut File::create(source.join("file"))?,
+            )?;
+            measure_copies(&source, top.path())
         }
-        _ => Err(USAGE.into()),
+        _ => Err("usage: replica_bench DIR (files COUNT | file MIB | tree PATH)".into()),
     }
 }
