@@ -235,7 +235,10 @@ impl<'a> Sender<'a> {
         }
         let mut unsettled = None;
         for tree in &mut self.trees {
-            tree.send_contents(session)?;
+            if !tree.pending.inodes.is_empty() {
+                ranges::as_reader(|| tree.send_contents(session))
+                    .map_err(|error| tree.locate(error, model::ROOT, b""))??;
+            }
             unsettled = tree.take_unsettled().or(unsettled);
         }
         Ok(unsettled)

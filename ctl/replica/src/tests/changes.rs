@@ -219,6 +219,15 @@ fn each_way_to_write_a_large_file_is_tracked() -> TestResult {
 
 #[test]
 #[ignore = "needs root"]
+fn what_a_round_reads_from_disk_does_not_count_as_changed() -> TestResult {
+    let fixture = Fixture::new()?;
+    fixture.shell("dd if=/dev/urandom of=large bs=1M count=1 conv=fsync status=none; dd if=large iflag=nocache count=0 status=none")?;
+    assert_eq!(fixture.finish(fixture.precopy()?, &[])?.bytes_compared, 0);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
 fn an_event_that_covers_a_large_file_is_reported() -> TestResult {
     let fixture = Fixture::new()?;
     let file = open(fixture.source.join("large"))?;

@@ -163,8 +163,12 @@ impl Fixture {
     }
 
     pub(super) fn has_ranges(&self) -> TestResult<bool> {
-        Ok([libc::EXT4_SUPER_MAGIC, libc::XFS_SUPER_MAGIC]
-            .contains(&rustix::fs::statfs(&self.source)?.f_type))
+        Ok([
+            libc::EXT4_SUPER_MAGIC,
+            libc::XFS_SUPER_MAGIC,
+            libc::BTRFS_SUPER_MAGIC,
+        ]
+        .contains(&rustix::fs::statfs(&self.source)?.f_type))
     }
 
     pub(super) fn start(&self) -> TestResult<Replication> {

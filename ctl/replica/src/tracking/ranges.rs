@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds the ranges that have changed in large files on ext4 and XFS, so that the freeze need not hash them whole.
+//! Finds the ranges that have changed in large files on ext4, XFS and btrfs, so that the freeze need not hash them whole.
 //!
 //! A round takes the events, waits for a [`grace_period`], calls [`rearm`] on a file, and reads its ranges. A change is then
 //! either seen by that read, or has a later event. There are three ways to change data:
@@ -9,9 +9,10 @@
 //!   folio is tagged for writeback, with interrupts off; the grace period waits for that.
 //! - **By direct I/O.** `iomap_dio_complete` fires after the I/O and the invalidation of the page cache.
 //! - **By changing extents**: truncation, fallocate, reflinks and exchanges. Each has a tracepoint of its file system, which
-//!   fires under the exclusive inode lock. [`rearm`] waits for that lock.
+//!   fires under the exclusive inode lock. [`rearm`] waits for that lock. On btrfs it is the locking of the range, which
+//!   uncached reads and writeback do too; [`as_reader`] hides the sender's own.
 //!
-//! DAX and ext4's data journaling write in other ways, tmpfs has no writeback, and btrfs has no tracepoint for reflinks.
+//! DAX and ext4's data journaling write in other ways, and tmpfs has no writeback.
 //! Events are matched by inode number alone, because that of a folio names no file system. A false match costs a comparison.
 
 use super::polled::Polled;
@@ -24,6 +25,7 @@ use rustix::fs::IFlags;
 use rustix::io::Errno;
 use std::collections::HashMap;
 use std::collections::HashSet;
+use std::ffi::CStr;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd;
@@ -76,6 +78,10 @@ const XFS: &[Tracepoint] = &[
     ("xfs/xfs_exchrange_before", &["ino"], whole),
     ("xfs/xfs_swap_extent_before", &["ino"], whole),
 ];
+const BTRFS_LOCK: &str = "btrfs/btrfs_set_extent_bit";
+const BTRFS: &[Tracepoint] = &[(BTRFS_LOCK, &["ino", "start", "len"], btrfs_extent)];
+/// The name of a thread within [`as_reader`]. Unlike its ID, that is the same in each PID namespace.
+const READER: &CStr = c"pmig-compare";
 
 fn whole(_: u64, _: u64) -> Range<u64> {
     WHOLE
@@ -114,10 +120,16 @@ fn ext4_extent(block: u64, count: u64) -> Range<u64> {
     )
 }
 
+/// The length overflows in a truncation to zero.
+fn btrfs_extent(offset: u64, length: u64) -> Range<u64> {
+    bytes(offset, if length == 0 { u64::MAX } else { length })
+}
+
 fn tracepoints(inode: &Inode) -> io::Result<&'static [Tracepoint]> {
     let file_system = fs::fstatfs(&inode.file)?;
     match file_system.f_type {
         libc::XFS_SUPER_MAGIC => Ok(XFS),
+        libc::BTRFS_SUPER_MAGIC => Ok(BTRFS),
         libc::EXT4_SUPER_MAGIC => {
             let device = inode.status.st_dev;
             let disk = std::fs::read_link(format!(
@@ -136,7 +148,9 @@ fn tracepoints(inode: &Inode) -> io::Result<&'static [Tracepoint]> {
             }
             Ok(EXT4)
         }
-        _ => Err(io::Error::other("only ext4 and XFS report changed ranges")),
+        _ => Err(io::Error::other(
+            "only ext4, XFS and btrfs report changed ranges",
+        )),
     }
 }
 
@@ -161,12 +175,25 @@ pub(crate) fn grace_period() -> io::Result<()> {
 
 /// Completes the changes whose events have been taken, and makes each further change fire an event.
 pub(crate) fn rearm(inode: &Inode) -> io::Result<()> {
-    // ext4 takes the inode lock to seek, and XFS to read.
+    // ext4 and btrfs take the inode lock to seek, and XFS to read.
     match fs::seek(&inode.file, fs::SeekFrom::Data(i64::MAX as u64)) {
         Ok(_) | Err(Errno::NXIO) => rustix::io::pread(&inode.file, &mut [0u8][..], 0)?,
         Err(errno) => return Err(errno.into()),
     };
+    if fs::fstatfs(&inode.file)?.f_type == libc::BTRFS_SUPER_MAGIC {
+        // With compression, the first call only hands the locked folios to a worker; see `btrfs_fdatawrite_range()`.
+        pmig_sys::file_changes::write_back(inode.file.as_fd())?;
+    }
     pmig_sys::file_changes::write_back(inode.file.as_fd())
+}
+
+/// Runs `read`, which must change no file, so that what it reads on btrfs does not count as changed.
+pub(crate) fn as_reader<T>(read: impl FnOnce() -> T) -> io::Result<T> {
+    let name = rustix::thread::name()?;
+    rustix::thread::set_name(READER)?;
+    let result = read();
+    rustix::thread::set_name(&name)?;
+    Ok(result)
 }
 
 /// The changed ranges by inode number.
@@ -219,9 +246,14 @@ impl Tracer {
             none => none.insert(Instance::new().map_err(|error| format!("tracefs: {error}"))?),
         };
         for &(name, fields, decode) in specific.iter().chain(COMMON) {
-            let (id, fields) = instance
-                .enable(name, fields)
-                .map_err(|error| format!("tracepoint {name}: {error}"))?;
+            let failed = |error: io::Error| format!("tracepoint {name}: {error}");
+            if name == BTRFS_LOCK {
+                let filter = format!("COMM != \"{}\"", READER.to_string_lossy());
+                instance
+                    .set(&format!("events/{name}/filter"), &filter)
+                    .map_err(failed)?;
+            }
+            let (id, fields) = instance.enable(name, fields).map_err(failed)?;
             self.formats.insert(id, (fields, decode));
         }
         Ok(())
