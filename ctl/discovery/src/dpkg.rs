@@ -133,6 +133,12 @@ impl Lists {
         }
     }
 
+    /// Returns whether `package` has a service of its name.
+    pub(crate) fn is_daemon(&self, package: &str) -> bool {
+        let unit = format!("/systemd/system/{package}.service");
+        self.files(package).any(|file| file.ends_with(&unit))
+    }
+
     pub(crate) fn files<'a>(&'a self, package: &'a str) -> impl Iterator<Item = &'a str> {
         let lists = self
             .packages

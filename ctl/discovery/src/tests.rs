@@ -656,3 +656,27 @@ fn relative_paths_and_those_in_scripts_are_found() {
         ]
     );
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_shared_account_does_not_bring_the_directory_of_another_daemon() {
+    let host = web_server();
+    host.install(
+        "light",
+        "",
+        "/usr/lib/systemd/system/light.service /var/cache/light/",
+    );
+    host.install("wiki", "", "/var/lib/wiki/");
+    host.create(
+        WWW,
+        "/var/cache/light/ /var/cache/light/page /var/lib/wiki/",
+    );
+    assert_eq!(
+        summary(&host.discover("web.service"))[2..],
+        [
+            "Moved /var/lib/web",
+            "Moved /var/lib/wiki?",
+            "Moved /var/www"
+        ]
+    );
+}

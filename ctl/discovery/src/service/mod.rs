@@ -448,12 +448,14 @@ impl<'a> Search<'a> {
                 continue;
             };
             if self.service.owns(&metadata) {
+                let owner = self.foreign_owner(&path);
+                // Web servers share an account, but not their directories.
+                if owner.is_some_and(|package| self.catalog.lists.is_daemon(package)) {
+                    continue;
+                }
                 let known = self.claims.len();
                 self.claim_common(&path, Sign::Account, "its account owns it")?;
-                if let Some(package) = self
-                    .foreign_owner(&path)
-                    .filter(|_| self.claims.len() > known)
-                {
+                if let Some(package) = owner.filter(|_| self.claims.len() > known) {
                     self.doubt_last(format!("it belongs to the package {package}"));
                 }
             } else if depth > 1 && metadata.uid() == 0 {
