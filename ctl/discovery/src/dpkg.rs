@@ -133,6 +133,13 @@ impl Lists {
         }
     }
 
+    /// Returns the paths that any package has in `/var`.
+    pub(crate) fn in_var(&self) -> BTreeSet<&[u8]> {
+        memmem::find_iter(&self.text, "\n/var/")
+            .filter_map(|newline| self.text[newline + 1..].split(|&byte| byte == b'\n').next())
+            .collect()
+    }
+
     /// Returns whether `package` has a service of its name.
     pub(crate) fn is_daemon(&self, package: &str) -> bool {
         let unit = format!("/systemd/system/{package}.service");

@@ -20,7 +20,10 @@ mod service;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod unclaimed;
 mod workloads;
+
+pub use unclaimed::reconcile_group;
 
 use crate::dpkg::Status;
 use crate::host::Host;
@@ -47,7 +50,7 @@ pub struct Overrides {
     pub group: Vec<String>,
     /// The items that those write.
     pub written_by_group: Vec<PathBuf>,
-    /// Whether the contents of the items are left unread.
+    /// Whether the contents of the items are left unread, and unclaimed data is not searched for.
     pub skips_digests: bool,
 }
 
@@ -84,6 +87,11 @@ pub fn of_container(
         let processes = Processes::gather(pids, None, &overrides.group, &host.mounts)?;
         workloads::container(host, &processes, name, candidates, overrides)
     })
+}
+
+/// Returns the outermost local directories that have data outside the trees whose root `is_claimed`.
+pub fn unclaimed_data(is_claimed: impl Fn(&Path) -> bool + Sync) -> io::Result<Vec<PathBuf>> {
+    on_host(|host| unclaimed::of_host(host, &is_claimed))
 }
 
 /// Returns those of `packages` that are not installed; none on a host without dpkg, whose packages have other names.

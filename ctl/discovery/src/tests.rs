@@ -680,3 +680,44 @@ fn a_shared_account_does_not_bring_the_directory_of_another_daemon() {
         ]
     );
 }
+
+#[test]
+#[ignore = "needs root"]
+fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
+    let mut host = web_server();
+    let uploads = "/srv/sites/a/b/uploads";
+    host.install("wiki", "", "/var/lib/wiki/ /var/lib/wiki/skin");
+    host.create(
+        WWW,
+        &format!("{uploads}/ {uploads}/2027/photo /var/lib/wiki/pages/1"),
+    );
+    host.create(0, "/data/queue/1 /srv/empty/");
+    let found = host.discover("web.service");
+    assert_eq!(summary(&found)[2], format!("Copied {uploads}?"));
+    assert!(item(&found, uploads).digest.is_some());
+    assert_eq!(
+        objects(&found, "data-unclaimed"),
+        ["/var/lib/wiki (its account owns /var/lib/wiki/pages/1)"]
+    );
+
+    host.overrides.added = paths(&format!("{uploads} /var/lib/wiki"));
+    let mut group = [Some(found), Some(host.discover("web.service"))];
+    crate::reconcile_group(&mut group);
+    let [first, second] = group.map(|member| member.expect("a member"));
+    assert_eq!(
+        summary(&first)[2..],
+        ["Moved /var/lib/web", "Moved /var/www"]
+    );
+    assert!(objects(&first, "data-unclaimed").is_empty());
+    assert_eq!(summary(&second)[2], format!("Moved {uploads}"));
+
+    host.overrides.excluded = std::mem::take(&mut host.overrides.added);
+    assert_eq!(summary(&host.discover("web.service")), summary(&first));
+    host.start("root.service", &[0], &[]);
+    assert_eq!(
+        objects(&host.discover("root.service"), "data-unclaimed"),
+        ["/data (its account owns /data/queue/1)"]
+    );
+    let unclaimed = crate::unclaimed::of_host(&host.host(), &|path| path == Path::new(uploads));
+    assert_eq!(unclaimed.expect("a list"), paths("/data /var/lib/wiki"));
+}

@@ -11,6 +11,7 @@ use crate::layout::Class;
 use crate::processes::Processes;
 use crate::service::Catalog;
 use crate::service::Service;
+use crate::unclaimed;
 use crate::Discovery;
 use crate::Overrides;
 use pmig_host::workload::DataItem;
@@ -18,6 +19,7 @@ use pmig_host::workload::Treatment;
 use pmig_runtime::systemd::manager::Properties;
 use std::collections::BTreeSet;
 use std::io;
+use std::path::PathBuf;
 
 /// `query` returns the properties of a unit.
 pub(crate) fn service(
@@ -55,12 +57,30 @@ pub(crate) fn service(
         let (claims, _) = rival.claims(host, &catalog)?;
         rivals.push(Rival { unit, claims });
     }
-    let mut discovery = Facts {
+    let facts = Facts {
         host,
         processes,
         rivals: &rivals,
+    };
+    let mut discovery = facts.settle(claims.clone(), overrides)?;
+    if !overrides.skips_digests {
+        let of_rivals = rivals
+            .iter()
+            .flat_map(|rival| &rival.claims)
+            .map(|claim| &claim.item);
+        let paths = discovery
+            .workload
+            .items
+            .iter()
+            .chain(of_rivals)
+            .map(|item| &item.path);
+        let known = Vec::from_iter(paths.chain(&discovery.workload.left).map(PathBuf::as_path));
+        let (doubtful, notes) = unclaimed::of_service(host, &catalog.lists, &service, &known)?;
+        if !doubtful.is_empty() {
+            discovery = facts.settle([claims, doubtful].concat(), overrides)?;
+        }
+        discovery.found.extend(notes);
     }
-    .settle(claims, overrides)?;
     discovery.workload.name = unit.into();
     discovery.workload.unit = Some(unit.into());
     discovery.workload.packages = packages;

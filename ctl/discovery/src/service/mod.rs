@@ -44,7 +44,7 @@ const SEARCHED: [(&str, u32); 10] = [
 /// What is read once for all services.
 pub(crate) struct Catalog {
     status: Status,
-    lists: Lists,
+    pub(crate) lists: Lists,
     declarations: Vec<Declaration>,
 }
 
@@ -118,7 +118,7 @@ impl Service<'_> {
     }
 
     /// Returns whether `uid` is an account of its own. A worker that acts for a person does not make it so.
-    fn runs_as(&self, uid: u32) -> bool {
+    pub(crate) fn runs_as(&self, uid: u32) -> bool {
         match uid {
             0 | NOBODY => false,
             _ if LOGIN_UIDS.contains(&uid) || uid > NOBODY => {

@@ -77,6 +77,9 @@ obstacles! {
     DATA_COPIED, Note, Source, "F2", "data-copied",
         "{object} is copied, unless the destination has the same",
         "nothing to do; with --leave-dir it gets the destination's own";
+    DATA_UNCLAIMED, Note, Source, "F2", "data-unclaimed",
+        "{object} stays on this host: add --copy-dir if the service uses it",
+        "if the service does not use it, --leave-dir silences this note";
     DATA_UNSAVED, Note, Source, "F2", "data-unsaved",
         "the checkpoint leaves out the data in {object}",
         "add --with-data, or keep that directory as it is until the restore";
