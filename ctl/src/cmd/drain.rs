@@ -34,6 +34,7 @@ use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
+use pmig_proto::printable;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -148,6 +149,7 @@ pub(super) fn run(
     if !context.json && arguments.deadline.is_none() {
         drain.ask(&host);
         print_plan(drain.report())?;
+        print_unclaimed(drain.report(), &criteria)?;
     }
     let mut report = drain.run(&host);
     host.add_checkpoint_notes(&mut report);
@@ -316,6 +318,7 @@ fn finish(
         output::print_json("drain", totals)?;
     } else if report.dry_run {
         print_plan(report)?;
+        print_unclaimed(report, criteria)?;
     } else {
         print_result(report)?;
         if geteuid().is_root() && Maintenance::of(&context::state_directory()).is_set() {
@@ -389,6 +392,37 @@ fn print_plan(report: &DrainReport) -> io::Result<()> {
     )?;
     print_items(&mut out, report)?;
     print_daemons(&mut out, report)
+}
+
+/// Names the local data that no workload of the plan takes along.
+fn print_unclaimed(report: &DrainReport, criteria: &Criteria) -> io::Result<()> {
+    if !criteria.is_whole_host() || !geteuid().is_root() {
+        return Ok(());
+    }
+    let notes = report.processes.iter().flat_map(|item| &item.obstacles);
+    // The object is a path, and then its size and reason in parentheses.
+    let claimed: BTreeSet<&str> = notes
+        .filter(|note| obstacles::is_of_data(note))
+        .flat_map(|note| {
+            note.object
+                .match_indices(" (")
+                .map(move |(end, _)| &note.object[..end])
+        })
+        .collect();
+    let mut out = io::stdout().lock();
+    match pmig_discovery::unclaimed_data(|path| claimed.contains(&*path.to_string_lossy())) {
+        Ok(paths) if paths.is_empty() => Ok(()),
+        Ok(paths) => {
+            writeln!(
+                out,
+                "These have local data that no service or container takes along:"
+            )?;
+            paths
+                .iter()
+                .try_for_each(|path| writeln!(out, "  {}", printable(&path.to_string_lossy())))
+        }
+        Err(error) => writeln!(out, "Cannot tell which local data stays: {error}"),
+    }
 }
 
 /// Names the services that stop with this host.

@@ -138,6 +138,7 @@ impl HostMachine {
                 *discovery = discover(member, &written)?;
             }
         }
+        pmig_discovery::reconcile_group(&mut all);
         assign_carriers(&mut Vec::from_iter(
             all.iter_mut().flatten().map(|found| &mut found.workload),
         ))
