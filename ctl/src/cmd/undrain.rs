@@ -18,6 +18,7 @@ use pmig_proto::printable;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_switchover::Workloads;
 use serde_json::json;
 use std::io;
 use std::io::Write;
@@ -58,6 +59,12 @@ pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus
     if !workloads.is_empty() {
         note_detours(context, &workloads);
     }
+    for workload in workloads
+        .iter()
+        .filter(|workload| workload.failure.is_none())
+    {
+        note_displaced(&state, &workload.name);
+    }
     let are_back = recalled.iter().all(|job| job.result.is_ok())
         && workloads.iter().all(|workload| workload.failure.is_none());
     Ok(match are_back {
@@ -84,6 +91,20 @@ fn note_detours(context: &Context, workloads: &[RecalledWorkload]) {
                 eprintln!("pmigctl: note: open connections of {name} still pass through {}, and are reset if it shuts down", relay.peer);
             }
         }
+    }
+}
+
+/// Names what the workload `name` has replaced on its return, such as the configuration of an upgraded package.
+fn note_displaced(state: &Path, name: &str) {
+    match std::path::absolute(state).and_then(|state| Workloads::new(&state).displaced_by(name)) {
+        Ok(entries) => {
+            for own in entries {
+                let [path, kept] =
+                    [&own.origin, &own.content()].map(|path| printable(&path.to_string_lossy()));
+                eprintln!("pmigctl: note: {name} has brought its {path} back, so changes made here meanwhile are not in effect: see `diff -r {path} {kept}`");
+            }
+        }
+        Err(error) => eprintln!("pmigctl: cannot tell which files {name} has replaced: {error}"),
     }
 }
 

@@ -35,6 +35,20 @@ impl Workloads {
         Ok(fenced)
     }
 
+    /// Returns what this host had at the paths of the workload `name` when that arrived, except for empty directories.
+    pub fn displaced_by(&self, name: &str) -> io::Result<Vec<Entry>> {
+        let (brought, mut entries) = (self.residence(name)?.brought, Vec::new());
+        for own in brought
+            .into_iter()
+            .filter_map(|placement| placement.displaced)
+        {
+            if disk::exists(&own.path)? && own.path.read_dir()?.next().is_some() {
+                entries.push(own);
+            }
+        }
+        Ok(entries)
+    }
+
     /// Fails if a switchover may need `entry`.
     pub fn require_unused(&self, entry: &Entry) -> io::Result<()> {
         let mut placements = self

@@ -67,6 +67,7 @@ fn a_return_displaces_what_a_package_has_created_meanwhile() -> io::Result<()> {
         (kept.len(), files(&kept[0].path)?.as_str()),
         (1, "fresh=postinst")
     );
+    assert_eq!(host.workloads.displaced_by(UNIT)?, kept);
     Ok(())
 }
 
