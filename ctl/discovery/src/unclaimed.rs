@@ -63,7 +63,11 @@ fn outermost_directories(host: &Host) -> io::Result<BTreeSet<PathBuf>> {
             continue;
         }
         if class == Class::Data || path == Path::new("/root") {
-            found.insert(path);
+            let is_writable = host
+                .mounts
+                .holder(&path)
+                .is_none_or(|mount| mount.is_writable);
+            found.extend(is_writable.then_some(path));
         } else {
             pending.extend(permitted(host.children(&path))?.unwrap_or_default());
         }
