@@ -11,6 +11,7 @@ use rustix::fs::FileType;
 use rustix::fs::IFlags;
 use rustix::fs::XattrFlags;
 use rustix::io::Errno;
+use std::fs::File;
 use std::io;
 
 /// The flags that forbid changes, which a replica gets only at the very end.
@@ -91,6 +92,12 @@ fn xattr_names(inode: &Inode) -> io::Result<Vec<Vec<u8>>> {
         })
         .map(<[u8]>::to_vec)
         .collect())
+}
+
+/// Gives `to` the owner, mode, times and extended attributes of `from`.
+pub fn copy_attributes(from: &File, to: &File) -> io::Result<()> {
+    let open = |file: &File| Inode::new(file.try_clone()?.into())?.open(fs::OFlags::RDONLY);
+    Attributes::capture(&open(from)?)?.restore(&open(to)?)
 }
 
 impl Attributes {

@@ -83,6 +83,7 @@ mod tracking;
 mod tree_digest;
 mod wire;
 
+pub use attributes::copy_attributes;
 pub use control::Control;
 pub use control::Progress;
 pub use error::Error;
