@@ -2,6 +2,8 @@
 //! Decides which data a destination takes, and where it stages that. The workload is a peer's, and so untrusted.
 
 use crate::disk;
+use crate::mount_point;
+use crate::mount_point::mount_at;
 use crate::records::Workloads;
 use crate::units::units;
 use crate::usage;
@@ -110,10 +112,11 @@ fn is_well_formed(item: &DataItem) -> bool {
 
 fn has_equal_copy(item: &DataItem) -> io::Result<bool> {
     let may_stay = item.treatment == Treatment::Copied || item.doubt.is_some();
+    let excluded = Vec::from_iter(item.excluded.iter().cloned().chain([PathBuf::from(HOLDER)]));
     Ok(may_stay
         && item.digest.is_some()
         && disk::exists(&item.path)?
-        && pmig_replica::digest(&item.path, &item.excluded)? == item.digest)
+        && pmig_replica::digest(&item.path, &excluded)? == item.digest)
 }
 
 impl Workloads {
@@ -124,6 +127,9 @@ impl Workloads {
 
     /// Returns the private directory from which `item` can be renamed into place.
     pub(crate) fn holder(&self, item: &DataItem, mounts: &[MountInfo]) -> io::Result<PathBuf> {
+        if mount_at(mounts, item).is_some() {
+            return Ok(item.path.join(HOLDER));
+        }
         let parent = nearest_ancestor(&item.path)?;
         let (device, mount) = (fs::metadata(&parent)?.dev(), mount_of(mounts, &parent)?.id);
         let is_near = |path: &&Path| {
@@ -159,8 +165,15 @@ impl Workloads {
         };
         let list = |paths: &'static str| paths.split(' ').map(Path::new);
         let is_related = |other: &Path| other.starts_with(path) || path.starts_with(other);
-        let parent = nearest_ancestor(path)?;
-        let mut points = mounts.iter().map(|mount| path_of(&mount.point));
+        let mount = mount_at(mounts, item);
+        let parent = match mount {
+            Some(_) => path.clone(),
+            None => nearest_ancestor(path)?,
+        };
+        let mut points = mounts
+            .iter()
+            .filter(|other| mount.is_none_or(|own| own.point != other.point))
+            .map(|other| path_of(&other.point));
         let cause = if list(RESERVED).any(is_related)
             || list(SKELETON).any(|other| other.starts_with(path))
             || (own.is_some() && list(PROGRAMS).any(is_related))
@@ -177,6 +190,8 @@ impl Workloads {
             "it is on a network file system"
         } else if statvfs(&parent)?.flags().contains(FsFlags::ST_RDONLY) {
             "its file system is read-only"
+        } else if let Some(mount) = mount {
+            return mount_point::obstruction(mount, mounts);
         } else {
             match own {
                 Some(own) if !item.is_file && !own.is_dir() => "it is a symlink or a file",
@@ -247,6 +262,12 @@ impl Workloads {
                 .flatten()
             {
                 found.push(finding(&DATA_UNPLACEABLE, item, cause));
+            } else if !workload.spares_set_aside && mount_at(&mounts, item).is_some() {
+                found.push(finding(
+                    &DATA_UNPLACEABLE,
+                    item,
+                    "a mount point needs a newer pmig on the source",
+                ));
             } else {
                 let holder = self.holder(item, &mounts)?;
                 let basis = entries

@@ -77,7 +77,7 @@ impl Workloads {
                 placements,
             )
         })?;
-        let rollback = RollbackGuard::new(self, switchover);
+        let mut rollback = RollbackGuard::new(self, switchover);
         setns::outside(|| {
             for (basis, copy) in &spares {
                 self.save_entry(copy)?;
@@ -95,6 +95,15 @@ impl Workloads {
                     disk::create(&placement.copy.path, 0o700)
                 })
         })?;
+        // No replica can be renamed to a mount point, so that receives it in place.
+        if rollback
+            .switchover
+            .placements
+            .iter()
+            .any(Placement::is_mount_point)
+        {
+            self.locked(|| self.place(&mut rollback.switchover, true))?;
+        }
         Ok(ArrivalGuard {
             rollback,
             is_installed: false,
@@ -117,6 +126,18 @@ impl Workloads {
 
     /// Fences the workload, and puts its copies in place.
     pub(crate) fn install(&self, switchover: &mut Switchover) -> io::Result<()> {
+        self.place(switchover, false)?;
+        // The standby's drop-in makes systemd read the files of a unit that it knows.
+        if let Some(unit) = self.live_unit(&switchover.workload) {
+            if word(&properties(Some(unit), "LoadState")?, "LoadState") != "loaded" {
+                Manager::System.reload()?.wait()?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Before the first round, it places only mount points, and not what they exclude, whose parents that round may delete.
+    fn place(&self, switchover: &mut Switchover, precedes_rounds: bool) -> io::Result<()> {
         let workload = switchover.workload.clone();
         self.with_fence(&workload, |fence| {
             fence.prepare().and_then(|()| fence.close(Fenced::Arriving))
@@ -130,13 +151,18 @@ impl Workloads {
                 switchover
                     .placements
                     .iter()
+                    .filter(|placement| !placement.is_installed)
                     .map(|placement| &placement.item),
             )?,
         )?;
 
         for index in 0..switchover.placements.len() {
             let placement = &mut switchover.placements[index];
-            if placement.is_managed() {
+            if placement.is_managed() || (precedes_rounds && !placement.is_mount_point()) {
+                continue;
+            }
+            if placement.is_installed {
+                placement.keep_excluded()?;
                 continue;
             }
             if disk::exists(&placement.item.path)? {
@@ -162,11 +188,8 @@ impl Workloads {
                 .iter()
                 .try_for_each(|own| self.save_entry(own))?;
             placement.install()?;
-        }
-        // The standby's drop-in makes systemd read the files of a unit that it knows.
-        if let Some(unit) = self.live_unit(&workload) {
-            if word(&properties(Some(unit), "LoadState")?, "LoadState") != "loaded" {
-                Manager::System.reload()?.wait()?;
+            if !precedes_rounds {
+                placement.keep_excluded()?;
             }
         }
         Ok(())
@@ -191,7 +214,11 @@ impl ArrivalGuard {
         let open = |item: &DataItem| {
             let placement = placements.iter().find(|placement| placement.item == *item);
             placement
-                .map(|placement| disk::open_directory(&placement.copy.path).map(OwnedFd::from))
+                .map(|placement| match placement.is_mount_point() {
+                    true => &placement.item.path,
+                    false => &placement.copy.path,
+                })
+                .map(|path| disk::open_directory(path).map(OwnedFd::from))
                 .transpose()
         };
         setns::outside(|| workload.items.iter().map(open).collect())

@@ -116,7 +116,8 @@ pub(crate) fn remove_empty(path: &Path) -> io::Result<()> {
             path.display(),
             errno.desc()
         ))
-    })
+    })?;
+    parent.sync_all()
 }
 
 /// Creates a directory with `mode`, and its missing ancestors, unless it exists.

@@ -20,6 +20,7 @@ mod arrival;
 mod conflict;
 mod departure;
 mod disk;
+mod mount_point;
 mod placement;
 mod reclaim;
 mod records;

@@ -2,6 +2,7 @@
 //! Exchanges a workload's copy of one data item with the host's own.
 
 use crate::disk;
+use crate::mount_point;
 use pmig_host::set_aside::Entry;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
@@ -28,6 +29,19 @@ impl Placement {
         self.item.treatment == Treatment::Managed
     }
 
+    /// Only a mount point holds its copies itself.
+    pub(crate) fn is_mount_point(&self) -> bool {
+        !self.is_managed() && self.copy.path.starts_with(&self.item.path)
+    }
+
+    /// Completes the step that a crash has interrupted. Only those of a mount point are not atomic.
+    pub(crate) fn resume(&self) -> io::Result<()> {
+        let entries = self.displaced.iter().chain([&self.copy]);
+        entries
+            .filter(|_| self.is_mount_point())
+            .try_for_each(|entry| mount_point::resume(&self.item.path, &entry.path))
+    }
+
     /// Puts the workload's copy at the path. [`Self::withdraw`] undoes any part of that.
     pub(crate) fn install(&self) -> io::Result<()> {
         let path = &self.item.path;
@@ -38,7 +52,11 @@ impl Placement {
         if self.item.is_file {
             return self.relink();
         }
-        disk::rename(&self.copy.path, path)?;
+        self.put_in_place(&self.copy.path)
+    }
+
+    /// Follows [`Self::install`]: puts the excluded parts of the host's own copy back.
+    pub(crate) fn keep_excluded(&self) -> io::Result<()> {
         self.displaced
             .iter()
             .try_for_each(|own| self.return_excluded(&own.path))
@@ -60,22 +78,34 @@ impl Placement {
 
     /// Sets the workload's copy aside, and puts the host's own back. `is_staged` says that it has never run on that copy.
     pub(crate) fn withdraw(&self, is_staged: bool) -> io::Result<()> {
+        self.resume()?;
         let (path, own) = (&self.item.path, self.displaced.as_ref().map(Entry::content));
         // Otherwise the host's own copy is at the path, still or again.
         if own.as_deref().map_or(Ok(true), disk::exists)? {
             match (disk::exists(path)?, disk::exists(&self.copy.content())?) {
                 (true, false) => self.set_aside(&self.copy)?,
                 (true, true) if is_staged && self.item.is_file => disk::unlink(path)?,
+                (true, true) if self.is_mount_point() => {}
                 // After a crash between the two renames, systemd-tmpfiles may have created it again.
                 (true, true) if own.is_some() && !self.item.is_file => disk::remove_empty(path)?,
                 _ => {}
             }
-            own.iter().try_for_each(|own| disk::rename(own, path))?;
+            own.iter().try_for_each(|own| self.put_in_place(own))?;
         }
         self.return_excluded(&self.copy.path)
     }
 
+    fn put_in_place(&self, aside: &Path) -> io::Result<()> {
+        match self.is_mount_point() {
+            true => mount_point::occupy(&self.item.path, aside),
+            false => disk::rename(aside, &self.item.path),
+        }
+    }
+
     fn set_aside(&self, entry: &Entry) -> io::Result<()> {
+        if self.is_mount_point() {
+            return mount_point::vacate(&self.item.path, &entry.path);
+        }
         if entry.is_file {
             disk::create(&entry.path, 0o700)?;
         }

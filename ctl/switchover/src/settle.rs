@@ -308,6 +308,7 @@ impl Workloads {
         let (users, neighbours) = (usage::users(&copies)?, self.neighbours(workload)?);
         let mut left = Vec::new();
         for placement in placements.iter().rev() {
+            placement.resume()?;
             let item = &placement.item;
             let is_needed =
                 users.contains_key(&item.path) || usage::claimant(&neighbours, item).is_some();

@@ -63,6 +63,11 @@ fn open_paths(pid: u32, items: &[&DataItem]) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
+/// Compares mounts across namespaces.
+fn is_same(first: &MountInfo, second: &MountInfo) -> bool {
+    first.device == second.device && first.root == second.root && first.point == second.point
+}
+
 /// Returns a process or bind mount that uses it, by the path of each item that has one.
 pub(crate) fn users(items: &[&DataItem]) -> io::Result<HashMap<PathBuf, String>> {
     let (mut users, mut namespaces) = (HashMap::new(), HashSet::new());
@@ -80,11 +85,18 @@ pub(crate) fn users(items: &[&DataItem]) -> io::Result<HashMap<PathBuf, String>>
             true => mountinfo::of(&pid.to_string()).unless_unreadable()?,
             false => None,
         };
+        let host_root = mount_of(&host_mounts, Path::new("/"))?;
+        let has_host_root = mounts
+            .iter()
+            .flatten()
+            .any(|mount| is_same(mount, host_root));
         for item in items {
             let home = mount_of(&host_mounts, &item.path)?;
             let binds_it = |mount: &MountInfo| {
                 let rest = path_of(&mount.root).strip_prefix(path_of(&home.root));
+                // An item may be a mount point, which the host and its sandboxed services all have.
                 mount.device == home.device
+                    && !(has_host_root && is_same(mount, home))
                     && rest.is_ok_and(|rest| item.covers(&path_of(&home.point).join(rest)))
             };
             if paths.iter().flatten().any(|path| item.covers(path)) {

@@ -10,8 +10,13 @@ use crate::records::SCHEMA;
 use crate::ArrivalGuard;
 use crate::Outcome;
 use crate::Workloads;
+use nix::mount::mount;
+use nix::mount::umount2;
+use nix::mount::MntFlags;
+use nix::mount::MsFlags;
 use pmig_host::set_aside::directory::Directory;
 use pmig_host::set_aside::Candidate;
+use pmig_host::set_aside::HOLDER;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
@@ -25,6 +30,7 @@ use std::fs;
 use std::io;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::symlink;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
 use std::process::Command;
@@ -66,6 +72,7 @@ fn files(root: &Path) -> io::Result<String> {
         for entry in fs::read_dir(root.join(&directory))? {
             let path = directory.join(entry?.file_name());
             match root.join(&path).is_dir() {
+                true if path.ends_with(HOLDER) => {}
                 true => rest.push(path),
                 false => found.push(format!(
                     "{}={}",
@@ -79,18 +86,49 @@ fn files(root: &Path) -> io::Result<String> {
     Ok(found.join(" "))
 }
 
+struct MountGuard(PathBuf);
+
+impl MountGuard {
+    fn new(point: PathBuf) -> io::Result<Self> {
+        fs::create_dir_all(&point)?;
+        mount(
+            Some("none"),
+            &point,
+            Some("tmpfs"),
+            MsFlags::empty(),
+            Some("uid=7,mode=750"),
+        )?;
+        Ok(Self(point))
+    }
+}
+
+impl Drop for MountGuard {
+    fn drop(&mut self) {
+        umount2(&self.0, MntFlags::MNT_DETACH).expect("unmounted");
+    }
+}
+
 struct Host {
     data: PathBuf,
     workloads: Workloads,
     workload: Workload,
+    _volume: Option<MountGuard>,
     _root: TempDir,
     _turn: MutexGuard<'static, ()>,
 }
 
 impl Host {
     fn new() -> io::Result<Self> {
+        Self::with_volume(false)
+    }
+
+    /// With a volume, `db` is a mount point.
+    fn with_volume(has_volume: bool) -> io::Result<Self> {
         let (turn, root) = (lock(&ONE_HOST), tempfile::tempdir()?);
         let [data, state, fences] = ["data", "state", "units"].map(|name| root.path().join(name));
+        let volume = has_volume
+            .then(|| MountGuard::new(data.join("db")))
+            .transpose()?;
         for directory in [&state, &data.join("db/a"), &data.join("db/nested")] {
             fs::create_dir_all(directory)?;
         }
@@ -119,6 +157,7 @@ impl Host {
             unit: Some(UNIT.into()),
             lineage: "first".into(),
             items,
+            spares_set_aside: true,
             ..Workload::default()
         };
         Ok(Self {
@@ -128,6 +167,7 @@ impl Host {
                 ..Workloads::new(&state)
             },
             workload,
+            _volume: volume,
             _root: root,
             _turn: turn,
         })
@@ -211,11 +251,13 @@ impl Host {
 
 /// Runs `case` with a new host and ever more steps, until it no longer crashes.
 fn at_every_step(case: impl Fn(&Host, MigrationId, usize) -> io::Result<bool>) -> io::Result<()> {
-    let mut steps = 0;
-    while case(&Host::new()?, random_id()?, steps)? {
-        steps += 1;
+    for has_volume in [false, true] {
+        let mut steps = 0;
+        while case(&Host::with_volume(has_volume)?, random_id()?, steps)? {
+            steps += 1;
+        }
+        assert!(steps > 3);
     }
-    assert!(steps > 3);
     Ok(())
 }
 
@@ -418,6 +460,31 @@ fn data_that_cannot_be_placed_is_refused() -> io::Result<()> {
     assert_eq!(codes?, ["data-in-use"]);
     assert_eq!(host.codes(item("db"))?, ["data-displaced"]);
     assert!(Fence::new(&host.data, "../db.service").is_err());
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_mount_point_keeps_its_owner_and_its_earlier_copy() -> io::Result<()> {
+    let mut host = Host::with_volume(true)?;
+    host.workload.items = vec![host.workload.items[1].clone()];
+    let item = host.workload.items[0].clone();
+    drop(host.receive(random_id()?)?);
+    let status = item.path.metadata()?;
+    assert_eq!((status.uid(), status.mode() & 0o777), (7, 0o750));
+    host.assert_settled(OWN, None, 0)?;
+
+    host.leave()?;
+    assert_eq!(host.basis()?, "stale=own table=own");
+    drop(host.receive(random_id()?)?);
+    host.workloads.take_back(UNIT)?;
+    assert_eq!(files(&host.data)?, OWN);
+
+    // That workload is from a source which would delete what is set aside.
+    assert_eq!(host.codes(item.clone())?, ["data-unplaceable"]);
+    let _inner = MountGuard::new(item.path.join("wal"))?;
+    let found = host.workloads.check_departure(&host.workload)?;
+    assert!(found[0].object.ends_with("wal is a mount point)"));
     Ok(())
 }
 

@@ -12,6 +12,7 @@ use nix::fcntl::OFlag;
 use nix::fcntl::OpenHow;
 use nix::fcntl::ResolveFlag;
 use nix::fcntl::AT_FDCWD;
+use pmig_host::set_aside::HOLDER;
 use pmig_host::workload::DataItem;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::Connection;
@@ -133,7 +134,8 @@ fn source_of(item: &DataItem) -> io::Result<Source> {
         Some((parent, name)) if item.is_file => {
             Source::file(openat2(AT_FDCWD, parent, how)?, name, &item.path)
         }
-        _ => Source::new(openat2(AT_FDCWD, &item.path, how)?, &item.path),
+        // On the destination it may be a mount point, which holds what is set aside.
+        _ => Source::new(openat2(AT_FDCWD, &item.path, how)?, &item.path).exclude(HOLDER.as_ref()),
     };
     Ok(item
         .excluded
