@@ -300,16 +300,20 @@ def retry() -> None:
 
 
 def doubt() -> None:
-    """The service's command line names a directory of another system account."""
+    """The service's command line names a directory of another system account, which is a mount point on both hosts."""
     unit, data = "reader", "/srv/doubtful"
-    run(0, f"install -d -o daemon {data} && echo kept >{data}/file")
+    for host, word in enumerate(("kept", "own")):
+        run(host, f"mkdir {data} && mount -t tmpfs -o mode=755 disk {data} && chown daemon {data} && echo {word} >{data}/file")
     with custom_unit(unit, f"ExecStart=/usr/bin/perl -e sleep {data}"):
         is_refused(f"{unit}.service", "data-in-doubt", data, "--copy-dir")
-        run(1, f"test ! -e {data}")
+        assert run(1, f"ls -A {data} && cat {data}/file").split() == ["file", "own"]
         for source in (0, 1):
             move(unit, source, f"--copy-dir {data}")
             assert run(1 - source, f"cat {data}/file") == "kept"
-    run(0, f"rm -r {data}")
+    until(1, f"grep -x own {data}/file")
+    for host in (0, 1):
+        until(host, "! ls /var/lib/pmig/workloads/*.committed")
+        run(host, f"umount --lazy {data} && rmdir {data}")
 
 
 def owner() -> None:
