@@ -1,15 +1,18 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The inodes that belong to a replica, and what other processes do to them.
 
+use crate::inode;
 use crate::inode::Inode;
 use crate::tracking::fanotify::Identity;
 use crate::tracking::fanotify::NodeId;
 use crate::tracking::fanotify::Scope;
 use crate::tracking::fanotify::SharedWatcher;
+use crate::tracking::fanotify::Touched;
 use crate::wire::Change;
 use rustix::fs::FileType;
 use std::collections::BTreeSet;
 use std::io;
+use std::time::SystemTime;
 
 /// Numbers inodes as the sender's model does: in the order of the inventory, and then of their creation.
 pub(super) struct Members {
@@ -18,16 +21,22 @@ pub(super) struct Members {
     count: NodeId,
     /// What a restore may alter: it renames the root, binds sockets and fills FIFOs.
     restored: BTreeSet<NodeId>,
+    /// The last components of the excluded paths.
+    excluded_names: BTreeSet<Vec<u8>>,
 }
 
 impl Members {
-    pub(super) fn new(watcher: SharedWatcher) -> Self {
+    pub(super) fn new(watcher: SharedWatcher, excluded: &[Vec<u8>]) -> Self {
         let tree = watcher.lock().add_tree();
         Self {
             watcher,
             tree,
             count: 0,
             restored: [0].into(),
+            excluded_names: excluded
+                .iter()
+                .map(|path| inode::split(path).1.to_vec())
+                .collect(),
         }
     }
 
@@ -68,12 +77,41 @@ impl Members {
         }
     }
 
+    /// Returns the members that other processes have touched since the last round.
+    pub(super) fn touched(&self) -> Option<Touched> {
+        self.watcher.lock().trees[self.tree].touched.clone()
+    }
+
+    /// Returns the names that they have changed in `directory`, or `all` if those were too many. None is excluded.
+    pub(super) fn changed_names(
+        &self,
+        directory: NodeId,
+        all: impl FnOnce() -> io::Result<Vec<Vec<u8>>>,
+    ) -> io::Result<Vec<Vec<u8>>> {
+        let changed = self.watcher.lock().trees[self.tree]
+            .changes
+            .entries
+            .get(&directory)
+            .cloned();
+        let mut names = match changed {
+            None => Vec::new(),
+            Some(None) => all()?,
+            Some(Some(names)) => Vec::from_iter(names),
+        };
+        names.retain(|name| !self.excluded_names.contains(name));
+        Ok(names)
+    }
+
     pub(super) fn take_changes(&self, is_last: bool) -> Vec<(NodeId, Change)> {
         let mut watcher = self.watcher.lock();
         watcher.poll();
         let tree = &mut watcher.trees[self.tree];
         let mut found = Vec::from_iter(tree.take_gap().map(|cause| (0, Change::Unknown(cause))));
         tree.altered.clear();
+        tree.touched = is_last.then(|| Touched {
+            since: SystemTime::now(),
+            handles: Default::default(),
+        });
         let changes = &mut tree.changes;
         if is_last {
             // They may still be mapped. Events are merged, so opens and closes cannot be counted.

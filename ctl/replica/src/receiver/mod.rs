@@ -3,6 +3,7 @@
 
 mod account;
 mod inventory;
+mod late_writes;
 mod members;
 mod replica;
 mod sync;
@@ -73,13 +74,16 @@ impl Receiver {
         sync::run(&self.replicas)
     }
 
-    /// Fails if another process has written, renamed or deleted a file since the last round. It opens no file.
+    /// Fails if another process has added, written, renamed or deleted a file since the last round. It breaks no lease.
     ///
-    /// Opens and new names pass, because restored processes and container engines cause those too.
+    /// Opens and new names without contents pass, because restored processes and container engines cause those too.
     pub fn verify(&self) -> Result<()> {
+        let is_changed = |replica: &Replica| -> std::io::Result<bool> {
+            Ok(replica.members.is_altered()? || late_writes::exist(replica)?)
+        };
         self.replicas
             .iter()
-            .try_for_each(|replica| match replica.members.is_altered() {
+            .try_for_each(|replica| match is_changed(replica) {
                 Ok(false) => Ok(()),
                 Ok(true) => Err(Error::ReplicaChanged(replica.source_path(b""))),
                 Err(error) => Err(Error::write(replica.source_path(b""), error)),
@@ -141,7 +145,7 @@ impl Receiver {
                 directory,
                 &header,
                 HashKey(key),
-                Members::new(watcher.clone()),
+                Members::new(watcher.clone(), &header.excluded),
             )?;
             inventory::send(&mut replica, &header.excluded, HashKey(key), channel)?;
             answer(channel, &Reply::Done)?;

@@ -18,6 +18,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 const READ_EVENTS: u64 = libc::FAN_OPEN | libc::FAN_CLOSE_NOWRITE;
 const DATA_EVENTS: u64 = libc::FAN_MODIFY | libc::FAN_CLOSE_WRITE;
@@ -171,10 +172,19 @@ impl Group {
     }
 }
 
+/// The file handles of the inodes that have had any event.
+#[derive(Clone)]
+pub(crate) struct Touched {
+    pub(crate) since: SystemTime,
+    pub(crate) handles: BTreeMap<NodeId, Vec<u8>>,
+}
+
 /// The watched inodes of a tree, and their changes.
 #[derive(Default)]
 pub(crate) struct WatchedTree {
     pub(crate) nodes: HashMap<Identity, NodeId>,
+    /// A receiver sets it in the last round.
+    pub(crate) touched: Option<Touched>,
     pub(crate) changes: Changes,
     /// The inodes that have certainly been written, renamed, linked or unlinked.
     pub(crate) altered: BTreeSet<NodeId>,
@@ -309,12 +319,16 @@ fn record(event: &[u8], mask: u64, device: u64, trees: &mut [WatchedTree]) -> Op
             nodes,
             changes,
             altered,
+            touched,
             ..
         } in &mut *trees
         {
             let Some(&node) = nodes.get(&identity) else {
                 continue;
             };
+            if let Some(touched) = touched {
+                touched.handles.insert(node, handle.to_vec());
+            }
             changes.add_inode(node, scope);
             if is_altered && !is_parent {
                 altered.insert(node);
