@@ -23,6 +23,7 @@ mod remote;
 pub(crate) mod requests;
 pub(crate) mod service;
 mod suspend;
+mod tmp_archive;
 pub(crate) mod transition;
 pub(crate) mod whereabouts;
 

@@ -9,6 +9,7 @@ use crate::ties::homefs;
 use crate::ties::record::End;
 use crate::ties::remote;
 use crate::ties::table::TieTable;
+use crate::ties::tmp_archive;
 use pmig_core::obstacle::destination::HOME_UNREACHABLE;
 use pmig_host::found::Found;
 use pmig_net::transport::address::PeerAddress;
@@ -43,6 +44,7 @@ pub(crate) fn serve(agent: &Arc<Agent>, table: &Arc<TieTable>) {
             &format!("nothing is forwarded until the agent is restarted: {error}"),
         ),
     }
+    tmp_archive::restore_all(table);
     while let Some((record, callers)) = table.next_unserved() {
         deputies.retain(|thread| !thread.is_finished());
         let key = record.key();
@@ -67,6 +69,7 @@ pub(crate) fn serve(agent: &Arc<Agent>, table: &Arc<TieTable>) {
     }
     table.forwardings.wake();
     deputies.into_iter().for_each(|thread| drop(thread.join()));
+    tmp_archive::save_all(table);
 }
 
 /// Returns an obstacle if this host cannot reach the home node of the processes in `records`, which come from `source`.

@@ -5,6 +5,7 @@ use crate::process::Process;
 use crate::ties::record::End;
 use crate::ties::record::Record;
 use crate::ties::table::TieTable;
+use crate::ties::tmp_archive;
 use pmig_relay::files::Suspended;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
@@ -70,12 +71,19 @@ pub(super) fn suspend(table: &TieTable, record: &Record, server: BorrowedFd<'_>)
         return Err(io::ErrorKind::TimedOut.into());
     }
     let state = mailbox::receive::<Result<Suspended, String>>(own.as_fd())?.0;
-    let bytes = postcard::to_stdvec(&(state.map_err(io::Error::other)?, trailer))
-        .map_err(io::Error::other)?;
+    let state = state.map_err(io::Error::other)?;
+    let bytes = postcard::to_stdvec(&(&state, trailer)).map_err(io::Error::other)?;
     let path = path(table, record);
     atomic_file::replace(&path, &bytes, 0o600, Durability::Contents)?;
     // It syncs the directory too.
-    table.update(record.key(), true, |_| ())
+    table.update(record.key(), true, |_| ())?;
+    if let Err(error) = tmp_archive::request(table, record, state.user) {
+        table.report(
+            record,
+            &format!("its closed files in /tmp are not saved: {error}"),
+        );
+    }
+    Ok(())
 }
 
 /// Starts the server of `record` again if it was suspended, and returns the record.

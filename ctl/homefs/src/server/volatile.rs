@@ -3,6 +3,7 @@
 //! processes have used, each with all that he owns below it.
 //!
 //! They are read and created with the user's rights, and nothing that exists is replaced.
+//! The agent's archive of /tmp has usually put the named files back before, and they are then only recognized.
 
 use crate::server::suspend::Renewed;
 use crate::server::suspend::Trail;

@@ -1,0 +1,335 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Keeps through a reboot all that the users of suspended views own in /tmp. A job may open any of it later.
+//!
+//! Each user's files are archived once, after the last server is suspended, and are back before the first resumes. `tar` runs
+//! with the user's rights, and nothing that exists is replaced.
+
+use crate::ties::record::Record;
+use crate::ties::table::TieTable;
+use nix::errno::Errno;
+use nix::fcntl::renameat2;
+use nix::fcntl::RenameFlags;
+use nix::sys::statvfs::fstatvfs;
+use nix::unistd::geteuid;
+use pmig_proto::MigrationId;
+use pmig_relay::files::FileUser;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
+use serde::Deserialize;
+use serde::Serialize;
+use std::collections::HashSet;
+use std::fs;
+use std::fs::File;
+use std::fs::Permissions;
+use std::io;
+use std::io::Read;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::fchown;
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::path::PathBuf;
+use std::process::Command;
+use std::process::Stdio;
+
+const TMP: &str = "/tmp";
+/// The extensions of a [`Request`], and of its archive before and after that is complete.
+const REQUEST: &str = "tmp-files";
+const PARTIAL: &str = "partial";
+const COMPLETE: &str = "tar";
+/// Less than the agent's `TimeoutStopSec=`.
+const TIMEOUT: &str = "60s";
+
+/// Lists the entries of the UID that follows, but none below another user's directory. Sockets hold no data.
+const FIND: &str = "find . -mindepth 1 -xdev -ignore_readdir_race ( -path ./systemd-private-* -o -path ./.pmig-* -o -type s -o ! -uid";
+const TAR: &str = "tar --file=- --xattrs --acls --numeric-owner";
+
+/// Stored as JSON before the archive, so that the next boot reports a missing one.
+#[derive(Serialize, Deserialize)]
+struct Request {
+    id: MigrationId,
+    user: FileUser,
+    /// The job for which a failure is reported.
+    migration: MigrationId,
+    pid: u32,
+}
+
+/// Has [`save_all`] archive the files of `user`.
+pub(super) fn request(table: &TieTable, record: &Record, user: FileUser) -> io::Result<()> {
+    let id = MigrationId::random().map_err(io::Error::other)?;
+    let request = Request {
+        id,
+        user,
+        migration: record.migration,
+        pid: record.pid(),
+    };
+    let path = table.directory().join(format!("{id}.{REQUEST}"));
+    atomic_file::replace(
+        &path,
+        &serde_json::to_vec(&request)?,
+        0o600,
+        Durability::Full,
+    )
+    .map(drop)
+}
+
+pub(super) fn save_all(table: &TieTable) {
+    let mut users = HashSet::new();
+    for_each_request(table, |request, path| {
+        match users.insert(request.user.uid) {
+            true => request.save(Path::new(TMP), path),
+            false => fs::remove_file(path),
+        }
+    });
+}
+
+pub(super) fn restore_all(table: &TieTable) {
+    for_each_request(table, |request, path| {
+        // A later attempt would bring back files that the jobs have deleted since.
+        request
+            .restore(Path::new(TMP), path)
+            .and(fs::remove_file(path))
+    });
+}
+
+fn for_each_request(table: &TieTable, mut work: impl FnMut(&Request, &Path) -> io::Result<()>) {
+    let mut run = || -> io::Result<()> {
+        for entry in fs::read_dir(table.directory())
+            .unless_gone()?
+            .into_iter()
+            .flatten()
+        {
+            let path = entry?.path();
+            if path
+                .extension()
+                .is_some_and(|extension| extension == REQUEST)
+            {
+                let request: Request = serde_json::from_slice(&fs::read(&path)?)?;
+                if let Err(error) = work(&request, &path) {
+                    let text = format!("the files of UID {} in /tmp: {error}", request.user.uid);
+                    table.failures.report(request.migration, request.pid, &text);
+                }
+            }
+        }
+        Ok(())
+    };
+    if let Err(error) = run() {
+        let text = format!("cannot keep files in /tmp through a reboot: {error}");
+        table.failures.report(MigrationId::HIDDEN, 0, &text);
+    }
+}
+
+impl Request {
+    /// Returns a command that runs as the user in `directory`.
+    fn command(&self, directory: &Path, words: &str) -> Command {
+        let FileUser {
+            uid, gid, groups, ..
+        } = &self.user;
+        let mut command = Command::new("timeout");
+        command
+            .env_clear()
+            .env("PATH", "/usr/bin:/bin")
+            .args(["--signal=KILL", TIMEOUT]);
+        if *uid != geteuid().as_raw() {
+            let groups = Vec::from_iter(groups.iter().chain([gid]).map(u32::to_string)).join(",");
+            command.arg("setpriv").args([
+                format!("--reuid={uid}"),
+                format!("--regid={gid}"),
+                format!("--groups={groups}"),
+            ]);
+        }
+        command.args(words.split(' ')).current_dir(directory);
+        command
+    }
+
+    /// Returns the file that shows whether a boot has emptied `tmp`.
+    fn marker(&self, tmp: &Path) -> PathBuf {
+        tmp.join(format!(".pmig-{}", self.id))
+    }
+
+    /// Writes the archive beside `path`, in at most half of the free space.
+    fn save(&self, tmp: &Path, path: &Path) -> io::Result<()> {
+        let [partial, complete] =
+            [PARTIAL, COMPLETE].map(|extension| path.with_extension(extension));
+        File::create_new(self.marker(tmp))?;
+        let mut archive = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&partial)?;
+        let space = fstatvfs(&archive)?;
+        let limit = space
+            .blocks_available()
+            .saturating_mul(space.fragment_size())
+            / 2;
+        let mut find = self
+            .command(
+                tmp,
+                &format!("{FIND} {} ) -prune -o -print0", self.user.uid),
+            )
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let mut tar = self
+            .command(
+                tmp,
+                &format!("{TAR} --create --sparse --no-recursion --null --files-from=-"),
+            )
+            .stdin(find.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?)
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let output = tar.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
+        let copied = io::copy(&mut output.take(limit), &mut archive);
+        let (listed, archived) = (find.wait()?, tar.wait()?);
+        archive.sync_all()?;
+        if copied? == limit {
+            return Err(io::Error::other("the state directory has no room for them"));
+        }
+        // 1 says that a file has changed meanwhile, which no suspended job has done.
+        if !listed.success() || !matches!(archived.code(), Some(0 | 1)) {
+            return Err(io::Error::other(format!(
+                "cannot archive them (find: {listed}, tar: {archived})"
+            )));
+        }
+        fs::rename(partial, &complete)?;
+        atomic_file::sync_directory(&complete)
+    }
+
+    fn restore(&self, tmp: &Path, path: &Path) -> io::Result<()> {
+        let [partial, complete] =
+            [PARTIAL, COMPLETE].map(|extension| path.with_extension(extension));
+        let marker = self.marker(tmp);
+        if fs::symlink_metadata(&marker)
+            .unless_gone()?
+            .is_some_and(|status| status.uid() == geteuid().as_raw())
+        {
+            return [partial, complete, marker]
+                .iter()
+                .try_for_each(|file| fs::remove_file(file).unless_gone().map(drop));
+        }
+        let Some(archive) = File::open(&complete).unless_gone()? else {
+            return Err(io::Error::other(match partial.try_exists()? {
+                true => format!(
+                    "only some were saved, in the tar file {}",
+                    partial.display()
+                ),
+                false => "they were not saved before the reboot".to_owned(),
+            }));
+        };
+        self.extract(tmp, archive).map_err(|error| {
+            io::Error::other(format!("{error}; all are in {}", complete.display()))
+        })?;
+        fs::remove_file(complete)
+    }
+
+    /// Uses a new directory, since another user may have taken a name in `tmp`.
+    fn extract(&self, tmp: &Path, archive: File) -> io::Result<()> {
+        let staging = tempfile::Builder::new()
+            .prefix(".pmig-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(tmp)?;
+        let (from, to) = (File::open(staging.path())?, File::open(tmp)?);
+        // The user can rename it.
+        let pinned = PathBuf::from(procfs::path::own_fd(from.as_raw_fd()));
+        fchown(&from, Some(self.user.uid), None)?;
+        let words =
+            format!("{TAR} --extract --same-owner --same-permissions --delay-directory-restore");
+        let status = self.command(&pinned, &words).stdin(archive).status()?;
+        if !status.success() {
+            return Err(io::Error::other(format!(
+                "cannot extract them (tar: {status})"
+            )));
+        }
+        let mut result = Ok(());
+        for entry in fs::read_dir(&pinned)?.collect::<io::Result<Vec<_>>>()? {
+            let name = entry.file_name();
+            match renameat2(
+                &from,
+                name.as_os_str(),
+                &to,
+                name.as_os_str(),
+                RenameFlags::RENAME_NOREPLACE,
+            ) {
+                Ok(()) => {}
+                // The boot creates empty directories, such as .X11-unix.
+                Err(Errno::EEXIST) if fs::remove_dir(entry.path()).is_ok() => {}
+                Err(errno) => {
+                    result = Err(io::Error::other(format!(
+                        "cannot restore {}: {}",
+                        name.to_string_lossy(),
+                        errno.desc()
+                    )))
+                }
+            }
+        }
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_sys::xattr;
+    use std::ffi::CString;
+    use std::os::fd::AsFd;
+    use std::os::unix::ffi::OsStrExt;
+    use tempfile::tempdir;
+
+    fn saved(tmp: &Path, path: &Path) -> io::Result<Request> {
+        let (id, user) = (
+            MigrationId::HIDDEN,
+            FileUser {
+                uid: geteuid().as_raw(),
+                ..FileUser::default()
+            },
+        );
+        let request = Request {
+            id,
+            user,
+            migration: id,
+            pid: 0,
+        };
+        request.save(tmp, path).map(|()| request)
+    }
+
+    #[test]
+    fn closed_files_return_with_links_and_xattrs_and_replace_nothing() -> io::Result<()> {
+        let directories = [tempdir()?, tempdir()?, tempdir()?];
+        let [old, new, state] = directories.each_ref().map(|directory| directory.path());
+        fs::create_dir(old.join("job"))?;
+        fs::write(old.join("job/closed"), "kept")?;
+        fs::hard_link(old.join("job/closed"), old.join("link"))?;
+        xattr::set(File::open(old.join("link"))?.as_fd(), c"user.a", b"b")?;
+        fs::write(old.join("taken"), "old")?;
+        fs::write(new.join("taken"), "new")?;
+        let path = state.join("request");
+        let error = saved(old, &path)?
+            .restore(new, &path)
+            .expect_err("a name is taken");
+        assert!(
+            error.to_string().starts_with("cannot restore taken"),
+            "{error}"
+        );
+        assert!(path.with_extension(COMPLETE).exists());
+        assert_eq!(fs::read(new.join("taken"))?, b"new");
+        assert_eq!(fs::read(new.join("job/closed"))?, b"kept");
+        assert_eq!(fs::metadata(new.join("link"))?.nlink(), 2);
+        let link = CString::new(new.join("link").as_os_str().as_bytes())?;
+        assert_eq!(xattr::value(&link, c"user.a")?, Some(b"b".to_vec()));
+        Ok(())
+    }
+
+    #[test]
+    fn nothing_returns_to_a_directory_that_has_outlived_the_reboot() -> io::Result<()> {
+        let (tmp, state) = (tempdir()?, tempdir()?);
+        let (file, path) = (tmp.path().join("deleted"), state.path().join("request"));
+        fs::write(&file, "old")?;
+        let request = saved(tmp.path(), &path)?;
+        fs::remove_file(file)?;
+        request.restore(tmp.path(), &path)?;
+        assert_eq!(fs::read_dir(&tmp)?.chain(fs::read_dir(&state)?).count(), 0);
+        Ok(())
+    }
+}
