@@ -187,7 +187,11 @@ def site(spare: int, stack: ExitStack) -> list[Check]:
             return int(reply.read())
 
     is_served = stack.enter_context(steady_client(visit))
-    return [lambda _: is_served(), *(service(unit, spare) for unit in units)]
+
+    def has_address(host: int) -> None:
+        assert [node for node in (SERVER, spare) if run(node, f"ip -oneline address show to {SERVICE_ADDRESS}")] == [host]
+
+    return [lambda _: is_served(), has_address, *(service(unit, spare) for unit in units)]
 
 
 def postgres(spare: int, _: ExitStack) -> list[Check]:

@@ -28,6 +28,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
 use pmig_state::restorer;
+use pmig_switchover::Workloads;
 use sd_notify::NotifyState;
 use signal_hook::consts::SIGINT;
 use signal_hook::consts::SIGTERM;
@@ -58,6 +59,16 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     let _host = lock(&context.socket.with_extension("lock"))?;
     let _state = lock(&arguments.state_dir.join("lock"))?;
     let journal = Journal::open(&arguments.state_dir)?;
+    // Once per boot: later changes are the administrator's.
+    let settled = context.socket.with_extension("addresses");
+    if !settled.exists() {
+        if let Err(error) = Workloads::new(&arguments.state_dir)
+            .settle_addresses()
+            .and_then(|()| File::create(&settled))
+        {
+            tracing::error!(%error, "cannot settle the service addresses");
+        }
+    }
     // Start anyway: frozen processes may be waiting for an agent.
     if let Err(failure) = context.config.read() {
         tracing::error!(%failure, "migrations are refused until the configuration is fixed");

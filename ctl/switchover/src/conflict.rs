@@ -181,6 +181,7 @@ impl Workloads {
         let absence = guard.0.switchover.absence();
         self.decide(migration, Role::Source, Outcome::Committed)?;
         guard.keep();
-        self.recover(migration, Role::Source).map(|()| absence)
+        self.recover(migration, Role::Source)?;
+        self.remove_addresses(&workload.addresses).map(|()| absence)
     }
 }

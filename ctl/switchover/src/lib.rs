@@ -24,6 +24,7 @@ mod mount_point;
 mod placement;
 mod reclaim;
 mod records;
+mod service_addresses;
 mod settle;
 mod suspension;
 #[cfg(test)]

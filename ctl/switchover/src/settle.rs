@@ -121,7 +121,8 @@ impl Workloads {
             for mut known in self.residences()? {
                 if let Some((_, boot)) = known.arrival.take_if(|(id, _)| *id == migration) {
                     if boot != boot_id()? {
-                        self.start(&known.workload)?;
+                        self.add_addresses(&known.workload.addresses)
+                            .and(self.start(&known.workload))?;
                     }
                     self.save_residence(&known)?;
                 }
@@ -165,6 +166,9 @@ impl Workloads {
             for (unit, was_enabled) in self.residence(&workload.name)?.toggled {
                 result = result.and(fence::set_enabled(&unit, !was_enabled));
             }
+        }
+        if switchover.has_rebooted()? || switchover.is_take_back() {
+            result = result.and(self.add_addresses(&workload.addresses));
         }
         if switchover.has_rebooted()? {
             if let Some(container) = &switchover.handover.container {

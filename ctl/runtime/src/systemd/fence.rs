@@ -179,6 +179,23 @@ pub fn repeat_skipped_start(unit: &str) -> io::Result<()> {
     Ok(())
 }
 
+/// Returns whether `unit` is enabled, or something has started it, perhaps in vain.
+pub fn is_wanted(unit: &str) -> io::Result<bool> {
+    Ok(
+        word(&properties(Some(unit), "ActiveState")?, "ActiveState") != "inactive"
+            || is_enabled(unit)? == Some(true),
+    )
+}
+
+/// Queues the start of `unit` if it has failed, even beyond its start limit.
+pub fn repeat_failed_start(unit: &str) -> io::Result<()> {
+    if word(&properties(Some(unit), "ActiveState")?, "ActiveState") == "failed" {
+        Manager::System.call("ResetFailedUnit", &(unit,))?;
+        queue_start(unit)?;
+    }
+    Ok(())
+}
+
 /// Starts `unit` without waiting, since it may be ordered after the agent.
 pub fn queue_start(unit: &str) -> io::Result<()> {
     Manager::System.call("StartUnit", &(unit, "replace"))

@@ -1,0 +1,210 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Gives service addresses to the owner of their workload, and takes them from other hosts, where no migration does: after a
+//! boot, and after an administrator's decision.
+
+use crate::records::Workloads;
+use pmig_host::addresses;
+use pmig_host::addresses::InterfaceAddress;
+use pmig_host::workload::Workload;
+use pmig_runtime::container::ownership;
+use pmig_runtime::systemd::fence;
+use pmig_runtime::systemd::fence::FENCES;
+use pmig_sys::kernel::netlink::Netlink;
+use pmig_sys::kernel::Device;
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+
+impl Workloads {
+    /// Corrects the addresses that a boot has configured. It needs no module, and must precede all migrations.
+    pub fn settle_addresses(&self) -> io::Result<()> {
+        let (mut result, (owned, foreign)) = (Ok(()), self.address_claims()?);
+        for workload in owned {
+            result = result.and(self.restore_addresses(&workload));
+        }
+        result.and(self.remove_addresses(&foreign))
+    }
+
+    /// Returns the workloads with addresses that this host owns, and the addresses that another host has or may have.
+    fn address_claims(&self) -> io::Result<(Vec<Workload>, Vec<IpAddr>)> {
+        let (switchovers, mut owned, mut foreign) =
+            (self.switchovers()?, Vec::new(), Vec::<IpAddr>::new());
+        for switchover in &switchovers {
+            // Its outcome may bring them back.
+            if switchover.has_rebooted()? && !switchover.handover.leaves_data {
+                foreign.extend(&switchover.workload.addresses);
+            }
+        }
+        for known in self.residences()? {
+            if known.suspension.is_none()
+                && switchovers
+                    .iter()
+                    .all(|open| open.workload.name != known.workload.name)
+            {
+                match known.absence {
+                    Some(_) => foreign.extend(known.workload.addresses),
+                    None => owned.push(known.workload),
+                }
+            }
+        }
+        let is_owned = |address: &IpAddr| {
+            owned
+                .iter()
+                .any(|workload| workload.addresses.contains(address))
+        };
+        let (contested, foreign): (Vec<_>, Vec<_>) = foreign.into_iter().partition(is_owned);
+        for address in &contested {
+            tracing::error!(%address, "workloads on this host and on another have used an address: check which host has it");
+        }
+        owned.retain_mut(|workload| {
+            workload
+                .addresses
+                .retain(|address| !contested.contains(address));
+            !workload.addresses.is_empty()
+        });
+        Ok((owned, foreign))
+    }
+
+    /// Skips a workload that is out of use, whose addresses may have been given to another.
+    fn restore_addresses(&self, workload: &Workload) -> io::Result<()> {
+        let unit = self.live_unit(workload);
+        let is_in_use = workload.returns_to.is_some()
+            || match unit {
+                Some(unit) => fence::is_wanted(unit)?,
+                None => ownership::is_running(&workload.name)?,
+            };
+        if !is_in_use {
+            tracing::warn!(workload = workload.name, addresses = ?workload.addresses, "a stopped workload does not get its addresses");
+            return Ok(());
+        }
+        self.add_addresses(&workload.addresses)?;
+        unit.map_or(Ok(()), fence::repeat_failed_start)
+    }
+
+    /// Returns those of `all` that may be changed: none if the records are not this host's.
+    fn live_addresses<'a>(&self, all: &'a [IpAddr]) -> &'a [IpAddr] {
+        if self.fences == Path::new(FENCES) {
+            all
+        } else {
+            &[]
+        }
+    }
+
+    pub(crate) fn add_addresses(&self, all: &[IpAddr]) -> io::Result<()> {
+        for address in self.live_addresses(all) {
+            let here = addresses::all()?;
+            if here.iter().any(|own| own.address == *address) {
+                continue;
+            }
+            let assigned = assignment(&here, *address).ok_or_else(|| {
+                io::Error::other(format!(
+                    "no interface is in the subnet of {address}: add that address yourself"
+                ))
+            })?;
+            addresses::add(&assigned)?;
+            tracing::info!(%address, "restored a service address");
+            if let Err(error) = Netlink
+                .open()
+                .and_then(|mut kernel| kernel.announce(assigned.interface))
+            {
+                tracing::warn!(%error, %address, "cannot announce an address to the neighbours");
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) fn remove_addresses(&self, all: &[IpAddr]) -> io::Result<()> {
+        for address in self.live_addresses(all) {
+            let (found, others): (Vec<_>, Vec<_>) = addresses::all()?
+                .into_iter()
+                .partition(|own| own.address == *address);
+            for own in found {
+                if is_removable(&own, &others) {
+                    addresses::remove(&own)?;
+                    tracing::warn!(%address, "removed the address of a workload that has left");
+                } else {
+                    tracing::error!(%address, "a primary address has left with a workload: two hosts may answer for it");
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns `address` in the form that the next migration takes for a service address.
+fn assignment(here: &[InterfaceAddress], address: IpAddr) -> Option<InterfaceAddress> {
+    let subnets = here
+        .iter()
+        .filter(|own| addresses::interface_for(&[**own], address).is_some());
+    subnets
+        .max_by_key(|own| own.prefix)
+        .map(|own| InterfaceAddress {
+            address,
+            prefix: if address.is_ipv4() { own.prefix } else { 128 },
+            interface: own.interface,
+            is_secondary: address.is_ipv4(),
+        })
+}
+
+/// Returns whether the host keeps its `others` and its routes without `own`.
+fn is_removable(own: &InterfaceAddress, others: &[InterfaceAddress]) -> bool {
+    let has_no_secondaries = own.is_secondary || own.prefix == 32 || own.address.is_ipv6();
+    has_no_secondaries && addresses::interface_for(others, own.address).is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::records::Absence;
+    use crate::records::Residence;
+
+    fn address(host: u8) -> IpAddr {
+        IpAddr::from([192, 0, 2, host])
+    }
+
+    #[test]
+    fn an_address_follows_its_workload_unless_two_claim_it() -> io::Result<()> {
+        let state = tempfile::tempdir()?;
+        std::fs::create_dir(state.path().join("workloads"))?;
+        let workloads = Workloads::new(state.path());
+        let away = Absence {
+            host: "b".into(),
+            address: None,
+            time: 0,
+        };
+        for (name, hosts, absence) in [("here", [1, 3], None), ("away", [2, 3], Some(away))] {
+            let workload = Workload {
+                name: name.into(),
+                addresses: hosts.map(address).into(),
+                ..Workload::default()
+            };
+            workloads.save_residence(&Residence {
+                workload,
+                absence,
+                ..Residence::default()
+            })?;
+        }
+        let (owned, foreign) = workloads.address_claims()?;
+        assert_eq!(owned[0].addresses, [address(1)]);
+        assert_eq!((owned.len(), foreign), (1, vec![address(2)]));
+        Ok(())
+    }
+
+    #[test]
+    fn a_restored_address_is_secondary_and_a_primary_one_stays() {
+        let primary = InterfaceAddress {
+            address: address(1),
+            prefix: 24,
+            interface: 2,
+            is_secondary: false,
+        };
+        let restored = assignment(&[primary], address(9)).expect("a subnet");
+        assert_eq!((restored.prefix, restored.interface), (24, 2));
+        assert!(is_removable(&restored, &[primary]));
+        assert!(!is_removable(&primary, &[restored]));
+        assert_eq!(
+            assignment(&[primary], IpAddr::from([198, 51, 100, 1])),
+            None
+        );
+    }
+}
