@@ -13,6 +13,7 @@ use pmig_host::process_tree::lineage;
 use pmig_proto::Target;
 use pmig_runtime::systemd::manager::properties;
 use pmig_runtime::systemd::manager::word;
+use pmig_runtime::systemd::manager::Properties;
 use pmig_runtime::systemd::service;
 use std::collections::HashSet;
 use std::io;
@@ -84,13 +85,18 @@ fn service_of(root: &ProcessFacts) -> io::Result<Option<Member>> {
     }))
 }
 
-/// Returns 0 for a service that runs without one, and `None` for a transient unit, which is a job.
+/// Returns 0 for a service that starts or runs without one, and `None` for a transient unit, which is a job.
 fn main_process(unit: &str) -> io::Result<Option<u32>> {
-    let found = properties(Some(unit), "Transient,MainPID,SubState")?;
-    let main = word(&found, "MainPID").parse().ok();
-    Ok(main.filter(|main| {
-        word(&found, "Transient") != "yes" && (*main != 0 || word(&found, "SubState") == "running")
-    }))
+    Ok(main_process_in(&properties(
+        Some(unit),
+        "Transient,MainPID,ActiveState,SubState",
+    )?))
+}
+
+fn main_process_in(unit: &Properties) -> Option<u32> {
+    let is_up = word(unit, "SubState") == "running" || word(unit, "ActiveState") == "activating";
+    let main = word(unit, "MainPID").parse().ok();
+    main.filter(|main| word(unit, "Transient") != "yes" && (*main != 0 || is_up))
 }
 
 /// Drops the members that have an `excepted` process, and takes the processes of the others out of `choices`. Returns each
@@ -134,4 +140,23 @@ fn with_descendants(mut pids: HashSet<u32>, processes: &[ProcessFacts]) -> HashS
         pids.insert(child.pid);
     }
     pids
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_forking_service_is_a_member_while_it_starts() {
+        for (active, sub, expected) in [
+            ("activating", "start", Some(0)),
+            ("active", "running", Some(0)),
+            ("active", "exited", None),
+        ] {
+            let unit = [("MainPID", "0"), ("ActiveState", active), ("SubState", sub)];
+            let unit =
+                Properties::from(unit.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            assert_eq!(main_process_in(&unit), expected, "{sub}");
+        }
+    }
 }

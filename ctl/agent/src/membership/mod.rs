@@ -25,6 +25,7 @@ use pmig_runtime::runtime::Supervised;
 use pmig_runtime::runtime::RUNTIMES;
 use pmig_runtime::systemd::manager::properties;
 use pmig_runtime::systemd::manager::word;
+use pmig_runtime::systemd::service;
 use pmig_runtime::targets;
 use std::io;
 use std::net::IpAddr;
@@ -119,6 +120,15 @@ impl Search {
                 Target::Unit(service.name.clone()),
                 Vec::new(),
             ),
+            // So does one that had no main process yet.
+            (None, []) if reason.is_some() => match target {
+                Target::Unit(unit)
+                    if service::awaits_main_process(unit)? || service::main_process(unit)? != 0 =>
+                {
+                    (unit.clone(), target.clone(), Vec::new())
+                }
+                _ => return Ok(false),
+            },
             _ => return Ok(false),
         };
         let is_parted = found.services.iter().any(|service| service.is_parted);

@@ -85,6 +85,14 @@ pub fn main_process(name: &str) -> io::Result<u32> {
     Ok(word(&found, "MainPID").parse().unwrap_or(0))
 }
 
+/// Returns whether a service starts and has no main process yet, as with `Type=forking`. [`among`] does not find it then.
+pub fn awaits_main_process(name: &str) -> io::Result<bool> {
+    Ok(name.ends_with(".service")
+        && is_managed()
+        && word(&properties(Some(name), "ActiveState")?, "ActiveState") == "activating"
+        && main_process(name)? == 0)
+}
+
 /// Returns the system service that a cgroup belongs to. For a user service that is `user@UID.service`, which comes
 /// first in the path.
 pub fn name_of(cgroup: &str) -> Option<&str> {

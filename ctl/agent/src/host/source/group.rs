@@ -19,6 +19,7 @@ use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Target;
+use pmig_runtime::systemd::service;
 use pmig_runtime::targets;
 use std::iter;
 use std::net::IpAddr;
@@ -26,6 +27,21 @@ use std::path::PathBuf;
 
 fn refusal(text: String) -> Failure {
     Failure::new(FailureCode::NotMovable, text)
+}
+
+/// Fails for a service whose processes would move without their unit and data.
+fn require_main_process(target: &Target) -> Result<(), Failure> {
+    match target {
+        Target::Unit(unit)
+            if service::awaits_main_process(unit).map_err(system_error("the service"))? =>
+        {
+            Err(Failure::new(
+                FailureCode::Busy,
+                format!("{unit}: it is still starting: try again once it is active"),
+            ))
+        }
+        _ => Ok(()),
+    }
 }
 
 impl HostMachine {
@@ -85,6 +101,7 @@ impl HostMachine {
     fn find_members(&self, plan: &Plan) -> Result<Vec<Linked>, Failure> {
         let (mut search, failed) = (Search::default(), system_error("finding its group"));
         for target in iter::once(&plan.target).chain(&plan.companions) {
+            require_main_process(target)?;
             if plan.user.is_some() || !search.add(target, None).map_err(&failed)? {
                 return match plan.companions.is_empty() {
                     true => Ok(Vec::new()),
@@ -100,7 +117,11 @@ impl HostMachine {
                 })
                 .map_err(&failed)?;
         }
-        Ok(search.into_members())
+        let members = search.into_members();
+        for added in members.iter().filter(|member| member.reason.is_some()) {
+            require_main_process(&added.target)?;
+        }
+        Ok(members)
     }
 
     fn discover_together(
