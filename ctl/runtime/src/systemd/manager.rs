@@ -109,6 +109,11 @@ impl Manager {
 
     /// Returns the services that are active although their commands have exited.
     pub(crate) fn exited_services(self) -> io::Result<Vec<String>> {
+        self.services(&["exited"])
+    }
+
+    /// Returns the services that are in one of these states or substates.
+    pub(super) fn services(self, states: &[&str]) -> io::Result<Vec<String>> {
         type Unit = (
             String,
             String,
@@ -122,7 +127,7 @@ impl Manager {
             OwnedObjectPath,
         );
         let reply = self.talk(|connection| {
-            connection.call_manager("ListUnitsByPatterns", &(vec!["exited"], vec!["*.service"]))
+            connection.call_manager("ListUnitsByPatterns", &(states.to_vec(), vec!["*.service"]))
         });
         let units: Vec<Unit> = decode(&reply.map_err(failed("ListUnitsByPatterns"))?)?;
         Ok(units.into_iter().map(|unit| unit.0).collect())
@@ -374,7 +379,9 @@ fn interface_of(name: Option<&str>, property: &str) -> Option<&'static str> {
         "ActiveState" | "DropInPaths" | "FragmentPath" | "TriggeredBy" if name.is_some() => {
             Some("Unit")
         }
-        "MainPID" | "ControlGroup" | "PIDFile" | "IPAddressDeny" if name?.ends_with(".service") => {
+        "MainPID" | "ControlGroup" | "PIDFile" | "IPAddressDeny" | "RuntimeDirectory"
+            if name?.ends_with(".service") =>
+        {
             Some("Service")
         }
         _ => None,

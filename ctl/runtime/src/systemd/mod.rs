@@ -27,6 +27,7 @@ pub mod manager;
 pub mod obstacles;
 mod pid_namespace;
 pub mod restore;
+mod runtime_directory;
 pub mod scope;
 pub mod service;
 pub mod triggers;

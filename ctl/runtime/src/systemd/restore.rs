@@ -18,6 +18,7 @@ use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Properties;
 use crate::systemd::pid_namespace;
+use crate::systemd::runtime_directory;
 use crate::systemd::service::is_managed;
 use crate::systemd::service::main_process;
 use crate::systemd::service::notify;
@@ -281,9 +282,10 @@ impl StandbyService {
                 ))),
                 None => "",
             };
+            let shared = runtime_directory::settings(name)?;
             let triggers = triggers::to_start(workload)?;
             let settings = DropIn::of(name)
-                .set(&[SETTINGS, &directory, hooks, conditions, &triggers].concat())?;
+                .set(&[SETTINGS, &directory, shared, hooks, conditions, &triggers].concat())?;
             let (sockets, others): (Vec<_>, Vec<_>) = settings
                 .triggers()?
                 .into_iter()

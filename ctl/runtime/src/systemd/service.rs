@@ -8,10 +8,12 @@ use crate::systemd::hooks::has_hooks;
 use crate::systemd::hooks::NO_HOOKS;
 use crate::systemd::manager::is_inactive;
 use crate::systemd::manager::properties;
+use crate::systemd::manager::with_one_connection;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Reload;
 use crate::systemd::pid_namespace;
+use crate::systemd::runtime_directory;
 use nix::sys::socket::sendmsg;
 use nix::sys::socket::ControlMessage;
 use nix::sys::socket::MsgFlags;
@@ -228,7 +230,8 @@ impl ServiceDeparture {
             reload: None,
         };
         if !has_hooks {
-            departure.reload = DropIn::of(name).write(&leaving(main))?;
+            departure.reload =
+                DropIn::of(name).write(&(leaving(main) + runtime_directory::settings(name)?))?;
         }
         set_watchdog(main, false)?;
         Ok(Some(departure))
@@ -263,7 +266,8 @@ impl Drop for ServiceDeparture {
 
 /// Tells systemd that the exit of a service with hooks triggers nothing.
 pub fn hide_hooks(name: &str, main: u32) -> io::Result<()> {
-    let _settings = DropIn::of(name).set(&(leaving(main) + NO_HOOKS))?;
+    let shared = with_one_connection(|| runtime_directory::settings(name))?;
+    let _settings = DropIn::of(name).set(&(leaving(main) + NO_HOOKS + shared))?;
     hooks::ensure_hidden(name)
 }
 
