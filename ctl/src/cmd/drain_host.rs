@@ -45,6 +45,7 @@ use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
+use pmig_runtime::systemd::manager;
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::sync::lock;
 use std::collections::HashMap;
@@ -393,6 +394,15 @@ impl Host for LocalHost<'_> {
         is_dry: bool,
     ) -> Result<MigrationReport, Failure> {
         self.send(members, to, is_dry)
+    }
+
+    fn is_last_chance(&self) -> bool {
+        // At shutdown, a drain with `--sever` follows any other.
+        self.arguments.sever
+            && manager::is_shutting_down().unwrap_or_else(|error| {
+                eprintln!("pmigctl: cannot tell whether this host shuts down: {error}");
+                false
+            })
     }
 
     fn chooses(&self) -> bool {

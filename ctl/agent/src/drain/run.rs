@@ -279,6 +279,7 @@ mod tests {
         linked: Option<u32>,
         /// The first destination takes no groups.
         is_old: bool,
+        is_last_chance: bool,
     }
 
     impl FakeHost {
@@ -297,6 +298,10 @@ mod tests {
 
     impl Host for FakeHost {
         fn pause(&self) {}
+
+        fn is_last_chance(&self) -> bool {
+            self.is_last_chance
+        }
 
         fn group(&self, roots: &[&ProcessFacts]) -> Result<Vec<group::Member>, Failure> {
             let member = |pid| group::Member {
@@ -467,6 +472,21 @@ mod tests {
                     [&Outcome::NotTried, &Outcome::Refused]
                 );
             }
+        }
+    }
+
+    #[test]
+    fn at_shutdown_only_the_workload_that_cannot_move_stays() {
+        for culprit in [REFUSED_THERE, FAILS] {
+            let host = FakeHost {
+                is_last_chance: true,
+                ..FakeHost::default()
+            };
+            let mut drain = plan_for(1, &[5, culprit, 20].map(contained), &host);
+            drain.ask(&host);
+            let report = drain.run(&host);
+            assert_eq!((report.moved(), report.stayed()), (2, 1));
+            assert!(outcome(&report, culprit).stayed());
         }
     }
 

@@ -56,6 +56,12 @@ pub trait Host: Sync {
         ))
     }
 
+    /// Returns whether all that stays is about to be stopped, so that a part of the group is worth moving.
+    #[doc(hidden)]
+    fn is_last_chance(&self) -> bool {
+        false
+    }
+
     /// Checkpoints a process that no destination takes. Returns `None` if the drain takes no checkpoints.
     fn save(&self, _pid: u32, _is_dry: bool) -> Option<Result<Outcome, Failure>> {
         None
@@ -107,8 +113,33 @@ impl<'a> Work<'a> {
     pub(super) fn run_worker(&self, own: usize) {
         while let Some(mut batch) = self.next(own) {
             let others = (0..self.lost.len()).filter(|to| *to != own && !self.host.chooses());
-            self.offer(&mut batch, [own].into_iter().chain(others).collect());
+            let destinations: Vec<_> = [own].into_iter().chain(others).collect();
+            self.offer(&mut batch, destinations.clone());
+            self.offer_parts(&mut batch, &destinations);
             batch.into_iter().for_each(|item| self.save(item));
+        }
+    }
+
+    /// At the last chance, offers a group that has stayed without the members that held it back, or else one by one.
+    fn offer_parts(&self, group: &mut [&mut Item], destinations: &[usize]) {
+        if group.len() < 2
+            || !group.iter().all(|item| runs_here(item))
+            || !self.host.is_last_chance()
+        {
+            return;
+        }
+        tracing::warn!(
+            "the group cannot move whole: its other members move before the shutdown stops them"
+        );
+        group.sort_by_key(|item| holds_back(item));
+        let movable = group.partition_point(|item| !holds_back(item));
+        let parts: Vec<_> = match (1..group.len()).contains(&movable) {
+            true => vec![&mut group[..movable]],
+            false => group.chunks_mut(1).collect(),
+        };
+        for part in parts {
+            self.offer(part, destinations.to_vec());
+            self.offer_parts(part, destinations);
         }
     }
 
@@ -226,6 +257,23 @@ impl<'a> Work<'a> {
             group => hold_back(group, &failure),
         }
         goes_on
+    }
+}
+
+fn runs_here(item: &Item) -> bool {
+    match &item.outcome {
+        Outcome::Failed { failure } => failure.owner == Owner::SourceRunning,
+        other => other.stayed(),
+    }
+}
+
+/// Returns whether a member is the cause for which its group has stayed.
+fn holds_back(item: &Item) -> bool {
+    match (&item.outcome, &item.workload) {
+        (Outcome::Failed { failure }, Some(name)) => {
+            failure.message.starts_with(&format!("{name}: "))
+        }
+        (outcome, _) => *outcome == Outcome::Refused,
     }
 }
 
