@@ -9,6 +9,9 @@ use pmig_proto::PagesSent;
 use pmig_proto::Ready;
 use pmig_proto::CAME_HOME;
 
+/// Stands between the name and the PID in the note on a member of a group.
+const RUNS_AS: &str = " runs there as ";
+
 /// The outcome of pre-copy on the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Precopied {
@@ -74,10 +77,17 @@ pub struct Migrated {
     pub page_wait_us: u64,
     /// What has gone wrong with its relay since the commit.
     pub relay_failures: Vec<String>,
+    /// The name of each member of its group, and its PID on the destination.
+    pub members: Vec<(String, u32)>,
 }
 
 impl Migrated {
     pub(crate) fn encode(mut self) -> MigrationReport {
+        let members = self
+            .members
+            .iter()
+            .map(|(name, pid)| format!("{name}{RUNS_AS}{pid}"));
+        self.report.notes.splice(..0, members);
         let note = |message| format!("{}{message}", RelayFailure::NOTE);
         self.report
             .notes
@@ -88,12 +98,17 @@ impl Migrated {
         self.report
     }
 
-    /// Decodes an agent's reply. Relay failures stay among the notes too, where users read them.
+    /// Decodes an agent's reply. Members and relay failures stay among the notes too, where users read them.
     pub fn decode(mut report: MigrationReport) -> Self {
         let message = |note: &String| Some(note.strip_prefix(RelayFailure::NOTE)?.to_owned());
+        let member = |note: &String| {
+            let (name, pid) = note.split_once(RUNS_AS)?;
+            Some((name.to_owned(), pid.parse::<u32>().ok()?))
+        };
         Self {
             page_wait_us: report.take_page_wait().unwrap_or(0),
             relay_failures: report.notes.iter().filter_map(message).collect(),
+            members: report.notes.iter().filter_map(member).collect(),
             report,
         }
     }
@@ -116,17 +131,19 @@ mod tests {
     }
 
     #[test]
-    fn page_wait_and_relay_failures_travel_in_a_released_report() {
+    fn later_facts_travel_in_a_released_report() {
         let migrated = Migrated {
             page_wait_us: 9,
             relay_failures: vec!["lost".to_owned()],
+            members: vec![("db".to_owned(), 7)],
             ..Migrated::default()
         };
         let report = migrated.encode();
         assert_eq!(report.phases[0].phase, "page-wait");
-        assert_eq!(report.notes, ["relay failure: lost"]);
+        assert_eq!(report.notes, ["db runs there as 7", "relay failure: lost"]);
         let decoded = Migrated::decode(report);
         assert_eq!((decoded.page_wait_us, decoded.report.phases.len()), (9, 0));
         assert_eq!(decoded.relay_failures, ["lost"]);
+        assert_eq!(decoded.members, [("db".to_owned(), 7)]);
     }
 }

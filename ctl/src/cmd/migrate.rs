@@ -85,6 +85,7 @@ pub(super) fn run(
         report,
         page_wait_us,
         relay_failures,
+        ..
     } = Migrated::decode(result?);
     if context.json {
         #[derive(Serialize)]

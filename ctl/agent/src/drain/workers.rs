@@ -4,6 +4,7 @@
 use crate::drain::group::Member;
 use crate::drain::report::Item;
 use crate::drain::report::Outcome;
+use crate::outcome::Migrated;
 use pmig_core::obstacle::source::DIRECTORY_LOST;
 use pmig_host::found::Found;
 use pmig_host::process::ProcessFacts;
@@ -221,8 +222,13 @@ impl<'a> Work<'a> {
         };
         let failure = match result {
             Err(failure) => failure,
-            Ok(mut migration) => {
-                for item in batch {
+            Ok(report) => {
+                let Migrated {
+                    report: mut migration,
+                    members,
+                    ..
+                } = Migrated::decode(report);
+                for (index, item) in batch.iter_mut().enumerate() {
                     item.planned = Some(to);
                     item.destination = Some(migration.destination.clone());
                     item.outcome = Outcome::WouldMove;
@@ -231,8 +237,13 @@ impl<'a> Work<'a> {
                     if self.is_dry {
                         item.estimate_us = Some(migration.downtime_us);
                     } else {
+                        let member = members
+                            .iter()
+                            .find(|(name, _)| Some(name) == item.workload.as_ref());
+                        // The report's own PID is that of the first target.
+                        let first = (index == 0).then_some(migration.destination_pid);
                         item.outcome = Outcome::Moved {
-                            destination_pid: destination_pid(item, &migration),
+                            destination_pid: member.map(|(_, pid)| *pid).or(first).unwrap_or(0),
                             downtime_us: migration.downtime_us,
                         };
                     }
@@ -280,21 +291,6 @@ fn holds_back(item: &Item) -> bool {
 /// Returns whether a destination that is too old for a batch of this `size` may take its members one by one.
 fn takes_no_group(size: usize, failure: &Failure) -> bool {
     size > 1 && failure.code == FailureCode::PeerVersion
-}
-
-/// The released report has one PID, so those of a group are among its notes.
-fn destination_pid(item: &Item, report: &MigrationReport) -> u32 {
-    let own = |note: &String| {
-        note.strip_prefix(item.workload.as_ref()?)?
-            .strip_prefix(" runs there as ")?
-            .parse()
-            .ok()
-    };
-    report
-        .notes
-        .iter()
-        .find_map(own)
-        .unwrap_or(report.destination_pid)
 }
 
 /// Gives each member its own refusals, or else the failure of the group. One that has exited does not make the others gone.

@@ -103,16 +103,17 @@ fn labelled(plan: &Plan, mut outcome: Result<Migrated, Failure>) -> Result<Migra
     };
     let name = &member.name;
     match &mut outcome {
-        Ok(Migrated { report, .. }) => {
+        Ok(Migrated {
+            report, members, ..
+        }) => {
             member.label(&mut report.obstacles);
             for note in &mut report.notes {
                 *note = format!("{name}: {note}");
             }
-            let summary = match report.dry_run {
-                true => format!("{name} can be moved"),
-                false => format!("{name} runs there as {}", report.destination_pid),
-            };
-            report.notes.insert(0, summary);
+            match report.dry_run {
+                true => report.notes.insert(0, format!("{name} can be moved")),
+                false => members.push((name.clone(), report.destination_pid)),
+            }
         }
         Err(failure) => {
             member.label(&mut failure.obstacles);
@@ -133,6 +134,7 @@ pub(crate) fn extend_distinct<T: PartialEq>(all: &mut Vec<T>, more: impl IntoIte
 
 fn add_to(all: &mut Migrated, member: Migrated) {
     all.page_wait_us = all.page_wait_us.max(member.page_wait_us);
+    all.members.extend(member.members);
     all.relay_failures.extend(member.relay_failures);
     let (report, other) = (&mut all.report, member.report);
     report.downtime_us = report.downtime_us.max(other.downtime_us);

@@ -165,6 +165,7 @@ impl SourceRun<'_> {
                     report,
                     page_wait_us: self.page_wait_us.unwrap_or(0),
                     relay_failures: ties::requests::failures_of(self.agent, self.migration),
+                    members: Vec::new(),
                 })
             }
             Err(failure) => {
