@@ -12,7 +12,6 @@ use crate::systemd::adapter::Systemd;
 use crate::systemd::image::ServiceImage;
 use crate::systemd::service::Service;
 use pmig_host::found::Found;
-use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
 use pmig_proto::Failure;
 use std::fmt::Debug;
@@ -115,8 +114,6 @@ pub struct Job<'a> {
     pub uid: Option<u32>,
     /// Its container.
     pub container: Option<&'a ContainerImage>,
-    /// The data that is replicated for it.
-    pub data: &'a [DataItem],
     /// The PID of its first process on this host, or 0.
     pub root: u32,
     /// The PID of the service's main process on this host, or 0.

@@ -155,7 +155,6 @@ impl HostMachine {
                 .map(|image| image.file_user().0)
                 .find(|uid| *uid != 0),
             container: tree.container.as_ref(),
-            data: pmig_state::image::data::items(tree),
             root: host_pid(0).unwrap_or(0),
             main: main.and_then(host_pid).unwrap_or(0),
             directory: self

@@ -91,9 +91,10 @@ impl Runtime for Containers {
             }
         }
         Ok(own.cloned().and_then(|mut image| {
+            let items = job.workload.map_or(&[][..], |workload| &workload.items);
             image
                 .binds
-                .retain(|path| !data::will_provide(job.data, Path::new(path)));
+                .retain(|path| !data::will_provide(items, Path::new(path)));
             let (engine, wanted) = (image.engine.engine(), networks::wanted(job.workload));
             image
                 .networks
