@@ -276,7 +276,7 @@ def maintain(parts: list[Callable[[int, ExitStack], list[Check]]], packages: str
             run(SERVER, f"dpkg-reconfigure --frontend noninteractive {packages}")
         for check in checks:
             check(spare)
-        shown(SERVER, "pmigctl undrain --recall")
+        assert "is back from node3" in shown(SERVER, "pmigctl undrain --recall")
         for check in checks:
             check(SERVER)
 

@@ -74,13 +74,34 @@ impl Recall<'_> {
         let (records, tickets) = (Workloads::new(state), Tickets::new(state));
         let failed = system_error("the records for the recall");
         self.await_outcomes(&records)?;
+        let names = self.node_names(&records).map_err(&failed)?;
         // Jobs may be clients of the services.
-        let workloads = tickets
+        let mut workloads = tickets
             .workload_flags()
             .and_then(|flags| self.workloads(&records, flags))
             .map_err(&failed)?;
         self.cancel.check()?;
-        Ok((self.jobs(&tickets).map_err(&failed)?, workloads))
+        let mut jobs = self.jobs(&tickets).map_err(&failed)?;
+        let hosts = jobs.iter_mut().map(|job| &mut job.host);
+        for host in hosts.chain(workloads.iter_mut().map(|workload| &mut workload.host)) {
+            if let Some(name) = names.get(host.as_str()) {
+                *host = printable(name);
+            }
+        }
+        Ok((jobs, workloads))
+    }
+
+    /// Returns the names of nodes by their addresses. Just after a boot, gossip may know none.
+    fn node_names(&self, records: &Workloads) -> io::Result<HashMap<String, String>> {
+        let mut names = HashMap::new();
+        for (_, absence) in records.absent()? {
+            if let Ok(address) = PeerAddress::parse(absence.address(), self.agent.port()) {
+                names.insert(address.host, absence.host);
+            }
+        }
+        let nodes = self.agent.cluster.known().unwrap_or_default().into_iter();
+        names.extend(nodes.map(|node| (node.address.ip().to_string(), node.name)));
+        Ok(names)
     }
 
     /// Waits for the migrations of an interrupted drain or recall. Until they end, the records do not say what is away.
