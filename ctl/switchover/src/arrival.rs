@@ -143,7 +143,7 @@ impl Workloads {
             fence.prepare().and_then(|()| fence.close(Fenced::Arriving))
         })?;
         // Nothing may start it from the check on.
-        self.live_unit(&workload).map_or(Ok(()), fence::refresh)?;
+        self.live_unit(&workload).map_or(Ok(()), fence::enforce)?;
         // The first round may have taken hours.
         require_none(
             self.displacements(

@@ -60,6 +60,13 @@ impl Fence {
     }
 
     fn write(&self, name: &str, text: &str) -> io::Result<()> {
+        // A new mtime would make systemd ask for a reload.
+        if fs::read(self.file(name))
+            .unless_gone()?
+            .is_some_and(|old| old == text.as_bytes())
+        {
+            return sync_directory(&self.file(name));
+        }
         atomic_file::replace(&self.file(name), text.as_bytes(), 0o644, Durability::Full).map(drop)
     }
 
@@ -159,6 +166,17 @@ pub fn set_enabled(unit: &str, wanted: bool) -> io::Result<()> {
     }
 }
 
+/// Reloads systemd unless it has read the prepared fence of `unit`. `NeedDaemonReload` does not tell: enabling any unit sets
+/// it for all (`unit_need_daemon_reload()`, src/core/unit.c).
+pub fn enforce(unit: &str) -> io::Result<()> {
+    let found = properties(Some(unit), "LoadState,DropInPaths")?;
+    match word(&found, "LoadState") == "loaded" && !word(&found, "DropInPaths").contains(CONDITION)
+    {
+        true => Manager::System.reload()?.wait(),
+        false => Ok(()),
+    }
+}
+
 /// Reloads systemd if the files of `unit` have changed.
 pub fn refresh(unit: &str) -> io::Result<()> {
     match word(
@@ -199,4 +217,23 @@ pub fn repeat_failed_start(unit: &str) -> io::Result<()> {
 /// Starts `unit` without waiting, since it may be ordered after the agent.
 pub fn queue_start(unit: &str) -> io::Result<()> {
     Manager::System.call("StartUnit", &(unit, "replace"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::MetadataExt;
+
+    #[test]
+    fn a_prepared_fence_is_not_written_again() -> io::Result<()> {
+        let root = tempfile::tempdir()?;
+        let fence = Fence::new(root.path(), "a.service")?;
+        let prepare = || {
+            fence
+                .prepare()
+                .and_then(|()| fs::metadata(fence.file(CONDITION)))
+        };
+        assert_eq!(prepare()?.ino(), prepare()?.ino());
+        Ok(())
+    }
 }
