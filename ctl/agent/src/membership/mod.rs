@@ -123,7 +123,9 @@ impl Search {
             // So does one that had no main process yet.
             (None, []) if reason.is_some() => match target {
                 Target::Unit(unit)
-                    if service::awaits_main_process(unit)? || service::main_process(unit)? != 0 =>
+                    if service::awaits_main_process(unit)?
+                        || !service::among(&process_tree::below(&targets::roots(target)?)?)?
+                            .is_empty() =>
                 {
                     (unit.clone(), target.clone(), Vec::new())
                 }
