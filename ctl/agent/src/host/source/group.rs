@@ -68,6 +68,9 @@ impl HostMachine {
         let discoveries = self.discover_together(plan, &members)?;
         let shares_data = items(&discoveries).any(|item| item.carrier.is_some());
         let addresses = addresses_of(&self.config.read()?, &members)?;
+        // Services are prepared at once, so that they share systemd's reloads.
+        let containers =
+            members.partition_point(|member| !matches!(member.target, Target::Unit(_)));
         let mut plans = Vec::new();
         for (index, (member, discovery)) in members.iter().zip(discoveries).enumerate() {
             let first_of_pod = members
@@ -88,7 +91,9 @@ impl HostMachine {
                 is_named: member.pid == named,
                 reason: member.reason.clone(),
                 targets: members.iter().map(|member| member.target.clone()).collect(),
-                predecessors: first_of_pod.filter(|_| !shares_data).unwrap_or(index),
+                predecessors: first_of_pod
+                    .filter(|_| !shares_data)
+                    .unwrap_or(index.min(containers)),
                 pod_size: member.pod.len().max(1),
                 shares_data,
                 discovery,

@@ -53,7 +53,7 @@ impl SourceRun<'_> {
                 // A member may mount the data of another, and its unit may start that of another unless that is fenced.
                 self.data.place(agent, &peer.link)?;
                 self.group.agree(true, cancel)?;
-                // They may share volumes and networks, and each reloads systemd.
+                // Containers may share volumes and networks.
                 self.group.wait_for_turn(member.predecessors, cancel)?;
             }
             let copies = survey.copies;
