@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
+use std::time::Instant;
 
 use pmig_core::commit::Answer;
 use pmig_net::cancel::Cancel;
@@ -45,16 +46,20 @@ use crate::registry::Channel;
 use crate::residents::JobInfo;
 use crate::ties;
 
-/// How often the listening thread checks whether the agent has stopped.
-const ACCEPT_LIMIT: Duration = Duration::from_millis(200);
 /// The pause after a possibly transient accept error, such as `EMFILE`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Returns how often a listening thread checks whether the agent has stopped, if it last had a client at `used`.
+pub(crate) fn accept_limit(used: Instant) -> Duration {
+    (used.elapsed() / 10).clamp(Duration::from_millis(200), Duration::from_secs(1))
+}
 
 /// Accepts connections until the agent stops.
 pub(crate) fn serve(agent: &Arc<Agent>, listener: &dyn Listener) -> io::Result<()> {
     let open = Arc::new(AtomicUsize::new(0));
+    let mut used = Instant::now();
     while !agent.is_ended() {
-        let mut connection = match listener.accept(ACCEPT_LIMIT) {
+        let mut connection = match listener.accept(accept_limit(used)) {
             Ok(Some(connection)) => connection,
             Ok(None) => continue,
             Err(error) if error.kind() == io::ErrorKind::NotConnected => return Err(error),
@@ -64,6 +69,7 @@ pub(crate) fn serve(agent: &Arc<Agent>, listener: &dyn Listener) -> io::Result<(
                 continue;
             }
         };
+        used = Instant::now();
         let slot = Slot::take(&open);
         if slot.number > agent.options.max_connections {
             refuse(connection, agent.options.max_connections);

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::thread;
 use std::thread::JoinHandle;
 use std::time::Duration;
+use std::time::Instant;
 
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
@@ -46,7 +47,8 @@ use crate::ties;
 use crate::ties::requests::Attachment;
 use crate::users::denied;
 
-const ACCEPT_LIMIT: Duration = Duration::from_millis(200);
+/// How often a thread that lends a terminal checks whether the agent has stopped.
+const LEND_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a client that is over its limit is waited for, and how often an idle stream of events checks its client.
 const REQUEST_LIMIT: Duration = Duration::from_secs(5);
 /// Concurrent requests beyond this are dropped.
@@ -94,10 +96,12 @@ impl Drop for LocalSocket {
 /// Accepts requests until the agent stops.
 pub(crate) fn serve(agent: &Arc<Agent>, socket: &LocalSocket) -> io::Result<()> {
     let mut open: Vec<(Option<u32>, JoinHandle<()>)> = Vec::new();
+    let mut used = Instant::now();
     while !agent.is_ended() {
-        if !wait_readable(socket.listener.as_fd(), ACCEPT_LIMIT)? {
+        if !wait_readable(socket.listener.as_fd(), peers::accept_limit(used))? {
             continue;
         }
+        used = Instant::now();
         let Ok((stream, _)) = socket.listener.accept() else {
             continue;
         };
@@ -224,7 +228,7 @@ fn lend(agent: &Agent, attachment: Attachment, stream: &mut UnixStream) -> Resul
     let is_over = |file| wait_readable(file, Duration::ZERO).unwrap_or(true);
     let files = [stream.as_fd(), attachment.lease.as_fd()];
     while !agent.is_ended() && !files.into_iter().any(is_over) {
-        mailbox::wait(&files, ACCEPT_LIMIT).map_err(&lost)?;
+        mailbox::wait(&files, LEND_INTERVAL).map_err(&lost)?;
     }
     Ok(())
 }

@@ -217,7 +217,7 @@ impl Trader {
         self.send_swim(packets);
     }
 
-    /// Sets the time and runs the timers. Needed every 200 ms.
+    /// Sets the time and runs the timers. Needed every 200 to 500 ms.
     pub fn advance(&mut self, now: Duration) {
         self.now = now.max(self.now);
         while let Some(timer) = self.membership.due(now) {

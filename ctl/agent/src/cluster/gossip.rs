@@ -26,6 +26,9 @@ use crate::shared::cluster::Member;
 /// How often the certificates and this host's address are checked for changes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The sampling interval on a host without load or reservations. It is SWIM's probe timeout, whose timer runs with the samples.
+const IDLE_INTERVAL: Duration = Duration::from_millis(500);
+
 /// This host's membership, from one join to the next.
 pub(super) struct Gossip {
     name: String,
@@ -90,10 +93,11 @@ impl Gossip {
 
     fn run(mut self, agent: &Agent, trust: &Trust) -> io::Result<()> {
         let (mut sampled, mut checked, mut buffer) = (Instant::now(), Instant::now(), [0; 4096]);
+        let mut interval = sensor::INTERVAL;
         while !agent.is_ended() {
             if wait_readable(
                 self.socket.as_fd(),
-                sensor::INTERVAL.saturating_sub(sampled.elapsed()) + Duration::from_millis(1),
+                interval.saturating_sub(sampled.elapsed()) + Duration::from_millis(1),
             )? {
                 if let Ok((length, source)) = self.socket.recv_from(&mut buffer) {
                     self.receive(
@@ -103,13 +107,21 @@ impl Gossip {
                     );
                 }
             }
-            if sampled.elapsed() >= sensor::INTERVAL {
+            if sampled.elapsed() >= interval {
                 let offer = self.sensor.sample(agent);
                 sampled = Instant::now();
-                agent
+                let load = agent
                     .cluster
-                    .trade(|trader| trader.measured = offer)
+                    .trade(|trader| {
+                        trader.measured = offer;
+                        trader.local().offer.load
+                    })
                     .map_err(io::Error::other)?;
+                interval = if load > 0.0 {
+                    sensor::INTERVAL
+                } else {
+                    IDLE_INTERVAL
+                };
             }
             if checked.elapsed() >= CHECK_INTERVAL {
                 checked = Instant::now();

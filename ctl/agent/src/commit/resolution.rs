@@ -60,12 +60,14 @@ pub(crate) fn settle_all(agent: &Agent) {
                 });
             }
         }
-        agent.doubts.sleep(
-            agent
+        agent.doubts.sleep(|has_doubts| match has_doubts {
+            _ if agent.is_ended() => Duration::ZERO,
+            true => agent
                 .options
                 .doubt_first_delay
                 .min(Duration::from_millis(200)),
-        );
+            false => SWEEP_INTERVAL.saturating_sub(swept.elapsed()),
+        });
     }
 }
 

@@ -129,6 +129,7 @@ impl Doubts {
     }
 
     pub(crate) fn wake(&self) {
+        let _list = lock(&self.list);
         self.changed.notify_all();
     }
 
@@ -174,8 +175,10 @@ impl Doubts {
             .collect()
     }
 
-    pub(crate) fn sleep(&self, limit: Duration) {
+    /// Waits for a change. `limit` is told whether any migration is in doubt, under the lock, so that no wakeup is lost.
+    pub(crate) fn sleep(&self, limit: impl FnOnce(bool) -> Duration) {
         let list = lock(&self.list);
+        let limit = limit(!list.is_empty());
         drop(
             self.changed
                 .wait_timeout(list, limit)

@@ -12,6 +12,9 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::Duration;
 
+/// How soon the port opens once the host has joined a cluster.
+const JOIN_INTERVAL: Duration = Duration::from_millis(200);
+
 /// A [`TcpPort`] that may not be open yet.
 #[derive(Debug)]
 pub struct ClusterListener {
@@ -55,7 +58,7 @@ impl Listener for ClusterListener {
         match self.open().map_err(closed)? {
             Some(port) => port.accept(timeout),
             None => {
-                thread::sleep(timeout);
+                thread::sleep(timeout.min(JOIN_INTERVAL));
                 Ok(None)
             }
         }
