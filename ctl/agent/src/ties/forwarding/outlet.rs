@@ -94,7 +94,11 @@ pub(super) fn serve_on(host: &Arc<Host>) {
                     .inspect_err(|error| outlet.record.report(&host.table.failures, error))
                     .is_ok();
             }
-            forwardings.wait(INTERVAL);
+            forwardings.wait(if forwardings.outlets().is_empty() {
+                MAX_PAUSE
+            } else {
+                INTERVAL
+            });
         }
     });
 }
