@@ -226,11 +226,10 @@ impl Parked for HostParked {
             self.put_in_place()?;
         }
         runtime::notify(Event::Thawing, &mut self.supervisor);
-        let backups = placement::confirm(&self.undo_log);
+        placement::hide_backups(&self.undo_log);
         // Announce before packets are unblocked, so that the replies to the first ones come to this host.
         self.undo_log.announce(self.kernel.as_mut());
         if let Err(error) = self.kernel.thaw(self.session) {
-            backups.restore(&mut self.undo_log);
             if self.supervisor.hooked.is_some() {
                 runtime::notify(Event::ThawFailed, &mut self.supervisor);
                 self.undo_log.set_runtime_entries(self.supervisor.clone());
@@ -239,7 +238,7 @@ impl Parked for HostParked {
         }
         let thawed_at = realtime_ns();
         self.ties.after_thaw();
-        drop(backups);
+        placement::confirm(&self.undo_log);
         self.spent = None;
         // Before the reload that gives a service its own settings. The processes run, so a failure is only reported.
         let _ = self.switch_over(true);

@@ -6,11 +6,11 @@
 //! treated alike. Files that already have their final name, such as FIFOs, are only removed on abort.
 
 pub(crate) mod files;
+mod hidden_backup;
 pub mod network;
 pub mod placement;
 #[cfg(test)]
 mod tests;
-mod unlinked;
 
 use crate::image::filesync::StaleCopy;
 use crate::undo_log::files::remove_directory;

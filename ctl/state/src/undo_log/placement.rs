@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gives the staged files their names.
 //!
-//! Placement deletes no file: what it replaces or removes keeps a backup name. The backups are dropped in the last
-//! step before the thaw, and until then discarding the log puts them back. Each step goes by what is on disk, so the next agent can repeat it.
+//! Placement deletes no file: what it replaces or removes keeps a backup name. The backups are dropped after the
+//! thaw, and until then discarding the log puts them back. Each step goes by what is on disk, so the next agent can repeat it.
 
 use crate::undo_log::as_user;
 use crate::undo_log::files::remove_directory;
@@ -11,10 +11,8 @@ use crate::undo_log::files::rename_new;
 use crate::undo_log::files::unlink;
 use crate::undo_log::files::Entry;
 use crate::undo_log::files::Stamp;
-use crate::undo_log::unlinked::UnlinkedFile;
+use crate::undo_log::hidden_backup::HiddenBackup;
 use crate::undo_log::UndoLog;
-use nix::sys::resource::getrlimit;
-use nix::sys::resource::Resource;
 use pmig_host::error::VesselError;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::path_of;
@@ -41,48 +39,33 @@ pub fn place_all(log: &mut UndoLog) -> Result<(), VesselError> {
         .map_err(VesselError::agent("become the user"))?
 }
 
-/// The backups that [`confirm`] has unlinked. Dropping this frees them.
-#[derive(Debug)]
-pub struct Backups(Vec<UnlinkedFile>);
-
-/// Unlinks the backups, which the processes should not find in their directories. One that cannot be held open stays until
-/// the log is settled.
-pub fn confirm(log: &UndoLog) -> Backups {
-    let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft as usize / 4);
-    let mut held = Vec::new();
+/// Moves the backups out of the directories of the processes, which are about to run.
+pub fn hide_backups(log: &UndoLog) {
     as_user(log.file_user().as_ref(), || {
         for (backup, expected) in log.backups() {
-            log_error(log.step("remove", &backup, || {
-                if held.len() < limit
-                    && Stamp::of_path(&backup)?.is_some_and(|found| found.has_version_of(expected))
+            log_error(log.step("hide", &backup, || {
+                if let Some(found) =
+                    Stamp::of_path(&backup)?.filter(|found| found.has_version_of(expected))
                 {
-                    held.extend(UnlinkedFile::unlink(&backup)?);
+                    HiddenBackup::hide(&backup, found);
                 }
                 Ok(())
             }));
         }
     });
-    Backups(held)
 }
 
-impl Backups {
-    /// Undoes [`confirm`] after a failed thaw, so that the placement can still be rolled back.
-    pub fn restore(self, log: &mut UndoLog) {
-        log.report_as_user(|log, failures| {
-            for file in &self.0 {
-                failures.extend(text_of(
-                    log.step("recreate", &file.path, || file.recreate()),
-                ));
-            }
-        });
-    }
+/// Drops the backups, because the processes run.
+pub fn confirm(log: &UndoLog) {
+    log.drop_backups();
 }
 
 /// Completes the placement for processes that the journal counts as running. A backup that still exists means that they may
 /// never have been thawed, so it is kept.
 pub fn recover(log: &mut UndoLog) {
     log.report_as_user(|log, failures| {
-log_error(log.apply());
+        log.unhide_backups(failures);
+        log_error(log.apply());
         for (backup, _) in log.backups() {
             let kept = log.step("keep", &backup, || {
                 if Stamp::of_path(&backup)?.is_some() {
@@ -98,7 +81,7 @@ log_error(log.apply());
 
 /// Places a file in a private mount, which an abort destroys anyway.
 pub(crate) fn place_private(entry: &Entry) -> io::Result<()> {
-    replace(entry).and_then(|()| drop_backup(&entry.backup(), entry.before))
+    replace(entry).and_then(|()| drop_backup(&entry.backup(), &entry.backup(), entry.before))
 }
 
 impl UndoLog {
@@ -180,11 +163,28 @@ impl UndoLog {
         replaced.chain(self.stale().map(|(_, stamp, backup)| (backup, Some(stamp))))
     }
 
+    /// Undoes [`hide_backups`].
+    fn unhide_backups(&self, failures: &mut Vec<String>) {
+        for (backup, expected) in self.backups() {
+            failures.extend(text_of(self.step("bring back", &backup, || {
+                HiddenBackup::find(&backup, expected).map_or(Ok(()), |hidden| {
+                    hidden.take(|path| rename_new(path, &backup))
+                })
+            })));
+        }
+    }
+
     /// Makes the placement final.
     pub(crate) fn drop_backups(&self) {
         as_user(self.file_user().as_ref(), || {
             for (backup, expected) in self.backups() {
-                log_error(self.step("remove", &backup, || drop_backup(&backup, expected)));
+                log_error(self.step("remove", &backup, || {
+                    let dispose = |path: &[u8]| drop_backup(path, &backup, expected);
+                    match HiddenBackup::find(&backup, expected) {
+                        Some(hidden) => hidden.take(dispose),
+                        None => dispose(&backup),
+                    }
+                }));
             }
         });
     }
@@ -200,12 +200,16 @@ impl UndoLog {
                 credentials::act(self.user.as_ref(), || Stamp::of_path(&name)),
                 Ok(Some(_))
             )
+        }) || self.backups().any(|(backup, expected)| {
+            let find = || Ok(HiddenBackup::find(&backup, expected).is_some());
+            matches!(credentials::act(self.user.as_ref(), find), Ok(true))
         })
     }
 
     /// Undoes as much of the placement as has happened. The caller acts as the log's user.
     pub(super) fn roll_back(&self, failures: &mut Vec<String>) {
         failures.extend(text_of(self.directory_changes.revert()));
+        self.unhide_backups(failures);
         for entry in self.staged() {
             let verb = format!("put back {} as", path_of(&entry.backup()).display());
             let result = self.step(&verb, &entry.path, || {
@@ -290,13 +294,13 @@ fn replace(entry: &Entry) -> io::Result<()> {
     fs::rename(from.reach(&entry.temporary), path)
 }
 
-/// Removes a backup if it is the version that admission has agreed to replace. Any other is kept as `*.other`.
-fn drop_backup(backup: &[u8], expected: Option<Stamp>) -> io::Result<()> {
-    match Stamp::of_path(backup)? {
+/// Removes `backup`, which is at `path`, if it is the version that admission has agreed to replace. Any other is kept as `*.other`.
+fn drop_backup(path: &[u8], backup: &[u8], expected: Option<Stamp>) -> io::Result<()> {
+    match Stamp::of_path(path)? {
         None => Ok(()),
-        Some(found) if found.has_version_of(expected) => unlink(backup),
+        Some(found) if found.has_version_of(expected) => unlink(path),
         Some(_) => {
-            let aside = keep_aside(backup, backup)?;
+            let aside = keep_aside(path, backup)?;
             tracing::error!(now = %aside.display(), "a file was created or modified while it was being copied here; it was renamed");
             Ok(())
         }

@@ -316,24 +316,36 @@ fn a_failed_thaw_brings_replaced_files_back() -> io::Result<()> {
     let before = root.join("old").metadata()?;
     fs::write(root.join("2"), "the last round")?;
     placement::place_all(log).expect("placed");
-    let backups = placement::confirm(log);
+    placement::hide_backups(log);
     assert!(!listing(root).contains("./2"));
-    backups.restore(log);
     log.discard();
     assert_eq!(listing(root), "./old:old\n");
     let after = root.join("old").metadata()?;
     assert_eq!(
-        (after.mode(), after.modified()?),
-        (before.mode(), before.modified()?)
+        (after.ino(), after.mode(), after.modified()?),
+        (before.ino(), before.mode(), before.modified()?)
     );
     assert!(take_failures(log).is_empty());
     Ok(())
 }
 
 #[test]
+fn a_hidden_backup_is_dropped_after_the_thaw() {
+    let mut scene = scene();
+    placement::place_all(&mut scene.undo_log).expect("placed");
+    placement::hide_backups(&scene.undo_log);
+    assert!(scene.undo_log.is_unsettled());
+    placement::confirm(&scene.undo_log);
+    assert!(!scene.undo_log.is_unsettled());
+    assert_eq!(text(&scene, "old").as_deref(), Some("copy 2"));
+}
+
+#[test]
 fn a_reboot_before_the_thaw_keeps_both_versions() {
     let mut scene = scene();
     placement::place_all(&mut scene.undo_log).expect("placed");
+    placement::hide_backups(&scene.undo_log);
+    assert_eq!(text(&scene, "2.old"), None);
     let mut log = reloaded(&scene);
     placement::recover(&mut log);
     log.settle();
