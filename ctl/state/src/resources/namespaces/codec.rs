@@ -5,8 +5,8 @@
 use crate::image;
 use crate::image::error::ImageError;
 use crate::image::namespaces::device_sysctls;
-use crate::image::namespaces::is_conntrack_sysctl;
 use crate::image::namespaces::is_in;
+use crate::image::namespaces::is_sparse_sysctl;
 use crate::image::namespaces::lines;
 use crate::image::namespaces::NamespaceImage;
 use crate::image::namespaces::UserNamespaceImage;
@@ -156,7 +156,7 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
     let of_devices = devices.flat_map(|one| device_sysctls(image::netns::device_name(&one.name)));
     let of_devices: Vec<String> = of_devices.collect();
     let is_of_network = |name: &str| {
-        is_in(name, &NETWORK_SYSCTLS) || is_in(name, &of_devices) || is_conntrack_sysctl(name)
+        is_in(name, &NETWORK_SYSCTLS) || is_in(name, &of_devices) || is_sparse_sysctl(name)
     };
     let all = tree.ipc_namespace.iter().chain(&tree.network);
     let mut all = all.chain(&tree.cgroup_namespace);

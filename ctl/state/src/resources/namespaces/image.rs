@@ -60,12 +60,23 @@ pub const NETWORK_SYSCTLS: [&str; 14] = [
     "net/ipv6/neigh/lo",
 ];
 
-/// The sysctl directory that a network namespace has once netfilter is loaded.
-pub(crate) const NETFILTER_SYSCTLS: &str = "net/netfilter";
+/// Sysctl directories of a network namespace from which only changed values migrate. Most exist only with their module.
+pub(crate) const SPARSE_SYSCTLS: [&str; 9] = [
+    "net/netfilter",
+    "net/netfilter/nf_log",
+    "net/bridge",
+    "net/ipv4/vs",
+    "net/ipv4/route",
+    "net/ipv6/route",
+    "net/ipv6/icmp",
+    "net/mptcp",
+    "net/sctp",
+];
 
-/// Returns whether `name` is a sysctl of conntrack. Others in its directory act on the whole host.
-pub(crate) fn is_conntrack_sysctl(name: &str) -> bool {
-    is_in(name, &[NETFILTER_SYSCTLS]) && name.contains("/nf_conntrack_")
+/// Returns whether `name` is in one of those, and acts only on its namespace.
+pub(crate) fn is_sparse_sysctl(name: &str) -> bool {
+    const GLOBAL: [&str; 2] = ["net/netfilter/nf_hooks_lwtunnel", "net/ipv4/vs/debug_level"];
+    is_in(name, &SPARSE_SYSCTLS) && !GLOBAL.contains(&name)
 }
 
 /// Returns the sysctl directories of the network device `name`.

@@ -3,10 +3,10 @@
 
 use crate::engine::cause::Cause;
 use crate::image::namespaces::device_sysctls;
-use crate::image::namespaces::is_conntrack_sysctl;
+use crate::image::namespaces::is_sparse_sysctl;
 use crate::image::namespaces::NamespaceImage;
-use crate::image::namespaces::NETFILTER_SYSCTLS;
 use crate::image::namespaces::NETWORK_SYSCTLS;
+use crate::image::namespaces::SPARSE_SYSCTLS;
 use crate::resources::namespaces;
 use crate::resources::namespaces::prepare::HostVethMode;
 use crate::resources::namespaces::sysctls::settings;
@@ -37,12 +37,12 @@ struct NetnsState {
     settings: Vec<(String, String)>,
 }
 
-/// Reads the conntrack sysctls that differ from those of a new namespace. With the others, a destination would need
-/// conntrack whenever the source has loaded it.
-fn changed_conntrack_sysctls() -> io::Result<Vec<(String, String)>> {
-    let read = || settings(&[NETFILTER_SYSCTLS.to_owned()]);
+/// Reads the [`SPARSE_SYSCTLS`] that differ from those of a new namespace. With the others, a destination would need
+/// every module that the source has loaded.
+fn changed_sysctls() -> io::Result<Vec<(String, String)>> {
+    let read = || settings(&SPARSE_SYSCTLS.map(str::to_owned));
     let mut found = read()?;
-    found.retain(|(name, _)| is_conntrack_sysctl(name));
+    found.retain(|(name, _)| is_sparse_sysctl(name));
     if !found.is_empty() {
         let defaults = setns::within(namespaces::prepare::scratch_network()?.as_fd(), read)?;
         found.retain(|sysctl| !defaults.contains(sysctl));
@@ -64,7 +64,7 @@ impl NetnsState {
                 } else {
                     configuration::all()?
                 },
-                settings: [settings(&paths)?, changed_conntrack_sysctls()?].concat(),
+                settings: [settings(&paths)?, changed_sysctls()?].concat(),
                 devices,
             })
         })
@@ -138,7 +138,11 @@ pub(crate) fn describe(tid: u32, is_engines: bool) -> Result<NamespaceImage, Cau
 pub(crate) fn of_rootless(tid: u32) -> io::Result<NamespaceImage> {
     let network = setns::file(&tid.to_string(), CloneFlags::CLONE_NEWNET)?;
     let settings = setns::within(network.as_fd(), || {
-        settings(&NETWORK_SYSCTLS.map(str::to_owned))
+        Ok([
+            settings(&NETWORK_SYSCTLS.map(str::to_owned))?,
+            changed_sysctls()?,
+        ]
+        .concat())
     })?;
     Ok(NamespaceImage {
         settings,
@@ -181,14 +185,17 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn only_a_changed_conntrack_sysctl_is_captured() -> io::Result<()> {
+    fn only_a_changed_sparse_sysctl_is_captured() -> io::Result<()> {
         let image = NamespaceImage {
-            settings: vec![("net/netfilter/nf_conntrack_udp_timeout".into(), "77".into())],
+            settings: vec![
+                ("net/netfilter/nf_conntrack_udp_timeout".into(), "77".into()),
+                ("net/ipv4/route/min_pmtu".into(), "600".into()),
+            ],
             ..NamespaceImage::default()
         };
         let (_, network) = namespaces::prepare::network(&image, HostVethMode::Trial)?;
         let mut captured = NetnsState::of(network.as_fd(), true)?.settings;
-        captured.retain(|(name, _)| name.starts_with(NETFILTER_SYSCTLS));
+        captured.retain(|(name, _)| is_sparse_sysctl(name));
         assert_eq!(captured, image.settings);
         Ok(())
     }
