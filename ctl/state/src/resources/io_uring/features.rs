@@ -33,6 +33,15 @@ fn has_absolute_timeout(sqes: &[u8]) -> bool {
     })
 }
 
+/// Returns whether the tree has a ring, or has loaded the library that creates them.
+pub(super) fn may_use_rings(tree: &Tree) -> bool {
+    let mut names = tree
+        .files
+        .iter()
+        .filter_map(|file| file.path.rsplit(|byte| *byte == b'/').next());
+    !tree.rings.is_empty() || names.any(|name| name.starts_with(b"liburing"))
+}
+
 /// Reports each such feature that the tree uses and this kernel lacks.
 pub(super) fn check(tree: &Tree, report: &mut Report) {
     check_against(tree, report, is_supported);
@@ -60,7 +69,7 @@ fn check_against(
     let has_absolute_timeouts =
         waits_with(IORING_ENTER_ABS_TIMER) || any(&submits_absolute_timeouts);
     // Such a kernel hands the time in an SQE straight to an hrtimer (io_uring/timeout.c), so nothing can shift later ones.
-    if !tree.rings.is_empty()
+    if may_use_rings(tree)
         && !has_absolute_timeouts
         && report.checked("io_uring", is_supported("RING_TIMENS")) == Some(false)
     {
@@ -146,6 +155,33 @@ mod tests {
             };
             let mut report = Report::default();
             check_against(&tree, &mut report, |_| Ok(is_supported));
+            assert_eq!(
+                report
+                    .0
+                    .iter()
+                    .map(|finding| finding.code)
+                    .collect::<String>(),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn liburing_gets_the_note_before_its_first_ring() {
+        for (path, expected) in [
+            ("/lib/liburing.so.2.9", "kernel-older"),
+            ("/liburing/libc.so.6", ""),
+        ] {
+            let file = crate::image::file::OpenFile {
+                file: zerocopy::FromZeros::new_zeroed(),
+                path: path.into(),
+            };
+            let tree = Tree {
+                files: vec![file],
+                ..Tree::default()
+            };
+            let mut report = Report::default();
+            check_against(&tree, &mut report, |_| Ok(false));
             assert_eq!(
                 report
                     .0

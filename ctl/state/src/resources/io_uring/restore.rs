@@ -80,6 +80,9 @@ const PAGE: u64 = pmig_wire::PAGE_SIZE;
 /// Checks that io_uring is enabled with the features in use, and that the `SQPOLL` CPUs are available.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
     if tree.rings.is_empty() {
+        if super::features::may_use_rings(tree) {
+            super::features::check(tree, report);
+        }
         return;
     }
     let setting = procfs::read_to_string(procfs::path::sysctl("kernel/io_uring_disabled"));
