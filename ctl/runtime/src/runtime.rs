@@ -190,7 +190,7 @@ pub struct Entries {
     pub container: Option<(String, u32)>,
     /// The restart policy of that container, or of the one that leaves.
     pub restart: String,
-    /// Its named volumes, or the storage of a system container; its networks; and the members that follow it in its group.
+    /// Its named volumes, or the storage of a system container; its networks; its fence; and the members that follow it in its group.
     pub volumes: Vec<String>,
     /// The destination of a leaving container whose client stays attached.
     pub attached_to: Option<String>,

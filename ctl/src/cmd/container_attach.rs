@@ -59,8 +59,9 @@ pub(super) fn run(context: &Context, host: Option<&str>, id: &str) -> anyhow::Re
     Ok(ExitStatus::Success)
 }
 
-/// Runs the client on `host` with the streams of the deputy container. Stdin is the socket of its init.
-fn at_home(context: &Context, host: &str, id: &str, stop: u8) -> io::Result<()> {
+/// Runs the client on `host` with the streams of the deputy container. Stdin is the socket of its init. Returns whether
+/// the container has exited.
+fn at_home(context: &Context, host: &str, id: &str, stop: u8) -> io::Result<bool> {
     let mut init = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     let (_, streams) = rights::receive(init.as_fd(), &mut [0])?;
     let [input, output, errors] =
@@ -113,19 +114,20 @@ fn at_home(context: &Context, host: &str, id: &str, stop: u8) -> io::Result<()> 
             };
         }
     });
-    let status = match waitpid(pid, None)? {
+    let ended = waitpid(pid, None)?;
+    let status = match ended {
         WaitStatus::Exited(_, code) => code,
         WaitStatus::Signaled(_, signal, _) if is_stopped.load(Ordering::SeqCst) => {
             128 + signal as i32
         }
         _ => {
             let _ = writeln!(user, "pmigctl: the container may still run on {host}, so this client waits until {id} is stopped here\r");
-            return init.shutdown(Shutdown::Both);
+            return init.shutdown(Shutdown::Both).map(|()| false);
         }
     };
     // The init may have been killed.
     let _ = init.write_all(&[status as u8]);
-    Ok(())
+    Ok(matches!(ended, WaitStatus::Exited(..)))
 }
 
 /// Connects the standard streams to the container that had the ID `id` on its last host. Returns its exit status.

@@ -7,6 +7,7 @@ use crate::container::created::CreatedContainer;
 use crate::container::data;
 use crate::container::engine;
 use crate::container::engine::MonitorAction;
+use crate::container::fence;
 use crate::container::image::Container;
 use crate::container::image::EngineKind;
 use crate::container::image::Storage;
@@ -298,6 +299,7 @@ impl Guard for Leaving {
         entries.left_container = Some((own.engine.qualify(&own.id), self.container.monitor));
         entries.restart.clone_from(&own.restart);
         entries.volumes = own.owned();
+        entries.volumes.extend(fence::entry(own));
         let joined = job.workload.iter().flat_map(|workload| &workload.networks);
         entries
             .volumes
@@ -330,6 +332,7 @@ impl Guard for Arc<CreatedContainer> {
         entries
             .volumes
             .extend(self.networks().iter().map(|name| networks::entry(name)));
+        entries.volumes.extend(self.replaced_fence());
         self.man(job.root).map_err(io::Error::other)?;
         match own.is_attached {
             true => attach::reserve(own.engine, self.id(), &own.id),

@@ -13,6 +13,7 @@
 use crate::container::account;
 use crate::container::engine;
 use crate::container::engine::MonitorAction;
+use crate::container::fence;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::json;
@@ -197,6 +198,7 @@ pub struct Deputy {
     id: String,
     monitor: u32,
     host: String,
+    fence: Option<String>,
     relay_end: UnixStream,
     /// For the init, which reads its stop signal and its exit status from it and writes the signals that it gets.
     pub socket: UnixStream,
@@ -226,12 +228,13 @@ impl Deputy {
             id,
             monitor,
             host,
+            fence: fence::split(&entries.volumes).0,
             relay_end,
             socket,
         }))
     }
 
-    /// Starts the relay, and frees the name and the ports of the container. Its init runs the deputy's program by now.
+    /// Starts the relay, frees the ports of the container, and fences its name. Its init runs the deputy's program by now.
     pub fn start(self) -> io::Result<()> {
         let (id, mut relay) = (&self.id, Command::new(wrapper::program()?));
         relay.args([VERB, "--on", &self.host, id]).current_dir("/");
@@ -256,12 +259,13 @@ impl Deputy {
         kind.foreground()?.retire(id, &name, &networks)?;
         kind.engine()
             .control(id, self.monitor, MonitorAction::Resume);
-        Ok(())
+        fence::close(&*kind.engine(), self.fence.as_deref())
     }
 }
 
-/// Runs `work`, which ends the deputy container `qualified`, and then removes that with its volumes.
-pub fn remove_after(qualified: &str, work: impl FnOnce(u8) -> io::Result<()>) -> io::Result<()> {
+/// Runs `work`, which ends the deputy container `qualified`, and then removes that with its volumes. `work` returns whether the
+/// real container has exited.
+pub fn remove_after(qualified: &str, work: impl FnOnce(u8) -> io::Result<bool>) -> io::Result<()> {
     let (kind, id) = EngineKind::split(qualified)?;
     let own = kind.foreground()?.inspect(id)?;
     let exit = File::from(kind.foreground()?.watch(id)?);
@@ -269,7 +273,15 @@ pub fn remove_after(qualified: &str, work: impl FnOnce(u8) -> io::Result<()>) ->
     // A kill would replace the exit status.
     let exited = exit_status(&*kind.foreground()?, &exit);
     engine::remove(&*kind.engine(), id, &kind.foreground()?.volumes(&own));
-    done.and(exited.map(drop))
+    // With `--rm`, no host has the container any more.
+    if done? && json::is_set(&own, "/HostConfig/AutoRemove") {
+        let name = text(&own, "/Name").trim_start_matches('/');
+        fence::remove(
+            &*kind.engine(),
+            name.split(DEPUTY_MARK).next().unwrap_or(name),
+        )?;
+    }
+    exited.map(drop)
 }
 
 /// Returns the number of the signal with which the engine stops a container.

@@ -154,6 +154,11 @@ impl CreatedContainer {
         self.networks.iter().map(|(_, name)| name.clone()).collect()
     }
 
+    /// See [`Placeholder::fence`].
+    pub(crate) fn replaced_fence(&self) -> Option<String> {
+        self.placeholder.fence.clone()
+    }
+
     /// Returns the names of its bridges that differ: on the source, and here.
     pub fn bridges(&self) -> Vec<(&str, &str)> {
         let names = self

@@ -4,6 +4,7 @@
 use crate::bwrap::engine::Bubblewrap;
 use crate::container::attach::Foreground;
 use crate::container::data::Data;
+use crate::container::fence;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
@@ -115,6 +116,11 @@ pub(crate) trait Engine {
     /// Acts on the monitor of a container that leaves.
     fn control(&self, _id: &str, _monitor: u32, _action: MonitorAction) {}
 
+    /// Creates the [`fence`] of `name` from the image with this ID.
+    fn create_fence(&self, _name: &str, _image: &str) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
     /// Creates an empty volume, unless it exists.
     fn ensure_volume(&self, _name: &str) -> io::Result<()> {
         Err(io::Error::other("this engine has no volumes"))
@@ -154,6 +160,8 @@ pub(crate) struct Placeholder {
     pub(crate) addresses: Vec<(IpAddr, IpAddr)>,
     /// How much of its log has stayed on the source.
     pub(crate) omitted_log_bytes: u64,
+    /// The entry of the fence that it has replaced.
+    pub(crate) fence: Option<String>,
     /// A file whose closing ends it, if it needs one.
     pub(crate) _lifeline: Option<OwnedFd>,
 }
@@ -183,8 +191,10 @@ pub(crate) fn restarts(policy: &str) -> bool {
 /// Removes a container where that cannot fail any more.
 pub(crate) fn remove(engine: &dyn Engine, id: &str, owned: &[String]) {
     let (joined, owned) = networks::split(owned);
+    let (fence, owned) = fence::split(&owned);
     if let Err(error) = engine.remove(id, &owned) {
         tracing::error!(%error, id, engine = engine.kind().name(), "cannot remove a stale container");
     }
+    fence::close_or_log(engine, fence.as_deref());
     networks::release(engine, &joined);
 }

@@ -2,6 +2,7 @@
 //! Starts or removes a container whose processes a crash has ended, and puts back the files of one whose host is lost.
 
 use crate::container::engine;
+use crate::container::fence;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::removal::Removal;
@@ -20,6 +21,8 @@ pub struct LeavingContainer {
     id: String,
     restart: String,
     owned: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    fence: Option<String>,
 }
 
 impl LeavingContainer {
@@ -29,6 +32,7 @@ impl LeavingContainer {
             id: image.engine.qualify(&image.id),
             restart: image.restart.clone(),
             owned: image.owned(),
+            fence: fence::entry(image),
         }
     }
 
@@ -39,7 +43,10 @@ impl LeavingContainer {
             volumes: self.owned.clone(),
             ..Entries::default()
         };
-        Removal::resume(&entries, Some(store))
+        Removal::resume(&entries, Some(store))?;
+        let (kind, _) = EngineKind::split(&self.id)?;
+        fence::close_or_log(&*kind.engine(), self.fence.as_deref());
+        Ok(())
     }
 
     /// See [`revive`].
@@ -68,6 +75,11 @@ pub fn is_running(workload: &str) -> io::Result<bool> {
     parse(workload).map_or(Ok(false), |(kind, name)| {
         Ok(kind.engine().init_of(name)?.is_some())
     })
+}
+
+/// Lets its engine create the `workload` again, if that is a container.
+pub fn remove_fence(workload: &str) -> io::Result<()> {
+    parse(workload).map_or(Ok(()), |(kind, name)| fence::remove(&*kind.engine(), name))
 }
 
 /// Returns whether a container's data with this `role` is a volume.

@@ -5,6 +5,7 @@
 //! unmounts them.
 
 use crate::container::data::Data;
+use crate::container::fence;
 use crate::container::image::EngineKind;
 use crate::container::networks;
 use crate::runtime::Entries;
@@ -19,6 +20,7 @@ pub struct Removal {
     id: String,
     owned: Vec<String>,
     networks: Vec<String>,
+    fence: Option<String>,
     data: Data,
     store: Option<Store>,
     /// Why its files are not all set aside.
@@ -34,6 +36,7 @@ impl Removal {
         };
         let (kind, id) = EngineKind::split(qualified)?;
         let (networks, owned) = networks::split(&entries.volumes);
+        let (fence, owned) = fence::split(&owned);
         let data = store
             .as_ref()
             .map(|_| setns::outside(|| kind.engine().data(id, &owned)));
@@ -43,6 +46,7 @@ impl Removal {
             id: id.to_owned(),
             owned,
             networks,
+            fence,
             data,
             store,
             failure: None,
@@ -103,6 +107,8 @@ impl Removal {
             None => self.failure.take().map_or(Ok(()), Err),
         };
         let removed = kept.and_then(|()| self.kind.engine().remove(&self.id, &self.owned));
+        let removed =
+            removed.and_then(|()| fence::close(&*self.kind.engine(), self.fence.as_deref()));
         networks::release(&*self.kind.engine(), &self.networks);
         removed.map_err(|error| {
             io::Error::other(format!("{} {} ({error})", self.kind.label(), self.id))

@@ -2,6 +2,7 @@
 //! Describes a container for another host's Docker, and creates it there.
 
 use crate::container::engine::Placeholder;
+use crate::container::fence;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
@@ -287,6 +288,7 @@ fn attempt(
             .then(|| text(after, "/Name"))
             .map(|name| volumes::directory(&root.join("volumes"), name))
     })?;
+    let fence = fence::open_for(&*one.engine.engine(), one, id, workspace)?;
     api::rename(id, &one.name)?;
     shim::start(id, &workspace.path())?;
     with_nonlocal_bind(&one.ports, workspace, || {
@@ -298,6 +300,7 @@ fn attempt(
         pid: json::number(&new, "/State/Pid") as u32,
         addresses: changed_addresses(&old, &new)?,
         omitted_log_bytes: old[OMITTED_LOG].as_u64().unwrap_or(0),
+        fence,
         ..Placeholder::default()
     })
 }

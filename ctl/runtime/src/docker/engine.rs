@@ -7,6 +7,8 @@ use crate::container::data::DataDirectory;
 use crate::container::engine;
 use crate::container::engine::Engine;
 use crate::container::engine::Placeholder;
+use crate::container::fence;
+use crate::container::http;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
@@ -180,6 +182,24 @@ impl Engine for Docker {
 
     fn watches(&self, monitor: u32, id: &str) -> io::Result<bool> {
         Ok(shim::watched_id(monitor)?.as_deref() == Some(id))
+    }
+
+    fn create_fence(&self, name: &str, image: &str) -> io::Result<()> {
+        let image = format!("{}{image}", image::DIGEST);
+        let inspected = api::call(&format!("GET /images/{image}/json"), None)?;
+        // Docker would create a volume for each.
+        let tmpfs: serde_json::Map<_, _> = json::members(&inspected, "/Config/Volumes")
+            .map(|(path, _)| (path.clone(), Value::from("")))
+            .collect();
+        let body = serde_json::json!({
+            "Image": image,
+            "Entrypoint": [fence::PROGRAM],
+            // An image that Compose has built names its project, and Compose replaces the containers of that.
+            "Labels": { (fence::LABEL): name, "com.docker.compose.project": "" },
+            "HostConfig": { "NetworkMode": "none", "Tmpfs": tmpfs },
+        });
+        let request = format!("POST /containers/create?name={}", http::encoded(name));
+        api::call(&request, Some(&body)).map(drop)
     }
 
     fn ensure_volume(&self, name: &str) -> io::Result<()> {

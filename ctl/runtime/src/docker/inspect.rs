@@ -2,6 +2,7 @@
 //! Describes a running container, and what a destination lacks for it.
 
 use crate::container::attach;
+use crate::container::fence;
 use crate::container::http;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
@@ -151,6 +152,7 @@ pub(super) fn obstacle(one: &ContainerImage) -> io::Result<Option<Found>> {
         );
     }
     if api::inspect(&one.name)?
+        .filter(|own| !fence::is_fence(own, &one.name))
         .is_some_and(|own| text(&own, "/Name").trim_start_matches('/') == one.name)
     {
         return found(&destination::CONTAINER_TAKEN, &one.name);

@@ -2,6 +2,7 @@
 //! Inspects and manages podman containers through the podman CLI.
 
 use crate::container::engine;
+use crate::container::fence;
 use crate::container::image::ContainerImage;
 use crate::container::image::POD_PREFIX;
 use crate::container::json;
@@ -88,7 +89,9 @@ impl Podman {
     /// and `podman volume exists` cannot be used: they also match prefixes of IDs and of volume names.
     fn conflicting_name(self, one: &ContainerImage) -> io::Result<Option<&String>> {
         let containers = self.list_all()?;
-        if is_listed(&containers, &one.name) || is_listed(&containers, &one.id) {
+        if is_listed(&containers, &one.id)
+            || is_listed(&containers, &one.name) && fence::find(&self, &one.name)?.is_none()
+        {
             return Ok(Some(&one.name));
         }
         if let Some(pod) = &one.pod {

@@ -6,6 +6,7 @@ use crate::container::data::Data;
 use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::engine::Placeholder;
+use crate::container::fence;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
@@ -99,6 +100,7 @@ impl Engine for Podman {
                     .then(|| volumes::directory(&root, name))
             })?;
         }
+        let fence = fence::open_for(self, one, &one.id, workspace)?;
         self.import(one, parts.archive, workspace)?;
         one.unit
             .as_ref()
@@ -112,6 +114,7 @@ impl Engine for Podman {
             id: one.id.clone(),
             pid,
             addresses,
+            fence,
             ..Placeholder::default()
         })
     }
@@ -159,6 +162,23 @@ impl Engine for Podman {
     fn forbid_restart(&self, id: &str) -> io::Result<()> {
         self.run(&["container", "update", "--restart=no", id])
             .map(drop)
+    }
+
+    fn create_fence(&self, name: &str, image: &str) -> io::Result<()> {
+        self.run(&[
+            "create",
+            &format!("--name={name}"),
+            &format!("--label={}={name}", fence::LABEL),
+            "--pull=never",
+            "--network=none",
+            "--image-volume=ignore",
+            "--no-healthcheck",
+            "--entrypoint=",
+            "--",
+            image,
+            fence::PROGRAM,
+        ])
+        .map(drop)
     }
 
     fn ensure_volume(&self, name: &str) -> io::Result<()> {
