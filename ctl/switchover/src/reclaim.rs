@@ -169,6 +169,7 @@ impl Workloads {
             )?;
             self.finish_locked(migration, role)?;
             installed?;
+            ownership::remove_fence(name)?;
             self.live_unit(&workload).map_or(Ok(()), fence::refresh)?;
             Ok(absence)
         })
@@ -179,6 +180,7 @@ impl Workloads {
         self.locked(|| {
             self.require_settled(name)?;
             let residence = self.residence(name)?;
+            let held_name = ownership::remove_fence(name)?;
             let known = residence.workload.clone();
             if residence.suspension.is_some() {
                 self.end_suspension(residence)?;
@@ -191,7 +193,7 @@ impl Workloads {
             let is_fenced = Fence::new(&self.fences, name)
                 .map_or(Ok(None), |fence| fence.state())?
                 .is_some();
-            if known.name.is_empty() && !is_fenced {
+            if known.name.is_empty() && !is_fenced && !held_name {
                 return Err(io::Error::other(format!(
                     "this host has no record of {name}"
                 )));

@@ -77,9 +77,9 @@ pub(crate) fn close_or_log(engine: &dyn Engine, entry: Option<&str>) {
     }
 }
 
-/// Removes the fence of `name`, if there is one.
-pub(crate) fn remove(engine: &dyn Engine, name: &str) -> io::Result<()> {
-    find(engine, name)?.map_or(Ok(()), |id| engine.remove(&id, &[]))
+/// Removes the fence of `name`. Returns whether there was one.
+pub(crate) fn remove(engine: &dyn Engine, name: &str) -> io::Result<bool> {
+    find(engine, name)?.map_or(Ok(false), |id| engine.remove(&id, &[]).map(|()| true))
 }
 
 /// Frees the name for `container`, which arrives as `id`. Returns the entry by which an abort brings the fence back.

@@ -77,9 +77,11 @@ pub fn is_running(workload: &str) -> io::Result<bool> {
     })
 }
 
-/// Lets its engine create the `workload` again, if that is a container.
-pub fn remove_fence(workload: &str) -> io::Result<()> {
-    parse(workload).map_or(Ok(()), |(kind, name)| fence::remove(&*kind.engine(), name))
+/// Lets its engine create the `workload` again, if that is a container. Returns whether it was fenced.
+pub fn remove_fence(workload: &str) -> io::Result<bool> {
+    parse(workload).map_or(Ok(false), |(kind, name)| {
+        fence::remove(&*kind.engine(), name)
+    })
 }
 
 /// Returns whether a container's data with this `role` is a volume.
