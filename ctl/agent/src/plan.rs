@@ -97,6 +97,8 @@ pub(crate) struct Plan {
     pub(crate) member: Option<MemberPlan>,
     pub(crate) goal: Goal,
     pub(crate) checkpoint_data: CheckpointData,
+    /// Whether a checkpoint lacks `--sever`, which its `options` always have.
+    pub(crate) protects_clients: bool,
     /// The destination as it was named; empty until it is chosen.
     pub(crate) host: String,
     pub(crate) port: u16,
@@ -173,6 +175,7 @@ impl Plan {
             is_final: false,
             member: None,
             goal: Goal::Host,
+            protects_clients: false,
             checkpoint_data: CheckpointData::Ignored,
             host: request.host,
             port: request.port,

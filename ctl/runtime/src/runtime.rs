@@ -20,6 +20,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// All adapters. Each ignores the processes that it does not supervise.
 pub static RUNTIMES: &[&dyn Runtime] = &[&Systemd, &Containers];
@@ -138,6 +139,8 @@ pub trait Guard: Debug + Send {
 pub struct Departure {
     /// The container that leaves.
     pub container: Option<Container>,
+    /// The Unix time, just before the freeze, at which no command ran in it.
+    pub idle_at: Option<Duration>,
     /// Its engine's description of it.
     pub archive: Vec<u8>,
     /// Their changes.

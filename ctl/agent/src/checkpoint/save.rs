@@ -171,6 +171,7 @@ impl Save<'_> {
             goal: Goal::Checkpoint {
                 stops: self.request.stops,
             },
+            protects_clients: !self.request.settings.severs,
             checkpoint_data: match (self.with_data, self.is_periodic) {
                 (true, _) => CheckpointData::Saved,
                 // Nobody would read the notes.

@@ -55,6 +55,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::process::Stdio;
 use std::thread;
+use std::time::Duration;
 
 /// The pmigctl subcommand for both ends.
 pub const VERB: &str = "container-attach";
@@ -82,6 +83,12 @@ pub(crate) trait Foreground: Sync {
     fn is_awaited(&self, container: &ContainerImage, monitor: u32) -> io::Result<bool> {
         Ok(!self.waiters(container, monitor)?.is_empty())
     }
+
+    /// Returns whether the engine's API may have clients that do not show what they wait for.
+    fn has_api_clients(&self) -> io::Result<bool>;
+
+    /// Returns whether a command other than the health check has started in a container `since` this Unix time.
+    fn has_executed(&self, id: &str, since: Duration) -> io::Result<bool>;
 
     /// Renames a deputy container, disconnects it from its networks, and keeps it from being restarted.
     fn retire(&self, id: &str, name: &str, networks: &[&str]) -> io::Result<()>;

@@ -115,6 +115,39 @@ fn accepted(table: &str, suffix: &str) -> Vec<PathBuf> {
     each.collect()
 }
 
+/// Returns whether a TCP listener of `server` has a connection.
+pub(crate) fn has_tcp_peer(server: u32) -> io::Result<bool> {
+    let (mut table, mut sockets) = (String::new(), Vec::new());
+    for name in ["net/tcp", "net/tcp6"] {
+        table.extend(procfs::read_to_string(procfs::path::of(server, name)).unless_gone()?);
+    }
+    for fd in tasks::fds(server)? {
+        sockets.extend(fs::read_link(procfs::path::fd(server, fd?)).unless_gone()?);
+    }
+    Ok(has_accepted(&table, &sockets))
+}
+
+/// Returns whether `/proc/net/tcp` shows a listener and another of `sockets` on one port. That may be half-closed.
+fn has_accepted(table: &str, sockets: &[PathBuf]) -> bool {
+    const LISTEN: &str = "0A";
+    let (mut listening, mut connected) = (Vec::new(), Vec::new());
+    for line in table.lines() {
+        if let [_, local, _, state, _, _, _, _, _, inode, ..] =
+            line.split_ascii_whitespace().collect::<Vec<_>>()[..]
+        {
+            if sockets.contains(&PathBuf::from(format!("socket:[{inode}]"))) {
+                let ports = if state == LISTEN {
+                    &mut listening
+                } else {
+                    &mut connected
+                };
+                ports.push(local.rsplit(':').next());
+            }
+        }
+    }
+    connected.iter().any(|port| listening.contains(port))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,5 +160,20 @@ mod tests {
             0: 00000003 00000000 00000000 0001 03 73 /run/systemd/journal/stdout
             0: 00000003 00000000 00000000 0005 03 74";
         assert_eq!(accepted(table, "/attach"), [PathBuf::from("socket:[72]")]);
+    }
+
+    #[test]
+    fn an_outgoing_connection_is_no_client() {
+        let table = "0: 00000000:0947 00000000:0000 0A 0:0 00:0 0 0 0 71 1
+            1: 0100000A:0947 0200000A:9C40 08 0:0 00:0 0 0 0 72 1
+            2: 0100000A:9C41 0200000A:01BB 01 0:0 00:0 0 0 0 73 1";
+        assert!(has_accepted(
+            table,
+            &["socket:[71]".into(), "socket:[72]".into()]
+        ));
+        assert!(!has_accepted(
+            table,
+            &["socket:[71]".into(), "socket:[73]".into()]
+        ));
     }
 }

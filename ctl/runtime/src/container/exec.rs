@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Health checks and other short commands that Docker or podman executes in a container.
 //!
-//! They belong to the engine, and do not migrate. The source [waits](wait) for them before it freezes the container. One that
-//! starts later is no obstacle, and ends with the source's copy.
+//! They belong to the engine, and do not migrate. The source [waits](wait) for them before it freezes the container. A health
+//! check that starts later ends with the source's copy. Any other command [keeps the container here](require_none_since).
 
+use crate::container::image::ContainerImage;
 use crate::docker::shim;
 use crate::podman::container::container_of;
 use nix::time::ClockId;
@@ -16,6 +17,7 @@ use std::io;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
+use std::time::SystemTime;
 
 /// The engines' default timeout of a health check. Admission refuses an older command.
 const MAX_AGE: Duration = Duration::from_secs(30);
@@ -63,27 +65,51 @@ pub fn is_transient(pid: u32, init: u32) -> io::Result<bool> {
     }
 }
 
-/// Waits until no short command runs, if `init` is that of a container.
-pub fn wait(init: u32) -> io::Result<()> {
+/// Waits until no short command runs, if `init` is that of a container. Returns the Unix time at which none did.
+pub fn wait(init: u32) -> io::Result<Option<Duration>> {
     let Some(id) = container_with_init(init)? else {
-        return Ok(());
+        return Ok(None);
     };
+    let monitor = process_tree::parent(init);
     let (namespace, end) = (view::namespace(init, "pid")?, Instant::now() + 2 * MAX_AGE);
     while Instant::now() < end {
-        let mut has_waited = false;
+        let (began, mut has_waited) = (unix_time()?, false);
         for pid in tasks::processes()?.collect::<io::Result<Vec<_>>>()? {
-            while view::namespace(pid, "pid")? == namespace && is_in_command(pid, init, &id)? {
+            // The runtime that starts a command is a child of the shim.
+            while (view::namespace(pid, "pid")? == namespace
+                || process_tree::parent(pid) == monitor)
+                && is_in_command(pid, init, &id)?
+            {
                 has_waited = true;
                 thread::sleep(POLL_INTERVAL);
             }
         }
         if !has_waited {
-            return Ok(());
+            return Ok(Some(began));
         }
     }
     Err(io::Error::other(
         "its engine keeps executing commands in it; lengthen the interval of its health check",
     ))
+}
+
+/// Fails if a command has started in the frozen container. It would be killed, and what it has written would stay here.
+pub fn require_none_since(container: &ContainerImage, since: Duration) -> io::Result<()> {
+    match container.engine.engine().foreground() {
+        Some(engine) if engine.has_executed(&container.id, since)? => Err(io::Error::other(
+            "`exec` has started a command in it during the freeze: try again",
+        )),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn unix_time() -> io::Result<Duration> {
+    SystemTime::UNIX_EPOCH.elapsed().map_err(io::Error::other)
+}
+
+/// Formats a Unix time for the event filters of both engines.
+pub(crate) fn timestamp(time: Duration) -> String {
+    format!("{}.{:09}", time.as_secs(), time.subsec_nanos())
 }
 
 #[cfg(test)]

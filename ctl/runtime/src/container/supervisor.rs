@@ -5,6 +5,7 @@
 //! A systemd service that cannot [migrate with it](super::unit) and is known to restart is refused even so, since its client also ends when the container is restarted
 //! on its new host.
 
+use crate::container::image::Container;
 use crate::container::image::ContainerImage;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
@@ -49,11 +50,28 @@ pub fn obstacles(
                     false => &source::CONTAINER_CLIENT,
                 };
                 found.push(Found::new(obstacle, &container.name));
+            } else if found.is_empty() && engine.has_api_clients()? {
+                let name = &container.name;
+                found.push(Found {
+                    message: format!("the engine's API is in use: a client that waits for {name} there will see it end"),
+                    ..Found::new(&source::CONTAINER_CLIENT, name)
+                });
             }
         }
         io::Result::Ok(found)
     };
     find().map_err(system_error("the supervisor of the container"))
+}
+
+/// Fails if a client waits for a container that leaves no deputy. It has come after the admission.
+pub fn require_no_client(Container { image, monitor, .. }: &Container) -> io::Result<()> {
+    let is_exposed = !image.is_attached && image.unit.is_none();
+    match image.engine.engine().foreground().filter(|_| is_exposed) {
+        Some(engine) if engine.is_awaited(image, *monitor)? => Err(io::Error::other(
+            "a client has begun to wait for it, and would take it for ended: try again",
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Returns the system service that has started a process, by its environment.
@@ -188,6 +206,16 @@ mod tests {
                     .map(|found| found.obstacle.code)
                     .collect::<String>(),
                 expected
+            );
+            let leaving = Container {
+                image: container,
+                monitor: std::process::id(),
+                volumes: Default::default(),
+                log: None,
+            };
+            assert_eq!(
+                require_no_client(&leaving).is_ok(),
+                is_attached || name == "other"
             );
         }
         client.wait().map(drop)

@@ -115,6 +115,29 @@ pub(super) fn waiters(container: &Value, monitor: u32) -> io::Result<Vec<u32>> {
     Ok(all)
 }
 
+fn dockerd() -> io::Result<u32> {
+    let pid = fs::read_to_string(view::on_host(Path::new(api::PID_FILE)))?;
+    pid.trim().parse().map_err(io::Error::other)
+}
+
+/// `docker system dial-stdio` does not: it is the end of a connection through ssh.
+fn shows_its_request(command: &CommandLine) -> bool {
+    (command.is_of("docker") || command.is_of("docker-compose"))
+        && command.words.iter().all(|word| word != "dial-stdio")
+}
+
+/// Returns whether a remote client, or a program with an SDK, is connected.
+pub(super) fn has_api_clients() -> io::Result<bool> {
+    let dockerd = dockerd()?;
+    let connected = clients::peers(dockerd, api::SOCKET)?;
+    let is_opaque = |command: &CommandLine| {
+        connected.contains(&command.pid)
+            && !shows_its_request(command)
+            && !process::is_pmig(command.pid)
+    };
+    Ok(CommandLine::all()?.iter().any(is_opaque) || clients::has_tcp_peer(dockerd)?)
+}
+
 /// Returns whether a client may be attached. In doubt one is, which costs only a deputy.
 pub(super) fn has_client(container: &Value, monitor: u32) -> io::Result<bool> {
     let previous = text(container, &format!("/Config/Labels/{PREVIOUS_ID}"));
@@ -122,14 +145,15 @@ pub(super) fn has_client(container: &Value, monitor: u32) -> io::Result<bool> {
         attach::VERB.to_owned(),
         EngineKind::Docker.qualify(previous),
     ];
-    let dockerd = fs::read_to_string(view::on_host(Path::new(api::PID_FILE)))?;
-    let connected = clients::peers(
-        dockerd.trim().parse().map_err(io::Error::other)?,
-        api::SOCKET,
-    )?;
+    let dockerd = dockerd()?;
+    // dockerd stands for its remote clients. With live-restore it may be younger than the container, and they are too.
+    if may_have_started(dockerd, container, monitor) && clients::has_tcp_peer(dockerd)? {
+        return Ok(true);
+    }
+    let connected = clients::peers(dockerd, api::SOCKET)?;
     for command in CommandLine::all()? {
         // The container may have been renamed, and a program with an SDK does not show which is its own.
-        let starts_containers = if command.is_of("docker") || command.is_of("docker-compose") {
+        let starts_containers = if shows_its_request(&command) {
             matches!(command.subcommand(), Some((_, "run" | "start", _)))
         } else {
             connected.contains(&command.pid) && !process::is_pmig(command.pid)
@@ -192,5 +216,13 @@ mod tests {
             assert_eq!(waits(&command, container, pid)?, expected, "{line}");
         }
         Ok(())
+    }
+
+    #[test]
+    fn a_client_through_ssh_hides_its_request() {
+        for (line, expected) in [("docker system dial-stdio", false), ("docker events", true)] {
+            let words = line.split(' ').map(str::to_owned).collect();
+            assert_eq!(shows_its_request(&CommandLine { pid: 0, words }), expected);
+        }
     }
 }

@@ -3,8 +3,10 @@
 
 use crate::container::attach::pass;
 use crate::container::attach::Foreground;
+use crate::container::exec;
 use crate::container::http;
 use crate::container::image::ContainerImage;
+use crate::container::json;
 use crate::container::json::text;
 use crate::container::oci::State;
 use crate::docker::api;
@@ -20,11 +22,28 @@ use std::io::Write;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::time::Duration;
 
 fn open(id: &str, request: &str) -> io::Result<OwnedFd> {
     let stream = api::open(&format!("POST /containers/{id}/{request}"), None)?;
     stream.set_read_timeout(None)?;
     Ok(stream.into())
+}
+
+/// Returns whether the `action` of an `exec_start` event, which ends with its command, is the container's health check.
+fn is_health_check(action: &str, container: &Value) -> bool {
+    let test = json::list(container, "/Config/Healthcheck/Test");
+    // The first word is `CMD` or `CMD-SHELL`.
+    let words: Vec<&str> = test.iter().skip(1).filter_map(Value::as_str).collect();
+    let prefix = match test.first().and_then(Value::as_str) {
+        Some("CMD") => "exec_start:",
+        _ => json::list(container, "/Config/Shell")
+            .last()
+            .and_then(Value::as_str)
+            .unwrap_or("-c"),
+    };
+    let expected = format!("{prefix} {}", words.join(" "));
+    !words.is_empty() && action.trim_end().ends_with(expected.trim_end())
 }
 
 impl Foreground for Docker {
@@ -47,6 +66,27 @@ impl Foreground for Docker {
 
     fn is_awaited(&self, container: &ContainerImage, monitor: u32) -> io::Result<bool> {
         clients::has_client(&api::container(&container.id)?, monitor)
+    }
+
+    fn has_api_clients(&self) -> io::Result<bool> {
+        clients::has_api_clients()
+    }
+
+    fn has_executed(&self, id: &str, since: Duration) -> io::Result<bool> {
+        let filters = serde_json::json!({ "container": [id], "event": ["exec_start"] });
+        let request = format!(
+            "GET /events?since={}&until={}&filters={}",
+            exec::timestamp(since),
+            exec::timestamp(exec::unix_time()?),
+            http::encoded(&filters.to_string())
+        );
+        for line in io::read_to_string(api::open(&request, None)?)?.lines() {
+            let event: Value = serde_json::from_str(line)?;
+            if !is_health_check(text(&event, "/Action"), &api::container(id)?) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn retire(&self, id: &str, name: &str, networks: &[&str]) -> io::Result<()> {
@@ -142,5 +182,22 @@ mod tests {
             .read(&mut &stream[..], false, [&mut output, &mut errors])
             .expect("written");
         assert_eq!((&output[..], &errors[..]), (&b"abc"[..], &b"E"[..]));
+    }
+
+    #[test]
+    fn only_the_configured_command_is_a_health_check() {
+        for (test, action, expected) in [
+            (vec!["CMD", "true"], "exec_start: true ", true),
+            (
+                vec!["CMD-SHELL", "sleep 5"],
+                "exec_start: /bin/sh -c sleep 5",
+                true,
+            ),
+            (vec!["CMD", "true"], "exec_start: sh -c rm a; true", false),
+            (vec!["NONE"], "exec_start: wc -c", false),
+        ] {
+            let container = serde_json::json!({ "Config": { "Healthcheck": { "Test": test } } });
+            assert_eq!(is_health_check(action, &container), expected, "{action}");
+        }
     }
 }

@@ -4,6 +4,7 @@
 use crate::container::attach::Foreground;
 use crate::container::clients;
 use crate::container::clients::CommandLine;
+use crate::container::exec;
 use crate::container::image::ContainerImage;
 use crate::container::oci::State;
 use crate::podman::cli::Podman;
@@ -32,6 +33,8 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::thread;
+use std::time::Duration;
+use std::time::SystemTime;
 
 /// The first byte of a packet of stderr.
 const STDERR: u8 = 3;
@@ -46,6 +49,12 @@ pub(super) fn has_client(monitor: u32) -> io::Result<bool> {
 }
 
 impl Podman {
+    /// Returns whether a process is of its user. Each user has his own containers.
+    fn owns(self, pid: u32) -> io::Result<bool> {
+        let task = fs::metadata(procfs::path::task(pid)).unless_gone()?;
+        Ok(task.is_some_and(|task| task.uid() == self.user.unwrap_or(0)))
+    }
+
     /// Runs `work` as its user with the bundle of a container, which has conmon's files.
     fn in_bundle<T: Send>(
         self,
@@ -77,15 +86,49 @@ impl Foreground for Podman {
                 && command.names(&container.id, &container.name)
                 && !command.words.iter().any(|word| word == WATCH_MARK)
             {
-                // Each user has his own names.
-                let task = fs::metadata(procfs::path::task(command.pid)).unless_gone()?;
-                all.extend(
-                    task.filter(|task| task.uid() == self.user.unwrap_or(0))
-                        .map(|_| command.pid),
-                );
+                all.extend(self.owns(command.pid)?.then_some(command.pid));
             }
         }
         Ok(all)
+    }
+
+    fn has_api_clients(&self) -> io::Result<bool> {
+        for command in CommandLine::all()? {
+            // By default it exits when it has been idle for five seconds.
+            if command.is_of("podman")
+                && command
+                    .words
+                    .windows(2)
+                    .any(|pair| pair == ["system", "service"])
+                && self.owns(command.pid)?
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn has_executed(&self, id: &str, since: Duration) -> io::Result<bool> {
+        // podman is slow to start. Each command has a directory in the bundle while it runs, named with an ID.
+        let may_have = self.in_bundle(id, |bundle| {
+            for entry in fs::read_dir(&bundle)? {
+                if entry?.file_name().len() == id.len() {
+                    return Ok(true);
+                }
+            }
+            Ok(bundle.metadata()?.modified()? >= SystemTime::UNIX_EPOCH + since)
+        })?;
+        let since = format!("--since={}", exec::timestamp(since));
+        let container = format!("--filter=container={id}");
+        // A health check has no such event.
+        let words = [
+            "events",
+            "--stream=false",
+            "--filter=event=exec",
+            &container,
+            &since,
+        ];
+        Ok(may_have && !self.run(&words)?.trim().is_empty())
     }
 
     fn retire(&self, id: &str, name: &str, networks: &[&str]) -> io::Result<()> {

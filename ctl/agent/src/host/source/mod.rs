@@ -203,10 +203,12 @@ impl Source for HostSource {
     }
 
     fn wait_until_idle(&mut self) -> Result<(), Failure> {
-        self.survey
+        self.departure.idle_at = self
+            .survey
             .first()
-            .map_or(Ok(()), |first| exec::wait(first.host_pid()))
-            .map_err(pmig_proto::system_error("the container"))
+            .map_or(Ok(None), |first| exec::wait(first.host_pid()))
+            .map_err(pmig_proto::system_error("the container"))?;
+        Ok(())
     }
 
     fn freeze(&mut self, deadline: Duration) -> Result<(), Failure> {
