@@ -247,8 +247,11 @@ fn counts_on(cluster: &Cluster) -> Result<()> {
     cluster.in_each_guest(|index, guest| guest.run_ok_within(120, steps[index]))?;
     let told = agents.pmigctl(0, "migrate container:counter node2")?;
     ensure!(told.success(), "{told}");
-    let left = node1.run_ok("podman ps --all --quiet")?;
-    ensure!(left.is_empty(), "podman still has {left}");
+    let left = node1.run_ok_within(
+        60,
+        "podman ps --all --format '{{.Names}} {{.Command}}'; podman rm counter >/dev/null",
+    )?;
+    ensure!(left == "counter /moved-by-pmig", "podman still has {left}");
     let told = node2.run_ok_within(120, "touch /shared/finish; podman wait counter; podman logs counter; podman rm counter >/dev/null")?;
     let numbers: Vec<usize> = told.lines().map(str::parse).collect::<Result<_, _>>()?;
     let is_whole = numbers.iter().skip(1).copied().eq(1..numbers.len());
@@ -278,8 +281,8 @@ fn container(cluster: &Cluster, runtime: &str) -> Result<()> {
         same(&before, &after)?;
         let left = cluster
             .guest(from)
-            .run_ok("podman ps --all --quiet; podman volume ls --quiet")?;
-        ensure!(left.trim().is_empty(), "podman still has {left}");
+            .run_ok("podman ps --all --format '{{.Command}}'; podman volume ls --quiet")?;
+        ensure!(left.trim() == "/moved-by-pmig", "podman still has {left}");
         // It asks now and then whether the container is healthy.
         cluster.guest(to).run_ok(
             "systemctl list-units --all --type timer | grep -q $(podman inspect --format '{{.Id}}' box)",

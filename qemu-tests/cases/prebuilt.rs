@@ -117,6 +117,7 @@ fn container(cluster: &Cluster) -> Result<()> {
         let end = "podman wait tree; podman logs tree 2>&1; podman rm tree";
         let told = node2.run_ok_within(120, end)?;
         ensure!(told == "0\nwhole\ntree", "{told}");
+        node1.run_ok_within(60, "podman rm tree")?;
     }
     Ok(())
 }

@@ -302,8 +302,8 @@ fn shutdown(cluster: &Cluster) -> Result<()> {
         "there runs `{running}`\n{}",
         node2.run("journalctl -u pmig-agent")?
     );
-    let left = node1.run_ok_within(60, "podman ps --all --quiet")?;
-    ensure!(left.is_empty(), "the first host still has {left}");
+    let left = node1.run_ok_within(60, "podman ps --all --format '{{.Command}}'")?;
+    ensure!(left == "/moved-by-pmig", "the first host still has {left}");
     Ok(())
 }
 

@@ -64,8 +64,19 @@ def is_refused(arguments, *texts):
     assert code != 0 and all(one in text for one in texts), text
 
 
+def containers(engine: str) -> str:
+    """Returns a command that lists all containers but the fences."""
+    return f"{engine} ps --all --format={{{{.ID}}}}:{{{{.Labels}}}} | grep -vF pmig.fence"
+
+
+def is_fenced(engine: str, host: int, image: str) -> None:
+    for command, expected in (("start box", "moved-by-pmig"), (f"run --name box {image} sleep 0", "already in use")):
+        code, text = ask("run", host, f"{engine} {command}")
+        assert code != 0 and expected in text, text
+
+
 def has_nothing(engine, host):
-    until(host, f'test -z "$({engine} ps --all --quiet; {engine} volume ls --quiet)" && ! pgrep "conmon|containerd-shim"')
+    until(host, f'test -z "$({containers(engine)}; {engine} volume ls --quiet)" && ! pgrep "conmon|containerd-shim"')
 
 
 def counts_on(engine, host):
@@ -93,6 +104,7 @@ def commands(engine):
         until(1 - source, f"{engine} inspect box | grep -q always")
         assert (after := run(1 - source, look)) == before, (before, after)
         has_nothing(engine, source)
+        is_fenced(engine, source, "box")
         counts_on(engine, 1 - source)
     assert run(0, f"{engine} stop box >/dev/null; {engine} wait box") == "42"
     is_gapless(run(0, f"{engine} logs box"))
@@ -328,6 +340,7 @@ def checkpoint(engine):
     run(0, f"{engine} exec box bash -c 'echo a >/data/file'")
     run(0, f"{TOOL} checkpoint --stop container:box /shared/box.pmig")
     has_nothing(engine, 0)
+    is_fenced(engine, 0, "box")
     run(0, f"{TOOL} restore --detach /shared/box.pmig")
     counts_on(engine, 0)
     report = json.loads(run(0, f"{TOOL} drain --json --to node2"))

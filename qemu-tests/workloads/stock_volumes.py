@@ -10,6 +10,7 @@ import subprocess
 import threading
 from pathlib import Path
 
+from engines import containers
 from home_harness import HERE, TOOL, ask, main, run, until
 
 # A login does not have the harness's protection from the OOM killer.
@@ -89,10 +90,11 @@ def start(engine, options):
 
 def remove(engine, host):
     run(host, f"{engine} rm --force box && {engine} volume ls --quiet | xargs -r {engine} volume rm")
+    run(1 - host, f"{engine} ps --all --quiet --filter label=pmig.fence | xargs -r {engine} rm")
 
 
 def has_nothing(engine, host):
-    until(host, f'test -z "$({engine} ps --all --quiet; {engine} volume ls --quiet)"')
+    until(host, f'test -z "$({containers(engine)}; {engine} volume ls --quiet)"')
 
 
 def target(engine):
@@ -320,6 +322,8 @@ def nothing_is_deleted_without_a_store():
     run(0, f"systemctl kill --kill-whom=main --signal=KILL pmig-agent; rm {STORE}; systemctl start pmig-agent")
     has_nothing("docker", 0)
     assert kept_files() == files
+    until(0, "docker ps --all --quiet --filter label=pmig.fence | grep -q .")
+    remove("docker", 0)
 
 
 def root_file_system_is_kept(engine):
