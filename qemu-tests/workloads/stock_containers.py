@@ -9,7 +9,7 @@ import shlex
 import subprocess
 from pathlib import Path
 
-from engines import has_nothing, move
+from engines import has_nothing, is_fenced, move
 from home_harness import HERE, PATIENCE, TOOL, ask, main, run, until, wait_for
 
 WORK = Path("/srv/containers")
@@ -88,6 +88,7 @@ def stop_is_restorable(engine):
         assert query("insert into t values(2); select sum(n) from t") == "3"
         run(0, f"{TOOL} {stop} && {TOOL} extract {saved} {WORK}/out")
         assert run(0, f"cd {WORK}/out/files/data; cat fixed; sqlite3 db 'select sum(n) from t'") == "kept\n3"
+        is_fenced(engine, 0, "tools")
         run(0, f"{TOOL} restore --detach {saved}")
         assert query("insert into t values(4); select sum(n) from t") == "7"
 
@@ -119,9 +120,12 @@ def moves_with_its_unit(engine: str) -> None:
         move(source)
         until(destination, "systemctl is-active box && ! systemctl show --property DropInPaths box | grep zz-pmig.conf")
         run(destination, f"{engine} exec box bash -c 'test -e /dev/shm/first'")
-        run(source, "systemctl start box && ! systemctl is-active box")
+        # The unit file leaves the second host with the container.
+        run(source, "{ systemctl start box || test ! -e /etc/systemd/system/box.service; } && ! systemctl is-active box")
         has_nothing(engine, source)
+        is_fenced(engine, source, "tools")
     run(1, f"{TOOL} set-aside --forget container:{engine}/box")
+    assert run(1, f"{engine} ps --all --quiet --filter name=box") == ""
 
 
 def compose_unit():
@@ -135,7 +139,7 @@ def compose_unit():
             refused(f"checkpoint --stop container:docker/box {WORK}/box.pmig", "container-supervised", "box.service")
             moves_with_its_unit("docker")
             run(0, "docker kill box")
-            until(0, "docker exec box bash -c 'test ! -e /dev/shm/first'")
+            until(0, 'docker exec box bash -c "test ! -e /dev/shm/first"')
 
 
 def client_units(engine):
@@ -198,9 +202,8 @@ def stdin_outlives_agent():
         client = subprocess.Popen(words, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0)
         assert client.stdout is not None and client.stdout.readline() == b"ready\n"
         ask("start", 1, "--fault destination:commit:end:kill")
-        # The agent that systemd starts next must not have it.
-        run(1, "sed -i 's/--fault [a-z:]*//' /etc/default/pmig")
         told = ask("run", 0, f"{TOOL} migrate container:podman/box node2")
+        ask("await-death", 1)
         assert run(1, "systemctl show -P NRestarts pmig-agent") == "1", told
         output, _ = client.communicate(b"more\n", timeout=PATIENCE)
         assert (output, client.returncode) == (b"got more\n", 9), (output, client.returncode, told)
