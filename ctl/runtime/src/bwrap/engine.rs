@@ -226,6 +226,7 @@ impl Engine for Bubblewrap {
         })?;
         Ok(Placeholder {
             omitted_log_bytes: 0,
+            fence: None,
             id: one.id.clone(),
             pid,
             addresses: Vec::new(),
