@@ -43,6 +43,10 @@ pub enum Need {
     Dkms,
     /// The root file system of `scripts/lib/census.sh`.
     CensusGuest,
+    /// Packages of the guests' release that they lack, unpacked in /pmig/extras/stable.
+    ExtraPackages,
+    /// Docker, containerd and runc of Debian unstable, unpacked in /pmig/extras/docker.
+    NewestDocker,
 }
 
 impl fmt::Display for Need {
@@ -54,6 +58,8 @@ impl fmt::Display for Need {
             Self::FirstRelease => f.write_str("first-release"),
             Self::Dkms => f.write_str("dkms"),
             Self::CensusGuest => f.write_str("census-guest"),
+            Self::ExtraPackages => f.write_str("extra-packages"),
+            Self::NewestDocker => f.write_str("newest-docker"),
             Self::Kernel => f.write_str("kernel"),
         }
     }

@@ -49,10 +49,14 @@ const PRODUCTS: &[&str] = &[
     "previous",
     "0.2.0",
     "dkms",
+    "extras",
 ];
 
 /// The size of the disk for it.
 const PRODUCTS_SIZE: &str = "1G";
+
+/// The size of a writable disk, which is sparse. A case that needs room grows the file system with `resize2fs`.
+const OVERLAY_SIZE: &str = "16G";
 
 /// Runs a program of this machine that must succeed.
 fn succeed(mut command: Command) -> Result<()> {
@@ -125,7 +129,8 @@ impl Spec {
         let mut command = self.rig.tool("usr/bin/qemu-img");
         command
             .args(["create", "-q", "-f", "qcow2", "-F", "raw", "-b"])
-            .args([image, path]);
+            .args([image, path])
+            .arg(OVERLAY_SIZE);
         succeed(command)
     }
 

@@ -171,6 +171,8 @@ debug_module_build() {
 		rm -rf "${to:?}/$file"
 		cp -a "$PMIG_REPO/target/pmig/$file" "$to/$file"
 	done
+	rm -rf "$to/extras"
+	[ ! -d "$to/../extras" ] || cp -al "$to/../extras" "$to/"
 	# Here the newest kernel is this one, and so are its packages.
 	rm -rf "$to/kernels"
 	mkdir "$to/kernels"
