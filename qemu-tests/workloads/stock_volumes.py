@@ -253,6 +253,7 @@ def data_goes_there_and_back() -> None:
 
 
 def containerd_store() -> None:
+    """It also returns to each host, with an image that has no /proc."""
     settings, mac = json.dumps({"features": {"containerd-snapshotter": True}}), "02:00:00:00:00:07"
     for host in (0, 1):
         run(host, f"mkdir -p /etc/docker; echo '{settings}' >/etc/docker/daemon.json; systemctl restart docker")
@@ -262,13 +263,25 @@ def containerd_store() -> None:
     root = root_of("docker", 0)
     shell(f"cd {root}/m; printf layer >file; rm 0/deleted")
     before = look(0, f"{root}/m")
-    for source in (0, 1):
+    for source in (0, 1, 0):
         move_from(source)
         root = root_of("docker", 1 - source)
         assert_same(before, look(1 - source, f"{root}/m"))
         assert run(1 - source, f"cat {root}/sys/class/net/eth0/address") == mac
+        assert run(1 - source, f"cat {root}/proc/1/comm") == "sleep"
     assert Path(kept()["writable layer"]["path"], "m/file").read_text() == "layer"
-    remove("docker", 0)
+    remove("docker", 1)
+
+
+def newest_docker() -> None:
+    programs = "bin/{containerd,containerd-shim-runc-v2,ctr,docker} sbin/{dockerd,docker-proxy,runc}"
+    for host in (0, 1):
+        run(host, "systemctl stop docker.socket docker containerd")
+        run(host, f"cd /pmig/extras/docker/usr && cp --parents --remove-destination {programs} /usr")
+    containerd_store()
+    version = run(1, "docker version --format '{{.Server.Version}}'")
+    assert int(version.split(".")[0]) > 26, version
+    print("RESULT Docker", version)
 
 
 def start_with_files(engine, options):
@@ -352,7 +365,7 @@ def root_file_system_is_kept(engine):
 if __name__ == "__main__":
     simple = (volume_moves_and_is_kept, partial_volumes_are_refused, bind_mounts_arrive, nothing_is_deleted_without_a_store)
     main(
-        {scenario.__name__: scenario for scenario in (*simple, data_goes_there_and_back, containerd_store)}
+        {scenario.__name__: scenario for scenario in (*simple, data_goes_there_and_back, containerd_store, newest_docker)}
         | {f"{engine}_random_mounts": functools.partial(random_mounts, engine) for engine in ("docker", "podman")}
         | {f"{engine}_root_is_kept": functools.partial(root_file_system_is_kept, engine) for engine in ("lxc", "incus")}
         | {

@@ -4,6 +4,7 @@
 
 use super::scenario;
 use qemu_tests::Case;
+use qemu_tests::Need;
 
 pub(super) fn cases() -> Vec<Case> {
     vec![scenario("a_volume_moves_and_is_set_aside: podman, with a slash after its mount point", "stock_volumes.py volume_moves_and_is_kept"),
@@ -12,6 +13,7 @@ scenario("bind_mounts_arrive: and a restore compares them", "stock_volumes.py bi
 scenario("container_data_goes_there_and_back: a bind mount, hard links, idle files and a health check", "stock_volumes.py data_goes_there_and_back"),
 scenario("a_compose_project_is_drained_and_recalled: with its network, files and connections", "stock_compose.py drain_and_recall").spoils(),
 scenario("containerd_store_goes_there_and_back: with a MAC address", "stock_volumes.py containerd_store").spoils(),
+scenario("containerd_store_goes_there_and_back: with the Docker of Debian unstable", "stock_volumes.py newest_docker").needs(Need::NewestDocker).spoils().thorough(),
 scenario("nothing_is_deleted_without_a_store: stopped, or frozen until an agent can set it aside", "stock_volumes.py nothing_is_deleted_without_a_store"),
 scenario("random_mounts_arrive: docker", "stock_volumes.py docker_random_mounts"),
 scenario("random_mounts_arrive: podman", "stock_volumes.py podman_random_mounts"),
