@@ -2,8 +2,11 @@
 # SPDX-License-Identifier: GPL-2.0
 """An administrator who moves services with their data, and gives no flags."""
 
+import json
 import re
 import shlex
+import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
@@ -14,7 +17,9 @@ from home_harness import HERE, ask, free_ports, main, run, until, wait_for
 from stock_services import is_refused, main_pid, runs_only_on
 
 BALLAST_BYTES = 4 << 20
+EXTRAS = "/pmig/extras/stable"
 START_STAMP = "/run/census-start"
+TX_BYTES = Path("/sys/class/net/eth0/statistics/tx_bytes")
 # What the host itself writes in /var.
 HOST_DIRECTORIES = ("log", "tmp", "lib/containerd", "lib/docker", "lib/incus", "lib/pmig", "lib/systemd", "lib/wtmpdb")
 AS_POSTGRES = "runuser -u postgres -- env -C /"
@@ -24,10 +29,12 @@ PG_BIN = f"/usr/lib/postgresql/{PG_VERSION}/bin"
 PG_DATA = f"/var/lib/postgresql/{PG_VERSION}/main"
 
 
-def move(unit: str, source: int, options: str = "") -> None:
+def move(unit: str, source: int, options: str = "") -> dict:
     pid = main_pid(source, unit)
-    run(source, f"pmigctl migrate {options} {unit}.service node{2 - source}")
+    output = run(source, f"pmigctl migrate --json {options} {unit}.service node{2 - source}")
     runs_only_on(1 - source, unit, pid)
+    # stderr follows the report.
+    return json.JSONDecoder().raw_decode(output)[0]
 
 
 def listing(host: int, directory: str) -> str:
@@ -36,14 +43,14 @@ def listing(host: int, directory: str) -> str:
 
 
 @contextmanager
-def under_pgbench(source: int) -> Iterator[None]:
+def under_pgbench(source: int, options: str = "") -> Iterator[None]:
     """The server starts pgbench, which so moves with it. SIGALRM ends its time."""
 
     def count(host: int) -> int:
         return int(run(host, f"{PSQL} 'select count(*) from pgbench_history'"))
 
     destination, before, log = 1 - source, count(source), f"{PG_DATA}/pgbench.out"
-    pgbench = f"{PG_BIN}/pgbench --no-vacuum --rate 5 --time 3600 postgres >{log} 2>&1 &"
+    pgbench = f"{PG_BIN}/pgbench --no-vacuum --rate 5 --time 36000 {options} postgres >{log} 2>&1 &"
     run(source, f"{PSQL} \"copy (select 1 where false) to program '{pgbench}'\"")
     wait_for(lambda: count(source) > before, "transactions on the source")
     yield
@@ -239,8 +246,8 @@ def custom_unit(unit: str, *settings: str) -> Iterator[None]:
     run(0, f"systemctl stop {unit} && rm {path}")
 
 
-def churn() -> None:
-    unit, program = "churn", "/usr/local/bin/tree-churn"
+def churn(unit: str = "churn") -> None:
+    program = f"/usr/local/bin/tree-{unit}"
 
     def comparisons(host: int) -> int:
         log = f"journalctl --lines 20 --unit {unit}"
@@ -260,8 +267,41 @@ def churn() -> None:
     run(0, f"rm -r {program} /var/lib/{unit} /var/lib/private/{unit}")
 
 
-def bytes_sent(host: int, action: Callable[[], None]) -> int:
-    counter = "cat /sys/class/net/eth0/statistics/tx_bytes"
+def churn_on(file_system: str) -> None:
+    """On btrfs the tree leaves a subvolume of its own, and comes back from a directory of the top-level one."""
+    unit, image, point = f"churn-{file_system}", "/var/tmp/churn.img", "/var/lib/private"
+    mkfs = f"LD_LIBRARY_PATH={EXTRAS}/usr/lib/x86_64-linux-gnu {EXTRAS}/usr/sbin/mkfs.{file_system}"
+    for host in (0, 1):
+        run(host, f"modprobe --all loop {file_system} && truncate --size 512M {image} && {mkfs} -q {image}")
+        run(host, f"mkdir -p -m 700 {point} && mount -t {file_system} -o loop {image} {point} && chmod 700 {point}")
+    if file_system == "btrfs":
+        run(0, f"{EXTRAS}/usr/bin/btrfs subvolume create {point}/{unit}")
+    churn(unit)
+    until(1, f"test ! -e {point}/{unit}")
+    for host in (0, 1):
+        run(host, f"umount --lazy {point} && rm {image}")
+
+
+@contextmanager
+def at_limited_rate(size: int, rate: int) -> Iterator[None]:
+    """This host sends `size` bytes. Only their middle is timed, since the other phases of a migration take long too."""
+    first, samples, ended = int(TX_BYTES.read_text()), [(0, time.monotonic())], threading.Event()
+
+    def sample() -> None:
+        while samples[-1][0] < size and not ended.wait(0.05):
+            samples.append((int(TX_BYTES.read_text()) - first, time.monotonic()))
+
+    threading.Thread(target=sample, daemon=True).start()
+    yield
+    ended.set()
+    begin = max(moment for sent, moment in samples if sent < size / 8)
+    end = min(moment for sent, moment in samples if sent > size * 7 / 8)
+    # A full socket buffer leaves in one burst.
+    assert end - begin > size / 2 / rate, samples
+
+
+def bytes_sent(host: int, action: Callable[[], object]) -> int:
+    counter = f"cat {TX_BYTES}"
     before = int(run(host, counter))
     action()
     return int(run(host, counter)) - before
@@ -276,9 +316,9 @@ def retry() -> None:
     run(1, f"mkdir {data} && echo own >{data}/own")
     before = [run(host, checksum) for host in (0, 1)]
 
-    def fails(pattern: str) -> None:
+    def fails(pattern: str, options: str = "") -> None:
         pid = main_pid(0, unit)
-        code, text = ask("run", 0, f"pmigctl migrate {unit}.service node2")
+        code, text = ask("run", 0, f"pmigctl migrate {options} {unit}.service node2")
         assert code != 0 and re.search(pattern, text), (code, text)
         assert main_pid(0, unit) == pid
         until(1, f"test ! -e /proc/{pid} && test -e {data}/own")
@@ -288,7 +328,8 @@ def retry() -> None:
         fails(rf"{data}.*\bfree\b")
         run(1, f"mount -o remount,size={4 * size} {disk}")
         ask("start", 1, "--fault destination:rebuild:end:error")
-        assert bytes_sent(0, partial(fails, "a fault was asked for")) > size
+        with at_limited_rate(size, 2 << 20):
+            assert bytes_sent(0, partial(fails, "a fault was asked for", "--bandwidth 2MiB")) > size
         for source in (0, 1):
             sent = bytes_sent(source, partial(move, unit, source))
             assert sent < size // 4, sent
@@ -308,7 +349,7 @@ def doubt() -> None:
         is_refused(f"{unit}.service", "data-in-doubt", data, "--copy-dir")
         assert run(1, f"ls -A {data} && cat {data}/file").split() == ["file", "own"]
         for source in (0, 1):
-            move(unit, source, f"--copy-dir {data}")
+            move(unit, source, f"--copy-dir {data} --leave-dir {data}/local")
             assert run(1 - source, f"cat {data}/file") == "kept"
     until(1, f"grep -x own {data}/file")
     for host in (0, 1):
@@ -428,4 +469,5 @@ def equal_file() -> None:
 if __name__ == "__main__":
     daemons = {name: partial(census, daemon) for name, daemon in CENSUS.items()}
     others = (churn, retry, doubt, owner, stopped, conflict, saved, refusals, equal_file)
-    main(daemons | {scenario.__name__: scenario for scenario in others})
+    churns = {f"churn_{name}": partial(churn_on, name) for name in ("xfs", "btrfs")}
+    main(daemons | churns | {scenario.__name__: scenario for scenario in others})

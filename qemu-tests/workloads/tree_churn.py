@@ -5,14 +5,51 @@
 The file `verified` counts the comparisons.
 """
 
+import ctypes
 import itertools
 import mmap
 import os
 import random
+import struct
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
-MAPPED_SIZE = 1 << 20
+# Large enough that pmig sends only the ranges that it has seen change.
+LARGE_SIZE = 1 << 20
+IO_SETUP, IO_GETEVENTS, IO_SUBMIT = 206, 208, 209
+IOCB_CMD_PWRITE = 1
+LIBC = ctypes.CDLL(None, use_errno=True)
+
+
+def syscall(*arguments: int) -> int:
+    result = LIBC.syscall(*map(ctypes.c_long, arguments))
+    assert result >= 0, (arguments, os.strerror(ctypes.get_errno()))
+    return result
+
+
+class AioWriter:
+    """Writes with Linux AIO and O_DIRECT, which neither fanotify nor the page cache sees."""
+
+    def __init__(self, path: Path, contents: bytearray) -> None:
+        self.fd, self.contents = os.open(path, os.O_WRONLY | os.O_DIRECT), contents
+        self.page = (ctypes.c_char * mmap.PAGESIZE).from_buffer(mmap.mmap(-1, mmap.PAGESIZE, mmap.MAP_PRIVATE))
+        self.context = ctypes.c_long()
+        syscall(IO_SETUP, 1, ctypes.addressof(self.context))
+
+    @contextmanager
+    def writing(self) -> Iterator[None]:
+        """Submits a random page, and reaps the event afterwards."""
+        size = mmap.PAGESIZE
+        offset = random.randrange(0, len(self.contents), size)
+        self.page.raw = self.contents[offset : offset + size] = random.randbytes(size)
+        iocb = ctypes.create_string_buffer(struct.pack("16xH2xI3Q16x", IOCB_CMD_PWRITE, self.fd, ctypes.addressof(self.page), size, offset))
+        requests, event = ctypes.pointer(iocb), (ctypes.c_long * 4)()
+        syscall(IO_SUBMIT, self.context.value, 1, ctypes.addressof(requests))
+        yield
+        syscall(IO_GETEVENTS, self.context.value, 1, 1, ctypes.addressof(event), 0)
+        assert event[2] == size, list(event)
 
 
 def random_path() -> Path:
@@ -54,17 +91,20 @@ def main() -> None:
     os.chdir(os.environ["STATE_DIRECTORY"])
     for number in range(4):
         Path(f"tree/{number}").mkdir(parents=True)
-    mapped = Path("tree/0/mapped")
-    files = {mapped: bytearray(random.randbytes(MAPPED_SIZE))}
-    mapped.write_bytes(files[mapped])
+    mapped, direct = Path("tree/0/mapped"), Path("tree/0/direct")
+    files = {path: bytearray(random.randbytes(LARGE_SIZE)) for path in (mapped, direct)}
+    for path, contents in files.items():
+        path.write_bytes(contents)
+    aio = AioWriter(direct, files[direct])
     with mapped.open("r+b") as file:
         mapping = mmap.mmap(file.fileno(), 0)
     for count in itertools.count(1):
         for _ in range(10):
             change(files)
-            offset = random.randrange(MAPPED_SIZE)
+            offset = random.randrange(LARGE_SIZE)
             mapping[offset] = files[mapped][offset] = random.randrange(256)
-            time.sleep(0.05)
+            with aio.writing():
+                time.sleep(0.05)
         found = {path: path.read_bytes() for path in Path("tree").glob("*/*")}
         wrong = [path for path in found | files if found.get(path) != files.get(path)]
         assert not wrong, wrong

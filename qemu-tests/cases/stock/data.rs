@@ -3,6 +3,7 @@
 //! Services that move with their data.
 
 use qemu_tests::Case;
+use qemu_tests::Need;
 
 use super::scenario;
 
@@ -26,7 +27,30 @@ pub(super) fn cases() -> Vec<Case> {
         )
         .timeout(900)
     });
+    let file_systems = ["xfs", "btrfs"].map(|name| {
+        scenario(
+            &format!("changing_data_arrives_whole: on {name}"),
+            &format!("stock_data.py churn_{name}"),
+        )
+        .needs(Need::ExtraPackages)
+        .thorough()
+    });
+    let databases = ["postgres", "mariadb"].map(|name| {
+        scenario(
+            &format!("large_database_loses_no_transaction: {name} with 2 GiB and with 200 MiB"),
+            &format!("stock_pauses.py {name} 2048 200"),
+        )
+        // The page cache then holds the data, which is read several times.
+        .memory_mib(3072)
+        .timeout(3600)
+        .thorough()
+    });
     let others = [
+        scenario(
+            "untouched_files_arrive: the pause with 10,000 in a volume, and with one",
+            "stock_pauses.py volume 10000 1",
+        )
+        .thorough(),
         scenario(
             "changing_data_arrives_whole: a unit with DynamicUser= that only the source has",
             "stock_data.py churn",
@@ -65,5 +89,6 @@ pub(super) fn cases() -> Vec<Case> {
             "stock_data.py equal_file",
         ),
     ];
-    census.into_iter().chain(others).collect()
+    let thorough = file_systems.into_iter().chain(databases);
+    census.into_iter().chain(others).chain(thorough).collect()
 }
