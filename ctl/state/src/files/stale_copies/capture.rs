@@ -111,7 +111,7 @@ pub(crate) fn leave(tree: &mut Tree, followed: &BTreeSet<Vec<u8>>) {
     tree.remnants.extend(left);
 }
 
-fn remnant(of: &OpenFile) -> StaleCopy {
+pub(crate) fn remnant(of: &OpenFile) -> StaleCopy {
     let file = &of.file;
     StaleCopy {
         path: of.path.clone(),

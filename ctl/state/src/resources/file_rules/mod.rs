@@ -6,5 +6,6 @@ pub(crate) mod create;
 pub(crate) mod listing;
 pub(crate) mod resource;
 pub mod runtime_files;
+mod shared_memory;
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,8 @@ use crate::image::references::invalid;
 use crate::resources::file_rules::capture;
 use crate::resources::file_rules::create;
 use crate::resources::file_rules::runtime_files;
+use crate::resources::file_rules::runtime_files::PidFiles;
+use crate::resources::file_rules::shared_memory::SharedMemory;
 use pmig_core::obstacle::source::DATA_IMMOVABLE;
 use pmig_host::paths::is_below;
 use pmig_host::paths::is_plain;
@@ -55,7 +57,17 @@ impl Resource for FileRulesResource {
     }
 
     fn leftovers(&self, tree: &Tree) -> Option<Box<dyn Leftover>> {
-        Some(Box::new(runtime_files::PidFiles::of(tree)?))
+        if data::workload(tree).is_none() || !tree.is_plain_service() || tree.copied.is_checkpoint {
+            return None;
+        }
+        Some(Box::new((PidFiles::of(tree), SharedMemory::of(tree))))
+    }
+}
+
+impl Leftover for (PidFiles, SharedMemory) {
+    fn remove(&mut self) {
+        self.0.remove();
+        self.1.remove();
     }
 }
 

@@ -294,7 +294,7 @@ pub(super) fn read_pid_file(path: &Path) -> io::Result<Option<(u32, String)>> {
 pub(super) struct PidFiles(Vec<(Vec<u8>, u32)>);
 
 impl PidFiles {
-    pub(super) fn of(tree: &Tree) -> Option<Self> {
+    pub(super) fn of(tree: &Tree) -> Self {
         let pid_file = |file: &RuntimeFile| match file.kind {
             RuntimeKind::PidFile(pid, _) => Some((
                 file.path.clone(),
@@ -302,8 +302,7 @@ impl PidFiles {
             )),
             _ => None,
         };
-        let files: Vec<_> = runtime_files(tree).iter().filter_map(pid_file).collect();
-        (!files.is_empty()).then_some(Self(files))
+        Self(runtime_files(tree).iter().filter_map(pid_file).collect())
     }
 }
 

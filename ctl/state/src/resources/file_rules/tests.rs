@@ -2,6 +2,7 @@
 //! Each test describes files of its own process, and then changes them to what a destination would have.
 
 use super::*;
+use crate::engine::resource::Leftover;
 use crate::files::digests;
 use crate::files::manifest;
 use crate::image::capture_mode::CaptureMode;
@@ -21,6 +22,7 @@ use pmig_host::workload::Workload;
 use pmig_proto::CopyMode;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
+use pmig_wire::ghost_files::CONTENTS_UNTRACED;
 use pmig_wire::mount::MountSource;
 use std::fs;
 use std::fs::File;
@@ -184,6 +186,33 @@ fn content_decides_about_a_file_with_another_mtime() -> TestResult {
     capture::describe(&mut changed, Frozen)?;
     assert_eq!(rule(&changed, 1), None);
     assert_eq!(refusals(&tree, Frozen, None), ["file-differs"]);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn only_the_shared_memory_that_has_left_is_unlinked() -> TestResult {
+    let directory = tempfile::tempdir_in("/dev/shm")?;
+    let paths = ["unmapped", "shared", "changed", "own"].map(|name| directory.path().join(name));
+    let mut tree = workload(std::process::id(), &[]);
+    let mut held = Vec::new();
+    for (path, flags) in paths.iter().zip([0, open::CONTENT_SHARED, 0, 0]) {
+        fs::write(path, "memory")?;
+        held.push(hold(
+            &mut tree,
+            FileKind::Regular,
+            path,
+            open::WRITE | flags,
+        )?);
+    }
+    manifest::describe(&mut tree, CopyMode::Replace, Running)?;
+    assert_eq!(tree.contents.len(), held.len());
+    for mapped in &mut tree.contents[1..] {
+        mapped.flags.set(mapped.flags.get() | CONTENTS_UNTRACED);
+    }
+    fs::write(&paths[2], "another program's")?;
+    shared_memory::SharedMemory::of(&tree).remove();
+    assert_eq!(paths.map(|path| path.exists()), [true, true, true, false]);
     Ok(())
 }
 

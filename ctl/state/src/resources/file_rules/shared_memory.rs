@@ -1,0 +1,61 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Unlinks the named shared memory of a service that has left, like its System V segments.
+//!
+//! Once the service has been restarted elsewhere, nothing would tell such a file from another program's, and its way back
+//! would be refused.
+
+use crate::engine::resource::Leftover;
+use crate::files::stale_copies::capture::remnant;
+use crate::image::filesync::StaleCopy;
+use crate::image::tree::Tree;
+use crate::undo_log::files::Stamp;
+use pmig_host::paths::is_below;
+use pmig_host::paths::path_of;
+use pmig_host::symlinks::Parent;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::setns;
+use pmig_wire::file::open;
+use pmig_wire::ghost_files::CONTENTS_UNTRACED;
+use std::fs;
+use std::io;
+use std::os::unix::ffi::OsStrExt;
+
+/// The files in `/dev/shm` and `/run` that were sent, that it has mapped for writing, and that no other process has open.
+#[derive(Debug)]
+pub(super) struct SharedMemory(Vec<StaleCopy>);
+
+impl SharedMemory {
+    pub(super) fn of(tree: &Tree) -> Self {
+        let mut files = Vec::new();
+        for offer in tree.offered() {
+            let path = &offer.first.path;
+            if offer.contents.flags.get() & CONTENTS_UNTRACED != 0
+                && (is_below(path, b"/dev/shm") || is_below(path, b"/run"))
+                && tree.is_hosts(path)
+                && !offer.group.iter().any(|of| of.has(open::CONTENT_SHARED))
+            {
+                files.push(remnant(offer.first));
+            }
+        }
+        Self(files)
+    }
+}
+
+fn unlink_unless_changed(file: &StaleCopy) -> io::Result<()> {
+    let parent = Parent::of(&file.path)?;
+    let path = parent.reach(&file.path);
+    match Stamp::of_path(path.as_os_str().as_bytes())? {
+        Some(stamp) if stamp.is_of(file) => fs::remove_file(path),
+        _ => Ok(()),
+    }
+}
+
+impl Leftover for SharedMemory {
+    fn remove(&mut self) {
+        for file in self.0.drain(..) {
+            if let Err(error) = setns::outside(|| unlink_unless_changed(&file)).unless_gone() {
+                tracing::warn!(%error, path = %path_of(&file.path).display(), "cannot remove shared memory");
+            }
+        }
+    }
+}
