@@ -3,10 +3,12 @@
 """The census of stock_data.py, for the daemons of scripts/lib/census.sh."""
 
 import shlex
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import partial
 
-from home_harness import PATIENCE, main
-from stock_data import Daemon, census
+from home_harness import PATIENCE, main, run, until
+from stock_data import EXTRAS, Daemon, census
 
 CURL = "curl -sSf"
 PHP_VERSION = "8.4"
@@ -28,7 +30,7 @@ ETCDCTL = f"etcdctl --dial-timeout {PATIENCE}s --command-timeout {PATIENCE}s"
 CALENDARS = f"{CURL} -u user:census localhost:5232/user/"
 BLOBS = "localhost:5000/v2/census/blobs"
 AMTOOL = "amtool --alertmanager.url=http://localhost:9093"
-RRD = "--daemon unix:/run/rrdcached.sock census.rrd"
+RRD = "--daemon unix:/run/rrdcached.sock /var/lib/rrdcached/db/census.rrd"
 ORIGIN = "127.0.0.1:8099"
 THROUGH_SQUID = f"{CURL} --proxy localhost:3128 {ORIGIN}/census -H"
 
@@ -43,6 +45,15 @@ def eventually(condition: str) -> str:
 
 def beanstalkd_request(lines: str) -> str:
     return rf'exec 3<>/dev/tcp/127.0.0.1/11300 && printf "{lines}\r\nquit\r\n" >&3 && cat <&3'
+
+
+@contextmanager
+def with_same_process(name: str, source: int) -> Iterator[None]:
+    """systemd knows no main PID of an init script's daemon."""
+    pid = run(source, f"pgrep -x {name}")
+    yield
+    assert run(1 - source, f"pgrep -x {name}") == pid
+    until(source, f"test ! -e /proc/{pid}")
 
 
 def web_server(unit: str) -> Daemon:
@@ -98,11 +109,14 @@ CENSUS = {
     "squid": Daemon(
         unit="squid",
         directory=None,
+        # Each stop would wait for 30 seconds.
+        install="echo shutdown_lifetime 0 seconds >/etc/squid/conf.d/census.conf",
         ready=listens(3128),
         store="cd $(mktemp -d) && echo $word >census && touch -d '1 year ago' census"
         f" && {{ busybox httpd -f -p {ORIGIN} & }} && trap 'kill $!; rm -r $PWD' EXIT"
         f" && {eventually(f'{CURL} {ORIGIN}/census')} && {THROUGH_SQUID} 'Cache-Control: no-cache'",
         fetch=f"{THROUGH_SQUID} 'Cache-Control: only-if-cached'",
+        remove="rm /etc/squid/conf.d/census.conf",
     ),
     # It stores only what it scrapes from itself. Each word stands for a time between two scrapes.
     "prometheus": Daemon(
@@ -124,10 +138,10 @@ CENSUS = {
         fetch=f"ldapsearch {LDAP_LOGIN} -LLL -b {LDAP_BASE} ou",
         check=f"ldapdelete {LDAP_LOGIN} ou={{outward,homeward}},{LDAP_BASE}",
     ),
-    # It keeps the indexes and all folders but INBOX in ~/mail.
+    # It keeps the indexes and all folders but INBOX in ~/mail, and its configuration names /home.
     "dovecot": Daemon(
         unit="dovecot",
-        doubtful="/home/user",
+        doubtful="/home",
         directory="/var/mail",
         install="echo user:census | chpasswd",
         ready=listens(143),
@@ -135,13 +149,15 @@ CENSUS = {
         fetch=f"{IMAP} -X 'FETCH 1:* (UID ENVELOPE)'",
         remove="usermod -p '!' user && rm -rf /var/mail/user /home/user/mail",
     ),
-    # The packaged shares are read-only.
+    # The packaged shares are read-only. The SIDs of its users depend on its NetBIOS name, by default the host's.
+    # nmbd does not run: it binds UDP ports on the host's own address, and so cannot move.
     "samba": Daemon(
         unit="smbd",
-        companions=("nmbd",),
+        regenerated="/etc/apparmor.d/samba/smbd-shares",
         directory=SHARE,
         install=f"install -d -o user {SHARE} && cp -a /etc/samba/smb.conf /run/smb.conf.packaged"
-        rf" && printf '[census]\npath = {SHARE}\nread only = no\n' >>/etc/samba/smb.conf",
+        rf" && printf '[census]\npath = {SHARE}\nread only = no\n' >>/etc/samba/smb.conf"
+        r" && sed -i '/^\[global]/a netbios name = files' /etc/samba/smb.conf",
         ready=listens(445),
         initialize=r"printf 'census\ncensus\n' | smbpasswd -s -a user",
         store=f"echo $word | {SMBCLIENT} 'put - census'",
@@ -242,10 +258,12 @@ CENSUS = {
     "rrdcached": Daemon(
         unit="rrdcached",
         directory="/var/lib/rrdcached/db",
+        install=f"cp {EXTRAS}/etc/init.d/rrdcached /etc/init.d/ && mkdir -p /var/lib/rrdcached/db && systemctl daemon-reload",
         ready="test -S /run/rrdcached.sock",
         store=f"rrdtool create {RRD} DS:$word:GAUGE:600:U:U RRA:LAST:0.5:1:9 && rrdtool update {RRD} N:7",
         fetch=f"rrdtool info {RRD} | grep last_ds",
         remove="rm -f /var/lib/rrdcached/db/census.rrd",
+        around_move=partial(with_same_process, "rrdcached"),
     ),
     # It keeps added records in memory.
     "unbound": Daemon(
@@ -261,7 +279,8 @@ CENSUS = {
         directory="/var/lib/knot",
         install=r"cp -a /etc/knot/knot.conf /run/knot.conf.packaged && printf 'zone:\n  - domain: census.test\n' >>/etc/knot/knot.conf",
         ready="knotc status",
-        initialize="echo '@ 60 SOA ns admin 1 60 60 60 60' >/var/lib/knot/census.test.zone && knotc -b zone-reload census.test",
+        initialize=r"printf '@ 60 SOA ns admin 1 60 60 60 60\n@ 60 NS ns.test.\n' >/var/lib/knot/census.test.zone"
+        " && knotc -b zone-reload census.test",
         store="knotc zone-begin census.test && knotc zone-set census.test @ 60 TXT $word && knotc zone-commit census.test",
         fetch=eventually("knotc zone-read census.test @ SOA &>/dev/null") + " && knotc zone-read census.test @ TXT",
         remove="mv /run/knot.conf.packaged /etc/knot/knot.conf && rm -rf /var/lib/knot/{census.test.zone,journal,timers}",

@@ -93,7 +93,7 @@ class Daemon:
     initialize: str = ""
     check: str = ""  # After the last restart.
     remove: str = ""  # On both hosts.
-    companions: tuple[str, ...] = ()  # Units that move with it.
+    regenerated: str = ""  # A file of the host that each start derives from the configuration.
     doubtful: str = ""  # A directory for which it is refused without --copy-dir.
     around_move: Callable[[int], AbstractContextManager[object]] = nullcontext
 
@@ -179,25 +179,24 @@ def with_own_data(directory: str | None) -> Iterator[None]:
     run(1, f"rm {directory}/own")
 
 
-def assert_writes_are_listed(arguments: str) -> None:
+def assert_writes_are_listed(daemon: Daemon) -> None:
     """Each file that has changed since the daemon's start is in a path that `explain` lists."""
     pruned = " -o ".join(f"-path /var/{path}" for path in HOST_DIRECTORIES)
     search = rf"find /etc /home /opt /srv /usr/local /var -xdev -ignore_readdir_race \( {pruned} \) -prune"
     written = run(0, f"{search} -o -type f -cnewer {START_STAMP} -print").splitlines()
     # A passing obstacle is no failure here.
-    _, report = ask("run", 0, f"pmigctl explain --to node2 {arguments}")
+    _, report = ask("run", 0, f"pmigctl explain --to node2 {daemon.unit}.service")
     listed = re.findall(r"(/\S+) \([\d.]+ \w*B, ", report)
     missed = [file for file in written if not any(Path(file).is_relative_to(item) for item in listed)]
-    assert not missed, f"written, but not listed: {missed}\n{report}"
+    assert missed in ([], [daemon.regenerated]), f"written, but not listed: {missed}\n{report}"
 
 
 def census(daemon: Daemon) -> None:
     unit, directory = daemon.unit, daemon.directory
-    companions = " ".join(f"{name}.service" for name in daemon.companions)
-    arguments = f"--copy-dir {daemon.doubtful} {companions}" if daemon.doubtful else companions
+    arguments = f"--copy-dir {daemon.doubtful}" if daemon.doubtful else ""
 
     def restart(host: int) -> None:
-        run(host, f"systemctl restart {unit} {companions}")
+        run(host, f"systemctl restart {unit}")
         if daemon.ready:
             until(host, daemon.ready)
 
@@ -213,15 +212,12 @@ def census(daemon: Daemon) -> None:
             stored = run(source, daemon.fetch)
             assert daemon.expected.replace("$word", word) in stored, stored
             if source == 0:
-                assert_writes_are_listed(f"{companions} {unit}.service")
+                assert_writes_are_listed(daemon)
             if source == 0 and daemon.doubtful:
-                code, text = ask("run", 0, f"pmigctl migrate {companions} {unit}.service node2")
+                code, text = ask("run", 0, f"pmigctl migrate {unit}.service node2")
                 assert code != 0 and f"--copy-dir {daemon.doubtful}" in text, text
-            pids = {name: main_pid(source, name) for name in daemon.companions}
             with daemon.around_move(source):
                 move(unit, source, arguments)
-            for name, pid in pids.items():
-                runs_only_on(destination, name, pid)
             assert run(destination, daemon.fetch) == stored
             restart(destination)
             if directory:
@@ -230,7 +226,7 @@ def census(daemon: Daemon) -> None:
             if source == 0:
                 assert run(0, f"systemctl start {unit} && ! systemctl is-active {unit}").endswith("inactive")
     run(0, daemon.check)
-    run(0, f"systemctl stop {unit} {companions}")
+    run(0, f"systemctl stop {unit}")
     for host in (0, 1):
         run(host, daemon.remove)
         free_ports(host, f"{unit}.service")

@@ -3,6 +3,7 @@
 //! The census of [`data`](super::data), for the daemons that the usual guests lack.
 
 use qemu_tests::Case;
+use qemu_tests::Need;
 
 use super::scenario;
 
@@ -41,6 +42,7 @@ pub(super) fn cases() -> Vec<Case> {
             &format!("stock_census.py {daemon}"),
         )
         .census_guest()
+        .needs(Need::ExtraPackages)
         .timeout(900)
     });
     census.into()
