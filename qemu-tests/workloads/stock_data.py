@@ -326,10 +326,14 @@ def retry() -> None:
         ask("start", 1, "--fault destination:rebuild:end:error")
         with at_limited_rate(size, 2 << 20):
             assert bytes_sent(0, partial(fails, "a fault was asked for", "--bandwidth 2MiB")) > size
+        run(0, f"mkdir {data}/.local && echo left >{data}/.local/file")
         for source in (0, 1):
-            sent = bytes_sent(source, partial(move, unit, source))
+            sent = bytes_sent(source, partial(move, unit, source, f"--leave-dir {data}/.local"))
             assert sent < size // 4, sent
             assert run(1 - source, checksum) == before[0]
+            until(source, f"test ! -e {data}/ballast")
+            until(0, f"grep -qx left {data}/.local/file")
+            run(1, f"test ! -e {data}/.local")
     until(1, f"test -e {data}/own")
     assert run(1, checksum) == before[1]
     run(0, f"rm -r {disk}")
@@ -345,7 +349,7 @@ def doubt() -> None:
         is_refused(f"{unit}.service", "data-in-doubt", data, "--copy-dir")
         assert run(1, f"ls -A {data} && cat {data}/file").split() == ["file", "own"]
         for source in (0, 1):
-            move(unit, source, f"--copy-dir {data} --leave-dir {data}/local")
+            move(unit, source, f"--copy-dir {data}")
             assert run(1 - source, f"cat {data}/file") == "kept"
     until(1, f"grep -x own {data}/file")
     for host in (0, 1):

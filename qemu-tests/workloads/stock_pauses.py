@@ -14,7 +14,15 @@ from pathlib import Path
 
 import stock_volumes
 from home_harness import free_ports, main, run, until, wait_for
-from stock_data import AS_POSTGRES, PG_BIN, PG_DATA, PG_VERSION, PSQL, move, under_pgbench
+from stock_data import (
+    AS_POSTGRES,
+    PG_BIN,
+    PG_DATA,
+    PG_VERSION,
+    PSQL,
+    move,
+    under_pgbench,
+)
 
 # With a fill factor of 10 %, such a row takes 8 KiB in both databases. That is cheap to generate, and every page is in use.
 FILLER = f"filler varchar(520) not null default '{'x' * 520}'"
