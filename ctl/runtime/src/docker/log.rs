@@ -7,6 +7,7 @@
 use crate::container::json::text;
 use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::setns;
 use serde::Deserialize;
 use serde_json::Value;
 use std::fs;
@@ -17,13 +18,18 @@ use std::io::BufReader;
 use std::io::Read;
 use std::io::Seek;
 use std::io::SeekFrom;
+use std::os::unix::fs::FileExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 
 /// The most bytes of log files that are sent. They are part of a message. The source sets a longer log aside.
 pub(super) const MAX_BYTES: u64 = 200 << 20;
+
+/// No entry is longer: dockerd splits lines at 16 KiB.
+const MAX_ENTRY: u64 = 1 << 20;
 
 /// The fd of a stream, and what was written to it.
 pub type Output = (u32, Vec<u8>);
@@ -260,18 +266,54 @@ impl PartialEq for LogCursor {
 
 impl Eq for LogCursor {}
 
+fn contents(suffix: &str, mut file: File) -> io::Result<Vec<u8>> {
+    if !suffix.ends_with(".gz") {
+        let mut bytes = Vec::new();
+        file.read_to_end(&mut bytes)?;
+        return Ok(bytes);
+    }
+    let output = setns::outside(|| Command::new("gzip").arg("-d").stdin(file).output())?;
+    match output.status.success() {
+        true => Ok(output.stdout),
+        false => Err(io::Error::other(
+            "gzip cannot read the rotated log of the container",
+        )),
+    }
+}
+
 impl LogCursor {
+    /// Returns the contents of the files that dockerd has begun since, oldest first.
+    fn successors(&self) -> io::Result<Vec<Vec<u8>>> {
+        let (status, mut found) = (self.file.metadata()?, Vec::new());
+        // Compression gives it another inode, but its first entry has a timestamp.
+        let mut head = vec![0; status.len().min(MAX_ENTRY) as usize];
+        for (suffix, file) in open_all(&self.path)? {
+            let other = file.metadata()?;
+            if other.ino() == status.ino() || other.modified()? < status.modified()? {
+                break;
+            }
+            self.file.read_exact_at(&mut head, 0)?;
+            let bytes = contents(&suffix, file)?;
+            if !suffix.is_empty() && bytes.starts_with(&head) {
+                break;
+            }
+            found.insert(0, bytes);
+        }
+        Ok(found)
+    }
+
     /// Returns what has been logged since.
     pub fn rest(&self) -> io::Result<Vec<Output>> {
         let (mut file, mut bytes) = (&*self.file, Vec::new());
-        let current = File::open(&self.path).unless_gone()?;
+        if file.metadata()?.len() < self.offset {
+            return Err(io::Error::other(
+                "the log of the container was truncated meanwhile: try again",
+            ));
+        }
+        let successors = self.successors()?;
         file.seek(SeekFrom::Start(self.offset))?;
         file.read_to_end(&mut bytes)?;
-        if let Some(mut current) = current {
-            if current.metadata()?.ino() != file.metadata()?.ino() {
-                current.read_to_end(&mut bytes)?;
-            }
-        }
+        bytes.extend(successors.concat());
         let all = self
             .format
             .entries(&bytes)
@@ -342,10 +384,41 @@ mod tests {
             .append(true)
             .open(&cursor.path)?
             .write_all(rest.as_bytes())?;
-        fs::remove_file(&cursor.path)?;
+        let rename = |from, to| {
+            fs::rename(
+                with_suffix(&cursor.path, from),
+                with_suffix(&cursor.path, to),
+            )
+        };
+        rename(".1.gz", ".2.gz")?;
+        rename("", ".1")?;
         fs::write(&cursor.path, line("3", "stdout"))?;
         assert_eq!(cursor.rest()?, [(2, b"2\n".into()), (1, b"3\n".into())]);
         assert!(write(&own, root.path(), &vec![("/../x".into(), Vec::new())]).is_err());
+        Ok(())
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn no_line_is_lost_by_several_rotations_or_a_truncation() -> io::Result<()> {
+        let (root, own) = (tempfile::tempdir()?, container("a", "json-file"));
+        let line = |number: u32| format!("{{\"log\":\"{number}\",\"stream\":\"stdout\"}}\n");
+        write(&own, root.path(), &vec![(String::new(), line(1).into())])?;
+        let cursor = read(&own, root.path(), MAX_BYTES)?
+            .cursor
+            .expect("a cursor");
+        let first = File::options().write(true).open(&cursor.path)?;
+        let rotated = [".2", ".1"].map(|suffix| with_suffix(&cursor.path, suffix));
+        for (path, number) in rotated.iter().zip(2..) {
+            fs::rename(&cursor.path, path)?;
+            fs::write(&cursor.path, line(number))?;
+        }
+        let expected = [(1, b"2".to_vec()), (1, b"3".to_vec())];
+        assert_eq!(cursor.rest()?, expected);
+        assert!(Command::new("gzip").args(rotated).status()?.success());
+        assert_eq!(cursor.rest()?, expected);
+        first.set_len(0)?;
+        assert!(cursor.rest().is_err());
         Ok(())
     }
 
