@@ -237,12 +237,17 @@ def data_goes_there_and_back() -> None:
     shell(f"cd {root}; for n in 0 1 3; do echo $n >m/$n/one; ln m/$n/one m/$n/two; done")
     for number in range(IDLE_FILES):
         Path(root, f"data/{number}").write_text("x")
+    log = "$(docker inspect --format '{{.LogPath}}' box)"
+    # A rotated file that is too large for a message.
+    log_sum = run(0, f"echo oldest >{log}.1 && truncate -s 260M {log}.1 && cksum <{log}.1")
     for source in (0, 1):
         before = look(source, f"{root}/m")
         until(source, 'pgrep -fx "sleep 5"')
         downtime_us = move_from(source)["downtime_us"]
         print("downtime_us:", downtime_us, flush=True)
         assert downtime_us < MAX_DOWNTIME_US
+        if source == 0:
+            assert run(1, f"cksum <{log}.1 && rm {log}.1") == log_sum
         root = root_of("docker", 1 - source)
         assert_same(before, look(1 - source, f"{root}/m"))
         assert run(1 - source, f"cd {root}/data && cat * | wc -c") == str(IDLE_FILES)

@@ -135,6 +135,8 @@ pub(crate) struct Plan {
     pub(crate) destination: Option<PeerAddress>,
     /// Whether pre-copy is directed by orders.
     pub(crate) is_ordered: bool,
+    /// Whether the destination fetches the log of a container.
+    pub(crate) streams_log: bool,
 }
 
 impl Plan {
@@ -198,6 +200,7 @@ impl Plan {
             returns_to: None,
             destination: None,
             is_ordered: false,
+            streams_log: false,
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::container::image::ContainerImage;
 use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
 use crate::container::workspace;
+use crate::docker::log_stream::LogSender;
 use crate::systemd::adapter::Systemd;
 use crate::systemd::image::ServiceImage;
 use crate::systemd::service::Service;
@@ -148,12 +149,27 @@ pub struct Departure {
 
     /// Whether the container has a managed item.
     pub(crate) has_replica: bool,
+    pub(crate) streams_log: bool,
+    pub(crate) log: Option<LogSender>,
     sender: Option<Sender>,
 }
 
 impl Departure {
-    /// Returns the next bytes of the container's image or root file system; none at their end.
+    /// With `streams_log`, the destination [reads](Self::read) the log of a container, and the archive lacks it.
+    pub fn new(streams_log: bool) -> Self {
+        Self {
+            streams_log,
+            ..Self::default()
+        }
+    }
+
+    /// Returns the next bytes of the container's log, and then of its image or root file system; none at the end of each.
     pub fn read(&mut self) -> io::Result<Vec<u8>> {
+        if let Some(mut log) = self.log.take() {
+            let bytes = log.read()?;
+            self.log = (!bytes.is_empty()).then_some(log);
+            return Ok(bytes);
+        }
         let own = self
             .container
             .as_mut()

@@ -14,6 +14,11 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_wire::syslog::SERVICE_MANAGER;
 
+/// Returns whether an agent of this `version` sends and fetches a Docker log apart from the container's archive.
+pub fn streams_logs(version: &str) -> bool {
+    has_maintenance(version) && !version.starts_with("0.7.")
+}
+
 /// Returns whether an agent of this `version` replicates the data of a workload. Others cannot parse its records.
 pub fn replicates_data(version: &str) -> bool {
     !["0.2.", "0.3.", "0.4.", "0.5."]

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Transfers the image or the root file system of a container to a destination that lacks it, while that creates the
+//! Transfers the log, the image or the root file system of a container to a destination that lacks it, while that creates the
 //! container. The exchange is that of [`private_copies`]: each request asks for the next bytes.
 
 use crate::agent::Agent;
@@ -10,11 +10,20 @@ use pmig_core::obstacle::destination::IMAGE_SENT;
 use pmig_net::link::Link;
 use pmig_proto::Failure;
 use pmig_proto::ObstacleReport;
+use pmig_runtime::container::image::EngineKind;
 use pmig_runtime::container::transfer::Stream;
+use pmig_state::earlier_peer;
+use pmig_state::resources::container::codec;
 
 /// Returns whether a migration with these `obstacles` of the destination has the exchange.
 pub(super) fn is_needed(obstacles: &[ObstacleReport]) -> bool {
     obstacles.iter().any(|one| one.code == IMAGE_SENT.code)
+}
+
+/// Returns whether it has the exchange anyway, for the log of the container in `records`. The other agent has this `version`.
+pub(super) fn streams_log(version: &str, records: &[u8]) -> bool {
+    earlier_peer::streams_logs(version)
+        && codec::among(records).is_some_and(|image| image.engine == EngineKind::Docker)
 }
 
 /// Answers the requests. Returns the bytes sent.

@@ -130,7 +130,10 @@ impl Runtime for Containers {
             if own.image.siblings != surveyed.siblings {
                 return Err(io::Error::other("its pod has other containers by now"));
             }
-            departure.archive = engine.export(&mut own, directory)?;
+            (departure.archive, departure.log) = match departure.streams_log {
+                true => engine.export_streamed(&mut own, directory)?,
+                false => (engine.export(&mut own, directory)?, None),
+            };
             if is_leaving {
                 departure.guards.push(Box::new(Leaving {
                     container: own.clone(),

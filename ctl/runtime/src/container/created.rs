@@ -78,8 +78,8 @@ impl CreatedContainer {
         workload: Option<&Workload>,
         directory: &Path,
     ) -> io::Result<Self> {
-        one.engine.engine().load_image(&mut parts)?;
         let workspace = Workspace::new(directory)?;
+        let _log = one.engine.engine().fetch(one, &mut parts, &workspace)?;
         let mut created = Self {
             engine: one.engine,
             placeholder: Placeholder::default(),

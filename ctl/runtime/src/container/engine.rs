@@ -15,6 +15,8 @@ use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
 use crate::container::workspace::Workspace;
 use crate::docker::engine::Docker;
+use crate::docker::log_stream::LogSender;
+use crate::docker::log_stream::StagedLog;
 use crate::incus::engine::Incus;
 use crate::lxc::engine::Lxc;
 use crate::podman::cli::Podman;
@@ -63,15 +65,29 @@ pub(crate) trait Engine {
     /// Returns what [`Engine::create`] needs. The container keeps running. `directory` is scratch space.
     fn export(&self, own: &mut Container, directory: &Path) -> io::Result<Vec<u8>>;
 
+    /// Like [`Self::export`], for a destination that fetches the log.
+    fn export_streamed(
+        &self,
+        own: &mut Container,
+        directory: &Path,
+    ) -> io::Result<(Vec<u8>, Option<LogSender>)> {
+        Ok((self.export(own, directory)?, None))
+    }
+
     /// Begins to send what the destination lacks: its image, or its directory, without the root file system if that
     /// has a replica.
     fn send(&self, _own: &Container, _has_replica: bool) -> io::Result<Sender> {
         Err(io::Error::other("this engine sends no image"))
     }
 
-    /// Takes the stream of `parts`, if that is an image.
-    fn load_image(&self, _parts: &mut Parts<'_>) -> io::Result<()> {
-        Ok(())
+    /// Takes the stream of `parts`, if that has a log or an image. The log must outlive [`Self::create`].
+    fn fetch(
+        &self,
+        _one: &ContainerImage,
+        _parts: &mut Parts<'_>,
+        _workspace: &Workspace,
+    ) -> io::Result<Option<StagedLog>> {
+        Ok(None)
     }
 
     /// Creates a container with a placeholder and without a restart policy. It tells `workspace` first what to remove.

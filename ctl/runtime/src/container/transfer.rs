@@ -16,7 +16,7 @@ use std::process::Command;
 use std::process::Stdio;
 
 /// Bytes per reply.
-const CHUNK: u64 = 4 << 20;
+pub(crate) const CHUNK: u64 = 4 << 20;
 /// How much of a command's stderr is reported.
 const MAX_ERRORS: u64 = 2 << 10;
 
@@ -27,7 +27,7 @@ pub type Stream<'a> = &'a mut dyn FnMut() -> io::Result<Vec<u8>>;
 pub struct Parts<'a> {
     /// [`Departure::archive`](crate::runtime::Departure::archive) of the source.
     pub archive: &'a [u8],
-    /// Its image or root file system, if this host has asked for that.
+    /// Its log, if the archive says so, and then its image or root file system.
     pub stream: Option<Stream<'a>>,
     /// The role and the staging directory of each managed item. The adapter renames it into place.
     pub staged: &'a [(String, PathBuf)],

@@ -19,6 +19,10 @@ use crate::docker::api;
 use crate::docker::image;
 use crate::docker::layer;
 use crate::docker::log;
+use crate::docker::log_stream;
+use crate::docker::log_stream::Listing;
+use crate::docker::log_stream::LogSender;
+use crate::docker::log_stream::StagedLog;
 use crate::docker::networks::endpoint;
 use crate::docker::networks::keep_addresses;
 use crate::docker::shim;
@@ -33,6 +37,7 @@ use std::fs;
 use std::io;
 use std::net::IpAddr;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
@@ -44,6 +49,9 @@ const DESIRED_MAC: &str = "DesiredMacAddress";
 
 /// The key that pmig adds to a container's description for the bytes of its log that are not sent.
 const OMITTED_LOG: &str = "PmigOmittedLogBytes";
+
+/// The key for the [`Listing`] of a log that is streamed.
+const STREAMED_LOG: &str = "PmigStreamedLog";
 
 /// What the source sends, in postcard. Checkpoints store it.
 #[derive(Serialize, Deserialize)]
@@ -72,7 +80,10 @@ fn add_desired_macs(container: &mut Value, stored: &Value) {
     }
 }
 
-pub(super) fn export(own: &mut Container) -> io::Result<Vec<u8>> {
+pub(super) fn export(
+    own: &mut Container,
+    streams_log: bool,
+) -> io::Result<(Vec<u8>, Option<LogSender>)> {
     let (mut container, root) = (api::container(&own.image.id)?, data_root()?);
     let stored = root
         .join("containers")
@@ -89,16 +100,61 @@ pub(super) fn export(own: &mut Container) -> io::Result<Vec<u8>> {
         .iter()
         .map(volume)
         .collect::<io::Result<_>>()?;
-    let log = log::read(&container, &root, log::MAX_BYTES)?;
-    container[OMITTED_LOG] = log.omitted_bytes.into();
+    let (log, cursor, sender) = if streams_log {
+        let (sender, cursor) = log::open(&container, &root)?;
+        container[STREAMED_LOG] = serde_json::to_value(&sender.listing)?;
+        (Vec::new(), cursor, Some(sender))
+    } else {
+        let tail = log::read(&container, &root, log::MAX_BYTES)?;
+        container[OMITTED_LOG] = tail.omitted_bytes.into();
+        (tail.files, tail.cursor, None)
+    };
     // An attached client has had the rest, and must not get it twice.
-    own.log = log.cursor.filter(|_| !own.image.is_attached);
-    postcard::to_stdvec(&Archive {
+    own.log = cursor.filter(|_| !own.image.is_attached);
+    let archive = Archive {
         container: container.to_string(),
         volumes,
-        log: log.files,
-    })
-    .map_err(io::Error::other)
+        log,
+    };
+    Ok((
+        postcard::to_stdvec(&archive).map_err(io::Error::other)?,
+        sender,
+    ))
+}
+
+fn streamed_log(container: &Value) -> io::Result<Option<Listing>> {
+    Ok(serde_json::from_value(container[STREAMED_LOG].clone())?)
+}
+
+/// dockerd empties `tmp` when it starts, and so removes what a dead agent has left.
+fn log_directory(root: &Path, workspace: &Workspace) -> PathBuf {
+    view::on_host(
+        &root
+            .join("tmp")
+            .join(workspace.path().file_name().unwrap_or_default()),
+    )
+}
+
+/// Receives the log, if that is streamed, and the image, if that is missing.
+pub(super) fn fetch(
+    one: &ContainerImage,
+    parts: &mut Parts<'_>,
+    workspace: &Workspace,
+) -> io::Result<Option<StagedLog>> {
+    let Some(stream) = parts.stream.take() else {
+        return Ok(None);
+    };
+    let archive: Archive = postcard::from_bytes(parts.archive).map_err(io::Error::other)?;
+    let old: Value = serde_json::from_str(&archive.container)?;
+    let mut staged = None;
+    if let Some(listing) = streamed_log(&old)? {
+        let directory = log_directory(&data_root()?, workspace);
+        staged = Some(StagedLog::receive(directory, &listing, &mut *stream)?);
+    }
+    if !image::exists(&one.image)? {
+        image::receive(stream)?;
+    }
+    Ok(staged)
 }
 
 /// Returns the body of the request that creates the container `old` again.
@@ -278,7 +334,12 @@ fn attempt(
     }
     fs::write(upper.join(BLOCKER), "")?;
     let root = data_root()?;
-    log::write(&new, &root, &archive.log)?;
+    match streamed_log(&old)? {
+        Some(listing) => {
+            log_stream::place(&log_directory(&root, workspace), &listing, &new, &root)?
+        }
+        None => log::write(&new, &root, &archive.log)?,
+    }
     // An anonymous volume has another name here.
     replicas::announce(&workspace.path(), parts.staged, |name| {
         let before = json::mounts(&old, "volume").find(|mount| mount["Name"] == name)?;

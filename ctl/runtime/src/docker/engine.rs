@@ -26,6 +26,8 @@ use crate::docker::image;
 use crate::docker::inspect;
 use crate::docker::layer;
 use crate::docker::log;
+use crate::docker::log_stream::LogSender;
+use crate::docker::log_stream::StagedLog;
 use crate::docker::networks::DockerNetworks;
 use crate::docker::shared_volumes;
 use crate::docker::shim;
@@ -125,15 +127,28 @@ impl Engine for Docker {
     }
 
     fn export(&self, own: &mut Container, _: &Path) -> io::Result<Vec<u8>> {
-        create::export(own)
+        Ok(create::export(own, false)?.0)
+    }
+
+    fn export_streamed(
+        &self,
+        own: &mut Container,
+        _: &Path,
+    ) -> io::Result<(Vec<u8>, Option<LogSender>)> {
+        create::export(own, true)
     }
 
     fn send(&self, own: &Container, _: bool) -> io::Result<Sender> {
         image::send(&own.image.image)
     }
 
-    fn load_image(&self, parts: &mut Parts<'_>) -> io::Result<()> {
-        parts.stream.take().map_or(Ok(()), image::receive)
+    fn fetch(
+        &self,
+        one: &ContainerImage,
+        parts: &mut Parts<'_>,
+        workspace: &Workspace,
+    ) -> io::Result<Option<StagedLog>> {
+        create::fetch(one, parts, workspace)
     }
 
     fn create(

@@ -5,6 +5,7 @@
 //! container writes between then and the freeze is written to its streams again there.
 
 use crate::container::json::text;
+use crate::docker::log_stream::LogSender;
 use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::setns;
@@ -25,7 +26,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
-/// The most bytes of log files that are sent. They are part of a message. The source sets a longer log aside.
+/// The most bytes of log files in an archive, for a checkpoint or a destination up to release 0.7. The source sets a longer log aside.
 pub(super) const MAX_BYTES: u64 = 200 << 20;
 
 /// No entry is longer: dockerd splits lines at 16 KiB.
@@ -92,6 +93,16 @@ impl Format {
             position += u64::from(length) + 8;
         }
         Ok(position)
+    }
+
+    /// Returns the offset and the bytes of the whole entries in the last `limit` bytes of `file`.
+    fn newest(self, mut file: &File, limit: u64) -> io::Result<(u64, Vec<u8>)> {
+        let start = self.next_entry(file, file.metadata()?.len().saturating_sub(limit))?;
+        let mut bytes = Vec::new();
+        file.seek(SeekFrom::Start(start))?;
+        file.take(limit).read_to_end(&mut bytes)?;
+        bytes.truncate(self.entries(&bytes).map(<[u8]>::len).sum());
+        Ok((start, bytes))
     }
 
     /// Splits `bytes` into entries, up to one that dockerd has not finished.
@@ -178,10 +189,8 @@ pub(super) fn read(own: &Value, root: &Path, limit: u64) -> io::Result<Tail> {
     for (suffix, mut file) in open_all(&path)? {
         let (size, mut bytes) = (file.metadata()?.len(), Vec::new());
         if suffix.is_empty() {
-            let start = format.next_entry(&file, size.saturating_sub(limit))?;
-            file.seek(SeekFrom::Start(start))?;
-            (&file).take(limit).read_to_end(&mut bytes)?;
-            bytes.truncate(format.entries(&bytes).map(<[u8]>::len).sum());
+            let start;
+            (start, bytes) = format.newest(&file, limit)?;
             tail.omitted_bytes = start;
             tail.cursor = Some(LogCursor {
                 path: path.clone(),
@@ -200,6 +209,32 @@ pub(super) fn read(own: &Value, root: &Path, limit: u64) -> io::Result<Tail> {
     }
     match tail.cursor {
         Some(_) => Ok(tail),
+        None => Err(io::Error::other("the log of the container is missing")),
+    }
+}
+
+/// Opens a container's whole log, up to the returned cursor.
+pub(super) fn open(own: &Value, root: &Path) -> io::Result<(LogSender, Option<LogCursor>)> {
+    let (mut sender, mut cursor) = (LogSender::default(), None);
+    let Some((path, format)) = locate(own, root) else {
+        return Ok((sender, None));
+    };
+    for (suffix, file) in open_all(&path)? {
+        let mut size = file.metadata()?.len();
+        if suffix.is_empty() {
+            let (start, bytes) = format.newest(&file, MAX_ENTRY)?;
+            size = start + bytes.len() as u64;
+            cursor = Some(LogCursor {
+                path: path.clone(),
+                format,
+                file: Arc::new(file.try_clone()?),
+                offset: size,
+            });
+        }
+        sender.add(suffix, file, size);
+    }
+    match cursor {
+        Some(_) => Ok((sender, cursor)),
         None => Err(io::Error::other("the log of the container is missing")),
     }
 }
@@ -234,18 +269,20 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     format!("{}{suffix}", path.display()).into()
 }
 
-/// Gives a container that has not been started the log of another.
-pub(super) fn write(own: &Value, root: &Path, files: &Files) -> io::Result<()> {
-    let Some((path, _)) = locate(own, root) else {
-        return Ok(());
-    };
+/// Returns the path of a log file of a container that has not been started, and creates its directory.
+pub(super) fn new_path(own: &Value, root: &Path, suffix: &str) -> io::Result<PathBuf> {
+    let (path, _) = locate(own, root)
+        .filter(|_| !suffix.contains('/'))
+        .ok_or(io::ErrorKind::InvalidFilename)?;
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    Ok(with_suffix(&path, suffix))
+}
+
+/// Gives such a container the log of another.
+pub(super) fn write(own: &Value, root: &Path, files: &Files) -> io::Result<()> {
     files
         .iter()
-        .try_for_each(|(suffix, bytes)| match suffix.contains('/') {
-            true => Err(io::ErrorKind::InvalidFilename.into()),
-            false => fs::write(with_suffix(&path, suffix), bytes),
-        })
+        .try_for_each(|(suffix, bytes)| fs::write(new_path(own, root, suffix)?, bytes))
 }
 
 /// The end of the part of a log that was copied.

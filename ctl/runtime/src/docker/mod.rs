@@ -16,6 +16,7 @@ pub mod image;
 mod inspect;
 mod layer;
 pub mod log;
+pub(crate) mod log_stream;
 mod networks;
 pub mod shared_volumes;
 pub(crate) mod shim;

@@ -49,7 +49,7 @@ impl HostSource {
         let job = machine.job(Some(migration), &known, |index| {
             Some(known.processes.get(index)?.host_pid())
         });
-        let mut departure = Departure::default();
+        let mut departure = Departure::new(plan.streams_log);
         for runtime in RUNTIMES {
             runtime.depart(&job, is_leaving, &mut departure)?;
         }

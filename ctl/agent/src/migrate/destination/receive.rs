@@ -115,7 +115,9 @@ impl DestinationRun<'_> {
                 may_defer: prepare.later || prepare.store.is_some(),
                 ..ArrivalPlan::new(migration, &survey.records, allowance)
             };
-            let mut vessel = container_image::fetch(agent, link, self.lacks_image, |stream| {
+            let has_stream = self.lacks_image
+                || container_image::streams_log(&self.hello.agent, &survey.records);
+            let mut vessel = container_image::fetch(agent, link, has_stream, |stream| {
                 let parts = Parts {
                     archive: &container,
                     staged: &staged,

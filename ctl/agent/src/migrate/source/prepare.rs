@@ -35,6 +35,7 @@ impl SourceRun<'_> {
         };
         self.plan.destination = Some(self.address.clone());
         self.plan.is_ordered = ahead != 0 && peer::stages_memory(&peer.welcome.facts);
+        self.plan.streams_log = container_image::streams_log(&peer.welcome.agent, &survey.records);
         let plan = &self.plan;
         let needs_store = self.strategy.needs_store;
         let later = self.strategy.may_serve();
@@ -83,7 +84,7 @@ impl SourceRun<'_> {
                 ));
             }
             let mut copied = 0;
-            if self.sends_image {
+            if self.sends_image || plan.streams_log {
                 copied = container_image::serve(agent, &peer.link, source.as_mut())?;
             }
             source.prepare()?;
