@@ -250,7 +250,7 @@ impl Engine for Docker {
         let upper = container.as_ref().map(layer::upper).transpose()?;
         let mut data = Data::layered(id, container.as_ref(), upper, &volumes);
         if let Some(container) = &container {
-            let links = log::link_if_longer(container, &create::data_root()?, log::MAX_BYTES)?;
+            let links = log::link(container, &create::data_root()?)?;
             data.directories.extend(links.map(|path| DataDirectory {
                 path,
                 role: "log".to_owned(),

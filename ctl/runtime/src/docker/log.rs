@@ -26,7 +26,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
-/// The most bytes of log files in an archive, for a checkpoint or a destination up to release 0.7. The source sets a longer log aside.
+/// The most bytes of log files in an archive, for a checkpoint or a destination up to release 0.7.
 pub(super) const MAX_BYTES: u64 = 200 << 20;
 
 /// No entry is longer: dockerd splits lines at 16 KiB.
@@ -239,14 +239,14 @@ pub(super) fn open(own: &Value, root: &Path) -> io::Result<(LogSender, Option<Lo
     }
 }
 
-/// Links a log of more than `limit` bytes into a directory of its own, which can be set aside. Returns that.
-pub(super) fn link_if_longer(own: &Value, root: &Path, limit: u64) -> io::Result<Option<PathBuf>> {
+/// Links a log into a directory of its own, which can be set aside. Returns that, unless the log is empty.
+pub(super) fn link(own: &Value, root: &Path) -> io::Result<Option<PathBuf>> {
     let Some((path, _)) = locate(own, root) else {
         return Ok(None);
     };
     let files = open_all(&path)?;
     let sizes = files.iter().map(|(_, file)| Ok(file.metadata()?.len()));
-    if sizes.sum::<io::Result<u64>>()? <= limit {
+    if sizes.sum::<io::Result<u64>>()? == 0 {
         return Ok(None);
     }
     let directory = root
@@ -391,11 +391,13 @@ mod tests {
                     (tail.omitted_bytes, tail.cursor.expect("a cursor").offset),
                     (33, 50)
                 );
-                let kept = link_if_longer(&own, root.path(), limit)?.expect("links");
+                let kept = link(&own, root.path())?.expect("links");
                 assert_eq!(fs::read(kept.join("log"))?, entry.repeat(5));
                 assert_eq!(fs::read(kept.join("log.1"))?, b"old");
             }
-            assert_eq!(link_if_longer(&own, root.path(), 53)?, None);
+            let quiet = container("b", driver);
+            write(&quiet, root.path(), &vec![(String::new(), Vec::new())])?;
+            assert_eq!(link(&quiet, root.path())?, None);
         }
         Ok(())
     }
