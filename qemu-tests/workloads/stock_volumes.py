@@ -359,7 +359,10 @@ def root_file_system_is_kept(engine):
         run(0, "incus create --quiet --empty box </dev/null")
         shell(fill)
         run(0, "incus start box")
+    # Only a replica has this flag.
+    run(0, f"chattr +d {directory}/rootfs/file")
     moves(engine)
+    assert "No_Dump" in run(1, f"lsattr -l {directory}/rootfs/file")
     assert not Path(directory).exists()
     set_aside(f"--restore {kept()['root file system']['id']} " + ("" if engine == "lxc" else "--to /var/tmp/rootfs"))
     assert Path(directory if engine == "lxc" else "/var/tmp", "rootfs/file").read_text() == "root"

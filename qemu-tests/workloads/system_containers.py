@@ -186,7 +186,10 @@ def serves(engine, **where):
         run(0, xattr("setxattr", 'b"kept"'))
     before, download = state(0), Download()
     for source in (0, 1):
+        if is_archived := engine is Incus and source == 1:
+            run(0, "mkdir /srv/pool && incus storage create elsewhere dir source=/srv/pool </dev/null")
         report = move(source)
+        assert any(note["code"] == "root-archived" for note in report["obstacles"]) == is_archived, report
         print(f"RESULT {engine.name}: downtime {report['downtime_us'] // 1000} ms")
         until(1 - source, engine.is_settled)
         user.type(f"echo kept=$((kept + {source})).\n")

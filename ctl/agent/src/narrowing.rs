@@ -7,7 +7,9 @@ use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
+use pmig_runtime::container::image::EngineKind;
 use pmig_state::earlier_peer;
+use pmig_state::resources::container::codec;
 
 impl Survey {
     /// Fails if `plan` has a flag for data that would be ignored. A drain has one `--bandwidth` for all its jobs.
@@ -50,7 +52,10 @@ impl Survey {
     ) -> bool {
         plan.replicates &= earlier_peer::replicates_data(version);
         plan.has_maintenance &= earlier_peer::has_maintenance(version);
+        plan.archives_root = !earlier_peer::replicates_incus(version)
+            && codec::among(&self.records).is_some_and(|image| image.engine == EngineKind::Incus);
         self.narrow_options(&mut plan.options, address, facts)
+            || plan.archives_root
             || (!plan.has_maintenance && self.has_workload())
     }
 }

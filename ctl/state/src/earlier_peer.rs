@@ -31,6 +31,11 @@ pub fn has_maintenance(version: &str) -> bool {
     replicates_data(version) && !version.starts_with("0.6.")
 }
 
+/// Returns whether an agent of this `version` takes a replica of the root file system of an Incus container.
+pub fn replicates_incus(version: &str) -> bool {
+    has_maintenance(version) && !version.starts_with("0.7.")
+}
+
 /// Returns the obstacles to a survey that come from the `version` of the other agent. This host has `role`.
 ///
 /// No host fact tells 0.4.0 from 0.5.0.

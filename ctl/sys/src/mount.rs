@@ -281,6 +281,28 @@ pub fn set_id_map(mount: BorrowedFd<'_>, namespace: BorrowedFd<'_>) -> io::Resul
     )
 }
 
+/// Returns whether the file system of `file` accounts for project quotas. ext4 may do so without a mount option.
+pub fn has_project_quota(file: BorrowedFd<'_>) -> io::Result<bool> {
+    // `QCMD(Q_GETINFO, PRJQUOTA)`
+    const COMMAND: u32 = 0x8000_0502;
+    let mut info = [0u64; 3];
+    // SAFETY: `info` has the size and alignment of `struct if_dqinfo`, and outlives the call.
+    let result = unsafe {
+        libc::syscall(
+            libc::SYS_quotactl_fd,
+            file.as_raw_fd(),
+            COMMAND,
+            0,
+            info.as_mut_ptr(),
+        )
+    };
+    match Errno::result(result) {
+        Ok(_) => Ok(true),
+        Err(Errno::ESRCH | Errno::ENOSYS | Errno::EINVAL) => Ok(false),
+        Err(errno) => Err(errno.into()),
+    }
+}
+
 /// See mount_setattr(2). `attributes` is a `struct mount_attr`: flags to set and to clear, propagation, `userns_fd`.
 fn mount_setattr(
     (directory, path, how): (i32, &CStr, i32),

@@ -9,7 +9,9 @@ use crate::container::image::Storage;
 use crate::container::json;
 use crate::container::json::text;
 use crate::container::volumes;
+use crate::incus::pools;
 use crate::lxc::directory;
+use pmig_core::obstacle::destination::ROOT_ARCHIVED;
 use pmig_core::obstacle::source::MOUNT_REPLACED;
 use pmig_host::found::Found;
 use pmig_host::paths::path_of;
@@ -34,11 +36,27 @@ const ROOT_ROLE: &str = "root file system";
 /// The role of LXC's `rootfs`. It is not [`ROOT_ROLE`], under which its parent is set aside.
 const ROOTFS_ROLE: &str = "rootfs";
 
-/// Returns the root file system of a container, if that can be replicated. Incus has no place for one until it starts the
-/// container: its pools may give each a file system or a quota of its own.
+/// Returns the root file system of a container, if that moves with it.
 fn replicated_root(image: &ContainerImage) -> Option<PathBuf> {
-    (image.engine == EngineKind::Lxc && image.storage == Storage::Copied && image.odd.is_none())
+    (image.engine.is_system() && image.storage == Storage::Copied && image.odd.is_none())
         .then(|| Path::new(&image.id).join(directory::ROOT))
+}
+
+/// Returns the note that tar copies the root file system, if the pools of this host's Incus need that.
+pub fn archived_root(image: &ContainerImage) -> io::Result<Option<Found>> {
+    let is_archived = image.engine == EngineKind::Incus
+        && replicated_root(image).is_some()
+        && !pools::are_plain()?;
+    Ok(is_archived.then(|| Found::new(&ROOT_ARCHIVED, workload_name(image))))
+}
+
+/// Leaves the root file system of an Incus container to tar, for a destination that takes no replica of it.
+pub fn archive_root(workload: &mut Workload, found: &mut Vec<Found>) {
+    let count = workload.items.len();
+    workload.items.retain(|item| item.reason != ROOT_ROLE);
+    if workload.items.len() != count {
+        found.push(Found::new(&ROOT_ARCHIVED, &workload.name));
+    }
 }
 
 fn has_replicas(image: &ContainerImage) -> bool {
@@ -66,10 +84,18 @@ pub fn candidates(
 ) -> io::Result<Option<(Vec<DataItem>, Vec<Found>)>> {
     let image = &container.image;
     if let Some(path) = replicated_root(image) {
+        let role = match image.engine {
+            EngineKind::Lxc => ROOTFS_ROLE,
+            _ if has_maintenance => ROOT_ROLE,
+            _ => return Ok(None),
+        };
+        if let Some(note) = archived_root(image)? {
+            return Ok(Some((Vec::new(), vec![note])));
+        }
         let root = DataItem {
             path,
             treatment: Treatment::Managed,
-            reason: ROOTFS_ROLE.to_owned(),
+            reason: role.to_owned(),
             seen_at: vec!["/".into()],
             // lxc-start creates it on the destination, to pin the mount.
             excluded: vec![".lxc_keep".into()],
@@ -354,6 +380,26 @@ mod tests {
         assert!(will_provide(&items, Path::new(&at("link/page"))));
         assert!(!will_provide(&items, Path::new(&at("site2"))));
         Ok(())
+    }
+
+    #[test]
+    fn only_the_root_of_incus_is_left_to_tar_and_with_a_note() {
+        for (role, kept, codes) in [
+            (ROOT_ROLE, 0, vec!["root-archived"]),
+            (ROOTFS_ROLE, 1, vec![]),
+        ] {
+            let (mut workload, mut found) = (Workload::default(), Vec::new());
+            workload.items.push(DataItem {
+                reason: role.into(),
+                ..DataItem::default()
+            });
+            archive_root(&mut workload, &mut found);
+            assert_eq!(workload.items.len(), kept);
+            assert_eq!(
+                Vec::from_iter(found.iter().map(|note| note.obstacle.code)),
+                codes
+            );
+        }
     }
 
     #[test]

@@ -162,7 +162,7 @@ pub(super) fn create(
     );
     instance.set(&own, config)?;
     let fill = || match is_copied {
-        true => directory::receive(Path::new(&one.id), parts.stream),
+        true => directory::fill(Path::new(&one.id), parts, workspace),
         false => Ok(()),
     };
     let init = hooks.serve((one, workspace), || instance.set_state("start"), fill)?;

@@ -153,8 +153,8 @@ impl Engine for Incus {
         }
     }
 
-    fn send(&self, own: &Container, _: bool) -> io::Result<Sender> {
-        directory::send(Path::new(&own.image.id), &[BACKUP])
+    fn send(&self, own: &Container, has_replica: bool) -> io::Result<Sender> {
+        directory::send(Path::new(&own.image.id), BACKUP, has_replica)
     }
 
     fn create(

@@ -18,7 +18,7 @@ use std::io;
 use std::path::Path;
 
 /// Holds a directory, or a symlink to one, for each container: `NAME`, or `PROJECT_NAME`.
-const CONTAINERS: &str = "/var/lib/incus/containers";
+pub(super) const CONTAINERS: &str = "/var/lib/incus/containers";
 /// The mark.
 pub(super) const MARK: &str = "user.pmig.migrating";
 /// The keys that make up the restart policy.

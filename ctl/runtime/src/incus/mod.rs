@@ -6,3 +6,4 @@ mod create;
 pub(crate) mod engine;
 mod instance;
 mod networks;
+pub(crate) mod pools;

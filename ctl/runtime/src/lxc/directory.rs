@@ -1,16 +1,21 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Copies the directory of a system container, which holds its root file system.
 
+use crate::container::replicas;
 use crate::container::transfer;
+use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
 use crate::container::transfer::Stream;
+use crate::container::workspace::Workspace;
 use crate::lxc::baseline::PendingBaseline;
 use pmig_host::paths::is_below;
+use pmig_host::set_aside::directory::Directory;
 use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::memory;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
+use pmig_sys::setns;
 use std::fs;
 use std::fs::File;
 use std::io;
@@ -40,8 +45,8 @@ fn tar(directory: &Path) -> Command {
     tar
 }
 
-/// Begins to send `directory` without the files that match the `excluded` patterns.
-pub(crate) fn send(directory: &Path, excluded: &[&str]) -> io::Result<Sender> {
+/// Begins to send `directory` without the file `excluded`, and with an empty root file system if that has a replica.
+pub(crate) fn send(directory: &Path, excluded: &str, has_replica: bool) -> io::Result<Sender> {
     let index = File::from(memory::memfd(c"index", false)?);
     let mut tar = tar(directory);
     tar.arg(format!(
@@ -62,19 +67,33 @@ pub(crate) fn send(directory: &Path, excluded: &[&str]) -> io::Result<Sender> {
         "--clamp-mtime",
     ]);
     tar.args([&format!("--mtime=@{}", baseline.start), "--anchored"]);
-    tar.args(
-        excluded
-            .iter()
-            .map(|pattern| format!("--exclude=./{pattern}")),
-    )
-    .arg(".");
+    tar.arg(format!("--exclude=./{excluded}"))
+        .args(has_replica.then(|| format!("--exclude=./{ROOT}/*")))
+        .arg(".");
     let mut sender = Sender::start(&mut tar, "tar")?;
     sender.baseline = Some(baseline);
     Ok(sender)
 }
 
+/// Gives `directory` its files, and the replica of its root file system if there is one.
+pub(crate) fn fill(directory: &Path, parts: Parts<'_>, workspace: &Workspace) -> io::Result<()> {
+    receive(directory, parts.stream)?;
+    let [(_, replica)] = parts.staged else {
+        return Ok(());
+    };
+    let root = directory.join(ROOT);
+    replicas::will_place(&view::on_host(&workspace.path()), replica, &root)?;
+    match setns::outside(|| Directory::at(replica)?.rename(&Directory::at(&root)?))? {
+        true => Ok(()),
+        false => Err(io::Error::other(format!(
+            "{} is on another file system than its replica",
+            root.display()
+        ))),
+    }
+}
+
 /// Unpacks what [`send`] has sent, and syncs it: the source will delete its own.
-pub(crate) fn receive(directory: &Path, stream: Option<Stream<'_>>) -> io::Result<()> {
+fn receive(directory: &Path, stream: Option<Stream<'_>>) -> io::Result<()> {
     let stream =
         stream.ok_or_else(|| io::Error::other("the source does not send the root file system"))?;
     let mut tar = tar(directory);
@@ -170,7 +189,7 @@ mod tests {
             fs::write(at(name), name)?;
         }
         fs::hard_link(at(odd), at(b"link"))?;
-        let mut sender = send(from.path(), &["config"])?;
+        let mut sender = send(from.path(), "config", false)?;
         // As if the files were older than the margin.
         let later = fs::metadata(at(b""))?.ctime() + 1;
         sender.baseline.as_mut().expect("a baseline").start = later;

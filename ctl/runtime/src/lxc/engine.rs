@@ -10,7 +10,6 @@ use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::image::Storage;
 use crate::container::networks::Provided;
-use crate::container::replicas;
 use crate::container::transfer::Parts;
 use crate::container::transfer::Sender;
 use crate::container::workspace::Workspace;
@@ -287,9 +286,7 @@ impl Engine for Lxc {
     }
 
     fn send(&self, own: &Container, has_replica: bool) -> io::Result<Sender> {
-        let (mut excluded, contents) = (vec![config::FILE], format!("{}/*", directory::ROOT));
-        excluded.extend(has_replica.then_some(contents.as_str()));
-        directory::send(Path::new(&own.image.id), &excluded)
+        directory::send(Path::new(&own.image.id), config::FILE, has_replica)
     }
 
     fn create(
@@ -311,13 +308,7 @@ impl Engine for Lxc {
             config::write(directory, &archive.config, true)?;
         }
         if one.storage == Storage::Copied {
-            directory::receive(directory, parts.stream)?;
-            if let [(_, replica)] = parts.staged {
-                let root = directory.join(directory::ROOT);
-                replicas::will_place(&on_host(&workspace.path()), replica, &root)?;
-                fs::rename(on_host(replica), on_host(&root))?;
-                fs::File::open(on_host(directory))?.sync_all()?;
-            }
+            directory::fill(directory, parts, workspace)?;
         }
         Ok(Placeholder {
             id: one.id.clone(),

@@ -262,6 +262,9 @@ obstacles! {
     IMAGE_SENT, Note, Destination, "O19", "image-sent",
         "the destination lacks the container's image or root file system {object}, which is sent before the freeze",
         "pull an image there first, if that is faster";
+    ROOT_ARCHIVED, Note, Destination, "O19", "root-archived",
+        "tar copies the root file system of {object}: the pause grows with its files, and they lose chattr flags",
+        "use pmig 0.8.0 or later, and only dir pools in /var/lib/incus without project quotas, on both hosts";
     CONTAINER_TAKEN, Refusal, Destination, "O19", "container-taken",
         "the engine on the destination already has a container or volume {object}",
         "remove or rename it on the destination";

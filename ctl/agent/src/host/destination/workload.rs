@@ -25,13 +25,18 @@ pub(super) fn check_data(machine: &HostMachine, tree: &Tree) -> io::Result<Vec<F
     let Some(mut workload) = data::workload(tree).cloned() else {
         return Ok(Vec::new());
     };
+    let mut found = Vec::new();
     if let Some(image) = &tree.container {
+        // The note makes the source offer the container again, without that item.
+        if container::data::archived_root(image)?.is_some() {
+            container::data::archive_root(&mut workload, &mut found);
+        }
         container::data::relocate(image, &mut workload)?;
     }
     let state = machine
         .state_directory()
         .ok_or_else(|| io::Error::other("this agent has no state directory"))?;
-    let mut found = pmig_discovery::missing_mounts(&workload)?;
+    found.extend(pmig_discovery::missing_mounts(&workload)?);
     found.extend(Workloads::new(state).check(&workload)?);
     Ok(found)
 }

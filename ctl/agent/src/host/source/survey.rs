@@ -25,6 +25,7 @@ use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Target;
 use pmig_relay::program;
+use pmig_runtime::container::data::archive_root;
 use pmig_runtime::container::exec;
 use pmig_state::admission::detached_helpers;
 use pmig_state::admission::records;
@@ -65,6 +66,9 @@ impl HostMachine {
         };
         if let Some(discovery) = discovery.as_mut().filter(|_| plan.has_maintenance) {
             discovery.workload.addresses = self.addresses_of(&discovery.workload)?;
+        }
+        if let Some(discovery) = discovery.as_mut().filter(|_| plan.archives_root) {
+            archive_root(&mut discovery.workload, &mut discovery.found);
         }
         let mut frozen_limit = FROZEN_LIMITS.0;
         loop {

@@ -132,7 +132,7 @@ impl SourceRun<'_> {
         mut survey: Survey,
         mut own: Vec<ObstacleReport>,
     ) -> Result<(Vec<ObstacleReport>, Survey), Failure> {
-        let (agent, plan) = (self.agent, &self.plan);
+        let (agent, plan) = (self.agent, &mut self.plan);
         self.phases.run(Phase::Admit, |_| {
             let mut retries = Retries::of(Step::Offer);
             loop {
@@ -146,6 +146,17 @@ impl SourceRun<'_> {
                 }
                 peer::send_offer(link, &survey)?;
                 let theirs = link.receive::<Obstacles>(peer::REPLY_LIMIT)?.0;
+                if !plan.archives_root
+                    && theirs
+                        .iter()
+                        .any(|note| note.code == destination::ROOT_ARCHIVED.code)
+                {
+                    plan.archives_root = true;
+                    survey = survey_target(agent, plan)?;
+                    own.retain(|obstacle| obstacle.side == Side::Both);
+                    own.extend_from_slice(&survey.obstacles);
+                    continue;
+                }
                 self.has_private_copies = private_copies::are_needed(&theirs);
                 self.sends_image = container_image::is_needed(&theirs);
                 let mut all = both_sides(own, theirs);
