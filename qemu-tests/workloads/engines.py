@@ -233,10 +233,10 @@ POD_ADDRESS = "10.77.0.100"
 POD_FAULTS = ["destination:rebuild:error", "source:commit:begin:kill", "source:commit:end:kill"]
 
 
-def start_pod():
+def start_pod(options: str = "") -> None:
     run(0, f"ip address add {POD_ADDRESS}/24 dev eth0; podman pod create --name pair --publish {POD_ADDRESS}:6379:6379")
-    run(0, "podman run --detach --pod pair --name server box redis-server --protected-mode no --save ''")
-    run(0, f"podman run --detach --pod pair --name box box bash -c {shlex.quote(INCREMENT)}")
+    run(0, f"podman run --detach --pod pair --name server {options} box redis-server --protected-mode no --save ''")
+    run(0, f"podman run --detach --pod pair --name box {options} box bash -c {shlex.quote(INCREMENT)}")
     run(0, "podman exec server bash -c 'echo shared >/dev/shm/file'")
     counts_on("podman", 0)
 
@@ -252,12 +252,14 @@ def has_pod(host, podman="podman"):
 def podman_pod_together():
     """Two containers with a connection between them, and a port on an address that moves."""
     prepare("podman")
-    start_pod()
+    run(0, "mkdir /srv/pair && echo both >/srv/pair/file")
+    start_pod("--volume /srv/pair:/data")
     code, text = ask("run", 0, f"{TOOL} checkpoint container:box /shared/box.pmig")
     assert code != 0 and "other containers" in text, text
     assert run(1, f"redis-cli -h {POD_ADDRESS} set key value") == "OK"
     move(0, f"--address {POD_ADDRESS}")
     has_pod(1)
+    assert run(1, "for name in box server; do podman exec $name cat /data/file; done").split() == 2 * ["both"]
     assert run(0, f"redis-cli -h {POD_ADDRESS} get key") == "value"
     move(1, f"--address {POD_ADDRESS}")
     has_pod(0)

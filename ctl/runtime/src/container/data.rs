@@ -119,8 +119,6 @@ pub fn candidates(
             &mountinfo::of("self")?,
             &mountinfo::of(&init.to_string())?,
         )?;
-        // The containers of a pod may share a bind mount.
-        items.retain(|item| image.siblings.is_empty() || item.treatment == Treatment::Managed);
         if has_maintenance {
             let (files, staying) = compose::belongings(image.engine, &inspected)?;
             items.extend(files);
