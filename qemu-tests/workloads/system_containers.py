@@ -184,6 +184,8 @@ def serves(engine, **where):
 
     if not where:
         run(0, xattr("setxattr", 'b"kept"'))
+    tmpfs = "/proc/$(pgrep --oldest --full '^[a-z/]*bash /count')/root/dev/shm"
+    run(0, f"setfattr -n user.note -v kept {tmpfs}")
     before, download = state(0), Download()
     for source in (0, 1):
         if is_archived := engine is Incus and source == 1:
@@ -199,6 +201,7 @@ def serves(engine, **where):
         counts_on(engine, 1 - source)
         has_nothing(engine, source)
     assert download.finish() == inside(engine, 0, "sha256sum /var/www/html/large").split()[0]
+    assert run(0, f"getfattr --absolute-names --only-values -n user.note {tmpfs}") == "kept"
     assert where or run(0, xattr("getxattr")) == "b'kept'"
     # It still owns its mounts, and its systemd still starts services in namespaces of their own.
     # mount(8) would pass on the uid= of mountinfo, which is the host's.

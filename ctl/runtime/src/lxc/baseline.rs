@@ -79,15 +79,6 @@ impl Baseline {
         }
     }
 
-    /// Returns whether it was this inode that was sent as `path`.
-    pub fn has(&self, path: &[u8], status: &Metadata) -> bool {
-        path == b"/"
-            || self
-                .sent
-                .get(path)
-                .is_some_and(|(inode, _)| *inode == status.ino())
-    }
-
     /// Returns the paths that the destination has.
     pub fn paths(&self) -> impl Iterator<Item = &[u8]> {
         self.sent.keys().map(Vec::as_slice)

@@ -283,15 +283,6 @@ impl Walk<'_> {
             }
             if change != Change::None {
                 let name = CString::new(path.clone()).unwrap_or_default();
-                // A node has none.
-                if found.is_dir()
-                    && !baseline.has(&path, &found)
-                    && !xattr::names(&name).map_err(odd)?.is_empty()
-                {
-                    return Err(odd(Error::other(
-                        "a new directory with extended attributes",
-                    )));
-                }
                 self.one(
                     &path,
                     &file::status_of_path(&name, false).map_err(odd)?,

@@ -68,10 +68,6 @@ fn with_node<T>(path: &[u8], work: impl FnOnce(&CStr) -> io::Result<T>) -> io::R
 }
 
 pub(super) fn capture(tree: &mut Tree) -> Result<(), CaptureError> {
-    // tar has copied those of its root file system.
-    if tree.system_container().is_some() {
-        return Ok(());
-    }
     let mut found = Vec::new();
     for path in paths(tree) {
         let read = with_node(path, |node| {
