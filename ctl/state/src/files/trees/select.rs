@@ -8,11 +8,13 @@ use crate::files::manifest::PROTECTED;
 use crate::files::stale_copies::restore::try_stale_copies_of;
 use crate::files::temporary_directories;
 use crate::files::trees::walk::walk;
+use crate::files::trees::walk::Entry;
 use crate::image::data::is_replicated;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::trees::Root;
 use crate::image::trees::MAX_ROOTS;
+use crate::resources::ghost_files::xattr::belongs_to_file;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
 use pmig_host::paths::is_below;
@@ -24,6 +26,7 @@ use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_sys::credentials;
 use pmig_sys::procfs;
+use pmig_sys::xattr;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use pmig_wire::filesync::REMNANT_ROOT;
@@ -33,6 +36,7 @@ use std::ffi::CString;
 use std::fs;
 use std::io;
 use std::io::ErrorKind;
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -54,7 +58,7 @@ pub(crate) const NAMED_LIMIT: Size = Size {
     entries: 100_000,
     bytes: 100 << 30,
 };
-/// How many skipped entries of a tree get a note.
+/// How many skipped entries of a tree get a note of their own.
 const MAX_SKIPPED: usize = 10;
 
 /// Nothing in these is ever copied, except below [`SCRATCH`].
@@ -275,7 +279,7 @@ impl Selection<'_> {
                 let path = entry.path.as_slice();
                 counted.entries += 1;
                 match entry.skipped {
-                    Some(_) if recreated.contains(path) || skipped.len() >= MAX_SKIPPED => {}
+                    Some(_) if recreated.contains(path) => {}
                     Some(reason) => skipped.push(format!("{} ({reason})", path_of(path).display())),
                     None if self.tree.copied.omits(path, &entry.status) => {}
                     None if entry.status.kind() == libc::S_IFREG => {
@@ -288,15 +292,7 @@ impl Selection<'_> {
                             counted.bytes = counted.bytes.saturating_add(data);
                         }
                     }
-                    None if entry.status.attributes & PROTECTED != 0
-                        && skipped.len() < MAX_SKIPPED =>
-                    {
-                        skipped.push(format!(
-                            "the chattr +i or +a of {}",
-                            path_of(path).display()
-                        ));
-                    }
-                    None => {}
+                    None => skipped.extend(lost_attributes(&entry)?),
                 }
                 match counted.entries > limit.entries || counted.bytes > limit.bytes {
                     true => Err(io::Error::other(format!(
@@ -319,10 +315,32 @@ impl Selection<'_> {
         let name = path_of(root).display();
         let text = format!("{name} ({files} file{plural}, {})", in_units(bytes));
         self.found.push(Found::new(&source::DIRECTORY_COPIED, text));
+        if skipped.len() > MAX_SKIPPED {
+            let others = skipped.split_off(MAX_SKIPPED).len();
+            skipped.push(format!(
+                "more of {name} ({others} further entries or attributes)"
+            ));
+        }
         let note = |text| Found::new(&source::FILE_NOT_COPIED, text);
         self.found.extend(skipped.into_iter().map(note));
         Ok(())
     }
+}
+
+/// Names what the copy of a directory lacks.
+fn lost_attributes(entry: &Entry) -> io::Result<Vec<String>> {
+    let (path, mut lost) = (path_of(&entry.path).display(), Vec::new());
+    if entry.status.attributes & PROTECTED != 0 {
+        lost.push(format!("the chattr +i or +a of {path}"));
+    }
+    let link = CString::new(procfs::path::own_fd(entry.handle.as_raw_fd()))?;
+    if xattr::names(&link)?
+        .split(|byte| *byte == 0)
+        .any(belongs_to_file)
+    {
+        lost.push(format!("an ACL or extended attribute of {path}"));
+    }
+    Ok(lost)
 }
 
 fn in_units(bytes: u64) -> String {

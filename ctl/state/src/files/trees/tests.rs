@@ -2,12 +2,15 @@
 
 use crate::files::trees::capture;
 use crate::files::trees::select::is_system;
+use crate::files::trees::select::select;
 use crate::files::trees::select::Origin;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::image::trees::Root;
+use pmig_proto::MigrateOptions;
 use std::fs;
+use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 
@@ -34,6 +37,31 @@ fn an_inode_is_listed_once_and_symlinks_are_not_followed() {
     let tree = captured();
     assert_eq!((tree.files.len(), tree.copied.nodes.len()), (1, 4));
     assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree));
+}
+
+#[test]
+fn all_that_a_copy_lacks_is_named_or_counted() -> std::io::Result<()> {
+    let root = tempfile::tempdir()?;
+    pmig_sys::xattr::set(fs::File::open(root.path())?.as_fd(), c"user.note", b"1")?;
+    for number in 0..12 {
+        std::os::unix::net::UnixListener::bind(root.path().join(number.to_string()))?;
+    }
+    let mut options = MigrateOptions::default();
+    options.copy_dirs.push(root.path().into());
+    let mut notes = select(
+        &mut Tree::from(Image::empty(std::process::id())),
+        false,
+        &options,
+    );
+    notes.retain(|note| note.obstacle.code == "file-not-copied");
+    assert!(
+        notes[0]
+            .object
+            .starts_with("an ACL or extended attribute of /"),
+        "{notes:?}"
+    );
+    assert!(notes[10].object.contains("(3 further"), "{notes:?}");
+    Ok(())
 }
 
 #[test]
