@@ -3,6 +3,7 @@
 
 use crate::container::attach::Foreground;
 use crate::container::data::Data;
+use crate::container::data::DataDirectory;
 use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::engine::Placeholder;
@@ -23,11 +24,37 @@ use crate::podman::networks::PodmanNetworks;
 use crate::podman::rootless;
 use crate::podman::unit;
 use pmig_host::found::Found;
+use pmig_sys::gone::UnlessGone;
 use serde_json::Value;
+use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::path::PathBuf;
+
+/// Links a log that podman would delete into a directory of its own. The destination lacks its last lines.
+fn link_log(container: &Value) -> io::Result<Option<DataDirectory>> {
+    let [parent, log] =
+        ["/StaticDir", "/HostConfig/LogConfig/Path"].map(|key| Path::new(text(container, key)));
+    if log.parent() != Some(parent)
+        || log
+            .metadata()
+            .unless_gone()?
+            .is_none_or(|status| status.len() == 0)
+    {
+        return Ok(None);
+    }
+    let path = parent.join("pmig-log");
+    fs::remove_dir_all(&path).unless_gone()?;
+    fs::create_dir(&path)?;
+    fs::hard_link(log, path.join("log"))?;
+    Ok(Some(DataDirectory {
+        path,
+        role: "log".to_owned(),
+        // `overlay-containers/ID/userdata`
+        managed_ancestors: 3,
+    }))
+}
 
 impl Engine for Podman {
     fn kind(&self) -> EngineKind {
@@ -198,17 +225,40 @@ impl Engine for Podman {
         let names = inspected
             .first()
             .map_or_else(|| owned.to_vec(), container::volumes);
-        Ok(Data::layered(
+        let mut data = Data::layered(
             id,
             inspected.first(),
             inspected
                 .first()
                 .map(|own| text(own, "/GraphDriver/Data/UpperDir").into()),
             &self.private_volumes(id, &names)?,
-        ))
+        );
+        // A user's podman may name any file.
+        if let Some(container) = inspected.first().filter(|_| self.user.is_none()) {
+            data.directories.extend(link_log(container)?);
+        }
+        Ok(data)
     }
 
     fn remove(&self, id: &str, volumes: &[String]) -> io::Result<()> {
         self.try_remove(id, volumes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_outlives_its_container() -> io::Result<()> {
+        let top = tempfile::tempdir()?;
+        let log = top.path().join("ctr.log");
+        let container = serde_json::json!({ "StaticDir": top.path(), "HostConfig": { "LogConfig": { "Path": log } } });
+        assert!(link_log(&container)?.is_none() && link_log(&Value::Null)?.is_none());
+        fs::write(&log, "last line")?;
+        let kept = link_log(&container)?.expect("a directory");
+        fs::remove_file(log)?;
+        assert_eq!(fs::read(kept.path.join("log"))?, b"last line");
+        Ok(())
     }
 }
