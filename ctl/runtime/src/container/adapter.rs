@@ -150,8 +150,9 @@ impl Runtime for Containers {
                     .push(Box::new(ServiceDeparture::announce(name, own.monitor)?));
             }
             departure.has_replica = job
-                .data
+                .workload
                 .iter()
+                .flat_map(|workload| &workload.items)
                 .any(|item| item.treatment == Treatment::Managed);
             departure.container = Some(own);
 
