@@ -30,8 +30,8 @@
 //!
 //! fanotify does not report stores to a mapping, Linux AIO, or chattr. Each needs an open file. At the freeze, either that has
 //! been released, which is reported, or the caller names it, or its release is deferred; for that, the last round also compares
-//! every file that may have a writer. A file counts as such from the start, and after each reported open, until a round gets a
-//! read lease on it, which proves that it has none. The ranges that have changed within a large file come from
+//! what was open in the round before or has been opened since, and what any round has named and still has a writer.
+//! The ranges that have changed within a large file come from
 //! tracepoints; `tracking/ranges.rs` has that argument. Where either kind of tracking is unavailable or has lost events,
 //! more is compared, and the round reports a [`Fallback`].
 //!
@@ -62,7 +62,7 @@
 //!
 //! - The model takes about 400 bytes an inode, and 0.2 % of the data. Inode marks also keep their inodes cached.
 //! - Reading a file breaks a write lease on it, and fails for that in the last round. Rounds write back large files.
-//! - A round holds a read lease between two system calls. An open for writing with `O_NONBLOCK` at that moment gets `EAGAIN`.
+//! - Stores to a mapping are missed if every listing has missed it, and the freeze comes between its munmap and its release.
 //! - An earlier copy is matched by path, and blocks by offset. Hard links between two trees become separate files.
 //! - Inode numbers, ctimes, project IDs, shared extents and unwritten preallocation are not replicated. An atime travels only
 //!   with another change, and `chattr +C` only to btrfs. Encrypted, case-folding and fs-verity inodes are refused.

@@ -127,8 +127,6 @@ impl Tree {
         }
         let Some(inode) = self.find(node)? else {
             self.pending.add_inode(node, scope);
-            // It cannot be checked for a writer.
-            self.pending.opened.insert(node);
             return Ok(());
         };
         // A frozen process cannot give up a write lease.
@@ -137,9 +135,6 @@ impl Tree {
         } else {
             OFlags::RDONLY
         })?;
-        if !session.is_last_round {
-            self.check_for_writer(node, &inode);
-        }
         session.round.inodes_compared += 1;
         let flags = attributes::flags(&inode)?;
         attributes::check_flags(flags)?;

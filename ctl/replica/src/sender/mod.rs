@@ -75,7 +75,7 @@ impl<'a> Sender<'a> {
 
     /// Sends what has changed while the writers run, and waits until it is on the destination's disk.
     ///
-    /// `open_files` are as for [`Self::last_round`], but may be stale or incomplete.
+    /// `open_files` are as for [`Self::last_round`], but may be stale. List them anew for each round, file descriptors first.
     pub fn round(&mut self, open_files: &[PathBuf]) -> Result<Round> {
         self.run(open_files, false)
     }
@@ -178,7 +178,6 @@ impl<'a> Sender<'a> {
                 self.settle()?;
             }
         } else {
-            self.trees.iter_mut().for_each(Tree::recheck_open_files);
             self.pass()?;
             self.session.call(&Request::End { is_last })?;
             repair::run(&mut self.trees, &mut self.session)?;

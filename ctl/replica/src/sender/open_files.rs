@@ -73,36 +73,27 @@ impl Tree {
         Ok(())
     }
 
-    /// Makes a file count as open unless the kernel says that it has no writer. A listing of running processes can miss one.
-    pub(super) fn check_for_writer(&mut self, node: NodeId, inode: &Inode) {
-        // The lease would fail a simultaneous non-blocking open for writing, so a file that is being opened is left alone.
-        if inode.file_type() != fs::FileType::RegularFile || self.pending.opened.contains(&node) {
-            return;
-        }
-        match file_changes::has_writer(inode.file.as_fd()) {
-            Ok(has_writer) => self.pending.opened.extend(has_writer.then_some(node)),
-            Err(error) => {
-                self.watcher.lock().trees[self.index]
-                    .unwatched
-                    .get_or_insert_with(|| format!("file leases: {error}"));
-            }
-        }
-    }
-
-    /// Begins a round, which checks again what may have been open.
-    pub(super) fn recheck_open_files(&mut self) {
-        for &node in &self.recently_open {
-            self.pending.add_inode(node, Scope::Attributes);
-        }
-    }
-
-    /// Ends a round. What is open for writing from now on has had a writer in it, or was opened since the round before.
+    /// Ends a round. What is open from now on has been named in it, or opened since the end of the round before.
     pub(super) fn remember_open_files(&mut self) {
         self.collect_events();
         self.recently_open = std::mem::take(&mut self.pending.opened);
         for identity in std::mem::take(&mut self.named_open) {
             let node = self.node_of(identity);
             self.recently_open.extend(node);
+            self.ever_named.extend(node);
+        }
+    }
+
+    /// Only for the freeze: its read lease would fail a simultaneous non-blocking open for writing.
+    fn may_have_writer(&mut self, node: NodeId) -> io::Result<bool> {
+        if self.model[node].source.is_none() {
+            return Ok(false);
+        }
+        match self.find(node)? {
+            Some(inode) if inode.file_type() == fs::FileType::RegularFile => {
+                file_changes::has_writer(inode.open(OFlags::NONBLOCK)?.file.as_fd())
+            }
+            found => Ok(found.is_none()),
         }
     }
 
@@ -110,6 +101,12 @@ impl Tree {
     pub(super) fn mark_recently_open(&mut self) {
         self.collect_events();
         self.recently_open.append(&mut self.pending.opened);
+        for node in std::mem::take(&mut self.ever_named) {
+            // The comparison reports an error that lasts.
+            if !self.recently_open.contains(&node) && self.may_have_writer(node).unwrap_or(true) {
+                self.recently_open.insert(node);
+            }
+        }
         for node in std::mem::take(&mut self.recently_open) {
             self.pending.add_inode(node, Scope::Everything);
         }

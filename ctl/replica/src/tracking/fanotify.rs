@@ -74,7 +74,7 @@ pub(crate) struct Changes {
     pub(crate) inodes: BTreeMap<NodeId, Scope>,
     /// The names in each directory; `None` for all.
     pub(crate) entries: BTreeMap<NodeId, Option<BTreeSet<Vec<u8>>>>,
-    /// The files that other processes have opened, or may still have open.
+    /// The files that other processes have opened.
     pub(crate) opened: BTreeSet<NodeId>,
 }
 
@@ -189,7 +189,7 @@ pub(crate) struct WatchedTree {
     /// The inodes that have certainly been written, renamed, linked or unlinked.
     pub(crate) altered: BTreeSet<NodeId>,
     /// Why some inodes are not watched.
-    pub(crate) unwatched: Option<String>,
+    unwatched: Option<String>,
     /// Why events are missing since the last [`Self::take_gap`].
     pub(crate) lost: Option<String>,
 }
