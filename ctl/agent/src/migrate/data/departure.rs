@@ -35,6 +35,8 @@ use std::time::Duration;
 
 /// Another round would not shorten the pause noticeably.
 const SHORT_ROUND: Duration = Duration::from_millis(100);
+/// Hashing so much does not lengthen the pause noticeably.
+const SMALL_ITEM_BYTES: u64 = 1 << 20;
 
 /// The data that leaves. The default has none, and does nothing.
 #[derive(Debug, Default)]
@@ -185,10 +187,19 @@ impl DataDeparture {
 
     /// Returns what has lengthened the pause.
     pub(crate) fn notes(&self) -> impl Iterator<Item = String> + '_ {
+        let hashed = self
+            .shared
+            .iter()
+            .filter(|item| is_verified_frozen(item) && item.bytes > SMALL_ITEM_BYTES)
+            .map(|item| {
+                let path = item.path.display();
+                format!("in the pause, all of {path} is read: --copy-dir moves it instead")
+            });
         self.last
             .fallbacks
             .iter()
             .map(|fallback| format!("in the pause, {fallback}"))
+            .chain(hashed)
     }
 
     fn run(&mut self, order: Order, phases: &Phases<'_>) -> Result<(), Failure> {
@@ -223,5 +234,5 @@ impl DataDeparture {
 
 /// What the workload only reads is not worth a longer pause. The source keeps it in place.
 fn is_verified_frozen(item: &DataItem) -> bool {
-    item.treatment != Treatment::Copied || item.bytes <= 1 << 20
+    item.treatment != Treatment::Copied || item.bytes <= SMALL_ITEM_BYTES
 }
