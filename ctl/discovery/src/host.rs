@@ -11,6 +11,7 @@ use std::fs::Metadata;
 use std::io;
 use std::io::ErrorKind;
 use std::ops::Range;
+use std::os::unix::fs::MetadataExt;
 use std::path::Component;
 use std::path::Path;
 use std::path::PathBuf;
@@ -18,6 +19,8 @@ use std::path::PathBuf;
 /// The UIDs of people, by the defaults of login.defs(5).
 pub(crate) const LOGIN_UIDS: Range<u32> = 1000..60000;
 const MAX_SYMLINKS: usize = 40;
+/// `BTRFS_FIRST_FREE_OBJECTID`
+const SUBVOLUME_INODE: u64 = 256;
 /// Knowing the names of these file systems saves a call that a dead server would block.
 const NETWORK: &[&str] = &["9p", "autofs", "ceph", "cifs", "nfs", "nfs4", "smb3"];
 /// File systems that hold no data.
@@ -103,6 +106,14 @@ impl Host {
         entries
             .map(|entry| Ok(path.join(entry?.file_name())))
             .collect()
+    }
+
+    pub(crate) fn is_subvolume(&self, path: &Path) -> io::Result<bool> {
+        let mount = self.mounts.holder(path);
+        Ok(mount.is_some_and(|mount| mount.kind == "btrfs")
+            && self
+                .lstat(path)?
+                .is_some_and(|inode| inode.ino() == SUBVOLUME_INODE))
     }
 
     /// Returns whether a network or pseudo file system is mounted at `path`.

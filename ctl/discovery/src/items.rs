@@ -102,8 +102,12 @@ impl Facts<'_> {
             } else {
                 &DATA_MOVES
             };
+            let caveat = match self.host.is_subvolume(&item.path)? {
+                true => "; a btrfs subvolume, copied as a plain directory",
+                false => "",
+            };
             let object = format!(
-                "{} ({}, {})",
+                "{} ({}, {}{caveat})",
                 item.path.display(),
                 ByteSize(item.bytes),
                 item.reason
