@@ -60,7 +60,15 @@ pub(super) fn describe(tree: &mut Tree, mode: CaptureMode) -> io::Result<()> {
         return Ok(());
     };
     let declared = match mode {
-        CaptureMode::Running => setns::outside(|| runtime_directories(unit))?,
+        CaptureMode::Running => {
+            let pids = Vec::from_iter(tree.processes.iter().map(|image| image.host_pid()));
+            let named = Path::new("/run").join(unit.trim_end_matches(".service"));
+            let is_own =
+                setns::outside(|| has_only_pid_files_of(&named, &pids)).unless_unreadable()?;
+            let mut declared = setns::outside(|| runtime_directories(unit))?;
+            declared.extend((is_own == Some(true)).then_some(named));
+            declared
+        }
         CaptureMode::Frozen => {
             let surveyed = runtime_files(tree).iter();
             let declared = surveyed.filter(|file| file.kind == RuntimeKind::Directory(Claim::Unit));
@@ -77,6 +85,23 @@ pub(super) fn describe(tree: &mut Tree, mode: CaptureMode) -> io::Result<()> {
         }
     };
     describe_below(tree, Path::new("/run"), &declared, &shared_users, mode)
+}
+
+/// Returns whether `directory` is root's and has PID files, all of `pids`. If it has the unit's name, it then counts as its
+/// `RuntimeDirectory=`.
+pub(super) fn has_only_pid_files_of(directory: &Path, pids: &[u32]) -> io::Result<bool> {
+    let metadata = fs::symlink_metadata(directory)?;
+    if !metadata.is_dir() || metadata.uid() != 0 || metadata.mode() & 0o022 != 0 {
+        return Ok(false);
+    }
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            found.extend(read_pid_file(&entry.path())?);
+        }
+    }
+    Ok(!found.is_empty() && found.iter().all(|(pid, _)| pids.contains(pid)))
 }
 
 /// Returns the effective UIDs of the processes that are not in `unit`.

@@ -217,6 +217,25 @@ fn only_the_shared_memory_that_has_left_is_unlinked() -> TestResult {
 }
 
 #[test]
+#[ignore = "needs root"]
+fn pid_files_tell_whose_a_directory_is() -> TestResult {
+    let run = testing::directory();
+    fs::set_permissions(run.path(), fs::Permissions::from_mode(0o755))?;
+    for (name, text, expected) in [
+        ("secret", "7", false),
+        ("master.pid", "7", true),
+        ("other.pid", "8", false),
+    ] {
+        fs::write(run.path().join(name), text)?;
+        assert_eq!(
+            runtime_files::has_only_pid_files_of(run.path(), &[7])?,
+            expected
+        );
+    }
+    Ok(())
+}
+
+#[test]
 fn a_listing_is_known_to_be_complete_or_not() -> TestResult {
     let data = testing::directory();
     fs::write(data.path().join("entry"), "")?;
