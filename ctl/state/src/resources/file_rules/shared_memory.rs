@@ -19,10 +19,15 @@ use pmig_wire::ghost_files::CONTENTS_UNTRACED;
 use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 
 /// The files in `/dev/shm` and `/run` that were sent, that it has mapped for writing, and that no other process has open.
 #[derive(Debug)]
-pub(super) struct SharedMemory(Vec<StaleCopy>);
+pub(super) struct SharedMemory {
+    files: Vec<StaleCopy>,
+    /// Its accounts. Another's file stays, since its owner may open it again.
+    users: Vec<u32>,
+}
 
 impl SharedMemory {
     pub(super) fn of(tree: &Tree) -> Self {
@@ -37,23 +42,27 @@ impl SharedMemory {
                 files.push(remnant(offer.first));
             }
         }
-        Self(files)
+        let users = Vec::from_iter(tree.processes.iter().map(|image| image.file_user().0));
+        Self { files, users }
     }
 }
 
-fn unlink_unless_changed(file: &StaleCopy) -> io::Result<()> {
+fn unlink_unless_changed(file: &StaleCopy, users: &[u32]) -> io::Result<()> {
     let parent = Parent::of(&file.path)?;
     let path = parent.reach(&file.path);
+    let is_own = users.contains(&fs::symlink_metadata(&path)?.uid());
     match Stamp::of_path(path.as_os_str().as_bytes())? {
-        Some(stamp) if stamp.is_of(file) => fs::remove_file(path),
+        Some(stamp) if is_own && stamp.is_of(file) => fs::remove_file(path),
         _ => Ok(()),
     }
 }
 
 impl Leftover for SharedMemory {
     fn remove(&mut self) {
-        for file in self.0.drain(..) {
-            if let Err(error) = setns::outside(|| unlink_unless_changed(&file)).unless_gone() {
+        let users = &self.users;
+        for file in self.files.drain(..) {
+            if let Err(error) = setns::outside(|| unlink_unless_changed(&file, users)).unless_gone()
+            {
                 tracing::warn!(%error, path = %path_of(&file.path).display(), "cannot remove shared memory");
             }
         }

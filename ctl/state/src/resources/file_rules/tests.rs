@@ -193,11 +193,13 @@ fn content_decides_about_a_file_with_another_mtime() -> TestResult {
 #[ignore = "needs root"]
 fn only_the_shared_memory_that_has_left_is_unlinked() -> TestResult {
     let directory = tempfile::tempdir_in("/dev/shm")?;
-    let paths = ["unmapped", "shared", "changed", "own"].map(|name| directory.path().join(name));
+    let paths =
+        ["unmapped", "shared", "changed", "own", "foreign"].map(|name| directory.path().join(name));
     let mut tree = workload(std::process::id(), &[]);
     let mut held = Vec::new();
-    for (path, flags) in paths.iter().zip([0, open::CONTENT_SHARED, 0, 0]) {
+    for (path, flags) in paths.iter().zip([0, open::CONTENT_SHARED, 0, 0, 0]) {
         fs::write(path, "memory")?;
+        std::os::unix::fs::chown(path, path.ends_with("foreign").then_some(7), None)?;
         held.push(hold(
             &mut tree,
             FileKind::Regular,
@@ -212,7 +214,10 @@ fn only_the_shared_memory_that_has_left_is_unlinked() -> TestResult {
     }
     fs::write(&paths[2], "another program's")?;
     shared_memory::SharedMemory::of(&tree).remove();
-    assert_eq!(paths.map(|path| path.exists()), [true, true, true, false]);
+    assert_eq!(
+        paths.map(|path| path.exists()),
+        [true, true, true, false, true]
+    );
     Ok(())
 }
 
