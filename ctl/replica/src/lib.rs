@@ -63,6 +63,8 @@
 //! - The model takes about 400 bytes an inode, and 0.2 % of the data. Inode marks also keep their inodes cached.
 //! - Reading a file breaks a write lease on it, and fails for that in the last round. Rounds write back large files.
 //! - Stores to a mapping are missed if every listing has missed it, and the freeze comes between its munmap and its release.
+//! - Where a direct write has failed with `EAGAIN` or `EFAULT` and is not retried, the replica may keep the old bytes.
+//!   write(2) leaves that range undefined.
 //! - An earlier copy is matched by path, and blocks by offset. Hard links between two trees become separate files.
 //! - Inode numbers, ctimes, project IDs, shared extents and unwritten preallocation are not replicated. An atime travels only
 //!   with another change, and `chattr +C` only to btrfs. Encrypted, case-folding and fs-verity inodes are refused.
