@@ -62,7 +62,8 @@ pub(crate) fn refusals(obstacles: &[ObstacleReport]) -> Vec<Paragraph<'_>> {
 
 fn paragraphs<'a>(obstacles: impl Iterator<Item = &'a ObstacleReport>) -> Vec<Paragraph<'a>> {
     let remedy = |obstacle: &'a ObstacleReport| {
-        if obstacle.refuses() {
+        // Only the hint of this note says what is at stake.
+        if obstacle.refuses() || obstacle.code == destination::DATA_OVERWRITTEN.code {
             GIVEN.remedy(obstacle)
         } else {
             ""
