@@ -45,7 +45,7 @@ pub(crate) struct WorkloadId {
 }
 
 impl WorkloadId {
-    /// Returns what stands for a PID in `pmigctl ties` and `sever` on its old host. It is above `PID_MAX_LIMIT`.
+    /// Returns what stands for a reused PID in `pmigctl ties` and `sever` on its old host. It is above `PID_MAX_LIMIT`.
     pub(crate) fn handle(&self) -> u32 {
         10_000_000 + crc32c::crc32c(self.name.as_bytes()) % 90_000_000
     }
@@ -90,7 +90,7 @@ impl OutletRecord {
             "forwarding to {} on {}: {cause}",
             self.workload.name, self.destination.host
         );
-        failures.report(self.id, self.workload.handle(), &text);
+        failures.report(self.id, self.pid, &text);
     }
 }
 

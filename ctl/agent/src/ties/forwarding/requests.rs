@@ -40,9 +40,14 @@ pub(crate) fn list(table: &TieTable) -> Vec<TieReport> {
         let outlet = lock(&outlet);
         let (record, connected) = (outlet.record.clone(), !outlet.is_unreachable);
         drop(outlet);
+        let handle = record.workload.handle();
+        let pid = match handle_of(table, record.pid) {
+            Ok(meant) if meant == handle => record.pid,
+            _ => handle,
+        };
         let forwarder = record.session.and_then(|session| session.forwarder);
         all.extend(record.plan.is_none().then(|| TieReport {
-            pid: record.workload.handle(),
+            pid,
             is_home: true,
             peer: record.destination.host,
             connected,
@@ -79,7 +84,9 @@ fn handle_of(table: &TieTable, pid: u32) -> io::Result<u32> {
             handles.insert(outlet.record.workload.handle());
         }
     }
-    let is_unique = handles.len() == 1 && Stat::read(pid).unless_gone()?.is_none();
+    // After a reboot, a drained job has a PID but no process here.
+    let is_of_job = table.records().iter().any(|record| record.pid() == pid);
+    let is_unique = handles.len() == 1 && !is_of_job && Stat::read(pid).unless_gone()?.is_none();
     Ok(handles.pop_first().filter(|_| is_unique).unwrap_or(pid))
 }
 

@@ -592,7 +592,8 @@ fn a_port_stays_open_from_the_departure_to_the_return() -> io::Result<()> {
     transition::after_kill(table, (record.id, Role::Source));
     let mut obstacles = vec![Found::new(&PORT_TAKEN, format!("TCP {address}"))];
     takeover::excuse(Some(table), &Tree::default(), &mut obstacles);
-    let remedy = format!("`pmigctl sever {}`", requests::list(table)[0].pid);
+    assert_eq!(requests::list(table)[0].pid, OLD_PID);
+    let remedy = format!("`pmigctl sever {}`", record.workload.handle());
     assert!(obstacles[0].message.contains(&remedy));
     takeover::excuse(Some(table), &tree, &mut obstacles);
     assert!(obstacles.is_empty());
