@@ -10,6 +10,7 @@ use crate::image::tree::Tree;
 use crate::resources::accounts::image::Accounts;
 use crate::resources::accounts::image::Id;
 use crate::resources::accounts::nss;
+use pmig_relay::spec::Endpoint;
 use pmig_sys::gone::UnlessGone;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
@@ -21,8 +22,36 @@ pub fn describe(tree: &mut Tree) -> io::Result<()> {
     let mut ids = ids(tree);
     ids.extend(data_owners(tree)?);
     let named = ids.into_iter().map(|id| Ok((id, nss::name_of(id)?)));
-    *tree.parts.get_mut() = Accounts(named.collect::<io::Result<_>>()?);
+    let mut accounts = Accounts(named.collect::<io::Result<_>>()?);
+    for id in unix_clients(tree) {
+        // One without a name may be forwarded from the host that the service returns to.
+        if let Some(name) = nss::name_of(id)? {
+            accounts.0.insert(id, Some(name));
+        }
+    }
+    *tree.parts.get_mut() = accounts;
     Ok(())
+}
+
+/// Returns what `SO_PEERCRED` tells a service of its clients that stay.
+fn unix_clients(tree: &Tree) -> BTreeSet<Id> {
+    let images = tree.ties.image.iter();
+    let forwarded = images.filter(|image| image.is_forwarded() && tree.container.is_none());
+    let mut ids = BTreeSet::new();
+    for channel in forwarded.flat_map(|image| image.channels()) {
+        match &channel.endpoint {
+            Endpoint::Unix {
+                kind,
+                names,
+                peer_ids: [uid, gid],
+            } if *kind != libc::SOCK_DGRAM && !names[0].is_empty() && names[1].is_empty() => {
+                ids.extend([Id::User(*uid), Id::Group(*gid)]);
+            }
+            _ => {}
+        }
+    }
+    ids.retain(|id| !matches!(id, Id::User(0) | Id::Group(0)));
+    ids
 }
 
 /// Gives a capture the names of its survey, for the restore of a checkpoint.
@@ -116,4 +145,38 @@ fn ids(tree: &Tree) -> BTreeSet<Id> {
     }
     ids.retain(|id| !matches!(id, Id::User(0) | Id::Group(0)));
     ids
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::ties::TiesImage;
+    use pmig_relay::channel::Flow;
+    use pmig_relay::spec::ChannelSpec;
+
+    #[test]
+    fn the_named_clients_of_a_service_are_compared_and_its_servers_are_not() -> io::Result<()> {
+        let (mut tree, mut image) = (Tree::default(), TiesImage::forwarded());
+        for (id, names) in [(1, ["/s", ""]), (2, ["", "/s"]), (987_654, ["/s", ""])] {
+            let endpoint = Endpoint::Unix {
+                kind: libc::SOCK_STREAM,
+                names: names.map(Vec::from),
+                peer_ids: [id; 2],
+            };
+            let spec = ChannelSpec {
+                id,
+                endpoint,
+                is_shared: false,
+            };
+            image.state.channels.push((spec, Flow::default()));
+        }
+        tree.ties.image = Some(image);
+        describe(&mut tree)?;
+        let expected = [Id::User(1), Id::Group(1)].map(|id| (id, Some("daemon".to_owned())));
+        assert_eq!(
+            tree.parts.get::<Accounts>(),
+            Some(&Accounts(expected.into()))
+        );
+        Ok(())
+    }
 }
