@@ -32,6 +32,7 @@ use pmig_relay::spec::Forwarded;
 use pmig_sys::procfs::stat::Stat;
 use pmig_wire::inet::property;
 use pmig_wire::inet::UDP;
+use pmig_wire::mount::MountSource;
 use pmig_wire::unix;
 use serde::Deserialize;
 use serde::Serialize;
@@ -348,6 +349,14 @@ impl Lifter<'_> {
                     self.not_forwarded(format!("the published port {address}"), cause);
                 }
             }
+            for end in &tree.unix_sockets {
+                let path = tree.unix_path(end);
+                let takes_clients =
+                    end.has(unix::property::LISTENING) || end.socket.kind.get() == unix::DATAGRAM;
+                if takes_clients && tree.is_reachable(end) && is_in_bind_mount(tree, path) {
+                    self.not_forwarded(printable(path), "it is a container's socket file");
+                }
+            }
             return;
         }
         for end in &tree.unix_sockets {
@@ -480,6 +489,13 @@ impl Lifter<'_> {
             .push((Forwarded { spec, sender }, holder));
         Ok(())
     }
+}
+
+/// Returns whether a container has `path` from a directory of the host, other than its root.
+fn is_in_bind_mount(tree: &Tree, path: &[u8]) -> bool {
+    let mut points = tree.mounts.iter().map(|mount| path_of(&mount.path));
+    tree.source_at(path) == Some(MountSource::Bind)
+        && points.any(|point| point.parent().is_some() && path_of(path).starts_with(point))
 }
 
 /// Returns what is left of a container's ports without those for `tcp`. `all` has an address once for each protocol.
