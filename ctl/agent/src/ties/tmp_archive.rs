@@ -84,6 +84,10 @@ pub(super) fn save_all(table: &TieTable) {
             false => fs::remove_file(path),
         }
     });
+    for_each_request(table, |request, _| {
+        let others = format!("/dev/shm /run/user/{}", request.user.uid);
+        request.require_none_left(Path::new(TMP), &others)
+    });
 }
 
 pub(super) fn restore_all(table: &TieTable) {
@@ -109,7 +113,7 @@ fn for_each_request(table: &TieTable, mut work: impl FnMut(&Request, &Path) -> i
             {
                 let request: Request = serde_json::from_slice(&fs::read(&path)?)?;
                 if let Err(error) = work(&request, &path) {
-                    let text = format!("the files of UID {} in /tmp: {error}", request.user.uid);
+                    let text = format!("the temporary files of UID {}: {error}", request.user.uid);
                     table.failures.report(request.migration, request.pid, &text);
                 }
             }
@@ -195,6 +199,35 @@ impl Request {
         }
         fs::rename(partial, &complete)?;
         atomic_file::sync_directory(&complete)
+    }
+
+    /// Fails if the user has data below another's directory in `tmp`, or in the directories `others`.
+    fn require_none_left(&self, tmp: &Path, others: &str) -> io::Result<()> {
+        let uid = self.user.uid;
+        let first =
+            format!("-xdev -name systemd* -prune -o -type f -uid {uid} -size +0 -print -quit");
+        let mut examples = Vec::new();
+        for words in [
+            format!("{FIND} {uid} ) -prune -type d -exec find {{}} {first} ;"),
+            format!("find {others} {first}"),
+        ] {
+            // Its status only tells that some directories are missing, or closed to the user.
+            let found = self.command(tmp, &words).output()?.stdout;
+            if let Some(path) = String::from_utf8_lossy(&found).lines().next() {
+                examples.push(
+                    tmp.join(path.trim_start_matches("./"))
+                        .display()
+                        .to_string(),
+                );
+            }
+        }
+        match examples.is_empty() {
+            true => Ok(()),
+            false => Err(io::Error::other(format!(
+                "some are not kept through a reboot, such as {}",
+                examples.join(" and ")
+            ))),
+        }
     }
 
     fn restore(&self, tmp: &Path, path: &Path) -> io::Result<()> {
@@ -318,6 +351,19 @@ mod tests {
         assert_eq!(fs::metadata(new.join("link"))?.nlink(), 2);
         let link = CString::new(new.join("link").as_os_str().as_bytes())?;
         assert_eq!(xattr::value(&link, c"user.a")?, Some(b"b".to_vec()));
+        Ok(())
+    }
+
+    #[test]
+    fn data_on_another_tmpfs_is_named() -> io::Result<()> {
+        let (tmp, other, state) = (tempdir()?, tempdir()?, tempdir()?);
+        fs::write(tmp.path().join("kept"), "data")?;
+        let request = saved(tmp.path(), &state.path().join("request"))?;
+        let check = || request.require_none_left(tmp.path(), &other.path().to_string_lossy());
+        check()?;
+        fs::write(other.path().join("lost"), "data")?;
+        let error = check().expect_err("a file is left");
+        assert!(error.to_string().ends_with("/lost"), "{error}");
         Ok(())
     }
 
