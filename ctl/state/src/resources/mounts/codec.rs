@@ -139,7 +139,7 @@ impl Tree {
             .any(|one| is_below(path, &one.path))
     }
 
-    fn source_at(&self, path: &[u8]) -> Option<MountSource> {
+    pub(crate) fn source_at(&self, path: &[u8]) -> Option<MountSource> {
         let around = self.mounts.iter().filter(|one| is_below(path, &one.path));
         Some(around.max_by_key(|one| one.path.len())?.source)
     }
