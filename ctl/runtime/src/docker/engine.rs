@@ -48,6 +48,15 @@ fn init_in(own: &Value) -> u32 {
     json::number(own, "/State/Pid") as u32
 }
 
+/// Returns the mounts that keep Docker from creating the volumes of an `image`. It compares clean paths, and rejects a relative one.
+fn tmpfs_for_volumes(image: &Value) -> serde_json::Map<String, Value> {
+    json::members(image, "/Config/Volumes")
+        .map(|(path, _)| Path::new(path).components().collect::<PathBuf>())
+        .filter(|path| path.is_absolute())
+        .map(|path| (path.display().to_string(), Value::from("")))
+        .collect()
+}
+
 impl Engine for Docker {
     fn kind(&self) -> EngineKind {
         EngineKind::Docker
@@ -202,16 +211,12 @@ impl Engine for Docker {
     fn create_fence(&self, name: &str, image: &str) -> io::Result<()> {
         let image = format!("{}{image}", image::DIGEST);
         let inspected = api::call(&format!("GET /images/{image}/json"), None)?;
-        // Docker would create a volume for each.
-        let tmpfs: serde_json::Map<_, _> = json::members(&inspected, "/Config/Volumes")
-            .map(|(path, _)| (path.clone(), Value::from("")))
-            .collect();
         let body = serde_json::json!({
             "Image": image,
             "Entrypoint": [fence::PROGRAM],
             // An image that Compose has built names its project, and Compose replaces the containers of that.
             "Labels": { (fence::LABEL): name, "com.docker.compose.project": "" },
-            "HostConfig": { "NetworkMode": "none", "Tmpfs": tmpfs },
+            "HostConfig": { "NetworkMode": "none", "Tmpfs": tmpfs_for_volumes(&inspected) },
         });
         let request = format!("POST /containers/create?name={}", http::encoded(name));
         api::call(&request, Some(&body)).map(drop)
@@ -280,5 +285,20 @@ impl Engine for Docker {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fence_covers_volumes_by_their_clean_paths() {
+        let image =
+            serde_json::json!({ "Config": { "Volumes": { "/var//data/": {}, "[/odd]": {} } } });
+        assert_eq!(
+            Value::Object(tmpfs_for_volumes(&image)),
+            serde_json::json!({ "/var/data": "" })
+        );
     }
 }
