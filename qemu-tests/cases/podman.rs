@@ -210,6 +210,7 @@ fn system(cluster: &Cluster) -> Result<()> {
         "podman stop --time 60 box >/dev/null; podman wait box; podman rm box",
     )?;
     ensure!(status.starts_with("0\n"), "it ended with {status}");
+    cluster.guest(1).run_ok_within(60, "podman rm box")?;
     Ok(())
 }
 
@@ -299,6 +300,7 @@ fn container(cluster: &Cluster, runtime: &str) -> Result<()> {
     let status = node1.run_ok_within(60, "podman stop --time 1 box >/dev/null; podman wait box")?;
     ensure!(status.trim() == "137", "it ended with {status}");
     node1.run_ok("podman rm box; podman volume rm data")?;
+    cluster.guest(1).run_ok_within(60, "podman rm box")?;
     Ok(())
 }
 
@@ -387,6 +389,7 @@ fn failures(cluster: &Cluster) -> Result<()> {
     let node2 = cluster.guest(1);
     workload.finish(node2)?;
     node2.run_ok_within(60, "podman rm --force --time 0 box; podman volume rm data")?;
+    cluster.guest(0).run_ok_within(60, "podman rm box")?;
     Ok(())
 }
 
@@ -398,6 +401,7 @@ fn serve(cluster: &Cluster, start: &str, clients: &str) -> Result<()> {
     let node1 = cluster.guest(0);
     let status = node1.run_ok_within(60, "podman wait server; podman rm server >/dev/null")?;
     ensure!(status.trim() == "0", "it has ended with {status}");
+    cluster.guest(1).run_ok_within(60, "podman rm server")?;
     Ok(())
 }
 
