@@ -227,6 +227,9 @@ pub(crate) fn will_provide(items: &[DataItem], path: &Path) -> bool {
         .any(|path| items.iter().any(|item| path.starts_with(&item.path)))
 }
 
+/// The name of the directory with a link to podman's log.
+pub(crate) const LOG_LINKS: &str = "pmig-log";
+
 /// A directory of a container.
 #[derive(Debug)]
 pub(crate) struct DataDirectory {
@@ -301,8 +304,10 @@ impl DataDirectory {
         };
         // The parent may belong to one of his subordinate IDs.
         let [parent, grandparent] = directory.ancestor_owners()?;
-        let is_storage =
-            parent != 0 && ["_data", "diff"].map(Path::new).contains(&directory.name());
+        let is_storage = parent != 0
+            && ["_data", "diff", LOG_LINKS]
+                .map(Path::new)
+                .contains(&directory.name());
         if user.is_some_and(|uid| grandparent != uid || !is_storage) {
             return Err(io::Error::other("it is not in the storage of its user"));
         }

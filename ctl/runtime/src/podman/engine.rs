@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Engine`] implementation for podman.
 
+use crate::container::account;
 use crate::container::attach::Foreground;
 use crate::container::data::Data;
 use crate::container::data::DataDirectory;
+use crate::container::data::LOG_LINKS;
 use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::engine::Placeholder;
@@ -44,7 +46,7 @@ fn link_log(container: &Value) -> io::Result<Option<DataDirectory>> {
     {
         return Ok(None);
     }
-    let path = parent.join("pmig-log");
+    let path = parent.join(LOG_LINKS);
     fs::remove_dir_all(&path).unless_gone()?;
     fs::create_dir(&path)?;
     fs::hard_link(log, path.join("log"))?;
@@ -233,9 +235,14 @@ impl Engine for Podman {
                 .map(|own| text(own, "/GraphDriver/Data/UpperDir").into()),
             &self.private_volumes(id, &names)?,
         );
-        // A user's podman may name any file.
-        if let Some(container) = inspected.first().filter(|_| self.user.is_none()) {
-            data.directories.extend(link_log(container)?);
+        if let Some(container) = inspected.first() {
+            match account::act(self.user, || link_log(container)) {
+                // With `--userns`, a subordinate ID owns the directory. An error would keep the container frozen.
+                Err(error) if self.user.is_some() => {
+                    tracing::warn!(%error, id, "cannot keep the log of a container")
+                }
+                linked => data.directories.extend(linked?),
+            }
         }
         Ok(data)
     }
