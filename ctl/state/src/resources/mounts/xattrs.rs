@@ -94,8 +94,38 @@ pub(super) fn capture(tree: &mut Tree) -> Result<(), CaptureError> {
     Ok(())
 }
 
+/// Removes those of the node at `path` that the source lacks. A directory of an image starts with the image's.
+fn remove_others(tree: &Tree, path: &[u8]) -> io::Result<()> {
+    let names = with_node(path, xattr::names)
+        .unless_gone()?
+        .unwrap_or_default();
+    for name in names
+        .split(|byte| *byte == 0)
+        .filter(|name| belongs_to_file(name))
+    {
+        let name = CString::new(name)?;
+        if !all(tree)
+            .iter()
+            .any(|kept| kept.path == path && kept.name == name)
+        {
+            tree.confined(|| with_node(path, |node| xattr::change(node, &name, None)))?;
+        }
+    }
+    Ok(())
+}
+
 /// Must follow the creation of all files, which would inherit a default ACL.
 pub(super) fn restore(tree: &Tree) -> Result<(), VesselError> {
+    // Up to release 0.7, a source lists none for a system container.
+    if tree.container.is_some() && tree.system_container().is_none() {
+        for path in paths(tree) {
+            let what = format!(
+                "remove an extended attribute of {}",
+                path_of(path).display()
+            );
+            remove_others(tree, path).map_err(VesselError::agent(what))?;
+        }
+    }
     for Xattr { path, name, value } in all(tree) {
         let what = format!(
             "set {} of {}",
@@ -157,5 +187,30 @@ pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
             "it belongs to no directory or FIFO",
         ),
         None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::ffi::OsStrExt;
+
+    #[test]
+    fn an_attribute_that_the_source_lacks_is_removed() -> io::Result<()> {
+        let (directory, mut tree) = (tempfile::tempdir()?, Tree::default());
+        let path = directory.path().as_os_str().as_bytes();
+        let node = CString::new(path)?;
+        for name in [c"user.kept", c"user.removed"] {
+            xattr::change(&node, name, Some((&b"1"[..], 0)))?;
+        }
+        tree.parts.get_mut::<Vec<Xattr>>().push(Xattr {
+            path: path.to_vec(),
+            name: c"user.kept".into(),
+            value: b"1".to_vec(),
+        });
+        remove_others(&tree, path)?;
+        assert_eq!(xattr::value(&node, c"user.kept")?, Some(b"1".to_vec()));
+        assert_eq!(xattr::value(&node, c"user.removed")?, None);
+        Ok(())
     }
 }
