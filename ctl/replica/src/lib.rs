@@ -30,8 +30,7 @@
 //!
 //! fanotify does not report stores to a mapping, Linux AIO, or chattr. Each needs an open file. At the freeze, either that has
 //! been released, which is reported, or the caller names it, or its release is deferred; for that, the last round also compares
-//! what was open in the round before or has been opened since, and what any round has named and still has a writer.
-//! The ranges that have changed within a large file come from
+//! what was open in the round before or has been opened since. The ranges that have changed within a large file come from
 //! tracepoints; `tracking/ranges.rs` has that argument. Where either kind of tracking is unavailable or has lost events,
 //! more is compared, and the round reports a [`Fallback`].
 //!
@@ -62,7 +61,6 @@
 //!
 //! - The model takes about 400 bytes an inode, and 0.2 % of the data. Inode marks also keep their inodes cached.
 //! - Reading a file breaks a write lease on it, and fails for that in the last round. Rounds write back large files.
-//! - Stores to a mapping are missed if every listing has missed it, and the freeze comes between its munmap and its release.
 //! - Where a direct write has failed with `EAGAIN` or `EFAULT` and is not retried, the replica may keep the old bytes.
 //!   write(2) leaves that range undefined.
 //! - An earlier copy is matched by path, and blocks by offset. Hard links between two trees become separate files.

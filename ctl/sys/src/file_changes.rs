@@ -37,15 +37,6 @@ pub fn fanotify_handle(file: BorrowedFd<'_>) -> io::Result<Vec<u8>> {
     Ok(zerocopy::IntoBytes::as_bytes(&handle)[..HEADER + handle[0] as usize].to_vec())
 }
 
-/// Returns whether any process has the read-only `file` open or mapped for writing. Holds a read lease for a moment.
-pub fn has_writer(file: BorrowedFd<'_>) -> io::Result<bool> {
-    // A break of the lease then sends a signal that is ignored, instead of `SIGIO`.
-    let command = linux_raw_sys::general::F_SETSIG as i32;
-    // SAFETY: this command takes an integer.
-    check_errno(unsafe { libc::fcntl(file.as_raw_fd(), command, libc::SIGURG) }.into())?;
-    crate::file::has_conflicting_open(file, false)
-}
-
 /// Writes back the dirty folios of `file`, which write-protects their mappings. Flushes neither metadata nor the device.
 pub fn write_back(file: BorrowedFd<'_>) -> io::Result<()> {
     let wait = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WAIT_AFTER;

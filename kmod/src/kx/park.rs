@@ -27,6 +27,7 @@ use crate::kx::base::atomic::Release;
 use crate::kx::call;
 use crate::kx::deadline;
 use crate::kx::deputy::Deputy;
+use crate::kx::live::read_once;
 use crate::kx::mm;
 use crate::kx::prelude::*;
 use crate::kx::restart;
@@ -140,6 +141,8 @@ struct Work {
     head: bindings::callback_head,
     /// A counted reference.
     park: *const Park,
+    /// How often it may still go behind other works. Two parks of one task would yield to each other for ever.
+    yields: u8,
 }
 
 /// One task that is or will be parked.
@@ -265,6 +268,7 @@ impl Park {
                     func: Some(park_callback),
                 },
                 park: core::ptr::null(),
+                yields: 4,
             },
             GFP_KERNEL,
         )?;
@@ -651,12 +655,38 @@ impl FrozenTask<'_> {
     }
 }
 
+/// Queues `work` again if the task has other works, and returns whether it has. `task_work_run()` takes the newest first,
+/// so the `fput` of a munmap would otherwise wait for the thaw: that file would be neither mapped nor reported as closed.
+///
+/// # Safety
+///
+/// Must only be called from the callback of `work`, which must return at once if this returns true.
+unsafe fn yield_to_other_works(work: *mut Work) -> bool {
+    let has_works = |task: &Task| !read_once!(task.raw(), task_works).is_null();
+    // SAFETY: The callback owns the work, which holds a reference to the park. `task_work_run()` has read `next` before the
+    // call, and looks for new works before it returns to its caller (kernel/task_work.c).
+    unsafe {
+        let task = &(*(*work).park).task;
+        let is_last = (*work).head.next.is_null() && !has_works(task);
+        let Some(yields) = (*work).yields.checked_sub(1).filter(|_| !is_last) else {
+            return false;
+        };
+        (*work).yields = yields;
+        let mode = bindings::task_work_notify_mode_TWA_NONE;
+        bindings::task_work_add(task.as_ptr(), work.cast(), mode) == 0
+    }
+}
+
 /// The task work callback.
 ///
 /// # Safety
 ///
 /// Must only be called as the function of a task work that `Park::queue` has queued.
 unsafe extern "C" fn park_callback(head: *mut bindings::callback_head) {
+    // SAFETY: This is the callback of the work whose first field is `head`.
+    if unsafe { yield_to_other_works(head.cast()) } {
+        return;
+    }
     // SAFETY: `head` is the first field of a work that `queue` gave away for this call.
     let park = unsafe { Park::from_work(head.cast()) };
     park.work.store(core::ptr::null_mut(), Release);

@@ -4,16 +4,13 @@
 use super::tree::Tree;
 use crate::inode::Inode;
 use crate::tracking::fanotify::Identity;
-use crate::tracking::fanotify::NodeId;
 use crate::tracking::fanotify::Scope;
 use crate::tracking::fanotify::SharedWatcher;
-use pmig_sys::file_changes;
 use rustix::fs;
 use rustix::fs::AtFlags;
 use rustix::fs::OFlags;
 use rustix::io::Errno;
 use std::io;
-use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -80,33 +77,13 @@ impl Tree {
         for identity in std::mem::take(&mut self.named_open) {
             let node = self.node_of(identity);
             self.recently_open.extend(node);
-            self.ever_named.extend(node);
         }
     }
 
-    /// Only for the freeze: its read lease would fail a simultaneous non-blocking open for writing.
-    fn may_have_writer(&mut self, node: NodeId) -> io::Result<bool> {
-        if self.model[node].source.is_none() {
-            return Ok(false);
-        }
-        match self.find(node)? {
-            Some(inode) if inode.file_type() == fs::FileType::RegularFile => {
-                file_changes::has_writer(inode.open(OFlags::NONBLOCK)?.file.as_fd())
-            }
-            found => Ok(found.is_none()),
-        }
-    }
-
-    /// A task can freeze between munmap and its deferred `fput`. The file is then neither named nor reported as closed.
+    /// The last `fput` of a file can be deferred past the freeze, as by AIO. It is then neither named nor reported as closed.
     pub(super) fn mark_recently_open(&mut self) {
         self.collect_events();
         self.recently_open.append(&mut self.pending.opened);
-        for node in std::mem::take(&mut self.ever_named) {
-            // The comparison reports an error that lasts.
-            if !self.recently_open.contains(&node) && self.may_have_writer(node).unwrap_or(true) {
-                self.recently_open.insert(node);
-            }
-        }
         for node in std::mem::take(&mut self.recently_open) {
             self.pending.add_inode(node, Scope::Everything);
         }

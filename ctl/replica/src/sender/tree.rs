@@ -107,8 +107,6 @@ pub(super) struct Tree {
     pub(super) named_open: Vec<Identity>,
     /// What may have been open at the end of the previous round.
     pub(super) recently_open: BTreeSet<NodeId>,
-    /// What the caller has named in any round. A later listing of running processes can miss it.
-    pub(super) ever_named: BTreeSet<NodeId>,
     pub(super) pending: Changes,
     /// For traced files, by inode number and node: where they may differ from the replica.
     pub(super) traced: BTreeMap<(u64, NodeId), RangeSet>,
@@ -140,7 +138,6 @@ impl Tree {
                 is_upper_layer: source.is_upper_layer,
                 named_open: Vec::new(),
                 recently_open: BTreeSet::new(),
-                ever_named: BTreeSet::new(),
                 pending: Changes::default(),
                 traced: BTreeMap::new(),
                 locked: BTreeMap::new(),

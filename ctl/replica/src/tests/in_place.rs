@@ -180,30 +180,6 @@ fn a_store_to_a_mapping_that_nobody_names_is_found_on_either_side() -> TestResul
     Ok(())
 }
 
-/// To the sender, a munmap whose `fput` waits behind the freeze is a mapping that nobody names.
-#[test]
-#[ignore = "needs root"]
-fn a_mapping_that_later_listings_miss_is_compared_until_it_is_released() -> TestResult {
-    let fixture = Fixture::new()?;
-    fixture.shell("echo a | tee kept released > untouched")?;
-    let map = |name: &str| SharedMemory::of_file(open(fixture.source.join(name))?.into(), 0, 2);
-    let (kept, released) = (map("kept")?, map("released")?);
-    let mut replication = fixture.precopy()?;
-    replication
-        .sender
-        .round(&["kept", "released"].map(|name| fixture.source.join(name)))?;
-    assert!(kept.write(0, b"b") && released.write(0, b"b"));
-    drop(released);
-    for _ in 0..3 {
-        replication.sender.round(&[])?;
-    }
-    assert!(kept.write(0, b"c"));
-    let round = fixture.finish(replication, &[])?;
-    assert_eq!(fs::read(fixture.replica.join("kept"))?, b"c\n");
-    assert_eq!((round.bytes_compared, round.fallbacks.len()), (2, 0));
-    Ok(())
-}
-
 #[test]
 #[ignore = "needs root"]
 fn open_files_count_for_a_further_round_and_may_be_of_any_kind() -> TestResult {
