@@ -49,15 +49,16 @@ impl Accel {
         }
     }
 
-    /// What works here. `PMIG_ACCEL` (`kvm`, `tcg` or `tcg-single`) overrides; the answer is kept until this machine reboots.
+    /// What works here. `PMIG_ACCEL` (`kvm`, `tcg`, `tcg-single` or `kvm:tcg-single`) overrides; the answer is kept until this machine reboots.
     pub fn find(rig: &Rig) -> Self {
         static FOUND: OnceLock<Accel> = OnceLock::new();
         *FOUND.get_or_init(|| match std::env::var("PMIG_ACCEL").as_deref() {
             Ok("kvm") => Self::Kvm,
             Ok("tcg") => Self::Tcg,
             Ok("tcg-single") => Self::RoundRobin,
-            _ if !Path::new("/dev/kvm").exists() => Self::Tcg,
-            _ => Self::remembered(rig),
+            _ if Path::new("/dev/kvm").exists() && Self::remembered(rig) == Self::Kvm => Self::Kvm,
+            Ok("kvm:tcg-single") => Self::RoundRobin,
+            _ => Self::Tcg,
         })
     }
 
