@@ -7,7 +7,7 @@ use crate::files::manifest::is_on_tmpfs;
 use crate::files::manifest::PROTECTED;
 use crate::files::stale_copies::restore::try_stale_copies_of;
 use crate::files::temporary_directories;
-use crate::files::trees::walk::walk;
+use crate::files::trees::walk::walk_with_reserved;
 use crate::files::trees::walk::Entry;
 use crate::image::data::is_replicated;
 use crate::image::process::Image;
@@ -271,7 +271,7 @@ impl Selection<'_> {
         let recreated = self.tree.ghost_paths();
         let (mut counted, mut files, mut bytes) = (*total, 0usize, 0u64);
         let mut skipped = Vec::new();
-        let directories = walk(
+        let directories = walk_with_reserved(
             root,
             &self.covered,
             self.tree.owner_of_copies().as_ref(),

@@ -43,6 +43,7 @@ fn an_inode_is_listed_once_and_symlinks_are_not_followed() {
 fn all_that_a_copy_lacks_is_named_or_counted() -> std::io::Result<()> {
     let root = tempfile::tempdir()?;
     pmig_sys::xattr::set(fs::File::open(root.path())?.as_fd(), c"user.note", b"1")?;
+    fs::write(root.path().join(".pmig-notes"), "")?;
     for number in 0..12 {
         std::os::unix::net::UnixListener::bind(root.path().join(number.to_string()))?;
     }
@@ -60,7 +61,7 @@ fn all_that_a_copy_lacks_is_named_or_counted() -> std::io::Result<()> {
             .starts_with("an ACL or extended attribute of /"),
         "{notes:?}"
     );
-    assert!(notes[10].object.contains("(3 further"), "{notes:?}");
+    assert!(notes[10].object.contains("(4 further"), "{notes:?}");
     Ok(())
 }
 

@@ -26,6 +26,9 @@ use std::sync::Arc;
 /// The longest path that leaves room for the name of a staged file.
 const MAX_PATH: usize = libc::PATH_MAX as usize - 64;
 
+/// Another migration may be staging files under such names.
+const RESERVED: &str = "names that begin with .pmig- are reserved";
+
 /// A file of any type in a tree.
 pub(crate) struct Entry {
     pub(crate) path: Vec<u8>,
@@ -39,6 +42,19 @@ pub(crate) struct Entry {
 /// Calls `visit` for `root` and all below it, parents first, except for the directories in `known`. Returns the
 /// directories that it has entered. What disappears meanwhile is left out. With an `owner`, it skips what is not his.
 pub(crate) fn walk(
+    root: &[u8],
+    known: &HashSet<Vec<u8>>,
+    owner: Option<&FileCredentials>,
+    mut visit: impl FnMut(Entry) -> io::Result<()>,
+) -> io::Result<Vec<Vec<u8>>> {
+    walk_with_reserved(root, known, owner, |entry| match entry.skipped {
+        Some(RESERVED) => Ok(()),
+        _ => visit(entry),
+    })
+}
+
+/// Like [`walk`], but also visits the entries with [`RESERVED`] names, as skipped ones.
+pub(super) fn walk_with_reserved(
     root: &[u8],
     known: &HashSet<Vec<u8>>,
     owner: Option<&FileCredentials>,
@@ -82,11 +98,12 @@ pub(crate) fn walk(
             continue;
         };
         let name = found?.file_name();
-        // Another migration may be staging files here.
-        if !name.as_bytes().starts_with(b".pmig-") {
-            let path = [path.as_slice(), b"/", name.as_bytes()].concat();
-            next = open(directory.as_fd(), name.as_bytes(), path, false)?;
-            if let Some(entry) = next.as_mut().filter(|entry| is_foreign(&entry.status)) {
+        let path = [path.as_slice(), b"/", name.as_bytes()].concat();
+        next = open(directory.as_fd(), name.as_bytes(), path, false)?;
+        if let Some(entry) = &mut next {
+            if name.as_bytes().starts_with(b".pmig-") {
+                entry.skipped = Some(RESERVED);
+            } else if is_foreign(&entry.status) {
                 entry.skipped = Some("it has another owner or group");
             }
         }
