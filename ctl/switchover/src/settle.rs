@@ -153,7 +153,13 @@ impl Workloads {
         finished
             .map_err(|error| io::Error::other(format!("{}: {error}", switchover.workload.name)))?;
         let is_owner = (role == Role::Destination) == (outcome == Outcome::Committed);
-        let supervised = is_owner.then(|| self.supervise(&switchover)).transpose();
+        let supervised = match &switchover.handover.container {
+            _ if is_owner => self.supervise(&switchover),
+            Some(container) if role == Role::Source && switchover.has_rebooted()? => {
+                container.fence()
+            }
+            _ => Ok(()),
+        };
         // That is not retried: a unit that cannot be enabled or started must still be able to leave.
         self.remove_switchover(&switchover, outcome)?;
         supervised.map(|_| true)

@@ -303,6 +303,7 @@ impl Parked for HostParked {
         let early = (self.supervisor.departs.is_some() && self.supervisor.left_container.is_none())
             .then(|| self.switch_over(false));
         runtime::notify(Event::Killed, &mut self.supervisor);
+        self.ties.report(self.pid, &self.supervisor.failures);
         let removal = removal.filter(|_| self.supervisor.left_container.is_some());
         let remains = removal.and_then(|removal| set_aside::report(removal.finish()));
         self.undo_log.discard();

@@ -233,7 +233,8 @@ impl Runtime for Containers {
             }
             // Only after the kill, because engines wait for the container's processes to exit. One that leaves has a `Removal`.
             (Event::Killed | Event::Orphaned, Some((engine, id, _)), None) => {
-                engine::remove(&*engine, id, &entries.volumes)
+                let failure = engine::remove(&*engine, id, &entries.volumes);
+                entries.failures.extend(failure);
             }
             (Event::Settled, Some((engine, id, init)), _) => {
                 // An earlier release, which may have parked it, has not done this at the commit.

@@ -204,13 +204,16 @@ pub(crate) fn restarts(policy: &str) -> bool {
     !["", "no"].contains(&policy)
 }
 
-/// Removes a container where that cannot fail any more.
-pub(crate) fn remove(engine: &dyn Engine, id: &str, owned: &[String]) {
+/// Removes a container where that cannot fail any more. Returns why the fence that it had replaced is not back.
+pub(crate) fn remove(engine: &dyn Engine, id: &str, owned: &[String]) -> Option<String> {
     let (joined, owned) = networks::split(owned);
     let (fence, owned) = fence::split(&owned);
     if let Err(error) = engine.remove(id, &owned) {
         tracing::error!(%error, id, engine = engine.kind().name(), "cannot remove a stale container");
     }
-    fence::close_or_log(engine, fence.as_deref());
+    let fenced = fence::close(engine, fence.as_deref());
     networks::release(engine, &joined);
+    let error = fenced.err()?;
+    tracing::error!(%error, "cannot fence a container");
+    Some(error.to_string())
 }

@@ -70,13 +70,6 @@ pub(crate) fn close(engine: &dyn Engine, entry: Option<&str>) -> io::Result<()> 
     }
 }
 
-/// Like [`close`], where it is too late to fail.
-pub(crate) fn close_or_log(engine: &dyn Engine, entry: Option<&str>) {
-    if let Err(error) = close(engine, entry) {
-        tracing::error!(%error, "cannot fence a container");
-    }
-}
-
 /// Removes the fence of `name`. Returns whether there was one.
 pub(crate) fn remove(engine: &dyn Engine, name: &str) -> io::Result<bool> {
     find(engine, name)?.map_or(Ok(false), |id| engine.remove(&id, &[]).map(|()| true))

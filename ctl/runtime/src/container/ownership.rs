@@ -43,10 +43,13 @@ impl LeavingContainer {
             volumes: self.owned.clone(),
             ..Entries::default()
         };
-        Removal::resume(&entries, Some(store))?;
+        Removal::resume(&entries, Some(store))
+    }
+
+    /// Fences its name, after its removal.
+    pub fn fence(&self) -> io::Result<()> {
         let (kind, _) = EngineKind::split(&self.id)?;
-        fence::close_or_log(&*kind.engine(), self.fence.as_deref());
-        Ok(())
+        fence::close(&*kind.engine(), self.fence.as_deref())
     }
 
     /// See [`revive`].
