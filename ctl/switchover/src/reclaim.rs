@@ -124,6 +124,9 @@ impl Workloads {
                     None => format!("{name} has not left this host"),
                 })
             })?;
+            if ownership::is_back_with_user(name) {
+                return Err(io::Error::other(format!("{name} runs here again")));
+            }
             self.require_shared_data(&known)?;
             self.require_whole(
                 left.iter()

@@ -80,6 +80,12 @@ pub fn is_running(workload: &str) -> io::Result<bool> {
     })
 }
 
+/// Returns whether the `workload` is a rootless container that runs here. Its user can bring it back, which no record shows.
+pub fn is_back_with_user(workload: &str) -> bool {
+    parse(workload).is_some_and(|(kind, _)| kind.user().is_some())
+        && matches!(is_running(workload), Ok(true))
+}
+
 /// Lets its engine create the `workload` again, if that is a container. Returns whether it was fenced.
 pub fn remove_fence(workload: &str) -> io::Result<bool> {
     parse(workload).map_or(Ok(false), |(kind, name)| {
