@@ -89,7 +89,7 @@ pub fn of_container(
     })
 }
 
-/// Returns the outermost local directories that have data outside the trees whose root `is_claimed`.
+/// Returns the outermost local directories and files that have data outside the trees whose root `is_claimed`.
 pub fn unclaimed_data(is_claimed: impl Fn(&Path) -> bool + Sync) -> io::Result<Vec<PathBuf>> {
     on_host(|host| unclaimed::of_host(host, &is_claimed))
 }

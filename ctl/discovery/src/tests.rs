@@ -720,4 +720,14 @@ fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
     );
     let unclaimed = crate::unclaimed::of_host(&host.host(), &|path| path == Path::new(uploads));
     assert_eq!(unclaimed.expect("a list"), paths("/data /var/lib/wiki"));
+
+    host.create(
+        0,
+        "/opt/a.db /srv/b.db /var/lib/c.db /swapfile /var/.updated /var/lib/shells.state",
+    );
+    let unclaimed = crate::unclaimed::of_host(&host.host(), &|path| path == Path::new(uploads));
+    assert_eq!(
+        unclaimed.expect("a list"),
+        paths("/data /opt/a.db /srv/b.db /var/lib/c.db /var/lib/wiki")
+    );
 }

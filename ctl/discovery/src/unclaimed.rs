@@ -15,6 +15,7 @@ use crate::Discovery;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_host::found::Found;
 use pmig_host::workload::DataItem;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
 use std::io;
@@ -25,10 +26,16 @@ use std::path::PathBuf;
 /// How many entries are read of all trees together. A tree that exceeds its share is reported.
 const MAX_ENTRIES: usize = 200_000;
 /// What is there can be made again.
-const DISPENSABLE: [&str; 4] = ["/tmp", "/var/backups", "/var/cache", "/var/tmp"];
+const DISPENSABLE: [&str; 5] = [
+    "/tmp",
+    "/var/backups",
+    "/var/cache",
+    "/var/lib/shells.state",
+    "/var/tmp",
+];
 const REASON: &str = "its account has files there";
 
-/// An outermost directory that may be data.
+/// An outermost directory or file that may be data.
 struct Area {
     path: PathBuf,
     is_packaged: bool,
@@ -45,9 +52,10 @@ fn permitted<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-fn outermost_directories(host: &Host) -> io::Result<BTreeSet<PathBuf>> {
+/// Returns the path of each [`Area`], and whether that is a directory.
+fn outermost(host: &Host) -> io::Result<BTreeMap<PathBuf, bool>> {
     let (mut found, mut pending) = (
-        BTreeSet::new(),
+        BTreeMap::new(),
         vec![PathBuf::from("/"), "/usr/local/var".into()],
     );
     while let Some(path) = pending.pop() {
@@ -59,7 +67,15 @@ fn outermost_directories(host: &Host) -> io::Result<BTreeSet<PathBuf>> {
             continue;
         }
         let target = permitted(host.resolve(&path))?.flatten();
-        if !target.is_some_and(|target| target.links.is_empty() && target.metadata.is_dir()) {
+        let Some(target) = target.filter(|target| target.links.is_empty()) else {
+            continue;
+        };
+        let inode = &target.metadata;
+        // Such as /swapfile and /var/.updated.
+        let is_system = inode.uid() == 0
+            && (path.parent() == Some(Path::new("/")) || name_of(&path).starts_with('.'));
+        let is_data_file = inode.is_file() && class == Class::Data && !is_system;
+        if !inode.is_dir() && !is_data_file {
             continue;
         }
         if class == Class::Data || path == Path::new("/root") {
@@ -67,7 +83,7 @@ fn outermost_directories(host: &Host) -> io::Result<BTreeSet<PathBuf>> {
                 .mounts
                 .holder(&path)
                 .is_none_or(|mount| mount.is_writable);
-            found.extend(is_writable.then_some(path));
+            found.extend(is_writable.then_some((path, inode.is_dir())));
         } else {
             pending.extend(permitted(host.children(&path))?.unwrap_or_default());
         }
@@ -119,9 +135,10 @@ impl Area {
 }
 
 fn areas(host: &Host, lists: &Lists, is_claimed: &dyn Fn(&Path) -> bool) -> io::Result<Vec<Area>> {
-    let (paths, packaged) = (outermost_directories(host)?, lists.in_var());
-    let (limit, mut areas) = (MAX_ENTRIES / paths.len().max(1), Vec::new());
-    for path in paths {
+    let (paths, packaged) = (outermost(host)?, lists.in_var());
+    let trees = paths.values().filter(|is_directory| **is_directory).count();
+    let (limit, mut areas) = (MAX_ENTRIES / trees.max(1), Vec::new());
+    for path in paths.into_keys() {
         let mut area = Area {
             is_packaged: packaged.contains(path.as_os_str().as_encoded_bytes()),
             path,
