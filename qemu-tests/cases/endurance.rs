@@ -55,6 +55,7 @@ pub(crate) fn cases() -> Vec<Case> {
             ends_frozen,
         )
         .timeout(420).thorough(),
+        Case::new("freeze_after_munmap: a frozen process has released the file that it has unmapped", freeze_after_munmap).timeout(180),
         Case::new(
             "the agent's port takes thousands of messages of any kind without harm or growth",
             port_noise,
@@ -218,6 +219,17 @@ fn netlink_noise(cluster: &Cluster) -> Result<()> {
     let before = Held::by(guest)?;
     once(rounds(100_000), 2)?;
     before.ensure_no_more(guest, "many netlink requests")?;
+    unload(guest)
+}
+
+fn freeze_after_munmap(cluster: &Cluster) -> Result<()> {
+    let guest = cluster.guest(0);
+    needs_module(guest)?;
+    guest.run_ok(&format!("insmod {MODULE}"))?;
+    let workload = Workload::start(guest, "ends_frozen unmaps=1 rounds=1000")?;
+    workload.wait_for_end(guest, 150)?;
+    let text = workload.text(guest)?;
+    ensure!(text.contains("OK "), "{text}");
     unload(guest)
 }
 

@@ -6,11 +6,15 @@
  *
  * Every request is answered within hang=<seconds> (default 120), each process ends when it is killed, and no session is
  * left. How often which request succeeded is noted; in 100 rounds and more each must have failed and succeeded.
+ *
+ * With unmaps=1 it instead freezes a process that maps and unmaps a file, rounds=<n> times.
  */
 #include "netlink.h"
 #include <poll.h>
 #include <sched.h>
 #include <signal.h>
+#include <sys/file.h>
+#include <sys/mman.h>
 #include <sys/prctl.h>
 
 enum happening { KILLED, KILLED_STOPPED, EXITS, EXECUTES, CHURNS, SIGNALLED, HAPPENINGS };
@@ -215,6 +219,87 @@ static void one(int threads, enum happening what)
 	pthread_join(thread, NULL);
 }
 
+#define MAPPED_NAME "mapped-in-a-loop"
+/* Small, so that the end of munmap is a large share of the loop. */
+enum { MAPPED_SIZE = 4096 };
+
+/* Each munmap drops the last reference to an open file, whose flock lasts until the deferred fput. */
+static void map_for_ever(const char *path, int inherited, atomic_uint *loops)
+{
+	close(netlink);
+	close(inherited);
+	prctl(PR_SET_PDEATHSIG, SIGKILL);
+	for (;; ++*loops) {
+		int file = CHECK_CALL("open", open(path, O_RDWR));
+		void *memory = mmap(NULL, MAPPED_SIZE, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_POPULATE, file, 0);
+
+		CHECK(memory != MAP_FAILED, "mmap: %s", strerror(errno));
+		/* Only now, so that a lock without a mapping is never that of an open file descriptor. */
+		CHECK_CALL("flock", flock(file, LOCK_EX));
+		close(file);
+		CHECK_CALL("munmap", munmap(memory, MAPPED_SIZE));
+	}
+}
+
+static bool maps_the_file(pid_t pid)
+{
+	char line[512];
+	bool found = false;
+	FILE *maps;
+
+	snprintf(line, sizeof(line), "/proc/%d/maps", pid);
+	maps = fopen(line, "r");
+	CHECK(maps, "%s: %s", line, strerror(errno));
+	while (fgets(line, sizeof(line), maps))
+		found |= strstr(line, MAPPED_NAME) != NULL;
+	fclose(maps);
+	return found;
+}
+
+/*
+ * Task works run newest first, so the park overtakes an fput only if it is queued later: between the fput at the end of
+ * munmap and the return to user mode. Many rounds are needed to hit that.
+ */
+static void freeze_while_unmapping(unsigned long rounds)
+{
+	atomic_uint *loops = mmap(NULL, sizeof(*loops), PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+	int file = CHECK_CALL("memfd_create", memfd_create(MAPPED_NAME, 0));
+	unsigned long unmapped = 0;
+	char path[64];
+	pid_t pid;
+
+	CHECK(loops != MAP_FAILED, "mmap: %s", strerror(errno));
+	CHECK_CALL("ftruncate", ftruncate(file, MAPPED_SIZE));
+	snprintf(path, sizeof(path), "/proc/%d/fd/%d", getpid(), file);
+	pid = CHECK_CALL("fork", fork());
+	if (!pid)
+		map_for_ever(path, file, loops);
+	for (unsigned long round = 0; round < rounds; round++) {
+		unsigned int before = *loops;
+		uint32_t session = 0;
+
+		begin(family, SESSION_NEW, NLM_F_ACK);
+		put(ROLE, "\1", 1);
+		put(MIGRATION, "0123456789abcdef", 16);
+		CHECK_EQUAL("SESSION_NEW", ask(SESSION, &session), 0);
+		do
+			sleep_microseconds(dice(1000));
+		while (*loops == before);
+		CHECK_EQUAL("FREEZE", ask_about(FREEZE, NLM_F_ACK, session, pid), 0);
+		if (!maps_the_file(pid)) {
+			CHECK(!flock(file, LOCK_EX | LOCK_NB), "round %lu: the file is unmapped, but not released", round);
+			CHECK_CALL("flock", flock(file, LOCK_UN));
+			unmapped++;
+		}
+		CHECK_EQUAL("THAW", ask_about(THAW, NLM_F_ACK, session, 0), 0);
+		ask_about(SESSION_END, NLM_F_ACK, session, 0);
+		check_beat();
+	}
+	kill(pid, SIGKILL);
+	CHECK_CALL("waitpid", waitpid(pid, NULL, 0));
+	CHECK(unmapped > rounds / 20, "the file was unmapped in only %lu freezes", unmapped);
+}
+
 int main(int argc, char **argv)
 {
 	unsigned long rounds;
@@ -233,6 +318,10 @@ int main(int argc, char **argv)
 	find_family();
 	open_netlink();
 	check_ready();
+	if (check_number("unmaps", 0)) {
+		freeze_while_unmapping(rounds);
+		check_done(rounds);
+	}
 	for (int i = 0; i < 4; i++) {
 		/* Nothing happens in the first rounds: what is forked to be killed late lives long enough. */
 		int64_t begun = check_clock(CLOCK_MONOTONIC), passed;
