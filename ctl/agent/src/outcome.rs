@@ -3,14 +3,35 @@
 //! as notes or as a phase. Only this file knows that.
 
 use crate::api::RelayFailure;
+use pmig_core::obstacle::destination::DATA_OVERWRITTEN;
 use pmig_proto::printable;
 use pmig_proto::MigrationReport;
+use pmig_proto::ObstacleReport;
 use pmig_proto::PagesSent;
+use pmig_proto::Progress;
 use pmig_proto::Ready;
 use pmig_proto::CAME_HOME;
 
 /// Stands between the name and the PID in the note on a member of a group.
 const RUNS_AS: &str = " runs there as ";
+
+/// Begins a phase in the client's progress that is a warning instead, which cannot wait for the report.
+pub const WARNING: &str = "warning: ";
+
+/// Returns the warnings among the notes of an admission.
+pub(crate) fn warnings(notes: &[ObstacleReport]) -> Vec<Progress> {
+    let urgent = notes
+        .iter()
+        .filter(|note| note.code == DATA_OVERWRITTEN.code);
+    urgent
+        .map(|note| {
+            Progress::Phase(format!(
+                "{WARNING}{}; `set-aside --take-back` is impossible there if this move breaks off",
+                note.message
+            ))
+        })
+        .collect()
+}
 
 /// The outcome of pre-copy on the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +138,18 @@ impl Migrated {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_overwritten_copy_is_announced() {
+        let notes = [
+            &pmig_core::obstacle::destination::DATA_DISPLACED,
+            &DATA_OVERWRITTEN,
+        ]
+        .map(|obstacle| pmig_host::found::Found::new(obstacle, "/srv/db").report());
+        assert!(
+            matches!(&warnings(&notes)[..], [Progress::Phase(text)] if text.starts_with(WARNING) && text.contains("copy of /srv/db"))
+        );
+    }
 
     #[test]
     fn a_homecoming_travels_as_a_note() {
