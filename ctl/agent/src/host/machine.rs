@@ -14,6 +14,7 @@ use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
+use pmig_runtime::container::failures;
 use pmig_runtime::runtime;
 use pmig_runtime::runtime::Job;
 use pmig_state::compat::facts::HostFacts;
@@ -93,6 +94,9 @@ impl HostMachine {
         let Some(directory) = &self.copies else {
             return Ok(());
         };
+        if let Some(table) = self.ties.clone() {
+            failures::report_to(move |text| table.failures.report(MigrationId::HIDDEN, 0, text));
+        }
         let failed = pmig_proto::system_error("the undo log");
         let sessions = self.sessions()?;
         let mut logs = Vec::new();

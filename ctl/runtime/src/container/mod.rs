@@ -15,6 +15,7 @@ pub mod created;
 pub mod data;
 pub(crate) mod engine;
 pub mod exec;
+pub mod failures;
 pub(crate) mod fence;
 pub(crate) mod http;
 pub mod image;

@@ -4,6 +4,7 @@
 
 use crate::container::engine;
 use crate::container::engine::Engine;
+use crate::container::failures;
 use crate::container::image::EngineKind;
 use crate::container::networks;
 use crate::container::replicas;
@@ -168,7 +169,9 @@ fn undo(directory: &Path, claimed: &[String], is_recovery: bool) -> bool {
             if let Err(error) = replicas::withdraw(directory) {
                 tracing::warn!(%error, id, "the replicas of its volumes are removed with a container");
             }
-            engine::remove(own, id, volumes);
+            if let Some(unfenced) = engine::remove(own, id, volumes) {
+                failures::report(&unfenced);
+            }
             Ok(())
         })?;
         fs::remove_file(directory.join(CREATED)).unless_gone()?;
@@ -187,7 +190,11 @@ fn undo(directory: &Path, claimed: &[String], is_recovery: bool) -> bool {
             }
         })
     };
-    let done = work().inspect_err(|error| tracing::error!(%error, ?directory, "cannot undo a change to a container; the next agent tries again"));
+    let done = work().inspect_err(|error| {
+        failures::report(&format!(
+            "cannot undo a change to a container; the next agent tries again: {error}"
+        ))
+    });
     done.is_ok()
 }
 
@@ -201,5 +208,24 @@ pub fn clean_up(place: &Path, claimed: &[String]) {
         .filter(|one| undo(one, claimed, true))
     {
         remove(&directory);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_undo_is_reported() -> io::Result<()> {
+        let (sender, reported) = std::sync::mpsc::channel();
+        failures::report_to(move |text| drop(sender.send(text.to_owned())));
+        let top = tempfile::tempdir()?;
+        let workspace = Workspace::new(&top.path().join("work"))?;
+        workspace.will_change(&[(top.path().display().to_string(), "1".to_owned())])?;
+        workspace.undo();
+        assert!(reported
+            .try_iter()
+            .any(|text| text.contains("tries again: Is a directory")));
+        Ok(())
     }
 }

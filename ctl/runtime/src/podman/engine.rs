@@ -9,6 +9,7 @@ use crate::container::data::LOG_LINKS;
 use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::engine::Placeholder;
+use crate::container::failures;
 use crate::container::fence;
 use crate::container::image::Container;
 use crate::container::image::ContainerImage;
@@ -238,9 +239,10 @@ impl Engine for Podman {
         if let Some(container) = inspected.first() {
             match account::act(self.user, || link_log(container)) {
                 // With `--userns`, a subordinate ID owns the directory. An error would keep the container frozen.
-                Err(error) if self.user.is_some() => {
-                    tracing::warn!(%error, id, "cannot keep the log of a container")
-                }
+                Err(error) if self.user.is_some() => failures::report(&format!(
+                    "the log of the container {} may lack its last lines: {error}",
+                    data.name
+                )),
                 linked => data.directories.extend(linked?),
             }
         }
