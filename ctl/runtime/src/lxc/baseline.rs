@@ -13,7 +13,10 @@ use nix::sys::stat::fstatat;
 use nix::sys::stat::Mode;
 use nix::time::clock_gettime;
 use nix::time::ClockId;
+use pmig_sys::procfs;
+use pmig_sys::xattr;
 use std::collections::HashMap;
+use std::ffi::CStr;
 use std::ffi::CString;
 use std::fs::File;
 use std::fs::Metadata;
@@ -21,6 +24,7 @@ use std::io;
 use std::io::BufRead;
 use std::io::BufReader;
 use std::io::Seek;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -30,6 +34,8 @@ const DIRECTORY: OFlag = OFlag::O_DIRECTORY.union(OFlag::O_CLOEXEC);
 
 /// The inode number and file type of each path, as the container sees it.
 type Inodes = HashMap<Vec<u8>, (u64, u32)>;
+/// The NUL-terminated names of the extended attributes of each directory that has any.
+type Xattrs = HashMap<Vec<u8>, Vec<u8>>;
 
 /// How the destination's entry compares with the source's.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +54,7 @@ pub struct Baseline {
     start: i64,
     /// An entry that was created during the copy has the inode 0, and the type 0 unless it is a directory.
     sent: Inodes,
+    xattrs: Xattrs,
 }
 
 impl std::fmt::Debug for Baseline {
@@ -79,6 +86,26 @@ impl Baseline {
         }
     }
 
+    /// Fails if the directory `path`, which the caller reaches as `directory`, has lost an extended attribute since the start
+    /// of the copy. The destination would keep that.
+    pub fn require_xattrs(&self, path: &[u8], directory: &CStr) -> io::Result<()> {
+        let Some(before) = self.xattrs.get(path) else {
+            return Ok(());
+        };
+        let now = xattr::names(directory)?;
+        let now: Vec<&[u8]> = now.split(|byte| *byte == 0).collect();
+        match before
+            .split(|byte| *byte == 0)
+            .find(|name| !now.contains(name))
+        {
+            Some(name) => Err(io::Error::other(format!(
+                "try again, since {} was removed during the copy",
+                name.escape_ascii()
+            ))),
+            None => Ok(()),
+        }
+    }
+
     /// Returns the paths that the destination has.
     pub fn paths(&self) -> impl Iterator<Item = &[u8]> {
         self.sent.keys().map(Vec::as_slice)
@@ -91,6 +118,7 @@ pub(crate) struct PendingBaseline {
     /// In seconds since the epoch.
     pub(super) start: i64,
     before: Inodes,
+    xattrs: Xattrs,
     /// What precedes the container's paths in the archive.
     prefix: Vec<u8>,
     /// tar's `--index-file`.
@@ -104,9 +132,11 @@ impl PendingBaseline {
         let top = Dir::open(root, DIRECTORY, Mode::empty())?;
         // Writeback write-protects mapped pages, so that the next write to each sets the mtime.
         nix::unistd::syncfs(&top)?;
+        let (before, xattrs) = list(top)?;
         Ok(Self {
             start,
-            before: list(top)?,
+            before,
+            xattrs,
             prefix,
             index,
         })
@@ -138,6 +168,7 @@ impl PendingBaseline {
             true => Ok(Baseline {
                 start: self.start,
                 sent,
+                xattrs: self.xattrs,
             }),
             false => Err(io::Error::other("tar has not listed the root directory")),
         }
@@ -145,8 +176,19 @@ impl PendingBaseline {
 }
 
 /// Lists a tree that changes meanwhile. What it misses is sent again.
-fn list(top: Dir) -> io::Result<Inodes> {
-    let enter = |path: Vec<u8>, mut directory: Dir| {
+fn list(top: Dir) -> io::Result<(Inodes, Xattrs)> {
+    let mut xattrs = Xattrs::new();
+    let mut enter = |path: Vec<u8>, mut directory: Dir| {
+        let mut listed = xattr::names(&CString::new(procfs::path::own_fd(directory.as_raw_fd()))?)?;
+        if !listed.is_empty() {
+            listed.shrink_to_fit();
+            let key = if path.is_empty() {
+                b"/".to_vec()
+            } else {
+                path.clone()
+            };
+            xattrs.insert(key, listed);
+        }
         let names = directory
             .iter()
             .map(|entry| entry.map(|entry| entry.file_name().to_owned()));
@@ -181,7 +223,7 @@ fn list(top: Dir) -> io::Result<Inodes> {
             }
         }
     }
-    Ok(all)
+    Ok((all, xattrs))
 }
 
 /// Undoes `--quoting-style=escape` of tar(1).
@@ -202,5 +244,29 @@ fn unescape(mut line: &[u8]) -> Vec<u8> {
             [byte, rest @ ..] => (*byte, rest),
         };
         name.push(byte);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::ffi::OsStrExt;
+
+    #[test]
+    fn a_removed_attribute_of_a_directory_fails_the_copy() -> io::Result<()> {
+        let root = tempfile::tempdir()?;
+        let name = CString::new(root.path().as_os_str().as_bytes())?;
+        xattr::change(&name, c"user.note", Some((&b"1"[..], 0)))?;
+        let (sent, xattrs) = list(Dir::open(root.path(), DIRECTORY, Mode::empty())?)?;
+        let baseline = Baseline {
+            start: 0,
+            sent,
+            xattrs,
+        };
+        baseline.require_xattrs(b"/", &name)?;
+        xattr::change(&name, c"user.note", None)?;
+        let error = baseline.require_xattrs(b"/", &name).expect_err("a removal");
+        assert!(error.to_string().contains("user.note was removed"));
+        Ok(())
     }
 }

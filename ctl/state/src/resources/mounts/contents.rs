@@ -283,6 +283,9 @@ impl Walk<'_> {
             }
             if change != Change::None {
                 let name = CString::new(path.clone()).unwrap_or_default();
+                if found.is_dir() {
+                    baseline.require_xattrs(&path, &name).map_err(odd)?;
+                }
                 self.one(
                     &path,
                     &file::status_of_path(&name, false).map_err(odd)?,
