@@ -4,6 +4,8 @@
 
 use crate::api::RelayFailure;
 use pmig_core::obstacle::destination::DATA_OVERWRITTEN;
+use pmig_core::obstacle::source::FILE_NOT_COPIED;
+use pmig_host::found::Found;
 use pmig_proto::printable;
 use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
@@ -31,6 +33,31 @@ pub(crate) fn warnings(notes: &[ObstacleReport]) -> Vec<Progress> {
             ))
         })
         .collect()
+}
+
+/// Begins a source's note that is an object of `file-not-copied`.
+const SKIPPED: &str = "not copied: ";
+
+pub(crate) fn encode_skipped(objects: &[String]) -> Vec<String> {
+    objects
+        .iter()
+        .map(|object| format!("{SKIPPED}{object}"))
+        .collect()
+}
+
+/// Adds such `notes` to the survey's `obstacles`, unless those have them. Returns the other notes.
+pub(crate) fn decode_skipped(
+    mut notes: Vec<String>,
+    obstacles: &mut Vec<ObstacleReport>,
+) -> Vec<String> {
+    for object in notes.iter().filter_map(|note| note.strip_prefix(SKIPPED)) {
+        let new = Found::new(&FILE_NOT_COPIED, object).report();
+        if !obstacles.iter().any(|known| known.message == new.message) {
+            obstacles.push(new);
+        }
+    }
+    notes.retain(|note| !note.starts_with(SKIPPED));
+    notes
 }
 
 /// The outcome of pre-copy on the destination.
@@ -145,7 +172,7 @@ mod tests {
             &pmig_core::obstacle::destination::DATA_DISPLACED,
             &DATA_OVERWRITTEN,
         ]
-        .map(|obstacle| pmig_host::found::Found::new(obstacle, "/srv/db").report());
+        .map(|obstacle| Found::new(obstacle, "/srv/db").report());
         assert!(
             matches!(&warnings(&notes)[..], [Progress::Phase(text)] if text.starts_with(WARNING) && text.contains("copy of /srv/db"))
         );

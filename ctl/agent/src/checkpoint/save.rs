@@ -319,10 +319,9 @@ impl Save<'_> {
         };
         summary.frozen_at_ns = freeze.run(source.as_mut(), phases, || Ok(()))?.frozen_at;
         let description = phases.run(Phase::Transfer, |_| source.save(&mut writer))?;
+        let notes = crate::outcome::decode_skipped(source.notes(), &mut survey.obstacles);
         let note = |text| Found::new(&source::PRECOPY_FAILED, text).report();
-        survey
-            .obstacles
-            .extend(source.notes().into_iter().map(note));
+        survey.obstacles.extend(notes.into_iter().map(note));
         let frozen = if stops {
             Some(source)
         } else {

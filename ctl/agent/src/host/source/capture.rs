@@ -22,6 +22,7 @@ use pmig_proto::ObstacleReport;
 use pmig_state::admission::records;
 use pmig_state::capture;
 use pmig_state::capture::leftovers::Leftovers;
+use pmig_state::files::trees::select::skipped_at_freeze;
 use pmig_state::image;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::data;
@@ -128,6 +129,7 @@ impl HostSource {
             return Err(Failure::not_movable(reports(&changed)));
         }
         let (memory_bytes, later_bytes) = self.select_pages(&mut tree, clean, least)?;
+        self.files.skipped = skipped_at_freeze(&tree);
         self.leftovers = Leftovers::of(&tree);
         self.memory.departing.of(&tree);
         self.undo_log.unplugged = match tree.has_engines_network() {

@@ -121,6 +121,8 @@ struct SourceFiles {
     contents: Vec<Content>,
     copies: Option<CopyMode>,
     deltas: Deltas,
+    /// What the copied trees lack.
+    skipped: Vec<String>,
     /// The blocks of copied files that remain to be sent.
     rest: Vec<Delta>,
 }
@@ -154,6 +156,7 @@ impl Source for HostSource {
         [
             self.memory.failures.notes(),
             deltas::notes(&self.files.deltas),
+            crate::outcome::encode_skipped(&self.files.skipped),
         ]
         .concat()
     }

@@ -201,7 +201,7 @@ impl SourceRun<'_> {
         survey: Survey,
         own: Vec<ObstacleReport>,
     ) -> Result<MigrationReport, Failure> {
-        let (obstacles, survey) = self.admit(peer, survey, own)?;
+        let (mut obstacles, survey) = self.admit(peer, survey, own)?;
         self.require_whole_group(&survey)?;
         // A refusal of another must leave the destination untouched.
         self.wait_for_group()?;
@@ -238,7 +238,7 @@ impl SourceRun<'_> {
             .server
             .as_ref()
             .map(|own| (own, transferred.held.captured.later_bytes));
-        let mut notes = source.notes();
+        let mut notes = crate::outcome::decode_skipped(source.notes(), &mut obstacles);
         if was_precopy && !self.strategy.sends_ahead {
             notes.push("the destination has too little free memory for pre-copy".to_owned());
         }

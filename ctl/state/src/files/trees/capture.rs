@@ -5,8 +5,11 @@ use crate::error;
 use crate::error::CaptureError;
 use crate::files::manifest;
 use crate::files::stale_copies::capture::follower;
+use crate::files::trees::select::abridged;
+use crate::files::trees::select::lost_attributes;
+use crate::files::trees::select::Skipped;
 use crate::files::trees::select::NAMED_LIMIT;
-use crate::files::trees::walk::walk;
+use crate::files::trees::walk::walk_with_reserved;
 use crate::files::trees::walk::Entry;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::data::is_replicated;
@@ -48,11 +51,22 @@ pub(crate) fn list(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureErro
     // The path under which each inode is offered.
     let mut inodes: HashMap<(u64, u64), Vec<u8>> = inodes.into_iter().collect();
     let (mut known, mut count, owner) = (HashSet::new(), 0, tree.owner_of_copies());
+    let recreated: HashSet<Vec<u8>> = tree.ghost_paths().into_iter().map(<[u8]>::to_vec).collect();
     for root in tree.copied.roots.clone() {
-        let entered = walk(&root.path, &known, owner.as_ref(), |entry| {
+        let mut skipped = Vec::new();
+        let entered = walk_with_reserved(&root.path, &known, owner.as_ref(), |entry| {
             count += 1;
             if count > MAX_ENTRIES {
                 return Err(io::Error::other("it has grown over the limit"));
+            }
+            match entry.skipped {
+                _ if mode != CaptureMode::Frozen => {}
+                Some(_) if recreated.contains(&entry.path) => {}
+                Some(reason) => {
+                    skipped.push(format!("{} ({reason})", path_of(&entry.path).display()))
+                }
+                None if entry.status.kind() == libc::S_IFREG => {}
+                None => skipped.extend(lost_attributes(&entry)?),
             }
             let inode = (entry.status.device, entry.status.inode);
             let target = match (entry.status.kind(), inodes.get(&inode)) {
@@ -82,6 +96,10 @@ pub(crate) fn list(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureErro
         });
         let what = format!("list {}", path_of(&root.path).display());
         known.extend(entered.map_err(error::io(what))?);
+        tree.parts
+            .get_mut::<Skipped>()
+            .0
+            .extend(abridged(&root.path, skipped));
     }
     let nodes = &mut tree.copied.nodes;
     nodes.sort_by(|one, other| one.path.cmp(&other.path));

@@ -315,20 +315,36 @@ impl Selection<'_> {
         let name = path_of(root).display();
         let text = format!("{name} ({files} file{plural}, {})", in_units(bytes));
         self.found.push(Found::new(&source::DIRECTORY_COPIED, text));
-        if skipped.len() > MAX_SKIPPED {
-            let others = skipped.split_off(MAX_SKIPPED).len();
-            skipped.push(format!(
-                "more of {name} ({others} further entries or attributes)"
-            ));
-        }
         let note = |text| Found::new(&source::FILE_NOT_COPIED, text);
-        self.found.extend(skipped.into_iter().map(note));
+        self.found
+            .extend(abridged(root, skipped).into_iter().map(note));
         Ok(())
     }
 }
 
+/// Counts what the tree `root` has `skipped` beyond [`MAX_SKIPPED`].
+pub(super) fn abridged(root: &[u8], mut skipped: Vec<String>) -> Vec<String> {
+    let name = path_of(root).display();
+    if skipped.len() > MAX_SKIPPED {
+        let others = skipped.split_off(MAX_SKIPPED).len();
+        skipped.push(format!(
+            "more of {name} ({others} further entries or attributes)"
+        ));
+    }
+    skipped
+}
+
+/// On the source: what the copies lack at the freeze, as objects of `file-not-copied`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Skipped(pub(super) Vec<String>);
+
+/// Returns what the capture of the frozen `tree` has skipped, in the words of the survey.
+pub fn skipped_at_freeze(tree: &Tree) -> Vec<String> {
+    tree.parts.get::<Skipped>().cloned().unwrap_or_default().0
+}
+
 /// Names what the copy of a directory lacks.
-fn lost_attributes(entry: &Entry) -> io::Result<Vec<String>> {
+pub(super) fn lost_attributes(entry: &Entry) -> io::Result<Vec<String>> {
     let (path, mut lost) = (path_of(&entry.path).display(), Vec::new());
     if entry.status.attributes & PROTECTED != 0 {
         lost.push(format!("the chattr +i or +a of {path}"));

@@ -3,6 +3,7 @@
 use crate::files::trees::capture;
 use crate::files::trees::select::is_system;
 use crate::files::trees::select::select;
+use crate::files::trees::select::skipped_at_freeze;
 use crate::files::trees::select::Origin;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::process::Image;
@@ -37,6 +38,20 @@ fn an_inode_is_listed_once_and_symlinks_are_not_followed() {
     let tree = captured();
     assert_eq!((tree.files.len(), tree.copied.nodes.len()), (1, 4));
     assert_eq!(Tree::from_records(&tree.to_records()), Ok(tree));
+}
+
+#[test]
+fn a_socket_that_appears_after_the_survey_is_named() -> std::io::Result<()> {
+    let root = tempfile::tempdir()?;
+    let mut options = MigrateOptions::default();
+    options.copy_dirs.push(root.path().into());
+    let mut tree = Tree::from(Image::empty(std::process::id()));
+    select(&mut tree, false, &options);
+    std::os::unix::net::UnixListener::bind(root.path().join("late"))?;
+    capture::list(&mut tree, CaptureMode::Frozen).expect("listed");
+    let skipped = skipped_at_freeze(&tree);
+    assert!(matches!(&skipped[..], [text] if text.ends_with("/late (a socket, FIFO or device)")));
+    Ok(())
 }
 
 #[test]
