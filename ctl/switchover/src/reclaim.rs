@@ -121,6 +121,9 @@ impl Workloads {
             let absence = absence.ok_or_else(|| {
                 io::Error::other(match &known.suspension {
                     Some(_) => format!("{name} has left its data in place: use --forget"),
+                    None if name.starts_with("container:") && !name.contains('/') => {
+                        format!("{name} lacks its engine: write container:ENGINE/NAME")
+                    }
                     None => format!("{name} has not left this host"),
                 })
             })?;
