@@ -6,7 +6,6 @@ use std::sync::mpsc;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::MutexGuard;
-use std::sync::PoisonError;
 use std::thread;
 use std::time::Duration;
 
@@ -28,7 +27,7 @@ impl<T: Send + 'static> Polled<T> {
             .name("replica-events".into())
             .spawn(move || {
                 while stopped.recv_timeout(INTERVAL) == Err(mpsc::RecvTimeoutError::Timeout) {
-                    poll(&mut shared.lock().unwrap_or_else(PoisonError::into_inner));
+                    poll(&mut pmig_sys::sync::lock(&shared));
                 }
             })?;
         Ok(Self {
