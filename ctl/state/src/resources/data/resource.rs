@@ -49,6 +49,7 @@ fn only_names_container(tree: &Tree, workload: &Workload) -> bool {
                 lineage: workload.lineage.clone(),
                 group: workload.group.clone(),
                 returns_to: workload.returns_to.clone(),
+                spares_set_aside: workload.spares_set_aside,
                 ..Workload::default()
             }
     })
