@@ -69,8 +69,8 @@ impl Store {
                 store.lost.insert(one.key);
                 continue;
             };
-            // An open file may be used whatever its mode has become.
-            let open = || paths::reopen(&found, one.flags);
+            // An open file may be used whatever its mode has become. `F_GETFL` also shows how it was created.
+            let open = || paths::reopen(&found, one.flags & !libc::O_TMPFILE);
             let file = open().or_else(|_| credentials::as_root(open))?;
             let mut is_whole = true;
             for lock in &one.locks {
