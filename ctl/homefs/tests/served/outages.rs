@@ -162,6 +162,7 @@ os.makedirs('/tmp/job', 0o750); os.chdir('/tmp/job')
 os.mknod('socket', stat.S_IFSOCK | 0o600)
 files = [open(name, 'w+b', 0) for name in ('named', 'deleted')]
 os.unlink('deleted')
+files.append(open(os.open('.', os.O_TMPFILE | os.O_RDWR), 'r+b', 0))
 for file in files: file.write(b'before'); os.fsync(file)
 os.mkdir('/ready')
 while not os.path.exists('/stop'): pass
@@ -177,7 +178,7 @@ print(*sorted(os.listdir()))";
     let output = child.wait_with_output().expect("a status");
     assert_eq!(
         String::from_utf8_lossy(&output.stdout),
-        "before after\nbefore after\nnamed socket\n",
+        "before after\nbefore after\nbefore after\nnamed socket\n",
         "{output:?}"
     );
     view.at_home("cd tmp/job && test -S socket && test $(stat -c %a .) = 750 && grep -qx 'before after' named");
