@@ -20,9 +20,12 @@ mod survey;
 pub mod membership;
 pub mod registry;
 
+pub mod api;
+
+pub mod outcome;
+
 pub mod drain;
 
-pub mod api;
 pub mod journal;
 pub mod options;
 pub mod policy;
@@ -30,7 +33,6 @@ mod residents;
 
 pub mod client;
 pub mod events;
-pub mod outcome;
 mod plan;
 
 mod narrowing;

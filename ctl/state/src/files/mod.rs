@@ -24,3 +24,4 @@ pub mod stream;
 mod temporary_directories;
 pub mod temporary_files;
 pub mod trees;
+pub(crate) mod xattrs;

@@ -5,6 +5,7 @@ use crate::error::io;
 use crate::error::CaptureError;
 use crate::files::held;
 use crate::files::held::HeldFile;
+use crate::files::xattrs::belongs_to_file;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::filesync::FileAttribute;
@@ -66,30 +67,4 @@ fn read(of: &OpenFile, link: &str) -> std::io::Result<Vec<FileAttribute>> {
         });
     }
     Ok(attributes)
-}
-
-/// Returns whether an extended attribute belongs to the file, rather than being assigned by each host's LSMs.
-pub(crate) fn belongs_to_file(name: &[u8]) -> bool {
-    const LSM_ATTRIBUTES: [&[u8]; 5] = [
-        b"security.selinux",
-        b"security.SMACK64",
-        b"security.apparmor",
-        b"security.ima",
-        b"security.evm",
-    ];
-    !name.is_empty() && !LSM_ATTRIBUTES.contains(&name)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_lsm_attributes_are_skipped() {
-        assert!(!belongs_to_file(b""));
-        assert!(!belongs_to_file(b"security.selinux"));
-        assert!(belongs_to_file(b"security.capability"));
-        assert!(belongs_to_file(b"system.posix_acl_access"));
-        assert!(belongs_to_file(b"user.note"));
-    }
 }

@@ -3,10 +3,10 @@
 
 use crate::engine::prelude::*;
 use crate::error;
+use crate::files::xattrs::belongs_to_file;
 use crate::image::limits::MAX_FILES;
 use crate::image::mounts::Node;
 use crate::image::references::invalid;
-use crate::resources::ghost_files::xattr::belongs_to_file;
 use nix::fcntl::openat2;
 use nix::fcntl::OFlag;
 use nix::fcntl::OpenHow;
