@@ -6,6 +6,7 @@ Name the largest first: the first move has cold caches, which would otherwise fl
 """
 
 import json
+import re
 import shlex
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
@@ -13,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 import stock_volumes
-from home_harness import free_ports, main, run, until, wait_for
+from home_harness import ask, free_ports, main, run, until, wait_for
 from stock_data import (
     AS_POSTGRES,
     PG_BIN,
@@ -56,6 +57,9 @@ def round_trip(unit: str, directory: str, mib: int, load: Callable[[int], Abstra
     for source in (0, 1):
         with load(source):
             reports.append(move(unit, source))
+        # Unlike the pause, these do not depend on the machine's load.
+        compared = re.findall(r"bytes_compared: (\d+)", run(source, "journalctl --unit pmig-agent --output cat --lines 150"))
+        print(f"RESULT node{source + 1} has paused for {reports[-1]['downtime_us']} us; bytes read in its last rounds:", *compared[-3:])
     run(0, f"systemctl restart {unit}")
     return reports
 
@@ -78,7 +82,7 @@ def assert_balanced(query: Callable[[int, str], str], history: str, rows: int) -
 
 
 def postgres_trip(mib: int) -> list[dict]:
-    unit, rows, script = f"postgresql@{PG_VERSION}-main", mib * ROWS_PER_MIB, "/tmp/deposit.sql"
+    unit, rows, script = f"postgresql@{PG_VERSION}-main", mib * ROWS_PER_MIB, f"{PG_DATA}/deposit.sql"
     transaction = [
         rf"\set id random(1, {rows})",
         "begin;",
@@ -88,9 +92,8 @@ def postgres_trip(mib: int) -> list[dict]:
     ]
     make_room(mib)
     for host in (0, 1):
-        run(host, f"printf '%s\\n' {shlex.join(transaction)} >{script}")
         run(host, f"pg_createcluster {PG_VERSION} main -o wal_level=minimal -o max_wal_senders=0 -- --no-sync --data-checksums")
-    run(0, f"systemctl start {unit}")
+    run(0, f"printf '%s\\n' {shlex.join(transaction)} | {AS_POSTGRES} tee {script} && systemctl start {unit}")
     # Each page is written once: COPY into a new table needs no WAL, and frozen rows need no hint bits.
     psql(
         0,
@@ -103,7 +106,7 @@ def postgres_trip(mib: int) -> list[dict]:
     assert_balanced(psql, "pgbench_history", rows)
     retire(unit)
     for host in (0, 1):
-        run(host, f"pg_dropcluster {PG_VERSION} main && rm {script}")
+        run(host, f"pg_dropcluster {PG_VERSION} main")
     return reports
 
 
@@ -169,25 +172,38 @@ def volume_trip(files: int) -> list[dict]:
     return reports
 
 
-def compare(trip: Callable[[int], list[dict]], measure: str, *amounts: int) -> None:
+def compare(trip: Callable[[int], list[dict]], measure: str, *amounts: int) -> list[str]:
+    """Returns the notes on what has lengthened a pause."""
     assert amounts, f"name at least one number of {measure}"
-    pauses = []
+    pauses, fallbacks = [], []
     for amount in amounts:
         reports = trip(amount)
         pauses.append([report["downtime_us"] / 1000 for report in reports])
         for way, pause, report in zip(("there", "back"), pauses[-1], reports, strict=True):
             causes = [note for note in report["notes"] if "in the pause" in note]
+            fallbacks += causes
             print(f"RESULT {amount} {measure}, {way}: a pause of {pause:.0f} ms of guest time, {report['bytes']} bytes", *causes, sep="; ")
     if len(amounts) > 1:
         there, back = (first / last for first, last in zip(pauses[0], pauses[-1], strict=True))
         print(f"RESULT pause with {amounts[0]} {measure} / with {amounts[-1]}: {there:.2f} there, {back:.2f} back")
+    return fallbacks
+
+
+def database(trip: Callable[[int], list[dict]], *sizes: int) -> None:
+    """Without TLS, whose emulated cipher takes minutes for each GiB."""
+    for host in (0, 1):
+        ask("start", host, "--insecure")
+    fallbacks = compare(trip, "MiB", *sizes)
+    for host in (0, 1):
+        ask("start", host)
+    assert not fallbacks, fallbacks
 
 
 if __name__ == "__main__":
     main(
         {
-            "postgres": partial(compare, postgres_trip, "MiB"),
-            "mariadb": partial(compare, mariadb_trip, "MiB"),
+            "postgres": partial(database, postgres_trip),
+            "mariadb": partial(database, mariadb_trip),
             "volume": partial(compare, volume_trip, "files"),
         }
     )
