@@ -48,7 +48,7 @@ fn is_written_since(inode: &Inode, since: SystemTime) -> io::Result<bool> {
         && inode.file.metadata()?.modified()? > since)
 }
 
-/// A restore creates sockets, symlinks and empty mount points, but leaves no new file with contents.
+/// A restore creates sockets, FIFOs and directories. An empty file counts, since it may be a lock or a marker.
 fn has_new_data(replica: &Replica, node: NodeId, directory: Inode) -> io::Result<bool> {
     let mut pending = replica.members.changed_names(node, || names(&directory))?;
     while let Some(path) = pending.pop() {
@@ -59,7 +59,7 @@ fn has_new_data(replica: &Replica, node: NodeId, directory: Inode) -> io::Result
         let Some(entry) = found else { continue };
         match entry.file_type() {
             _ if replica.members.find(&entry)?.is_some() => {}
-            FileType::RegularFile if entry.size() > 0 => return Ok(true),
+            FileType::RegularFile | FileType::Symlink => return Ok(true),
             FileType::Directory => {
                 pending.extend(names(&entry)?.iter().map(|name| inode::join(&path, name)))
             }

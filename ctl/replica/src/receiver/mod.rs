@@ -76,7 +76,7 @@ impl Receiver {
 
     /// Fails if another process has added, written, renamed or deleted a file since the last round. It breaks no lease.
     ///
-    /// Opens and new names without contents pass, because restored processes and container engines cause those too.
+    /// Opens pass, as do new directories and special files, because a restore causes those too.
     pub fn verify(&self) -> Result<()> {
         let is_changed = |replica: &Replica| -> std::io::Result<bool> {
             Ok(replica.members.is_altered()? || late_writes::exist(replica)?)

@@ -213,7 +213,9 @@ fn a_change_after_the_last_round_is_noticed_and_a_restore_is_not() -> TestResult
         ("mkdir -p e/f; echo a > e/f/new", true),
         // File times lag by up to a tick.
         ("sleep 0.02; python3 -c 'import mmap; mmap.mmap(0, 1)[0] = 98' <> d/f", true),
-        ("mkdir e; : > e/point; ln -s d link", false),
+        ("mkdir e; : > e/marker", true),
+        ("ln -s d link", true),
+        ("mkdir e; mkfifo e/fifo", false),
         (": <> d/f; chown -R 7 .; mkdir point; echo a 1<> fifo; rm fifo; echo a > ghost; rm ghost", false),
     ] {
         let fixture = Fixture::new()?;
