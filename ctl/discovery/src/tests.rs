@@ -692,12 +692,16 @@ fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
         &format!("{uploads}/ {uploads}/2027/photo /var/lib/wiki/pages/1"),
     );
     host.create(0, "/data/queue/1 /srv/empty/");
+    let queue = "/data (its account owns /data/queue/1)";
     let found = host.discover("web.service");
     assert_eq!(summary(&found)[2], format!("Copied {uploads}?"));
     assert!(item(&found, uploads).digest.is_some());
     assert_eq!(
         objects(&found, "data-unclaimed"),
-        ["/var/lib/wiki (its account owns /var/lib/wiki/pages/1)"]
+        [
+            queue,
+            "/var/lib/wiki (its account owns /var/lib/wiki/pages/1)"
+        ]
     );
 
     host.overrides.added = paths(&format!("{uploads} /var/lib/wiki"));
@@ -708,7 +712,7 @@ fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
         summary(&first)[2..],
         ["Moved /var/lib/web", "Moved /var/www"]
     );
-    assert!(objects(&first, "data-unclaimed").is_empty());
+    assert_eq!(objects(&first, "data-unclaimed"), [queue]);
     assert_eq!(summary(&second)[2], format!("Moved {uploads}"));
 
     host.overrides.excluded = std::mem::take(&mut host.overrides.added);
@@ -716,7 +720,7 @@ fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
     host.start("root.service", &[0], &[]);
     assert_eq!(
         objects(&host.discover("root.service"), "data-unclaimed"),
-        ["/data (its account owns /data/queue/1)"]
+        [queue]
     );
     let unclaimed = crate::unclaimed::of_host(&host.host(), &|path| path == Path::new(uploads));
     assert_eq!(unclaimed.expect("a list"), paths("/data /var/lib/wiki"));
@@ -729,5 +733,43 @@ fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
     assert_eq!(
         unclaimed.expect("a list"),
         paths("/data /opt/a.db /srv/b.db /var/lib/c.db /var/lib/wiki")
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn files_that_a_service_can_read_are_noted_whoever_owns_them() {
+    let mut host = Fixture::new();
+    host.install("tool", "", "/var/lib/tool/ /var/lib/tool/shipped");
+    host.create(
+        0,
+        "/queue /root/.bashrc /root/.app/state /var/lib/tool/state",
+    );
+    host.create(DB, "/srv/closed/file /srv/open/file");
+    for (list, mode) in [
+        ("/queue /root /srv/closed", 0o700),
+        ("/srv/closed/file /srv/open /srv/open/file", 0o755),
+    ] {
+        for path in list.split(' ') {
+            fs::set_permissions(host.place(path), fs::Permissions::from_mode(mode))
+                .expect("a mode");
+        }
+    }
+    host.start("plain.service", &[WWW], &[]);
+    host.start("super.service", &[0], &[]);
+    let open = "/srv/open (it can read /srv/open/file)";
+    assert_eq!(
+        objects(&host.discover("plain.service"), "data-unclaimed"),
+        [open]
+    );
+    assert_eq!(
+        objects(&host.discover("super.service"), "data-unclaimed"),
+        [
+            "/queue (its account owns /queue)",
+            "/root (its account owns /root/.app/state)",
+            "/srv/closed (it can read /srv/closed/file)",
+            open,
+            "/var/lib/tool (its account owns /var/lib/tool/state)"
+        ]
     );
 }

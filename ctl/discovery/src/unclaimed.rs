@@ -18,6 +18,7 @@ use pmig_host::workload::DataItem;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
+use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -26,22 +27,69 @@ use std::path::PathBuf;
 /// How many entries are read of all trees together. A tree that exceeds its share is reported.
 const MAX_ENTRIES: usize = 200_000;
 /// What is there can be made again.
-const DISPENSABLE: [&str; 5] = [
+const DISPENSABLE: [&str; 8] = [
+    "/swap.img",
+    "/swapfile",
     "/tmp",
+    "/var/.updated",
     "/var/backups",
     "/var/cache",
     "/var/lib/shells.state",
     "/var/tmp",
 ];
+/// Every home has these.
+const SKELETON: [&str; 4] = [".bash_history", ".bash_logout", ".bashrc", ".profile"];
 const REASON: &str = "its account has files there";
 
 /// An outermost directory or file that may be data.
 struct Area {
     path: PathBuf,
     is_packaged: bool,
-    /// Regular files that are not empty, with their owners.
-    files: Vec<(PathBuf, u32)>,
+    files: Vec<DataFile>,
     is_complete: bool,
+}
+
+/// A regular file that is not empty.
+struct DataFile {
+    path: PathBuf,
+    uid: u32,
+    /// By the [`Reader`], which can also reach it within its area.
+    is_readable: bool,
+}
+
+/// The IDs for which the search is made.
+#[derive(Default)]
+struct Reader {
+    uids: BTreeSet<u32>,
+    gids: BTreeSet<u32>,
+}
+
+impl Reader {
+    /// A daemon that has unprivileged workers leaves its content to them.
+    fn of(service: &Service<'_>) -> Self {
+        let has_workers = service.processes.iter().any(|process| process.uid != 0);
+        let mut reader = Self::default();
+        for process in &service.processes {
+            if process.uid != 0 || !has_workers {
+                reader.uids.insert(process.uid);
+                reader.gids.extend(&process.gids);
+            }
+        }
+        reader
+    }
+
+    fn is_root(&self) -> bool {
+        self.uids.contains(&0)
+    }
+
+    /// Returns whether the mode lets it read a file, or search a directory.
+    fn may_use(&self, inode: &Metadata) -> bool {
+        let bit: u32 = if inode.is_dir() { 0o1 } else { 0o4 };
+        self.is_root()
+            || self.uids.contains(&inode.uid())
+            || inode.mode() & bit != 0
+            || (inode.mode() & (bit << 3) != 0 && self.gids.contains(&inode.gid()))
+    }
 }
 
 /// Returns `None` for what an unprivileged caller may not read.
@@ -71,10 +119,7 @@ fn outermost(host: &Host) -> io::Result<BTreeMap<PathBuf, bool>> {
             continue;
         };
         let inode = &target.metadata;
-        // Such as /swapfile and /var/.updated.
-        let is_system = inode.uid() == 0
-            && (path.parent() == Some(Path::new("/")) || name_of(&path).starts_with('.'));
-        let is_data_file = inode.is_file() && class == Class::Data && !is_system;
+        let is_data_file = inode.is_file() && class == Class::Data;
         if !inode.is_dir() && !is_data_file {
             continue;
         }
@@ -97,13 +142,15 @@ impl Area {
         &mut self,
         host: &Host,
         limit: usize,
+        reader: &Reader,
         is_claimed: &dyn Fn(&Path) -> bool,
     ) -> io::Result<bool> {
-        // What root keeps there is the state of the operating system, or of a service that claims it.
-        let skips_root = self.is_packaged && !self.path.starts_with("/var/www");
-        let mut pending = VecDeque::from([self.path.clone()]);
+        // What root keeps there is the state of the operating system, or of a service that runs as root.
+        let skips_root =
+            self.is_packaged && !reader.is_root() && !self.path.starts_with("/var/www");
+        let mut pending = VecDeque::from([(self.path.clone(), true)]);
         for _ in 0..limit {
-            let Some(path) = pending.pop_front() else {
+            let Some((path, is_reachable)) = pending.pop_front() else {
                 break;
             };
             if is_claimed(&path)
@@ -112,13 +159,19 @@ impl Area {
             {
                 continue;
             }
-            match host.lstat(&path)? {
-                Some(inode) if inode.is_dir() => pending.extend(host.children(&path)?),
-                Some(inode) if skips_root && inode.uid() == 0 => {}
-                Some(inode) if inode.is_file() && inode.len() > 0 => {
-                    self.files.push((path, inode.uid()))
-                }
-                _ => {}
+            let Some(inode) = host.lstat(&path)? else {
+                continue;
+            };
+            let (uid, is_readable) = (inode.uid(), is_reachable && reader.may_use(&inode));
+            if inode.is_dir() {
+                let children = host.children(&path)?.into_iter();
+                pending.extend(children.map(|child| (child, is_readable)));
+            } else if inode.is_file() && inode.len() > 0 && (uid != 0 || !skips_root) {
+                self.files.push(DataFile {
+                    path,
+                    uid,
+                    is_readable,
+                });
             }
         }
         Ok(pending.is_empty())
@@ -134,7 +187,12 @@ impl Area {
     }
 }
 
-fn areas(host: &Host, lists: &Lists, is_claimed: &dyn Fn(&Path) -> bool) -> io::Result<Vec<Area>> {
+fn areas(
+    host: &Host,
+    lists: &Lists,
+    reader: &Reader,
+    is_claimed: &dyn Fn(&Path) -> bool,
+) -> io::Result<Vec<Area>> {
     let (paths, packaged) = (outermost(host)?, lists.in_var());
     let trees = paths.values().filter(|is_directory| **is_directory).count();
     let (limit, mut areas) = (MAX_ENTRIES / trees.max(1), Vec::new());
@@ -145,7 +203,10 @@ fn areas(host: &Host, lists: &Lists, is_claimed: &dyn Fn(&Path) -> bool) -> io::
             files: Vec::new(),
             is_complete: false,
         };
-        area.is_complete = permitted(area.search(host, limit, is_claimed))? == Some(true);
+        area.is_complete = permitted(area.search(host, limit, reader, is_claimed))? == Some(true);
+        area.files.retain(|file| {
+            file.uid != 0 || !packaged.contains(file.path.as_os_str().as_encoded_bytes())
+        });
         areas.push(area);
     }
     Ok(areas)
@@ -153,15 +214,15 @@ fn areas(host: &Host, lists: &Lists, is_claimed: &dyn Fn(&Path) -> bool) -> io::
 
 /// See [`crate::unclaimed_data`].
 pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Result<Vec<PathBuf>> {
-    let mut areas = areas(host, &Lists::load(host)?, is_claimed)?;
+    let mut areas = areas(host, &Lists::load(host)?, &Reader::default(), is_claimed)?;
     areas.retain(|area| {
         !(area.path.ancestors().any(is_claimed) || (area.is_complete && area.files.is_empty()))
     });
     Ok(areas.into_iter().map(|area| area.path).collect())
 }
 
-/// Finds the files of a service's accounts outside the `known` paths. Those of a system account are claimed in doubt. Those of
-/// root, of a person or in a package's directory are more often another program's, and get notes.
+/// Finds the files outside the `known` paths that a service owns or can read. Those of its system account are claimed in doubt,
+/// except in a package's directory. The others are more often another program's, and get notes.
 pub(crate) fn of_service(
     host: &Host,
     lists: &Lists,
@@ -169,23 +230,29 @@ pub(crate) fn of_service(
     known: &[&Path],
 ) -> io::Result<(Vec<Claim>, Vec<Found>)> {
     let (mut claims, mut notes) = (Vec::<Claim>::new(), Vec::new());
-    let mut uids = BTreeSet::from_iter(service.processes.iter().map(|process| process.uid));
-    // A daemon that has unprivileged workers leaves its content to them.
-    if uids.len() > 1 {
-        uids.remove(&0);
-    }
+    let uids = BTreeSet::from_iter(service.processes.iter().map(|process| process.uid));
+    let reader = Reader::of(service);
     let claimed = BTreeSet::from_iter(known.iter().map(|path| path.as_os_str()));
     let is_known = |path: &Path| {
         path.ancestors()
             .any(|above| claimed.contains(above.as_os_str()))
     };
-    for area in areas(host, lists, &is_known)? {
+    for area in areas(host, lists, &reader, &is_known)? {
         let mut cause = (!area.is_complete).then(|| "searched only in part".to_owned());
-        for (file, uid) in area.files.iter().filter(|(_, uid)| uids.contains(uid)) {
+        for DataFile {
+            path: file,
+            uid,
+            is_readable,
+        } in &area.files
+        {
             if area.is_packaged || LOGIN_UIDS.contains(uid) || !service.runs_as(*uid) {
-                // Every home has dotfiles.
-                if !name_of(file).starts_with('.') && area.path != Path::new("/root") {
+                if SKELETON.contains(&name_of(file)) {
+                    continue;
+                }
+                if uids.contains(uid) {
                     cause.get_or_insert_with(|| format!("its account owns {}", file.display()));
+                } else if *is_readable {
+                    cause.get_or_insert_with(|| format!("it can read {}", file.display()));
                 }
             } else if !claims.iter().any(|claim| claim.item.covers(file)) {
                 let around = area.around(file, known);
