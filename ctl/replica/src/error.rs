@@ -36,7 +36,7 @@ pub enum Error {
     #[error("{0} is being changed by a process that is not frozen")]
     NotFrozen(PathBuf),
     /// Another process has changed a name or the contents of a file in a replica.
-    #[error("another process on the destination has changed {0}")]
+    #[error("another process on the destination has changed {0}; `pmigctl set-aside` there lists that copy, which the next attempt overwrites")]
     ReplicaChanged(PathBuf),
     /// The stream has failed.
     #[error("the connection for copying files has failed: {0}")]
