@@ -281,43 +281,10 @@ def maintain(parts: list[Callable[[int, ExitStack], list[Check]]], packages: str
             check(SERVER)
 
 
-def reset(is_recall: int, point: int) -> None:
-    """A host is reset while its agent is at a fault point. What redis has saved survives, in one copy."""
-    side, phase = RESET_POINTS[point]
-    source, destination = (2, SERVER) if is_recall else (SERVER, 2)
-    victim = source if side == "source" else destination
-    drain, recall = f"pmigctl drain --temporary --service {REDIS} --to node3", "pmigctl undrain --recall"
-    redis_with_data(2)
-    run(SERVER, "sync")
-    if is_recall:
-        run(SERVER, drain)
-    run(source, "redis-cli rpush words durable && redis-cli save")
-    ask("start", victim, f"--fault {side}:{phase}:delay=600000")
-    run(victim, "sync /etc/default/pmig")
-    run(SERVER, f"setsid --fork {recall if is_recall else drain} </dev/null &>/dev/null")
-    until(victim, f"pmigctl status | grep -qw {phase}")
-    ask("crash", victim)
-
-    def owners() -> list[int]:
-        is_running = "pgrep -r RS -x redis-server && timeout 10 redis-cli ping"
-        hosts = [host for host in (SERVER, 2) if ask("run", host, is_running)[0] == 0]
-        assert len(hosts) < 2
-        return hosts
-
-    until(victim, "systemctl is-active multi-user.target")
-    wait_for(owners, "one copy")
-    wait_for(lambda: ask("run", SERVER, recall)[0] == 0, "the recall")
-    assert owners() == [SERVER]
-    assert run(SERVER, "redis-cli lrange words 0 -1").split() == ["before", "durable"]
-    remove_redis()
-
-
-RESET_POINTS = [(side, phase) for phase in ("thaw", "commit", "release", "transfer", "precopy") for side in ("source", "destination")]
-
 if __name__ == "__main__":
     packages = f"nginx php8.4-fpm mariadb-server postgresql-{PG_VERSION}"
     main(
-        {scenario.__name__: scenario for scenario in (one_service, at_shutdown, forwarding, reset)}
+        {scenario.__name__: scenario for scenario in (one_service, at_shutdown, forwarding)}
         | {part.__name__: partial(maintain, [part]) for part in (site, postgres, compose, temporary_file)}
         | {"jobs": partial(maintain, [tmux, temporary_file])}
         | {"whole_server": partial(maintain, [postgres, compose, tmux, site], packages, "newest")}

@@ -6,15 +6,12 @@ use qemu_tests::Case;
 
 use super::scenario;
 
-/// The length of `RESET_POINTS` in the script.
-const RESET_POINTS: usize = 10;
-
 fn case(name: &str, arguments: &str) -> Case {
     scenario(name, &format!("stock_maintenance.py {arguments}")).timeout(900)
 }
 
 pub(super) fn cases() -> Vec<Case> {
-    let mut cases = vec![
+    vec![
         case(
             "jobs_keep_tmp: the socket of tmux and a deleted file outlive a reboot",
             "jobs",
@@ -49,14 +46,5 @@ pub(super) fn cases() -> Vec<Case> {
         .census_guest()
         .spoils()
         .timeout(3600),
-    ];
-    for (is_recall, command) in ["drain", "recall"].into_iter().enumerate() {
-        cases.extend((0..RESET_POINTS).map(|point| {
-            let name = format!("one_copy_after_a_reset: at point {point} of a {command}");
-            case(&name, &format!("reset {is_recall} {point}"))
-                .guests(3)
-                .thorough()
-        }));
-    }
-    cases
+    ]
 }

@@ -13,6 +13,7 @@ mod jobs;
 mod maintenance;
 mod memory;
 mod programs;
+mod resets;
 mod rings;
 mod services;
 mod tutorial;
@@ -37,6 +38,7 @@ pub(crate) fn cases() -> Vec<Case> {
         data::cases(),
         census::cases(),
         maintenance::cases(),
+        resets::cases(),
         volumes::cases(),
         containers::cases(),
         tutorial::cases(),
