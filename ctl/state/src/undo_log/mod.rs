@@ -236,7 +236,7 @@ impl UndoLog {
     /// Clears the log and deletes its file.
     fn forget(&mut self) {
         self.notify(Event::Forgotten);
-        let has_container = self.container.is_some();
+        let is_supervised = self.container.is_some() || self.service.is_some();
         *self = Self {
             file: self.file.take(),
             failures: take_failures(self),
@@ -246,8 +246,8 @@ impl UndoLog {
         };
         if let Some(file) = &self.file {
             let _ = fs::remove_file(file);
-            // If a crash brought the log back, the next agent would remove a container that has arrived.
-            if let Some(Err(error)) = has_container.then(|| atomic_file::sync_directory(file)) {
+            // If a crash brought the log back, the next agent would end a service or container that has arrived.
+            if let Some(Err(error)) = is_supervised.then(|| atomic_file::sync_directory(file)) {
                 tracing::error!(%error, "cannot sync the removal of an undo log");
             }
         }
