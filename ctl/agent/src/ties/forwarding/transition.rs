@@ -35,7 +35,8 @@ pub(crate) fn depart(
     });
     record.ports.clone_from(&plan.ports);
     record.plan = Some(plan);
-    let saved = table.forwardings.save_outlet(&record, Durability::Volatile);
+    // This host may crash before the release, and must forward after its boot.
+    let saved = table.forwardings.save_outlet(&record, Durability::Full);
     // Its thread saves it again, and reports a failure.
     if record.session.is_some() {
         saved?;
