@@ -122,8 +122,8 @@ impl Workloads {
         let names = triggers
             .map(|trigger| trigger.name.as_str())
             .chain([service]);
-        Vec::from_iter(names.map(fence::queue_start))
-            .into_iter()
-            .collect()
+        // Without its address, it may have used up its start limit during the boot.
+        let start = |unit: &str| fence::repeat_failed_start(unit).and(fence::queue_start(unit));
+        Vec::from_iter(names.map(start)).into_iter().collect()
     }
 }

@@ -157,13 +157,25 @@ pub fn set_enabled(unit: &str, wanted: bool) -> io::Result<()> {
     let is_linked = view::on_host(&Path::new("/etc/systemd/system").join(unit)).is_symlink();
     match (is_enabled(unit)?, wanted) {
         (Some(false) | None, true) => {
-            Manager::System.call("EnableUnitFiles", &(vec![unit], false, false))
+            Manager::System.call("EnableUnitFiles", &(vec![unit], false, false))?;
+            sync_links(unit)
         }
         (Some(true), false) if !is_linked => {
             Manager::System.call("DisableUnitFiles", &(vec![unit], false))
         }
         _ => Ok(()),
     }
+}
+
+/// Makes the links that enable `unit` durable, which systemd does not.
+fn sync_links(unit: &str) -> io::Result<()> {
+    for directory in fs::read_dir(view::on_host(Path::new("/etc/systemd/system")))? {
+        let link = directory?.path().join(unit);
+        if link.is_symlink() {
+            link.ancestors().take(2).try_for_each(sync_directory)?;
+        }
+    }
+    Ok(())
 }
 
 /// Reloads systemd unless it has read the prepared fence of `unit`. `NeedDaemonReload` does not tell: enabling any unit sets
@@ -205,9 +217,10 @@ pub fn is_wanted(unit: &str) -> io::Result<bool> {
     )
 }
 
-/// Queues the start of `unit` if it has failed, even beyond its start limit.
+/// Queues the start of `unit` if it has failed or may be about to, even beyond its start limit.
 pub fn repeat_failed_start(unit: &str) -> io::Result<()> {
-    if word(&properties(Some(unit), "ActiveState")?, "ActiveState") == "failed" {
+    let found = properties(Some(unit), "ActiveState")?;
+    if matches!(word(&found, "ActiveState"), "failed" | "activating") {
         Manager::System.call("ResetFailedUnit", &(unit,))?;
         queue_start(unit)?;
     }
