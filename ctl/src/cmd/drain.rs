@@ -42,7 +42,9 @@ use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_proto::StatusReport;
 use pmig_proto::TieReport;
+use pmig_runtime::systemd::manager;
 use pmig_runtime::targets;
+use pmig_switchover::Workloads;
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::io;
@@ -122,12 +124,22 @@ pub(super) fn run(
         if arguments.deadline.is_none() {
             wait_for_departures(&context.socket)?;
         }
+        let unsettled = match geteuid().is_root() {
+            true => std::path::absolute(context::state_directory())
+                .and_then(|state| Workloads::new(&state).unsettled())
+                .context("cannot read the ownership records")?,
+            false => Vec::new(),
+        };
         arrivals = wait_for_arrivals(
             &context.socket,
+            &unsettled,
             arguments
                 .deadline
                 .map_or(ARRIVAL_LIMIT, |all| ARRIVAL_LIMIT.min(all / 10)),
         )?;
+    }
+    if matches!(manager::is_booting(), Ok(true)) {
+        eprintln!("pmigctl: this host is still booting, and what starts later stays here: drain again when it is up");
     }
     let processes = ProcessFacts::all().context("cannot list the processes")?;
     let theirs = processes
@@ -155,7 +167,7 @@ pub(super) fn run(
     host.add_checkpoint_notes(&mut report);
     let status = finish(context, &report, &criteria, arguments)?;
     for migration in &arrivals {
-        eprintln!("pmigctl: the incoming migration {migration} had not ended, so its job may be here: see `pmigctl status`, and drain again");
+        eprintln!("pmigctl: the migration {migration} had not ended, so its job may be here: see `pmigctl status`, and drain again");
     }
     Ok(match status {
         ExitStatus::Success if !arrivals.is_empty() => ExitStatus::Stayed,
@@ -190,29 +202,35 @@ fn run_over_ssh(context: &Context, node: &str) -> anyhow::Result<ExitStatus> {
     Err(Failure::new(FailureCode::CannotConnect, text).into())
 }
 
-/// Returns the migrations that may yet start a job on this host.
-fn incoming(status: &StatusReport) -> Vec<MigrationId> {
+/// Returns the migrations that may yet start something on this host. A workload with an `unsettled` departure is started
+/// again if it has never run elsewhere, even after a reboot.
+fn incoming(status: &StatusReport, unsettled: &[(MigrationId, Role)]) -> Vec<MigrationId> {
     let active = status
         .active
         .iter()
-        .map(|active| (active.role, active.migration));
-    let parked = status
+        .filter(|active| active.role == Role::Destination)
+        .map(|active| active.migration);
+    let in_doubt = status
         .in_doubt
         .iter()
-        .filter(|doubt| doubt.copy_here)
-        .map(|doubt| (doubt.role, doubt.migration));
-    active
-        .chain(parked)
-        .filter_map(|(role, migration)| (role == Role::Destination).then_some(migration))
-        .collect()
+        .filter(|doubt| match doubt.role {
+            Role::Destination => doubt.copy_here,
+            Role::Source => unsettled.contains(&(doubt.migration, doubt.role)),
+        })
+        .map(|doubt| doubt.migration);
+    active.chain(in_doubt).collect()
 }
 
 /// Cancels incoming migrations, and waits for those that can no longer be cancelled. Returns those that outlast `limit`.
-fn wait_for_arrivals(socket: &Path, limit: Duration) -> Result<Vec<MigrationId>, Failure> {
+fn wait_for_arrivals(
+    socket: &Path,
+    unsettled: &[(MigrationId, Role)],
+    limit: Duration,
+) -> Result<Vec<MigrationId>, Failure> {
     let agent = || Client::connect(socket);
     let begin = Instant::now();
     loop {
-        let arrivals = incoming(&agent()?.status()?);
+        let arrivals = incoming(&agent()?.status()?, unsettled);
         if arrivals.is_empty() || begin.elapsed() >= limit {
             return Ok(arrivals);
         }
@@ -614,13 +632,22 @@ mod tests {
             attempts: 1,
             last_error: String::new(),
         };
+        let rebooted = InDoubtMigration {
+            copy_here: false,
+            ..doubt(3, Role::Source)
+        };
+        let unsettled = [(rebooted.migration, rebooted.role)];
         let status = Reply::Status(StatusReport {
             agent: String::new(),
             stopping: false,
             drained: true,
             available_bytes: 0,
             active: Vec::new(),
-            in_doubt: vec![doubt(1, Role::Source), doubt(2, Role::Destination)],
+            in_doubt: vec![
+                doubt(1, Role::Source),
+                doubt(2, Role::Destination),
+                rebooted,
+            ],
             sessions: Vec::new(),
         });
         let agent = thread::spawn(move || {
@@ -629,8 +656,8 @@ mod tests {
             anyhow::Ok(pmig_proto::write_body(&mut stream, &status)?)
         });
         assert_eq!(
-            wait_for_arrivals(&socket, Duration::ZERO)?,
-            [MigrationId::from_bytes([2; 16])]
+            wait_for_arrivals(&socket, &unsettled, Duration::ZERO)?,
+            [[2; 16], [3; 16]].map(MigrationId::from_bytes)
         );
         agent.join().expect("no panic")
     }

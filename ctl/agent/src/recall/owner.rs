@@ -22,6 +22,7 @@ use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
 use pmig_proto::MigrationId;
 use pmig_proto::Target;
+use pmig_runtime::systemd::manager;
 use pmig_runtime::targets;
 use pmig_switchover::Workloads;
 use std::io;
@@ -111,8 +112,16 @@ impl Recall<'_> {
     }
 
     fn workloads(&self, workloads: &Workloads, claims: &[Claim]) -> io::Result<Vec<Fate>> {
+        let is_booting = manager::is_booting()?;
         let locate = |claim| locate(workloads, claim, &self.order.node, self.agent.port());
         let found: Vec<_> = claims.iter().map(locate).collect::<io::Result<_>>()?;
+        if found.iter().any(|member| is_late(member, is_booting)) {
+            let text = "that host is still booting or settling a migration: see `pmigctl status` there, and recall again";
+            return Ok(vec![
+                Fate::Stays(Failure::new(FailureCode::Busy, text));
+                claims.len()
+            ]);
+        }
         let mut running = found.iter().flatten().cloned();
         let sent = running.next().map_or(Fate::Unknown, |first| {
             self.send(Plan {
@@ -126,6 +135,12 @@ impl Recall<'_> {
             .map(|found| found.err().unwrap_or_else(|| sent.clone()))
             .collect())
     }
+}
+
+/// Returns whether a member may be about to run, so that the others must not leave without it.
+fn is_late(member: &Result<Target, Fate>, is_booting: bool) -> bool {
+    matches!(member, Err(Fate::Stays(failure))
+        if failure.code == FailureCode::Busy || is_booting && failure.code == FailureCode::NoSuchProcess)
 }
 
 /// Returns the processes of a workload that `node` may recall, or why there are none.
@@ -236,5 +251,12 @@ mod tests {
             })
         );
         assert_eq!(fate(&absence, "2", "a"), Fate::Unknown);
+    }
+
+    #[test]
+    fn a_stopped_workload_holds_its_group_back_only_during_the_boot() {
+        let stopped = Err(fate(&Value::Null, "1", "a"));
+        assert!(is_late(&stopped, true) && !is_late(&stopped, false));
+        assert!(!is_late(&Err(fate(&Value::Null, "1", "c")), true));
     }
 }

@@ -428,6 +428,15 @@ pub fn is_shutting_down() -> io::Result<bool> {
     Ok(is_init() && Manager::System.is_stopping()?)
 }
 
+/// Returns whether systemd has yet to start some units of this boot.
+pub fn is_booting() -> io::Result<bool> {
+    Ok(is_init()
+        && matches!(
+            word(&properties(None, "SystemState")?, "SystemState"),
+            "initializing" | "starting"
+        ))
+}
+
 /// Returns whether systemd's shutdown ends in a reboot.
 pub fn is_rebooting() -> io::Result<bool> {
     const TARGETS: [&str; 3] = ["reboot.target", "kexec.target", "soft-reboot.target"];
