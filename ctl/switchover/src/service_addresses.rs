@@ -14,15 +14,57 @@ use pmig_sys::kernel::Device;
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+/// How often, and how many times, the workloads are checked that had not started before the agent.
+const LATE_INTERVAL: Duration = Duration::from_secs(5);
+const LATE_CHECKS: usize = 120;
 
 impl Workloads {
     /// Corrects the addresses that a boot has configured. It needs no module, and must precede all migrations.
     pub fn settle_addresses(&self) -> io::Result<()> {
-        let (mut result, (owned, foreign)) = (Ok(()), self.address_claims()?);
-        for workload in owned {
-            result = result.and(self.restore_addresses(&workload));
+        let (owned, foreign) = self.address_claims()?;
+        // First: another host answers for them, and an engine that is starting may block the rest.
+        let removed = self.remove_addresses(&foreign);
+        let mut late = Vec::from_iter(owned.into_iter().map(|workload| workload.name));
+        let restored = self.restore_started(&mut late);
+        if !late.is_empty() {
+            let workloads = self.clone();
+            thread::Builder::new()
+                .name("addresses".into())
+                .spawn(move || workloads.await_starts(late))?;
         }
-        result.and(self.remove_addresses(&foreign))
+        removed.and(restored)
+    }
+
+    /// An engine may start its containers long after the agent.
+    fn await_starts(&self, mut late: Vec<String>) {
+        tracing::warn!(workloads = ?late, "stopped workloads get their addresses only if they start soon");
+        let mut result = Ok(());
+        for _ in 0..LATE_CHECKS {
+            thread::sleep(LATE_INTERVAL);
+            result = self.locked(|| self.restore_started(&mut late));
+            if late.is_empty() {
+                return;
+            }
+        }
+        tracing::warn!(workloads = ?late, error = ?result.err(), "workloads are left without their addresses");
+    }
+
+    /// Gives the `late` workloads that are in use their addresses. Keeps those in the list that still lack them, and are still here.
+    fn restore_started(&self, late: &mut Vec<String>) -> io::Result<()> {
+        let (mut result, (mut owned, _)) = (Ok(()), self.address_claims()?);
+        owned.retain(|workload| late.contains(&workload.name));
+        late.clear();
+        for workload in owned {
+            let restored = self.restore_addresses(&workload);
+            if !matches!(restored, Ok(true)) {
+                late.push(workload.name);
+            }
+            result = result.and(restored.map(drop));
+        }
+        result
     }
 
     /// Returns the workloads with addresses that this host owns, and the addresses that another host has or may have.
@@ -65,20 +107,19 @@ impl Workloads {
         Ok((owned, foreign))
     }
 
-    /// Skips a workload that is out of use, whose addresses may have been given to another.
-    fn restore_addresses(&self, workload: &Workload) -> io::Result<()> {
+    /// Returns `false` for a workload that is out of use, whose addresses may have been given to another.
+    fn restore_addresses(&self, workload: &Workload) -> io::Result<bool> {
         let unit = self.live_unit(workload);
         let is_in_use = workload.returns_to.is_some()
             || match unit {
                 Some(unit) => fence::is_wanted(unit)?,
                 None => ownership::is_running(&workload.name)?,
             };
-        if !is_in_use {
-            tracing::warn!(workload = workload.name, addresses = ?workload.addresses, "a stopped workload does not get its addresses");
-            return Ok(());
+        if is_in_use {
+            self.add_addresses(&workload.addresses)?;
+            unit.map_or(Ok(()), fence::repeat_failed_start)?;
         }
-        self.add_addresses(&workload.addresses)?;
-        unit.map_or(Ok(()), fence::repeat_failed_start)
+        Ok(is_in_use)
     }
 
     /// Returns those of `all` that may be changed: none if the records are not this host's.
@@ -206,5 +247,31 @@ mod tests {
             assignment(&[primary], IpAddr::from([198, 51, 100, 1])),
             None
         );
+    }
+
+    #[test]
+    fn only_a_stopped_workload_that_is_still_here_is_awaited() -> io::Result<()> {
+        let state = tempfile::tempdir()?;
+        std::fs::create_dir(state.path().join("workloads"))?;
+        let workloads = Workloads {
+            fences: state.path().join("fences"),
+            ..Workloads::new(state.path())
+        };
+        for (name, returns_to) in [("stopped", None), ("arrived", None), ("used", Some("a"))] {
+            let workload = Workload {
+                name: name.into(),
+                addresses: vec![address(1)],
+                returns_to: returns_to.map(str::to_owned),
+                ..Workload::default()
+            };
+            workloads.save_residence(&Residence {
+                workload,
+                ..Residence::default()
+            })?;
+        }
+        let mut late = Vec::from(["stopped", "used", "gone"].map(str::to_owned));
+        workloads.restore_started(&mut late)?;
+        assert_eq!(late, ["stopped"]);
+        Ok(())
     }
 }
