@@ -84,7 +84,12 @@ pub fn run(startup: Startup, homefs: Homefs) -> io::Result<()> {
         (mailbox, Setup::Files(setup), files) => {
             // A client that stays would block every access to its mounts.
             drop(std::panic::take_hook());
-            homefs(mailbox, setup, files)
+            let resumes = matches!(setup, files::FilesSetup::Resumed(_));
+            homefs(mailbox, setup, files).inspect_err(|error| {
+                if resumes {
+                    mailbox::sign_failure(&error.to_string());
+                }
+            })
         }
         (mailbox, Setup::Forwarder { is_home }, _) => {
             // Nobody takes its end for that of a process, and its agent reports it.

@@ -51,7 +51,7 @@ const AGENT_END: u32 = 4;
 pub const STARTED: u8 = 1;
 /// From a deputy's witness: the deputy was killed, and its process group was not.
 pub const ALONE: u8 = 2;
-/// From a deputy or a proxy: it has failed, and relays nothing any more. The cause follows.
+/// From a deputy, a proxy or a resumed file server: it has failed, and relays nothing any more. The cause follows.
 const FAILED: u8 = 3;
 /// From a deputy: it ends because its process has.
 pub(crate) const FINISHED: u8 = 4;
@@ -193,6 +193,20 @@ pub fn next_sign(mailbox: BorrowedFd<'_>) -> Option<u8> {
     let flags = MsgFlags::MSG_DONTWAIT;
     let length = nix::sys::socket::recv(mailbox.as_raw_fd(), &mut sign, flags);
     (length == Ok(1)).then_some(sign[0])
+}
+
+/// Fails unless the next sign is [`STARTED`], with the relay's cause if it has given one.
+pub(crate) fn require_started(mailbox: BorrowedFd<'_>) -> io::Result<()> {
+    let mut sign = [0; 512];
+    let length = nix::sys::socket::recv(mailbox.as_raw_fd(), &mut sign, MsgFlags::MSG_DONTWAIT);
+    match &sign[..length.unwrap_or(0)] {
+        [STARTED] => Ok(()),
+        [FAILED, cause @ ..] => Err(io::Error::other(format!(
+            "it does not start: {}",
+            String::from_utf8_lossy(cause)
+        ))),
+        _ => Err(io::Error::other("it does not start")),
+    }
 }
 
 /// What a relay has written to its mailbox.

@@ -170,10 +170,7 @@ impl Spawned {
             .collect();
         mailbox::send(own, setup, &files)?;
         mailbox::wait(&[own, pidfd.as_fd()], START_LIMIT)?;
-        match mailbox::next_sign(own) {
-            Some(mailbox::STARTED) => Ok(()),
-            _ => Err(io::Error::other("it does not start")),
-        }
+        mailbox::require_started(own)
     }
 }
 

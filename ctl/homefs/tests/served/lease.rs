@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The lease, with which a server ends unless its migration has committed.
+//! The start of a server, and the lease with which it ends unless its migration has committed.
 
 use crate::rig::order;
 use crate::rig::spawn;
 use crate::Served;
 use pmig_relay::files::FileUser;
 use pmig_relay::files::FilesSetup;
+use pmig_relay::files::Suspended;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::program::Spawned;
@@ -49,4 +50,22 @@ fn a_server_that_polls_during_the_commit_outlives_its_lease() {
         child.kill().and_then(|()| child.wait()).expect("ended");
         assert!(is_alive, "it has ended, with a delay of {delay:?}");
     }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_server_that_cannot_resume_says_why() {
+    let rig = Served::new();
+    let (server, mut child) = spawn(&rig.program);
+    let home = File::open(&rig.home).expect("opened").into();
+    let truncated = Suspended {
+        user: FileUser::default(),
+        state: Vec::new(),
+    };
+    let error = server
+        .start(FilesSetup::Resumed(truncated), &[home])
+        .expect_err("no state");
+    child.wait().expect("ended");
+    let cause = postcard::Error::DeserializeUnexpectedEnd;
+    assert_eq!(error.to_string(), format!("it does not start: {cause}"));
 }
