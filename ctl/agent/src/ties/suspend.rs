@@ -77,7 +77,7 @@ pub(super) fn suspend(table: &TieTable, record: &Record, server: BorrowedFd<'_>)
     atomic_file::replace(&path, &bytes, 0o600, Durability::Contents)?;
     // It syncs the directory too.
     table.update(record.key(), true, |_| ())?;
-    if let Err(error) = tmp_archive::request(table, record, state.user) {
+    if let Err(error) = tmp_archive::request(table, record, &state.user) {
         table.report(
             record,
             &format!("its closed files in /tmp are not saved: {error}"),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Keeps through a reboot all that the users of suspended views own in /tmp. A job may open any of it later.
+//! Keeps through a reboot all that the users of suspended views own in /tmp and /dev/shm. A job may open any of it later.
 //!
 //! Each user's files are archived once, after the last server is suspended, and are back before the first resumes. `tar` runs
 //! with the user's rights, and nothing that exists is replaced.
@@ -36,6 +36,7 @@ use std::process::Command;
 use std::process::Stdio;
 
 const TMP: &str = "/tmp";
+const SHM: &str = "/dev/shm";
 /// The extensions of a [`Request`], and of its archive before and after that is complete.
 const REQUEST: &str = "tmp-files";
 const PARTIAL: &str = "partial";
@@ -55,38 +56,52 @@ struct Request {
     /// The job for which a failure is reported.
     migration: MigrationId,
     pid: u32,
+    /// Whether it is for [`SHM`].
+    #[serde(default)]
+    is_shm: bool,
 }
 
 /// Has [`save_all`] archive the files of `user`.
-pub(super) fn request(table: &TieTable, record: &Record, user: FileUser) -> io::Result<()> {
-    let id = MigrationId::random().map_err(io::Error::other)?;
-    let request = Request {
-        id,
-        user,
-        migration: record.migration,
-        pid: record.pid(),
-    };
-    let path = table.directory().join(format!("{id}.{REQUEST}"));
-    atomic_file::replace(
-        &path,
-        &serde_json::to_vec(&request)?,
-        0o600,
-        Durability::Full,
-    )
-    .map(drop)
+pub(super) fn request(table: &TieTable, record: &Record, user: &FileUser) -> io::Result<()> {
+    for is_shm in [false, true] {
+        let id = MigrationId::random().map_err(io::Error::other)?;
+        let request = Request {
+            id,
+            user: user.clone(),
+            migration: record.migration,
+            pid: record.pid(),
+            is_shm,
+        };
+        if request.directory().try_exists()? {
+            let path = table.directory().join(format!("{id}.{REQUEST}"));
+            atomic_file::replace(
+                &path,
+                &serde_json::to_vec(&request)?,
+                0o600,
+                Durability::Full,
+            )?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn save_all(table: &TieTable) {
-    let mut users = HashSet::new();
-    for_each_request(table, |request, path| {
-        match users.insert(request.user.uid) {
-            true => request.save(Path::new(TMP), path),
-            false => fs::remove_file(path),
-        }
-    });
+    // Time and space may run out, and /tmp matters more.
+    for is_shm in [false, true] {
+        let mut users = HashSet::new();
+        for_each_request(table, |request, path| {
+            if request.is_shm != is_shm {
+                return Ok(());
+            }
+            match users.insert(request.user.uid) {
+                true => request.save(request.directory(), path),
+                false => fs::remove_file(path),
+            }
+        });
+    }
     for_each_request(table, |request, _| {
-        let others = format!("/dev/shm /run/user/{}", request.user.uid);
-        request.require_none_left(Path::new(TMP), &others)
+        let other = (!request.is_shm).then(|| format!("/run/user/{}", request.user.uid));
+        request.require_none_left(request.directory(), other.as_deref())
     });
 }
 
@@ -94,7 +109,7 @@ pub(super) fn restore_all(table: &TieTable) {
     for_each_request(table, |request, path| {
         // A later attempt would bring back files that the jobs have deleted since.
         request
-            .restore(Path::new(TMP), path)
+            .restore(request.directory(), path)
             .and(fs::remove_file(path))
     });
 }
@@ -113,7 +128,11 @@ fn for_each_request(table: &TieTable, mut work: impl FnMut(&Request, &Path) -> i
             {
                 let request: Request = serde_json::from_slice(&fs::read(&path)?)?;
                 if let Err(error) = work(&request, &path) {
-                    let text = format!("the temporary files of UID {}: {error}", request.user.uid);
+                    let text = format!(
+                        "the temporary files of UID {} ({}): {error}",
+                        request.user.uid,
+                        request.directory().display()
+                    );
                     table.failures.report(request.migration, request.pid, &text);
                 }
             }
@@ -127,6 +146,10 @@ fn for_each_request(table: &TieTable, mut work: impl FnMut(&Request, &Path) -> i
 }
 
 impl Request {
+    fn directory(&self) -> &'static Path {
+        Path::new(if self.is_shm { SHM } else { TMP })
+    }
+
     /// Returns a command that runs as the user in `directory`.
     fn command(&self, directory: &Path, words: &str) -> Command {
         let FileUser {
@@ -201,16 +224,15 @@ impl Request {
         atomic_file::sync_directory(&complete)
     }
 
-    /// Fails if the user has data below another's directory in `tmp`, or in the directories `others`.
-    fn require_none_left(&self, tmp: &Path, others: &str) -> io::Result<()> {
+    /// Fails if the user has data below another's directory in `tmp`, or in the directory `other`.
+    fn require_none_left(&self, tmp: &Path, other: Option<&str>) -> io::Result<()> {
         let uid = self.user.uid;
         let first =
             format!("-xdev -name systemd* -prune -o -type f -uid {uid} -size +0 -print -quit");
         let mut examples = Vec::new();
-        for words in [
-            format!("{FIND} {uid} ) -prune -type d -exec find {{}} {first} ;"),
-            format!("find {others} {first}"),
-        ] {
+        let below = format!("{FIND} {uid} ) -prune -type d -exec find {{}} {first} ;");
+        let elsewhere = other.map(|other| format!("find {other} {first}"));
+        for words in [below].into_iter().chain(elsewhere) {
             // Its status only tells that some directories are missing, or closed to the user.
             let found = self.command(tmp, &words).output()?.stdout;
             if let Some(path) = String::from_utf8_lossy(&found).lines().next() {
@@ -323,6 +345,7 @@ mod tests {
             user,
             migration: id,
             pid: 0,
+            is_shm: false,
         };
         request.save(tmp, path).map(|()| request)
     }
@@ -359,7 +382,7 @@ mod tests {
         let (tmp, other, state) = (tempdir()?, tempdir()?, tempdir()?);
         fs::write(tmp.path().join("kept"), "data")?;
         let request = saved(tmp.path(), &state.path().join("request"))?;
-        let check = || request.require_none_left(tmp.path(), &other.path().to_string_lossy());
+        let check = || request.require_none_left(tmp.path(), other.path().to_str());
         check()?;
         fs::write(other.path().join("lost"), "data")?;
         let error = check().expect_err("a file is left");
