@@ -254,11 +254,12 @@ def temporary_file(_spare: int, _: ExitStack) -> list[Check]:
     run(SERVER, f'systemd-run --scope runuser -u user -- env -C /home/user setsid --fork python3 -c "{job}" </dev/null &>/dev/null')
     contents = "runuser -u user -- cat /proc/$(pgrep -u user -x python3)/fd/3"
     until(SERVER, f"{contents} | grep -q kept")
-    run(SERVER, "runuser -u user -- sh -c 'echo closed >/tmp/unused && ln -f /tmp/unused /tmp/unused.link'")
+    run(SERVER, "runuser -u user -- sh -c 'echo closed | tee /dev/shm/unused >/tmp/unused && ln -f /tmp/unused /tmp/unused.link'")
 
     def is_readable(host: int) -> None:
         assert run(host, contents) == "kept"
         until(SERVER, "grep -qx closed /tmp/unused && test /tmp/unused -ef /tmp/unused.link")
+        until(SERVER, "grep -qx closed /dev/shm/unused")
 
     return [is_readable]
 
