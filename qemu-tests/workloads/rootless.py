@@ -88,6 +88,8 @@ def moves():
         has_nothing(PODMAN, source)
         counts_on(PODMAN, 1 - source)
         is_gapless(inside(1 - source, "cat /data/private/log"))
+    for host in (0, 1):
+        until(host, "! ls /var/lib/pmig/workloads | grep -F box.json")
     assert run(0, f"{PODMAN} stop box >/dev/null; {PODMAN} wait box") == "42"
     run(0, f"{PODMAN} start box && {PODMAN} rm --force --time 0 box && {PODMAN} volume rm data")
 

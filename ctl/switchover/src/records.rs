@@ -335,6 +335,18 @@ impl Workloads {
         write(&self.residence_path(&residence.workload.name), residence)
     }
 
+    /// Drops the record of a rootless container that has migrated without a switchover, as it does for its user.
+    pub fn drop_record(&self, name: &str) -> io::Result<()> {
+        let path = self.residence_path(name);
+        if !path.try_exists()? {
+            return Ok(());
+        }
+        self.locked(|| {
+            fs::remove_file(&path).unless_gone()?;
+            sync_directory(&path)
+        })
+    }
+
     fn switchover_path(
         &self,
         migration: MigrationId,

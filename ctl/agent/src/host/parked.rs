@@ -17,11 +17,14 @@ use pmig_host::view::NamespaceView;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
+use pmig_runtime::container::ownership;
 use pmig_runtime::runtime;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::files::stale_copies;
+use pmig_state::image::data;
+use pmig_state::image::tree::Tree;
 use pmig_state::memory::page_cache::DepartingProcesses;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
@@ -62,6 +65,11 @@ pub(crate) fn leftovers(kernel: &mut dyn Kernel, pids: &[u32]) -> Leftovers {
     }
 }
 
+/// See [`HostParked::unrecorded`].
+pub(crate) fn unrecorded(tree: &Tree) -> Option<String> {
+    ownership::rootless_name(tree.container.as_ref()?).filter(|_| data::workload(tree).is_none())
+}
+
 /// Returns whether the module no longer has `session`.
 pub(crate) fn is_gone(kernel: &mut dyn Kernel, session: u32) -> bool {
     kernel
@@ -98,6 +106,8 @@ pub(crate) struct HostParked {
     pub(crate) is_prepared: bool,
     /// The entries of their supervisor, which outlive those of the undo log.
     pub(crate) supervisor: Entries,
+    /// The name of the rootless container that they are, if it migrates without a switchover.
+    pub(crate) unrecorded: Option<String>,
     /// The undo log, with the staged files that have yet to get their final names.
     pub(crate) undo_log: UndoLog,
     /// What is removed when they are killed.
@@ -166,7 +176,12 @@ impl HostParked {
         let arrived = self.supervisor.service.as_ref().filter(|_| runs_here);
         let finished =
             finished.and_then(|()| arrived.map_or(Ok(()), |(unit, _)| workloads.resume(unit)));
-        Ok(finished.err().inspect(report))
+        let outdated = self
+            .unrecorded
+            .as_ref()
+            .filter(|_| outcome == Outcome::Committed);
+        let dropped = outdated.map_or(Ok(()), |name| workloads.drop_record(name));
+        Ok(finished.and(dropped).err().inspect(report))
     }
 
     /// Ends the session with a deputy container, if a client stays attached. Returns whether it has.

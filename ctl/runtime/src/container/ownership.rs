@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Starts or removes a container whose processes a crash has ended, and puts back the files of one whose host is lost.
 
+use crate::container::data;
 use crate::container::engine;
 use crate::container::fence;
 use crate::container::image::ContainerImage;
@@ -84,6 +85,11 @@ pub fn is_running(workload: &str) -> io::Result<bool> {
 pub fn is_back_with_user(workload: &str) -> bool {
     parse(workload).is_some_and(|(kind, _)| kind.user().is_some())
         && matches!(is_running(workload), Ok(true))
+}
+
+/// Returns the name of a rootless container as a workload.
+pub fn rootless_name(image: &ContainerImage) -> Option<String> {
+    matches!(image.engine, EngineKind::Rootless(_)).then(|| data::workload_name(image))
 }
 
 /// Lets its engine create the `workload` again, if that is a container. Returns whether it was fenced.

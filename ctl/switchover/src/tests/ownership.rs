@@ -139,6 +139,20 @@ fn a_take_back_asks_the_lost_host_until_that_has_no_copy() -> io::Result<()> {
 
 #[test]
 #[ignore = "needs root"]
+fn a_dropped_record_leaves_nothing_to_recall() -> io::Result<()> {
+    let host = home()?;
+    host.leave()?;
+    let kept = host.workloads.store().entries()?;
+    for (name, absent) in [("another", 1), (UNIT, 0)] {
+        host.workloads.drop_record(name)?;
+        assert_eq!(host.workloads.absent()?.len(), absent);
+    }
+    assert_eq!(host.workloads.store().entries()?, kept);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_copy_that_is_given_up_neither_expires_nor_is_overwritten() -> io::Result<()> {
     let mut host = Host::new()?;
     host.arrive()?;

@@ -5,6 +5,7 @@ use crate::host::common::failure;
 use crate::host::destination::hold_session;
 use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;
+use crate::host::parked::unrecorded;
 use crate::host::parked::HostParked;
 use crate::machine::Destination;
 use crate::ties::transition::Transition;
@@ -56,6 +57,7 @@ impl HostDestination {
             is_prepared: false,
             arrives: true,
             supervisor: undo_log.runtime_entries(),
+            unrecorded: unrecorded(&self.tree).filter(|_| self.source.is_some()),
             undo_log,
             leftovers: Leftovers::of(&self.tree),
             view: self.options.surroundings.map(|own| own.view.clone()),

@@ -2,6 +2,7 @@
 //! Commits the source's session, which parks the processes.
 
 use crate::host::common::failure;
+use crate::host::parked::unrecorded;
 use crate::host::parked::HostParked;
 use crate::host::source::frozen::Frozen;
 use crate::host::source::moving_addresses;
@@ -77,6 +78,7 @@ impl HostSource {
             is_prepared: false,
             arrives: false,
             supervisor,
+            unrecorded: unrecorded(&self.survey).filter(|_| !self.plan.options.is_checkpoint),
             undo_log: self.undo_log,
             leftovers: self.leftovers,
             view: None,
