@@ -26,7 +26,6 @@ use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Owner;
-use pmig_runtime::container::ownership;
 use pmig_switchover::Workloads;
 use std::collections::HashMap;
 use std::io;
@@ -191,9 +190,7 @@ impl Recall<'_> {
     fn workloads(&self, records: &Workloads, flags: Flags) -> io::Result<Vec<RecalledWorkload>> {
         let (node, mut away) = (self.agent.cluster.name(), Vec::new());
         for (workload, absence) in records.absent()? {
-            if workload.returns_to.as_ref() == Some(&node)
-                && !ownership::is_back_with_user(&workload.name)
-            {
+            if workload.returns_to.as_ref() == Some(&node) {
                 let address = PeerAddress::parse(absence.address(), self.agent.port())
                     .map_err(io::Error::other)?;
                 away.push((
