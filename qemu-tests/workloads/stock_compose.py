@@ -39,6 +39,19 @@ def works_on(host: int) -> None:
     has_nothing("docker", 1 - host)
 
 
+def second_copy_blocks_the_recall() -> None:
+    name, file = "shop-redis-1", "/var/lib/docker/volumes/shop_db/_data/visits"
+    run(0, f"docker rm {name} && docker run --detach --name {name} --network none --volume shop_db:/data shop sleep infinity")
+    run(0, f"printf second >{file}")
+    conflicts = json.loads(run(0, f"{TOOL} status --json"))["conflicts"]
+    assert conflicts == [{"workload": f"container:docker/{name}", "host": "node2"}], conflicts
+    assert "a second copy runs here" in ask("run", 0, f"{TOOL} doctor --json")[1]
+    code, text = ask("run", 0, f"{TOOL} undrain --recall")
+    assert code != 0 and "container-taken" in text, text
+    assert [run(host, f"cat {file}") for host in (0, 1)] == ["second", "1"]
+    run(0, f"docker rm --force {name} && docker volume rm shop_db")
+
+
 def drain_and_recall() -> None:
     for host in (0, 1):
         run(host, "systemctl start docker")
@@ -63,6 +76,8 @@ def drain_and_recall() -> None:
         run(0, f"{TOOL} {command}")
         works_on(host)
         assert identity(host) == before
+        if host == 1:
+            second_copy_blocks_the_recall()
     assert run(0, "cat /var/lib/docker/volumes/shop_db/_data/visits") == "10"
     run(0, f"{COMPOSE} down --volumes")
     run(1, "docker rm shop-redis-1 shop-worker-1")

@@ -97,9 +97,10 @@ pub(super) fn run(context: &Context, arguments: &SetAsideArgs) -> anyhow::Result
 /// Returns the workloads that another host owns too. Only root can read their records.
 pub(super) fn conflicts() -> io::Result<Vec<Conflict>> {
     let state = env::var_os("PMIG_STATE_DIR").unwrap_or_else(|| DEFAULT_STATE_DIR.into());
-    match Workloads::new(&std::path::absolute(state)?).conflicts() {
+    let workloads = Workloads::new(&std::path::absolute(state)?);
+    match workloads.conflicts() {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(Vec::new()),
-        conflicts => conflicts,
+        conflicts => Ok([conflicts?, workloads.second_copies()?].concat()),
     }
 }
 

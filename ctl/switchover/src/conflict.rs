@@ -41,11 +41,17 @@ pub struct Conflict {
     pub workload: String,
     /// The other host.
     pub host: String,
+    /// Whether this host's copy is a container that was created in place of the fence.
+    #[serde(skip)]
+    replaces_fence: bool,
 }
 
 impl Conflict {
     /// Returns how to settle it.
     pub fn remedy(&self) -> String {
+        if self.replaces_fence {
+            return format!("its fence was removed, and a second copy runs here: remove that, or run `pmigctl set-aside --forget {}`", printable(&self.workload));
+        }
         format!("run `pmigctl set-aside --give-up {}` on the host whose copy is to go, or --forget to keep both", printable(&self.workload))
     }
 }
@@ -76,8 +82,43 @@ impl Workloads {
             .map(|(workload, rival)| Conflict {
                 workload: workload.name,
                 host: rival.host,
+                replaces_fence: false,
             })
             .collect())
+    }
+
+    /// Returns the containers that have left, and run here all the same. It asks their engines, which is slow.
+    pub fn second_copies(&self) -> io::Result<Vec<Conflict>> {
+        self.second_copies_by(ownership::has_second_copy)
+    }
+
+    pub(crate) fn second_copies_by(
+        &self,
+        runs: impl Fn(&str) -> io::Result<bool>,
+    ) -> io::Result<Vec<Conflict>> {
+        let mut found = Vec::new();
+        for (Workload { name, .. }, absence) in self.absent()? {
+            // One broken engine must not hide the rest.
+            let is_running = runs(&name).unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot tell whether a second {} runs here", printable(&name));
+                false
+            });
+            // It may be returning. A switchover is removed after its result is written.
+            if is_running
+                && self
+                    .switchovers()?
+                    .iter()
+                    .all(|other| other.workload.name != name)
+                && self.residence(&name)?.absence.is_some()
+            {
+                found.push(Conflict {
+                    workload: name,
+                    host: absence.host,
+                    replaces_fence: true,
+                });
+            }
+        }
+        Ok(found)
     }
 
     /// Tells `asker`, which owns another copy of `name`, what has become of `lineage`. A conflict is recorded.

@@ -9,6 +9,7 @@ use crate::records::held_entry;
 use crate::records::random_id;
 use crate::records::Handover;
 use crate::records::Residence;
+use crate::records::Rival;
 use crate::records::Workloads;
 use crate::settle::RollbackGuard;
 use crate::usage;
@@ -80,9 +81,14 @@ impl Workloads {
                 returns_to: None,
                 ..workload.clone()
             };
+            // No recall asks for the absent one from now on, so it is reported as a conflict.
+            let awaited = known
+                .absence
+                .filter(|_| known.workload.returns_to.is_some());
+            let rival = awaited.map(|absence| Rival::at(&absence, &known.workload.lineage));
             self.save_residence(&Residence {
                 workload,
-                rival: known.rival,
+                rival: rival.or(known.rival),
                 ..Residence::default()
             })?;
             Ok(lineage)

@@ -127,8 +127,10 @@ impl Workloads {
                     None => format!("{name} has not left this host"),
                 })
             })?;
-            if ownership::is_back_with_user(name) {
-                return Err(io::Error::other(format!("{name} runs here again")));
+            if ownership::has_second_copy(name)? {
+                return Err(io::Error::other(format!(
+                    "{name} runs here again: remove that container first"
+                )));
             }
             self.require_shared_data(&known)?;
             self.require_whole(

@@ -81,10 +81,12 @@ pub fn is_running(workload: &str) -> io::Result<bool> {
     })
 }
 
-/// Returns whether the `workload` is a rootless container that runs here. Its user can bring it back, which no record shows.
-pub fn is_back_with_user(workload: &str) -> bool {
-    parse(workload).is_some_and(|(kind, _)| kind.user().is_some())
-        && matches!(is_running(workload), Ok(true))
+/// Returns whether Docker or podman runs a container under the name of the absent `workload`, whose fence is then gone.
+pub fn has_second_copy(workload: &str) -> io::Result<bool> {
+    match parse(workload) {
+        Some((kind, _)) if !kind.is_system() => is_running(workload),
+        _ => Ok(false),
+    }
 }
 
 /// Returns the name of a rootless container as a workload.

@@ -153,6 +153,28 @@ fn a_dropped_record_leaves_nothing_to_recall() -> io::Result<()> {
 
 #[test]
 #[ignore = "needs root"]
+fn a_second_copy_is_a_conflict() -> io::Result<()> {
+    let mut host = home()?;
+    host.workload.returns_to = Some("a".into());
+    host.leave()?;
+    let found = |runs: bool| host.workloads.second_copies_by(|_| Ok(runs));
+    assert_eq!(found(false)?, []);
+    let returning = host.workloads.stage(random_id()?, &host.workload, "b")?;
+    assert_eq!(found(true)?, []);
+    drop(returning);
+    assert_eq!(found(true)?[0].host, "b");
+    // Even a dry run gives it a record of its own.
+    host.workloads.identify(&mut Workload {
+        name: UNIT.into(),
+        ..Workload::default()
+    })?;
+    let (_, rival) = host.workloads.rivals()?.remove(0);
+    assert_eq!((&*rival.host, &*rival.lineage), ("b", "first"));
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_copy_that_is_given_up_neither_expires_nor_is_overwritten() -> io::Result<()> {
     let mut host = Host::new()?;
     host.arrive()?;
