@@ -209,6 +209,7 @@ impl Machine for HostMachine {
             departing: None,
             ties: self.transition(session.migration, session.role.into()),
             tracked: Vec::new(),
+            late_clients: None,
             unrecorded: None,
             spent: None,
         }))

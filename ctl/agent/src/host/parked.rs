@@ -18,6 +18,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
 use pmig_runtime::container::ownership;
+use pmig_runtime::container::supervisor::LateClients;
 use pmig_runtime::runtime;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
@@ -106,6 +107,8 @@ pub(crate) struct HostParked {
     pub(crate) is_prepared: bool,
     /// The entries of their supervisor, which outlive those of the undo log.
     pub(crate) supervisor: Entries,
+    /// Those of the container that leaves, unless an earlier agent has parked it.
+    pub(crate) late_clients: Option<LateClients>,
     /// The name of the rootless container that they are, if it migrates without a switchover.
     pub(crate) unrecorded: Option<String>,
     /// The undo log, with the staged files that have yet to get their final names.
@@ -278,6 +281,7 @@ impl Parked for HostParked {
             self.machine.withdraw_volumes(self.ties.key().0);
         }
         let removal = self.machine.begin_removal(&self.supervisor)?;
+        let cut_off = self.late_clients.as_ref().and_then(LateClients::note);
         runtime::notify(Event::Killing, &mut self.supervisor);
         match enter(self.view.as_deref()) {
             // Only on the destination: the source's undo log is discarded after the kill.
@@ -318,6 +322,10 @@ impl Parked for HostParked {
         let early = (self.supervisor.departs.is_some() && self.supervisor.left_container.is_none())
             .then(|| self.switch_over(false));
         runtime::notify(Event::Killed, &mut self.supervisor);
+        // A recall prints no notes.
+        self.supervisor
+            .failures
+            .extend(cut_off.iter().map(|note| note.message.clone()));
         self.ties.report(self.pid, &self.supervisor.failures);
         let removal = removal.filter(|_| self.supervisor.left_container.is_some());
         let remains = removal.and_then(|removal| set_aside::report(removal.finish()));
@@ -325,7 +333,8 @@ impl Parked for HostParked {
         let unfinished = early
             .unwrap_or_else(|| self.switch_over(false))
             .map_err(pmig_proto::system_error("the record of the switchover"))?;
-        Ok(remains.or(unfinished.map(|error| Found::new(&source::DATA_REMAINS, error).report())))
+        let unfinished = unfinished.map(|error| Found::new(&source::DATA_REMAINS, error));
+        Ok(remains.or(unfinished.or(cut_off).as_ref().map(Found::report)))
     }
 
     fn postcopy(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {

@@ -2,9 +2,8 @@
 //! Health checks and other short commands that Docker or podman executes in a container.
 //!
 //! They belong to the engine, and do not migrate. The source [waits](wait) for them before it freezes the container. A health
-//! check that starts later ends with the source's copy. Any other command [keeps the container here](require_none_since).
+//! check that starts later ends with the source's copy. Any other command [keeps the container here](super::supervisor::LateClients).
 
-use crate::container::image::ContainerImage;
 use crate::docker::shim;
 use crate::podman::container::container_of;
 use nix::time::ClockId;
@@ -91,16 +90,6 @@ pub fn wait(init: u32) -> io::Result<Option<Duration>> {
     Err(io::Error::other(
         "its engine keeps executing commands in it; lengthen the interval of its health check",
     ))
-}
-
-/// Fails if a command has started in the frozen container. It would be killed, and what it has written would stay here.
-pub fn require_none_since(container: &ContainerImage, since: Duration) -> io::Result<()> {
-    match container.engine.engine().foreground() {
-        Some(engine) if engine.has_executed(&container.id, since)? => Err(io::Error::other(
-            "`exec` has started a command in it during the freeze: try again",
-        )),
-        _ => Ok(()),
-    }
 }
 
 pub(crate) fn unix_time() -> io::Result<Duration> {

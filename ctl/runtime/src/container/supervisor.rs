@@ -27,6 +27,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 /// systemd has a symlink `invocation:UNIT` here for each active unit, whose target is its `INVOCATION_ID`.
 const INVOCATIONS: &str = "/run/systemd/units";
@@ -63,14 +64,60 @@ pub fn obstacles(
     find().map_err(system_error("the supervisor of the container"))
 }
 
-/// Fails if a client waits for a container that leaves no deputy. It has come after the admission.
-pub fn require_no_client(Container { image, monitor, .. }: &Container) -> io::Result<()> {
-    let is_exposed = !image.is_attached && image.unit.is_none();
-    match image.engine.engine().foreground().filter(|_| is_exposed) {
-        Some(engine) if engine.is_awaited(image, *monitor)? => Err(io::Error::other(
-            "a client has begun to wait for it, and would take it for ended: try again",
-        )),
-        _ => Ok(()),
+/// Finds the clients that would end with the frozen copy of a container. They can come at any time after the admission.
+#[derive(Debug)]
+pub struct LateClients {
+    /// The container that leaves.
+    pub container: Container,
+    /// Whether a unit that runs its client moves with it.
+    pub has_launcher: bool,
+    /// See [`Departure::idle_at`](crate::runtime::Departure::idle_at).
+    pub idle_at: Option<Duration>,
+}
+
+impl LateClients {
+    /// Returns what one of them has done, and what the kill means for it.
+    fn find(&self) -> io::Result<Option<[&'static str; 2]>> {
+        let Container { image, monitor, .. } = &self.container;
+        let Some(engine) = image.engine.engine().foreground() else {
+            return Ok(None);
+        };
+        if self
+            .idle_at
+            .map_or(Ok(false), |time| engine.has_executed(&image.id, time))?
+        {
+            return Ok(Some([
+                "`exec` has started a command in it during the freeze",
+                "that has ended here, and its writes may not have moved",
+            ]));
+        }
+        let is_exposed = !image.is_attached && image.unit.is_none() && !self.has_launcher;
+        Ok(
+            (is_exposed && engine.is_awaited(image, *monitor)?).then_some([
+                "a client has begun to wait for it",
+                "that has seen it killed",
+            ]),
+        )
+    }
+
+    /// Fails if there is one.
+    pub fn require_none(&self) -> io::Result<()> {
+        self.find()?.map_or(Ok(()), |[cause, _]| {
+            Err(io::Error::other(format!("{cause}: try again")))
+        })
+    }
+
+    /// Returns the note for the user, once it is too late to fail.
+    pub fn note(&self) -> Option<Found> {
+        let name = &self.container.image.name;
+        let message = match self.find().transpose()? {
+            Ok([cause, effect]) => format!("{name}: {cause}; {effect}"),
+            Err(error) => format!("cannot tell whether a client has seen {name} killed: {error}"),
+        };
+        Some(Found {
+            message,
+            ..Found::new(&source::CONTAINER_CLIENT, name)
+        })
     }
 }
 
@@ -213,9 +260,17 @@ mod tests {
                 volumes: Default::default(),
                 log: None,
             };
+            let late = LateClients {
+                container: leaving,
+                has_launcher: false,
+                idle_at: None,
+            };
+            let is_spared = is_attached || name == "other";
+            assert_eq!(late.require_none().is_ok(), is_spared);
             assert_eq!(
-                require_no_client(&leaving).is_ok(),
-                is_attached || name == "other"
+                late.note()
+                    .map(|note| note.message.ends_with("has seen it killed")),
+                (!is_spared).then_some(true)
             );
         }
         client.wait().map(drop)

@@ -57,6 +57,7 @@ impl HostDestination {
             is_prepared: false,
             arrives: true,
             supervisor: undo_log.runtime_entries(),
+            late_clients: None,
             unrecorded: unrecorded(&self.tree).filter(|_| self.source.is_some()),
             undo_log,
             leftovers: Leftovers::of(&self.tree),

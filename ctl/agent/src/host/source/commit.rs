@@ -15,21 +15,24 @@ use pmig_host::addresses::InterfaceAddress;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
-use pmig_runtime::container::exec;
-use pmig_runtime::container::supervisor::require_no_client;
+use pmig_runtime::container::supervisor::LateClients;
 use pmig_runtime::runtime;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
 use pmig_state::image;
 use pmig_wire::inet::OUTSIDE;
-use std::io;
 
 impl HostSource {
     /// See [`Source::commit`].
     pub(super) fn park(mut self) -> Result<HostParked, Failure> {
         self.prepare()?;
-        self.require_no_late_client()
-            .map_err(pmig_proto::system_error("the container"))?;
+        let late_clients = self.late_clients();
+        if self.plan.protects_clients || self.plan.options.protects_parent() {
+            late_clients
+                .iter()
+                .try_for_each(LateClients::require_none)
+                .map_err(pmig_proto::system_error("the container"))?;
+        }
         self.undo_log.leaving = self.leaving_addresses()?;
         let mut supervisor = Entries::default();
         let job = self.machine.job(None, &self.survey, |_| None);
@@ -78,6 +81,7 @@ impl HostSource {
             is_prepared: false,
             arrives: false,
             supervisor,
+            late_clients,
             unrecorded: unrecorded(&self.survey).filter(|_| !self.plan.options.is_checkpoint),
             undo_log: self.undo_log,
             leftovers: self.leftovers,
@@ -90,17 +94,12 @@ impl HostSource {
         })
     }
 
-    /// Fails if the commit would end a client of the container's engine, unless the user accepts that.
-    fn require_no_late_client(&self) -> io::Result<()> {
-        let protects = self.plan.protects_clients || self.plan.options.protects_parent();
-        let Some(container) = self.departure.container.as_ref().filter(|_| protects) else {
-            return Ok(());
-        };
-        if image::data::workload(&self.survey).is_none_or(|workload| workload.launcher.is_none()) {
-            require_no_client(container)?;
-        }
-        self.departure.idle_at.map_or(Ok(()), |time| {
-            exec::require_none_since(&container.image, time)
+    fn late_clients(&self) -> Option<LateClients> {
+        Some(LateClients {
+            container: self.departure.container.clone()?,
+            has_launcher: image::data::workload(&self.survey)
+                .is_some_and(|workload| workload.launcher.is_some()),
+            idle_at: self.departure.idle_at,
         })
     }
 
