@@ -14,6 +14,7 @@ pub(crate) mod clients;
 pub mod created;
 pub mod data;
 pub(crate) mod engine;
+pub(crate) mod etc_files;
 pub mod exec;
 pub mod failures;
 pub(crate) mod fence;

@@ -9,6 +9,7 @@ use crate::container::data::LOG_LINKS;
 use crate::container::engine::Engine;
 use crate::container::engine::MonitorAction;
 use crate::container::engine::Placeholder;
+use crate::container::etc_files;
 use crate::container::failures;
 use crate::container::fence;
 use crate::container::image::Container;
@@ -237,6 +238,13 @@ impl Engine for Podman {
             &self.private_volumes(id, &names)?,
         );
         if let Some(container) = inspected.first() {
+            // A user's podman may name any path, and he cannot write to every layer.
+            if self.user.is_none() {
+                etc_files::keep(
+                    container,
+                    Path::new(text(container, "/GraphDriver/Data/UpperDir")),
+                );
+            }
             match account::act(self.user, || link_log(container)) {
                 // With `--userns`, a subordinate ID owns the directory. An error would keep the container frozen.
                 Err(error) if self.user.is_some() => failures::report(&format!(

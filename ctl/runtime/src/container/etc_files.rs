@@ -1,0 +1,78 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Keeps the files that Docker and podman generate for a container's `/etc`. The destination generates its own, with its
+//! addresses and name servers, and the source's engine deletes these with whatever the container has written to them.
+
+use crate::container::failures;
+use crate::container::json::text;
+use pmig_sys::gone::UnlessGone;
+use serde_json::Value;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::path::Path;
+
+/// The key of each in `inspect`, and its name in `/etc`.
+const FILES: [(&str, &str); 3] = [
+    ("/HostsPath", "hosts"),
+    ("/HostnamePath", "hostname"),
+    ("/ResolvConfPath", "resolv.conf"),
+];
+/// The container chooses their size, and may make them sparse.
+const MAX_BYTES: u64 = 16 << 20;
+
+/// Copies them to the top of the writable `layer` of root's `container`, unless that is set aside already.
+pub(crate) fn keep(container: &Value, layer: &Path) {
+    for (key, name) in FILES {
+        if let Err(error) = copy(
+            Path::new(text(container, key)),
+            &layer.join(format!("pmig-etc-{name}")),
+        )
+        .unless_gone()
+        {
+            let owner = text(container, "/Name").trim_start_matches('/');
+            failures::report(&format!(
+                "cannot set aside /etc/{name} of the container {owner}: {error}"
+            ));
+        }
+    }
+}
+
+fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    let status = fs::metadata(from)?;
+    // A user's bind mount can be anything, and a container may report no layer.
+    if !status.is_file() || to.is_relative() {
+        return Ok(());
+    }
+    if status.len() > MAX_BYTES {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    // This follows no symlink of the container.
+    match File::create_new(to) {
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        created => io::copy(&mut File::open(from)?, &mut created?).map(drop),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::symlink;
+
+    #[test]
+    fn an_edit_is_kept_within_the_layer() -> io::Result<()> {
+        let (engine, layer) = (tempfile::tempdir()?, tempfile::tempdir()?);
+        let [edited, outside] = ["edited", "outside"].map(|name| engine.path().join(name));
+        fs::write(&edited, "10.1.2.3 far")?;
+        symlink(&outside, layer.path().join("pmig-etc-hostname"))?;
+        keep(
+            &serde_json::json!({ "HostsPath": edited, "HostnamePath": edited }),
+            layer.path(),
+        );
+        assert_eq!(
+            fs::read(layer.path().join("pmig-etc-hosts"))?,
+            b"10.1.2.3 far"
+        );
+        assert!(!outside.exists());
+        Ok(())
+    }
+}
