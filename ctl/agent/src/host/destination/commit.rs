@@ -58,7 +58,7 @@ impl HostDestination {
             arrives: true,
             supervisor: undo_log.runtime_entries(),
             late_clients: None,
-            unrecorded: unrecorded(&self.tree).filter(|_| self.source.is_some()),
+            unrecorded: unrecorded(&self.tree).filter(|_| !self.is_restore),
             undo_log,
             leftovers: Leftovers::of(&self.tree),
             view: self.options.surroundings.map(|own| own.view.clone()),

@@ -178,6 +178,8 @@ pub(crate) struct HostDestination {
     pub(crate) migration: MigrationId,
     /// The source's agent.
     pub(crate) source: Option<PeerAddress>,
+    /// Whether they come from a checkpoint.
+    is_restore: bool,
     /// The client of their served directories, before and after it is linked.
     pub(crate) homefs_client: Option<NewClient>,
     pub(crate) linked_client: Option<LinkedClient>,

@@ -124,6 +124,7 @@ impl HostDestination {
             machine: machine.clone(),
             migration,
             source: plan.source.clone(),
+            is_restore: plan.checkpoint.is_some(),
             homefs_client,
             linked_client: None,
             prebuilds: false,
