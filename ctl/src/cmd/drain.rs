@@ -518,6 +518,7 @@ fn print_items(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
 /// Prints what happens to data and clients.
 fn print_notes(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
     let (mut data, mut unsaved, mut clients) = (Vec::new(), Vec::new(), Vec::new());
+    let mut containers = Vec::new();
     for item in &report.processes {
         for note in item.obstacles.iter().filter(|note| !note.refuses()) {
             let list = match item.outcome {
@@ -527,6 +528,16 @@ fn print_notes(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
                 {
                     &mut clients
                 }
+                Outcome::WouldMove | Outcome::Moved { .. }
+                    if [
+                        source::CONTAINER_MOVES.code,
+                        source::CONTAINER_CLIENT.code,
+                        source::CONTAINER_REMAINS.code,
+                    ]
+                    .contains(&note.code.as_str()) =>
+                {
+                    &mut containers
+                }
                 Outcome::Saved { .. } if note.code == source::DATA_UNSAVED.code => &mut unsaved,
                 _ => continue,
             };
@@ -535,6 +546,7 @@ fn print_notes(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
     }
     for (heading, rows) in [
         ("Data:", data),
+        ("Containers:", containers),
         ("Data that stays on this host's disks:", unsaved),
         ("The shutdown cuts off the clients of these. Those of a service address ([addresses] in pmig.toml) keep working:", clients),
     ] {

@@ -63,7 +63,11 @@ pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus
         .iter()
         .filter(|workload| workload.failure.is_none())
     {
-        note_displaced(&state, &workload.name);
+        let name = &workload.name;
+        note_displaced(&state, name);
+        if name.starts_with("container:docker") || name.starts_with("container:podman") {
+            eprintln!("pmigctl: note: edits to /etc/hosts, hostname and resolv.conf in {name} have not moved");
+        }
     }
     let are_back = recalled.iter().all(|job| job.result.is_ok())
         && workloads.iter().all(|workload| workload.failure.is_none());
