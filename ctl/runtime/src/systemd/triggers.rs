@@ -18,6 +18,7 @@ use pmig_core::obstacle::source::SERVICE_TRIGGERED;
 use pmig_host::workload::Trigger;
 use pmig_host::workload::Workload;
 use pmig_proto::ObstacleReport;
+use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::tasks;
@@ -76,6 +77,24 @@ pub fn describe(workload: &mut Workload, pids: &[u32]) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the `Listen` settings of a service's active socket units, such as `[::]:22 (Stream)`.
+pub fn listening(name: &str) -> io::Result<Vec<String>> {
+    let mut all = Vec::new();
+    for trigger in of(name)?.iter().filter(|trigger| is_armed(trigger)) {
+        let unit = word(trigger, "Id");
+        let shown = command::run(&[
+            "systemctl",
+            "show",
+            "--value",
+            "--property=Listen",
+            "--",
+            unit,
+        ])?;
+        all.extend(shown.lines().map(str::to_owned));
+    }
+    Ok(all)
 }
 
 /// Returns a file descriptor for the inode number of each socket of a process.
