@@ -6,7 +6,7 @@ import json
 import subprocess
 from pathlib import Path
 
-from home_harness import PATIENCE, ask, main, run, until, wait_for
+from home_harness import PATIENCE, ask, free_ports, main, run, until, wait_for
 
 ACTIVATED = """import os, select, socket
 listeners = [socket.socket(fileno=fd) for fd in (3, 4)]
@@ -78,11 +78,13 @@ def triggers() -> None:
     for source, destination in ((0, 1), (1, 0)):
         before = instance(source)
         run(source, f"pmigctl migrate activated.service node{destination + 1}")
-        assert instance(destination) == before
+        assert instance(destination) == instance(source) == before
         until(source, "! systemctl is-active activated.service activated.socket activated.timer")
         until(destination, "! systemctl show --property DropInPaths activated | grep zz-pmig.conf")
         run(destination, "systemctl is-active activated.timer && systemctl is-enabled activated.socket && systemctl stop activated.service")
-        assert instance(destination) != before
+        # A client of the old host starts it again.
+        assert instance(source) == instance(destination) != before
+    free_ports(1, "activated.service")
     run(0, "systemctl disable --now activated.socket activated.timer activated.service; rm /etc/systemd/system/activated.* /usr/local/bin/activated")
 
 

@@ -58,7 +58,12 @@ impl Listener {
 
     /// Returns whether its socket file has been removed or replaced.
     pub(crate) fn has_lost_file(&self) -> bool {
-        self.port.inode().is_ok_and(|now| now != self.inode)
+        // `RemoveOnStop=` removes it before the listener is taken over.
+        matches!(self.port, Port::Unix { .. })
+            && self
+                .port
+                .inode()
+                .is_ok_and(|now| now.is_none() || now != self.inode)
     }
 
     /// Returns the next client, if there is one.

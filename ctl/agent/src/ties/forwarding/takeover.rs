@@ -102,7 +102,7 @@ pub(crate) struct TakeoverGuard {
 }
 
 impl TakeoverGuard {
-    /// Frees the published ports, which an engine binds when it creates the container.
+    /// Frees the ports that an engine binds when it creates the container, or systemd when it starts the socket units.
     pub(crate) fn begin(
         table: Option<Arc<TieTable>>,
         migration: MigrationId,
@@ -112,16 +112,23 @@ impl TakeoverGuard {
             arrival: table.zip(data::workload(survey).map(WorkloadId::from)),
             migration,
         };
-        let is_published = |port: &Port| matches!(port, Port::Published { .. });
+        let is_bound_early = |port: &Port| match port {
+            Port::Published { .. } => true,
+            Port::Tcp { address, .. } => restore::is_of_socket_unit(survey, address.port()),
+            // systemd replaces the file.
+            Port::Unix { .. } => false,
+        };
+        let is_activated =
+            data::workload(survey).is_some_and(|workload| !workload.activated_sockets.is_empty());
         for outlet in guard
             .arrival
             .iter()
             .flat_map(|(table, workload)| outlets_of(table, workload))
         {
             let mut outlet = lock(&outlet);
-            if outlet.record.ports.iter().any(is_published) {
+            if is_activated || outlet.record.ports.iter().any(is_bound_early) {
                 outlet.lent_to = Some(migration);
-                outlet.close(|listener| is_published(&listener.port))?;
+                outlet.close(|listener| is_bound_early(&listener.port))?;
             }
         }
         Ok(guard)

@@ -527,22 +527,56 @@ fn a_host_that_cannot_forward_says_why() -> io::Result<()> {
 
 #[test]
 fn a_unit_that_prevents_forwarding_is_named_as_the_cause() -> io::Result<()> {
-    let mut tree = listening_tree();
     let circumstances = Circumstances {
         mode: HomeMode::Temporary,
         keeps_ports: true,
         is_filtered: true,
         ..Circumstances::default()
     };
-    assert_not_forwarded(tree.clone(), &circumstances, "its unit has IPAddressDeny=")?;
+    assert_not_forwarded(
+        listening_tree(),
+        &circumstances,
+        "its unit has IPAddressDeny=",
+    )
+}
+
+fn lift_for_maintenance(tree: &mut Tree) -> io::Result<(ForwardingPlan, Vec<Found>)> {
+    let circumstances = Circumstances {
+        mode: HomeMode::Temporary,
+        keeps_ports: true,
+        ..Circumstances::default()
+    };
+    capture::lift(tree, &circumstances)
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_port_of_a_socket_unit_is_forwarded_until_systemd_needs_it() -> io::Result<()> {
+    let (root, listener) = (tempfile::tempdir()?, TcpListener::bind("127.0.0.1:0")?);
+    let address = listener.local_addr()?;
+    let mut tree = tree_with(&[(listener.as_raw_fd(), [address, ([0; 4], 0).into()])]);
     let mut workload = data::workload(&tree).expect("a workload").clone();
     workload.triggers.push(Trigger {
         name: "db.socket".into(),
         is_active: true,
         ..Trigger::default()
     });
+    workload.activated_sockets = vec![tree.files[0].file.inode.get()];
     data::set_workload(&mut tree, Some(workload));
-    assert_not_forwarded(tree, &circumstances, "its service has a socket unit")
+    let agents = Agents::start(root.path())?;
+    let table = &agents.tables[0];
+    let (plan, _) = lift_for_maintenance(&mut tree)?;
+    let record = agents.depart(root.path(), "db.service".into(), plan)?;
+    drop(listener);
+    transition::after_kill(table, (record.id, Role::Source));
+    assert!(TcpListener::bind(address).is_err());
+
+    let back = MigrationId::random().expect("an ID");
+    let aborted = TakeoverGuard::begin(Some(table.clone()), back, &tree)?;
+    until(|| TcpListener::bind(address).ok());
+    drop(aborted);
+    until(|| TcpListener::bind(address).err());
+    Ok(())
 }
 
 #[test]

@@ -226,13 +226,6 @@ impl Lifter<'_> {
 
     /// Plans to forward the accept queue of the listener `id`. Returns what prevents that, if anything.
     fn take_listener(&mut self, id: u32, port: &Port) -> Option<&'static str> {
-        // On its way back, systemd has to bind the addresses of a socket unit.
-        let mut triggers = data::workload(self.tree)
-            .into_iter()
-            .flat_map(|workload| &workload.triggers);
-        if triggers.any(|trigger| trigger.is_active && trigger.name.ends_with(".socket")) {
-            return Some("its service has a socket unit");
-        }
         if self.circumstances.mode == HomeMode::Never {
             return Some("forwarding is turned off");
         }

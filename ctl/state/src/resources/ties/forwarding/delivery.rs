@@ -18,6 +18,7 @@ use pmig_proto::Target;
 use pmig_relay::proxy::listeners;
 use pmig_relay::proxy::network::ScratchNetwork;
 use pmig_relay::spec::Endpoint;
+use pmig_runtime::systemd::triggers;
 use pmig_runtime::targets;
 use pmig_sys::net;
 use pmig_sys::process;
@@ -173,6 +174,15 @@ impl Delivery {
         // The PID may be another process's by now.
         let mut found =
             last.and_then(|last| open(last.holder).filter(|(_, inode, _)| *inode == last.inode));
+        // A socket unit listens even while its service is stopped.
+        if let (None, Target::Unit(unit)) = (&found, &self.target) {
+            if let Some(of_init) = listeners::sockets_of(1).find_map(open) {
+                let setting = listen_setting(&of_init.2, port)?;
+                found = triggers::listening(unit)?
+                    .contains(&setting)
+                    .then_some(of_init);
+            }
+        }
         if found.is_none() {
             let pids = process_tree::below(&targets::roots(&self.target)?)?;
             found = pids
@@ -190,6 +200,22 @@ impl Delivery {
         });
         Ok((holder.0, socket))
     }
+}
+
+/// Describes the `socket` that serves `port` as [`triggers::listening`] does.
+fn listen_setting(socket: &OwnedFd, port: &Port) -> io::Result<String> {
+    let kind = match net::number_option(socket.as_fd(), (libc::SOL_SOCKET, libc::SO_TYPE))? {
+        libc::SOCK_STREAM => "Stream",
+        libc::SOCK_DGRAM => "Datagram",
+        _ => "SequentialPacket",
+    };
+    Ok(match port {
+        Port::Unix { .. } => format!("{port} ({kind})"),
+        _ => format!(
+            "{} ({kind})",
+            TcpListener::from(socket.try_clone()?).local_addr()?
+        ),
+    })
 }
 
 /// Returns whether `socket` is a listener that the clients of `port` would have reached.

@@ -6,6 +6,7 @@ use crate::engine::fd_passing::make_mailbox;
 use crate::engine::fdstore::FileRestorer;
 use crate::image::inet::InetSocketImage;
 use crate::image::tree::Tree;
+use crate::resources::service::activation;
 use crate::resources::ties::endpoints;
 use crate::resources::ties::forwarding::capture::is_unfiltered;
 use crate::resources::ties::forwarding::capture::MigratedQueue;
@@ -78,6 +79,13 @@ fn provide(tree: &mut Tree, id: u32, socket: OwnedFd) -> io::Result<()> {
     fcntl(&socket, FcntlArg::F_SETFL(OFlag::from_bits_retain(flags)))?;
     tree.ties.provided.0.insert(id, Arc::new(socket));
     Ok(())
+}
+
+/// Returns whether a socket unit of `tree` binds a port with this number.
+pub fn is_of_socket_unit(tree: &Tree, number: u16) -> bool {
+    tree.inet_sockets
+        .iter()
+        .any(|end| end.own().port() == number && activation::is_activated(tree, end.id()))
 }
 
 /// Lets a frozen `tree` use the `listeners` that this host has on `address`, so that the port is never closed. Returns what
