@@ -149,6 +149,18 @@ pub fn accept(listener: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
 }
 
+/// Opens the network namespace of a socket. Needs `CAP_NET_ADMIN`.
+pub fn namespace(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
+    /// Of include/uapi/linux/sockios.h.
+    const SIOCGSKNS: libc::Ioctl = 0x894c;
+    // Fails for other files, which may give this ioctl number another meaning.
+    number_option(socket, (libc::SOL_SOCKET, libc::SO_TYPE))?;
+    // SAFETY: for a socket the request takes no argument (`sock_ioctl()`).
+    let fd = check_errno(unsafe { libc::ioctl(socket.as_raw_fd(), SIOCGSKNS) }.into())?;
+    // SAFETY: the kernel has just returned this descriptor, so nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd as i32) })
+}
+
 /// Opens the file that a unix socket is bound to with `O_PATH`, wherever that is now. Needs `CAP_NET_ADMIN`.
 pub fn unix_file(socket: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     /// Of include/uapi/linux/un.h.
