@@ -5,7 +5,7 @@
 import lzma
 from pathlib import Path
 
-from home_harness import Moved, login, main, run
+from home_harness import Moved, login, main, run, until
 
 HOME = Path("/home/user")
 # Each child's pipes are added to the event loop through libuv's ring.
@@ -108,11 +108,11 @@ def bind() -> None:
     run(0, "systemctl start named")
     for host in (1, 0):
         move_service("named.service", 1 - host, "--copy-files")
+        until(1 - host, "ss -Huln src 127.0.0.1:53 | grep -q .")
         for transport in ("+notcp", "+tcp"):
             ask(host, "127.0.0.1", transport)
-        ask(1 - host, "127.0.0.1", "+tcp")
-        ask(1, "node1", "+tcp")
-    ask(1, "node1", "+notcp")
+            ask(1 - host, "127.0.0.1", transport)
+            ask(1, "node1", transport)
     run(0, "systemctl stop named")
     configuration.write_text(packaged)
 

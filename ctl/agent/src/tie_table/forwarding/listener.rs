@@ -6,14 +6,20 @@ use nix::fcntl::FcntlArg;
 use nix::fcntl::OFlag;
 use nix::sys::socket;
 use nix::sys::socket::sockopt;
+use nix::sys::socket::SockaddrStorage;
 use pmig_host::symlinks::Parent;
+use pmig_relay::channel;
 use pmig_relay::spec::Endpoint;
 use pmig_state::resources::ties::forwarding::capture::MigratedQueue;
+use pmig_state::resources::ties::forwarding::flows;
+use pmig_state::resources::ties::forwarding::flows::Datagram;
 use pmig_state::resources::ties::forwarding::port::Port;
 use pmig_sys::net;
 use std::collections::VecDeque;
 use std::io;
+use std::net::SocketAddr;
 use std::net::TcpListener;
+use std::net::UdpSocket;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::BorrowedFd;
@@ -28,9 +34,28 @@ const REPAIR: (i32, i32) = (libc::SOL_TCP, libc::TCP_REPAIR);
 #[derive(Debug)]
 pub(crate) struct Waiting {
     pub(crate) port: Port,
-    pub(crate) endpoint: Endpoint,
-    pub(crate) socket: OwnedFd,
+    pub(crate) incoming: Incoming,
     pub(crate) since: Instant,
+}
+
+/// What a listener gets from a client.
+#[derive(Debug)]
+pub(crate) enum Incoming {
+    Connection(Endpoint, OwnedFd),
+    Datagram(Datagram),
+}
+
+impl Waiting {
+    /// Gives it up. Returns a clause that says so.
+    pub(crate) fn reject(self) -> String {
+        match &self.incoming {
+            Incoming::Connection(_, socket) => {
+                channel::reset(socket);
+                format!("a client of {} was reset", self.port)
+            }
+            Incoming::Datagram(_) => format!("a datagram for {} was dropped", self.port),
+        }
+    }
 }
 
 /// A listener of the workload, or a new one in its place.
@@ -72,14 +97,14 @@ impl Listener {
         loop {
             let accepted = match self.port {
                 Port::Unix { kind, .. } => self.accept_unix(kind),
+                Port::Udp { address } => self.receive(address).map(Some),
                 _ => self.accept_tcp(),
             };
             match accepted {
-                Ok(Some((endpoint, socket))) => {
+                Ok(Some(incoming)) => {
                     return Ok(Some(Waiting {
                         port: self.port.clone(),
-                        endpoint,
-                        socket,
+                        incoming,
                         since: Instant::now(),
                     }))
                 }
@@ -94,7 +119,15 @@ impl Listener {
         }
     }
 
-    fn accept_tcp(&mut self) -> io::Result<Option<(Endpoint, OwnedFd)>> {
+    fn receive(&self, local: SocketAddr) -> io::Result<Incoming> {
+        let (payload, client) = flows::receive(&UdpSocket::from(self.socket.try_clone()?))?;
+        Ok(Incoming::Datagram(Datagram {
+            addresses: [local, client],
+            payload,
+        }))
+    }
+
+    fn accept_tcp(&mut self) -> io::Result<Option<Incoming>> {
         let (socket, peer) = TcpListener::from(self.socket.try_clone()?).accept()?;
         // An image has no scope IDs.
         let addresses =
@@ -104,10 +137,13 @@ impl Listener {
             return net::set_option(socket.as_fd(), REPAIR, &1i32.to_ne_bytes()).map(|()| None);
         }
         resume(socket.as_fd())?;
-        Ok(Some((Endpoint::Tcp(addresses), socket.into())))
+        Ok(Some(Incoming::Connection(
+            Endpoint::Tcp(addresses),
+            socket.into(),
+        )))
     }
 
-    fn accept_unix(&mut self, kind: i32) -> io::Result<Option<(Endpoint, OwnedFd)>> {
+    fn accept_unix(&mut self, kind: i32) -> io::Result<Option<Incoming>> {
         let (socket, _) = UnixListener::from(self.socket.try_clone()?).accept()?;
         if self.migrated.unix != 0 {
             self.migrated.unix -= 1;
@@ -119,7 +155,7 @@ impl Listener {
             names: Default::default(),
             peer_ids: [peer.uid(), peer.gid()],
         };
-        Ok(Some((endpoint, socket.into())))
+        Ok(Some(Incoming::Connection(endpoint, socket.into())))
     }
 
     /// Moves its queue to `waiting`, and removes its socket file.
@@ -136,6 +172,10 @@ impl Listener {
             }
             // Later clients are refused, and the queue stays.
             socket::shutdown(self.socket.as_raw_fd(), socket::Shutdown::Read)?;
+        }
+        if let Port::Udp { address } = self.port {
+            // Shuts out later datagrams. It fails for an address that this host lacks, which gets none.
+            let _ = socket::connect(self.socket.as_raw_fd(), &SockaddrStorage::from(address));
         }
         while let Some(client) = self.accept()? {
             waiting.push_back(client);

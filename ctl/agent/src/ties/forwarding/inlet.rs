@@ -6,6 +6,7 @@ use crate::api::cluster::Answer;
 use crate::tie_table::forwarding::Inlet;
 use crate::tie_table::forwarding::WorkloadId;
 use crate::tie_table::table::TieTable;
+use crate::ties::forwarding::datagrams;
 use crate::ties::forwarding::forwarder::Forwarder;
 use crate::ties::forwarding::protocol::Call;
 use crate::ties::forwarding::protocol::Verdict;
@@ -66,6 +67,10 @@ pub(super) fn serve(
     while let Ok(Answer(Ok((id, call)))) = read_body(connection.as_mut()) {
         if !is_needed() {
             break;
+        }
+        if let Call::Datagrams(workload) = &call {
+            let absence = || absence(workloads, workload);
+            return datagrams::serve(connection.as_mut(), workload, absence, &is_needed);
         }
         let is_link = matches!(call, Call::Link);
         let verdict = caller.answer(id, call).map_err(&failed);
@@ -146,6 +151,26 @@ pub(crate) fn connections_of(
     })
 }
 
+/// Returns the answer for the clients of `wanted`, if that is not on this host.
+fn absence(workloads: &Workloads, wanted: &WorkloadId) -> io::Result<Option<Verdict>> {
+    let resident = workloads.resident(&wanted.name)?;
+    if resident.as_ref().map(WorkloadId::from).as_ref() == Some(wanted) {
+        return Ok(None);
+    }
+    // While it arrives, the record is that of its last departure.
+    let may_arrive = workloads
+        .unsettled()?
+        .iter()
+        .any(|(_, role)| *role == Role::Destination);
+    let mut absent = workloads.absent()?.into_iter();
+    Ok(Some(
+        match absent.find(|(workload, _)| WorkloadId::from(workload) == *wanted) {
+            Some((_, absence)) if !may_arrive => Verdict::Moved(absence.address().to_owned()),
+            _ => Verdict::Later("it is not there".to_owned()),
+        },
+    ))
+}
+
 struct Caller<'a> {
     table: &'a TieTable,
     workloads: &'a Workloads,
@@ -168,7 +193,7 @@ impl Caller<'_> {
             (Call::OpenUnix(channel, client, group), _) => {
                 return self.open(channel, &client, Some(&group))
             }
-            (Call::Start(_) | Call::Link, _) => {}
+            (Call::Start(_) | Call::Link | Call::Datagrams(_), _) => {}
         }
         Ok(Verdict::Done)
     }
@@ -196,23 +221,8 @@ impl Caller<'_> {
         let Some((inlet, forwarder, delivery)) = &mut self.session else {
             return Ok(Verdict::Unknown);
         };
-        let resident = self.workloads.resident(&inlet.workload.name)?;
-        if resident.as_ref().map(WorkloadId::from).as_ref() != Some(&inlet.workload) {
-            // While it arrives, the record is that of its last departure.
-            let may_arrive = self
-                .workloads
-                .unsettled()?
-                .iter()
-                .any(|(_, role)| *role == Role::Destination);
-            let mut absent = self.workloads.absent()?.into_iter();
-            return Ok(
-                match absent.find(|(workload, _)| WorkloadId::from(workload) == inlet.workload) {
-                    Some((_, absence)) if !may_arrive => {
-                        Verdict::Moved(absence.address().to_owned())
-                    }
-                    _ => Verdict::Later("it is not there".to_owned()),
-                },
-            );
+        if let Some(verdict) = absence(self.workloads, &inlet.workload)? {
+            return Ok(verdict);
         }
         let relay = |endpoint: Endpoint, socket: OwnedFd| {
             let connection = Forwarded::from_peer(ChannelSpec {
@@ -225,12 +235,6 @@ impl Caller<'_> {
         let connected = group
             .map_or(Ok(()), ClientGroup::check)
             .and_then(|()| delivery.connect(client, relay));
-        Ok(match connected {
-            Ok(()) => Verdict::Done,
-            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                Verdict::Refused(error.to_string())
-            }
-            Err(error) => Verdict::Later(error.to_string()),
-        })
+        Ok(Verdict::of(connected))
     }
 }

@@ -7,10 +7,12 @@
 //!
 //! The old host's agent has the listeners, and offers each new client to the new host's, which connects it to the workload.
 //! Both then give their end to a [`forwarder`], which outlives them. None runs until there is a connection.
+//! The agents carry [`datagrams`] themselves.
 //!
 //! To a later migration a forwarder is a peer like any other. So a connection passes through each host that it has seen,
 //! while new clients go straight to the present one.
 
+mod datagrams;
 mod forwarder;
 pub(crate) mod inlet;
 pub(crate) mod outlet;

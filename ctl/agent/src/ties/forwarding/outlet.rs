@@ -2,12 +2,14 @@
 //! The old host's end: one thread keeps the ports of a workload bound, and another offers their clients to the new host.
 
 use crate::agent::Agent;
+use crate::tie_table::forwarding::listener::Incoming;
 use crate::tie_table::forwarding::listener::Waiting;
 use crate::tie_table::forwarding::Outlet;
 use crate::tie_table::forwarding::OutletRecord;
 use crate::tie_table::forwarding::Session;
 use crate::tie_table::forwarding::SharedOutlet;
 use crate::tie_table::table::TieTable;
+use crate::ties::forwarding::datagrams::DatagramLink;
 use crate::ties::forwarding::forwarder::Forwarder;
 use crate::ties::forwarding::ports::PortKeeper;
 use crate::ties::forwarding::protocol;
@@ -17,7 +19,6 @@ use crate::ties::forwarding::protocol::GROUP_PROBE;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
 use pmig_proto::MigrationId;
-use pmig_relay::channel;
 use pmig_relay::mailbox::Order;
 use pmig_relay::spec::ChannelId;
 use pmig_relay::spec::ChannelSpec;
@@ -27,6 +28,7 @@ use pmig_runtime::systemd::manager;
 use pmig_state::resources::ties::forwarding::delivery::user_name;
 use pmig_state::resources::ties::forwarding::delivery::Client;
 use pmig_state::resources::ties::forwarding::delivery::ClientGroup;
+use pmig_state::resources::ties::forwarding::flows::Datagram;
 use pmig_state::resources::ties::forwarding::port::Port;
 use pmig_switchover::Workloads;
 use pmig_sys::atomic_file::Durability;
@@ -110,6 +112,7 @@ fn keep_ports(host: &Arc<Host>, outlet: &SharedOutlet, record: OutletRecord) {
         outlet: outlet.clone(),
         record: record.clone(),
         control: None,
+        datagrams: None,
         compares_groups: false,
         forwarder: None,
         last_id: 0,
@@ -201,6 +204,7 @@ struct Dispatcher {
     /// For the fields that never change.
     record: OutletRecord,
     control: Option<Box<dyn Connection>>,
+    datagrams: Option<DatagramLink>,
     /// Whether the new host has confirmed [`GROUP_PROBE`].
     compares_groups: bool,
     /// That of the record's session, once it has a link thread.
@@ -339,10 +343,9 @@ impl Dispatcher {
                 failures.push((client.port.clone(), reason));
                 lock(&self.outlet).waiting.push_back(client);
             } else {
-                channel::reset(&client.socket);
                 self.record.report(
                     &self.host.table.failures,
-                    format!("a client of {} was reset: {reason}", client.port),
+                    format!("{}: {reason}", client.reject()),
                 );
             }
         }
@@ -350,9 +353,13 @@ impl Dispatcher {
 
     /// Nothing of the client is read unless this succeeds, so it may be repeated.
     fn offer(&mut self, waiting: &Waiting) -> io::Result<Verdict> {
+        let (endpoint, socket) = match &waiting.incoming {
+            Incoming::Connection(endpoint, socket) => (endpoint, socket),
+            Incoming::Datagram(datagram) => return self.offer_datagram(datagram),
+        };
         let (session, forwarder) = self.session()?;
         self.last_id = (self.last_id + 1) % MAX_CHANNEL;
-        let (user, sender) = match (&waiting.endpoint, &waiting.port) {
+        let (user, sender) = match (endpoint, &waiting.port) {
             (Endpoint::Unix { peer_ids, .. }, Port::Unix { access, .. }) => (
                 user_name(peer_ids[0])?,
                 access.first().map(|file| [file.uid, file.gid]),
@@ -361,10 +368,10 @@ impl Dispatcher {
         };
         let client = Client {
             port: waiting.port.clone(),
-            endpoint: waiting.endpoint.clone(),
+            endpoint: endpoint.clone(),
             user,
         };
-        let call = match self.group_of(&waiting.endpoint)? {
+        let call = match self.group_of(endpoint)? {
             Some(group) => Call::OpenUnix(self.last_id, client, group),
             None => Call::Open(self.last_id, client),
         };
@@ -372,12 +379,27 @@ impl Dispatcher {
         if verdict == Verdict::Done {
             let spec = ChannelSpec {
                 id: self.last_id,
-                endpoint: waiting.endpoint.clone(),
+                endpoint: endpoint.clone(),
                 is_shared: false,
             };
-            forwarder.relay([(Forwarded { spec, sender }, waiting.socket.as_fd())])?;
+            forwarder.relay([(Forwarded { spec, sender }, socket.as_fd())])?;
         }
         Ok(verdict)
+    }
+
+    fn offer_datagram(&mut self, datagram: &Datagram) -> io::Result<Verdict> {
+        let mut link = match self.datagrams.take().filter(|link| !link.is_lost()) {
+            Some(link) => link,
+            None => {
+                let connection = (self.host.connect)(&self.record.destination);
+                lock(&self.outlet).is_unreachable = connection.is_err();
+                DatagramLink::start(connection?, self.host.table.clone(), self.outlet.clone())?
+            }
+        };
+        let verdict = link.offer(datagram);
+        self.datagrams = verdict.is_ok().then_some(link);
+        // Another offer might deliver it twice.
+        Ok(verdict.unwrap_or_else(|error| Verdict::Refused(error.to_string())))
     }
 
     /// Returns the group of a unix client, if the new host can compare it.

@@ -25,12 +25,12 @@ use std::time::SystemTime;
 
 /// How often the records and the socket files are looked at.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// The same while the unit is being stopped, which removes its runtime directory.
+/// The same while the unit is being stopped, which removes its runtime directory and frees its UDP ports.
 const EARLY_INTERVAL: Duration = Duration::from_millis(10);
 const EARLY_PERIOD: Duration = Duration::from_secs(5);
 /// How long a port may be taken before that is reported. An engine keeps it until it has removed the container.
 const QUIET_LIMIT: Duration = Duration::from_secs(30);
-/// Further clients wait in the accept queues.
+/// Further clients of a port wait in the kernel's queue.
 const MAX_WAITING: usize = 256;
 
 pub(super) struct PortKeeper<'a> {
@@ -76,7 +76,15 @@ impl<'a> PortKeeper<'a> {
         if outlet.lent_to.is_none() {
             self.follow_records(outlet)?;
             self.bind(outlet)?;
-            for listener in outlet.listeners.iter_mut().filter(|_| before < MAX_WAITING) {
+            for listener in &mut outlet.listeners {
+                let waiting = outlet.waiting.iter();
+                if waiting
+                    .filter(|client| client.port == listener.port)
+                    .count()
+                    >= MAX_WAITING
+                {
+                    continue;
+                }
                 outlet.waiting.extend(listener.accept()?);
                 ready.add(&listener.socket, EpollEvent::new(EpollFlags::EPOLLIN, 0))?;
             }
@@ -89,14 +97,14 @@ impl<'a> PortKeeper<'a> {
             self.saved = Some(outlet.record.ports.clone());
             forwardings.save_outlet(&outlet.record, Durability::Full)?;
         }
-        let has_files = outlet
+        let has_gap = outlet
             .record
             .ports
             .iter()
-            .any(|port| matches!(port, Port::Unix { .. }));
+            .any(|port| matches!(port, Port::Unix { .. } | Port::Udp { .. }));
         drop(guard);
         if !has_accepted {
-            let is_early = self.started_at.elapsed() < EARLY_PERIOD && has_files;
+            let is_early = self.started_at.elapsed() < EARLY_PERIOD && has_gap;
             mailbox::wait(
                 &[ready.0.as_fd()],
                 if is_early { EARLY_INTERVAL } else { INTERVAL },

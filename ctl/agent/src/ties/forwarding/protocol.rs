@@ -34,6 +34,8 @@ pub(super) enum Call {
     End,
     /// [`Self::Open`] for a unix client. See [`GROUP_PROBE`].
     OpenUnix(ChannelId, Client, ClientGroup),
+    /// Use this connection for [datagrams](super::datagrams). It needs no session. Releases before 0.9.0 hang up.
+    Datagrams(WorkloadId),
 }
 
 /// The answer, unless the request has failed and may be repeated.
@@ -48,6 +50,19 @@ pub(super) enum Verdict {
     Later(String),
     /// Nor can it later.
     Refused(String),
+}
+
+impl Verdict {
+    /// Returns the answer to an attempt to deliver a client.
+    pub(super) fn of(delivered: io::Result<()>) -> Self {
+        match delivered {
+            Ok(()) => Self::Done,
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                Self::Refused(error.to_string())
+            }
+            Err(error) => Self::Later(error.to_string()),
+        }
+    }
 }
 
 pub(super) fn connect(agent: &Agent, address: &PeerAddress) -> io::Result<Box<dyn Connection>> {

@@ -6,7 +6,6 @@ use crate::tie_table::table::TieTable;
 use crate::ties::forwarding::forwarder::Forwarder;
 use crate::ties::forwarding::inlet;
 use pmig_proto::TieReport;
-use pmig_relay::channel;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::stat::Stat;
@@ -104,10 +103,9 @@ pub(crate) fn sever(table: &TieTable, pid: u32) -> io::Result<bool> {
         }
         is_found = true;
         outlet.give_up_ports()?;
-        outlet
-            .waiting
-            .drain(..)
-            .for_each(|client| channel::reset(&client.socket));
+        for client in outlet.waiting.drain(..) {
+            client.reject();
+        }
         table
             .forwardings
             .save_outlet(&outlet.record, Durability::Full)?;

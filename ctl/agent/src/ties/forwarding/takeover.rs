@@ -65,17 +65,21 @@ pub(crate) fn excuse(table: Option<&TieTable>, tree: &Tree, obstacles: &mut Vec<
         let is_own = workload.as_ref() == Some(&outlet.record.workload);
         obstacles.retain_mut(|found| {
             let is_file = *found.obstacle == UNIX_PATH_BUSY;
+            // It may have been restarted with another address.
+            let is_taken = |protocol: &str, address: &SocketAddr| {
+                *found.obstacle == PORT_TAKEN
+                    && found.object.starts_with(protocol)
+                    && found.object.ends_with(&format!(":{}", address.port()))
+            };
             let is_held = outlet
                 .listeners
                 .iter()
                 .any(|listener| match &listener.port {
                     Port::Unix { .. } => is_file && listener.port.to_string() == found.object,
-                    // It may have been restarted with another address.
                     Port::Tcp { address, .. } | Port::Published { address, .. } => {
-                        *found.obstacle == PORT_TAKEN
-                            && found.object.starts_with("TCP ")
-                            && found.object.ends_with(&format!(":{}", address.port()))
+                        is_taken("TCP ", address)
                     }
+                    Port::Udp { address } => is_taken("UDP ", address),
                 });
             if is_held && !is_own {
                 let (name, handle) = (
@@ -114,7 +118,9 @@ impl TakeoverGuard {
         };
         let is_bound_early = |port: &Port| match port {
             Port::Published { .. } => true,
-            Port::Tcp { address, .. } => restore::is_of_socket_unit(survey, address.port()),
+            Port::Tcp { address, .. } | Port::Udp { address } => {
+                restore::is_of_socket_unit(survey, address.port())
+            }
             // systemd replaces the file.
             Port::Unix { .. } => false,
         };

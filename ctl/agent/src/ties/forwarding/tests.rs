@@ -2,6 +2,7 @@
 //! Two hosts in one process, with real forwarders. A new TCP client needs the module, and is left to the guests.
 
 use crate::api::RelayFailure;
+use crate::tie_table::forwarding::listener::Incoming;
 use crate::tie_table::forwarding::listener::Listener;
 use crate::tie_table::forwarding::OutletRecord;
 use crate::tie_table::forwarding::WorkloadId;
@@ -13,6 +14,8 @@ use crate::ties::forwarding::requests;
 use crate::ties::forwarding::takeover;
 use crate::ties::forwarding::takeover::TakeoverGuard;
 use crate::ties::forwarding::transition;
+use nix::sched::unshare;
+use nix::sched::CloneFlags;
 use pmig_core::obstacle::destination::PORT_TAKEN;
 use pmig_host::found::Found;
 use pmig_host::workload::Trigger;
@@ -22,6 +25,7 @@ use pmig_net::transport::unix::UnixConnection;
 use pmig_proto::HomeMode;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_proto::Target;
 use pmig_relay::spec::ChannelSpec;
 use pmig_relay::spec::Endpoint;
 use pmig_relay::spec::Forwarded;
@@ -35,9 +39,14 @@ use pmig_state::resources::inet::capture::stranded_sockets;
 use pmig_state::resources::ties::forwarding::capture;
 use pmig_state::resources::ties::forwarding::capture::Circumstances;
 use pmig_state::resources::ties::forwarding::capture::ForwardingPlan;
+use pmig_state::resources::ties::forwarding::flows;
+use pmig_state::resources::ties::forwarding::flows::Datagram;
+use pmig_state::resources::ties::forwarding::flows::Flows;
 use pmig_state::resources::ties::forwarding::port::Port;
+use pmig_state::resources::ties::forwarding::restore;
 use pmig_switchover::Workloads;
 use pmig_sys::setns;
+use pmig_sys::sync::lock;
 use pmig_wire::file;
 use pmig_wire::inet;
 use serde_json::json;
@@ -48,6 +57,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::net::TcpListener;
 use std::net::TcpStream;
+use std::net::UdpSocket;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::RawFd;
@@ -437,11 +447,10 @@ fn a_queued_connection_that_has_migrated_is_neither_forwarded_nor_closed() -> io
         .migrated
         .tcp
         .push([address, migrated.local_addr()?]);
-    let accepted = listener.accept()?.expect("a client");
-    assert_eq!(
-        accepted.endpoint,
-        Endpoint::Tcp([address, staying.local_addr()?])
-    );
+    let Incoming::Connection(endpoint, _) = listener.accept()?.expect("a client").incoming else {
+        panic!("no connection");
+    };
+    assert_eq!(endpoint, Endpoint::Tcp([address, staying.local_addr()?]));
     migrated.set_nonblocking(true)?;
     assert_eq!(
         migrated.read(&mut [0]).map_err(|error| error.kind()),
@@ -652,4 +661,109 @@ fn a_port_stays_open_from_the_departure_to_the_return() -> io::Result<()> {
     drop(tree);
     until(|| TcpListener::bind(address).ok());
     Ok(())
+}
+
+/// Returns a workload with a UDP server on `address`.
+fn udp_tree(address: SocketAddr) -> Tree {
+    let mut tree = tree_with(&[(3, [address, ([0; 4], 0).into()])]);
+    let socket = &mut tree.inet_sockets[0].socket;
+    socket.protocol.set(inet::UDP);
+    socket.state.set(inet::state::CLOSE);
+    socket
+        .flags
+        .set(inet::property::OWN_PORT | inet::property::OWN_ADDRESS);
+    tree
+}
+
+#[test]
+fn a_wildcard_udp_port_is_forwarded_for_localhost_and_named_for_the_rest() -> io::Result<()> {
+    let (plan, notes) = lift_for_maintenance(&mut udp_tree(([0; 4], 53).into()))?;
+    let address = ([127, 0, 0, 1], 53).into();
+    assert_eq!(plan.ports, [Port::Udp { address }]);
+    let notes: Vec<_> = notes
+        .iter()
+        .map(|note| (note.obstacle.code, note.object.as_str()))
+        .collect();
+    assert_eq!(
+        notes,
+        [
+            ("listener-leaves", "UDP 0.0.0.0:53"),
+            ("tie-listener", "UDP 127.0.0.1:53")
+        ]
+    );
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_udp_server_on_an_address_that_stays_sees_its_client_and_replies() -> io::Result<()> {
+    let addresses = [1, 2].map(|host| SocketAddr::from(([203, 0, 113, host], 53)));
+    let mut tree = udp_tree(addresses[0]);
+    lift_for_maintenance(&mut tree)?;
+    restore::connect(&mut tree)?;
+    let server = pmig_relay::proxy::listeners::sockets_of(std::process::id())
+        .filter_map(|holder| pmig_sys::process::copy_descriptor(holder).ok())
+        .map(UdpSocket::from)
+        .find(|socket| socket.local_addr().ok() == Some(addresses[0]))
+        .expect("a restored socket");
+    server.set_read_timeout(Some(LIMIT))?;
+    let mut clients = Flows::new(Target::Process(std::process::id()));
+    clients.deliver(&Datagram {
+        addresses,
+        payload: b"query".to_vec(),
+    })?;
+    assert_eq!(flows::receive(&server)?, (b"query".to_vec(), addresses[1]));
+    server.send_to(b"reply", addresses[1])?;
+    let (replies, _) = clients.wait(server.as_fd(), LIMIT)?;
+    assert_eq!(replies[0].addresses, addresses);
+    assert_eq!(replies[0].payload, b"reply");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn datagrams_and_their_replies_pass_through_both_agents() -> io::Result<()> {
+    let (root, server) = (tempfile::tempdir()?, UdpSocket::bind("127.0.0.1:0")?);
+    let address = server.local_addr()?;
+    let mut workload = Command::new("cat")
+        .stdin(Stdio::piped())
+        .stdout(std::os::fd::OwnedFd::from(server.try_clone()?))
+        .spawn()?;
+    let (plan, _) = lift_for_maintenance(&mut udp_tree(address))?;
+    // The old host needs the same port.
+    let (listener, client) = setns::aside(|| {
+        unshare(CloneFlags::CLONE_NEWNET)?;
+        pmig_sys::command::run(&["ip", "link", "set", "lo", "up"])?;
+        Ok((
+            Listener::bind(&plan.ports[0])?,
+            UdpSocket::bind("127.0.0.9:0")?,
+        ))
+    })?;
+    let agents = Agents::start(root.path())?;
+    let table = &agents.tables[0];
+    let record = agents.depart(root.path(), workload.id().to_string(), plan)?;
+    lock(&table.forwardings.outlets()[0])
+        .listeners
+        .push(listener);
+    transition::after_kill(table, (record.id, Role::Source));
+    server.set_read_timeout(Some(LIMIT))?;
+    client.set_read_timeout(Some(LIMIT))?;
+    for payload in [vec![7; 60_000], Vec::new(), b"query".to_vec()] {
+        client.send_to(&payload, address)?;
+        let (received, sender) = flows::receive(&server)?;
+        assert_eq!(sender.ip(), client.local_addr()?.ip());
+        server.send_to(&received, sender)?;
+        assert!(flows::receive(&client)? == (payload, address));
+    }
+    let stranger = Datagram {
+        addresses: [address, ([203, 0, 113, 2], 53).into()],
+        payload: Vec::new(),
+    };
+    let refusal = Flows::new(Target::Process(workload.id()))
+        .deliver(&stranger)
+        .expect_err("it must not pass for localhost");
+    assert_eq!(refusal.kind(), io::ErrorKind::PermissionDenied);
+    assert!(requests::sever(table, OLD_PID)?);
+    assert_eq!(agents.await_end(), []);
+    workload.wait().map(drop)
 }

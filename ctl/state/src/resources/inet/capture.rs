@@ -275,7 +275,8 @@ fn sockets(tid: u32) -> Vec<u64> {
     links.filter_map(inode).collect()
 }
 
-fn moved(tree: &Tree) -> HashSet<IpAddr> {
+/// Returns the addresses that migrate with the tree.
+pub(crate) fn moved(tree: &Tree) -> HashSet<IpAddr> {
     let all = tree.addresses.iter();
     all.map(|one| address_of(one.family.get(), one.address))
         .chain(configuration::of_tuns(&tree.tuns))

@@ -11,6 +11,7 @@ use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use crate::resources::inet::capture::stranded_sockets;
+use crate::resources::service::activation;
 use crate::resources::ties::capture::drop_sockets;
 use crate::resources::ties::capture::relayed;
 use crate::resources::ties::capture::take_out;
@@ -31,6 +32,7 @@ use pmig_relay::spec::Endpoint;
 use pmig_relay::spec::Forwarded;
 use pmig_sys::procfs::stat::Stat;
 use pmig_wire::inet::property;
+use pmig_wire::inet::FILTER;
 use pmig_wire::inet::UDP;
 use pmig_wire::mount::MountSource;
 use pmig_wire::unix;
@@ -41,6 +43,8 @@ use std::collections::HashSet;
 use std::fs;
 use std::io;
 use std::net::IpAddr;
+use std::net::Ipv4Addr;
+use std::net::Ipv6Addr;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
@@ -282,12 +286,8 @@ impl Lifter<'_> {
                     .is_filtered
                     .then_some("its unit has IPAddressDeny=");
                 self.keep_port(port, hindrance.or(filter));
-            } else if end.protocol() == UDP && end.has(property::OWN_PORT) && !end.has_peer() {
-                self.note_as(
-                    &source::LISTENER_LEAVES,
-                    format!("UDP {address}"),
-                    "will no longer answer on this host: UDP ports are not forwarded",
-                );
+            } else if is_udp_server(end) {
+                self.udp_port(end, is_v6_only);
             }
         }
         for (address, target) in circumstances.published.iter().copied() {
@@ -301,6 +301,37 @@ impl Lifter<'_> {
                 let hindrance = tree.has_siblings().then_some("it belongs to a pod");
                 self.keep_port(Port::Published { address, target }, hindrance);
             }
+        }
+    }
+
+    /// The socket is not taken over, since its queue migrates.
+    fn udp_port(&mut self, end: &InetSocketImage, is_v6_only: bool) {
+        let (bound, object) = (end.own().ip().to_canonical(), format!("UDP {}", end.own()));
+        if self.circumstances.is_filtered {
+            return self.not_forwarded(object, "its unit has IPAddressDeny=");
+        }
+        if !is_plain_udp(end) {
+            return self.not_forwarded(
+                object,
+                "it is bound to an interface, has a socket filter, or uses multicast",
+            );
+        }
+        let mut addresses = vec![bound];
+        if bound.is_unspecified() {
+            // Its replies to other clients would leave from the destination.
+            self.not_forwarded(
+                object,
+                "a wildcard UDP port keeps only the clients of localhost",
+            );
+            addresses.clear();
+            addresses.extend((!is_v6_only).then_some(IpAddr::V4(Ipv4Addr::LOCALHOST)));
+            addresses.extend(bound.is_ipv6().then_some(IpAddr::V6(Ipv6Addr::LOCALHOST)));
+        } else if !bound.is_loopback() && activation::is_activated(self.tree, end.id()) {
+            return self.not_forwarded(object, "a socket unit binds it to an address that stays");
+        }
+        for address in addresses {
+            let address = SocketAddr::new(address, end.own().port());
+            self.keep_port(Port::Udp { address }, None);
         }
     }
 
@@ -512,6 +543,7 @@ fn gap_of(tree: &Tree, port: &Port) -> &'static str {
     };
     match port {
         Port::Published { .. } => "; it refuses new clients while the engine removes the container",
+        Port::Udp { .. } => "; it loses the datagrams that arrive during the switchover",
         Port::Unix { path, .. } if is_removed(path) => {
             "; it refuses new clients for a moment if systemd removes its directory"
         }
@@ -524,6 +556,24 @@ pub(super) fn is_unfiltered(listener: &InetSocketImage) -> bool {
     listener.socket.interface.get() == 0
         && !listener.has(property::FILTER)
         && !listener.has(property::MULTIPATH)
+}
+
+/// Returns whether it takes datagrams from anybody, on a port that the program has chosen.
+pub(super) fn is_udp_server(end: &InetSocketImage) -> bool {
+    end.protocol() == UDP
+        && end.has(property::OWN_PORT)
+        && !end.has(property::RAW)
+        && !end.has_peer()
+}
+
+/// Like [`is_unfiltered`], for a UDP socket.
+pub(super) fn is_plain_udp(end: &InetSocketImage) -> bool {
+    is_unfiltered(end)
+        && end.groups.is_empty()
+        && !end
+            .options
+            .iter()
+            .any(|option| option.is(libc::SOL_SOCKET, FILTER as i32))
 }
 
 /// Returns whether the host has the same file at `path` as the calling thread, and no other host has.

@@ -26,6 +26,7 @@ use pmig_sys::procfs;
 use pmig_sys::setns;
 use serde::Deserialize;
 use serde::Serialize;
+use std::fs;
 use std::fs::File;
 use std::io;
 use std::net::IpAddr;
@@ -160,8 +161,17 @@ impl Delivery {
         listeners::enqueue(accepted.as_fd(), listener.as_fd())
     }
 
+    /// Returns whether the last listener for `port` is still there. A capture would take a copy of it for another holder.
+    pub(super) fn is_unchanged(&self, port: &Port) -> bool {
+        self.sightings.iter().any(|last| {
+            last.port == *port
+                && fs::read_link(procfs::path::fd(last.holder.0, last.holder.1))
+                    .is_ok_and(|link| procfs::socket_inode(link) == Some(last.inode))
+        })
+    }
+
     /// Returns the workload's listener for `port`, and a process that has it.
-    fn listener(&mut self, port: &Port) -> io::Result<(u32, OwnedFd)> {
+    pub(super) fn listener(&mut self, port: &Port) -> io::Result<(u32, OwnedFd)> {
         let open = |holder: (u32, u32)| {
             let socket = process::copy_descriptor(holder).ok()?;
             let inode = fstat(&socket).ok()?.st_ino;
@@ -220,7 +230,14 @@ fn listen_setting(socket: &OwnedFd, port: &Port) -> io::Result<String> {
 
 /// Returns whether `socket` is a listener that the clients of `port` would have reached.
 fn serves(socket: &OwnedFd, port: &Port) -> io::Result<bool> {
-    if !socket::getsockopt(socket, sockopt::AcceptConn)? {
+    let takes_clients = match port {
+        Port::Udp { .. } => {
+            net::number_option(socket.as_fd(), (libc::SOL_SOCKET, libc::SO_PROTOCOL))?
+                == libc::IPPROTO_UDP
+        }
+        _ => socket::getsockopt(socket, sockopt::AcceptConn)?,
+    };
+    if !takes_clients {
         return Ok(false);
     }
     let bound = || TcpListener::from(socket.try_clone()?).local_addr();
@@ -232,6 +249,14 @@ fn serves(socket: &OwnedFd, port: &Port) -> io::Result<bool> {
             let bound = bound()?;
             let is_alike = (bound.port(), bound.is_ipv6()) == (address.port(), address.is_ipv6());
             is_alike && (bound.ip() == address.ip() || bound.ip().is_unspecified())
+        }
+        Port::Udp { address } => {
+            let bound = bound()?;
+            let takes_family = bound.is_ipv6() == address.is_ipv6()
+                || bound.is_ipv6() && !socket::getsockopt(socket, sockopt::Ipv6V6Only)?;
+            bound.port() == address.port()
+                && (bound.ip().to_canonical() == address.ip()
+                    || bound.ip().is_unspecified() && takes_family)
         }
         Port::Published { target, .. } => {
             let bound = bound()?;

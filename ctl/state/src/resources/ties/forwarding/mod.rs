@@ -3,8 +3,10 @@
 //!
 //! [`capture`] runs on the complete image, so a workload without such connections pays nothing. Its listeners move like any
 //! socket, and the source keeps the originals. [`restore`] creates the new ends, and [`delivery`] those of later clients.
+//! [`flows`] has those of UDP clients.
 
 pub mod capture;
 pub mod delivery;
+pub mod flows;
 pub mod port;
 pub mod restore;

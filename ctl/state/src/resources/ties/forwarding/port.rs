@@ -35,7 +35,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::path::PathBuf;
 
-/// A TCP port or a socket file.
+/// A TCP or UDP port, or a socket file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Port {
@@ -62,6 +62,11 @@ pub enum Port {
         /// The owner and mode of the file, and of each directory above it.
         access: Vec<Ancestor>,
     },
+    /// A UDP port of the workload.
+    Udp {
+        /// Never a wildcard or an IPv4-mapped address.
+        address: SocketAddr,
+    },
 }
 
 impl fmt::Display for Port {
@@ -70,6 +75,7 @@ impl fmt::Display for Port {
             Self::Tcp { address, .. } | Self::Published { address, .. } => {
                 write!(out, "TCP {address}")
             }
+            Self::Udp { address } => write!(out, "UDP {address}"),
             Self::Unix { path, .. } => write!(out, "{}", path.display()),
         }
     }
@@ -107,8 +113,9 @@ impl Port {
             Self::Tcp {
                 address,
                 is_v6_only,
-            } => bind_tcp(*address, *is_v6_only)?,
-            Self::Published { address, .. } => bind_tcp(*address, true)?,
+            } => bind_inet(libc::SOCK_STREAM, *address, *is_v6_only)?,
+            Self::Published { address, .. } => bind_inet(libc::SOCK_STREAM, *address, true)?,
+            Self::Udp { address } => return bind_inet(libc::SOCK_DGRAM, *address, true),
             // The thread has its own umask.
             Self::Unix { path, kind, access } => setns::aside(|| bind_unix(path, *kind, access))?,
         };
@@ -117,14 +124,15 @@ impl Port {
     }
 }
 
-fn bind_tcp(address: SocketAddr, is_v6_only: bool) -> io::Result<OwnedFd> {
+fn bind_inet(kind: i32, address: SocketAddr, is_v6_only: bool) -> io::Result<OwnedFd> {
     let family = if address.is_ipv6() {
         libc::AF_INET6
     } else {
         libc::AF_INET
     };
-    let listener = net::socket(family, libc::SOCK_STREAM | libc::SOCK_NONBLOCK, 0)?;
-    socket::setsockopt(&listener, sockopt::ReuseAddr, &true)?;
+    let listener = net::socket(family, kind | libc::SOCK_NONBLOCK, 0)?;
+    // It would let anybody share a UDP port.
+    socket::setsockopt(&listener, sockopt::ReuseAddr, &(kind == libc::SOCK_STREAM))?;
     // At boot the address may come later.
     socket::setsockopt(&listener, sockopt::IpFreebind, &true)?;
     if address.is_ipv6() {

@@ -6,8 +6,11 @@ use crate::engine::fd_passing::make_mailbox;
 use crate::engine::fdstore::FileRestorer;
 use crate::image::inet::InetSocketImage;
 use crate::image::tree::Tree;
+use crate::resources::inet::capture::moved;
 use crate::resources::service::activation;
 use crate::resources::ties::endpoints;
+use crate::resources::ties::forwarding::capture::is_plain_udp;
+use crate::resources::ties::forwarding::capture::is_udp_server;
 use crate::resources::ties::forwarding::capture::is_unfiltered;
 use crate::resources::ties::forwarding::capture::MigratedQueue;
 use crate::resources::ties::options;
@@ -19,6 +22,8 @@ use nix::fcntl::OFlag;
 use nix::sys::socket;
 use nix::sys::socket::sockopt;
 use nix::sys::socket::Backlog;
+use nix::sys::socket::SockaddrStorage;
+use pmig_host::addresses;
 use pmig_host::error::VesselError;
 use pmig_relay::channel;
 use pmig_relay::channel::Flow;
@@ -30,7 +35,9 @@ use pmig_wire::inet::property;
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
+use std::net::UdpSocket;
 use std::os::fd::AsFd;
+use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
@@ -39,6 +46,9 @@ pub fn connect(tree: &mut Tree) -> io::Result<Vec<(Forwarded, OwnedFd)>> {
     let Some(image) = tree.ties.image.clone().filter(|image| image.is_forwarded()) else {
         return Ok(Vec::new());
     };
+    for (id, socket) in stranded_udp_servers(tree)? {
+        provide(tree, id, socket)?;
+    }
     let mut all = HashMap::new();
     setns::outside(|| {
         for spec in image.channels() {
@@ -72,6 +82,49 @@ pub fn connect(tree: &mut Tree) -> io::Result<Vec<(Forwarded, OwnedFd)>> {
         }
     }
     Ok(relayed)
+}
+
+/// Creates the UDP servers whose address stays on an old host. They could neither receive nor send in this host's network
+/// namespace, and get a scratch one.
+fn stranded_udp_servers(tree: &Tree) -> io::Result<Vec<(u32, OwnedFd)>> {
+    let moved = moved(tree);
+    let mut servers: Vec<_> = tree.inet_sockets.iter().collect();
+    servers.retain(|end| {
+        let address = end.own().ip().to_canonical();
+        is_udp_server(end)
+            && is_plain_udp(end)
+            && !address.is_loopback()
+            && !moved.contains(&address)
+            && !activation::is_activated(tree, end.id())
+    });
+    if servers.is_empty() || tree.network.is_some() {
+        return Ok(Vec::new());
+    }
+    setns::outside(|| {
+        let here = addresses::all()?;
+        // A tentative address cannot be bound yet, and a wildcard or broadcast address is not listed.
+        servers.retain(|end| {
+            let address = end.own().ip().to_canonical();
+            here.iter().all(|own| own.address != address)
+                && UdpSocket::bind((address, 0))
+                    .is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
+        });
+        if !servers.is_empty() {
+            endpoints::enter_scratch_network()?;
+        }
+        let mut all = Vec::new();
+        for end in &servers {
+            let server = net::socket(end.socket.family.get() as i32, libc::SOCK_DGRAM, 0)?;
+            configure(&server, end)?;
+            // A local route is not enough to use an IPv6 address.
+            if end.own().is_ipv6() {
+                socket::setsockopt(&server, sockopt::IpFreebind, &true)?;
+            }
+            socket::bind(server.as_raw_fd(), &SockaddrStorage::from(end.own()))?;
+            all.push((end.id(), server));
+        }
+        Ok(all)
+    })
 }
 
 fn provide(tree: &mut Tree, id: u32, socket: OwnedFd) -> io::Result<()> {
@@ -141,6 +194,9 @@ fn configure(listener: &OwnedFd, end: &InetSocketImage) -> io::Result<()> {
             sockopt::RcvBufForce,
             &(end.socket.receive_buffer.get() as usize / 2),
         )?;
+    }
+    if !end.is_listening() {
+        return Ok(());
     }
     let backlog = Backlog::new(end.socket.backlog.get() as i32);
     Ok(socket::listen(
