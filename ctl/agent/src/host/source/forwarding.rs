@@ -74,11 +74,17 @@ impl SourceForwarding {
             .unit
             .as_deref()
             .filter(|_| container.is_none() && !survey.inet_sockets.is_empty());
-        let denied = unit
-            .map(|unit| manager::properties(Some(unit), "IPAddressDeny"))
-            .transpose()
-            .map_err(system_error("the unit"))?;
-        let is_filtered = denied.is_some_and(|denied| denied.values().any(|list| !list.is_empty()));
+        let triggers = workload
+            .triggers
+            .iter()
+            .map(|trigger| trigger.name.as_str());
+        let sockets = triggers.filter(|name| unit.is_some() && name.ends_with(".socket"));
+        let mut is_filtered = false;
+        for name in sockets.chain(unit) {
+            let denied = manager::properties(Some(name), "IPAddressDeny")
+                .map_err(system_error("the unit"))?;
+            is_filtered |= denied.values().any(|list| !list.is_empty());
+        }
         let published = container
             .map(ports::published_tcp)
             .transpose()
