@@ -21,6 +21,16 @@ pub enum Durability {
 
 /// Replaces `path` with a file of `bytes` and `mode`, less the umask. Returns it, open for writing.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32, durability: Durability) -> io::Result<File> {
+    replace_with(path, mode, durability, |file| file.write_all(bytes))
+}
+
+/// Like [`replace`], with the contents from `write`. If that fails, `NAME.new` stays.
+pub fn replace_with(
+    path: &Path,
+    mode: u32,
+    durability: Durability,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<File> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");
     let create = || {
@@ -37,7 +47,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32, durability: Durability) -> 
         }
         file => file?,
     };
-    file.write_all(bytes)?;
+    write(&mut file)?;
     if durability != Durability::Volatile {
         file.sync_all()?;
     }
