@@ -28,7 +28,6 @@ use std::io::Read;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::fchown;
 use std::os::unix::fs::MetadataExt;
-use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::path::PathBuf;
@@ -39,8 +38,10 @@ const TMP: &str = "/tmp";
 const SHM: &str = "/dev/shm";
 /// The extensions of a [`Request`], and of its archive before and after that is complete.
 const REQUEST: &str = "tmp-files";
-const PARTIAL: &str = "partial";
+const PARTIAL: &str = "tar.new";
 const COMPLETE: &str = "tar";
+/// [`PARTIAL`] in release 0.8.0.
+const OLD_PARTIAL: &str = "partial";
 /// Less than the agent's `TimeoutStopSec=`.
 const TIMEOUT: &str = "60s";
 
@@ -177,17 +178,28 @@ impl Request {
         tmp.join(format!(".pmig-{}", self.id))
     }
 
-    /// Writes the archive beside `path`, in at most half of the free space.
+    /// Writes the archive beside `path`.
     fn save(&self, tmp: &Path, path: &Path) -> io::Result<()> {
-        let [partial, complete] =
-            [PARTIAL, COMPLETE].map(|extension| path.with_extension(extension));
         File::create_new(self.marker(tmp))?;
-        let mut archive = File::options()
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&partial)?;
-        let space = fstatvfs(&archive)?;
+        let mut is_exact = false;
+        atomic_file::replace_with(
+            &path.with_extension(COMPLETE),
+            0o600,
+            Durability::Full,
+            |archive| {
+                is_exact = self.write(tmp, archive)?;
+                Ok(())
+            },
+        )?;
+        match is_exact {
+            true => Ok(()),
+            false => Err(io::Error::other("another process changed some while they were archived, and those changes may be lost")),
+        }
+    }
+
+    /// Uses at most half of the free space. Returns whether no file or xattr has changed while it was read.
+    fn write(&self, tmp: &Path, archive: &mut File) -> io::Result<bool> {
+        let space = fstatvfs(&*archive)?;
         let limit = space
             .blocks_available()
             .saturating_mul(space.fragment_size())
@@ -208,9 +220,8 @@ impl Request {
             .stdout(Stdio::piped())
             .spawn()?;
         let output = tar.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-        let copied = io::copy(&mut output.take(limit), &mut archive);
+        let copied = io::copy(&mut output.take(limit), archive);
         let (listed, archived) = (find.wait()?, tar.wait()?);
-        archive.sync_all()?;
         if copied? == limit {
             return Err(io::Error::other("the state directory has no room for them"));
         }
@@ -220,8 +231,7 @@ impl Request {
                 "cannot archive them (find: {listed}, tar: {archived})"
             )));
         }
-        fs::rename(partial, &complete)?;
-        atomic_file::sync_directory(&complete)
+        Ok(archived.success())
     }
 
     /// Fails if the user has data below another's directory in `tmp`, or in the directory `other`.
@@ -255,6 +265,7 @@ impl Request {
     fn restore(&self, tmp: &Path, path: &Path) -> io::Result<()> {
         let [partial, complete] =
             [PARTIAL, COMPLETE].map(|extension| path.with_extension(extension));
+        fs::rename(path.with_extension(OLD_PARTIAL), &partial).unless_gone()?;
         let marker = self.marker(tmp);
         if fs::symlink_metadata(&marker)
             .unless_gone()?
@@ -290,14 +301,18 @@ impl Request {
         let pinned = PathBuf::from(procfs::path::own_fd(from.as_raw_fd()));
         fchown(&from, Some(self.user.uid), None)?;
         let words =
-            format!("{TAR} --extract --same-owner --same-permissions --delay-directory-restore");
-        let status = self.command(&pinned, &words).stdin(archive).status()?;
+            format!("{TAR} --extract --same-owner --same-permissions --delay-directory-restore --warning=no-timestamp");
+        let output = self.command(&pinned, &words).stdin(archive).output()?;
+        let (status, messages) = (output.status, String::from_utf8_lossy(&output.stderr));
+        let warning = messages.lines().next();
         if !status.success() {
             return Err(io::Error::other(format!(
-                "cannot extract them (tar: {status})"
+                "cannot extract them ({status}): {}",
+                warning.unwrap_or("tar has failed")
             )));
         }
-        let mut result = Ok(());
+        // tar only warns of an xattr or ACL that it cannot set.
+        let mut result = warning.map_or(Ok(()), |text| Err(io::Error::other(text)));
         for entry in fs::read_dir(&pinned)?.collect::<io::Result<Vec<_>>>()? {
             let name = entry.file_name();
             match renameat2(
@@ -374,6 +389,25 @@ mod tests {
         assert_eq!(fs::metadata(new.join("link"))?.nlink(), 2);
         let link = CString::new(new.join("link").as_os_str().as_bytes())?;
         assert_eq!(xattr::value(&link, c"user.a")?, Some(b"b".to_vec()));
+        Ok(())
+    }
+
+    #[test]
+    fn an_xattr_that_cannot_be_restored_is_reported_and_stays_in_the_archive() -> io::Result<()> {
+        let (old, new, state) = (tempdir()?, tempdir()?, tempdir()?);
+        fs::write(old.path().join("file"), "kept")?;
+        let path = state.path().join("request");
+        let (request, archive) = (saved(old.path(), &path)?, path.with_extension(COMPLETE));
+        let name = "x".repeat(300);
+        let words = format!("{TAR} --create --pax-option=SCHILY.xattr.user.{name}:=b file");
+        fs::write(
+            &archive,
+            request.command(old.path(), &words).output()?.stdout,
+        )?;
+        let error = request.restore(new.path(), &path).expect_err("a long name");
+        assert!(error.to_string().contains(&name), "{error}");
+        assert_eq!(fs::read(new.path().join("file"))?, b"kept");
+        assert!(archive.exists());
         Ok(())
     }
 
