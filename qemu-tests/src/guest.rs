@@ -411,6 +411,26 @@ impl Guest {
         self.power_on_again()
     }
 
+    /// Like [`Guest::reboot_into`], after an orderly shutdown by systemd.
+    pub(crate) fn shut_down_and_boot(&self, boot: Boot) -> Result<()> {
+        self.pass_log()?;
+        let (before, deadline) = (self.restarts(), self.deadline(3 * boot_patience()));
+        // It may be gone before it can answer.
+        drop(self.run("systemctl reboot"));
+        while self.restarts() == before {
+            if Instant::now() > deadline {
+                bail!("{} does not shut down", self.name());
+            }
+            std::thread::sleep(Duration::from_millis(200));
+        }
+        *self.boot.lock().unwrap_or_else(PoisonError::into_inner) = boot;
+        self.power_on_again()
+    }
+
+    fn restarts(&self) -> usize {
+        self.console().matches("reboot: Restarting system").count()
+    }
+
     /// Types on its serial console.
     pub fn type_on_console(&self, keys: &str) -> Result<()> {
         let mut machine = self.machine();
@@ -446,15 +466,14 @@ impl Guest {
     pub fn reboot_wait(&self) -> Result<()> {
         let link = self.link()?;
         let boots = link.boots();
-        let restarts = || self.console().matches("reboot: Restarting system").count();
-        let before = restarts();
+        let before = self.restarts();
         match self.spec.mode {
             crate::Mode::Fast => link.send(&Request::Reset)?,
             // It may be gone before it can say that all went well.
             crate::Mode::Systemd | crate::Mode::Stock => drop(self.run("systemctl reboot")),
         }
         let soon = self.after(scaled(3 * boot_patience()));
-        if link.wait_for_boot(boots + 1, soon).is_err() && restarts() > before {
+        if link.wait_for_boot(boots + 1, soon).is_err() && self.restarts() > before {
             eprintln!("{} does not come back", self.name());
             return self.power_on_again();
         }

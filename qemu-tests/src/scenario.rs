@@ -109,9 +109,9 @@ pub fn serve(cluster: &Cluster, agents: &dyn Supervisor, request: &str) -> Resul
             agents.control("booted", index, "")?;
         }
         "reboot" => {
-            guest.reboot_wait()?;
-            if rest == NEWEST_KERNEL {
-                guest.reboot_into(Boot::Newest)?;
+            match rest {
+                NEWEST_KERNEL => guest.shut_down_and_boot(Boot::Newest)?,
+                _ => guest.reboot_wait()?,
             }
             agents.control("booted", index, "")?;
         }
