@@ -3,22 +3,27 @@
 """An administrator who drains node2, reboots it, and takes everything back. This script is on node1, and is the client."""
 
 import base64
+import json
 import socket
+import sys
 import threading
 import urllib.request
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from functools import partial
+from pathlib import Path
 
 from home_harness import HERE, PATIENCE, ask, main, run, until, wait_for
 from stock_data import PG_VERSION, PSQL
 
 SERVER = 1
+SPARE = 2
 SERVICE_ADDRESS = "10.77.0.100"
 REDIS = "redis-server"
 # Clients wait through the pause of a whole emulated server.
 CLIENT_TIMEOUT = 10 * PATIENCE
+SETUP_RESULTS = Path("/var/tmp/whole-server.json")
 
 # Asserts that something runs on the given host, and has not been restarted.
 Check = Callable[[int], None]
@@ -37,6 +42,31 @@ def write(host: int, path: str, text: str) -> None:
     run(host, f"mkdir -p $(dirname {path}) && base64 -d <<<{base64.b64encode(text.encode()).decode()} >{path}")
 
 
+def once(action: Callable[..., str | None], *arguments: int | str) -> str:
+    """Does a part of the setup. A rerun of `whole_server` gets its first result instead."""
+    if sys.argv[1] != "whole_server":
+        return action(*arguments) or ""
+    results, key = json.loads(SETUP_RESULTS.read_text()) if SETUP_RESULTS.exists() else {}, repr(arguments)
+    if key not in results:
+        results[key] = action(*arguments) or ""
+        SETUP_RESULTS.write_text(json.dumps(results))
+    return results[key]
+
+
+def keeps_writes(name: str, append: str, read: str) -> Check:
+    """Each check appends a number to a database, and expects all that were acknowledged."""
+    acknowledged = Path(once(run, 0, f"mktemp /var/tmp/{name}.XXX"))
+
+    def check(host: int) -> None:
+        numbers = acknowledged.read_text().split()
+        numbers.append(str(len(numbers)))
+        run(host, append.format(numbers[-1]))
+        acknowledged.write_text(" ".join(numbers))
+        assert (found := run(host, read).split()) == numbers, (name, found)
+
+    return check
+
+
 def own_pid(host: int, host_pid: str) -> str:
     """The PID that a process has in its own namespace, which a migration keeps."""
     return run(host, f"grep ^NSpid /proc/$({host_pid})/status").split()[-1]
@@ -48,7 +78,7 @@ def is_active(host: int, unit: str) -> bool:
 
 def service(unit: str, spare: int) -> Check:
     main_pid = f"systemctl show --value --property MainPID {unit}"
-    pid = own_pid(SERVER, main_pid)
+    pid = once(own_pid, SERVER, main_pid)
 
     def check(host: int) -> None:
         assert own_pid(host, main_pid) == pid, unit
@@ -93,13 +123,15 @@ def one_service() -> None:
 
 def at_shutdown() -> None:
     runs_on = redis_with_data(0)
+    container_checks = incus(0, ExitStack())
     settings = "PMIG_DRAIN_TO=node1 PMIG_DRAIN_OPTIONS=--system PMIG_DRAIN_RECALL=yes"
     run(SERVER, f"printf '%s\\n' {settings} >>/etc/default/pmig && systemctl enable --now pmig-drain")
     reboot()
     until(SERVER, "! systemctl list-jobs | grep -q pmig && ! systemctl is-active pmig-recall")
     until(SERVER, f"journalctl --boot --unit pmig-recall | grep {REDIS}.service.is.back")
     wait_for(lambda: not is_active(0, REDIS), "the end of the other copy")
-    runs_on(SERVER)
+    for check in (runs_on, *container_checks):
+        check(SERVER)
     assert run(SERVER, "redis-cli lrange words 0 -1") == "before"
     remove_redis()
 
@@ -144,7 +176,7 @@ def steady_client(request: Callable[[], int]) -> Iterator[Callable[[], None]]:
     is_over, counts = threading.Event(), [request()]
 
     def repeat() -> None:
-        while not is_over.wait(0.5):
+        while not is_over.wait(2):
             counts.append(request())
             assert counts[-1] == counts[-2] + 1, counts[-2:]
 
@@ -176,11 +208,11 @@ SITE = f"""server {{
 
 def site(spare: int, stack: ExitStack) -> list[Check]:
     units = ("mariadb", "php8.4-fpm", "nginx")
-    write(SERVER, "/var/www/html/visit.php", PAGE)
-    write(SERVER, "/etc/nginx/sites-available/default", SITE)
-    run(SERVER, f"ip address replace {SERVICE_ADDRESS}/24 dev eth0 && systemctl enable --now {' '.join(units)}")
+    once(write, SERVER, "/var/www/html/visit.php", PAGE)
+    once(write, SERVER, "/etc/nginx/sites-available/default", SITE)
+    once(run, SERVER, f"ip address replace {SERVICE_ADDRESS}/24 dev eth0 && systemctl enable --now {' '.join(units)}")
     grant = 'grant all on site.* to "www-data"@localhost identified via unix_socket'
-    run(SERVER, f"mariadb -e 'create database if not exists site; create or replace table site.visits (id serial); {grant}'")
+    once(run, SERVER, f"mariadb -e 'create database if not exists site; create or replace table site.visits (id serial); {grant}'")
 
     def visit() -> int:
         with urllib.request.urlopen(f"http://{SERVICE_ADDRESS}/visit.php", timeout=CLIENT_TIMEOUT) as reply:
@@ -195,19 +227,15 @@ def site(spare: int, stack: ExitStack) -> list[Check]:
 
 
 def postgres(spare: int, _: ExitStack) -> list[Check]:
-    unit, hosts = f"postgresql@{PG_VERSION}-main", []
-    run(SERVER, f"pg_createcluster {PG_VERSION} main -- --no-sync && systemctl enable --now {unit}")
-    run(SERVER, f"{PSQL} 'create table visited (id serial, host int)'")
-
-    def writes(host: int) -> None:
-        hosts.append(str(host))
-        assert run(host, f"{PSQL} 'insert into visited (host) values ({host}); select host from visited order by id'").split() == hosts
-
+    unit = f"postgresql@{PG_VERSION}-main"
+    once(run, SERVER, f"pg_createcluster {PG_VERSION} main -- --no-sync && systemctl enable --now {unit}")
+    once(run, SERVER, f"{PSQL} 'create table numbers (n int)'")
+    writes = keeps_writes("postgres", f"{PSQL} 'insert into numbers values ({{}})'", f"{PSQL} 'select n from numbers order by n'")
     return [service(unit, spare), writes]
 
 
 PROJECT = """services:
-  redis: {image: shop, command: redis-server --protected-mode no, restart: always}
+  redis: {image: shop, command: redis-server --protected-mode no --hz 1, restart: always}
   worker:
     image: shop
     command: bash -c 'until redis-cli -h redis ping; do sleep 1; done; exec redis-cli -h redis -r -1 -i 1 incr n >>/data/counts'
@@ -218,14 +246,14 @@ PROJECT = """services:
 
 def compose(spare: int, _: ExitStack) -> list[Check]:
     counts = "/srv/shop/data/counts"
-    write(SERVER, "/srv/shop/compose.yaml", PROJECT)
+    once(write, SERVER, "/srv/shop/compose.yaml", PROJECT)
     for host in (spare, SERVER):
-        run(host, "systemctl enable --now docker")
-    run(SERVER, f"{HERE}/make_root.sh /tmp/shop bash sleep redis-server redis-cli && tar -cC /tmp/shop . | docker import - shop")
-    run(SERVER, "cd /srv/shop && docker compose up --detach")
-    until(SERVER, f"test -s {counts}")
+        once(run, host, "systemctl enable --now docker")
+    once(run, SERVER, f"{HERE}/make_root.sh /tmp/shop bash sleep redis-server redis-cli && tar -cC /tmp/shop . | docker import - shop")
+    once(run, SERVER, "cd /srv/shop && docker compose up --detach")
+    once(until, SERVER, f"test -s {counts}")
     identity = "docker exec shop-worker-1 redis-cli -h redis client list | grep cmd=incr | cut -d ' ' -f 1,2"
-    connection = run(SERVER, identity)
+    connection = once(run, SERVER, identity)
 
     def counts_on(host: int) -> None:
         until(host, f"test $(wc -l <{counts}) -gt {run(host, f'wc -l <{counts}')}")
@@ -237,9 +265,41 @@ def compose(spare: int, _: ExitStack) -> list[Check]:
     return [counts_on]
 
 
+# Like systemd, it holds a file of its cgroup open. Nothing in it configures the network, so its kernel does SLAAC.
+INIT = """#!/bin/sh
+exec /bin/redis-server --protected-mode no --hz 1 --dir /data --appendonly yes --logfile log 9</sys/fs/cgroup/cgroup.events
+"""
+
+
+def incus(spare: int, _: ExitStack) -> list[Check]:
+    root, addresses = "/var/lib/incus/containers/web/rootfs", "incus list --format csv --columns 6"
+    for host in (spare, SERVER):
+        once(run, host, "systemctl enable --now incus.socket incus-startup && incus admin init --auto </dev/null")
+    once(run, SERVER, f"incus create --quiet --empty web </dev/null && {HERE}/make_root.sh {root} bash redis-server")
+    once(write, SERVER, f"{root}/sbin/init", INIT)
+    # A crash leaves the cgroup behind, and LXC then chooses another name.
+    once(run, SERVER, f"chmod +x {root}/sbin/init && mkdir -p /sys/fs/cgroup/lxc.payload.web && incus start web")
+    once(run, SERVER, "grep -x 'populated 1' /sys/fs/cgroup/lxc.payload.web-1/cgroup.events")
+    once(until, SERVER, f"sleep 1; {addresses} | grep -q ^fd42:")
+    address = once(run, SERVER, addresses).split()[0]
+    client = f"timeout {PATIENCE} redis-cli -e -h {address}"
+    identity = f"{client} info server | grep run_id"
+    once(until, SERVER, f"{client} ping")
+    run_id = once(run, SERVER, identity)
+
+    def runs_on(host: int) -> None:
+        assert run(host, identity) == run_id
+        assert run(host, "incus list --format csv --columns ns6") == f"web,RUNNING,{address} (eth0)"
+        until(SERVER + spare - host, f"test ! -e {root} && ! pgrep -f '[l]xc monitor'")
+
+    # Its file has each number as the last line of a command.
+    stored = f"grep -h -A 2 ^numbers {root}/data/appendonlydir/*.aof | grep '^[0-9]'"
+    return [runs_on, keeps_writes("incus", f"{client} rpush numbers {{}}", stored)]
+
+
 def tmux(_spare: int, _: ExitStack) -> list[Check]:
     client = "runuser -u user -- env -C /home/user tmux"
-    run(SERVER, f"systemd-run --scope {client} new-session -d cat </dev/null &>/dev/null && {client} send-keys typed Enter")
+    once(run, SERVER, f"systemd-run --scope {client} new-session -d cat </dev/null &>/dev/null && {client} send-keys typed Enter")
 
     def is_attached_at_home(host: int) -> None:
         run(host, "pgrep -u user -x cat")
@@ -264,29 +324,62 @@ def temporary_file(_spare: int, _: ExitStack) -> list[Check]:
     return [is_readable]
 
 
-def maintain(parts: list[Callable[[int, ExitStack], list[Check]]], packages: str = "", kernel: str = "") -> None:
-    """dpkg-reconfigure runs the maintainer scripts of a reinstallation, for which guests have no archive."""
-    spare = 2
+def drain_server() -> None:
+    shown(SERVER, "pmigctl drain --temporary --system --to node3")
+
+
+def update_kernel() -> None:
+    old = once(run, SERVER, "uname -r")
+    reboot("newest")
+    assert shown(SERVER, "uname -r") != old
+
+
+def reinstall() -> None:
+    once(run, SERVER, f"{HERE}/repack.sh /var/tmp/packages nginx php8.4-fpm mariadb-server postgresql-{PG_VERSION}")
+    shown(SERVER, "DEBIAN_FRONTEND=noninteractive dpkg --force-confold --install /var/tmp/packages/*.deb </dev/null")
+    # Its postinst does this only if there is an init script, which guests lack.
+    run(SERVER, "invoke-rc.d php8.4-fpm restart")
+    run(SERVER, "! pgrep -l '^(nginx|php-fpm|mariadbd|postgres)'")
+
+
+def recall_server() -> None:
+    assert "is back from node3" in shown(SERVER, "pmigctl undrain --recall")
+
+
+# An action, or the host on which everything is to run.
+Step = Callable[[], None] | int
+
+
+def maintain(
+    parts: list[Callable[[int, ExitStack], list[Check]]],
+    steps: tuple[Step, ...] = (drain_server, SPARE, reboot, SPARE, recall_server, SERVER),
+    first: int = 1,
+    last: int | None = None,
+) -> None:
     with ExitStack() as stack:
-        checks = [check for part in parts for check in part(spare, stack)]
-        shown(SERVER, "pmigctl drain --temporary --system --to node3")
-        for check in checks:
-            check(spare)
-        reboot(kernel)
-        if packages:
-            run(SERVER, f"dpkg-reconfigure --frontend noninteractive {packages}")
-        for check in checks:
-            check(spare)
-        assert "is back from node3" in shown(SERVER, "pmigctl undrain --recall")
-        for check in checks:
-            check(SERVER)
+        checks = []
+        for part in parts:
+            ask("show", SERVER, f"== setup: {part.__name__}")
+            checks += part(SPARE, stack)
+        for number, step in enumerate(steps[first - 1 : last], first):
+            ask("show", SERVER, f"== step {number}: {step.__name__ if callable(step) else f'checks on node{step + 1}'}")
+            if callable(step):
+                step()
+            else:
+                for check in checks:
+                    check(step)
+
+
+def whole_server(first: int = 1, last: int | None = None) -> None:
+    """With `scripts/servers`, a rerun can go on at the step that has failed."""
+    steps = (SERVER, drain_server, SPARE, update_kernel, reinstall, SPARE, recall_server, SERVER)
+    maintain([incus, postgres, compose, tmux, site], steps, first, last)
 
 
 if __name__ == "__main__":
-    packages = f"nginx php8.4-fpm mariadb-server postgresql-{PG_VERSION}"
     main(
         {scenario.__name__: scenario for scenario in (one_service, at_shutdown, forwarding)}
-        | {part.__name__: partial(maintain, [part]) for part in (site, postgres, compose, temporary_file)}
+        | {part.__name__: partial(maintain, [part]) for part in (site, postgres, compose, incus, temporary_file)}
         | {"jobs": partial(maintain, [tmux, temporary_file])}
-        | {"whole_server": partial(maintain, [postgres, compose, tmux, site], packages, "newest")}
+        | {"whole_server": whole_server}
     )

@@ -54,6 +54,11 @@ def drain():
     assert main_pid(0, unit) == 0
     until(0, f"systemctl show --property Description {unit} | grep moved.to")
     run(1, f"systemctl stop {unit}")
+    # As a boot does.
+    for host in (0, 1):
+        run(host, "systemctl start multi-user.target")
+    assert main_pid(0, unit) == 0 and run(1, "redis-cli get unsaved") == "2"
+    run(1, f"systemctl stop {unit}")
     run(0, f"pmigctl set-aside --take-back {unit}.service && systemctl start {unit}")
     assert run(0, "redis-cli get saved") == "1"
     for host in (0, 1):

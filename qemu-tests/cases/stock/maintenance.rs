@@ -2,6 +2,7 @@
 
 //! Maintenance mode: a drain, a reboot and a recall.
 
+use qemu_tests::boot::STOCK_KERNEL;
 use qemu_tests::Case;
 
 use super::scenario;
@@ -39,11 +40,13 @@ pub(super) fn cases() -> Vec<Case> {
         .census_guest()
         .spoils(),
         case(
-            "server_outlives_a_kernel_update: a site, PostgreSQL, Compose and tmux",
+            "server_outlives_a_kernel_update: a site, PostgreSQL, Compose, Incus and tmux",
             "whole_server",
         )
         .guests(3)
         .census_guest()
+        .kernels(&[STOCK_KERNEL])
+        .memory_mib(2048)
         .spoils()
         .timeout(3600),
     ]
