@@ -62,7 +62,7 @@ impl NetnsState {
                 setup: if is_engines {
                     NetnsConfig::default()
                 } else {
-                    configuration::all()?
+                    configuration::all()?.with_fallback_routers()?
                 },
                 settings: [settings(&paths)?, changed_sysctls()?].concat(),
                 devices,

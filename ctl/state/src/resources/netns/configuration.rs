@@ -19,10 +19,12 @@ use libc::RTPROT_KERNEL;
 use linux_raw_sys::netlink;
 use neli::consts::nl::NlmF;
 use neli::consts::socket::NlFamily;
+use pmig_host::addresses::interface_name;
 use pmig_host::addresses::parse_address;
 use pmig_host::modules::is_loaded;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
+use pmig_sys::procfs::names;
 use pmig_sys::rtnetlink::attribute;
 use pmig_sys::rtnetlink::attributes;
 use pmig_sys::rtnetlink::Rtnetlink;
@@ -140,6 +142,8 @@ const NEXTHOP_ATTRIBUTES: [u16; 6] = [
     libc::RTA_ENCAP_TYPE,
     libc::RTA_ENCAP,
 ];
+/// The protocol of a route from a router advertisement.
+const RTPROT_RA: u8 = 9;
 const QDISC: &str = "a qdisc";
 /// `USER_HZ`
 const USER_HZ: u32 = 100;
@@ -163,6 +167,22 @@ impl NetnsConfig {
         self.difference(other).is_none()
     }
 
+    /// Raises by one the metric of the default routes that the kernel has taken from router advertisements.
+    ///
+    /// netlink cannot set `RTF_ADDRCONF`. Without it, a route at the kernel's metric makes `ndisc_router_discovery()` drop each
+    /// later advertisement, and SLAAC addresses expire. At the next metric it serves until the kernel has its own again.
+    pub(super) fn with_fallback_routers(mut self) -> io::Result<Self> {
+        for image in std::mem::take(&mut self.images) {
+            let content = fallback_route(&image)?.unwrap_or(image.content);
+            let image = NetlinkConfigImage { content, ..image };
+            // That of an earlier migration may not have expired yet.
+            if !is_default_route(&image) || !self.images.contains(&image) {
+                self.images.push(image);
+            }
+        }
+        Ok(self)
+    }
+
     /// Names an object that cannot be restored, other than the qdiscs that every namespace has.
     pub(super) fn unsupported(&self) -> Option<&'static str> {
         self.others
@@ -180,6 +200,40 @@ impl NetnsConfig {
             .map(|(kind, _)| (*kind).to_owned())
             .or_else(|| image.map(|image| name_of(image)))
     }
+}
+
+/// Returns `route` at the next metric, if the kernel has added it for a router of the calling thread's network namespace.
+fn fallback_route(route: &NetlinkConfigImage) -> io::Result<Option<Vec<u8>>> {
+    let (header, rest) = route
+        .content
+        .split_at(ROUTES.header.min(route.content.len()));
+    if !is_default_route(route)
+        || header.first() != Some(&(libc::AF_INET6 as u8))
+        || header.get(5) != Some(&RTPROT_RA)
+    {
+        return Ok(None);
+    }
+    let parts = attributes(rest);
+    let value = |wanted: u16| number(parts.iter().find(|(name, _)| *name == wanted)?.1, 0);
+    let device = value(RTA_OIF).map(interface_name).transpose()?.flatten();
+    let Some((device, metric)) = device.zip(value(libc::RTA_PRIORITY)) else {
+        return Ok(None);
+    };
+    let sysctl = |name: &str| {
+        let name = format!("net/ipv6/conf/{}/{name}", names::escape(&device));
+        procfs::read_to_string(names::unescape_path(&procfs::path::sysctl(&name)))
+    };
+    // A network manager that handles advertisements itself turns the kernel's handling off.
+    if sysctl("accept_ra")?.trim() == "0"
+        || sysctl("ra_defrtr_metric")?.trim().parse() != Ok(metric)
+    {
+        return Ok(None);
+    }
+    let parts = parts.into_iter().flat_map(|(name, payload)| match name {
+        libc::RTA_PRIORITY => attribute(name, &metric.saturating_add(1).to_ne_bytes()),
+        _ => attribute(name, payload),
+    });
+    Ok(Some(header.iter().copied().chain(parts).collect()))
 }
 
 /// Names an object for messages.
@@ -674,6 +728,41 @@ mod tests {
         });
         let lifetime = restored.expect("a restore").expect("the address").lifetime;
         assert!(lifetime.preferred > u32::MAX - 3600, "{lifetime:?}");
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_restored_default_route_leaves_the_kernels_metric_free() -> io::Result<()> {
+        const ROUTE: &str = "ip -6 route add default via fe80::1 dev v0 proto ra expires 600";
+        let sh = |script: &str| {
+            let output = std::process::Command::new("sh")
+                .args(["-ec", script])
+                .output()?;
+            assert!(output.status.success(), "{output:?}");
+            io::Result::Ok(output.stdout)
+        };
+        pmig_sys::setns::aside(|| {
+            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)?;
+            sh("ip link add v0 type veth peer name v1; for v in v0 v1; do ip link set $v addrgenmode none up; done")?;
+            sh(ROUTE)?;
+            let captured = || {
+                let mut images = all()?.with_fallback_routers()?.images;
+                images.retain(is_default_route);
+                io::Result::Ok(images)
+            };
+            let first = captured()?;
+            sh("ip -6 route del default")?;
+            complete(&first)?;
+            assert_eq!(
+                sh("ip -6 route show default | grep -o 'metric [0-9]*'")?,
+                b"metric 1025\n"
+            );
+            sh(ROUTE)?;
+            assert_eq!(captured()?, first);
+            sh("echo 0 >/proc/sys/net/ipv6/conf/v0/accept_ra")?;
+            assert_eq!(captured()?.len(), 2);
+            Ok(())
+        })
     }
 
     #[test]
