@@ -265,9 +265,12 @@ def compose(spare: int, _: ExitStack) -> list[Check]:
     return [counts_on]
 
 
-# Like systemd, it holds a file of its cgroup open. Nothing in it configures the network, so its kernel does SLAAC.
+# Like systemd, it watches a cgroup by inotify. Nothing in it configures the network, so its kernel does SLAAC.
 INIT = """#!/bin/sh
-exec /bin/redis-server --protected-mode no --hz 1 --dir /data --appendonly yes --logfile log 9</sys/fs/cgroup/cgroup.events
+scope=/sys/fs/cgroup/init.scope
+/bin/mkdir $scope && echo 1 >$scope/cgroup.procs || exit
+/bin/tail -f $scope/cgroup.events >/dev/null &
+exec /bin/redis-server --protected-mode no --hz 1 --dir /data --appendonly yes --logfile log
 """
 
 
@@ -275,7 +278,7 @@ def incus(spare: int, _: ExitStack) -> list[Check]:
     root, addresses = "/var/lib/incus/containers/web/rootfs", "incus list --format csv --columns 6"
     for host in (spare, SERVER):
         once(run, host, "systemctl enable --now incus.socket incus-startup && incus admin init --auto </dev/null")
-    once(run, SERVER, f"incus create --quiet --empty web </dev/null && {HERE}/make_root.sh {root} bash redis-server")
+    once(run, SERVER, f"incus create --quiet --empty web </dev/null && {HERE}/make_root.sh {root} bash mkdir tail redis-server")
     once(write, SERVER, f"{root}/sbin/init", INIT)
     # A crash leaves the cgroup behind, and LXC then chooses another name.
     once(run, SERVER, f"chmod +x {root}/sbin/init && mkdir -p /sys/fs/cgroup/lxc.payload.web && incus start web")
@@ -290,6 +293,8 @@ def incus(spare: int, _: ExitStack) -> list[Check]:
     def runs_on(host: int) -> None:
         assert run(host, identity) == run_id
         assert run(host, "incus list --format csv --columns ns6") == f"web,RUNNING,{address} (eth0)"
+        inode = int(run(host, "stat -c %i /sys/fs/cgroup/lxc.payload.web*/init.scope/cgroup.events"))
+        run(host, f"grep '^inotify .* ino:{inode:x} ' /proc/$(pgrep -x tail)/fdinfo/*")
         until(SERVER + spare - host, f"test ! -e {root} && ! pgrep -f '[l]xc monitor'")
 
     # Its file has each number as the last line of a command.
