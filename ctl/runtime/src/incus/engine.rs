@@ -103,6 +103,12 @@ fn remove_step(instance: Instance<'_>, is_kept: bool) -> io::Result<bool> {
     }
 }
 
+/// Returns `containers/NAME/rootfs` in the pool of a container. As in its name as a workload, `NAME` includes its project.
+fn root_of(id: &str) -> Data {
+    let name = id.rsplit('/').next().unwrap_or(id);
+    Data::system(name, Path::new(id).join(directory::ROOT), 2)
+}
+
 impl Engine for Incus {
     fn kind(&self) -> EngineKind {
         EngineKind::Incus
@@ -217,11 +223,9 @@ impl Engine for Incus {
         if std::fs::read_dir(id)?.next().is_none() {
             return Err(io::Error::other(format!("Incus has unmounted {id}")));
         }
-        // `containers/NAME/rootfs` in its pool.
-        let data = Data::system(instance.name, Path::new(id).join(directory::ROOT), 2);
         Ok(Data {
             is_ephemeral: own["ephemeral"] == true,
-            ..data
+            ..root_of(id)
         })
     }
 
@@ -246,5 +250,25 @@ impl Engine for Incus {
                 _ => thread::sleep(RETRY),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::container::data::workload_name;
+
+    #[test]
+    fn the_root_of_a_container_in_a_project_is_set_aside_for_its_workload() {
+        let image = ContainerImage {
+            engine: EngineKind::Incus,
+            id: "/var/lib/incus/containers/shop_web".into(),
+            name: "web".into(),
+            ..ContainerImage::default()
+        };
+        assert_eq!(
+            image.engine.workload_name(&root_of(&image.id).name),
+            workload_name(&image)
+        );
     }
 }
