@@ -91,7 +91,7 @@ def service(unit: str, spare: int) -> Check:
 def reboot(how: str = "") -> None:
     ask("show", SERVER, "node2# systemctl reboot")
     ask("reboot", SERVER, how)
-    until(SERVER, "systemctl is-active multi-user.target")
+    until(SERVER, "sleep 0.5; systemctl is-active multi-user.target")
 
 
 def redis_with_data(spare: int) -> Check:
@@ -127,7 +127,7 @@ def at_shutdown() -> None:
     settings = "PMIG_DRAIN_TO=node1 PMIG_DRAIN_OPTIONS=--system PMIG_DRAIN_RECALL=yes"
     run(SERVER, f"printf '%s\\n' {settings} >>/etc/default/pmig && systemctl enable --now pmig-drain")
     reboot()
-    until(SERVER, "! systemctl list-jobs | grep -q pmig && ! systemctl is-active pmig-recall")
+    run(SERVER, "while systemctl list-jobs | grep -q pmig || systemctl --quiet is-active pmig-recall; do sleep 2; done")
     until(SERVER, f"journalctl --boot --unit pmig-recall | grep {REDIS}.service.is.back")
     wait_for(lambda: not is_active(0, REDIS), "the end of the other copy")
     for check in (runs_on, *container_checks):
