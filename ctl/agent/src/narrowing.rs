@@ -52,11 +52,12 @@ impl Survey {
     ) -> bool {
         plan.replicates &= earlier_peer::replicates_data(version);
         plan.has_maintenance &= earlier_peer::has_maintenance(version);
+        plan.forwards_udp &= earlier_peer::forwards_udp(version);
         plan.archives_root = !earlier_peer::replicates_incus(version)
             && codec::among(&self.records).is_some_and(|image| image.engine == EngineKind::Incus);
         self.narrow_options(&mut plan.options, address, facts)
             || plan.archives_root
-            || (!plan.has_maintenance && self.has_workload())
+            || (!(plan.has_maintenance && plan.forwards_udp) && self.has_workload())
     }
 }
 
@@ -77,6 +78,9 @@ mod tests {
             ..Survey::default()
         };
         let address = PeerAddress::parse("b", 1).expect("an address");
+        let mut plan = Plan::of(Target::Process(5));
+        assert!(survey.narrow(&mut plan, &address, "0.8.0", &[]));
+        assert!(plan.has_maintenance && !plan.forwards_udp);
         for (version, is_earlier, code) in [
             ("0.5.0+1.gab", true, FailureCode::PeerVersion),
             (crate::VERSION, false, FailureCode::NotMovable),

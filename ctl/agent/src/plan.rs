@@ -117,6 +117,8 @@ pub(crate) struct Plan {
     pub(crate) replicates: bool,
     /// See [`pmig_state::earlier_peer::has_maintenance`].
     pub(crate) has_maintenance: bool,
+    /// See [`pmig_state::earlier_peer::forwards_udp`].
+    pub(crate) forwards_udp: bool,
     /// Whether the destination takes the root file system of an Incus container only from tar.
     pub(crate) archives_root: bool,
     pub(crate) strategy: StrategyName,
@@ -191,6 +193,7 @@ impl Plan {
             bandwidth: None,
             replicates: true,
             has_maintenance: true,
+            forwards_udp: true,
             archives_root: false,
             strategy: request.strategy,
             store: request.store,

@@ -36,6 +36,11 @@ pub fn replicates_incus(version: &str) -> bool {
     has_maintenance(version) && !version.starts_with("0.7.")
 }
 
+/// Returns whether an agent of this `version` delivers the datagrams of forwarded UDP ports.
+pub fn forwards_udp(version: &str) -> bool {
+    replicates_incus(version) && !version.starts_with("0.8.")
+}
+
 /// Returns the obstacles to a survey that come from the `version` of the other agent. This host has `role`.
 ///
 /// No host fact tells 0.4.0 from 0.5.0.

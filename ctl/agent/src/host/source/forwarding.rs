@@ -10,6 +10,7 @@ use crate::tie_table::forwarding::WorkloadId;
 use crate::tie_table::table::TieTable;
 use crate::ties::forwarding::inlet;
 use crate::ties::forwarding::transition;
+use pmig_host::addresses;
 use pmig_host::found::Found;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
@@ -27,6 +28,7 @@ use pmig_state::resources::ties::forwarding::capture::Circumstances;
 use pmig_state::resources::ties::forwarding::capture::ForwardingPlan;
 use pmig_switchover::Workloads;
 use pmig_sys::process::copy_descriptor;
+use pmig_sys::setns;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
@@ -91,6 +93,8 @@ impl SourceForwarding {
             .map_err(system_error("the published ports"))?;
         let published = published.unwrap_or_default();
         let firewalled = container.map(|container| ports::firewalled(container, &published));
+        let here =
+            setns::outside(addresses::all).map_err(system_error("the addresses of this host"))?;
         Ok(Some(Self {
             table: table.clone(),
             workload: workload.into(),
@@ -99,6 +103,8 @@ impl SourceForwarding {
                 keeps_ports: mode != HomeMode::Never && !is_visitor,
                 unavailable,
                 is_filtered,
+                forwards_udp: plan.forwards_udp,
+                addresses: here.iter().map(|own| own.address).collect(),
                 published,
                 firewalled: firewalled.unwrap_or_default(),
                 ..Circumstances::default()

@@ -553,6 +553,8 @@ fn lift_for_maintenance(tree: &mut Tree) -> io::Result<(ForwardingPlan, Vec<Foun
     let circumstances = Circumstances {
         mode: HomeMode::Temporary,
         keeps_ports: true,
+        forwards_udp: true,
+        addresses: vec![[203, 0, 113, 1].into()],
         ..Circumstances::default()
     };
     capture::lift(tree, &circumstances)
@@ -673,6 +675,33 @@ fn udp_tree(address: SocketAddr) -> Tree {
         .flags
         .set(inet::property::OWN_PORT | inet::property::OWN_ADDRESS);
     tree
+}
+
+#[test]
+fn the_plan_says_what_a_udp_port_loses() -> io::Result<()> {
+    let tree = |host: u8| udp_tree(([203, 0, 113, host], 137).into());
+    let earlier_peer = Circumstances {
+        mode: HomeMode::Temporary,
+        keeps_ports: true,
+        ..Circumstances::default()
+    };
+    for ((plan, notes), ports, text) in [
+        (
+            capture::lift(&mut tree(1), &earlier_peer)?,
+            0,
+            "needs pmig 0.9.0",
+        ),
+        (
+            lift_for_maintenance(&mut tree(255))?,
+            0,
+            "no unicast address",
+        ),
+        (lift_for_maintenance(&mut tree(1))?, 1, "sends to others"),
+    ] {
+        assert_eq!(plan.ports.len(), ports);
+        assert!(notes[0].message.contains(text), "{}", notes[0].message);
+    }
+    Ok(())
 }
 
 #[test]

@@ -112,6 +112,10 @@ pub struct Circumstances {
     pub unavailable: Option<String>,
     /// Whether its unit restricts the addresses of its clients.
     pub is_filtered: bool,
+    /// Whether the destination delivers datagrams.
+    pub forwards_udp: bool,
+    /// The unicast addresses of this host.
+    pub addresses: Vec<IpAddr>,
     /// The connections that earlier hosts forward to it, if any host does. They are in a scratch network namespace.
     pub forwarded: Option<Vec<Endpoint>>,
     /// The published TCP ports of a container, each with the port inside.
@@ -307,6 +311,9 @@ impl Lifter<'_> {
     /// The socket is not taken over, since its queue migrates.
     fn udp_port(&mut self, end: &InetSocketImage, is_v6_only: bool) {
         let (bound, object) = (end.own().ip().to_canonical(), format!("UDP {}", end.own()));
+        if !self.circumstances.forwards_udp {
+            return self.not_forwarded(object, "UDP needs pmig 0.9.0 on the destination");
+        }
         if self.circumstances.is_filtered {
             return self.not_forwarded(object, "its unit has IPAddressDeny=");
         }
@@ -328,6 +335,8 @@ impl Lifter<'_> {
             addresses.extend(bound.is_ipv6().then_some(IpAddr::V6(Ipv6Addr::LOCALHOST)));
         } else if !bound.is_loopback() && activation::is_activated(self.tree, end.id()) {
             return self.not_forwarded(object, "a socket unit binds it to an address that stays");
+        } else if !bound.is_loopback() && !self.circumstances.addresses.contains(&bound) {
+            return self.not_forwarded(object, "that is no unicast address of this host");
         }
         for address in addresses {
             let address = SocketAddr::new(address, end.own().port());
@@ -533,7 +542,7 @@ fn other_published(all: &[SocketAddr], tcp: &[(SocketAddr, u16)]) -> Vec<SocketA
     others
 }
 
-/// Returns a clause that says when the migration closes `port`, if it does.
+/// Returns a clause that says when `port` loses clients, if it does.
 fn gap_of(tree: &Tree, port: &Port) -> &'static str {
     let is_removed = |path: &Path| {
         runtime_files(tree).iter().any(|file| {
@@ -543,6 +552,9 @@ fn gap_of(tree: &Tree, port: &Port) -> &'static str {
     };
     match port {
         Port::Published { .. } => "; it refuses new clients while the engine removes the container",
+        Port::Udp { address } if !address.ip().is_loopback() => {
+            "; it loses the datagrams that arrive during the switchover, and all that it sends to others than forwarded clients"
+        }
         Port::Udp { .. } => "; it loses the datagrams that arrive during the switchover",
         Port::Unix { path, .. } if is_removed(path) => {
             "; it refuses new clients for a moment if systemd removes its directory"
