@@ -24,6 +24,7 @@ use nix::sys::socket::sockopt;
 use nix::sys::socket::Backlog;
 use nix::sys::socket::SockaddrStorage;
 use pmig_host::addresses;
+use pmig_host::addresses::InterfaceAddress;
 use pmig_host::error::VesselError;
 use pmig_relay::channel;
 use pmig_relay::channel::Flow;
@@ -34,8 +35,9 @@ use pmig_sys::setns;
 use pmig_wire::inet::property;
 use std::collections::HashMap;
 use std::io;
+use std::net::IpAddr;
+use std::net::Ipv4Addr;
 use std::net::SocketAddr;
-use std::net::UdpSocket;
 use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
@@ -102,13 +104,7 @@ fn stranded_udp_servers(tree: &Tree) -> io::Result<Vec<(u32, OwnedFd)>> {
     }
     setns::outside(|| {
         let here = addresses::all()?;
-        // A tentative address cannot be bound yet, and a wildcard or broadcast address is not listed.
-        servers.retain(|end| {
-            let address = end.own().ip().to_canonical();
-            here.iter().all(|own| own.address != address)
-                && UdpSocket::bind((address, 0))
-                    .is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
-        });
+        servers.retain(|end| is_foreign(end.own().ip().to_canonical(), &here));
         if !servers.is_empty() {
             endpoints::enter_scratch_network()?;
         }
@@ -125,6 +121,21 @@ fn stranded_udp_servers(tree: &Tree) -> io::Result<Vec<(u32, OwnedFd)>> {
         }
         Ok(all)
     })
+}
+
+/// Returns whether `address` is a unicast address that is not `here`. A bind cannot tell, because of `ip_nonlocal_bind`.
+fn is_foreign(address: IpAddr, here: &[InterfaceAddress]) -> bool {
+    let receives = |own: &InterfaceAddress| match own.address {
+        IpAddr::V4(unicast) if own.prefix < 31 => {
+            let broadcast = unicast | Ipv4Addr::from(u32::MAX >> own.prefix);
+            address == unicast || address == broadcast
+        }
+        unicast => address == unicast,
+    };
+    !address.is_unspecified()
+        && !address.is_multicast()
+        && address != Ipv4Addr::BROADCAST
+        && !here.iter().any(receives)
 }
 
 fn provide(tree: &mut Tree, id: u32, socket: OwnedFd) -> io::Result<()> {
@@ -218,4 +229,29 @@ pub(crate) fn install(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         restorer.keep(*id, fd);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_unicast_address_of_another_host_is_foreign() {
+        let here = [InterfaceAddress {
+            address: [10, 0, 0, 2].into(),
+            prefix: 24,
+            interface: 2,
+            is_secondary: false,
+        }];
+        assert!(is_foreign([10, 0, 0, 1].into(), &here));
+        for address in [
+            [10u8, 0, 0, 2],
+            [10, 0, 0, 255],
+            [224, 0, 0, 1],
+            [0; 4],
+            [255; 4],
+        ] {
+            assert!(!is_foreign(address.into(), &here), "{address:?}");
+        }
+    }
 }
