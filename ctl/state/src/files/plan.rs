@@ -4,6 +4,7 @@
 
 use crate::files::identity;
 use crate::files::identity::Difference;
+use crate::files::stale_copies::restore::is_unchanged;
 use crate::files::trees::restore::TreePlan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
@@ -101,7 +102,7 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
     };
     // A stale copy of the tree's own file is older, whatever the clocks of the hosts say.
     let stamp = Stamp::from(&status);
-    let is_it = |one: &StaleCopy| stamp.is_of(one) && one.path == of.path;
+    let is_it = |one: &StaleCopy| one.path == of.path && is_unchanged(tree, &stamp, one);
     let is_left = || tree.remnants.iter().any(is_it);
     let yields = || offer.contents.flags.get() & CONTENTS_YIELDS != 0 && !is_left();
     // Writable files are compared too: one that differs at this point is copied.

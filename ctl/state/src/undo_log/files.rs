@@ -66,6 +66,10 @@ impl Stamp {
         self.version() == (one.inode, one.size, one.mtime)
     }
 
+    pub(crate) fn has_size_and_mtime_of(&self, copy: &StaleCopy) -> bool {
+        (self.size, self.mtime) == (copy.size, copy.mtime)
+    }
+
     /// Returns the stamp of the file at `path`, or `None` if there is none.
     pub(crate) fn of_path(path: &[u8]) -> io::Result<Option<Self>> {
         let path = CString::new(path)?;

@@ -5,6 +5,7 @@
 use crate::image::filesync::StaleCopy;
 use crate::image::tree::Tree;
 use crate::undo_log::files::Stamp;
+use pmig_host::paths::is_below;
 use pmig_host::process_tree::first_alive;
 use pmig_host::view;
 use pmig_proto::Schema;
@@ -122,19 +123,33 @@ pub(crate) struct StaleCopies {
     pub(crate) elsewhere: Vec<StaleCopy>,
 }
 
+/// Returns whether the file with `stamp` is `copy`. A home node restores /dev/shm after a reboot, with new inode numbers.
+pub(crate) fn is_unchanged(tree: &Tree, stamp: &Stamp, copy: &StaleCopy) -> bool {
+    // A visitor with locks keeps its view at home.
+    let may_be_home = tree.homefs.is_back
+        || tree
+            .homefs
+            .image
+            .as_ref()
+            .is_some_and(|image| image.has_locked && image.home.is_some());
+    stamp.is_of(copy)
+        || may_be_home && is_below(&copy.path, b"/dev/shm") && stamp.has_size_and_mtime_of(copy)
+}
+
 /// Classifies the stale copies. A file that migrates with the tree replaces its stale copy.
 pub(crate) fn fate(tree: &Tree) -> StaleCopies {
     let coming = tree.files.iter().filter(|of| of.can_be_offered());
-    let coming: HashSet<&[u8]> = coming.map(|of| of.path.as_slice()).collect();
+    let mut settled: HashSet<&[u8]> = coming.map(|of| of.path.as_slice()).collect();
     let mut fate = StaleCopies::default();
     for one in &tree.remnants {
         let now = Stamp::of_path(&one.path).ok().flatten();
-        match now.filter(|now| now.is_of(one)) {
-            None => fate.elsewhere.push(one.clone()),
-            Some(now) if !coming.contains(one.path.as_slice()) => {
+        if !now.as_ref().is_some_and(|now| now.is_of(one)) {
+            fate.elsewhere.push(one.clone());
+        }
+        if let Some(now) = now.filter(|now| is_unchanged(tree, now, one)) {
+            if settled.insert(one.path.as_slice()) {
                 fate.removed.push((one.path.clone(), now));
             }
-            Some(_) => {}
         }
     }
     fate
@@ -161,6 +176,25 @@ mod tests {
         write(file.path(), &copies).expect("written");
         let written = fs::read_to_string(&file).expect("read");
         assert_eq!(written, golden::with_schema(RELEASED, 1));
+    }
+
+    #[test]
+    fn a_stale_copy_in_dev_shm_is_recognized_at_home_after_a_reboot() -> io::Result<()> {
+        let file = tempfile::NamedTempFile::new_in("/dev/shm")?;
+        file.as_file().set_modified(std::time::UNIX_EPOCH)?;
+        let mut tree = Tree::default();
+        tree.remnants.push(StaleCopy {
+            path: file.path().as_os_str().as_encoded_bytes().to_vec(),
+            inode: 0,
+            size: 0,
+            mtime: (0, 0),
+        });
+        assert!(fate(&tree).removed.is_empty());
+        tree.homefs.is_back = true;
+        assert_eq!(fate(&tree).removed[0].0, tree.remnants[0].path);
+        fs::write(&file, "newer")?;
+        assert!(fate(&tree).removed.is_empty());
+        Ok(())
     }
 
     #[test]
