@@ -10,6 +10,8 @@ use crate::image::process::Image;
 use crate::image::tree::Tree;
 use nix::time::clock_gettime;
 use nix::time::ClockId;
+use pmig_core::obstacle::source;
+use pmig_host::found::Found;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::stat::Stat;
@@ -32,6 +34,8 @@ use std::time::SystemTime;
 const MAX_ENTRIES: usize = 10_000;
 const MAX_HEAP_BYTES: u64 = 1 << 20;
 const MAX_TOTAL_BYTES: u64 = 16 << 20;
+const MAX_NOTES: usize = 16;
+const SHM: &str = "/dev/shm";
 /// The unit of start times in procfs (`USER_HZ`).
 const TICK_MS: u64 = 10;
 /// File times come from a coarse clock.
@@ -75,6 +79,58 @@ pub(crate) fn find(tree: &Tree) -> io::Result<BTreeSet<Vec<u8>>> {
             paths.flat_map(|text| text.splitn(2, |byte| *byte == b'=').skip(1).chain([text]));
         let paths = paths.filter(|path| path.starts_with(b"/") && younger.contains(path));
         found.extend(paths.map(<[u8]>::to_vec));
+    }
+    Ok(found)
+}
+
+/// Names the entries of /dev/shm that a visitor may have written on this host, and that do not migrate. They may as well
+/// belong to another job of its user.
+pub(crate) fn left_in_shm(tree: &Tree) -> Vec<Found> {
+    let Some(first) = tree.first().filter(|_| tree.homefs.client.is_some()) else {
+        return Vec::new();
+    };
+    let left = started(first).and_then(|since| {
+        let since = since.unwrap_or(SystemTime::UNIX_EPOCH);
+        unused_entries(tree, Path::new(SHM), first.file_user().0, since)
+    });
+    let note = |path: &PathBuf| {
+        let object = pmig_proto::printable(&path.to_string_lossy());
+        // A recall prints no notes.
+        tracing::warn!(pid = first.host_pid(), path = %object, "closed files in /dev/shm do not migrate with a visitor");
+        Found {
+            obstacle: &source::DIRECTORY_STAYS,
+            message: format!(
+                "closed files at {object} stay on this host: copy them if the job needs them"
+            ),
+            object,
+        }
+    };
+    let left = left.unwrap_or_else(|_| vec![SHM.into()]);
+    left.iter().take(MAX_NOTES).map(note).collect()
+}
+
+/// Returns the entries of `uid` in `directory` that were modified `since` then, and are no files of `tree`.
+fn unused_entries(
+    tree: &Tree,
+    directory: &Path,
+    uid: u32,
+    since: SystemTime,
+) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory).unless_gone()?.into_iter().flatten() {
+        let path = entry?.path();
+        let Some(status) = fs::symlink_metadata(&path).unless_gone()? else {
+            continue;
+        };
+        if status.uid() == uid
+            && status.modified()? >= since
+            && tree
+                .files
+                .iter()
+                .all(|of| of.path != path.as_os_str().as_bytes())
+        {
+            found.push(path);
+        }
     }
     Ok(found)
 }
@@ -153,4 +209,22 @@ fn strings(image: &Image, budget: &mut u64) -> io::Result<Vec<u8>> {
         all.append(&mut part);
     }
     Ok(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_recent_closed_files_of_the_user_are_named() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        let recent = directory.path().join("recent");
+        let uid = File::create(&recent)?.metadata()?.uid();
+        File::create(directory.path().join("old"))?.set_modified(SystemTime::UNIX_EPOCH)?;
+        let since = SystemTime::UNIX_EPOCH + SLACK;
+        let left = |uid| unused_entries(&Tree::default(), directory.path(), uid, since);
+        assert_eq!(left(uid)?, [recent]);
+        assert!(left(uid + 1)?.is_empty());
+        Ok(())
+    }
 }

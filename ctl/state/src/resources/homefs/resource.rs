@@ -3,6 +3,7 @@
 
 use crate::engine::obstacles::withdraw;
 use crate::engine::prelude::*;
+use crate::files::temporary_files;
 use crate::files::trees::select::is_system;
 use crate::files::trees::select::Origin;
 use crate::image::homefs::HomefsImage;
@@ -56,7 +57,10 @@ impl Resource for HomefsResource {
                 CaptureMode::Frozen => capture::locks(tree),
                 CaptureMode::Running => Ok(()),
             }),
-            AdmitTree(|tree, _, found| {
+            AdmitTree(|tree, mode, found| {
+                if mode == CaptureMode::Running {
+                    found.extend(temporary_files::left_in_shm(tree));
+                }
                 found.extend(deleted::refusals(tree));
                 found.extend(shared::refusals(tree));
                 if has_only_served_locks(tree) {
