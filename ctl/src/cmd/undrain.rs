@@ -69,6 +69,9 @@ pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus
             eprintln!("pmigctl: note: edits to /etc/hosts, hostname and resolv.conf in {name} have not moved");
         }
     }
+    if recalled.iter().any(|job| job.result.is_ok()) {
+        eprintln!("pmigctl: note: files that jobs have created and closed in /dev/shm of another host stay there");
+    }
     let are_back = recalled.iter().all(|job| job.result.is_ok())
         && workloads.iter().all(|workload| workload.failure.is_none());
     Ok(match are_back {
