@@ -167,18 +167,24 @@ impl NetnsConfig {
         self.difference(other).is_none()
     }
 
-    /// Raises by one the metric of the default routes that the kernel has taken from router advertisements.
+    /// Raises the metric of the default routes that the kernel has taken from router advertisements.
     ///
     /// netlink cannot set `RTF_ADDRCONF`. Without it, a route at the kernel's metric makes `ndisc_router_discovery()` drop each
     /// later advertisement, and SLAAC addresses expire. At the next metric it serves until the kernel has its own again.
+    /// Each router gets a metric of its own, or `fib6_add_rt2node()` would merge their routes into a multipath route.
     pub(super) fn with_fallback_routers(mut self) -> io::Result<Self> {
-        for image in std::mem::take(&mut self.images) {
-            let content = fallback_route(&image)?.unwrap_or(image.content);
-            let image = NetlinkConfigImage { content, ..image };
-            // That of an earlier migration may not have expired yet.
-            if !is_default_route(&image) || !self.images.contains(&image) {
-                self.images.push(image);
+        let (mut routers, mut free_metric) = (BTreeSet::new(), 0);
+        // The dump is ordered by metric, so what an earlier migration has left comes last.
+        for mut image in std::mem::take(&mut self.images) {
+            if let Some(lowest) = fallback_metric(&image)? {
+                if !routers.insert(with_metric(&image.content, 0)) {
+                    continue;
+                }
+                let metric = lowest.max(free_metric);
+                image.content = with_metric(&image.content, metric);
+                free_metric = metric.saturating_add(1);
             }
+            self.images.push(image);
         }
         Ok(self)
     }
@@ -202,8 +208,8 @@ impl NetnsConfig {
     }
 }
 
-/// Returns `route` at the next metric, if the kernel has added it for a router of the calling thread's network namespace.
-fn fallback_route(route: &NetlinkConfigImage) -> io::Result<Option<Vec<u8>>> {
+/// Returns the lowest metric for the copy of `route`, if a kernel has added that for a router of the calling thread's network namespace.
+fn fallback_metric(route: &NetlinkConfigImage) -> io::Result<Option<u32>> {
     let (header, rest) = route
         .content
         .split_at(ROUTES.header.min(route.content.len()));
@@ -224,16 +230,25 @@ fn fallback_route(route: &NetlinkConfigImage) -> io::Result<Option<Vec<u8>>> {
         procfs::read_to_string(names::unescape_path(&procfs::path::sysctl(&name)))
     };
     // A network manager that handles advertisements itself turns the kernel's handling off.
-    if sysctl("accept_ra")?.trim() == "0"
-        || sysctl("ra_defrtr_metric")?.trim().parse() != Ok(metric)
-    {
+    if sysctl("accept_ra")?.trim() == "0" {
         return Ok(None);
     }
-    let parts = parts.into_iter().flat_map(|(name, payload)| match name {
-        libc::RTA_PRIORITY => attribute(name, &metric.saturating_add(1).to_ne_bytes()),
-        _ => attribute(name, payload),
-    });
-    Ok(Some(header.iter().copied().chain(parts).collect()))
+    let reserved: u32 = sysctl("ra_defrtr_metric")?
+        .trim()
+        .parse()
+        .map_err(io::Error::other)?;
+    Ok((metric >= reserved).then(|| metric.max(reserved.saturating_add(1))))
+}
+
+fn with_metric(route: &[u8], metric: u32) -> Vec<u8> {
+    let (header, rest) = route.split_at(ROUTES.header.min(route.len()));
+    let parts = attributes(rest)
+        .into_iter()
+        .flat_map(|(name, payload)| match name {
+            libc::RTA_PRIORITY => attribute(name, &metric.to_ne_bytes()),
+            _ => attribute(name, payload),
+        });
+    header.iter().copied().chain(parts).collect()
 }
 
 /// Names an object for messages.
@@ -759,8 +774,22 @@ mod tests {
             );
             sh(ROUTE)?;
             assert_eq!(captured()?, first);
+
+            // The next host has another router.
+            sh("ip -6 route del default metric 1024")?;
+            sh(&ROUTE.replace("fe80::1", "fe80::2"))?;
+            let second = captured()?;
+            sh("ip -6 route flush default")?;
+            complete(&second)?;
+            assert_eq!(
+                sh("ip -6 route show default | cut -d ' ' -f 3,9")?,
+                b"fe80::2 1025\nfe80::1 1026\n"
+            );
+            assert_eq!(captured()?, second);
+
+            sh(ROUTE)?;
             sh("echo 0 >/proc/sys/net/ipv6/conf/v0/accept_ra")?;
-            assert_eq!(captured()?.len(), 2);
+            assert_eq!(captured()?.len(), 3);
             Ok(())
         })
     }
