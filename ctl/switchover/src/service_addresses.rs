@@ -44,7 +44,7 @@ impl Workloads {
         let mut result = Ok(());
         for _ in 0..LATE_CHECKS {
             thread::sleep(LATE_INTERVAL);
-            result = self.locked(|| self.restore_started(&mut late));
+            result = self.restore_started(&mut late);
             if late.is_empty() {
                 return;
             }
@@ -107,7 +107,7 @@ impl Workloads {
         Ok((owned, foreign))
     }
 
-    /// Returns `false` for a workload that is out of use, whose addresses may have been given to another.
+    /// Returns `false` for a workload that is out of use or has begun to leave, whose addresses may have been given to another.
     fn restore_addresses(&self, workload: &Workload) -> io::Result<bool> {
         let unit = self.live_unit(workload);
         let is_in_use = workload.returns_to.is_some()
@@ -115,11 +115,18 @@ impl Workloads {
                 Some(unit) => fence::is_wanted(unit)?,
                 None => ownership::is_running(&workload.name)?,
             };
-        if is_in_use {
-            self.add_addresses(&workload.addresses)?;
-            unit.map_or(Ok(()), fence::repeat_failed_start)?;
+        if !is_in_use {
+            return Ok(false);
         }
-        Ok(is_in_use)
+        // Not locked earlier: an engine may be slow to answer, and frozen processes may wait for the lock.
+        self.locked(|| {
+            let is_unchanged = self.address_claims()?.0.contains(workload);
+            if is_unchanged {
+                self.add_addresses(&workload.addresses)?;
+                unit.map_or(Ok(()), fence::repeat_failed_start)?;
+            }
+            Ok(is_unchanged)
+        })
     }
 
     /// Returns those of `all` that may be changed: none if the records are not this host's.
@@ -272,6 +279,11 @@ mod tests {
         let mut late = Vec::from(["stopped", "used", "gone"].map(str::to_owned));
         workloads.restore_started(&mut late)?;
         assert_eq!(late, ["stopped"]);
+
+        let used = workloads.residence("used")?.workload;
+        assert!(workloads.restore_addresses(&used)?);
+        let _departure = workloads.depart(crate::records::random_id()?, &used, "b")?;
+        assert!(!workloads.restore_addresses(&used)?);
         Ok(())
     }
 }
