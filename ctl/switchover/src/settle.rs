@@ -120,11 +120,15 @@ impl Workloads {
             }
             for mut known in self.residences()? {
                 if let Some((_, boot)) = known.arrival.take_if(|(id, _)| *id == migration) {
-                    if boot != boot_id()? {
+                    let has_rebooted = boot != boot_id()?;
+                    if has_rebooted {
                         self.add_addresses(&known.workload.addresses)
                             .and(self.start(&known.workload))?;
                     }
                     self.save_residence(&known)?;
+                    if has_rebooted {
+                        require_started(&known.workload)?;
+                    }
                 }
             }
             Ok(())
@@ -181,6 +185,9 @@ impl Workloads {
                 result = result.and(container.revive());
             }
             result = result.and(self.start(workload));
+            if !switchover.is_take_back() {
+                result = result.and_then(|()| require_started(workload));
+            }
         }
         result
     }
@@ -418,6 +425,16 @@ impl Workloads {
     }
 }
 
+/// Fails for a container that is stopped after a reboot. Only its restart policy says whether it is safe to run it again.
+fn require_started(Workload { name, unit, .. }: &Workload) -> io::Result<()> {
+    if unit.is_some() || !name.starts_with("container:") || ownership::is_running(name)? {
+        return Ok(());
+    }
+    Err(io::Error::other(format!(
+        "a reboot has stopped {name}, which belongs to this host: start it here, unless its engine does"
+    )))
+}
+
 /// Aborts a switchover on drop.
 #[derive(Debug)]
 pub(crate) struct RollbackGuard {
@@ -462,5 +479,50 @@ impl Drop for RollbackGuard {
             // The processes may still be frozen. Without the reload, systemctl only warns of a changed unit.
             let _ = thread::Builder::new().spawn(move || fence::refresh(&unit));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_that_a_reboot_has_stopped_is_reported_once() -> io::Result<()> {
+        let state = tempfile::tempdir()?;
+        std::fs::create_dir(state.path().join("workloads"))?;
+        let workloads = Workloads {
+            fences: state.path().join("fences"),
+            ..Workloads::new(state.path())
+        };
+        let workload = Workload {
+            name: "container:lxc/pmig-stopped".into(),
+            ..Workload::default()
+        };
+        let migration = MigrationId::from_bytes([1; 16]);
+        let reports_once = |settle: &dyn Fn() -> io::Result<()>| {
+            let text = settle().expect_err("a report").to_string();
+            assert!(
+                text.contains("has stopped container:lxc/pmig-stopped"),
+                "{text}"
+            );
+            settle()
+        };
+        for (role, outcome) in [
+            (Role::Source, Outcome::Aborted),
+            (Role::Destination, Outcome::Committed),
+        ] {
+            workloads.save_switchover(&Switchover {
+                boot_id: Some("earlier".into()),
+                ..workloads.begin(migration, role, &workload, "b".into(), Vec::new())?
+            })?;
+            workloads.decide(migration, role, outcome)?;
+            reports_once(&|| workloads.recover(migration, role))?;
+        }
+        workloads.save_residence(&Residence {
+            workload,
+            arrival: Some((migration, "earlier".into())),
+            ..Residence::default()
+        })?;
+        reports_once(&|| workloads.end_arrival(migration))
     }
 }
