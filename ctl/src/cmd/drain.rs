@@ -42,6 +42,8 @@ use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_proto::StatusReport;
 use pmig_proto::TieReport;
+use pmig_runtime::systemd::fence;
+use pmig_runtime::systemd::fence::Fenced;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::targets;
 use pmig_switchover::Workloads;
@@ -142,6 +144,12 @@ pub(super) fn run(
         eprintln!("pmigctl: this host is still booting, and what starts later stays here: drain again when it is up");
     }
     let processes = ProcessFacts::all().context("cannot list the processes")?;
+    for unit in idle_services(&criteria.services, &processes) {
+        // An earlier drain may have moved it.
+        if !matches!(fence::state_of(&unit), Ok(Some(Fenced::Away))) {
+            eprintln!("pmigctl: no process runs in {unit}, so neither it nor its data moves: start it, or name the unit that has its processes");
+        }
+    }
     let theirs = processes
         .iter()
         .filter(|one| excepted_users.contains(&one.uid));
@@ -173,6 +181,19 @@ pub(super) fn run(
         ExitStatus::Success if !arrivals.is_empty() => ExitStatus::Stayed,
         status => status,
     })
+}
+
+/// Returns the units among `names` that have no process.
+fn idle_services(names: &[String], processes: &[ProcessFacts]) -> Vec<String> {
+    let running: BTreeSet<&str> = processes
+        .iter()
+        .flat_map(|process| process.cgroup.split('/'))
+        .collect();
+    names
+        .iter()
+        .map(|name| format!("{}.service", name.strip_suffix(".service").unwrap_or(name)))
+        .filter(|unit| !running.contains(unit.as_str()))
+        .collect()
 }
 
 /// Raises `SIGHUP` when stdout is closed. Without a terminal, sshd sends no signal when its client disconnects.
@@ -672,5 +693,18 @@ mod tests {
             [[2; 16], [3; 16]].map(MigrationId::from_bytes)
         );
         agent.join().expect("no panic")
+    }
+
+    #[test]
+    fn a_named_service_without_processes_is_found() {
+        let process = ProcessFacts {
+            cgroup: "/system.slice/system-db.slice/db@main.service/worker".into(),
+            ..ProcessFacts::default()
+        };
+        let names = ["db", "db@main", "db@main.service", "web.service"].map(str::to_owned);
+        assert_eq!(
+            idle_services(&names, &[process]),
+            ["db.service", "web.service"]
+        );
     }
 }
