@@ -168,7 +168,7 @@ pub(super) fn run(
     // JSON output omits the plan, so querying the destinations would only cost time.
     if !context.json && arguments.deadline.is_none() {
         drain.ask(&host);
-        print_plan(drain.report())?;
+        print_plan(drain.report(), arguments)?;
         print_unclaimed(drain.report(), &criteria)?;
     }
     let mut report = drain.run(&host);
@@ -356,7 +356,7 @@ fn finish(
         };
         output::print_json("drain", totals)?;
     } else if report.dry_run {
-        print_plan(report)?;
+        print_plan(report, arguments)?;
         print_unclaimed(report, criteria)?;
     } else {
         print_result(report)?;
@@ -418,7 +418,7 @@ fn saved(report: &DrainReport, words: &str) -> String {
     }
 }
 
-fn print_plan(report: &DrainReport) -> io::Result<()> {
+fn print_plan(report: &DrainReport, arguments: &DrainArgs) -> io::Result<()> {
     let mut out = io::stdout().lock();
     writeln!(
         out,
@@ -430,6 +430,11 @@ fn print_plan(report: &DrainReport) -> io::Result<()> {
         report.left_alone()
     )?;
     print_items(&mut out, report)?;
+    let is_moving_job = |item: &Item| item.outcome == Outcome::WouldMove && item.workload.is_none();
+    if arguments.temporary && report.processes.iter().any(is_moving_job) {
+        writeln!(out, "At a user's last logout, logind removes that user's files in /run/user and /dev/shm, unless you run `loginctl enable-linger USER`.")?;
+        writeln!(out, "The reboot empties /run/user in any case.")?;
+    }
     print_daemons(&mut out, report)
 }
 
