@@ -153,12 +153,13 @@ pub fn is_enabled(unit: &str) -> io::Result<Option<bool>> {
 
 /// Enables or disables `unit`, without a reload.
 pub fn set_enabled(unit: &str, wanted: bool) -> io::Result<()> {
+    let directory = view::on_host(Path::new("/etc/systemd/system"));
     // Disabling a linked unit would remove its link.
-    let is_linked = view::on_host(&Path::new("/etc/systemd/system").join(unit)).is_symlink();
+    let is_linked = directory.join(unit).is_symlink();
     match (is_enabled(unit)?, wanted) {
         (Some(false) | None, true) => {
             Manager::System.call("EnableUnitFiles", &(vec![unit], false, false))?;
-            sync_links(unit)
+            sync_links(&directory, unit)
         }
         (Some(true), false) if !is_linked => {
             Manager::System.call("DisableUnitFiles", &(vec![unit], false))
@@ -168,8 +169,8 @@ pub fn set_enabled(unit: &str, wanted: bool) -> io::Result<()> {
 }
 
 /// Makes the links that enable `unit` durable, which systemd does not.
-fn sync_links(unit: &str) -> io::Result<()> {
-    for directory in fs::read_dir(view::on_host(Path::new("/etc/systemd/system")))? {
+fn sync_links(root: &Path, unit: &str) -> io::Result<()> {
+    for directory in fs::read_dir(root)? {
         let link = directory?.path().join(unit);
         if link.is_symlink() {
             link.ancestors().take(2).try_for_each(sync_directory)?;
@@ -235,6 +236,9 @@ pub fn queue_start(unit: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use nix::sys::inotify::AddWatchFlags;
+    use nix::sys::inotify::InitFlags;
+    use nix::sys::inotify::Inotify;
     use std::os::unix::fs::MetadataExt;
 
     #[test]
@@ -247,6 +251,30 @@ mod tests {
                 .and_then(|()| fs::metadata(fence.file(CONDITION)))
         };
         assert_eq!(prepare()?.ino(), prepare()?.ino());
+        Ok(())
+    }
+
+    /// inotify has no event for `fsync()`, but nothing else opens these directories.
+    #[test]
+    fn the_directories_that_enable_a_unit_are_synced() -> io::Result<()> {
+        let root = tempfile::tempdir()?;
+        let (inotify, mut watches) = (
+            Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?,
+            Vec::new(),
+        );
+        fs::write(root.path().join("a.service"), "")?;
+        for (wants, unit) in [
+            ("x.target.wants", "a.service"),
+            ("y.target.wants", "b.service"),
+        ] {
+            let directory = root.path().join(wants);
+            fs::create_dir(&directory)?;
+            std::os::unix::fs::symlink(root.path().join(unit), directory.join(unit))?;
+            watches.push(inotify.add_watch(&directory, AddWatchFlags::IN_OPEN)?);
+        }
+        sync_links(root.path(), "a.service")?;
+        let opened = Vec::from_iter(inotify.read_events()?.iter().map(|event| event.wd));
+        assert_eq!(opened, [watches[0]]);
         Ok(())
     }
 }

@@ -2,6 +2,9 @@
 //! Tests of replaying and discarding an undo log.
 
 use super::*;
+use nix::sys::inotify::AddWatchFlags;
+use nix::sys::inotify::InitFlags;
+use nix::sys::inotify::Inotify;
 use nix::sys::signal::Signal;
 use nix::sys::wait::waitpid;
 use nix::sys::wait::WaitPidFlag;
@@ -45,6 +48,30 @@ fn conmon_resumes_after_an_abort() {
     assert_eq!(goes_on, WaitStatus::Continued(pid));
     monitor.kill().expect("killed");
     monitor.wait().expect("ended");
+}
+
+/// inotify has no event for `fsync()`, but nothing else opens the directory.
+#[test]
+fn the_removal_of_a_services_log_is_synced() -> io::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let mut undo_log = UndoLog::new(directory.path(), MigrationId::from_bytes([7; 16]));
+    undo_log.service = Some(("pmig-arrived.service".into(), 0));
+    undo_log.write().expect("written");
+    let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
+    inotify.add_watch(
+        directory.path(),
+        AddWatchFlags::IN_DELETE | AddWatchFlags::IN_OPEN,
+    )?;
+    undo_log.forget();
+    let events = Vec::from_iter(inotify.read_events()?.iter().map(|event| event.mask));
+    assert_eq!(
+        events,
+        [
+            AddWatchFlags::IN_DELETE,
+            AddWatchFlags::IN_OPEN | AddWatchFlags::IN_ISDIR
+        ]
+    );
+    Ok(())
 }
 
 struct Fixture {
