@@ -213,3 +213,47 @@ pub(crate) fn recover(
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nix::sys::inotify::AddWatchFlags;
+    use nix::sys::inotify::InitFlags;
+    use nix::sys::inotify::Inotify;
+    use pmig_host::workload::Workload;
+    use pmig_net::transport::address::PeerAddress;
+
+    /// inotify has no event for `fsync()`, but nothing else opens the directory.
+    #[test]
+    fn the_record_of_a_departure_is_synced() -> io::Result<()> {
+        let state = tempfile::tempdir()?;
+        let table = TieTable::load(&state.path().join("ties"));
+        let directory = state.path().join("forwarding");
+        std::fs::create_dir(&directory)?;
+        let inotify = Inotify::init(InitFlags::IN_NONBLOCK | InitFlags::IN_CLOEXEC)?;
+        inotify.add_watch(
+            &directory,
+            AddWatchFlags::IN_MOVED_TO | AddWatchFlags::IN_OPEN,
+        )?;
+        let record = OutletRecord {
+            id: MigrationId::from_bytes([1; 16]),
+            workload: (&Workload::default()).into(),
+            pid: 0,
+            destination: PeerAddress {
+                host: "new".into(),
+                port: 1,
+            },
+            ports: Vec::new(),
+            plan: None,
+            session: None,
+        };
+        depart(&table, record, ForwardingPlan::default())?;
+        let events = Vec::from_iter(inotify.read_events()?.iter().map(|event| event.mask));
+        let expected = [
+            AddWatchFlags::IN_MOVED_TO,
+            AddWatchFlags::IN_OPEN | AddWatchFlags::IN_ISDIR,
+        ];
+        assert!(events.ends_with(&expected), "{events:?}");
+        Ok(())
+    }
+}
