@@ -39,7 +39,7 @@ use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 
-/// Larger files are compared by size and mtime.
+/// Larger files are compared by size and mtime, with a note. Peers and checkpoints depend on this value.
 const MAX_READ: u64 = 1 << 20;
 /// Stands for any directory that is not empty.
 const NOT_EMPTY: BindDigest = BindDigest {
@@ -128,9 +128,9 @@ fn hash_contents(name: &[u8], status: &Status, handle: &OwnedFd) -> io::Result<b
 }
 
 /// Returns the digest of the regular files, directories and symlinks of the mount at `point`; without
-/// [`BindDigest::contents`] unless it `reads`.
-fn digest(point: &[u8], reads: bool) -> io::Result<BindDigest> {
-    let mut sum = NOT_EMPTY;
+/// [`BindDigest::contents`] unless it `reads`. Also returns whether a file exceeds [`MAX_READ`].
+fn digest(point: &[u8], reads: bool) -> io::Result<(BindDigest, bool)> {
+    let (mut sum, mut has_large) = (NOT_EMPTY, false);
     // The order of a directory differs between hosts.
     let mix = |sum: &mut [u8; 32], hash: blake3::Hash| {
         sum.iter_mut()
@@ -155,6 +155,7 @@ fn digest(point: &[u8], reads: bool) -> io::Result<BindDigest> {
             &mut sum.inodes,
             blake3::hash(&[inode.as_bytes(), name].concat()),
         );
+        has_large |= status.kind() == libc::S_IFREG && status.size > MAX_READ;
         if reads {
             mix(&mut sum.contents, hash_contents(name, status, handle)?);
         }
@@ -175,18 +176,32 @@ fn digest(point: &[u8], reads: bool) -> io::Result<BindDigest> {
     } else {
         add(b"", &status, &root)?;
     }
-    Ok(sum)
+    Ok((sum, has_large))
 }
 
 /// Returns what the destination must have in a bind mount, if anything.
-fn expectation(mount: &MountPoint, is_exact: bool) -> io::Result<Option<BindDigest>> {
+fn expectation(
+    mount: &MountPoint,
+    is_exact: bool,
+    notes: &mut Vec<Found>,
+) -> io::Result<Option<BindDigest>> {
     let point = path_of(&mount.path);
     let is_directory = fs::metadata(point)?.is_dir();
     if !is_exact || is_system(mount, is_directory) || is_shared(point)? {
         // An empty directory is a mount point without its file system.
         return Ok((is_directory && !is_empty(&mount.path)?).then_some(NOT_EMPTY));
     }
-    Ok(Some(digest(&mount.path, true)?).filter(|digest| *digest != NOT_EMPTY))
+    let (sum, has_large) = digest(&mount.path, true)?;
+    if has_large {
+        let object = name(mount);
+        notes.push(Found {
+            message: format!(
+                "files over 1 MiB in the bind mount {object} are compared only by size and mtime"
+            ),
+            ..Found::new(&destination::MOUNT_UNVERIFIED, &object)
+        });
+    }
+    Ok((sum != NOT_EMPTY).then_some(sum))
 }
 
 fn name(mount: &MountPoint) -> String {
@@ -254,13 +269,19 @@ pub fn for_restore(tree: &mut Tree, has_run_on: bool, insists: bool) -> Vec<Foun
     notes
 }
 
-/// Adds the digests to the survey of a container. Returns the refusals for what cannot be read.
+/// Adds the digests to the survey of a container. Returns the refusals for what cannot be read, and notes on what is not read.
 pub fn describe(tree: &mut Tree) -> Vec<Found> {
-    record(tree, true)
+    add_digests(tree, true)
 }
 
-/// Like [`describe`], for any tree. Unless `is_exact`, it only records which mounts are not empty.
+/// Like [`describe`], for any tree and without notes. Unless `is_exact`, it only records which mounts are not empty.
 pub fn record(tree: &mut Tree, is_exact: bool) -> Vec<Found> {
+    let mut found = add_digests(tree, is_exact);
+    found.retain(Found::refuses);
+    found
+}
+
+fn add_digests(tree: &mut Tree, is_exact: bool) -> Vec<Found> {
     let (mut digests, mut found) = (Digests::new(), Vec::new());
     for mount in of_user(tree) {
         let mut left = data::workload(tree)
@@ -269,7 +290,7 @@ pub fn record(tree: &mut Tree, is_exact: bool) -> Vec<Found> {
         if left.any(|path| path_of(&mount.from).starts_with(path)) {
             continue;
         }
-        match tree.confined(|| expectation(mount, is_exact)) {
+        match tree.confined(|| expectation(mount, is_exact, &mut found)) {
             Ok(digest) => digests.extend(digest.map(|digest| (mount.path.clone(), digest))),
             Err(error) => found.push(refusal(mount, format!("cannot compare it: {error}"))),
         }
@@ -304,7 +325,7 @@ pub fn differing(survey: &Tree) -> Vec<Found> {
         if *expected == NOT_EMPTY {
             return is_empty(&mount.path);
         }
-        Ok(digest(&mount.path, true)?.contents != expected.contents)
+        Ok(digest(&mount.path, true)?.0.contents != expected.contents)
     })
 }
 
@@ -315,7 +336,7 @@ pub fn changed(survey: &Tree) -> Vec<Found> {
         "it was written to during the migration",
         |mount, expected| {
             let is_watched = *expected != NOT_EMPTY && mount.flags & property::READ_ONLY == 0;
-            Ok(is_watched && digest(&mount.path, false)?.inodes != expected.inodes)
+            Ok(is_watched && digest(&mount.path, false)?.0.inodes != expected.inodes)
         },
     )
 }
@@ -377,7 +398,7 @@ mod tests {
         };
         shell("mkdir sub; echo one >sub/file; ln -s one link; truncate -s 2M large; touch -d 2020-01-01 large");
         let mut tree = container(from, point.path());
-        assert!(describe(&mut tree).is_empty());
+        assert!(record(&mut tree, true).is_empty());
         shell(change);
         (!differing(&tree).is_empty(), !changed(&tree).is_empty())
     }
@@ -403,6 +424,17 @@ mod tests {
             after("/srv/data", "cp sub/file new; mv new sub/file"),
             (false, true)
         );
+    }
+
+    #[test]
+    fn a_file_that_is_too_large_to_read_gets_a_note() -> io::Result<()> {
+        let point = tempfile::tempdir()?;
+        for (size, expected) in [(MAX_READ, ""), (MAX_READ + 1, "mount-unverified")] {
+            File::create(point.path().join("file"))?.set_len(size)?;
+            let mut tree = container("/srv/data", point.path());
+            assert_eq!(codes(describe(&mut tree)).concat(), expected);
+        }
+        Ok(())
     }
 
     #[test]
