@@ -309,10 +309,9 @@ def self_removing_container_is_kept(engine):
     files = start_with_files(engine, "--rm")
     root = root_of(engine, 0)
     before = look(0, f"{root}/data")
-    if engine != ROOTLESS:
-        Path(root, "etc/hosts").write_text("10.1.2.3 far")
+    Path(root, "etc/hosts").write_text("10.1.2.3 far")
     moves(engine)
-    assert engine == ROOTLESS or Path(kept()["writable layer"]["path"], "pmig-etc-hosts").read_text() == "10.1.2.3 far"
+    assert Path(kept()["writable layer"]["path"], "pmig-etc-hosts").read_text() == "10.1.2.3 far"
     assert_same(before, look(1, root_of(engine, 1) + "/data"))
     has_nothing(engine, 0)
     assert kept_files() == files

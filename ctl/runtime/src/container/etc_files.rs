@@ -19,6 +19,22 @@ const FILES: [(&str, &str); 3] = [
 ];
 /// The container chooses their size, and may make them sparse.
 const MAX_BYTES: u64 = 16 << 20;
+/// Takes the layer, and then each path and name. With `--backup`, cp follows no symlink of the container.
+const COPY_SCRIPT: &str = r#"layer=$1 status=0; shift
+while [ $# != 0 ] && [ -d "$layer" ]; do
+    [ ! -f "$1" ] || cp -T --backup=numbered -- "$1" "$layer/pmig-etc-$2" || status=1
+    shift 2
+done
+exit $status"#;
+
+/// Returns the command that does the work of [`keep`] in the user namespace of a rootless engine.
+pub(crate) fn keep_command<'a>(container: &'a Value, layer: &'a str) -> Vec<&'a str> {
+    let mut words = vec!["sh", "-c", COPY_SCRIPT, "sh", layer];
+    for (key, name) in FILES {
+        words.extend([text(container, key), name]);
+    }
+    words
+}
 
 /// Copies them to the top of the writable `layer` of root's `container`, unless that is set aside already.
 pub(crate) fn keep(container: &Value, layer: &Path) {
@@ -60,6 +76,14 @@ mod tests {
 
     #[test]
     fn an_edit_is_kept_within_the_layer() -> io::Result<()> {
+        assert_keeps(keep)?;
+        assert_keeps(|container, layer| {
+            pmig_sys::command::run(&keep_command(container, &layer.to_string_lossy()))
+                .expect("copies");
+        })
+    }
+
+    fn assert_keeps(keep: fn(&Value, &Path)) -> io::Result<()> {
         let (engine, layer) = (tempfile::tempdir()?, tempfile::tempdir()?);
         let [edited, outside] = ["edited", "outside"].map(|name| engine.path().join(name));
         fs::write(&edited, "10.1.2.3 far")?;

@@ -28,6 +28,7 @@ use crate::podman::networks::PodmanNetworks;
 use crate::podman::rootless;
 use crate::podman::unit;
 use pmig_host::found::Found;
+use pmig_sys::command;
 use pmig_sys::gone::UnlessGone;
 use serde_json::Value;
 use std::fs;
@@ -238,12 +239,23 @@ impl Engine for Podman {
             &self.private_volumes(id, &names)?,
         );
         if let Some(container) = inspected.first() {
-            // A user's podman may name any path, and he cannot write to every layer.
+            let layer = text(container, "/GraphDriver/Data/UpperDir");
             if self.user.is_none() {
-                etc_files::keep(
-                    container,
-                    Path::new(text(container, "/GraphDriver/Data/UpperDir")),
-                );
+                etc_files::keep(container, Path::new(layer));
+            } else {
+                // A user's podman may name any path, and a subordinate ID may own the layer.
+                let copied = self.command(&[]).and_then(|mut podman| {
+                    podman
+                        .arg("unshare")
+                        .args(etc_files::keep_command(container, layer));
+                    command::run_within(&mut podman, "podman unshare", command::TIMEOUT)
+                });
+                if let Err(error) = copied {
+                    failures::report(&format!(
+                        "cannot set aside the files in /etc of the container {}: {error}",
+                        data.name
+                    ));
+                }
             }
             match account::act(self.user, || link_log(container)) {
                 // With `--userns`, a subordinate ID owns the directory. An error would keep the container frozen.
