@@ -21,6 +21,7 @@ use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_runtime::container::ownership;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
@@ -81,10 +82,10 @@ impl Workloads {
                 returns_to: None,
                 ..workload.clone()
             };
-            // No recall asks for the absent one from now on, so it is reported as a conflict.
-            let awaited = known
-                .absence
-                .filter(|_| known.workload.returns_to.is_some());
+            // Neither a recall nor `second_copies` knows the absent one from now on, so it becomes a rival.
+            let awaited = known.absence.filter(|_| {
+                known.workload.returns_to.is_some() || ownership::leaves_fence(&workload.name)
+            });
             let rival = awaited.map(|absence| Rival::at(&absence, &known.workload.lineage));
             self.save_residence(&Residence {
                 workload,

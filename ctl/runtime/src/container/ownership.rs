@@ -83,10 +83,12 @@ pub fn is_running(workload: &str) -> io::Result<bool> {
 
 /// Returns whether Docker or podman runs a container under the name of the absent `workload`, whose fence is then gone.
 pub fn has_second_copy(workload: &str) -> io::Result<bool> {
-    match parse(workload) {
-        Some((kind, _)) if !kind.is_system() => is_running(workload),
-        _ => Ok(false),
-    }
+    Ok(leaves_fence(workload) && is_running(workload)?)
+}
+
+/// Returns whether the `workload` is a container whose name stays taken when it leaves.
+pub fn leaves_fence(workload: &str) -> bool {
+    parse(workload).is_some_and(|(kind, _)| !kind.is_system())
 }
 
 /// Returns the name of a rootless container as a workload.

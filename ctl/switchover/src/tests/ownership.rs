@@ -153,6 +153,26 @@ fn a_dropped_record_leaves_nothing_to_recall() -> io::Result<()> {
 
 #[test]
 #[ignore = "needs root"]
+fn a_dry_run_keeps_the_conflict_of_a_container_that_was_not_drained() -> io::Result<()> {
+    let host = home()?;
+    host.leave()?;
+    let mut known = host.workloads.residence(UNIT)?;
+    known.workload.returns_to = None;
+    for (name, rivals) in [("transient.service", 0), ("container:docker/web", 1)] {
+        known.workload.name = name.into();
+        host.workloads.save_residence(&known)?;
+        host.workloads.identify(&mut Workload {
+            name: name.into(),
+            ..Workload::default()
+        })?;
+        assert_eq!(host.workloads.rivals()?.len(), rivals);
+    }
+    assert_eq!(host.workloads.rivals()?[0].1.lineage, "first");
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_second_copy_is_a_conflict() -> io::Result<()> {
     let mut host = home()?;
     host.workload.returns_to = Some("a".into());
