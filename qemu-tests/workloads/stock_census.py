@@ -5,6 +5,7 @@
 import shlex
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 
 from home_harness import PATIENCE, main, run, until
@@ -56,6 +57,25 @@ def with_same_process(name: str, source: int) -> Iterator[None]:
     until(source, f"test ! -e /proc/{pid}")
 
 
+@contextmanager
+def with_log(log: str, request: str, source: int) -> Iterator[None]:
+    """Each host keeps its lines, and a request that contains `$word` is logged where the daemon runs."""
+
+    def is_logged(host: int) -> None:
+        word = f"logged-{source}-{host}"
+        run(host, f"word={word}; {request}")
+        until(host, f"grep -qF {word} {log}")
+
+    is_logged(source)
+    # The destination of the first move may have no log yet.
+    before = [run(host, f"test ! -e {log} || cat {log}") for host in (0, 1)]
+    yield
+    is_logged(1 - source)
+    for host in (0, 1):
+        after = run(host, f"cat {log}")
+        assert after.startswith(before[host]), (before[host], after)
+
+
 def web_server(unit: str) -> Daemon:
     return Daemon(
         unit=unit,
@@ -97,13 +117,17 @@ CENSUS = {
         fetch=FASTCGI,
         remove=f"rm -f {PHP_SCRIPT} /var/lib/php/sessions/sess_census",
     ),
-    "apache": web_server("apache2"),
+    "apache": replace(
+        web_server("apache2"),
+        around_move=partial(with_log, "/var/log/apache2/access.log", f"{CURL} localhost/census?$word"),
+    ),
     "mosquitto": Daemon(
         unit="mosquitto",
         directory="/var/lib/mosquitto",
         store="mosquitto_pub --retain --qos 1 -t census -m $word",
         fetch=f"mosquitto_sub -t census -C 1 -W {PATIENCE}",
         remove="rm -f /var/lib/mosquitto/mosquitto.db",
+        around_move=partial(with_log, "/var/log/mosquitto/mosquitto.log", "mosquitto_pub --id $word -t log -n"),
     ),
     # As packaged, it caches in memory. An old file stays fresh for long, and its origin is gone when it is fetched.
     "squid": Daemon(
@@ -117,6 +141,9 @@ CENSUS = {
         f" && {eventually(f'{CURL} {ORIGIN}/census')} && {THROUGH_SQUID} 'Cache-Control: no-cache'",
         fetch=f"{THROUGH_SQUID} 'Cache-Control: only-if-cached'",
         remove="rm /etc/squid/conf.d/census.conf",
+        around_move=partial(
+            with_log, "/var/log/squid/access.log", f"curl -sS --proxy localhost:3128 -H 'Cache-Control: only-if-cached' {ORIGIN}/$word"
+        ),
     ),
     # It stores only what it scrapes from itself. Each word stands for a time between two scrapes.
     "prometheus": Daemon(
