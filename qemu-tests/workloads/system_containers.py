@@ -20,6 +20,7 @@ ip link add br0 address $(cat /sys/class/net/eth0/address) up type bridge
 ip address del $own dev eth0; ip link set eth0 master br0; ip address add $own dev br0"""
 ROOT = f"""set -e; {HERE}/system_root.sh rootfs; rm -f /tmp/key*; ssh-keygen -q -t ed25519 -N '' -f /tmp/key; cd rootfs
 install -D -m 600 /tmp/key.pub root/.ssh/authorized_keys; head -c 8M /dev/urandom >var/www/html/large
+truncate -s 24M var/www/html/large # The download must outlast both moves on a busy machine.
 printf '[Match]\\nName=eth0\\n[Network]\\nAddress={ADDRESS}/24\\n' >etc/systemd/network/eth0.network
 printf '[Service]\\nExecStart=bash /count\\n' >etc/systemd/system/count.service; ln -s ../count.service etc/systemd/system/*r.target.wants
 echo 'for ((n = 1; ; n++)); do echo $n >>/counted; echo $n >/last/$n; rm -f /last/$((n - 3)); sleep 2; done' >count
@@ -151,7 +152,7 @@ class Download(threading.Thread):
             self.hurry.wait(0.3)
 
     def finish(self):
-        assert self.is_alive(), "the download has ended too early"
+        assert self.is_alive(), f"the download has ended too early, after {len(self.data)} bytes"
         self.hurry.set()
         self.join()
         return hashlib.sha256(self.data.partition(b"\r\n\r\n")[2]).hexdigest()
