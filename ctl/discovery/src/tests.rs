@@ -773,3 +773,37 @@ fn files_that_a_service_can_read_are_noted_whoever_owns_them() {
         ]
     );
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_package_keeps_its_part_of_a_shared_directory() {
+    let mut host = Fixture::new();
+    host.install("cron", "", "/var/spool/cron/ /var/spool/cron/crontabs/");
+    host.install(
+        "at",
+        "",
+        "/usr/lib/systemd/system/atd.service /var/spool/cron/ /var/spool/cron/atspool/",
+    );
+    host.start("atd.service", &[0], &[]);
+    assert_eq!(
+        summary(&host.discover("atd.service")),
+        ["Moved /var/spool/cron/atspool"]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
+fn unpackaged_configuration_is_found_by_its_name_or_by_a_condition() {
+    let condition = r#"("ConditionPathExists", false, false, "/etc/modules.list", 1)"#;
+    for (file, conditions) in [("/etc/rsyncd.conf", ""), ("/etc/modules.list", condition)] {
+        let mut host = Fixture::new();
+        host.install("rsync", "", "/usr/lib/systemd/system/rsync.service");
+        host.create(65534, "/srv/upload/");
+        host.write(file, "path = /srv/upload");
+        host.start("rsync.service", &[0], &[("Conditions", conditions)]);
+        assert_eq!(
+            summary(&host.discover("rsync.service")),
+            [&format!("Copied {file}"), "Moved /srv/upload"]
+        );
+    }
+}

@@ -20,8 +20,8 @@ use std::path::Path;
 
 /// Larger files are tables or programs, and are not searched for paths.
 const MAX_CONFIGURATION_BYTES: u64 = 1 << 20;
-/// Endings of configuration files outside `/etc`.
-const CONFIGURATION: [&str; 10] = [
+/// Endings of configuration files.
+pub(super) const CONFIGURATION: [&str; 10] = [
     ".cf",
     ".cfg",
     ".cnf",

@@ -33,7 +33,8 @@ use std::path::PathBuf;
 /// The properties that the rules read.
 pub(crate) const PROPERTIES: &str = "FragmentPath,SourcePath,DropInPaths,MainPID,StateDirectory,CacheDirectory,\
     ConfigurationDirectory,ReadWritePaths,WorkingDirectory,RootDirectory,BindPaths,BindReadOnlyPaths,EnvironmentFiles,\
-    Environment,LoadCredential,ExecStart,ExecStartPre,ExecStartPost,ExecReload,ExecStop,ExecStopPost,TriggeredBy";
+    Environment,LoadCredential,ExecStart,ExecStartPre,ExecStartPost,ExecReload,ExecStop,ExecStopPost,TriggeredBy,\
+    Conditions,Asserts";
 const NOBODY: u32 = 65534;
 /// Where accounts own directories, and how deep to look for them.
 #[rustfmt::skip]
@@ -356,6 +357,15 @@ impl<'a> Search<'a> {
             }
             for path in &declaration.configuration {
                 self.claim_common(path, Sign::Read, "its configuration")?;
+            }
+        }
+        // A daemon that is packaged without its configuration starts only once that exists.
+        for path in ["Conditions", "Asserts"]
+            .into_iter()
+            .flat_map(|setting| paths_in(service.setting(setting)))
+        {
+            if is_configuration(&path) {
+                self.mention(&path, "a condition of its unit")?;
             }
         }
         let commands = PROPERTIES

@@ -7,6 +7,7 @@ use crate::layout::is_configuration;
 use crate::layout::name_of;
 use crate::layout::Class;
 use crate::mentions::paths_in;
+use crate::service::configuration::CONFIGURATION;
 use crate::service::Catalog;
 use crate::service::Search;
 use std::collections::BTreeSet;
@@ -18,6 +19,12 @@ fn stem(name: &str) -> &str {
     name.split(|letter: char| !letter.is_ascii_alphabetic())
         .next()
         .unwrap_or(name)
+}
+
+/// Returns whether `file` is named as `rsync.conf` or `rsyncd.conf` are for `rsync`.
+fn is_configuration_of(name: &str, file: &Path) -> bool {
+    let ending = name_of(file).strip_prefix(name);
+    ending.is_some_and(|ending| CONFIGURATION.contains(&ending.strip_prefix('d').unwrap_or(ending)))
 }
 
 impl Search<'_> {
@@ -90,6 +97,12 @@ impl Search<'_> {
                 }
             }
         }
+        let is_exclusive = |path: &Path| {
+            lists
+                .owners(path)
+                .iter()
+                .all(|owner| self.family.contains(owner))
+        };
         let mut chosen = BTreeSet::new();
         for path in paths {
             // Packages also put files into each other's directories, such as /etc/logrotate.d.
@@ -100,19 +113,27 @@ impl Search<'_> {
                     is_namesake || self.host.reach(path).is_file()
                 }
                 true => path.starts_with("/etc/default") || path.starts_with("/etc/pam.d"),
-                false => {
-                    is_namesake
-                        || lists
-                            .owners(path)
-                            .iter()
-                            .all(|owner| self.family.contains(owner))
-                }
+                false => is_namesake || is_exclusive(path),
             };
             if is_own {
                 chosen.insert(path.to_owned());
+            } else if !is_configuration(path) {
+                // Packages divide some directories between them, such as /var/spool/cron.
+                let listed = self
+                    .family
+                    .iter()
+                    .flat_map(|package| lists.files(package))
+                    .map(Path::new);
+                let parts = listed.filter(|part| {
+                    part.parent() == Some(path)
+                        && self.host.reach(part).is_dir()
+                        && is_exclusive(part)
+                });
+                chosen.extend(parts.map(Path::to_owned));
             }
         }
         // Maintainer scripts and administrators create these, so no list has them.
+        let in_etc = self.host.children(Path::new("/etc"))?;
         for name in names {
             let directories = [
                 "/etc",
@@ -124,10 +145,8 @@ impl Search<'_> {
                 "/var/spool",
             ];
             let paths = directories.map(|directory| Path::new(directory).join(name));
-            for path in paths
-                .into_iter()
-                .chain([format!("/etc/{name}.conf").into()])
-            {
+            let files = in_etc.iter().filter(|file| is_configuration_of(name, file));
+            for path in paths.into_iter().chain(files.cloned()) {
                 if !chosen.contains(&path)
                     && self.host.lstat(&path)?.is_some()
                     && self.foreign_owner(&path).is_none()
