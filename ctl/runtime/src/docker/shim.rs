@@ -74,6 +74,21 @@ fn find(id: &str) -> io::Result<Option<u32>> {
     Ok(None)
 }
 
+/// Finds the shim that has just been started in `directory`. Go takes an `execve` for done once it has closed the
+/// `O_CLOEXEC` descriptors, and the command line is still empty then.
+fn find_started(id: &str, directory: &Path) -> io::Result<Option<u32>> {
+    for pid in tasks::processes()? {
+        let pid = pid?;
+        // Not by stat, which would wait for the hung mounts of other processes.
+        let is_there = fs::read_link(procfs::path::of(pid, "cwd"))
+            .is_ok_and(|cwd| cwd.file_name() == directory.file_name());
+        if is_there && arguments(pid)?.concat().is_empty() {
+            return Ok(Some(pid));
+        }
+    }
+    find(id)
+}
+
 /// Returns the address of dockerd's containerd, which names the socket of a shim, and its PID.
 pub(super) fn containerd() -> io::Result<(String, u32)> {
     let dockerd = fs::read_to_string(api::PID_FILE)?
@@ -118,7 +133,8 @@ pub(super) fn start(id: &str, directory: &Path) -> io::Result<()> {
         .env("NAMESPACE", NAMESPACE);
     command::run_within(&mut shim, PROGRAM, command::LONG)?;
     // In containerd's cgroup it survives `systemctl kill pmig-agent`.
-    let pid = find(id)?.ok_or_else(|| io::Error::other(format!("{PROGRAM} has exited")))?;
+    let pid = find_started(id, directory)?
+        .ok_or_else(|| io::Error::other(format!("{PROGRAM} has exited")))?;
     fs::write(
         view::on_host(&cgroup_directory(containerd)?.join("cgroup.procs")),
         pid.to_string(),
@@ -137,4 +153,24 @@ pub(super) fn end(id: &str) -> io::Result<()> {
 
 fn is_pmigs(directory: std::path::PathBuf) -> bool {
     view::on_host(&wrapper::socket(&directory)).exists()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::process::CommandExt;
+    use std::process::Stdio;
+
+    #[test]
+    fn a_shim_is_found_before_it_has_a_command_line() -> io::Result<()> {
+        let directory = tempfile::tempdir()?;
+        assert_eq!(find_started("new", directory.path())?, None);
+        let mut shim = Command::new("sh")
+            .arg0("")
+            .current_dir(&directory)
+            .stdin(Stdio::piped())
+            .spawn()?;
+        assert_eq!(find_started("new", directory.path())?, Some(shim.id()));
+        shim.wait().map(drop)
+    }
 }
