@@ -49,15 +49,6 @@ def beanstalkd_request(lines: str) -> str:
 
 
 @contextmanager
-def with_same_process(name: str, source: int) -> Iterator[None]:
-    """systemd knows no main PID of an init script's daemon."""
-    pid = run(source, f"pgrep -x {name}")
-    yield
-    assert run(1 - source, f"pgrep -x {name}") == pid
-    until(source, f"test ! -e /proc/{pid}")
-
-
-@contextmanager
 def with_log(log: str, request: str, source: int) -> Iterator[None]:
     """Each host keeps its lines, and a request that contains `$word` is logged where the daemon runs."""
 
@@ -290,7 +281,6 @@ CENSUS = {
         store=f"rrdtool create {RRD} DS:$word:GAUGE:600:U:U RRA:LAST:0.5:1:9 && rrdtool update {RRD} N:7",
         fetch=f"rrdtool info {RRD} | grep last_ds",
         remove="rm -f /var/lib/rrdcached/db/census.rrd",
-        around_move=partial(with_same_process, "rrdcached"),
     ),
     # It keeps added records in memory.
     "unbound": Daemon(

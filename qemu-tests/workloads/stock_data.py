@@ -30,7 +30,8 @@ PG_DATA = f"/var/lib/postgresql/{PG_VERSION}/main"
 
 
 def move(unit: str, source: int, options: str = "") -> dict:
-    pid = main_pid(source, unit)
+    # systemd knows no main PID of an init script's daemon until pmig names one.
+    pid = main_pid(source, unit) or int(run(source, f"cat /sys/fs/cgroup/system.slice/{unit}.service/cgroup.procs"))
     output = run(source, f"pmigctl migrate --json {options} {unit}.service node{2 - source}")
     runs_only_on(1 - source, unit, pid)
     # stderr follows the report.
