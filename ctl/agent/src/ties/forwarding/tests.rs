@@ -762,7 +762,10 @@ fn datagrams_and_their_replies_pass_through_both_agents() -> io::Result<()> {
     // The old host needs the same port.
     let (listener, client) = setns::aside(|| {
         unshare(CloneFlags::CLONE_NEWNET)?;
-        pmig_sys::command::run(&["ip", "link", "set", "lo", "up"])?;
+        assert!(Command::new("ip")
+            .args(["link", "set", "lo", "up"])
+            .status()?
+            .success());
         Ok((
             Listener::bind(&plan.ports[0])?,
             UdpSocket::bind("127.0.0.9:0")?,
