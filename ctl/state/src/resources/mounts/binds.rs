@@ -193,15 +193,19 @@ fn expectation(
     }
     let (sum, has_large) = digest(&mount.path, true)?;
     if has_large {
-        let object = name(mount);
-        notes.push(Found {
-            message: format!(
-                "files over 1 MiB in the bind mount {object} are compared only by size and mtime"
-            ),
-            ..Found::new(&destination::MOUNT_UNVERIFIED, &object)
-        });
+        notes.push(large_files_note(mount));
     }
     Ok((sum != NOT_EMPTY).then_some(sum))
+}
+
+fn large_files_note(mount: &MountPoint) -> Found {
+    let object = name(mount);
+    Found {
+        message: format!(
+            "any files over 1 MiB in the bind mount {object} are compared only by size and mtime"
+        ),
+        ..Found::new(&destination::MOUNT_UNVERIFIED, &object)
+    }
 }
 
 fn name(mount: &MountPoint) -> String {
@@ -256,14 +260,21 @@ pub(crate) fn with_earlier_peer(tree: &Tree) -> impl Iterator<Item = Found> + '_
 }
 
 /// Relaxes the digests of a checkpoint: any files will do if the container `has_run_on`, and even none if the user `insists`.
-/// Returns a note for each mount that is not compared.
+/// Returns a note for each mount that is not compared in full.
 pub fn for_restore(tree: &mut Tree, has_run_on: bool, insists: bool) -> Vec<Found> {
     let mut digests = std::mem::take(tree.parts.get_mut::<Digests>());
     // An exact digest does not tell whether it is of a directory with entries.
     digests.retain(|_, digest| !insists && (!has_run_on || *digest == NOT_EMPTY));
     let unverified = of_user(tree).filter(|mount| has_run_on || !digests.contains_key(&mount.path));
+    // A digest does not tell whether it covers large files.
+    let compared = of_user(tree).filter(|mount| {
+        digests
+            .get(&mount.path)
+            .is_some_and(|digest| *digest != NOT_EMPTY)
+    });
     let notes = unverified
         .map(|mount| Found::new(&destination::MOUNT_UNVERIFIED, name(mount)))
+        .chain(compared.map(large_files_note))
         .collect();
     *tree.parts.get_mut() = digests;
     notes
@@ -461,8 +472,13 @@ mod tests {
     #[test]
     fn a_restore_compares_bind_mounts_or_says_that_it_does_not() -> io::Result<()> {
         for (stops, insists, now, expected) in [
-            (true, false, Some("old"), &[][..]),
-            (true, false, Some("new"), &["mount-differs"]),
+            (true, false, Some("old"), &["mount-unverified"][..]),
+            (
+                true,
+                false,
+                Some("new"),
+                &["mount-unverified", "mount-differs"],
+            ),
             (true, true, None, &["mount-unverified"]),
             (false, false, Some("new"), &["mount-unverified"]),
             (false, false, None, &["mount-unverified", "mount-differs"]),
