@@ -43,6 +43,7 @@ use crate::api::cluster::Quote;
 use crate::api::extension::Extension;
 use crate::api::Event;
 use crate::api::MigrateRequest;
+use crate::api::RecallNotes;
 use crate::api::Recalled;
 use crate::api::RecalledWorkload;
 use crate::api::RelayFailure;
@@ -62,18 +63,39 @@ pub fn connect_with(path: &Path, extension: &Extension) -> Result<Client, Failur
     Ok(client)
 }
 
-/// Like [`Client::recall`], and also returns the services and containers.
-pub fn recall_all(path: &Path) -> Result<(Vec<Recalled>, Vec<RecalledWorkload>), Failure> {
+/// The outcome of [`recall_all`].
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct RecallReport {
+    /// What has become of each job.
+    pub jobs: Vec<Recalled>,
+    /// What has become of each service and container.
+    pub workloads: Vec<RecalledWorkload>,
+    /// The notes of each migration.
+    pub notes: Vec<RecallNotes>,
+}
+
+/// Like [`Client::recall`], and also returns the services, the containers and the notes.
+pub fn recall_all(path: &Path) -> Result<RecallReport, Failure> {
     let mut client = Client::connect(path)?;
-    let jobs = match client.follow(&Request::Recall, &[], drop)? {
-        Reply::Recalled(jobs) => jobs,
+    let mut report = match client.follow(&Request::Recall, &[], drop)? {
+        Reply::Recalled(jobs) => RecallReport {
+            jobs,
+            ..RecallReport::default()
+        },
         other => return Err(unexpected(other)),
     };
-    match Frame::read(&mut client.stream) {
-        // An agent up to 0.6.0 recalls only jobs.
-        Err(FrameError::Closed) => Ok((jobs, Vec::new())),
-        frame => Ok((jobs, frame?.parse::<Answer<_>>()?.0?)),
+    let mut next = || match Frame::read(&mut client.stream) {
+        Err(FrameError::Closed) => Ok(None),
+        frame => frame.map(Some),
+    };
+    // An agent up to 0.6.0 recalls only jobs.
+    if let Some(frame) = next()? {
+        report.workloads = frame.parse::<Answer<_>>()?.0?;
     }
+    while let Some(frame) = next()? {
+        report.notes.push(frame.parse::<Answer<_>>()?.0?);
+    }
+    Ok(report)
 }
 
 impl Client {

@@ -2,6 +2,7 @@
 //! Outcomes that cross a connection, and their encodings. Released messages cannot get fields, so later facts travel in them
 //! as notes or as a phase. Only this file knows that.
 
+use crate::api::RecallNotes;
 use crate::api::RelayFailure;
 use pmig_core::obstacle::destination::DATA_OVERWRITTEN;
 use pmig_core::obstacle::source::FILE_NOT_COPIED;
@@ -149,17 +150,47 @@ impl Migrated {
     /// Decodes an agent's reply. Members and relay failures stay among the notes too, where users read them.
     pub fn decode(mut report: MigrationReport) -> Self {
         let message = |note: &String| Some(note.strip_prefix(RelayFailure::NOTE)?.to_owned());
-        let member = |note: &String| {
-            let (name, pid) = note.split_once(RUNS_AS)?;
-            Some((name.to_owned(), pid.parse::<u32>().ok()?))
-        };
         Self {
             page_wait_us: report.take_page_wait().unwrap_or(0),
             relay_failures: report.notes.iter().filter_map(message).collect(),
-            members: report.notes.iter().filter_map(member).collect(),
+            members: report
+                .notes
+                .iter()
+                .filter_map(|note| member(note))
+                .collect(),
             report,
         }
     }
+
+    /// Returns the notes without a code, except those that only say where the members run.
+    pub(crate) fn remarks(&self) -> Vec<String> {
+        let notes = self.report.notes.iter();
+        notes
+            .filter(|note| member(note).is_none())
+            .cloned()
+            .collect()
+    }
+}
+
+/// Returns the notes in the `report` of another host, safe to print.
+pub(crate) fn recall_notes(report: MigrationReport) -> RecallNotes {
+    let migrated = Migrated::decode(report);
+    let notes = migrated
+        .remarks()
+        .iter()
+        .map(|note| printable(note))
+        .collect();
+    let obstacles = migrated.report.obstacles.into_iter();
+    RecallNotes {
+        pid: migrated.report.destination_pid,
+        obstacles: obstacles.map(ObstacleReport::sanitized).collect(),
+        notes,
+    }
+}
+
+fn member(note: &str) -> Option<(String, u32)> {
+    let (name, pid) = note.split_once(RUNS_AS)?;
+    Some((name.to_owned(), pid.parse().ok()?))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use crate::cmd::context;
 use crate::cmd::context::Context;
 use crate::cmd::drain_host;
 use crate::cmd::drain_host::LocalHost;
+use crate::cmd::drain_notes;
 use crate::cmd::table;
 use crate::cmd::ties;
 use anyhow::Context as _;
@@ -30,8 +31,6 @@ use pmig_agent::drain::report::Outcome;
 use pmig_agent::drain::report::SYSTEM_DAEMON;
 use pmig_agent::drain::run::Drain;
 use pmig_agent::drain::selection::Criteria;
-use pmig_core::obstacle::source;
-use pmig_core::obstacle::Obstacle;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_proto::printable;
@@ -62,14 +61,6 @@ const ARRIVAL_LIMIT: Duration = Duration::from_secs(60);
 
 /// Polling interval of that wait.
 const PAUSE: Duration = Duration::from_millis(500);
-
-/// The notes on sockets that work only while this host runs.
-static CUT_OFF: [&Obstacle; 4] = [
-    &source::TIE_LISTENER,
-    &source::TIE_CONNECTION,
-    &source::TIE_SOCKET,
-    &source::LISTENER_LEAVES,
-];
 
 /// Plans the drain and, unless this is a dry run, carries it out.
 pub(super) fn run(
@@ -520,7 +511,7 @@ fn print_items(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
         .filter(|item| !matches!(item.outcome, Outcome::LeftAlone { .. }));
     let rows: Vec<Vec<String>> = shown.flat_map(rows).collect();
     table::write_rows(out, &rows)?;
-    print_notes(out, report)?;
+    drain_notes::write(out, &report.processes)?;
     let members = |outcome| {
         report
             .processes
@@ -537,49 +528,6 @@ fn print_items(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
             "Services and containers move together or not at all. To move the others, add: {}",
             flags.join(" ")
         )?;
-    }
-    Ok(())
-}
-
-/// Prints what happens to data and clients.
-fn print_notes(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
-    let (mut data, mut unsaved, mut clients) = (Vec::new(), Vec::new(), Vec::new());
-    let mut containers = Vec::new();
-    for item in &report.processes {
-        for note in item.obstacles.iter().filter(|note| !note.refuses()) {
-            let list = match item.outcome {
-                Outcome::WouldMove if obstacles::is_of_data(note) => &mut data,
-                Outcome::WouldMove | Outcome::Moved { .. }
-                    if CUT_OFF.iter().any(|known| known.code == note.code) =>
-                {
-                    &mut clients
-                }
-                Outcome::WouldMove | Outcome::Moved { .. }
-                    if [
-                        source::CONTAINER_MOVES.code,
-                        source::CONTAINER_CLIENT.code,
-                        source::CONTAINER_REMAINS.code,
-                    ]
-                    .contains(&note.code.as_str()) =>
-                {
-                    &mut containers
-                }
-                Outcome::Saved { .. } if note.code == source::DATA_UNSAVED.code => &mut unsaved,
-                _ => continue,
-            };
-            list.push(vec![format!("  {}", note.code), note.message.clone()]);
-        }
-    }
-    for (heading, rows) in [
-        ("Data:", data),
-        ("Containers:", containers),
-        ("Data that stays on this host's disks:", unsaved),
-        ("The shutdown cuts off the clients of these. Those of a service address ([addresses] in pmig.toml) keep working:", clients),
-    ] {
-        if !rows.is_empty() {
-            writeln!(out, "{heading}")?;
-            table::write_rows(out, &rows)?;
-        }
     }
     Ok(())
 }

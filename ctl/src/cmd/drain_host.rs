@@ -28,10 +28,7 @@ use pmig_agent::host::machine::read_only;
 use pmig_checkpoint::series;
 use pmig_cluster::placement;
 use pmig_cluster::placement::Demand;
-use pmig_core::obstacle::source::DATA_UNSAVED;
 use pmig_core::obstacle::source::DIRECTORY_LOST;
-use pmig_core::obstacle::source::DIRECTORY_NOT_COPIED;
-use pmig_core::obstacle::source::FILE_NOT_COPIED;
 use pmig_host::found::Found;
 use pmig_host::process::ProcessFacts;
 use pmig_host::process_tree;
@@ -43,6 +40,7 @@ use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
+use pmig_proto::Side;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
 use pmig_runtime::systemd::manager;
@@ -355,11 +353,10 @@ impl<'a> LocalHost<'a> {
             progress,
         )
         .map(|mut report| {
-            let losses =
-                [&DATA_UNSAVED, &DIRECTORY_NOT_COPIED, &FILE_NOT_COPIED].map(|note| note.code);
+            // A checkpoint has no destination yet.
             report
                 .obstacles
-                .retain(|note| losses.contains(&note.code.as_str()));
+                .retain(|note| !note.refuses() && note.side == Side::Source);
             lock(&self.checkpoint_notes).insert(pid, report.obstacles);
             Outcome::Saved { path: report.path }
         })

@@ -12,6 +12,7 @@ mod context;
 mod doctor;
 mod drain;
 mod drain_host;
+mod drain_notes;
 mod events;
 mod explain;
 mod extract;

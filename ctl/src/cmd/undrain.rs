@@ -8,9 +8,11 @@ use crate::cmd::context::Context;
 use crate::cmd::doctor;
 use crate::cmd::ties;
 use anyhow::Context as _;
+use pmig_agent::api::RecallNotes;
 use pmig_agent::api::Recalled;
 use pmig_agent::api::RecalledWorkload;
 use pmig_agent::client;
+use pmig_agent::client::RecallReport;
 use pmig_agent::drain::cordon::Cordon;
 use pmig_agent::drain::cordon::Maintenance;
 use pmig_agent::drain::tickets::Tickets;
@@ -30,7 +32,11 @@ pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus
     let lift =
         || io::Result::Ok(Maintenance::of(&state).end()? | Cordon::of(&context.socket).lift()?);
     let was_drained = lift().context("cannot undrain this host")?;
-    let (recalled, workloads) = recalls
+    let RecallReport {
+        jobs: recalled,
+        workloads,
+        mut notes,
+    } = recalls
         .then(|| recall(context, &state))
         .transpose()?
         .unwrap_or_default();
@@ -43,6 +49,7 @@ pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus
         if recalls {
             result["recalled"] = recalled.iter().map(row).collect();
             result["workloads"] = json!(workloads);
+            result["notes"] = json!(notes);
         }
         output::print_json("undrain", result)?;
     } else {
@@ -55,6 +62,18 @@ pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus
         if recalls {
             print(&mut out, &recalled, &workloads)?;
         }
+        for RecallNotes {
+            pid,
+            obstacles: found,
+            notes,
+        } in &mut notes
+        {
+            found.retain(|note| !obstacles::is_routine(note) && !obstacles::is_of_data(note));
+            if !found.is_empty() || !notes.is_empty() {
+                write!(out, "{pid}: ")?;
+                obstacles::write_obstacles(&mut out, found, notes)?;
+            }
+        }
     }
     if !workloads.is_empty() {
         note_detours(context, &workloads);
@@ -63,14 +82,7 @@ pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus
         .iter()
         .filter(|workload| workload.failure.is_none())
     {
-        let name = &workload.name;
-        note_displaced(&state, name);
-        if name.starts_with("container:docker") || name.starts_with("container:podman") {
-            eprintln!("pmigctl: note: edits to /etc/hosts, hostname and resolv.conf in {name} have not moved");
-        }
-    }
-    if recalled.iter().any(|job| job.result.is_ok()) {
-        eprintln!("pmigctl: note: files that jobs have created and closed in /dev/shm of another host stay there");
+        note_displaced(&state, &workload.name);
     }
     let are_back = recalled.iter().all(|job| job.result.is_ok())
         && workloads.iter().all(|workload| workload.failure.is_none());
@@ -116,22 +128,19 @@ fn note_displaced(state: &Path, name: &str) {
 }
 
 /// Names the jobs that the agent gives up, since their host cannot tell one that has ended from one whose record it has lost.
-fn recall(
-    context: &Context,
-    state: &Path,
-) -> anyhow::Result<(Vec<Recalled>, Vec<RecalledWorkload>)> {
+fn recall(context: &Context, state: &Path) -> anyhow::Result<RecallReport> {
     let tickets = Tickets::new(state);
     // The agent's refusal of a user says more than this error.
     let before = tickets.all();
-    let (jobs, workloads) = client::recall_all(&context.socket).map_err(with_cause)?;
+    let report = client::recall_all(&context.socket).map_err(with_cause)?;
     let after = tickets.all()?;
     for departure in before? {
         let (pid, host) = (departure.ticket.pid, printable(&departure.address.host));
-        if !after.contains(&departure) && jobs.iter().all(|job| job.pid != pid) {
+        if !after.contains(&departure) && report.jobs.iter().all(|job| job.pid != pid) {
             eprintln!("pmigctl: {pid} is no longer known on {host}: unless it has ended or is back, migrate it from there");
         }
     }
-    Ok((jobs, workloads))
+    Ok(report)
 }
 
 /// After a kernel update, the likely reason for a missing agent is a missing module.

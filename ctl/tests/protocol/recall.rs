@@ -7,6 +7,7 @@ use crate::common::Host;
 use crate::common::IDENTITY;
 use pmig_agent::api::extension::Extension;
 use pmig_agent::client;
+use pmig_agent::client::RecallReport;
 use pmig_agent::drain::tickets::Tickets;
 use pmig_agent::fake::FakeMachine;
 use pmig_agent::requests::LocalSocket;
@@ -51,19 +52,23 @@ fn a_failed_recall_is_finished_by_the_next() -> anyhow::Result<()> {
 
     let socket = boot(&mut a, "second");
     a.machine.fail_once("build");
-    let (jobs, _) = client::recall_all(&socket)?;
+    let jobs = client::recall_all(&socket)?.jobs;
     assert!(
         matches!(&jobs[..], [job] if job.result.is_err()),
         "{jobs:?}"
     );
-    let (jobs, _) = client::recall_all(&socket)?;
+    let RecallReport { jobs, notes, .. } = client::recall_all(&socket)?;
     assert!(
         matches!(&jobs[..], [job] if job.host == "b" && job.result == Ok(pid)),
         "{jobs:?}"
     );
+    assert!(
+        matches!(&notes[..], [only] if only.pid == pid && only.notes == ["it has another PID here"]),
+        "{notes:?}"
+    );
     settle("recalled", &a, &b);
     assert_eq!([&a, &b].map(|host| host.fake.running(IDENTITY)), [1, 0]);
-    assert_eq!(client::recall_all(&socket)?, (vec![], vec![]));
+    assert_eq!(client::recall_all(&socket)?, RecallReport::default());
     Ok(())
 }
 

@@ -21,6 +21,7 @@ use pmig_proto::MigrateExtras;
 use pmig_proto::MigrateOptions;
 use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
+use pmig_proto::ObstacleReport;
 use pmig_proto::StatusReport;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
@@ -188,6 +189,17 @@ pub struct RecalledWorkload {
     pub host: String,
     /// Why it is not back.
     pub failure: Option<Failure>,
+}
+
+/// The notes of one migration of a recall.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecallNotes {
+    /// The PID that the job, or the first member of the group, has now.
+    pub pid: u32,
+    /// Those with a code.
+    pub obstacles: Vec<ObstacleReport>,
+    /// The others.
+    pub notes: Vec<String>,
 }
 
 impl Body for Reply {

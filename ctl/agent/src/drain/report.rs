@@ -96,6 +96,9 @@ pub struct Item {
     pub outcome: Outcome,
     /// Its refusals and notes.
     pub obstacles: Vec<ObstacleReport>,
+    /// The notes of its migration that have no code.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
 }
 
 /// The result or plan of a drain.

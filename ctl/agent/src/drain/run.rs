@@ -253,6 +253,7 @@ fn item(process: &ProcessFacts, outcome: Outcome, obstacles: Vec<ObstacleReport>
         estimate_us: None,
         outcome,
         obstacles,
+        notes: Vec::new(),
     }
 }
 

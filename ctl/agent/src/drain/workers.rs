@@ -223,11 +223,13 @@ impl<'a> Work<'a> {
         let failure = match result {
             Err(failure) => failure,
             Ok(report) => {
+                let migrated = Migrated::decode(report);
+                let mut remarks = migrated.remarks();
                 let Migrated {
                     report: mut migration,
                     members,
                     ..
-                } = Migrated::decode(report);
+                } = migrated;
                 for (index, item) in batch.iter_mut().enumerate() {
                     item.planned = Some(to);
                     item.destination = Some(migration.destination.clone());
@@ -237,6 +239,7 @@ impl<'a> Work<'a> {
                     if self.is_dry {
                         item.estimate_us = Some(migration.downtime_us);
                     } else {
+                        item.notes = std::mem::take(&mut remarks);
                         let member = members
                             .iter()
                             .find(|(name, _)| Some(name) == item.workload.as_ref());

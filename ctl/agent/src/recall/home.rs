@@ -3,12 +3,14 @@
 
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
+use crate::api::RecallNotes;
 use crate::api::Recalled;
 use crate::api::RecalledWorkload;
 use crate::api::Reply;
 use crate::drain::tickets::Departure;
 use crate::drain::tickets::Flags;
 use crate::drain::tickets::Tickets;
+use crate::outcome::recall_notes;
 use crate::peer;
 use crate::recall::messages::Claim;
 use crate::recall::messages::Fate;
@@ -25,11 +27,14 @@ use pmig_proto::system_error;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrationReport;
 use pmig_proto::Owner;
 use pmig_switchover::Workloads;
+use pmig_sys::sync::lock;
 use std::collections::HashMap;
 use std::io;
 use std::os::unix::net::UnixStream;
+use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
@@ -40,20 +45,24 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Through how many hosts something is followed.
 const MAX_HOPS: usize = 16;
 
-/// Recalls everything. The released reply has only the jobs, so the workloads follow it.
+/// Recalls everything. The released reply has only the jobs, so the workloads follow it, and then the notes of each migration.
 pub(crate) fn serve(agent: &Agent, client: &mut UnixStream) -> Result<(), Failure> {
     let deadline = Instant::now() + BOOT_LIMIT;
+    let notes = Mutex::default();
     match watched(client, None, |cancel, _| {
         Recall {
             agent,
             cancel,
             deadline,
+            notes: &notes,
         }
         .run()
     }) {
         Ok((jobs, workloads)) => {
             write_body(client, &Reply::Recalled(jobs))?;
-            Ok(write_body(client, &Answer(Ok(workloads)))?)
+            write_body(client, &Answer(Ok(workloads)))?;
+            let mut notes = std::mem::take(&mut *lock(&notes)).into_iter();
+            Ok(notes.try_for_each(|notes| write_body(client, &Answer(Ok(notes))))?)
         }
         Err(failure) => Ok(write_body(client, &Reply::Failed(failure))?),
     }
@@ -64,12 +73,13 @@ struct Recall<'a> {
     cancel: &'a Cancel,
     /// The end of [`BOOT_LIMIT`].
     deadline: Instant,
+    notes: &'a Mutex<Vec<RecallNotes>>,
 }
 
 impl Recall<'_> {
     fn run(&self) -> Result<(Vec<Recalled>, Vec<RecalledWorkload>), Failure> {
         let Some(state) = self.agent.machine.state_directory() else {
-            return Ok((visitors::all(self.agent), Vec::new()));
+            return Ok((self.visitors(), Vec::new()));
         };
         let (records, tickets) = (Workloads::new(state), Tickets::new(state));
         let failed = system_error("the records for the recall");
@@ -89,6 +99,12 @@ impl Recall<'_> {
             }
         }
         Ok((jobs, workloads))
+    }
+
+    fn visitors(&self) -> Vec<Recalled> {
+        visitors::all(self.agent, &|report| {
+            lock(self.notes).push(recall_notes(report))
+        })
     }
 
     /// Returns the names of nodes by their addresses. Just after a boot, gossip may know none.
@@ -184,7 +200,23 @@ impl Recall<'_> {
             let text = format!("its agent went away ({error}): recall again when that is back");
             Failure::new(FailureCode::InDoubt, text).owned_by(Owner::Unknown)
         })?;
-        answer.0
+        let fates = answer.0?;
+        if let Some(Fate::Home(pid)) = fates.iter().find(|fate| matches!(fate, Fate::Home(_))) {
+            let report = read_body::<Answer<MigrationReport>>(connection.as_mut());
+            let notes = match report.map_err(Failure::from).and_then(|answer| answer.0) {
+                Ok(report) => recall_notes(report),
+                Err(failure) => RecallNotes {
+                    pid: *pid,
+                    obstacles: Vec::new(),
+                    notes: vec![format!(
+                        "{address} has not sent the notes of this migration, which needs pmig 0.9.0 there: {}",
+                        failure.sanitized()
+                    )],
+                },
+            };
+            lock(self.notes).push(notes);
+        }
+        Ok(fates)
     }
 
     fn workloads(&self, records: &Workloads, flags: Flags) -> io::Result<Vec<RecalledWorkload>> {
@@ -208,11 +240,7 @@ impl Recall<'_> {
     }
 
     fn jobs(&self, tickets: &Tickets) -> io::Result<Vec<Recalled>> {
-        let (node, visitors, mut others) = (
-            self.agent.cluster.name(),
-            visitors::all(self.agent),
-            Vec::new(),
-        );
+        let (node, visitors, mut others) = (self.agent.cluster.name(), self.visitors(), Vec::new());
         for departure in tickets
             .all()?
             .into_iter()

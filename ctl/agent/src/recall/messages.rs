@@ -10,7 +10,8 @@ use pmig_wire::message::MessageKind;
 use serde::Deserialize;
 use serde::Serialize;
 
-/// Has something sent to the caller. The answer has a [`Fate`] for each thing. To hang up cancels the migration.
+/// Has something sent to the caller. The answer has a [`Fate`] for each thing. Since 0.9.0, the report of the migration
+/// follows it if anything is [`Fate::Home`]. To hang up cancels the migration.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Order {
     /// The caller's name, and the port of its agent.

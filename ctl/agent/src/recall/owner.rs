@@ -21,17 +21,20 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::HomeMode;
 use pmig_proto::MigrationId;
+use pmig_proto::MigrationReport;
 use pmig_proto::Target;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::targets;
 use pmig_switchover::Workloads;
 use std::io;
+use std::sync::OnceLock;
 
 /// Carries out the order of the node that has drained them.
 pub(crate) fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Result<(), Failure> {
     workload_call::accept(agent, connection.as_mut())?;
     let order: Order = read_body(connection.as_mut())?;
     let (identity, host) = (connection.identity(), connection.peer());
+    let report = OnceLock::new();
     let fates = watched(&connection, None, |cancel, _| {
         // Without certificates a caller has only an address.
         if identity != host && identity != order.node {
@@ -45,11 +48,19 @@ pub(crate) fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Resu
             order: &order,
             host: &host,
             cancel,
+            report: &report,
         }
         .run()
         .map_err(system_error("the recall"))
     });
-    Ok(write_body(connection.as_mut(), &Answer(fates))?)
+    write_body(connection.as_mut(), &Answer(fates))?;
+    if let Some(report) = report.into_inner() {
+        if let Err(error) = write_body(connection.as_mut(), &Answer(Ok(report))) {
+            // A caller before 0.9.0 hangs up; a later one tells its user.
+            tracing::debug!(%error, "the caller of a recall has not taken the report");
+        }
+    }
+    Ok(())
 }
 
 struct Recall<'a> {
@@ -58,6 +69,8 @@ struct Recall<'a> {
     /// The caller's address.
     host: &'a str,
     cancel: &'a Cancel,
+    /// Of the one migration that an order makes.
+    report: &'a OnceLock<MigrationReport>,
 }
 
 impl Recall<'_> {
@@ -85,7 +98,11 @@ impl Recall<'_> {
         self.agent
             .migrate_to_host(plan, self.cancel, &|_| {})
             .map_or_else(Fate::Stays, |migrated| {
-                Fate::Home(migrated.report.destination_pid)
+                Fate::Home(
+                    self.report
+                        .get_or_init(|| migrated.encode())
+                        .destination_pid,
+                )
             })
     }
 

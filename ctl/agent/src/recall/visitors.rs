@@ -29,8 +29,8 @@ use std::time::Instant;
 const LINK_LIMIT: Duration = Duration::from_secs(30);
 const LINK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Recalls one job after the other.
-pub(crate) fn all(agent: &Agent) -> Vec<Recalled> {
+/// Recalls one job after the other. `arrived` gets the report of each migration.
+pub(crate) fn all(agent: &Agent, arrived: &dyn Fn(MigrationReport)) -> Vec<Recalled> {
     let Some(table) = agent.machine.ties() else {
         return Vec::new();
     };
@@ -45,12 +45,18 @@ pub(crate) fn all(agent: &Agent) -> Vec<Recalled> {
         )
     };
     let away = table.records().into_iter().filter(is_away);
-    away.filter_map(|record| one(agent, &table, &record, deadline))
+    away.filter_map(|record| one(agent, &table, &record, deadline, arrived))
         .collect()
 }
 
 /// Returns `None` for a job that has ended.
-fn one(agent: &Agent, table: &TieTable, record: &Record, deadline: Instant) -> Option<Recalled> {
+fn one(
+    agent: &Agent,
+    table: &TieTable,
+    record: &Record,
+    deadline: Instant,
+    arrived: &dyn Fn(MigrationReport),
+) -> Option<Recalled> {
     while !table.is_linked(record.key())? && Instant::now() < deadline {
         thread::sleep(LINK_INTERVAL);
     }
@@ -66,10 +72,10 @@ fn one(agent: &Agent, table: &TieTable, record: &Record, deadline: Instant) -> O
         )?;
         peer::leave_to_control_link(agent, connection.as_ref())?;
         let answer = read_body::<Answer<MigrationReport>>(connection.as_mut())?;
-        answer
-            .0
-            .map(|report| report.destination_pid)
-            .map_err(Failure::sanitized)
+        let report = answer.0.map_err(Failure::sanitized)?;
+        let pid = report.destination_pid;
+        arrived(report);
+        Ok(pid)
     };
     let result = ask();
     Some(Recalled {

@@ -95,8 +95,6 @@ pub(crate) fn left_in_shm(tree: &Tree) -> Vec<Found> {
     });
     let note = |path: &PathBuf| {
         let object = pmig_proto::printable(&path.to_string_lossy());
-        // A recall prints no notes.
-        tracing::warn!(pid = first.host_pid(), path = %object, "closed files in /dev/shm do not migrate with a visitor");
         Found {
             obstacle: &source::DIRECTORY_STAYS,
             message: format!(
