@@ -776,6 +776,57 @@ fn files_that_a_service_can_read_are_noted_whoever_owns_them() {
 
 #[test]
 #[ignore = "needs root"]
+fn scratch_files_markers_and_files_behind_an_acl_are_noted() {
+    let mut host = Fixture::new();
+    host.create(0, "/tmp/ /tmp/other /var/tmp/ /var/tmp/systemd-private-1/");
+    host.create(WWW, "/var/tmp/queue/1 /var/tmp/systemd-private-1/moves");
+    host.install("tool", "", "/var/lib/tool/");
+    host.create(WWW, "/var/lib/tool/marker");
+    fs::write(host.place("/var/lib/tool/marker"), "").expect("emptied");
+    host.create(0, "/srv/granted /srv/denied");
+    for path in ["/srv/granted", "/srv/denied"] {
+        fs::set_permissions(host.place(path), fs::Permissions::from_mode(0o640)).expect("a mode");
+    }
+    // `u::rw,u:WWW:r,g::r,m::r,o::`, as `posix_acl_xattr_entry`.
+    let entries = [
+        (1u16, 6u16, 0),
+        (2, 4, WWW),
+        (4, 4, 0),
+        (0x10, 4, 0),
+        (0x20, 0, 0),
+    ];
+    let mut acl = 2u32.to_le_bytes().to_vec();
+    for (tag, permissions, id) in entries {
+        acl.extend(
+            [
+                &tag.to_le_bytes()[..],
+                &permissions.to_le_bytes(),
+                &id.to_le_bytes(),
+            ]
+            .concat(),
+        );
+    }
+    let flags = rustix::fs::XattrFlags::empty();
+    rustix::fs::setxattr(
+        host.place("/srv/granted"),
+        "system.posix_acl_access",
+        &acl,
+        flags,
+    )
+    .expect("an ACL");
+    host.start("plain.service", &[WWW], &[]);
+    assert_eq!(
+        objects(&host.discover("plain.service"), "data-unclaimed"),
+        [
+            "/srv/granted (it can read /srv/granted)",
+            "/var/lib/tool (its account owns /var/lib/tool/marker)",
+            "/var/tmp (its account owns /var/tmp/queue/1)"
+        ]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_package_keeps_its_part_of_a_shared_directory() {
     let mut host = Fixture::new();
     host.install("cron", "", "/var/spool/cron/ /var/spool/cron/crontabs/");

@@ -15,6 +15,7 @@ use crate::Discovery;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_host::found::Found;
 use pmig_host::workload::DataItem;
+use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
@@ -26,17 +27,17 @@ use std::path::PathBuf;
 
 /// How many entries are read of all trees together. A tree that exceeds its share is reported.
 const MAX_ENTRIES: usize = 200_000;
-/// What is there can be made again.
-const DISPENSABLE: [&str; 8] = [
+/// These are made again.
+const DISPENSABLE: [&str; 4] = [
     "/swap.img",
     "/swapfile",
-    "/tmp",
     "/var/.updated",
-    "/var/backups",
-    "/var/cache",
     "/var/lib/shells.state",
-    "/var/tmp",
 ];
+/// What is there can usually be made again, so only a service's own files are noted.
+const SCRATCH: [&str; 4] = ["/tmp", "/var/backups", "/var/cache", "/var/tmp"];
+/// Begins the directories of `PrivateTmp=`, which move with their service.
+const PRIVATE_TMP: &str = "systemd-private-";
 /// Every home has these.
 const SKELETON: [&str; 4] = [".bash_history", ".bash_logout", ".bashrc", ".profile"];
 const REASON: &str = "its account has files there";
@@ -45,11 +46,13 @@ const REASON: &str = "its account has files there";
 struct Area {
     path: PathBuf,
     is_packaged: bool,
+    /// Whether it is one of [`SCRATCH`].
+    is_scratch: bool,
     files: Vec<DataFile>,
     is_complete: bool,
 }
 
-/// A regular file that is not empty.
+/// A regular file. An empty one counts only if it is the [`Reader`]'s own, as a marker or a lock is.
 struct DataFile {
     path: PathBuf,
     uid: u32,
@@ -82,13 +85,23 @@ impl Reader {
         self.uids.contains(&0)
     }
 
-    /// Returns whether the mode lets it read a file, or search a directory.
-    fn may_use(&self, inode: &Metadata) -> bool {
+    /// Returns whether `uid` is an unprivileged one of its own.
+    fn is_account(&self, uid: u32) -> bool {
+        uid != 0 && self.uids.contains(&uid)
+    }
+
+    /// Returns whether it may be able to read a file, or search a directory. With an ACL, the group's bits are its mask.
+    fn may_use(&self, path: &Path, inode: &Metadata) -> bool {
         let bit: u32 = if inode.is_dir() { 0o1 } else { 0o4 };
+        let may_have_acl = || {
+            let size = rustix::fs::lgetxattr(path, "system.posix_acl_access", &mut [0u8; 0][..]);
+            !matches!(size, Err(Errno::NODATA | Errno::OPNOTSUPP))
+        };
         self.is_root()
             || self.uids.contains(&inode.uid())
             || inode.mode() & bit != 0
-            || (inode.mode() & (bit << 3) != 0 && self.gids.contains(&inode.gid()))
+            || inode.mode() & (bit << 3) != 0
+                && (self.gids.contains(&inode.gid()) || may_have_acl())
     }
 }
 
@@ -110,7 +123,10 @@ fn outermost(host: &Host) -> io::Result<BTreeMap<PathBuf, bool>> {
         let class = classify(&path);
         if class == Class::Host
             || is_configuration(&path)
-            || DISPENSABLE.iter().any(|other| path.starts_with(other))
+            || DISPENSABLE
+                .iter()
+                .chain(&SCRATCH)
+                .any(|other| path.starts_with(other))
         {
             continue;
         }
@@ -155,6 +171,8 @@ impl Area {
             };
             if is_claimed(&path)
                 || name_of(&path).starts_with(".pmig-")
+                || self.is_scratch
+                    && (name_of(&path).starts_with(PRIVATE_TMP) || classify(&path) == Class::Host)
                 || host.is_foreign_mount(&path)?
             {
                 continue;
@@ -162,11 +180,14 @@ impl Area {
             let Some(inode) = host.lstat(&path)? else {
                 continue;
             };
-            let (uid, is_readable) = (inode.uid(), is_reachable && reader.may_use(&inode));
+            let is_readable = is_reachable && reader.may_use(&host.reach(&path), &inode);
+            let uid = inode.uid();
+            let counts = reader.is_account(uid)
+                || !self.is_scratch && inode.len() > 0 && (uid != 0 || !skips_root);
             if inode.is_dir() {
                 let children = host.children(&path)?.into_iter();
                 pending.extend(children.map(|child| (child, is_readable)));
-            } else if inode.is_file() && inode.len() > 0 && (uid != 0 || !skips_root) {
+            } else if inode.is_file() && counts {
                 self.files.push(DataFile {
                     path,
                     uid,
@@ -193,12 +214,16 @@ fn areas(
     reader: &Reader,
     is_claimed: &dyn Fn(&Path) -> bool,
 ) -> io::Result<Vec<Area>> {
-    let (paths, packaged) = (outermost(host)?, lists.in_var());
+    let (mut paths, packaged) = (outermost(host)?, lists.in_var());
+    if reader.uids.iter().any(|uid| *uid != 0) {
+        paths.extend(SCRATCH.map(|path| (path.into(), true)));
+    }
     let trees = paths.values().filter(|is_directory| **is_directory).count();
     let (limit, mut areas) = (MAX_ENTRIES / trees.max(1), Vec::new());
     for path in paths.into_keys() {
         let mut area = Area {
             is_packaged: packaged.contains(path.as_os_str().as_encoded_bytes()),
+            is_scratch: SCRATCH.iter().any(|other| path == Path::new(other)),
             path,
             files: Vec::new(),
             is_complete: false,
@@ -222,7 +247,7 @@ pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Re
 }
 
 /// Finds the files outside the `known` paths that a service owns or can read. Those of its system account are claimed in doubt,
-/// except in a package's directory. The others are more often another program's, and get notes.
+/// except in a package's directory and in [`SCRATCH`]. The others are more often another program's, and get notes.
 pub(crate) fn of_service(
     host: &Host,
     lists: &Lists,
@@ -245,7 +270,11 @@ pub(crate) fn of_service(
             is_readable,
         } in &area.files
         {
-            if area.is_packaged || LOGIN_UIDS.contains(uid) || !service.runs_as(*uid) {
+            if area.is_packaged
+                || area.is_scratch
+                || LOGIN_UIDS.contains(uid)
+                || !service.runs_as(*uid)
+            {
                 if SKELETON.contains(&name_of(file)) {
                     continue;
                 }
