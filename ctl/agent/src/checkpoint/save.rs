@@ -80,8 +80,9 @@ const MAX_CACHE: u64 = 1 << 30;
 /// With `--stop` each page comes once, and the cache only fills frames.
 const MIN_CACHE: u64 = 4 << 20;
 /// The notes of a migration that hold for a checkpoint too.
-static NOTES: [&Obstacle; 7] = [
+static NOTES: [&Obstacle; 8] = [
     &source::CHATTR_LOST,
+    &source::DATA_UNCLAIMED,
     &source::DATA_UNSAVED,
     &source::DIRECTORY_COPIED,
     &source::DIRECTORY_NOT_COPIED,

@@ -7,6 +7,7 @@ use crate::plan::Plan;
 use crate::survey::Survey;
 use bytesize::ByteSize;
 use pmig_core::obstacle::source::COPY_DIR_REFUSED;
+use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_core::obstacle::source::DATA_UNSAVED;
 use pmig_discovery::Discovery;
 use pmig_host::found::Found;
@@ -37,7 +38,9 @@ impl HostMachine {
         };
         let notes = match discovery {
             Ok(None) => Vec::new(),
-            Ok(Some(Discovery { workload, .. })) => {
+            Ok(Some(Discovery {
+                workload, found, ..
+            })) => {
                 let note = |item: &DataItem| {
                     let mut note = Found::new(&DATA_UNSAVED, describe(item)).report();
                     if item.is_file || workload.name.starts_with("container:") {
@@ -45,7 +48,8 @@ impl HostMachine {
                     }
                     note
                 };
-                unsaved(&workload, &survey)?.into_iter().map(note).collect()
+                let unsaved = unsaved(&workload, &survey)?.into_iter().map(note);
+                unsaved.chain(unclaimed(&found)).collect()
             }
             // The checkpoint is the same without the list.
             Err(failure) => {
@@ -76,6 +80,7 @@ impl HostMachine {
                 .filter(|found| found.refuses())
                 .map(Found::report),
         );
+        survey.obstacles.extend(unclaimed(&discovery.found));
         for item in unsaved(workload, &survey)? {
             let (cause, remedy) = match &item.doubt {
                 _ if is_container => ("a bind mount", BACK_UP),
@@ -92,6 +97,14 @@ impl HostMachine {
         }
         Ok(survey)
     }
+}
+
+/// Returns the notes on files that the workload may use, and that no rule claims.
+fn unclaimed(found: &[Found]) -> impl Iterator<Item = ObstacleReport> + '_ {
+    let notes = found
+        .iter()
+        .filter(|note| note.obstacle.code == DATA_UNCLAIMED.code);
+    notes.map(Found::report)
 }
 
 fn moved(workload: &Workload) -> impl Iterator<Item = &DataItem> {
