@@ -52,16 +52,22 @@ pub fn obstacles(
                 };
                 found.push(Found::new(obstacle, &container.name));
             } else if found.is_empty() && engine.has_api_clients()? {
-                let name = &container.name;
-                found.push(Found {
-                    message: format!("the engine's API is in use: a client that waits for {name} there will see it end"),
-                    ..Found::new(&source::CONTAINER_CLIENT, name)
-                });
+                found.push(api_note(&container.name));
             }
         }
         io::Result::Ok(found)
     };
     find().map_err(system_error("the supervisor of the container"))
+}
+
+/// Such a client does not show which container it waits for.
+fn api_note(name: &str) -> Found {
+    Found {
+        message: format!(
+            "the engine's API is in use: a client that waits for {name} there will see it end"
+        ),
+        ..Found::new(&source::CONTAINER_CLIENT, name)
+    }
 }
 
 /// Finds the clients that would end with the frozen copy of a container. They can come at any time after the admission.
@@ -110,9 +116,16 @@ impl LateClients {
     /// Returns the note for the user, once it is too late to fail.
     pub fn note(&self) -> Option<Found> {
         let name = &self.container.image.name;
-        let message = match self.find().transpose()? {
-            Ok([cause, effect]) => format!("{name}: {cause}; {effect}"),
-            Err(error) => format!("cannot tell whether a client has seen {name} killed: {error}"),
+        let engine = self.container.image.engine.engine().foreground()?;
+        let unknown =
+            |error| format!("cannot tell whether a client has seen {name} killed: {error}");
+        let message = match self.find() {
+            Ok(Some([cause, effect])) => format!("{name}: {cause}; {effect}"),
+            Ok(None) => match engine.has_api_clients() {
+                Ok(has_clients) => return has_clients.then(|| api_note(name)),
+                Err(error) => unknown(error),
+            },
+            Err(error) => unknown(error),
         };
         Some(Found {
             message,

@@ -47,7 +47,12 @@ pub(crate) fn place(
 pub(crate) fn borrowers(tree: &Tree, restore_helper: &Vessel) -> HashSet<u32> {
     // Yama may forbid `pidfd_getfd` even to root, and so may the profile of a container. It checks that before the fd.
     let probe = process::pidfd_getfd(restore_helper.pidfd(), i32::MAX as u32);
-    let is_allowed = probe.is_err_and(|error| error.raw_os_error() == Some(libc::EBADF));
+    let is_allowed = probe.is_err_and(|error| {
+        if !matches!(error.raw_os_error(), Some(libc::EBADF | libc::EPERM | libc::EACCES)) {
+            tracing::warn!(%error, "cannot probe pidfd_getfd: each process copies the whole fdstore");
+        }
+        error.raw_os_error() == Some(libc::EBADF)
+    });
     // A process in nested namespaces replaces files in its copy of the fdstore.
     if !is_allowed || tree.container.is_some() || !tree.spaces.is_empty() {
         return HashSet::new();
