@@ -309,4 +309,27 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn a_special_socket_is_described_by_its_protocol() {
+        use pmig_wire::inet;
+        for (protocol, state, cause) in [
+            (inet::TCP, 0, "a lock that a process keeps holding"),
+            (inet::TCP, inet::state::LISTEN, "MD5"),
+            (inet::UDP, inet::state::CLOSE, "multicast source filter"),
+        ] {
+            let mut socket = inet::InetSocket::new_zeroed();
+            socket.socket.set(1);
+            socket.protocol.set(protocol);
+            socket.state.set(state);
+            socket.flags.set(inet::property::SPECIAL);
+            let mut records = crate::image::records::Buffer(Vec::new());
+            records.record(&socket, &[]);
+            let found = obstacles_in(&[records.0, with_socket(b"")].concat());
+            let names_it = |found: &Found| {
+                found.obstacle.code == "socket-state" && found.message.contains(cause)
+            };
+            assert!(found.iter().any(names_it), "{found:?}");
+        }
+    }
 }
