@@ -67,15 +67,7 @@ impl Resource for UnixResource {
             CaptureMounts(|tree, _| unix::capture::describe(tree)),
             AdmitPlan(|tree, _, found| {
                 let sockets = unix::restore::one_sided(tree).into_iter();
-                found.extend(sockets.map(|id| {
-let mut finding = of_file(tree, id, &source::UNIX_STATE);
-let cause = match tree.unix_socket(id).is_some_and(|socket| socket.has(property::LISTENING)) {
-true => "a listener in flight, with a pending connection whose client has no file descriptor",
-false => "connected to an unnamed socket that is not connected to it",
-};
-finding.message = format!("{} is {cause}", finding.object);
-finding
-}));
+                found.extend(sockets.map(|id| one_sided_refusal(tree, id)));
             }),
             CheckHost(|tree, check| {
                 abstract_names::check(tree, &mut check.report);
@@ -93,6 +85,18 @@ finding
             UndoHandOver(|_, states, log| states.get_mut::<SocketPaths>().hand_over(log)),
         ]
     }
+}
+
+fn one_sided_refusal(tree: &Tree, id: u32) -> Found {
+    let socket = tree.unix_socket(id);
+    let cause = if socket.is_some_and(|socket| socket.has(property::LISTENING)) {
+        "a listener in flight, with a pending connection whose client has no file descriptor"
+    } else {
+        "connected to an unnamed socket that is not connected to it"
+    };
+    let mut finding = of_file(tree, id, &source::UNIX_STATE);
+    finding.message = format!("{} is {cause}", finding.object);
+    finding
 }
 
 fn is_unprivileged_unix(user: &User, tree: &Tree, end: &UnixSocketImage) -> bool {
