@@ -1,5 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Replaces a file atomically, by renaming `NAME.new` over it. Callers serialize their writes to one path.
+//!
+//! Writers that race, or that must not overwrite, need unique names and use `tempfile` instead.
 
 use std::fs;
 use std::fs::File;

@@ -13,6 +13,8 @@ use pmig_host::process_tree;
 use pmig_proto::ExitStatus;
 use pmig_state::doctor::checks::Check;
 use pmig_state::doctor::checks::CheckStatus;
+use pmig_sys::atomic_file;
+use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::job;
 use pmig_sys::process;
@@ -47,14 +49,14 @@ pub(super) fn run_program(name: &str) -> anyhow::Result<ExitStatus> {
         fs::write(READY, "")?;
         Ok(go_on.wait().map(drop)?)
     });
-    fs::write(
-        "unfinished",
-        result
-            .err()
-            .map(|error| format!("{error:#}"))
-            .unwrap_or_default(),
+    let error = result.err().map(|error| format!("{error:#}"));
+    let text = error.unwrap_or_default();
+    atomic_file::replace(
+        Path::new(RESULT),
+        text.as_bytes(),
+        0o666,
+        Durability::Volatile,
     )?;
-    fs::rename("unfinished", RESULT)?;
     Ok(ExitStatus::Success)
 }
 
