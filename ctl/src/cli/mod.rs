@@ -284,7 +284,7 @@ pub enum Command {
         #[arg(value_name = "PID")]
         pid: u32,
     },
-    /// List, give back or delete the files that this host has kept of containers that have left
+    /// List, give back or delete the data that this host keeps of services and containers that have left, or lift their fences
     SetAside(set_aside::SetAsideArgs),
     /// List past migrations from and to this host
     History(HistoryArgs),
