@@ -9,6 +9,7 @@ use crate::freeze::Parks;
 use crate::kx::fault;
 use crate::kx::netlink::Failure;
 use crate::kx::prelude::*;
+use crate::kx::time;
 #[cfg(CONFIG_AIO)]
 use crate::resources::aio;
 #[cfg(CONFIG_SECURITY_APPARMOR)]

@@ -3,6 +3,7 @@
 //! The record stream that a capture writes.
 
 use crate::kx::prelude::*;
+use crate::kx::time;
 use pmig_wire::record;
 use pmig_wire::record::Payload;
 use pmig_wire::record::Sink;

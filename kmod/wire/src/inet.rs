@@ -131,6 +131,18 @@ pub struct InetSocket {
 const _: () = assert!(size_of::<InetSocket>() == 88);
 payload!(InetSocket, InetSocket);
 
+/// Why an IP or unix socket is `SPECIAL`. The tail is ASCII that can follow "a socket with".
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct SocketCause {
+    /// [`InetSocket::socket`] or [`crate::unix::UnixSocket::file`]
+    pub socket: U32,
+}
+const _: () = assert!(size_of::<SocketCause>() == 4);
+payload!(SocketCause, SocketCause, tail = true, critical = false);
+
 /// Values of `socket_state` (include/uapi/linux/net.h).
 pub mod connect {
     /// `SS_UNCONNECTED`

@@ -349,6 +349,8 @@ pub enum Kind {
     FileRule = 262,
     /// [`crate::unix::SocketLink`]
     SocketLink = 263,
+    /// [`crate::inet::SocketCause`]
+    SocketCause = 264,
 }
 
 impl Kind {
@@ -505,7 +507,12 @@ impl Kind {
     ];
 
     /// The kinds of later releases, in numerical order.
-    const LATER: &[Kind] = &[Kind::Workload, Kind::FileRule, Kind::SocketLink];
+    const LATER: &[Kind] = &[
+        Kind::Workload,
+        Kind::FileRule,
+        Kind::SocketLink,
+        Kind::SocketCause,
+    ];
 
     /// Returns every kind, in numerical order.
     pub fn all() -> impl Iterator<Item = Self> {

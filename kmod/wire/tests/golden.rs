@@ -56,6 +56,7 @@ use pmig_wire::inet::Group;
 use pmig_wire::inet::InetShutdown;
 use pmig_wire::inet::InetSocket;
 use pmig_wire::inet::MovedAddress;
+use pmig_wire::inet::SocketCause;
 use pmig_wire::inet::SocketOption;
 use pmig_wire::inet::TcpConnection;
 use pmig_wire::inet::TcpData;
@@ -370,6 +371,15 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                     item: half(1).into(),
                 },
                 b"{}",
+            ),
+        ),
+        (
+            "socket cause",
+            record(
+                &SocketCause {
+                    socket: half(1).into(),
+                },
+                b"kTLS",
             ),
         ),
         (

@@ -53,6 +53,7 @@ use pmig_wire::inet::Group;
 use pmig_wire::inet::InetShutdown;
 use pmig_wire::inet::InetSocket;
 use pmig_wire::inet::MovedAddress;
+use pmig_wire::inet::SocketCause;
 use pmig_wire::inet::SocketOption;
 use pmig_wire::inet::TcpConnection;
 use pmig_wire::inet::TcpData;
@@ -274,6 +275,7 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::UnixPlace => record.parse::<UnixPlace>().map(drop),
         Kind::SocketLink => record.parse::<SocketLink>().map(drop),
         Kind::UnixPending => record.parse::<UnixPending>().map(drop),
+        Kind::SocketCause => record.parse::<SocketCause>().map(drop),
         Kind::InetShutdown => record.parse::<InetShutdown>().map(drop),
         Kind::LogSocket => record.parse::<LogSocket>().map(drop),
         Kind::HostNames => record.parse::<HostNames>().map(drop),
@@ -435,6 +437,7 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::UnixPlace => of::<UnixPlace>(),
         Kind::SocketLink => of::<SocketLink>(),
         Kind::UnixPending => of::<UnixPending>(),
+        Kind::SocketCause => of::<SocketCause>(),
         Kind::InetShutdown => of::<InetShutdown>(),
         Kind::LogSocket => of::<LogSocket>(),
         Kind::HostNames => of::<HostNames>(),

@@ -311,25 +311,21 @@ mod tests {
     }
 
     #[test]
-    fn a_special_socket_is_described_by_its_protocol() {
+    fn a_special_socket_has_the_cause_that_the_module_gives() {
         use pmig_wire::inet;
-        for (protocol, state, cause) in [
-            (inet::TCP, 0, "a lock that a process keeps holding"),
-            (inet::TCP, inet::state::LISTEN, "MD5"),
-            (inet::UDP, inet::state::CLOSE, "multicast source filter"),
-        ] {
-            let mut socket = inet::InetSocket::new_zeroed();
-            socket.socket.set(1);
-            socket.protocol.set(protocol);
-            socket.state.set(state);
-            socket.flags.set(inet::property::SPECIAL);
-            let mut records = crate::image::records::Buffer(Vec::new());
-            records.record(&socket, &[]);
-            let found = obstacles_in(&[records.0, with_socket(b"")].concat());
-            let names_it = |found: &Found| {
-                found.obstacle.code == "socket-state" && found.message.contains(cause)
-            };
-            assert!(found.iter().any(names_it), "{found:?}");
+        let mut socket = inet::InetSocket::new_zeroed();
+        socket.socket.set(1);
+        socket.flags.set(inet::property::SPECIAL);
+        let mut records = crate::image::records::Buffer(Vec::new());
+        records.record(&socket, &[]);
+        for (id, text) in [(2, "urgent data"), (1, "corked data")] {
+            records.record(&inet::SocketCause { socket: id.into() }, text.as_bytes());
         }
+        let found = obstacles_in(&[records.0, with_socket(b"")].concat());
+        let names_it = |found: &Found| {
+            found.obstacle.code == "socket-state"
+                && found.message == "descriptor 5 is a socket with corked data"
+        };
+        assert!(found.iter().any(names_it), "{found:?}");
     }
 }

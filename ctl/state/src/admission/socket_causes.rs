@@ -3,19 +3,15 @@
 
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
+use pmig_proto::printable;
 use pmig_wire::inet;
 use pmig_wire::inet::InetSocket;
+use pmig_wire::inet::SocketCause;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 use pmig_wire::unix;
 use pmig_wire::unix::UnixSocket;
 use std::io;
-
-// The module has one flag, `SPECIAL`, for all of these. Only the protocol narrows them down.
-const TCP_SPECIAL: &str = "kTLS or another ULP, MD5 or AO keys, urgent data, Fast Open, AccECN, \
-    repair mode, IP options, eBPF, or queued errors";
-const DATAGRAM_SPECIAL: &str = "corked or oversized data, a multicast source filter, a tunnel, \
-    multicast routing, IP options, eBPF, or queued errors";
 
 /// Returns what the socket with the open file ID `file` has, as far as its record tells.
 pub(super) fn find(records: &[u8], obstacle: &Obstacle, file: u32) -> Option<String> {
@@ -33,34 +29,38 @@ pub(super) fn find(records: &[u8], obstacle: &Obstacle, file: u32) -> Option<Str
                 let has = |flag: u32| socket.flags.get() & flag != 0;
                 match has(unix::property::URGENT) {
                     true => Some("unread out-of-band data".to_owned()),
-                    false => pending(socket.error.get()).filter(|_| !has(unix::property::RESET)),
+                    false => pending(socket.error.get())
+                        .filter(|_| !has(unix::property::RESET))
+                        .or_else(|| stated(records, file)),
                 }
             }
             Kind::InetSocket => {
                 let (socket, _) = record.parse::<InetSocket>().ok()?;
-                let cause = inet_cause(socket)?;
+                let (id, flags) = (socket.socket.get(), socket.flags.get());
+                if file != id && file != socket.listener.get() {
+                    return None;
+                }
+                let error =
+                    pending(socket.error.get()).filter(|_| flags & inet::property::SHUT == 0);
+                let is_special = flags & inet::property::SPECIAL != 0;
+                let cause = error.or_else(|| is_special.then(|| stated(records, id))?)?;
                 match socket.listener.get() == file {
                     true => Some(format!("a connection in its accept queue with {cause}")),
-                    false => (socket.socket.get() == file).then_some(cause),
+                    false => Some(cause),
                 }
             }
             _ => None,
         })
 }
 
-fn inet_cause(socket: &InetSocket) -> Option<String> {
-    let has = |flag: u32| socket.flags.get() & flag != 0;
-    let is_tcp =
-        [inet::TCP, inet::MPTCP].contains(&socket.protocol.get()) && !has(inet::property::RAW);
-    let special = match socket.state.get() {
-        // The module could not lock it, and so has read no state.
-        0 => "a lock that a process keeps holding",
-        inet::state::CLOSE if socket.listener.get() != 0 => "a reset",
-        _ if is_tcp => TCP_SPECIAL,
-        _ => DATAGRAM_SPECIAL,
-    };
-    let error = pending(socket.error.get()).filter(|_| !has(inet::property::SHUT));
-    error.or_else(|| has(inet::property::SPECIAL).then(|| special.to_owned()))
+/// Returns the module's own words. One before 0.9.0 has none.
+fn stated(records: &[u8], socket: u32) -> Option<String> {
+    let all = Reader::new(records).map_while(Result::ok);
+    all.filter(|record| record.kind == Kind::SocketCause)
+        .find_map(|record| {
+            let (own, text) = record.parse::<SocketCause>().ok()?;
+            (own.socket.get() == socket).then(|| printable(&String::from_utf8_lossy(text)))
+        })
 }
 
 fn pending(errno: u32) -> Option<String> {

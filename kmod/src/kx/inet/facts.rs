@@ -10,9 +10,11 @@ use super::udp::Udp;
 use crate::kx::base::rcu;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::net::cause;
 use crate::kx::net::flags;
 use crate::kx::net::sock::Sock;
 use crate::kx::net::sock::SockGuard;
+use crate::kx::net::Cause;
 use crate::sys::net;
 use kernel::bindings;
 use pmig_wire::inet::property;
@@ -35,6 +37,8 @@ pub(crate) struct Facts {
     pub(crate) source: [u8; 16],
     /// It is, or listens for, a connection in the middle of its handshake.
     pub(crate) is_in_handshake: bool,
+    /// Why it is `SPECIAL`.
+    pub(crate) cause: Cause,
 }
 
 impl Facts {
@@ -47,6 +51,11 @@ impl Facts {
         self.socket.flags |= flags(properties);
     }
 
+    fn refuse(&mut self, cause: Cause) {
+        self.add([(cause.is_some(), property::SPECIAL)]);
+        self.cause = self.cause.or(cause);
+    }
+
     fn with(socket: InetSocket) -> Self {
         Self {
             socket,
@@ -54,17 +63,19 @@ impl Facts {
             connection: TcpConnection::new_zeroed(),
             source: [0; 16],
             is_in_handshake: false,
+            cause: None,
         }
     }
 
     /// What is known of a socket whose lock cannot be had.
     pub(super) fn of_busy(sk: &Sock) -> Self {
-        Self::with(InetSocket {
+        let mut facts = Self::with(InetSocket {
             family: U32::new(sk.family()),
             protocol: U32::new(sk.protocol()),
-            flags: U32::new(property::SPECIAL),
             ..InetSocket::new_zeroed()
-        })
+        });
+        facts.refuse(Some("a lock that a process keeps holding"));
+        facts
     }
 
     /// Returns `None` unless it is an IP socket.
@@ -107,22 +118,36 @@ impl Facts {
             (is_set(net::SOCK_BINDPORT_LOCK), property::OWN_PORT),
             (has_own_address, property::OWN_ADDRESS),
             (filter == Some(Filter::Classic), property::FILTER),
-            (filter == Some(Filter::Extended), property::SPECIAL),
-            (has_psock(guard) || has_ip_options(inet), property::SPECIAL),
-            (!guard.error_queue().is_empty(), property::SPECIAL),
+            (is_raw, property::RAW),
         ]);
+        facts.refuse(cause([
+            (filter == Some(Filter::Extended), "an eBPF filter"),
+            (has_psock(guard), "an entry in a BPF sockmap"),
+            (
+                has_ip_options(inet),
+                "IP options, extension headers or anycast addresses",
+            ),
+            (
+                !guard.error_queue().is_empty(),
+                "messages in its error queue",
+            ),
+        ]));
         match Tcp::of(guard) {
             Some(tcp) => facts.add_tcp(tcp, inet),
-            None => facts.add([
-                (!guard.write_queue().is_empty(), property::SPECIAL),
-                (multicast::has_source_filter(inet), property::SPECIAL),
-                (
-                    Udp::of(guard).is_some_and(Udp::is_special),
-                    property::SPECIAL,
-                ),
-                (is_raw, property::RAW),
-                (is_raw && may_be_router(inet), property::SPECIAL),
-            ]),
+            None => {
+                facts.refuse(cause([
+                    (!guard.write_queue().is_empty(), "corked data"),
+                    (
+                        multicast::has_source_filter(inet),
+                        "a multicast source filter",
+                    ),
+                    (
+                        is_raw && may_be_router(inet),
+                        "multicast routing or router alerts",
+                    ),
+                ]));
+                facts.refuse(Udp::of(guard).and_then(Udp::unsupported));
+            }
         }
         Some(facts)
     }
@@ -134,16 +159,14 @@ impl Facts {
         let was_reset_in_accept_queue = inet.state() == net::TCP_CLOSE && socket_state.is_none();
         self.add([
             (tcp.is_mptcp(), property::MULTIPATH),
-            (
-                tcp.is_special() || was_reset_in_accept_queue,
-                property::SPECIAL,
-            ),
             (is_retrying, property::BEGINS),
             (
                 socket_state == Some(net::SS_CONNECTING),
                 property::CONNECTING,
             ),
         ]);
+        self.refuse(tcp.unsupported());
+        self.refuse(was_reset_in_accept_queue.then_some("a reset"));
         self.is_in_handshake = tcp.is_in_handshake();
         self.connection = tcp.connection();
         self.shutdown = InetShutdown {

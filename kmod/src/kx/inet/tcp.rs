@@ -6,10 +6,12 @@ use crate::kx::base::atomic::atomic_store;
 use crate::kx::base::atomic::Release;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::net::cause;
 use crate::kx::net::flags;
 use crate::kx::net::skb::SkBuff;
 use crate::kx::net::sock::Sock;
 use crate::kx::net::sock::SockGuard;
+use crate::kx::net::Cause;
 use crate::kx::time;
 use crate::sys::net;
 use core::iter;
@@ -91,27 +93,33 @@ impl<'a> Tcp<'a> {
         u32::from(read_once!(self.tp(), ecn_flags)) & net::PMIG_TCP_ECN_MODE_ANY
     }
 
-    /// Whether it has state that is not captured.
-    pub(super) fn is_special(self) -> bool {
+    /// Returns state of it that is not captured.
+    pub(super) fn unsupported(self) -> Cause {
         let tp = self.tp();
         #[cfg(CONFIG_TCP_MD5SIG)]
         if !read_once!(tp, md5sig_info).is_null() {
-            return true;
+            return Some("TCP_MD5SIG keys");
         }
         #[cfg(CONFIG_TCP_AO)]
         if !read_once!(tp, ao_info).is_null() {
-            return true;
+            return Some("TCP-AO keys");
         }
         let is_mptcp_listener = self.is_mptcp() && self.state() == net::TCP_LISTEN;
         let has_accurate_ecn =
             self.ecn_mode() != 0 && self.ecn_mode() == net::PMIG_TCP_ECN_MODE_ACCECN;
-        (self.has_ulp() && !is_mptcp_listener)
-            || has_accurate_ecn
-            || self.is_in_repair()
-            || read_once!(tp, urg_data) != 0
-            || !read_once!(tp, fastopen_req).is_null()
+        let has_fast_open = !read_once!(tp, fastopen_req).is_null()
             || !read_once!(tp, fastopen_rsk).is_null()
-            || !read_once!(self.icsk(), icsk_accept_queue.fastopenq.ctx).is_null()
+            || !read_once!(self.icsk(), icsk_accept_queue.fastopenq.ctx).is_null();
+        cause([
+            (
+                self.has_ulp() && !is_mptcp_listener,
+                "a TCP_ULP, such as kTLS",
+            ),
+            (has_accurate_ecn, "Accurate ECN"),
+            (self.is_in_repair(), "TCP_REPAIR"),
+            (read_once!(tp, urg_data) != 0, "urgent data"),
+            (has_fast_open, "a TCP Fast Open request or key"),
+        ])
     }
 
     /// Whether it is, or listens for, a connection in the middle of its handshake.

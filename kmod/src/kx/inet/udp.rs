@@ -10,6 +10,7 @@ use crate::kx::base::rcu;
 use crate::kx::compat::ARef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::net::cause;
 use crate::kx::net::header::IpHeader;
 use crate::kx::net::header::Ipv4Header;
 use crate::kx::net::header::Ipv6Header;
@@ -20,6 +21,7 @@ use crate::kx::net::skb::Packet;
 use crate::kx::net::skb::SkBuff;
 use crate::kx::net::skb::SkbQueue;
 use crate::kx::net::sock::Sock;
+use crate::kx::net::Cause;
 use crate::kx::prelude::*;
 use crate::sys::net;
 use core::mem::offset_of;
@@ -74,13 +76,18 @@ impl<'a> Udp<'a> {
             })
     }
 
-    /// Whether it is a tunnel's, or has a datagram that cannot be restored: one too long for a record, or one of IPv6 from
-    /// before `IPV6_ADDRFORM`.
-    pub(super) fn is_special(self) -> bool {
-        let is_odd = |skb: &SkBuff| {
-            skb.segment_size() as usize > MAX_DATAGRAM || (skb.is_ipv6() && self.0.family() != IPV6)
-        };
-        self.is_tunnel() || self.find(is_odd).is_some()
+    /// Returns state of it that cannot be restored.
+    pub(super) fn unsupported(self) -> Cause {
+        let is_long = |skb: &SkBuff| skb.segment_size() as usize > MAX_DATAGRAM;
+        let is_foreign = |skb: &SkBuff| skb.is_ipv6() && self.0.family() != IPV6;
+        cause([
+            (self.is_tunnel(), "a UDP tunnel"),
+            (self.find(is_long).is_some(), "an oversized datagram"),
+            (
+                self.find(is_foreign).is_some(),
+                "an IPv6 datagram from before IPV6_ADDRFORM",
+            ),
+        ])
     }
 
     /// Calls `each` with the queued datagrams, oldest first. Those that `UDP_GRO` has merged are split again.

@@ -16,6 +16,15 @@ pub(super) fn narrow<T: TryFrom<u32>>(value: u32) -> Result<T> {
     T::try_from(value).map_err(|_| EINVAL)
 }
 
+/// State of a socket that cannot be restored, in words that can follow "a socket with".
+pub(crate) type Cause = Option<&'static str>;
+
+/// The first cause whose condition holds.
+pub(super) fn cause<const N: usize>(all: [(bool, &'static str); N]) -> Cause {
+    all.into_iter()
+        .find_map(|(holds, text)| holds.then_some(text))
+}
+
 /// The union of the bits whose conditions hold.
 pub(super) fn flags<const N: usize>(all: [(bool, u32); N]) -> u32 {
     let set = all.into_iter().filter(|(is_set, _)| *is_set);

@@ -9,7 +9,9 @@ use crate::kx::compat;
 use crate::kx::file::name_of;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::net::cause;
 use crate::kx::net::flags;
+use crate::kx::net::Cause;
 use crate::kx::sync::SpinGuard;
 use crate::kx::task::Task;
 use crate::sys;
@@ -33,12 +35,14 @@ const UNIX_HASH_MOD: u32 = 255;
 
 /// The state of a unix socket. The IDs in its records are 0.
 pub(crate) struct Facts {
-    /// Its flags lack those that depend on the peer, the name or the queues.
+    /// Its flags lack those that depend on the peer, the name, the queues or `cause`.
     pub(crate) socket: UnixSocket,
     pub(crate) peer: Peer,
     pub(crate) name: Name,
     /// The file that it is bound to.
     pub(crate) file: Option<BoundFile>,
+    /// What makes it `SPECIAL`, other than the length of its queue.
+    pub(crate) cause: Cause,
 }
 
 /// The socket that another one is connected to.
@@ -141,6 +145,7 @@ impl UnixRef<'_> {
         // SAFETY: The lock is part of the borrowed socket (`unix_state_lock()`).
         let guard = unsafe { SpinGuard::lock((&raw mut (*self.fields().as_ptr()).lock).cast()) };
         let mut socket = self.record(&guard);
+        let cause = self.unsupported(&guard);
         let peer = self.peer_facts(&guard);
         let name = self.name(&guard);
         let path = name.as_ref().and_then(|_| self.path(&guard));
@@ -158,20 +163,34 @@ impl UnixRef<'_> {
             peer,
             name,
             file,
+            cause,
         }
+    }
+
+    fn unsupported(self, _state: &SpinGuard<'_>) -> Cause {
+        let sk = self.0.raw();
+        let has_expired_timeout =
+            read_once!(sk, sk_sndtimeo) == 0 || read_once!(sk, sk_rcvtimeo) == 0;
+        cause([
+            (!read_once!(sk, sk_filter).is_null(), "a filter"),
+            (self.0.has_flag(net::SOCK_TSTAMP_NEW), "SO_TIMESTAMP_NEW"),
+            (
+                !read_once!(sk, sk_user_data).is_null(),
+                "a user in the kernel, such as a BPF sockmap",
+            ),
+            (
+                compat::net::has_new_unix_options(self.fields()),
+                "SO_INQ or SO_RIGHTS_NOTRUNC",
+            ),
+            (has_expired_timeout, "a negative SO_SNDTIMEO or SO_RCVTIMEO"),
+            (read_once!(sk, sk_err_soft) != 0, "a pending soft error"),
+        ])
     }
 
     fn record(self, _state: &SpinGuard<'_>) -> UnixSocket {
         let (sk, own) = (self.0.raw(), self.fields());
         let (send_timeout, receive_timeout) =
             (read_once!(sk, sk_sndtimeo), read_once!(sk, sk_rcvtimeo));
-        let is_special = !read_once!(sk, sk_filter).is_null()
-            || self.0.has_flag(net::SOCK_TSTAMP_NEW)
-            || !read_once!(sk, sk_user_data).is_null()
-            || compat::net::has_new_unix_options(own)
-            || send_timeout == 0
-            || receive_timeout == 0
-            || read_once!(sk, sk_err_soft) != 0;
         // SAFETY: The socket is borrowed and locked.
         let [credentials, security, pidfd, rights] =
             unsafe { compat::net::unix_passes(own.as_ptr()) };
@@ -189,7 +208,6 @@ impl UnixRef<'_> {
                 property::FINE_TIME_STAMPS,
             ),
             (!read_once!(own, oob_skb).is_null(), property::URGENT),
-            (is_special, property::SPECIAL),
             (self.has_own_name(), property::OWN_NAME),
         ]);
         UnixSocket {

@@ -18,6 +18,7 @@ use pmig_wire::inet::Datagram;
 use pmig_wire::inet::Group;
 use pmig_wire::inet::InetShutdown;
 use pmig_wire::inet::InetSocket;
+use pmig_wire::inet::SocketCause;
 use pmig_wire::inet::TcpConnection;
 use pmig_wire::inet::TcpData;
 use pmig_wire::inet::FIRST_WAITING;
@@ -211,6 +212,18 @@ impl SocketWriter<'_> {
         let mut record = socket_of(facts, (id, listener), self.is_frozen);
         let left = shutdown_of(facts, &mut record);
         self.records.add(&record)?;
+        if record.flags.get() & property::SPECIAL != 0 {
+            // Without a cause, `shutdown_of` has set the flag.
+            let cause = facts
+                .cause
+                .unwrap_or("a closed state that cannot be restored");
+            self.records.add_with_tail(
+                &SocketCause {
+                    socket: record.socket,
+                },
+                cause.as_bytes(),
+            )?;
+        }
         if let Some(left) = left {
             self.records.add(&left)?;
             if left.has_queue(&record) {

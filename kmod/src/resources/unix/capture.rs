@@ -17,6 +17,7 @@ use crate::resources::files::Files;
 use crate::resources::records::Records;
 use kernel::bindings;
 use kernel::rbtree::RBTree;
+use pmig_wire::inet::SocketCause;
 use pmig_wire::unix::message;
 use pmig_wire::unix::property;
 use pmig_wire::unix::UnixFile;
@@ -119,12 +120,13 @@ impl Queues {
 }
 
 /// Returns the flags that depend on the peer, the name and the length of the queue.
-fn flags_of(facts: &Facts, peer_id: u32, is_crowded: bool) -> u32 {
+fn flags_of(facts: &Facts, peer_id: u32, is_special: bool) -> u32 {
     let Facts {
         socket,
         peer,
         name,
         file,
+        ..
     } = facts;
     let is_odd = |file: &BoundFile| file.is_odd || name.as_bytes().len() > MAX_PATH;
     let is_outside = peer.exists && peer_id == 0 && !peer.is_closed && !peer.is_pending;
@@ -136,7 +138,7 @@ fn flags_of(facts: &Facts, peer_id: u32, is_crowded: bool) -> u32 {
         (peer.is_closed, property::PEER_CLOSED),
         (peer.is_pending, property::PEER_PENDING),
         (is_reset, property::RESET),
-        (is_crowded, property::SPECIAL),
+        (is_special, property::SPECIAL),
         (file.is_some(), property::PATH),
         (file.as_ref().is_some_and(is_odd), property::ODD_PATH),
     ];
@@ -203,10 +205,13 @@ fn describe(
     let is_crowded = socket
         .message(task, last, 0, &mut [], |_| Ok(()))?
         .is_some();
+    let cause = facts
+        .cause
+        .or(is_crowded.then_some("too many queued messages"));
     let record = UnixSocket {
         file: U32::new(id),
         peer: U32::new(peer),
-        flags: facts.socket.flags | flags_of(facts, peer, is_crowded),
+        flags: facts.socket.flags | flags_of(facts, peer, cause.is_some()),
         ..facts.socket
     };
     let mut name = facts.name.as_bytes();
@@ -216,6 +221,14 @@ fn describe(
         name = name.get(..end.unwrap_or(name.len())).unwrap_or_default();
     }
     records.add_with_tail(&record, name)?;
+    if let Some(cause) = cause {
+        records.add_with_tail(
+            &SocketCause {
+                socket: record.file,
+            },
+            cause.as_bytes(),
+        )?;
+    }
     match &facts.file {
         Some(file) => records.add(&UnixFile {
             file: U32::new(id),

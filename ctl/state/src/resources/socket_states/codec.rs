@@ -13,6 +13,7 @@ use crate::image::unix::UnixSocketImage;
 use pmig_host::paths::split;
 use pmig_wire::inet;
 use pmig_wire::inet::InetShutdown;
+use pmig_wire::inet::SocketCause;
 use pmig_wire::inet::TcpData;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
@@ -104,7 +105,14 @@ fn insert<T>(all: &mut BTreeMap<u32, T>, kind: Kind, id: u32, one: T) -> Result<
     }
 }
 
-/// Decodes a `UnixPlace`, `UnixPending` or `InetShutdown` record.
+/// The longest text of a [`SocketCause`].
+const MAX_CAUSE: usize = 128;
+
+/// Why sockets are refused, by their IDs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Causes(BTreeMap<u32, Vec<u8>>);
+
+/// Decodes a `UnixPlace`, `UnixPending`, `SocketCause` or `InetShutdown` record.
 pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
     let (states, kind) = (&mut tree.socket_states, record.kind);
     match kind {
@@ -119,6 +127,17 @@ pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
                 is_linked: flags != 0,
             };
             insert(&mut states.places, kind, id, place)
+        }
+        Kind::SocketCause => {
+            let (own, text) = record.parse::<SocketCause>().map_err(ImageError::Decode)?;
+            let id = own.socket.get();
+            if text.len() > MAX_CAUSE {
+                return invalid(kind, id.into(), "it is too long");
+            }
+            // A TCP and a unix connection that wait to be accepted can have one ID.
+            let causes = &mut tree.parts.get_mut::<Causes>().0;
+            causes.remove(&id);
+            insert(causes, kind, id, text.to_vec())
         }
         Kind::UnixPending => {
             let (own, _) = record.parse::<UnixPending>().map_err(ImageError::Decode)?;
@@ -135,6 +154,19 @@ pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageErro
 /// Appends the records of all socket states.
 pub(crate) fn encode(tree: &Tree, buffer: &mut Buffer) {
     let states = &tree.socket_states;
+    for (id, text) in tree
+        .parts
+        .get::<Causes>()
+        .iter()
+        .flat_map(|causes| &causes.0)
+    {
+        buffer.record(
+            &SocketCause {
+                socket: (*id).into(),
+            },
+            text,
+        );
+    }
     for (id, place) in &states.places {
         let own = UnixPlace {
             file: (*id).into(),

@@ -10,7 +10,12 @@ pub(crate) struct SocketStatesResource;
 impl Resource for SocketStatesResource {
     fn codec(&self) -> Codec {
         Codec {
-            kinds: &[Kind::UnixPlace, Kind::UnixPending, Kind::InetShutdown],
+            kinds: &[
+                Kind::UnixPlace,
+                Kind::UnixPending,
+                Kind::InetShutdown,
+                Kind::SocketCause,
+            ],
             decode: |tree, _, record| socket_states::codec::take(tree, record),
             encode: socket_states::codec::encode,
             validate: socket_states::codec::validate,
