@@ -31,6 +31,7 @@ use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::StatusReport;
 use pmig_proto::Welcome;
+use pmig_state::resources::accounts;
 
 use crate::agent::Agent;
 use crate::api::Reply;
@@ -233,9 +234,23 @@ pub(crate) fn answer(
             .map_err(Into::into)
         }
         Purpose::Inspect => {
-            welcome(agent, connection.as_mut(), true)?;
+            let facts = facts_for(agent, &connection.identity(), &hello.facts)?;
+            welcome_with(agent, connection.as_mut(), facts)?;
             destination::admit::inspect(agent, connection, &hello)
         }
+    }
+}
+
+/// Returns the host facts for an inspection. A `peer` that may act as root gets the local accounts too, if it asks.
+fn facts_for(agent: &Agent, peer: &str, request: &[u8]) -> Result<Vec<u8>, Failure> {
+    let facts = agent.machine.facts()?;
+    let is_root = || {
+        let policy = agent.options.config.read().map(|config| config.peer(peer));
+        policy.is_ok_and(|own| policy::ensure_permitted(&own).is_ok() && own.users.is_none())
+    };
+    match accounts::table::is_requested(request) && is_root() {
+        true => accounts::table::answer(&facts).map_err(pmig_proto::system_error("the accounts")),
+        false => Ok(facts),
     }
 }
 
@@ -263,6 +278,14 @@ fn welcome(
     } else {
         Vec::new()
     };
+    welcome_with(agent, connection, facts)
+}
+
+fn welcome_with(
+    agent: &Agent,
+    connection: &mut dyn Connection,
+    facts: Vec<u8>,
+) -> Result<(), Failure> {
     let agent_version = crate::VERSION.to_owned();
     Ok(write_body(
         connection,

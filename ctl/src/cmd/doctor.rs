@@ -15,10 +15,12 @@ use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_state::compat::facts::HostFacts;
+use pmig_state::doctor::accounts;
 use pmig_state::doctor::checks;
 use pmig_state::doctor::checks::Check;
 use pmig_state::doctor::checks::CheckStatus;
 use pmig_state::doctor::checks::DoctorPaths;
+use pmig_state::resources::accounts::table as account_table;
 use pmig_switchover::Workloads;
 use pmig_sys::kernel::netlink::NetlinkKernel;
 use pmig_sys::kernel::Kernel;
@@ -174,15 +176,20 @@ fn peer_checks(
     let there = released::inspect(
         context.transport().as_ref(),
         address,
-        here.to_bytes()?,
+        account_table::request(&here.to_bytes()?)?,
         None,
     )
     .and_then(|inspection| {
         HostFacts::from_bytes(&inspection.facts)
+            .map(|there| (there, inspection.facts))
             .map_err(|error| Failure::new(FailureCode::ProtocolError, error.to_string()))
     });
     Ok(match there {
-        Ok(there) => checks::check_peer(&here, &there),
+        Ok((there, facts)) => [
+            checks::check_peer(&here, &there),
+            accounts::check_peer(&facts)?,
+        ]
+        .concat(),
         Err(failure) => vec![checks::unreachable_peer(&failure)],
     })
 }

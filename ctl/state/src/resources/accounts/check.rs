@@ -4,31 +4,51 @@
 use crate::image::tree::Tree;
 use crate::resources::accounts::image::Accounts;
 use crate::resources::accounts::image::Id;
-use crate::resources::accounts::nss;
+use crate::resources::accounts::nss::Nss;
+use crate::resources::accounts::table::Database;
+use crate::resources::accounts::table::Table;
 use pmig_core::obstacle::destination::ACCOUNT_DIFFERS;
 use pmig_host::found::Found;
 use std::io;
 
 /// Refuses each ID that stands for another account here, or whose account has another ID.
 pub fn obstacles(tree: &Tree) -> io::Result<Vec<Found>> {
-    let mut found = Vec::new();
-    for (id, name) in (tree.parts.get::<Accounts>().iter()).flat_map(|accounts| &accounts.0) {
-        let difference = difference(*id, name.as_deref())?;
-        found.extend(difference.map(|text| Found::new(&ACCOUNT_DIFFERS, text)));
-    }
-    Ok(found)
+    let accounts = tree.parts.get::<Accounts>().into_iter();
+    let wanted = accounts.flat_map(|accounts| &accounts.0);
+    let wanted = Vec::from_iter(wanted.map(|(id, name)| (*id, name.as_deref())));
+    let hosts = ["on the source", "on the destination"];
+    let all = differences(&wanted, &Nss, hosts)?;
+    Ok(Vec::from_iter(
+        all.iter().map(|text| Found::new(&ACCOUNT_DIFFERS, text)),
+    ))
 }
 
-fn difference(id: Id, name: Option<&str>) -> io::Result<Option<String>> {
-    if let Some(name) = name {
-        if let Some(local) = nss::id_of(name, id)? {
-            let text = || format!("{name} has {id} on the source and {local} on the destination");
-            return Ok((local != id).then(text));
-        }
+/// Returns how the local accounts of a peer differ from this host's.
+pub(crate) fn between(here: &Table, there: &Table) -> io::Result<Vec<String>> {
+    // A process is known by the first name of its ID.
+    let first = (here.0.iter()).filter(|(name, id)| here.name(*id) == Some(name));
+    let wanted = Vec::from_iter(first.map(|(name, id)| (*id, Some(name.as_str()))));
+    differences(&wanted, there, ["here", "on the peer"])
+}
+
+fn differences(
+    wanted: &[(Id, Option<&str>)],
+    database: &impl Database,
+    [source, destination]: [&str; 2],
+) -> io::Result<Vec<String>> {
+    let mut all = Vec::new();
+    for &(id, name) in wanted {
+        let own = name.map(|name| database.id_of(name, id)).transpose()?;
+        let name = name.unwrap_or("no account");
+        all.extend(match own.flatten() {
+            Some(own) => {
+                (own != id).then(|| format!("{name} has {id} {source} and {own} {destination}"))
+            }
+            None => (database.name_of(id)?.filter(|other| other != name))
+                .map(|other| format!("{id} is {name} {source} and {other} {destination}")),
+        });
     }
-    let name = name.unwrap_or("no account");
-    let text = |other| format!("{id} is {name} on the source and {other} on the destination");
-    Ok(nss::name_of(id)?.filter(|other| other != name).map(text))
+    Ok(all)
 }
 
 #[cfg(test)]

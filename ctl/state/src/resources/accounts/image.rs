@@ -1,14 +1,32 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The image of accounts.
 
+use serde::Deserialize;
+use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
 
 /// A UID or GID of the initial user namespace.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub(super) enum Id {
     User(u32),
     Group(u32),
+}
+
+impl Id {
+    pub(super) fn number(self) -> u32 {
+        let (Self::User(number) | Self::Group(number)) = self;
+        number
+    }
+
+    /// Returns the ID of the same type that has `number`.
+    pub(super) fn with(self, number: u32) -> Self {
+        match self {
+            Self::User(_) => Self::User(number),
+            Self::Group(_) => Self::Group(number),
+        }
+    }
 }
 
 impl fmt::Display for Id {

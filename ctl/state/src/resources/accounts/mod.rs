@@ -9,3 +9,4 @@ pub mod check;
 mod image;
 pub(crate) mod nss;
 pub mod resource;
+pub mod table;

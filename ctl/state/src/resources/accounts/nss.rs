@@ -2,6 +2,7 @@
 //! Looks up this host's users and groups.
 
 use crate::resources::accounts::image::Id;
+use crate::resources::accounts::table::Database;
 use nix::errno::Errno;
 use nix::unistd::Group;
 use nix::unistd::User;
@@ -13,16 +14,23 @@ pub(super) fn name_of(id: Id) -> io::Result<Option<String>> {
         Id::User(uid) => entry(User::from_uid(uid.into()))?.map(|user| user.name),
         Id::Group(gid) => entry(Group::from_gid(gid.into()))?.map(|group| group.name),
     };
-    let (Id::User(number) | Id::Group(number)) = id;
-    name.map_or_else(|| dynamic_user::name_of(number), |name| Ok(Some(name)))
+    name.map_or_else(|| dynamic_user::name_of(id.number()), |name| Ok(Some(name)))
 }
 
-/// Returns the ID of `name`, of the same type as `like`.
-pub(super) fn id_of(name: &str, like: Id) -> io::Result<Option<Id>> {
-    Ok(match like {
-        Id::User(_) => entry(User::from_name(name))?.map(|user| Id::User(user.uid.into())),
-        Id::Group(_) => entry(Group::from_name(name))?.map(|group| Id::Group(group.gid.into())),
-    })
+/// All sources of nsswitch.conf(5).
+pub(super) struct Nss;
+
+impl Database for Nss {
+    fn name_of(&self, id: Id) -> io::Result<Option<String>> {
+        name_of(id)
+    }
+
+    fn id_of(&self, name: &str, like: Id) -> io::Result<Option<Id>> {
+        Ok(match like {
+            Id::User(_) => entry(User::from_name(name))?.map(|user| Id::User(user.uid.into())),
+            Id::Group(_) => entry(Group::from_name(name))?.map(|group| Id::Group(group.gid.into())),
+        })
+    }
 }
 
 pub(crate) fn entry<T>(result: nix::Result<Option<T>>) -> io::Result<Option<T>> {

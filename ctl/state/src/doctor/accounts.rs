@@ -1,0 +1,76 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Compares the local accounts of two hosts.
+
+use crate::doctor::checks::Check;
+use crate::doctor::checks::CheckStatus;
+use crate::resources::accounts::check;
+use crate::resources::accounts::table::Table;
+use pmig_core::obstacle::destination::ACCOUNT_DIFFERS;
+use pmig_proto::printable;
+use std::io;
+
+/// Lists the accounts of this host that the peer would refuse. `facts` are its answer to a
+/// [request](crate::resources::accounts::table::request).
+pub fn check_peer(facts: &[u8]) -> io::Result<Vec<Check>> {
+    match Table::among(facts) {
+        Some(there) => compare(&Table::read()?, &there),
+        None => Ok(vec![Check::new(
+            ACCOUNT_DIFFERS.code,
+            CheckStatus::Warn,
+            "the peer does not list its accounts",
+            "compare /etc/passwd and /etc/group yourself; the peer runs an earlier pmig, limits this host to some users, or has too many",
+        )]),
+    }
+}
+
+fn compare(here: &Table, there: &Table) -> io::Result<Vec<Check>> {
+    let differences = check::between(here, there)?;
+    let row = |status, text: &str| Check::new(ACCOUNT_DIFFERS.code, status, printable(text), "");
+    let mut rows = Vec::from_iter(differences.iter().map(|text| row(CheckStatus::Warn, text)));
+    match rows.last_mut() {
+        Some(last) => ACCOUNT_DIFFERS.hint.clone_into(&mut last.hint),
+        None => rows.push(row(
+            CheckStatus::Ok,
+            "no local user or group has other numbers",
+        )),
+    }
+    Ok(rows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::compat::facts::HostFacts;
+    use crate::resources::accounts::table;
+
+    #[test]
+    fn each_difference_is_listed() -> io::Result<()> {
+        let here = Table::parse("redis:x:101:0\nmysql:x:102:0\nweb:x:103:0", "ssl:x:110:");
+        let there = Table::parse("redis:x:102:0\nweb:x:103:0\nntp:x:104:0", "ssl:x:111:");
+        let rows = compare(&here, &there)?;
+        assert_eq!(
+            Vec::from_iter(rows.iter().map(|row| row.detail.as_str())),
+            [
+                "redis has UID 101 here and UID 102 on the peer",
+                "UID 102 is mysql here and redis on the peer",
+                "ssl has GID 110 here and GID 111 on the peer",
+            ]
+        );
+        assert_eq!(rows[2].hint, ACCOUNT_DIFFERS.hint);
+        Ok(())
+    }
+
+    #[test]
+    fn the_accounts_travel_among_facts_that_still_decode() -> Result<(), Box<dyn std::error::Error>>
+    {
+        let facts = HostFacts::default().to_bytes()?;
+        let (request, answer) = (table::request(&facts)?, table::answer(&facts)?);
+        assert!(table::is_requested(&request) && !table::is_requested(&facts));
+        for bytes in [&request, &answer] {
+            assert_eq!(HostFacts::from_bytes(bytes)?, HostFacts::default());
+        }
+        assert_eq!(check_peer(&answer)?[0].status, CheckStatus::Ok);
+        assert_eq!(check_peer(&facts)?[0].status, CheckStatus::Warn);
+        Ok(())
+    }
+}
