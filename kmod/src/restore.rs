@@ -111,6 +111,7 @@ pub(crate) fn restore(
             )),
         };
         result?;
+        time::cond_resched();
     }
     Ok(())
 }

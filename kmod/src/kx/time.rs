@@ -63,3 +63,9 @@ pub(crate) fn sleep_microseconds(microseconds: usize) {
     // SAFETY: The callers may sleep.
     unsafe { sys::pmig_fsleep(microseconds) };
 }
+
+/// Lets other tasks run, on a kernel that does not preempt. The caller must be allowed to sleep.
+pub(crate) fn cond_resched() {
+    // SAFETY: The callers may sleep.
+    unsafe { sys::pmig_cond_resched() };
+}

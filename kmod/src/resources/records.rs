@@ -15,6 +15,8 @@ impl Sink for Records {
     type Error = Error;
 
     fn put(&mut self, bytes: &[u8]) -> Result {
+        // The loops over threads, mappings and files all get here, and the allocation may sleep anyway.
+        time::cond_resched();
         Ok(self.0.extend_from_slice(bytes, GFP_KERNEL)?)
     }
 }

@@ -642,6 +642,11 @@ void pmig_fsleep(unsigned long microseconds)
 	fsleep(microseconds);
 }
 
+void pmig_cond_resched(void)
+{
+	cond_resched();
+}
+
 const struct cred *pmig_get_cred(const struct cred *cred)
 {
 	return get_cred(cred);

@@ -177,6 +177,7 @@ bool pmig_atomic_try_cmpxchg(atomic_t *place, int *old, int new);
 void pmig_clear_bit(unsigned long bit, unsigned long *words);
 struct user_namespace *pmig_current_user_ns(void);
 void pmig_fsleep(unsigned long microseconds);
+void pmig_cond_resched(void);
 const struct cred *pmig_get_cred(const struct cred *cred);
 struct file *pmig_get_file(struct file *file);
 void pmig_hrtimer_start(struct hrtimer *timer, ktime_t time, enum hrtimer_mode mode);
