@@ -780,9 +780,8 @@ fn scratch_files_markers_and_files_behind_an_acl_are_noted() {
     let mut host = Fixture::new();
     host.create(0, "/tmp/ /tmp/other /var/tmp/ /var/tmp/systemd-private-1/");
     host.create(WWW, "/var/tmp/queue/1 /var/tmp/systemd-private-1/moves");
-    host.install("tool", "", "/var/lib/tool/");
-    host.create(WWW, "/var/lib/tool/marker");
-    fs::write(host.place("/var/lib/tool/marker"), "").expect("emptied");
+    host.create(WWW, "/opt/tool/marker");
+    fs::write(host.place("/opt/tool/marker"), "").expect("emptied");
     host.create(0, "/srv/granted /srv/denied");
     for path in ["/srv/granted", "/srv/denied"] {
         fs::set_permissions(host.place(path), fs::Permissions::from_mode(0o640)).expect("a mode");
@@ -818,8 +817,8 @@ fn scratch_files_markers_and_files_behind_an_acl_are_noted() {
     assert_eq!(
         objects(&host.discover("plain.service"), "data-unclaimed"),
         [
+            "/opt/tool (its account owns /opt/tool/marker)",
             "/srv/granted (it can read /srv/granted)",
-            "/var/lib/tool (its account owns /var/lib/tool/marker)",
             "/var/tmp (its account owns /var/tmp/queue/1)"
         ]
     );

@@ -58,6 +58,7 @@ struct DataFile {
     uid: u32,
     /// By the [`Reader`], which can also reach it within its area.
     is_readable: bool,
+    is_empty: bool,
 }
 
 /// The IDs for which the search is made.
@@ -192,6 +193,7 @@ impl Area {
                     path,
                     uid,
                     is_readable,
+                    is_empty: inode.len() == 0,
                 });
             }
         }
@@ -247,7 +249,7 @@ pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Re
 }
 
 /// Finds the files outside the `known` paths that a service owns or can read. Those of its system account are claimed in doubt,
-/// except in a package's directory and in [`SCRATCH`]. The others are more often another program's, and get notes.
+/// unless they are empty, in a package's directory or in [`SCRATCH`]. The others are more often another program's, and get notes.
 pub(crate) fn of_service(
     host: &Host,
     lists: &Lists,
@@ -268,10 +270,12 @@ pub(crate) fn of_service(
             path: file,
             uid,
             is_readable,
+            is_empty,
         } in &area.files
         {
             if area.is_packaged
                 || area.is_scratch
+                || *is_empty
                 || LOGIN_UIDS.contains(uid)
                 || !service.runs_as(*uid)
             {

@@ -7,6 +7,7 @@ use crate::cli::remedies::GivenFlags;
 use pmig_core::admission;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
+use pmig_proto::printable;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Side;
 use std::collections::HashMap;
@@ -143,10 +144,16 @@ impl Paragraph<'_> {
             Side::Destination if first.refuses() => " (destination)",
             _ => "",
         };
-        writeln!(out, "  {} [{}]{side}", first.message, first.code)?;
+        // File names are in them.
+        writeln!(
+            out,
+            "  {} [{}]{side}",
+            printable(&first.message),
+            first.code
+        )?;
         details
             .iter()
-            .try_for_each(|line| writeln!(out, "    {line}"))
+            .try_for_each(|line| writeln!(out, "    {}", printable(line)))
     }
 }
 
@@ -166,7 +173,9 @@ pub(crate) fn write_obstacles(
         writeln!(out, "Notes:")?;
     }
     notes.iter().try_for_each(|note| note.write(out))?;
-    remarks.iter().try_for_each(|one| writeln!(out, "  {one}"))
+    remarks
+        .iter()
+        .try_for_each(|one| writeln!(out, "  {}", printable(one)))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use pmig_agent::drain::report::Item;
 use pmig_agent::drain::report::Outcome;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
+use pmig_proto::printable;
 use pmig_proto::ObstacleReport;
 use std::collections::BTreeMap;
 use std::io;
@@ -101,7 +102,7 @@ fn write_grouped<'a>(
                 true => (*text).to_owned(),
                 false => format!("{}: {text}", pids.join(", ")),
             };
-            vec![format!("  {code}"), text]
+            vec![format!("  {code}"), printable(&text)]
         };
         writeln!(out, "{}", section[0].0 .0.heading())?;
         table::write_rows(out, &Vec::from_iter(section.iter().map(row)))?;
@@ -143,13 +144,13 @@ mod tests {
     }
 
     #[test]
-    fn a_note_of_several_jobs_is_printed_once() {
-        let remarks = ["pre-copy has failed".to_owned()];
+    fn a_note_of_several_jobs_is_printed_once_without_escapes() {
+        let remarks = ["cannot read /\x1b[2J".to_owned()];
         let of = |pid| notes_of(&MOVED, &[], &remarks).map(move |note| (note, Some(pid)));
         let printed = text(of(7).chain(of(8)));
         assert_eq!(
             Vec::from_iter(printed.lines().map(str::trim)),
-            ["Notes:", "7, 8: pre-copy has failed"]
+            ["Notes:", "7, 8: cannot read /\u{fffd}[2J"]
         );
     }
 }
