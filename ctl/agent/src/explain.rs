@@ -115,6 +115,8 @@ impl Explainer {
             survey
                 .obstacles
                 .extend(machine.fit(&inspection.facts, &survey.records)?);
+            let outdated = earlier_peer::of_cpu(&version, &inspection.facts);
+            survey.obstacles.extend(outdated);
             survey.obstacles = both_sides(survey.obstacles, inspection.obstacles);
         }
         self.finish(survey)

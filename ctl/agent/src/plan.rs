@@ -20,6 +20,7 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Side;
 use pmig_proto::StrategyName;
 use pmig_proto::Target;
+use pmig_state::compat::cpu::CpuFacts;
 use pmig_state::user::User;
 use std::net::IpAddr;
 use std::num::NonZeroU64;
@@ -222,6 +223,8 @@ pub(crate) struct ArrivalPlan<'a> {
     pub(crate) clock_offset_ns: i64,
     /// The source's agent, which is the home node of ties that are new.
     pub(crate) source: Option<PeerAddress>,
+    /// The CPU on which they were captured, if it is known.
+    pub(crate) source_cpu: Option<CpuFacts>,
     /// The checkpoint from which pages are loaded after the thaw.
     pub(crate) checkpoint: Option<Arc<Checkpoint>>,
     /// Bytes of memory that the source would pre-copy on the page streams.
@@ -243,6 +246,7 @@ impl<'a> ArrivalPlan<'a> {
             allowance,
             clock_offset_ns: 0,
             source: None,
+            source_cpu: None,
             checkpoint: None,
             precopy_bytes: 0,
             is_ordered: false,

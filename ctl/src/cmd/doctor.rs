@@ -7,6 +7,7 @@ use crate::cmd::context;
 use crate::cmd::context::Context;
 use crate::cmd::self_test;
 use crate::cmd::table;
+use pmig_agent::client::Client;
 use pmig_agent::drain::cordon::Maintenance;
 use pmig_agent::drain::tickets::Tickets;
 use pmig_agent::released;
@@ -30,6 +31,9 @@ use serde::Serialize;
 use std::io;
 use std::io::Write;
 use std::path::Path;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
 
 /// The results of all checks.
 #[derive(Debug, Serialize)]
@@ -81,6 +85,9 @@ pub(super) fn run(
             "",
         )),
     }
+    if arguments.peer.is_none() {
+        host.extend(cluster_cpus(context));
+    }
     let peer = match &arguments.peer {
         Some(peer) => {
             let address = PeerAddress::parse(peer, arguments.to_port)
@@ -122,6 +129,22 @@ pub(super) fn run(
     } else {
         ExitStatus::Stayed
     })
+}
+
+/// Compares the CPUs of the cluster's members. Other checks report a missing agent or cluster.
+fn cluster_cpus(context: &Context) -> Option<Check> {
+    const PATIENCE: Duration = Duration::from_secs(5);
+    let (client, (sender, answer)) = (Client::connect(&context.socket).ok()?, mpsc::channel());
+    // An agent that hangs must not keep the diagnosis from being printed.
+    thread::spawn(move || sender.send(client.nodes().ok()));
+    let Ok(nodes) = answer.recv_timeout(PATIENCE) else {
+        let detail = "the agent does not answer";
+        return Some(Check::new("cpu-baseline", CheckStatus::Warn, detail, ""));
+    };
+    let nodes = nodes?;
+    let features = nodes.iter().map(|node| &node.offer.cpu_features[..]);
+    // A member's offer is empty until it has been heard from.
+    checks::check_cluster_cpus(&Vec::from_iter(features.filter(|own| !own.is_empty())))
 }
 
 /// Warns of a temporary drain that has not ended, and of what waits for a recall.

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Names what a peer of release 0.4.0 or earlier would skip in silence, or reject as a protocol error.
 
+use crate::compat::cpu::CpuFacts;
+use crate::compat::facts::HostFacts;
 use crate::files::trees::service_data;
 use crate::image::tree::Tree;
 use crate::resources::accounts;
@@ -39,6 +41,26 @@ pub fn replicates_incus(version: &str) -> bool {
 /// Returns whether an agent of this `version` delivers the datagrams of forwarded UDP ports.
 pub fn forwards_udp(version: &str) -> bool {
     replicates_incus(version) && !version.starts_with("0.8.")
+}
+
+/// Returns the obstacle to a destination with these `facts`, if its `version` does not make room for the registers of
+/// its CPU.
+pub fn of_cpu(version: &str, facts: &[u8]) -> Option<ObstacleReport> {
+    // The comparison of the hosts has failed on facts that cannot be read.
+    let (here, there) = (
+        HostFacts::lasting().ok()?,
+        HostFacts::from_bytes(facts).ok()?,
+    );
+    overruns_stack(version, &here.cpu, &there.cpu).then(|| {
+        let text = "data on the stack, since the destination's CPU has more registers";
+        Found::new(&PEER_OUTDATED, text).report()
+    })
+}
+
+fn overruns_stack(version: &str, here: &CpuFacts, there: &CpuFacts) -> bool {
+    /// The components beyond SSE that glibc's loader saves: AVX, MPX, AVX-512, AMX and APX.
+    const SAVED: u64 = 0xe00ec;
+    !forwards_udp(version) && here.xcr0 != 0 && there.area_size(SAVED) > here.area_size(SAVED)
 }
 
 /// Returns the obstacles to a survey that come from the `version` of the other agent. This host has `role`.
@@ -125,12 +147,27 @@ fn find(tree: &Tree, role: Role) -> Vec<Found> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::compat::cpu_models::MODELS;
     use crate::image::process::Image;
     use crate::image::trees::Root;
     use pmig_runtime::container::image::ContainerImage;
     use pmig_runtime::container::image::EngineKind;
     use pmig_runtime::systemd::image::ServiceImage;
     use pmig_wire::syslog::LogSocket;
+
+    #[test]
+    fn an_earlier_destination_takes_no_process_from_a_smaller_cpu() {
+        let [haswell, skylake, ice_lake, _, _, zen3, ..] = MODELS.map(|model| model.facts());
+        assert!(overruns_stack("0.8.0+900.g0123abcd", &haswell, &skylake));
+        assert!(!overruns_stack("0.9.0+990.g0123abcd", &haswell, &skylake));
+        for (here, there) in [
+            (&haswell, &zen3),
+            (&skylake, &ice_lake),
+            (&skylake, &haswell),
+        ] {
+            assert!(!overruns_stack("0.8.0+900.g0123abcd", here, there));
+        }
+    }
 
     #[test]
     fn a_service_from_an_earlier_source_needs_copy_dir() {

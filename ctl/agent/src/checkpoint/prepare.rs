@@ -38,7 +38,6 @@ use pmig_state::checkpoint::rewind;
 use pmig_state::checkpoint::rewind::Policy;
 use pmig_state::checkpoint::unsaved_files;
 use pmig_state::compat::compare;
-use pmig_state::compat::cpu_use;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::inet::address_of;
 use pmig_state::image::ranges;
@@ -192,7 +191,6 @@ pub(super) fn prepare(
     let here = agent.machine.saved_facts()?;
     let mut found = compare::compare(&saved.summary.host, &here);
     found.retain(|one| !EXPECTED.contains(&one.obstacle));
-    found.extend(cpu_use::check_saved(&saved.summary.host.cpu, &here.cpu));
     let rewinds = plan_files(restore, saved, was_restored, &mut found)?;
     let memory_bytes = saved
         .tree

@@ -164,6 +164,7 @@ impl Restore<'_> {
                 host: prepared.hostname.clone(),
                 port: agent.port(),
             }),
+            source_cpu: Some(saved.summary.host.cpu.clone()),
             checkpoint: Some(saved.checkpoint.clone()),
             may_defer: true,
             ..ArrivalPlan::new(id, &captured.records, allowance)

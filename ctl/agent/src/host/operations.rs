@@ -68,7 +68,7 @@ impl Machine for HostMachine {
         let here = &HostFacts::lasting()
             .map_err(failure(FailureCode::SystemError))?
             .cpu;
-        if *here == there {
+        if cpu_use::always_fits(here, &there) {
             return Ok(Vec::new());
         }
         let found = cpu_use::check(&own_tree(records)?, here, &there);

@@ -5,12 +5,46 @@ pub(crate) mod detour;
 
 use crate::image::thread::ThreadImage;
 use pmig_wire::thread::NOTE_PRSTATUS;
+use pmig_wire::thread::NOTE_XSTATE;
 use std::mem::offset_of;
 
 /// The system call, and its first argument, that maps vvar and vDSO at its second: `ARCH_MAP_VDSO_64`.
 pub(crate) const MAP_VDSO: (libc::c_long, u64) = (libc::SYS_arch_prctl, 0x2003);
 /// The CPU features for which the kernel patches the vDSO.
 pub(crate) const VDSO_FEATURES: [&str; 2] = ["rdtscp", "rdpid"];
+
+/// The offset of `XSTATE_BV` in an XSAVE area. `XCOMP_BV` follows it.
+pub(crate) const XSAVE_HEADER: usize = 512;
+/// The XSAVE components of x87 and SSE.
+pub(crate) const LEGACY_COMPONENTS: u64 = 0b11;
+
+/// The XSAVE area of a signal frame, as its `struct _fpx_sw_bytes` describes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SigframeArea {
+    pub(crate) components: u64,
+    pub(crate) size: u64,
+}
+
+impl SigframeArea {
+    /// Finds each one, live or stale, in a `stack` that begins with the word of the stack pointer of `context`.
+    pub(crate) fn find(stack: &[u8], context: Context) -> impl Iterator<Item = Self> + '_ {
+        /// `FP_XSTATE_MAGIC1`, its offset in the area, and the alignment of that (arch/x86/include/uapi/asm/sigcontext.h).
+        const MAGIC: &[u8] = b"SXPF";
+        const MAGIC_OFFSET: usize = 464;
+        const ALIGNMENT: usize = 64;
+        let padding = (context.stack & !7).wrapping_neg() as usize % ALIGNMENT;
+        let rest = stack.get(padding + MAGIC_OFFSET..).unwrap_or_default();
+        let lines = rest.chunks(ALIGNMENT);
+        lines
+            .filter(|line| line.starts_with(MAGIC))
+            .filter_map(|line| {
+                Some(Self {
+                    components: word(line, 8)?,
+                    size: word(line, 16)? & u64::from(u32::MAX),
+                })
+            })
+    }
+}
 
 /// Where a thread or a signal frame resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +53,7 @@ pub(crate) struct Context {
     pub(crate) stack: u64,
 }
 
-fn word(bytes: &[u8], offset: usize) -> Option<u64> {
+pub(crate) fn word(bytes: &[u8], offset: usize) -> Option<u64> {
     Some(u64::from_le_bytes(*bytes.get(offset..)?.first_chunk()?))
 }
 
@@ -29,6 +63,15 @@ fn register(thread: &ThreadImage, offset: usize) -> Option<u64> {
         .iter()
         .find(|set| set.registers.note == NOTE_PRSTATUS)?;
     word(&general.bytes, offset)
+}
+
+/// Returns the XSAVE components of a frozen thread that are not in their initial state.
+pub(crate) fn components_in_use(thread: &ThreadImage) -> u64 {
+    let mut sets = thread.registers.iter();
+    let extended = sets.find(|set| set.registers.note == NOTE_XSTATE);
+    extended
+        .and_then(|set| word(&set.bytes, XSAVE_HEADER))
+        .unwrap_or(0)
 }
 
 /// Returns the fourth argument of a frozen thread's system call, if that is `call`.

@@ -101,11 +101,7 @@ fn same_host(source: &HostFacts, destination: &HostFacts) -> bool {
 
 fn cpu(source: &HostFacts, destination: &HostFacts, found: &mut Vec<Found>) {
     let (here, there) = (&source.cpu, &destination.cpu);
-    let missing: Vec<&str> = here
-        .features
-        .difference(&there.features)
-        .map(String::as_str)
-        .collect();
+    let missing = here.missing_on(there);
     if !missing.is_empty() {
         found.push(Found::new(&between::CPU_OLDER, missing.join(", ")));
     }

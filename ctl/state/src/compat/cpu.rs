@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The CPU features and XSAVE layout that user space sees.
 
+use crate::arch::SigframeArea;
+use pmig_core::validate::XSTATE_MINIMUM;
 use pmig_sys::process;
 use pmig_sys::procfs::system;
 use raw_cpuid::cpuid;
@@ -8,6 +10,10 @@ use serde::Deserialize;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
+
+/// XSAVE components, as bits of XCR0.
+pub(crate) const PKRU: u64 = 1 << 9;
+pub(crate) const TILE_DATA: u64 = 1 << 18;
 
 /// CPU properties that a program can query once and then rely on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,7 +55,90 @@ impl CpuFacts {
                 .collect(),
         }
     }
+
+    /// Returns the flags of this CPU that a program can depend on, and that `other` lacks.
+    pub(crate) fn missing_on<'a>(&'a self, other: &'a Self) -> Vec<&'a str> {
+        let missing = self.features.difference(&other.features);
+        let missing = missing.map(String::as_str);
+        missing.filter(|flag| !HARMLESS.contains(flag)).collect()
+    }
+
+    /// Returns whether any process of this CPU can go on unchanged on `other`.
+    pub(crate) fn fits(&self, other: &Self) -> bool {
+        self.missing_on(other).is_empty() && self.has_layout_of(other)
+    }
+
+    /// Returns whether the two CPUs have the same XSAVE layout.
+    pub(crate) fn has_layout_of(&self, other: &Self) -> bool {
+        (self.xcr0, self.xstate_size) == (other.xcr0, other.xstate_size)
+            && (other.offsets.is_empty() || self.is_prefix_of(other))
+    }
+
+    /// Returns whether `other` has all XSAVE components of this CPU, at the same offsets.
+    pub(crate) fn is_prefix_of(&self, other: &Self) -> bool {
+        self.has_offsets_of(other, u64::MAX)
+    }
+
+    /// Like [`Self::is_prefix_of`], for some `components`.
+    pub(crate) fn has_offsets_of(&self, other: &Self, components: u64) -> bool {
+        self.components(components)
+            .all(|(number, offset)| other.offsets.get(&number) == Some(&offset))
+    }
+
+    /// Returns the size of a standard-format area with these `components`.
+    pub(crate) fn area_size(&self, components: u64) -> u64 {
+        // Only their offsets depend on the CPU (Intel SDM, volume 1, 13.5).
+        let end = |(number, offset): (u32, u32)| match number {
+            2 => u64::from(offset) + 256,
+            3..=5 | 17 => u64::from(offset) + 64,
+            6 => u64::from(offset) + 512,
+            7 => u64::from(offset) + 1024,
+            9 => u64::from(offset) + 8,
+            _ => self.xstate_size.into(),
+        };
+        let ends = self.components(components).map(end);
+        ends.fold(XSTATE_MINIMUM as u64, u64::max)
+    }
+
+    /// Returns what a signal frame holds, until the thread uses AMX.
+    pub(crate) fn sigframe_area(&self) -> SigframeArea {
+        SigframeArea {
+            components: self.xcr0 & !TILE_DATA,
+            size: self.area_size(!TILE_DATA),
+        }
+    }
+
+    /// Returns the numbers and offsets of the extended components in `mask`.
+    fn components(&self, mask: u64) -> impl Iterator<Item = (u32, u32)> + '_ {
+        let all = self
+            .offsets
+            .iter()
+            .map(|(number, offset)| (*number, *offset));
+        all.filter(move |(number, _)| mask.checked_shr(*number).is_some_and(|rest| rest & 1 != 0))
+    }
 }
+
+/// Flags on which no program depends. They are still sent, since earlier releases compare them.
+const HARMLESS: &[&str] = &[
+    // Only speed.
+    "erms",
+    "fsrm",
+    // Other CPUs execute these instructions as no-ops.
+    "hle",
+    "mpx",
+    "ibt",
+    "user_shstk",
+    "cldemote",
+    "3dnowprefetch",
+    // A subset of SSE.
+    "mmxext",
+    // Enabled in EFER, for the kernel's own FXSAVE.
+    "fxsr_opt",
+    // Enabled by a bit of MXCSR. The restore of a thread that has set it fails.
+    "misalignsse",
+    // SYSENTER, which 64-bit programs do not use.
+    "sep",
+];
 
 /// Returns the features common to all CPUs of the host, except [`KERNEL_ONLY`].
 fn features(cpuinfo: &str) -> BTreeSet<String> {
@@ -70,7 +159,7 @@ fn features(cpuinfo: &str) -> BTreeSet<String> {
 }
 
 /// `/proc/cpuinfo` flags that do not affect user space: privileged features, synthetic flags and properties of the
-/// host. An unknown flag is assumed to be used by programs.
+/// host. Whether another flag counts depends on the code of a process.
 const KERNEL_ONLY: &[&str] = &[
     // Basic privileged features.
     "vme",

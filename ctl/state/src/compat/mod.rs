@@ -3,9 +3,13 @@
 
 pub mod compare;
 pub mod cpu;
+#[cfg(test)]
+pub(crate) mod cpu_models;
 pub mod cpu_use;
 pub mod elf;
 pub mod facts;
+pub(crate) mod glibc;
+mod instructions;
 pub mod kernel_features;
 pub mod limits;
 pub mod read;

@@ -3,6 +3,7 @@
 
 use crate::compat::compare::compare;
 use crate::compat::facts::HostFacts;
+use crate::compat::glibc;
 use crate::compat::read::read;
 use crate::doctor::module_file;
 use nix::errno::Errno;
@@ -199,8 +200,30 @@ pub fn check_peer(here: &HostFacts, there: &HostFacts) -> Vec<Check> {
             checks.push(Check::new(code, CheckStatus::Ok, detail, ""));
         }
     }
+    let (own, other) = (&here.cpu, &there.cpu);
+    checks.extend(cpu_baseline(
+        &[own.missing_on(other), other.missing_on(own)].concat(),
+    ));
     checks.sort_by_key(|check| std::cmp::Reverse(check.status));
     checks
+}
+
+/// Says how to start workloads for a cluster whose `hosts` have these CPU features, unless they agree.
+pub fn check_cluster_cpus(hosts: &[&[String]]) -> Option<Check> {
+    let all: BTreeSet<&String> = hosts.iter().copied().flatten().collect();
+    let differs = |flag: &&String| !hosts.iter().all(|own| own.contains(flag));
+    cpu_baseline(&Vec::from_iter(
+        all.into_iter().filter(differs).map(String::as_str),
+    ))
+}
+
+fn cpu_baseline(differing: &[&str]) -> Option<Check> {
+    let hint = format!(
+        "start workloads on a host that has none of these or, if all hosts have AVX2, with {}. Programs with vector code outside glibc need a common virtual CPU model",
+        glibc::BASELINE
+    );
+    let detail = format!("only some hosts have {}", differing.join(", "));
+    (!differing.is_empty()).then(|| Check::new("cpu-baseline", CheckStatus::Warn, detail, &hint))
 }
 
 /// Returns the failed check for an unreachable peer.
@@ -545,6 +568,17 @@ mod tests {
             let check = unreachable_peer(&Failure::new(code, ""));
             assert!(check.hint.contains(remedy), "{check:?}");
         }
+    }
+
+    #[test]
+    fn cpus_that_differ_get_a_baseline() {
+        let [old, new] = [&["avx2"][..], &["avx2", "avx512f"]]
+            .map(|flags| Vec::from_iter(flags.iter().map(|flag| flag.to_string())));
+        assert_eq!(check_cluster_cpus(&[&new, &new]), None);
+        let check = check_cluster_cpus(&[&new, &old, &new]).expect("a warning");
+        assert_eq!(check.detail, "only some hosts have avx512f");
+        assert!(check.hint.contains(glibc::BASELINE));
+        assert!(include_str!("../../../../docs/cpus.md").contains(glibc::BASELINE));
     }
 
     #[test]

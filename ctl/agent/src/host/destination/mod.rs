@@ -3,6 +3,7 @@
 
 use crate::host::common::block_packets;
 use crate::host::common::failure;
+use crate::host::destination::cpu::CpuChange;
 use crate::host::destination::memory_limits::Reservation;
 use crate::host::machine::HostMachine;
 use crate::host::streams::lost;
@@ -180,6 +181,7 @@ pub(crate) struct HostDestination {
     pub(crate) source: Option<PeerAddress>,
     /// Whether they come from a checkpoint.
     is_restore: bool,
+    cpu_change: CpuChange,
     /// The client of their served directories, before and after it is linked.
     pub(crate) homefs_client: Option<NewClient>,
     pub(crate) linked_client: Option<LinkedClient>,
@@ -367,6 +369,7 @@ impl Destination for HostDestination {
         restorer.set_group(self.participant.clone());
         restorer.settle(&self.tree).map_err(&failed)?;
         self.copies.place_private(&self.tree).map_err(&failed)?;
+        self.cpu_change.apply(&self.tree, restorer)?;
         restorer.finish(&self.tree).map_err(&failed)?;
         let pids = restorer.pids(&self.tree);
         kernel.freeze(*session, &pids, VESSEL_DEADLINE)?;
@@ -406,6 +409,7 @@ mod admission;
 mod build;
 mod cgroups;
 mod commit;
+mod cpu;
 mod home_link;
 mod homecoming;
 mod memory_limits;

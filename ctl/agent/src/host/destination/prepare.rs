@@ -7,6 +7,7 @@ use crate::host::common::failure;
 use crate::host::common::found;
 use crate::host::common::reports;
 use crate::host::destination::cgroups;
+use crate::host::destination::cpu::CpuChange;
 use crate::host::destination::hold_session;
 use crate::host::destination::memory_limits::Reservation;
 use crate::host::destination::spawn_options;
@@ -120,10 +121,13 @@ impl HostDestination {
             (size != 0).then(|| Participant::join(group_of(migration), size, renumbered));
         let saved = plan.checkpoint.clone().map(PrecopiedPages::in_checkpoint);
         let copies = StagedFiles::new(machine.copies.as_deref(), migration);
+        let cpu_change = CpuChange::of(plan)?;
         Ok(Self {
             machine: machine.clone(),
             migration,
             source: plan.source.clone(),
+            may_defer: plan.may_defer && !cpu_change.needs_all_pages(),
+            cpu_change,
             is_restore: plan.checkpoint.is_some(),
             homefs_client,
             linked_client: None,
@@ -139,7 +143,6 @@ impl HostDestination {
             precopy_failure: None,
             reservation,
             spare: None,
-            may_defer: plan.may_defer,
             is_ordered: plan.is_ordered,
             streams: Streams::default(),
             page_store: None,

@@ -34,6 +34,7 @@ use pmig_proto::Wanted;
 use pmig_runtime::container::data::relocate;
 use pmig_runtime::container::transfer::Parts;
 use pmig_runtime::container::transfer::Stream;
+use pmig_state::compat::facts::HostFacts;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
 use pmig_state::memory::strategy::MAX_STREAMS;
@@ -109,6 +110,9 @@ impl DestinationRun<'_> {
             let plan = ArrivalPlan {
                 clock_offset_ns: prepare.clock_offset_ns,
                 source: Some(self.peer.clone()),
+                source_cpu: HostFacts::from_bytes(&self.hello.facts)
+                    .ok()
+                    .map(|facts| facts.cpu),
                 precopy_bytes: prepare.ahead,
                 is_ordered: prepare.ahead != 0 && peer::stages_memory(&self.hello.facts),
                 expects_postcopy: prepare.later && prepare.store.is_none(),

@@ -137,6 +137,7 @@ impl SourceRun<'_> {
             let mut retries = Retries::of(Step::Offer);
             loop {
                 own.extend(agent.machine.fit(&welcome.facts, &survey.records)?);
+                own.extend(earlier_peer::of_cpu(&welcome.agent, &welcome.facts));
                 let earlier =
                     earlier_peer::obstacles(&welcome.agent, Role::Source, &survey.records);
                 own.extend_from_slice(&earlier);
