@@ -6,17 +6,20 @@ use crate::cases::workload::is_refused;
 use crate::cases::workload::migrate;
 use crate::cases::workload::travel_with;
 use crate::cases::workload::Workload;
+use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::case::skip;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 
+const WITHOUT_AVX: &str = "max,-aes,-vaes,-avx,-avx2,-fma,-f16c,-mpx,-pku";
+
 pub(crate) fn cases() -> Vec<Case> {
     vec![
         Case::new("cpu_features_count_by_use: what needs nothing that a CPU lacks goes there and back; the rest is refused by name", by_use)
             .cpu(["max", "max,-pku,-aes"]).timeout(180),
-        Case::new("xsave_growth_is_refused: no process goes where its loader would save more registers than it has room for", loader)
-            .cpu(["max,-mpx", "max"]).thorough(),
+        Case::new("a_visit_to_a_larger_cpu: the loader gets room for its registers, and a job returns unless it may have chosen newer code", visit)
+            .cpu([WITHOUT_AVX, "max,-aes,-vaes"]).timeout(300),
     ]
 }
 
@@ -56,21 +59,46 @@ fn by_use(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-fn loader(cluster: &Cluster) -> Result<()> {
-    if !cluster
-        .guest(1)
-        .run("grep -w mpx /proc/cpuinfo | grep -qvw xsavec")?
-        .success()
-    {
-        return skip("this machine has no CPU with MPX and without XSAVEC for its guests");
+fn visit(cluster: &Cluster) -> Result<()> {
+    let (small, large) = (cluster.guest(0), cluster.guest(1));
+    if !large.run("grep -qw avx2 /proc/cpuinfo")?.success() {
+        return skip("this machine gives its guests no AVX2");
     }
     let agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), "perl_hashes.pl")?;
-    is_refused(
-        &agents,
-        0,
-        &format!("{} node2", workload.pid),
-        &["cpu-state", "ld-linux"],
-    )?;
-    workload.finish(cluster.guest(0)).map(drop)
+    let has_bound = |job: &Workload| large.wait_until(60, &format!("grep -q ^BOUND {}", job.log));
+    let doctor = agents.pmigctl(0, "doctor --peer node2")?;
+    ensure!(doctor.text().contains("GLIBC_TUNABLES="), "{doctor}");
+
+    let job = Workload::start(small, "o15_loader")?;
+    migrate(cluster, &agents, &job, 0, 1)?;
+    has_bound(&job)?;
+    migrate(cluster, &agents, &job, 1, 0)?;
+    job.wait_for_beat(small)?;
+    job.finish(small)?;
+
+    let checkpoint = |index, job: &Workload, name: &str| {
+        let command = format!("checkpoint --stop {} /shared/{name}.pmig", job.pid);
+        let saved = agents.pmigctl(index, &command)?;
+        ensure!(saved.success(), "{saved}");
+        agents.pmigctl(
+            1 - index,
+            &format!("restore --json --detach /shared/{name}.pmig"),
+        )
+    };
+    // This library chooses between SSE and AVX by itself.
+    let job = Workload::start(small, "o15_loader library=libcrypto.so.3")?;
+    let restored = checkpoint(0, &job, "small")?;
+    ensure!(restored.success(), "{restored}");
+    has_bound(&job)?;
+    let texts = ["cpu-features", "avx2", "libcrypto"];
+    is_refused(&agents, 1, &format!("{} node1", job.pid), &texts)?;
+    job.finish(large)?;
+
+    let job = Workload::start(large, "o15_loader")?;
+    let refused = checkpoint(1, &job, "large")?;
+    let is_named = ["cpu-features", "avx2", "libc.so.6"].map(|text| refused.text().contains(text));
+    ensure!(!refused.success() && is_named == [true; 3], "{refused}");
+    let restored = agents.pmigctl(1, "restore --detach /shared/large.pmig")?;
+    ensure!(restored.success(), "{restored}");
+    job.finish(large).map(drop)
 }
