@@ -138,6 +138,13 @@ fn sender(cluster: &Cluster) -> Result<()> {
     let node1 = cluster.guest(0);
     let workload = Workload::start(node1, "needs need=sender")?;
     refuses(&agents, workload.pid, "socket-state")?;
+    let explained = agents.pmigctl(0, &format!("explain {}", workload.pid))?;
+    ensure!(
+        explained
+            .text()
+            .contains("is a socket with a multicast source filter [socket-state]"),
+        "{explained}"
+    );
     workload.finish(node1)?;
     Ok(())
 }
