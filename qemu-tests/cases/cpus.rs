@@ -70,8 +70,15 @@ fn visit(cluster: &Cluster) -> Result<()> {
     ensure!(doctor.text().contains("GLIBC_TUNABLES="), "{doctor}");
 
     let job = Workload::start(small, "o15_loader")?;
+    let mappings = format!("grep ld-linux /proc/{}/maps | cut -d' ' -f1-3", job.pid);
+    let before = small.run_ok(&mappings)?;
     migrate(cluster, &agents, &job, 0, 1)?;
     has_bound(&job)?;
+    let after = large.run_ok(&mappings)?;
+    ensure!(
+        before.contains("r--p") && before == after,
+        "{before}\nbecame\n{after}"
+    );
     migrate(cluster, &agents, &job, 1, 0)?;
     job.wait_for_beat(small)?;
     job.finish(small)?;
@@ -85,12 +92,12 @@ fn visit(cluster: &Cluster) -> Result<()> {
             &format!("restore --json --detach /shared/{name}.pmig"),
         )
     };
-    // This library chooses between SSE and AVX by itself.
-    let job = Workload::start(small, "o15_loader library=libcrypto.so.3")?;
+    // This library chooses between SSE and AVX by itself, and is small enough to decode under TCG.
+    let job = Workload::start(small, "o15_loader library=libxxhash.so.0")?;
     let restored = checkpoint(0, &job, "small")?;
     ensure!(restored.success(), "{restored}");
     has_bound(&job)?;
-    let texts = ["cpu-features", "avx2", "libcrypto"];
+    let texts = ["cpu-features", "avx2", "libxxhash"];
     is_refused(&agents, 1, &format!("{} node1", job.pid), &texts)?;
     job.finish(large)?;
 
@@ -100,5 +107,15 @@ fn visit(cluster: &Cluster) -> Result<()> {
     ensure!(!refused.success() && is_named == [true; 3], "{refused}");
     let restored = agents.pmigctl(1, "restore --detach /shared/large.pmig")?;
     ensure!(restored.success(), "{restored}");
+    job.finish(large)?;
+
+    let job = Workload::start(small, "o15_use generates=1")?;
+    let texts = ["cpu-state", "code generated at run time"];
+    is_refused(&agents, 0, &format!("{} node2", job.pid), &texts)?;
+    job.finish(small)?;
+
+    let job = Workload::start(small, "o15_static")?;
+    migrate(cluster, &agents.by("post-copy"), &job, 0, 1)?;
+    large.wait_until(60, &format!("grep -q ^RAISED {}", job.log))?;
     job.finish(large).map(drop)
 }

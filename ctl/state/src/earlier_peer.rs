@@ -60,7 +60,9 @@ pub fn of_cpu(version: &str, facts: &[u8]) -> Option<ObstacleReport> {
 fn overruns_stack(version: &str, here: &CpuFacts, there: &CpuFacts) -> bool {
     /// The components beyond SSE that glibc's loader saves: AVX, MPX, AVX-512, AMX and APX.
     const SAVED: u64 = 0xe00ec;
-    !forwards_udp(version) && here.xcr0 != 0 && there.area_size(SAVED) > here.area_size(SAVED)
+    !forwards_udp(version)
+        && here.features.contains("xsave")
+        && there.area_size(SAVED) > here.area_size(SAVED)
 }
 
 /// Returns the obstacles to a survey that come from the `version` of the other agent. This host has `role`.

@@ -80,6 +80,26 @@ pub(crate) fn fourth_argument(thread: &ThreadImage, call: libc::c_long) -> Optio
     register(thread, offset_of!(libc::user_regs_struct, r10)).filter(|_| number as i64 == call)
 }
 
+/// The system call in which a thread was frozen.
+pub(crate) struct Syscall {
+    pub(crate) number: libc::c_long,
+    /// Its second argument.
+    pub(crate) second: u64,
+    /// Negative if the freeze has interrupted it.
+    pub(crate) result: i64,
+}
+
+impl Syscall {
+    pub(crate) fn of(thread: &ThreadImage) -> Option<Self> {
+        let call = Self {
+            number: register(thread, offset_of!(libc::user_regs_struct, orig_rax))? as i64,
+            second: register(thread, offset_of!(libc::user_regs_struct, rsi))?,
+            result: register(thread, offset_of!(libc::user_regs_struct, rax))? as i64,
+        };
+        (call.number >= 0).then_some(call)
+    }
+}
+
 impl Context {
     /// Returns `None` for a thread that is not frozen.
     pub(crate) fn of(thread: &ThreadImage) -> Option<Self> {

@@ -94,10 +94,19 @@ impl CpuFacts {
             6 => u64::from(offset) + 512,
             7 => u64::from(offset) + 1024,
             9 => u64::from(offset) + 8,
+            19 => u64::from(offset) + 128,
             _ => self.xstate_size.into(),
         };
         let ends = self.components(components).map(end);
         ends.fold(XSTATE_MINIMUM as u64, u64::max)
+    }
+
+    /// Returns whether saving these `components` can write more on `other`, in the standard or the compacted format.
+    pub(crate) fn saves_more_on(&self, other: &Self, components: u64) -> bool {
+        // Version 0.1 sends no offsets, and then only a new component is known to need room.
+        let has_moved_up =
+            !self.offsets.is_empty() && other.area_size(components) > self.area_size(components);
+        other.xcr0 & !self.xcr0 & components != 0 || has_moved_up
     }
 
     /// Returns what a signal frame holds, until the thread uses AMX.

@@ -9,6 +9,7 @@ use crate::arch;
 use crate::arch::Context;
 use crate::compat::cpu::CpuFacts;
 use crate::compat::cpu::PKRU;
+use crate::compat::elf;
 use crate::compat::glibc;
 use crate::compat::glibc::CpuFeatures;
 use crate::compat::glibc::Trampoline;
@@ -21,11 +22,12 @@ use crate::image::vdso::retired;
 use pmig_core::obstacle::destination::CPU_FEATURES;
 use pmig_core::obstacle::destination::CPU_STATE;
 use pmig_host::found::Found;
+use pmig_host::view;
 use pmig_sys::procfs;
 use pmig_sys::sync::lock;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
-use std::collections::btree_map::Entry;
+use pmig_wire::PAGE_SIZE;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -33,7 +35,6 @@ use std::io::Read;
 use std::io::Seek;
 use std::io::SeekFrom;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::Mutex;
 
@@ -46,25 +47,47 @@ const LOADER_STACK: u64 = 2 << 10;
 /// Maximum number of file mappings in a cache.
 const CACHE_CAPACITY: usize = 4096;
 
+/// Maximum number of bytes of code that are searched in one process. A user can map a sparse file of any size.
+const MAX_CODE: u64 = 8 << 30;
+/// Code is read in chunks of this size, each followed by enough to hold a trampoline that begins in it.
+const CHUNK: usize = 1 << 20;
+const OVERLAP: usize = 1 << 10;
+
 /// What a mapping of a file contains.
+#[derive(Default)]
 struct Code {
-    /// Empty if they were not wanted, and none of them can be an unknown `XSAVE`.
-    instructions: Instructions,
+    /// Whether any of it could be read.
+    is_readable: bool,
     trampolines: Vec<Trampoline>,
+    /// Whether any bytes outside of the trampolines look like `XSAVE`.
+    may_save: bool,
+    /// `None` unless they were needed.
+    instructions: Option<Instructions>,
 }
 
-/// By file, range and whether all instructions are decoded.
-type Cache = Mutex<BTreeMap<([u64; 6], bool), Arc<Code>>>;
+/// By file and range.
+type Cache = Mutex<BTreeMap<[u64; 6], Arc<Code>>>;
 
 /// Returns the host TID through which the memory of the process at an index is accessed.
-pub type Tids<'a> = &'a dyn Fn(usize) -> Option<u32>;
+type Tids<'a> = &'a dyn Fn(usize) -> Option<u32>;
+
+/// The vessels of a tree, by index. They have their mappings, and have not sealed them yet.
+pub(crate) trait Vessels {
+    fn tid(&self, index: usize) -> Option<u32>;
+    /// Waits for the page if post-copy has yet to deliver it.
+    fn read_word(&self, index: usize, address: u64) -> io::Result<u64>;
+    /// Writes to a private `mapping` that is readable and not executable, even if it is read-only.
+    fn write_word(&self, index: usize, mapping: &Vma, address: u64, word: u64) -> io::Result<()>;
+}
 
 /// Returns the obstacles to moving the processes from this host's CPU `here` to the CPU `there`.
 pub fn check(tree: &Tree, here: &CpuFacts, there: &CpuFacts) -> io::Result<Vec<Found>> {
     // Avoids reading the code again while the processes are frozen.
     static CACHE: Cache = Mutex::new(BTreeMap::new());
     let tids = |index: usize| tree.processes.get(index).map(Image::host_tid);
-    Checker::new(tree, here, there, &CACHE).run(&tids)
+    let mut all = tree.processes.iter();
+    let has_moved = all.any(|one| view::own_time_namespace(one.host_tid()).is_some());
+    Checker::new(tree, here, there, has_moved, &CACHE).run(&tids)
 }
 
 /// Returns whether any process of the CPU `then` can go on unchanged on the CPU `now`.
@@ -77,48 +100,55 @@ pub fn check_restored(
     tree: &Tree,
     then: &CpuFacts,
     now: &CpuFacts,
-    vessels: Tids<'_>,
+    tids: &dyn Fn(usize) -> Option<u32>,
 ) -> io::Result<Vec<Found>> {
     // Its inode numbers are those of another host.
-    Checker::new(tree, then, now, &Cache::default()).run(vessels)
+    let cache = Cache::default();
+    let mut checker = Checker::new(tree, then, now, false, &cache);
+    // As in earlier releases, a checkpoint gets no benefit of the doubt if components move or vanish.
+    checker.may_overflow |= !then.is_prefix_of(now) && then.saves_more_on(now, u64::MAX);
+    checker.run(tids)
 }
 
-/// Raises the frame sizes of the loader in each vessel to what this host's `cpu` needs.
+/// Raises the frame sizes of the loader in each vessel, if it saves more on the CPU `now` than on the CPU `then`.
 ///
 /// They are those of the CPU on which the program has started, and `XSAVE` would write beyond them.
-pub fn grow_loader_frames(tree: &Tree, cpu: &CpuFacts, vessels: Tids<'_>) -> io::Result<()> {
-    let mut known = BTreeMap::new();
+pub(crate) fn grow_loader_frames(
+    tree: &Tree,
+    then: &CpuFacts,
+    now: &CpuFacts,
+    vessels: &dyn Vessels,
+) -> io::Result<()> {
+    let cache = Cache::default();
     for (index, image) in tree.processes.iter().enumerate() {
-        let loader = code_mappings(tree, image).filter(|one| glibc::is_loader(tree, image, one));
-        for mapping in loader {
-            let Some(key) = cache_key(tree, mapping) else {
+        if tree.memory_of(index) != index || !frames_grow(tree, image, then, now) {
+            continue;
+        }
+        if is_too_large(loader_mappings(tree, image)) {
+            return Err(io::Error::other("it has too much code to search"));
+        }
+        let tid = vessels.tid(index).ok_or(io::ErrorKind::NotFound)?;
+        for mapping in loader_mappings(tree, image) {
+            let Some(code) = Code::of(tree, tid, mapping, &cache, &|_| false)? else {
                 continue;
             };
-            let tid = vessels(index).ok_or(io::ErrorKind::NotFound)?;
-            let path = procfs::path::mem(tid);
-            // Unlike `process_vm_writev`, this can write to RELRO pages.
-            let memory = File::options().read(true).write(true).open(path)?;
-            let start = mapping.start.get();
-            let trampolines = match known.entry(key) {
-                Entry::Occupied(entry) => entry.into_mut(),
-                Entry::Vacant(entry) => {
-                    let code = read(tid, Image::range(mapping))?;
-                    // Only the end of a mapping can be beyond that of its file.
-                    if code.is_empty() {
-                        return Err(io::ErrorKind::UnexpectedEof.into());
-                    }
-                    entry.insert(Trampoline::find(&code))
-                }
-            };
-            for trampoline in trampolines {
-                let (address, mut size) = (start.wrapping_add(trampoline.size_word), [0; 8]);
-                memory.read_exact_at(&mut size, address)?;
-                let (size, needed) = (u64::from_le_bytes(size), trampoline.frame_size(cpu));
+            if !code.is_readable {
+                return Err(io::Error::other("its code cannot be read"));
+            }
+            let all = code.trampolines.iter();
+            for trampoline in all.filter(|one| then.saves_more_on(now, one.components)) {
+                let unknown = || io::Error::other("its size word is unknown");
+                let address = mapping.start.get().wrapping_add(trampoline.size_word);
+                let data = image.mapping_at(address).ok_or_else(unknown)?;
+                let (size, needed) = (
+                    vessels.read_word(index, address)?,
+                    trampoline.frame_size(now),
+                );
                 if !is_size_word(image, address, size) {
-                    return Err(io::Error::other("its size word is unknown"));
+                    return Err(unknown());
                 }
                 if (1..needed).contains(&size) {
-                    memory.write_all_at(&needed.to_le_bytes(), address)?;
+                    vessels.write_word(index, data, address, needed)?;
                 }
             }
         }
@@ -126,11 +156,36 @@ pub fn grow_loader_frames(tree: &Tree, cpu: &CpuFacts, vessels: Tids<'_>) -> io:
     Ok(())
 }
 
+/// Returns whether the loader of a process may need larger frames. This reads no code.
+fn frames_grow(tree: &Tree, image: &Image, then: &CpuFacts, now: &CpuFacts) -> bool {
+    // The loader can also be run as the program.
+    let is_dynamic = || {
+        glibc::interpreter(image).is_some()
+            || loader_mappings(tree, image).any(|one| glibc::is_named(tree, one, &[glibc::LOADER]))
+    };
+    then.saves_more_on(now, glibc::SAVED_BY_BINDING)
+        || then.saves_more_on(now, glibc::SAVED_BY_TLS) && is_dynamic()
+}
+
+/// Returns whether an XSAVE buffer that pmig cannot enlarge counts as too small on `there`.
+///
+/// XSAVEC omits unused components, so a CPU that only adds to one with XSAVEC is accepted, unless the process
+/// `has_moved` and may have started without it. So is one that only adds PKRU or AMX, which few programs save.
+fn may_overflow(here: &CpuFacts, there: &CpuFacts, has_moved: bool) -> bool {
+    let adds_vectors = there.xcr0 & !here.xcr0 & glibc::SAVED_BY_BINDING != 0;
+    let only_adds = here.missing_on(there).is_empty();
+    // Not `xcr0`, which is also reported as 0 for a CPU that has XSAVE but no AVX.
+    here.features.contains("xsave")
+        && (adds_vectors && (has_moved || !here.features.contains("xsavec"))
+            || !only_adds && here.saves_more_on(there, u64::MAX))
+}
+
 /// Returns whether a word can be the frame size of a trampoline. That is 0 if the program has started without XSAVE,
 /// and does not use the trampoline.
 fn is_size_word(image: &Image, address: u64, size: u64) -> bool {
-    let is_private = |one: &Vma| one.flags.get() & vma::SHARED == 0;
-    image.mapping_at(address).is_some_and(is_private)
+    let is_data = |one: &Vma| one.flags.get() & (vma::SHARED | vma::EXEC | vma::READ) == vma::READ;
+    address.is_multiple_of(8)
+        && image.mapping_at(address).is_some_and(is_data)
         && (size == 0 || Trampoline::SIZES.contains(&size) && size.is_multiple_of(64))
 }
 
@@ -142,8 +197,8 @@ struct Checker<'a> {
     cache: &'a Cache,
     /// The flags that `there` lacks, until an obstacle names them.
     missing: Vec<&'a str>,
-    /// Whether `XSAVE` can write more there, until an obstacle says so.
-    area_grows: bool,
+    /// The result of [`may_overflow`], until an obstacle says so.
+    may_overflow: bool,
     found: Vec<Found>,
 }
 
@@ -153,18 +208,25 @@ struct Loader {
     /// With the address of their mapping.
     trampolines: Vec<(u64, Trampoline)>,
     features: Option<CpuFeatures>,
+    /// The ISA level for which libc is compiled.
+    isa_needed: Option<u32>,
 }
 
 impl<'a> Checker<'a> {
-    fn new(tree: &'a Tree, here: &'a CpuFacts, there: &'a CpuFacts, cache: &'a Cache) -> Self {
-        let is_larger = there.xcr0 & !here.xcr0 != 0 || there.xstate_size > here.xstate_size;
+    fn new(
+        tree: &'a Tree,
+        here: &'a CpuFacts,
+        there: &'a CpuFacts,
+        has_moved: bool,
+        cache: &'a Cache,
+    ) -> Self {
         Self {
             tree,
             here,
             there,
             cache,
             missing: here.missing_on(there),
-            area_grows: here.xcr0 != 0 && is_larger,
+            may_overflow: may_overflow(here, there, has_moved),
             found: Vec::new(),
         }
     }
@@ -188,8 +250,22 @@ impl<'a> Checker<'a> {
             }
             let owner = &tree.processes[tree.memory_of(index)];
             let tid = tids(index).ok_or(io::ErrorKind::NotFound)?;
+            let grows = frames_grow(tree, owner, self.here, self.there);
+            if self.searches_all() && is_too_large(code_mappings(tree, image))
+                || grows && is_too_large(loader_mappings(tree, owner))
+            {
+                let text = format!(
+                    "process {} has more than {} GiB of code to search",
+                    image.pid(),
+                    MAX_CODE >> 30
+                );
+                self.found.push(Found::new(&CPU_STATE, text));
+                continue;
+            }
             let loader = match self.loader(owner, tid)? {
                 Some(loader) => loader,
+                // Nothing is written to it, and nothing is ruled out.
+                None if !grows => Loader::default(),
                 // It runs, and has exited or called `execve` since the survey. The freeze checks again.
                 None if !image.threads.iter().any(|one| Context::of(one).is_some()) => continue,
                 None => {
@@ -212,18 +288,33 @@ impl<'a> Checker<'a> {
         Ok(self.found)
     }
 
-    /// Returns `None` if a trampoline does not lead to a size word.
+    /// Returns whether all code has to be searched, and not only the loader's.
+    fn searches_all(&self) -> bool {
+        !self.missing.is_empty() || self.may_overflow
+    }
+
+    /// Returns `None` if its code cannot be searched, or a trampoline does not lead to a size word.
     fn loader(&self, image: &Image, tid: u32) -> io::Result<Option<Loader>> {
         let (tree, mut loader) = (self.tree, Loader::default());
-        for mapping in code_mappings(tree, image).filter(|one| glibc::is_loader(tree, image, one)) {
-            let (start, code) = (mapping.start.get(), self.code(tid, mapping)?);
-            for trampoline in code.iter().flat_map(|code| &code.trampolines) {
+        if is_too_large(loader_mappings(tree, image)) {
+            return Ok(None);
+        }
+        for mapping in loader_mappings(tree, image) {
+            let Some(code) = Code::of(tree, tid, mapping, self.cache, &|_| false)? else {
+                continue;
+            };
+            if !code.is_readable {
+                return Ok(None);
+            }
+            let start = mapping.start.get();
+            for trampoline in &code.trampolines {
                 let address = start.wrapping_add(trampoline.size_word);
                 let size = arch::word(&read(tid, address..address.saturating_add(8))?, 0);
                 if !size.is_some_and(|size| is_size_word(image, address, size)) {
                     return Ok(None);
                 }
-                if loader.features.is_none() {
+                // The table of a static program says nothing about a libc that it loads later.
+                if loader.features.is_none() && glibc::is_named(tree, mapping, &[glibc::LOADER]) {
                     let before = address.saturating_sub(CpuFeatures::REACH)..address;
                     let before = read(tid, before)?;
                     let is_whole = before.len() as u64 == CpuFeatures::REACH;
@@ -232,23 +323,30 @@ impl<'a> Checker<'a> {
                 loader.trampolines.push((start, trampoline.clone()));
             }
         }
+        let mut all = image.vmas.iter();
+        if let Some(first) = all.find(|one| glibc::is_named(tree, one, &[glibc::LIBC])) {
+            let start = first.start.get();
+            loader.isa_needed = elf::isa_needed(&read(tid, start..start + PAGE_SIZE)?);
+        }
         Ok(Some(loader))
     }
 
     fn check_mapping(&mut self, tid: u32, mapping: &Vma, loader: &Loader) -> io::Result<()> {
-        if self.missing.is_empty() && !self.area_grows {
+        if !self.searches_all() {
             return Ok(());
         }
-        let code = self.code(tid, mapping)?;
+        let decodes = |code: &Code| !self.missing.is_empty() || code.may_save;
+        let code = Code::of(self.tree, tid, mapping, self.cache, &decodes)?;
         let name = match self.tree.file(mapping.file.get()) {
             Some(file) if code.is_some() => file.display(),
             _ => "code generated at run time".to_owned(),
         };
-        let is_glibc = glibc::is_library(&name);
+        let is_glibc = code.is_some() && glibc::is_named(self.tree, mapping, &glibc::LIBRARIES);
         let is_used = |flag: &&str| {
-            let is_ruled_out = |features: &CpuFeatures| features.rule_out(flag);
+            let is_ruled_out = |features: &CpuFeatures| features.rule_out(flag, loader.isa_needed);
             let is_unused = KEYS.contains(flag) || loader.features.iter().any(is_ruled_out);
-            let contains = |code: &Arc<Code>| code.instructions.use_flag(flag);
+            let contains =
+                |code: &Arc<Code>| code.instructions.iter().any(|all| all.use_flag(flag));
             !(is_glibc && is_unused) && code.as_ref().is_none_or(contains)
         };
         let used: Vec<_>;
@@ -257,18 +355,17 @@ impl<'a> Checker<'a> {
             let text = format!("{} in {name}", used.join(", "));
             self.found.push(Found::new(&CPU_FEATURES, text));
         }
-        let is_grown = |save: u64| {
-            let mut all = loader.trampolines.iter();
-            all.any(|(start, one)| (*start, one.save) == (mapping.start.get(), save))
-        };
-        let mut saves = code.iter().flat_map(|code| {
-            let of_trampolines = code.trampolines.iter().map(|one| one.save);
-            of_trampolines.chain(code.instructions.saves.iter().copied())
+        let mut starts = loader.trampolines.iter().map(|(start, _)| *start);
+        let is_loader = starts.any(|start| start == mapping.start.get());
+        // Generated code can come to contain XSAVE at any time.
+        let has_own_buffer = code.is_none_or(|code| {
+            code.instructions.iter().any(|all| all.has_other_save)
+                || !is_loader && !code.trampolines.is_empty()
         });
-        if self.area_grows && !saves.all(is_grown) {
+        if self.may_overflow && has_own_buffer {
             let text = format!("{name} may have too small an XSAVE buffer");
             self.found.push(Found::new(&CPU_STATE, text));
-            self.area_grows = false;
+            self.may_overflow = false;
         }
         Ok(())
     }
@@ -314,45 +411,147 @@ impl<'a> Checker<'a> {
             let header = offset + 8 + trampoline.area as usize + arch::XSAVE_HEADER;
             let (used, compacted) = (arch::word(&stack, header)?, arch::word(&stack, header + 8)?);
             let saved = (used | compacted) & !(1 << 63);
-            let is_intact = saved & !trampoline.components == 0;
+            let reserved = stack.get(header + 16..header + 64)?;
+            let is_intact = saved & !trampoline.components == 0
+                && (compacted == 0 || compacted >> 63 != 0)
+                && reserved.iter().all(|byte| *byte == 0);
             let has_moved = compacted == 0 && !here.has_offsets_of(there, used);
             Some(is_intact && (saved & !there.xcr0 != 0 || has_moved))
         };
+        // Up to XSAVE the frame must be large enough, and after it its contents must be understood.
+        let is_at_risk = |address: u64| {
+            loader.trampolines.iter().any(|(start, one)| {
+                let offset = address.wrapping_sub(*start);
+                one.code.contains(&offset)
+                    && match offset <= one.save {
+                        true => here.saves_more_on(there, one.components),
+                        false => !here.has_offsets_of(there, one.components),
+                    }
+            })
+        };
         let mut contexts = Context::of_signal_frames(&stack).chain([context]);
         let mut top = (0..LOADER_STACK as usize).step_by(8);
-        let is_in_loader = contexts.any(|one| trampoline_at(one.instruction).is_some())
-            || top.any(|offset| is_foreign_frame(offset) == Some(true));
+        let is_in_loader = contexts.any(|one| is_at_risk(one.instruction))
+            || may_be_called_by_loader(thread)
+                && top.any(|offset| is_foreign_frame(offset) == Some(true));
         Ok(is_in_loader.then_some("seems to be in the dynamic linker"))
     }
+}
 
-    /// Returns what a mapping contains, or `None` if that can change.
-    fn code(&self, tid: u32, mapping: &Vma) -> io::Result<Option<Arc<Code>>> {
-        let Some(file) = cache_key(self.tree, mapping) else {
+/// Returns false for a thread in a system call that neither symbol lookup nor `malloc` makes. A frame of the loader on
+/// its stack is stale, and would stay there as long as the thread waits.
+fn may_be_called_by_loader(thread: &ThreadImage) -> bool {
+    let Some(call) = arch::Syscall::of(thread) else {
+        return true;
+    };
+    match call.number {
+        // Their locks. Condition variables and `pthread_join` use `FUTEX_WAIT_BITSET`.
+        libc::SYS_futex => matches!(
+            call.second as i32 & !libc::FUTEX_PRIVATE_FLAG,
+            libc::FUTEX_WAIT | libc::FUTEX_WAKE
+        ),
+        // `malloc` reads settings from procfs and sysfs, which never blocks.
+        libc::SYS_read => call.result > 0,
+        libc::SYS_openat
+        | libc::SYS_close
+        | libc::SYS_sched_getaffinity
+        | libc::SYS_getrandom
+        | libc::SYS_brk
+        | libc::SYS_mmap
+        | libc::SYS_mremap
+        | libc::SYS_munmap
+        | libc::SYS_mprotect
+        | libc::SYS_madvise => true,
+        _ => false,
+    }
+}
+
+impl Code {
+    /// Returns what a mapping contains, or `None` if that can change. `decodes` says whether its instructions are needed.
+    fn of(
+        tree: &Tree,
+        tid: u32,
+        mapping: &Vma,
+        cache: &Cache,
+        decodes: &dyn Fn(&Self) -> bool,
+    ) -> io::Result<Option<Arc<Self>>> {
+        let Some(key) = cache_key(tree, mapping) else {
             return Ok(None);
         };
-        let wants_all = !self.missing.is_empty();
-        for key in [(file, true), (file, wants_all)] {
-            if let Some(code) = lock(self.cache).get(&key) {
-                return Ok(Some(code.clone()));
-            }
+        let is_enough = |code: &&Arc<Self>| code.instructions.is_some() || !decodes(code);
+        if let Some(code) = lock(cache).get(&key).filter(is_enough) {
+            return Ok(Some(code.clone()));
         }
-        let bytes = read(tid, Image::range(mapping))?;
-        let trampolines = Trampoline::find(&bytes);
-        let is_known = |save: u64| trampolines.iter().any(|one| one.save == save);
-        let decodes = wants_all || !instructions::possible_saves(&bytes).all(is_known);
-        let code = Arc::new(Code {
-            instructions: Instructions::decode(if decodes { &bytes } else { &[] }),
-            trampolines,
-        });
-        let mut cache = lock(self.cache);
+        let (mut code, mut saves) = (Self::default(), Vec::new());
+        let mut is_whole = for_each_chunk(tid, mapping, |bytes, offset, length| {
+            let chunk = offset..offset + length as u64;
+            code.is_readable = true;
+            // Any beyond the maximum count as other uses of XSAVE.
+            let found =
+                Trampoline::find(bytes, offset).filter(|one| chunk.contains(&one.code.start));
+            for one in found.take(Trampoline::MAX_COUNT - saves.len()) {
+                saves.push(one.save);
+                code.trampolines.push(one);
+            }
+            let mut possible = instructions::possible_saves(bytes).map(|save| offset + save);
+            code.may_save |= possible.any(|save| chunk.contains(&save) && !saves.contains(&save));
+            length
+        })?;
+        if decodes(&code) {
+            let all = code.instructions.insert(Instructions::default());
+            is_whole &= for_each_chunk(tid, mapping, |bytes, offset, length| {
+                all.decode(bytes, offset, length, &saves)
+            })?;
+        }
+        let (code, mut cache) = (Arc::new(code), lock(cache));
         if cache.len() >= CACHE_CAPACITY {
             cache.clear();
         }
-        if bytes.len() as u64 == mapping.end.get() - mapping.start.get() {
-            cache.insert((file, decodes), code.clone());
+        if is_whole {
+            cache.insert(key, code.clone());
         }
         Ok(Some(code))
     }
+}
+
+/// Calls `visit` with each chunk and its overlap, its offset in the mapping and its length. That returns how many bytes
+/// it has consumed. Returns whether the whole mapping could be read.
+fn for_each_chunk(
+    tid: u32,
+    mapping: &Vma,
+    mut visit: impl FnMut(&[u8], u64, usize) -> usize,
+) -> io::Result<bool> {
+    let (range, mut address) = (Image::range(mapping), mapping.start.get());
+    while address < range.end {
+        let bytes = read(
+            tid,
+            address..range.end.min(address + (CHUNK + OVERLAP) as u64),
+        )?;
+        if bytes.is_empty() {
+            return Ok(false);
+        }
+        address += visit(&bytes, address - range.start, bytes.len().min(CHUNK)) as u64;
+    }
+    Ok(true)
+}
+
+/// Returns whether the mappings that would be read exceed [`MAX_CODE`].
+fn is_too_large<'a>(mappings: impl Iterator<Item = &'a Vma>) -> bool {
+    let fixed = mappings.filter(|one| is_fixed(one));
+    fixed
+        .map(|one| one.end.get() - one.start.get())
+        .sum::<u64>()
+        > MAX_CODE
+}
+
+/// Returns whether a mapping is of a file, and its contents cannot change.
+fn is_fixed(mapping: &Vma) -> bool {
+    mapping.file.get() != 0 && mapping.flags.get() & (vma::WRITE | vma::SHARED) == 0
+}
+
+/// Returns the executable mappings of the process's loader.
+fn loader_mappings<'a>(tree: &'a Tree, image: &'a Image) -> impl Iterator<Item = &'a Vma> {
+    code_mappings(tree, image).filter(move |one| glibc::is_loader(tree, image, one))
 }
 
 /// Returns the executable mappings, except the vDSO's.
@@ -364,8 +563,10 @@ fn code_mappings<'a>(tree: &'a Tree, image: &'a Image) -> impl Iterator<Item = &
 
 /// Identifies the contents of a mapping, unless they can change.
 fn cache_key(tree: &Tree, mapping: &Vma) -> Option<[u64; 6]> {
-    let is_fixed = mapping.flags.get() & (vma::WRITE | vma::SHARED) == 0;
-    let file = &tree.file(mapping.file.get()).filter(|_| is_fixed)?.file;
+    let file = &tree
+        .file(mapping.file.get())
+        .filter(|_| is_fixed(mapping))?
+        .file;
     Some([
         file.device.get(),
         file.inode.get(),

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Reads the build ID of an executable or library from its ELF notes.
+//! Reads the build ID and the ISA level of an executable or library from its ELF notes.
 //!
 //! The files come from users, so only the headers and note segments of a bounded size are read.
 
@@ -136,6 +136,25 @@ pub(crate) fn without_notes(bytes: &[u8]) -> Option<Vec<u8>> {
         bare.get_mut(at as usize..)?.get_mut(..size)?.fill(0);
     }
     Some(bare)
+}
+
+/// Returns `GNU_PROPERTY_X86_ISA_1_NEEDED` from the first bytes of an ELF file. Bit 0 is the baseline, bit 3 x86-64-v4.
+pub(super) fn isa_needed(head: &[u8]) -> Option<u32> {
+    /// Its type and size. Properties are aligned to 8 bytes.
+    const PROPERTY: &[u8] = b"\x02\x80\x00\xc0\x04\0\0\0";
+    let (offset, length) = table(head)?;
+    let table = head.get(offset as usize..)?.get(..length)?;
+    note_segments(table).find_map(|(at, size, align)| {
+        let notes = head.get(at as usize..)?.get(..size)?;
+        let notes = NoteIterator::<Header>::new(LittleEndian, align, notes).ok()?;
+        let note = notes.map_while(Result::ok).find(|note| {
+            note.n_type(LittleEndian) == elf::NT_GNU_PROPERTY_TYPE_0
+                && note.name_bytes() == b"GNU\0"
+        })?;
+        let mut properties = note.desc().windows(12).step_by(8);
+        let value = properties.find_map(|one| one.strip_prefix(PROPERTY)?.first_chunk())?;
+        Some(u32::from_le_bytes(*value))
+    })
 }
 
 /// Finds the build ID in a sequence of notes. Any alignment but 8 counts as 4.

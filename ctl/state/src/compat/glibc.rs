@@ -21,27 +21,38 @@ use std::ops::Range;
 pub(crate) const BASELINE: &str =
     "GLIBC_TUNABLES=glibc.cpu.hwcaps=-AVX512F,-AVX512CD,-AVX512BW,-AVX512DQ,-AVX512VL,-RTM,-XSAVEC";
 
-/// The files that choose their code only by [`CpuFeatures`].
-const LIBRARIES: [&str; 4] = [
-    "ld-linux-x86-64.so.2",
-    "libc.so.6",
-    "libm.so.6",
-    "libmvec.so.1",
-];
+/// The XSAVE components beyond SSE that lazy binding saves: AVX, MPX, AVX-512 and APX (`STATE_SAVE_MASK`,
+/// sysdeps/x86/sysdep.h).
+pub(super) const SAVED_BY_BINDING: u64 = 0x800ec;
+/// TLS descriptors also save AMX. A static program has none.
+pub(super) const SAVED_BY_TLS: u64 = 0xe00ec;
 
-/// Returns whether the file at `path` is part of glibc.
-pub(super) fn is_library(path: &str) -> bool {
-    let name = path.rsplit('/').next().unwrap_or(path);
-    LIBRARIES.contains(&name.trim_end_matches(" (deleted)"))
+pub(super) const LOADER: &str = "ld-linux-x86-64.so.2";
+pub(super) const LIBC: &str = "libc.so.6";
+/// The files that choose their code only by [`CpuFeatures`].
+pub(super) const LIBRARIES: [&str; 4] = [LOADER, LIBC, "libm.so.6", "libmvec.so.1"];
+
+/// Returns whether a mapping is of a file with one of these `names`.
+pub(super) fn is_named(tree: &Tree, mapping: &Vma, names: &[&str]) -> bool {
+    tree.file(mapping.file.get()).is_some_and(|file| {
+        let path = file.display();
+        let name = path.rsplit('/').next().unwrap_or(&path);
+        names.contains(&name.trim_end_matches(" (deleted)"))
+    })
+}
+
+/// Returns the address of the process's interpreter, if it has one.
+pub(super) fn interpreter(image: &Image) -> Option<u64> {
+    let (key, mut entries) = (libc::AT_BASE.to_le_bytes(), image.auxv.chunks_exact(16));
+    let base = entries.find_map(|entry| entry.strip_prefix(&key)?.first_chunk())?;
+    Some(u64::from_le_bytes(*base)).filter(|base| *base != 0)
 }
 
 /// Returns whether a mapping is of the process's loader: its interpreter, or the program if it has none.
 pub(super) fn is_loader(tree: &Tree, image: &Image, code: &Vma) -> bool {
-    let (key, mut entries) = (libc::AT_BASE.to_le_bytes(), image.auxv.chunks_exact(16));
-    let base = entries.find_map(|entry| entry.strip_prefix(&key)?.first_chunk());
-    let file = match base.map_or(0, |bytes| u64::from_le_bytes(*bytes)) {
-        0 => image.process.executable.get(),
-        base => image.mapping_at(base).map_or(0, |first| first.file.get()),
+    let file = match interpreter(image) {
+        None => image.process.executable.get(),
+        Some(base) => image.mapping_at(base).map_or(0, |first| first.file.get()),
     };
     let object = |id| tree.file(id).map(|file| file.object());
     object(file).is_some() && object(file) == object(code.file.get())
@@ -67,19 +78,20 @@ impl Trampoline {
     /// The values of a size word that is in use.
     pub(super) const SIZES: Range<u64> = 576..1 << 16;
 
-    /// Finds all in a mapping.
-    pub(super) fn find(code: &[u8]) -> Vec<Self> {
+    /// The most that a loader has. glibc 2.41 has four.
+    pub(super) const MAX_COUNT: usize = 16;
+
+    /// Finds all in `code`, which is at `offset` in its mapping.
+    pub(super) fn find(code: &[u8], offset: u64) -> impl Iterator<Item = Self> + '_ {
         /// `sub disp32(%rip), %rsp`
         const ALLOCATE: &[u8] = b"\x48\x2b\x25";
         let starts = memchr::memmem::find_iter(code, ALLOCATE);
-        starts
-            .filter_map(|start| Self::parse(code, start))
-            .collect()
+        starts.filter_map(move |start| Self::parse(&code[start..], offset + start as u64))
     }
 
-    fn parse(code: &[u8], start: usize) -> Option<Self> {
+    fn parse(code: &[u8], start: u64) -> Option<Self> {
         const MAX_INSTRUCTIONS: usize = 64;
-        let decoder = Decoder::with_ip(64, &code[start..], start as u64, DecoderOptions::NONE);
+        let decoder = Decoder::with_ip(64, code, start, DecoderOptions::NONE);
         let mut rest = decoder.into_iter().take(MAX_INSTRUCTIONS);
         let size_word = rest.next()?.ip_rel_memory_address();
         // Only stores may come between, so that the stack pointer and the mask in EDX:EAX are certain.
@@ -103,7 +115,7 @@ impl Trampoline {
         let is_in_frame =
             (save.memory_base(), save.memory_index()) == (Register::RSP, Register::None);
         (is_in_frame && area < Self::SIZES.start).then_some(Self {
-            code: start as u64..restore.next_ip(),
+            code: start..restore.next_ip(),
             save: save.ip(),
             size_word,
             area,
@@ -158,8 +170,14 @@ impl CpuFeatures {
         found.map(|words| Self(words.to_vec()))
     }
 
-    /// Returns whether glibc never executes the instructions of a `/proc/cpuinfo` flag.
-    pub(super) fn rule_out(&self, flag: &str) -> bool {
+    /// Returns whether glibc never executes the instructions of a `/proc/cpuinfo` flag. `isa_needed` is libc's note.
+    pub(super) fn rule_out(&self, flag: &str, isa_needed: Option<u32>) -> bool {
+        const X86_64_V4: u32 = 1 << 3;
+        // A glibc that is compiled for AVX-512 uses it whatever the tunables say.
+        let avx512 = match isa_needed {
+            Some(1..X86_64_V4) => EXTENDED + ACTIVE + EBX,
+            _ => EXTENDED + EBX,
+        };
         let (word, bit) = match flag {
             // A distribution may compile all of glibc for x86-64-v3, so tunables prove nothing up to that level.
             "ssse3" => (BASIC + ECX, 9),
@@ -175,11 +193,11 @@ impl CpuFeatures {
             "bmi2" => (EXTENDED + EBX, 8),
             "abm" => (AMD + ECX, 5),
             "rtm" => (EXTENDED + ACTIVE + EBX, 11),
-            "avx512f" => (EXTENDED + ACTIVE + EBX, 16),
-            "avx512dq" => (EXTENDED + ACTIVE + EBX, 17),
-            "avx512cd" => (EXTENDED + ACTIVE + EBX, 28),
-            "avx512bw" => (EXTENDED + ACTIVE + EBX, 30),
-            "avx512vl" => (EXTENDED + ACTIVE + EBX, 31),
+            "avx512f" => (avx512, 16),
+            "avx512dq" => (avx512, 17),
+            "avx512cd" => (avx512, 28),
+            "avx512bw" => (avx512, 30),
+            "avx512vl" => (avx512, 31),
             "fma4" => (AMD + ACTIVE + ECX, 16),
             "xsavec" => (XSAVE + ACTIVE, 1),
             _ => return false,

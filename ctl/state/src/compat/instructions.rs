@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Finds out which CPU features a piece of machine code can depend on.
 
+use iced_x86::Code;
 use iced_x86::CpuidFeature;
 use iced_x86::Decoder;
 use iced_x86::DecoderError;
@@ -20,29 +21,48 @@ pub(super) struct Instructions {
     has_unknown: bool,
     /// Whether it executes `XGETBV` with 1 in ECX, which has a flag but no opcode of its own.
     reads_xinuse: bool,
-    /// The offsets of the instructions that write an XSAVE area.
-    pub(super) saves: Vec<u64>,
+    /// Whether the last write to ECX was a 1.
+    is_ecx_one: bool,
+    /// Whether it writes an XSAVE area anywhere but at the known offsets.
+    pub(super) has_other_save: bool,
 }
 
 impl Instructions {
-    pub(super) fn decode(code: &[u8]) -> Self {
-        let mut found = Self::default();
-        let mut decoder = Decoder::new(64, code, DecoderOptions::NONE);
-        let (mut one, mut is_ecx_one) = (Instruction::default(), false);
-        while decoder.can_decode() {
+    /// Adds the instructions that begin in the first `length` bytes of `code`, which is at `offset` in its mapping.
+    /// Returns where the next one begins in `code`.
+    pub(super) fn decode(
+        &mut self,
+        code: &[u8],
+        offset: u64,
+        length: usize,
+        known_saves: &[u64],
+    ) -> usize {
+        let mut decoder = Decoder::with_ip(64, code, offset, DecoderOptions::NONE);
+        let mut one = Instruction::default();
+        // By opcode. Looking up the features of each instruction would cost more than decoding it.
+        let mut all_seen = vec![false; Code::values().len()];
+        let seen = all_seen.as_mut_slice();
+        while decoder.can_decode() && decoder.position() < length {
             decoder.decode_out(&mut one);
-            found.features.extend(one.cpuid_features());
-            found.has_unknown |= decoder.last_error() == DecoderError::InvalidInstruction;
-            found.reads_xinuse |= is_ecx_one && one.mnemonic() == Mnemonic::Xgetbv;
-            if one.op0_register() == Register::ECX {
-                is_ecx_one =
+            if one.op0_register() as u32 == Register::ECX as u32 {
+                self.is_ecx_one =
                     one.mnemonic() == Mnemonic::Mov && one.try_immediate(1).ok() == Some(1);
             }
-            if is_xsave(&one) {
-                found.saves.push(one.ip());
+            let opcode = one.code() as usize;
+            if seen[opcode] {
+                continue;
+            }
+            self.features.extend(one.cpuid_features());
+            match one.mnemonic() {
+                Mnemonic::INVALID => {
+                    self.has_unknown |= decoder.last_error() == DecoderError::InvalidInstruction;
+                }
+                Mnemonic::Xgetbv => self.reads_xinuse |= self.is_ecx_one,
+                _ if is_xsave(&one) => self.has_other_save |= !known_saves.contains(&one.ip()),
+                _ => seen[opcode] = true,
             }
         }
-        found
+        decoder.position()
     }
 
     /// Returns whether the code can depend on a `/proc/cpuinfo` flag. One that the decoder does not know stands for
@@ -115,8 +135,14 @@ mod tests {
     use super::*;
     use crate::compat::cpu_models::MODELS;
 
+    fn decode(code: &[u8], known_saves: &[u64]) -> Instructions {
+        let mut found = Instructions::default();
+        found.decode(code, 0, code.len(), known_saves);
+        found
+    }
+
     fn used<'a>(code: &[u8], flags: &'a str) -> Vec<&'a str> {
-        let code = Instructions::decode(code);
+        let code = decode(code, &[]);
         flags
             .split(' ')
             .filter(|flag| code.use_flag(flag))
@@ -161,7 +187,10 @@ mod tests {
     fn the_search_finds_each_form_of_xsave() {
         // xsave (%rax), mfence, xsaveopt 8(%rax), fxsave (%rax), xsavec (%rax)
         let code = b"\x0f\xae\x20\x0f\xae\xf0\x0f\xae\x70\x08\x0f\xae\x00\x0f\xc7\x20";
-        assert_eq!(Instructions::decode(code).saves, [0, 6, 13]);
+        assert!(!decode(code, &[0, 6, 13]).has_other_save);
+        for known in [[0, 6], [0, 13], [6, 13]] {
+            assert!(decode(code, &known).has_other_save);
+        }
         assert_eq!(Vec::from_iter(possible_saves(code)), [0, 6, 13]);
     }
 }

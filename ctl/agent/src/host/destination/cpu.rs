@@ -11,6 +11,7 @@ use pmig_state::compat::cpu::CpuFacts;
 use pmig_state::compat::cpu_use;
 use pmig_state::compat::facts::HostFacts;
 use pmig_state::image::tree::Tree;
+use pmig_state::restorer::tree_restorer::loader;
 use pmig_state::restorer::tree_restorer::TreeRestorer;
 
 /// How this host's CPU relates to the one that the processes come from.
@@ -18,8 +19,8 @@ use pmig_state::restorer::tree_restorer::TreeRestorer;
 pub(super) enum CpuChange {
     /// Every process fits.
     None,
-    /// The source has checked its processes.
-    Checked,
+    /// A source with this CPU has checked its processes.
+    Checked(CpuFacts),
     /// A checkpoint from this CPU. It holds no code, so only its vessels can be checked.
     Unchecked(CpuFacts),
 }
@@ -34,7 +35,9 @@ impl CpuChange {
         Ok(match &plan.source_cpu {
             Some(then) if cpu_use::always_fits(then, own_cpu()?) => Self::None,
             Some(then) if plan.checkpoint.is_some() => Self::Unchecked(then.clone()),
-            _ => Self::Checked,
+            Some(then) => Self::Checked(then.clone()),
+            // The library's callers name no CPU, so each register counts as new.
+            None => Self::Checked(CpuFacts::default()),
         })
     }
 
@@ -43,21 +46,22 @@ impl CpuChange {
         matches!(self, Self::Unchecked(_))
     }
 
-    /// Fails unless the processes fit, and makes room for the registers. The vessels must have their pages.
+    /// Fails unless the processes fit, and makes room for the registers. Post-copy must be connected.
     pub(super) fn apply(&self, tree: &Tree, restorer: &TreeRestorer) -> Result<(), Failure> {
         let vessels = |index| restorer.pid(index);
-        match self {
+        let then = match self {
             Self::None => return Ok(()),
-            Self::Checked => {}
+            Self::Checked(then) => then,
             Self::Unchecked(then) => {
                 let found = cpu_use::check_restored(tree, then, own_cpu()?, &vessels);
                 let found = found.map_err(system_error("the code of the restored processes"))?;
                 if !found.is_empty() {
                     return Err(Failure::not_movable(reports(&found)).in_other_words("restored"));
                 }
+                then
             }
-        }
-        cpu_use::grow_loader_frames(tree, own_cpu()?, &vessels).map_err(|error| {
+        };
+        loader::grow_frames(restorer, tree, then, own_cpu()?).map_err(|error| {
             let text = format!("cannot enlarge the XSAVE area of the dynamic linker: {error}");
             Failure::new(FailureCode::RestoreFailed, text)
         })

@@ -3,6 +3,7 @@
 
 mod helper;
 mod init;
+pub mod loader;
 mod memory;
 mod prebuilt;
 pub mod precopied;
