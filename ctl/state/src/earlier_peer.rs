@@ -60,9 +60,7 @@ pub fn of_cpu(version: &str, facts: &[u8]) -> Option<ObstacleReport> {
 fn overruns_stack(version: &str, here: &CpuFacts, there: &CpuFacts) -> bool {
     /// The components beyond SSE that glibc's loader saves: AVX, MPX, AVX-512, AMX and APX.
     const SAVED: u64 = 0xe00ec;
-    !forwards_udp(version)
-        && here.features.contains("xsave")
-        && there.area_size(SAVED) > here.area_size(SAVED)
+    !forwards_udp(version) && here.features.contains("xsave") && here.saves_more_on(there, SAVED)
 }
 
 /// Returns the obstacles to a survey that come from the `version` of the other agent. This host has `role`.
@@ -161,6 +159,8 @@ mod tests {
     fn an_earlier_destination_takes_no_process_from_a_smaller_cpu() {
         let [haswell, skylake, ice_lake, _, _, zen3, ..] = MODELS.map(|model| model.facts());
         assert!(overruns_stack("0.8.0+900.g0123abcd", &haswell, &skylake));
+        // Their standard areas have one size, but the compacted one grows by MPX.
+        assert!(overruns_stack("0.8.0+900.g0123abcd", &ice_lake, &skylake));
         assert!(!overruns_stack("0.9.0+990.g0123abcd", &haswell, &skylake));
         for (here, there) in [
             (&haswell, &zen3),
