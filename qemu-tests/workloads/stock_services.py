@@ -40,6 +40,8 @@ def stop_at_home(unit: str, pid: int) -> None:
 
 def drain():
     unit = "redis-server"
+    # The image lacks the link in multi-user.target.wants, but has the unit's alias, which systemd takes for "enabled".
+    run(1, f"systemctl disable --no-reload {unit} && ! systemctl is-enabled {unit}")
     run(0, f"systemctl enable --now {unit} && redis-cli set saved 1 && redis-cli save && redis-cli set unsaved 2")
     pid, dump = main_pid(0, unit), "sha256sum /var/lib/redis/dump.rdb"
     saved = run(0, dump)
