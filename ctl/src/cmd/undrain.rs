@@ -70,7 +70,7 @@ pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus
         {
             found.retain(|note| !obstacles::is_routine(note) && !obstacles::is_of_data(note));
             if !found.is_empty() || !notes.is_empty() {
-                write!(out, "{pid}: ")?;
+                writeln!(out, "The host that has sent {pid} back reports:")?;
                 obstacles::write_obstacles(&mut out, found, notes)?;
             }
         }
