@@ -30,6 +30,7 @@ pub(crate) fn is_routine(obstacle: &ObstacleReport) -> bool {
         &destination::VDSO_REDIRECTED,
         &destination::CPU_VENDOR,
         &destination::CPU_OLDER,
+        &destination::RING_TIMEOUTS,
     ];
     let mut routine = admission::ALWAYS.iter().chain(&of_hosts);
     // With systemd every process has a cgroup. The note has an object if there is more to say.

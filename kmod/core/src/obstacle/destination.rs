@@ -48,6 +48,9 @@ obstacles! {
     KERNEL_OLDER, Note, Both, "O21", "kernel-older",
         "the destination's kernel lacks {object}",
         "nothing to do unless the program calls for that later; a process with such state is refused";
+    RING_TIMEOUTS, Note, Destination, "O21", "ring-timeouts",
+        "if the program begins to use io_uring on the destination, absolute timeouts will be off by the difference of the uptimes",
+        "nothing to do unless it will; Linux 7.1 and later are not affected";
     KERNEL_FEATURE, Refusal, Destination, "O21", "kernel-feature",
         "the destination's kernel lacks a feature that the process uses: {object}",
         "choose a host with the same or a newer kernel";

@@ -7,6 +7,7 @@ use crate::image::io_uring::RingImage;
 use crate::image::tree::Tree;
 use pmig_core::obstacle::destination::KERNEL_FEATURE;
 use pmig_core::obstacle::destination::KERNEL_OLDER;
+use pmig_core::obstacle::destination::RING_TIMEOUTS;
 use pmig_host::report::Report;
 use pmig_wire::io_uring::setup;
 use pmig_wire::io_uring::state;
@@ -34,7 +35,7 @@ fn has_absolute_timeout(sqes: &[u8]) -> bool {
 }
 
 /// Returns whether the tree has a ring, or has loaded the library that creates them.
-pub(super) fn may_use_rings(tree: &Tree) -> bool {
+fn may_use_rings(tree: &Tree) -> bool {
     let mut names = tree
         .files
         .iter()
@@ -69,12 +70,14 @@ fn check_against(
     let has_absolute_timeouts =
         waits_with(IORING_ENTER_ABS_TIMER) || any(&submits_absolute_timeouts);
     // Such a kernel hands the time in an SQE straight to an hrtimer (io_uring/timeout.c), so nothing can shift later ones.
-    if may_use_rings(tree)
-        && !has_absolute_timeouts
+    if !has_absolute_timeouts
         && report.checked("io_uring", is_supported("RING_TIMENS")) == Some(false)
     {
         let text = "time namespaces in io_uring, so an absolute timeout would be off by the difference of the uptimes";
-        report.add(&KERNEL_OLDER, text.to_owned());
+        match may_use_rings(tree) {
+            true => report.add(&KERNEL_OLDER, text.to_owned()),
+            false => report.add(&RING_TIMEOUTS, String::new()),
+        }
     }
     let restricts_in_part = |image: &RingImage| {
         let has = |flag: u32| image.ring.state.get() & flag != 0;
@@ -146,9 +149,12 @@ mod tests {
     #[test]
     fn a_ring_gets_a_note_where_it_ignores_time_namespaces() {
         let ring: pmig_wire::io_uring::Ring = zerocopy::FromZeros::new_zeroed();
-        for (rings, is_supported, expected) in
-            [(1, false, "kernel-older"), (1, true, ""), (0, false, "")]
-        {
+        for (rings, is_supported, expected) in [
+            (1, false, "kernel-older"),
+            (1, true, ""),
+            (0, false, "ring-timeouts"),
+            (0, true, ""),
+        ] {
             let tree = Tree {
                 rings: vec![ring.into(); rings],
                 ..Tree::default()
@@ -170,7 +176,7 @@ mod tests {
     fn liburing_gets_the_note_before_its_first_ring() {
         for (path, expected) in [
             ("/lib/liburing.so.2.9", "kernel-older"),
-            ("/liburing/libc.so.6", ""),
+            ("/liburing/libc.so.6", "ring-timeouts"),
         ] {
             let file = crate::image::file::OpenFile {
                 file: zerocopy::FromZeros::new_zeroed(),

@@ -80,10 +80,7 @@ const PAGE: u64 = pmig_wire::PAGE_SIZE;
 /// Checks that io_uring is enabled with the features in use, and that the `SQPOLL` CPUs are available.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
     if tree.rings.is_empty() {
-        if super::features::may_use_rings(tree) {
-            super::features::check(tree, report);
-        }
-        return;
+        return super::features::check(tree, report);
     }
     let setting = procfs::read_to_string(procfs::path::sysctl("kernel/io_uring_disabled"));
     if setting.map_or(true, |text| text.trim() == DISABLED) {
