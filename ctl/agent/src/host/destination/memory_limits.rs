@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Refuses processes that do not fit below the `memory.max` of a cgroup that they share with others. The kernel would make room for
 //! them by killing its largest process.
+//!
+//! Where the memory controller is on cgroup v1, the limits are those of the agent's cgroup, which the processes inherit.
 
 use crate::host::machine::HostMachine;
 use crate::survey::Survey;
@@ -51,12 +53,17 @@ fn number(directory: &Path, name: &str) -> io::Result<Option<u64>> {
 
 /// Returns the bytes that are charged to a cgroup, except for the caches that the kernel can drop.
 fn usage(directory: &Path) -> io::Result<u64> {
-    let stat = read(directory, "memory.stat")?.unwrap_or_default();
     let caches = ["active_file ", "inactive_file ", "slab_reclaimable "];
+    charged(directory, "memory.current", &caches)
+}
+
+/// Returns the number in the file `counter`, less these keys of `memory.stat`.
+fn charged(directory: &Path, counter: &str, caches: &[&str]) -> io::Result<u64> {
+    let stat = read(directory, "memory.stat")?.unwrap_or_default();
     let caches = caches
         .iter()
         .filter_map(|key| procfs::field(&stat, key)?.parse::<u64>().ok());
-    Ok(number(directory, "memory.current")?
+    Ok(number(directory, counter)?
         .unwrap_or(0)
         .saturating_sub(caches.sum()))
 }
@@ -81,6 +88,35 @@ fn levels(directory: &Path) -> impl Iterator<Item = &Path> {
         .take_while(|level| *level != Path::new(CGROUPS))
 }
 
+/// Returns the agent's cgroup of the memory controller, if that is on cgroup v1. `own` is `/proc/self/cgroup`.
+fn legacy_directory(own: &str) -> Option<PathBuf> {
+    own.lines().find_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
+        let has_memory = controllers.split(',').any(|name| name == "memory");
+        has_memory.then(|| Path::new(CGROUPS).join(controllers).join(path))
+    })
+}
+
+/// A limit that arrivals share with others.
+struct Limit<'a> {
+    level: &'a Path,
+    bytes: u64,
+    is_legacy: bool,
+}
+
+impl Limit<'_> {
+    fn usage(&self) -> io::Result<u64> {
+        match self.is_legacy {
+            true => charged(
+                self.level,
+                "memory.usage_in_bytes",
+                &["total_active_file ", "total_inactive_file "],
+            ),
+            false => usage(self.level),
+        }
+    }
+}
+
 /// The cgroup in which processes arrive.
 #[derive(Debug)]
 struct Cgroup {
@@ -89,6 +125,8 @@ struct Cgroup {
     is_exclusive: bool,
     /// Its [`usage`] before they came.
     baseline: u64,
+    /// See [`legacy_directory`].
+    legacy: Option<PathBuf>,
 }
 
 impl Cgroup {
@@ -96,6 +134,7 @@ impl Cgroup {
         let is_empty = is_exclusive || directory == Path::new(CGROUPS);
         Ok(Self {
             baseline: if is_empty { 0 } else { usage(&directory)? },
+            legacy: legacy_directory(&procfs::read_to_string("/proc/self/cgroup")?),
             directory,
             is_exclusive,
         })
@@ -105,11 +144,18 @@ impl Cgroup {
         Ok(usage(&self.directory)?.saturating_sub(self.baseline))
     }
 
-    /// Returns the limits that it shares with others, by their cgroups.
-    fn limits(&self) -> io::Result<Vec<(&Path, u64)>> {
+    fn limits(&self) -> io::Result<Vec<Limit<'_>>> {
+        let (directory, file, own) = match &self.legacy {
+            Some(directory) => (directory, "memory.limit_in_bytes", 0),
+            None => (&self.directory, "memory.max", self.is_exclusive.into()),
+        };
         let mut found = Vec::new();
-        for level in levels(&self.directory).skip(self.is_exclusive.into()) {
-            found.extend(number(level, "memory.max")?.map(|limit| (level, limit)));
+        for level in levels(directory).skip(own) {
+            found.extend(number(level, file)?.map(|bytes| Limit {
+                level,
+                bytes,
+                is_legacy: self.legacy.is_some(),
+            }));
         }
         Ok(found)
     }
@@ -117,17 +163,22 @@ impl Cgroup {
     /// Returns an obstacle if it cannot take `bytes` more, beside what is `reserved`.
     fn shortage(&self, bytes: u64, reserved: &[(Weak<Self>, u64)]) -> io::Result<Option<Found>> {
         let needed = bytes.saturating_add(bytes / PAGE_TABLE_SHARE + OVERHEAD);
-        for (level, limit) in self.limits()? {
-            let mut free = limit.saturating_add(free_swap(&self.directory)?);
+        for limit in self.limits()? {
+            let level = limit.level;
+            // cgroup v1 may forbid swapping in several ways.
+            let mut free = match limit.is_legacy {
+                true => limit.bytes,
+                false => limit.bytes.saturating_add(free_swap(&self.directory)?),
+            };
             for (other, total) in reserved {
                 if let Some(other) = other
                     .upgrade()
-                    .filter(|other| other.directory.starts_with(level))
+                    .filter(|other| limit.is_legacy || other.directory.starts_with(level))
                 {
                     free = free.saturating_sub(total.saturating_sub(other.growth()?));
                 }
             }
-            let free = free.saturating_sub(usage(level)?);
+            let free = free.saturating_sub(limit.usage()?);
             if needed > free {
                 let (needed, free) = (needed.div_ceil(1 << 20), free >> 20);
                 let name = level.strip_prefix(CGROUPS).unwrap_or(level).display();
@@ -256,6 +307,31 @@ mod tests {
     use std::fs;
 
     #[test]
+    fn a_limit_of_cgroup_v1_holds_too() -> io::Result<()> {
+        assert_eq!(legacy_directory("0::/system.slice\n"), None);
+        assert_eq!(
+            legacy_directory("5:cpu,cpuacct:/\n4:memory:/a/b\n0::/c\n"),
+            Some("/sys/fs/cgroup/memory/a/b".into())
+        );
+        let slice = tempfile::tempdir()?;
+        for (name, key, mebibytes) in [
+            ("memory.limit_in_bytes", "", 150),
+            ("memory.usage_in_bytes", "", 140),
+            ("memory.stat", "total_inactive_file ", 20),
+        ] {
+            fs::write(slice.path().join(name), format!("{key}{}", mebibytes << 20))?;
+        }
+        let cgroup = Cgroup {
+            legacy: Some(slice.path().join("agent")),
+            ..Cgroup::new("/new".into(), true)?
+        };
+        assert_eq!(cgroup.shortage(20 << 20, &[])?, None);
+        let refusal = cgroup.shortage(90 << 20, &[])?.expect("refused");
+        assert!(refusal.object.starts_with("95 MiB needed, 30 MiB free"));
+        Ok(())
+    }
+
+    #[test]
     fn concurrent_arrivals_share_what_is_free_below_a_limit() {
         let slice = tempfile::tempdir().expect("a directory");
         let set = |name: &str, key: &str, mebibytes: u64| {
@@ -266,8 +342,10 @@ mod tests {
             .expect("written");
         };
         let arrive = |name: &str, mebibytes: u64| {
-            let reservation =
-                Reservation::new(Cgroup::new(slice.path().join(name), true).expect("a cgroup"));
+            let reservation = Reservation::new(Cgroup {
+                legacy: None,
+                ..Cgroup::new(slice.path().join(name), true).expect("a cgroup")
+            });
             reservation.request(mebibytes << 20);
             reservation.confirm().map(|()| reservation)
         };
