@@ -217,6 +217,15 @@ def bind_mounts_arrive():
     code, text = ask("run", 1, f"{TOOL} restore --detach {saved}")
     assert code != 0 and "[mount-differs]" in text, text
     run(1, f"echo page >/srv/site/index; {TOOL} restore --detach {saved} && rm {saved}")
+    run(1, "cd /srv/site; mkdir -m 750 part; echo more >part/file; setfattr -n user.tag -v 1 part/file; chown -R 7:8 .")
+    before = look(1, "/srv/site")
+    run(1, f"{TOOL} checkpoint --stop --with-data container:docker/box {saved}")
+    code, text = ask("run", 1, f"{TOOL} restore --detach --overwrite {saved}")
+    assert code != 0 and "[data-mixed]" in text, text
+    run(1, f"mv /srv/site /srv/renamed && {TOOL} restore --detach {saved} && rm {saved}")
+    for directory in ("/srv/renamed", "/srv/site", f"{root_of('docker', 1)}/data"):
+        assert_same(before, look(1, directory))
+    run(1, "rm -r /srv/renamed")
     remove("docker", 1)
 
 
@@ -258,7 +267,7 @@ def data_goes_there_and_back() -> None:
 
 
 def containerd_store() -> None:
-    """It also returns to each host, with an image that has no /proc."""
+    """It also returns to each host, with an image that has no /proc. Its writable layer is large from the second move on."""
     settings, mac = json.dumps({"features": {"containerd-snapshotter": True}}), "02:00:00:00:00:07"
     for host in (0, 1):
         run(host, f"mkdir -p /etc/docker; echo '{settings}' >/etc/docker/daemon.json; systemctl restart docker")
@@ -269,8 +278,10 @@ def containerd_store() -> None:
     shell(f"cd {root}/m; printf layer >file; rm 0/deleted")
     before = look(0, f"{root}/m")
     for source in (0, 1, 0):
-        move_from(source)
+        is_large = ask("run", source, f"test -e {root}/tmp/300")[0] == 0
+        assert ("data-moves" in codes(move_from(source))) == is_large
         root = root_of("docker", 1 - source)
+        run(1 - source, f"touch {root}/tmp/{{1..300}}")
         assert_same(before, look(1 - source, f"{root}/m"))
         assert run(1 - source, f"cat {root}/sys/class/net/eth0/address") == mac
         assert run(1 - source, f"cat {root}/proc/1/comm") == "sleep"
@@ -351,26 +362,29 @@ def root_file_system_is_kept(engine):
     directory = {"lxc": "/var/lib/lxc/box", "incus": "/var/lib/incus/containers/box"}[engine]
     fill = f"""rm -rf {STORE}; {HERE}/make_root.sh {directory}/rootfs bash sleep; cd {directory}/rootfs; printf root >file
         mkdir sbin; printf '#!/bin/sh\\nexec /bin/sleep infinity' >sbin/init; chmod +x sbin/init"""
+    shell("mkdir -p /srv/bound; printf bound >/srv/bound/file")
     if engine == "lxc":
         config = f"lxc.include = /usr/share/lxc/config/common.conf\nlxc.net.0.type = empty\nlxc.rootfs.path = dir:{directory}/rootfs"
-        config += "\nlxc.apparmor.profile = generated"
+        config += "\nlxc.apparmor.profile = generated\nlxc.mount.entry = /srv/bound data none bind 0 0"
         shell(f"{fill}; echo '{config}' >../config")
         run(0, "lxc-start box")
     else:
         for host in (0, 1):
             run(host, "systemctl start incus; incus storage create pool dir; incus profile device add default root disk path=/ pool=pool")
-        run(0, "incus create --quiet --empty box </dev/null")
+        run(0, "incus create --quiet --empty box </dev/null && incus config device add box bound disk source=/srv/bound path=/data")
         shell(fill)
         run(0, "incus start box")
     # Only a replica has this flag.
     run(0, f"chattr +d {directory}/rootfs/file")
     moves(engine)
     assert "No_Dump" in run(1, f"lsattr -l {directory}/rootfs/file")
-    assert not Path(directory).exists()
+    assert not Path(directory).exists() and not Path("/srv/bound").exists()
+    assert run(1, "cat /srv/bound/file /proc/$(pgrep -fx '/bin/sleep infinity')/root/data/file") == "boundbound"
     set_aside(f"--restore {kept()['root file system']['id']} " + ("" if engine == "lxc" else "--to /var/tmp/rootfs"))
     assert Path(directory if engine == "lxc" else "/var/tmp", "rootfs/file").read_text() == "root"
     shell(f"rm -rf {directory} /var/tmp/rootfs")
     run(1, "lxc-destroy --force box" if engine == "lxc" else "incus delete --force box")
+    run(1, "rm -r /srv/bound")
 
 
 if __name__ == "__main__":

@@ -8,8 +8,10 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
 use pmig_runtime::container::image::EngineKind;
+use pmig_runtime::container::layer::is_layer;
 use pmig_state::earlier_peer;
 use pmig_state::resources::container::codec;
+use pmig_state::resources::data::resource::workload_among;
 
 impl Survey {
     /// Fails if `plan` has a flag for data that would be ignored. A drain has one `--bandwidth` for all its jobs.
@@ -53,10 +55,16 @@ impl Survey {
         plan.replicates &= earlier_peer::replicates_data(version);
         plan.has_maintenance &= earlier_peer::has_maintenance(version);
         plan.forwards_udp &= earlier_peer::forwards_udp(version);
+        plan.replicates_layers &= earlier_peer::replicates_layers(version);
+        let has_layer = || {
+            let workload = workload_among(&self.records);
+            matches!(workload, Ok(Some(workload)) if workload.items.iter().any(is_layer))
+        };
         plan.archives_root = !earlier_peer::replicates_incus(version)
             && codec::among(&self.records).is_some_and(|image| image.engine == EngineKind::Incus);
         self.narrow_options(&mut plan.options, address, facts)
             || plan.archives_root
+            || (!plan.replicates_layers && has_layer())
             || (!(plan.has_maintenance && plan.forwards_udp) && self.has_workload())
     }
 }
@@ -64,10 +72,38 @@ impl Survey {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pmig_host::workload::DataItem;
+    use pmig_host::workload::Treatment;
     use pmig_host::workload::Workload;
     use pmig_proto::Target;
     use pmig_state::image::data;
     use pmig_state::image::tree::Tree;
+
+    #[test]
+    fn an_earlier_peer_is_offered_no_writable_layer() {
+        let mut tree = Tree::default();
+        let items = vec![DataItem {
+            path: "/upper".into(),
+            treatment: Treatment::Managed,
+            reason: "writable layer".into(),
+            ..DataItem::default()
+        }];
+        let workload = Workload {
+            items,
+            ..Workload::default()
+        };
+        data::set_workload(&mut tree, Some(workload));
+        let survey = Survey {
+            records: tree.to_records(),
+            ..Survey::default()
+        };
+        let address = PeerAddress::parse("b", 1).expect("an address");
+        for (version, is_earlier) in [("0.9.0+1.gab", true), (crate::VERSION, false)] {
+            let mut plan = Plan::of(Target::Process(5));
+            assert_eq!(survey.narrow(&mut plan, &address, version, &[]), is_earlier);
+            assert_eq!(plan.replicates_layers, !is_earlier);
+        }
+    }
 
     #[test]
     fn an_earlier_peer_is_offered_no_workload() {

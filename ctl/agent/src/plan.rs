@@ -120,8 +120,12 @@ pub(crate) struct Plan {
     pub(crate) has_maintenance: bool,
     /// See [`pmig_state::earlier_peer::forwards_udp`].
     pub(crate) forwards_udp: bool,
+    /// See [`pmig_state::earlier_peer::replicates_layers`].
+    pub(crate) replicates_layers: bool,
     /// Whether the destination takes the root file system of an Incus container only from tar.
     pub(crate) archives_root: bool,
+    /// The mount points of the container's bind mounts whose files a checkpoint saves.
+    pub(crate) saved_binds: Vec<Vec<u8>>,
     pub(crate) strategy: StrategyName,
     /// The directory of the page store.
     pub(crate) store: Option<PathBuf>,
@@ -195,7 +199,9 @@ impl Plan {
             replicates: true,
             has_maintenance: true,
             forwards_udp: true,
+            replicates_layers: true,
             archives_root: false,
+            saved_binds: Vec::new(),
             strategy: request.strategy,
             store: request.store,
             streams: request.streams,

@@ -43,6 +43,11 @@ pub fn forwards_udp(version: &str) -> bool {
     replicates_incus(version) && !version.starts_with("0.8.")
 }
 
+/// Returns whether an agent of this `version` takes a replica of a container's writable layer.
+pub fn replicates_layers(version: &str) -> bool {
+    forwards_udp(version) && !version.starts_with("0.9.")
+}
+
 /// Returns the obstacle to a destination with these `facts`, if its `version` does not make room for the registers of
 /// its CPU.
 pub fn of_cpu(version: &str, facts: &[u8]) -> Option<ObstacleReport> {

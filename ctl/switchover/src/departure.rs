@@ -21,6 +21,7 @@ use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
+use pmig_runtime::container::layer::is_layer;
 use pmig_runtime::container::ownership;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
@@ -102,7 +103,7 @@ impl Workloads {
         for item in workload
             .items
             .iter()
-            .filter(|item| item.treatment == Treatment::Managed)
+            .filter(|item| item.treatment == Treatment::Managed && !is_layer(item))
         {
             // Without a birth time, no earlier copy is overwritten.
             if !item

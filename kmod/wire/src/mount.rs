@@ -100,8 +100,11 @@ pub mod property {
     pub const FOLLOWS: u32 = 1 << 9;
     /// A bind mount that shows the files of nobody as those of the service's user.
     pub const ID_MAPPED: u32 = 1 << 10;
+    /// A container's bind mount whose files are in its checkpoint. It is a [`Memory`](super::MountSource::Memory) mount, whose
+    /// source is the host's directory.
+    pub const SAVED_BIND: u32 = 1 << 11;
     /// All of them.
-    pub const ALL: u32 = (1 << 11) - 1;
+    pub const ALL: u32 = (1 << 12) - 1;
 }
 
 /// A mount. The tail is its mount point, then what [`MountSource`] specifies.

@@ -43,6 +43,7 @@ use pmig_state::image::inet::address_of;
 use pmig_state::image::ranges;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::mounts::binds;
+use pmig_state::resources::mounts::saved_binds;
 use pmig_state::resources::private_copies::checkpoint::SavedFiles;
 use pmig_state::resources::ties;
 use pmig_state::resources::ties::checkpoint::CallerSetup;
@@ -174,7 +175,8 @@ fn admit(
     Ok((survey.records, allowance, all))
 }
 
-/// Changes the tree of `saved`, but nothing on this host. `was_restored` says that a job has run from it before.
+/// Changes the tree of `saved`. On this host it only creates the missing directories of saved bind mounts. `was_restored` says
+/// that a job has run from it before.
 pub(super) fn prepare(
     restore: &Restore<'_>,
     saved: &mut Saved,
@@ -275,6 +277,11 @@ fn plan_files(
     ));
     let since = UNIX_EPOCH + Duration::from_nanos(summary.frozen_at_ns.unsigned_abs());
     let planned = act(restore.user, || {
+        found.extend(saved_binds::mixtures(tree)?);
+        // Admission requires the source of a bind mount. A user's restore of one is refused there.
+        if restore.user.is_none() && !found.iter().any(Found::refuses) {
+            saved_binds::create_directories(tree)?;
+        }
         if summary.with_data {
             found.extend(data::mixtures(tree, policy.overwrites));
         }

@@ -5,6 +5,8 @@ use crate::container::engine::Placeholder;
 use crate::container::image::ContainerImage;
 use crate::container::image::EngineKind;
 use crate::container::json::SHORT_ID;
+use crate::container::layer;
+use crate::container::layer::Overlay;
 use crate::container::networks;
 use crate::container::networks::Provided;
 use crate::container::replicas;
@@ -20,6 +22,7 @@ use pmig_host::workload::Workload;
 use pmig_sys::namespace;
 use pmig_sys::process;
 use pmig_sys::procfs;
+use pmig_sys::procfs::mountinfo;
 use pmig_sys::sync::lock;
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -47,6 +50,8 @@ pub struct CreatedContainer {
     /// The runtime wrapper enters the container only once this is closed.
     gate: Option<UnixListener>,
     workspace: Workspace,
+    /// The replica of its writable layer.
+    layer: Option<PathBuf>,
     /// Set when the caller has taken over its removal.
     is_released: AtomicBool,
 }
@@ -87,6 +92,11 @@ impl CreatedContainer {
             streams: Vec::new(),
             gate: Some(UnixListener::bind(wrapper::socket(&workspace.path()))?),
             workspace,
+            layer: parts
+                .staged
+                .iter()
+                .find(|(role, _)| role == volumes::LAYER_ROLE)
+                .map(|(_, replica)| replica.clone()),
             is_released: AtomicBool::new(false),
         };
         networks::wanted(workload)
@@ -120,6 +130,11 @@ impl CreatedContainer {
             // The source may first notice that the replicas of its volumes are being removed.
             .inspect_err(|error| tracing::warn!(%error, "cannot create the container"))?;
         replicas::require_placed(staged)?;
+        if created.layer.is_some() {
+            Overlay::of(&mountinfo::of(&created.pid().to_string())?).map_err(|cause| {
+                io::Error::other(format!("its writable layer cannot be placed: {cause}"))
+            })?;
+        }
         let pidfd = process::pidfd_open(created.pid())?;
         if let Some(uid) = one.engine.user() {
             let own = File::open(procfs::path::ns(created.pid(), "user"))?;
@@ -166,6 +181,13 @@ impl CreatedContainer {
             .iter()
             .map(|(old, new)| (old.name.as_str(), new.as_str()));
         names.filter(|(old, new)| old != new).collect()
+    }
+
+    /// Gives it the replica of its writable layer, if there is one. Call it after the last round, from within its view.
+    pub fn place_layer(&self) -> io::Result<()> {
+        self.layer.as_ref().map_or(Ok(()), |replica| {
+            layer::place(replica, self.pid(), &self.workspace.path())
+        })
     }
 
     /// Returns the PID of its init process.

@@ -8,6 +8,7 @@ use crate::container::image::EngineKind;
 use crate::container::image::Storage;
 use crate::container::json;
 use crate::container::json::text;
+use crate::container::layer;
 use crate::container::volumes;
 use crate::incus::pools;
 use crate::lxc::directory;
@@ -83,6 +84,10 @@ pub fn candidates(
     has_maintenance: bool,
 ) -> io::Result<Option<(Vec<DataItem>, Vec<Found>)>> {
     let image = &container.image;
+    let binds = match image.engine.is_system() && has_maintenance && image.odd.is_none() {
+        true => setns::outside(|| system_binds(image, init))?,
+        false => Vec::new(),
+    };
     if let Some(path) = replicated_root(image) {
         let role = match image.engine {
             EngineKind::Lxc => ROOTFS_ROLE,
@@ -90,7 +95,7 @@ pub fn candidates(
             _ => return Ok(None),
         };
         if let Some(note) = archived_root(image)? {
-            return Ok(Some((Vec::new(), vec![note])));
+            return Ok(Some((binds, vec![note])));
         }
         let root = DataItem {
             path,
@@ -101,7 +106,7 @@ pub fn candidates(
             excluded: vec![".lxc_keep".into()],
             ..DataItem::default()
         };
-        return Ok(Some((vec![root], Vec::new())));
+        return Ok(Some(([vec![root], binds].concat(), Vec::new())));
     }
     if image.odd.is_some()
         || image.engine.is_sandbox()
@@ -110,16 +115,15 @@ pub fn candidates(
         return Ok(None);
     }
     if !has_replicas(image) {
-        return Ok(has_maintenance.then(Default::default));
+        return Ok(has_maintenance.then_some((binds, Vec::new())));
     }
     setns::outside(|| {
         let inspected = image.engine.foreground()?.inspect(&image.id)?;
-        let (mut items, mut notes) = mounted_items(
-            &inspected,
-            &mountinfo::of("self")?,
-            &mountinfo::of(&init.to_string())?,
-        )?;
+        let mounts = mountinfo::of(&init.to_string())?;
+        let (mut items, mut notes) =
+            mounted_items(sources(&inspected), &mountinfo::of("self")?, &mounts)?;
         if has_maintenance {
+            layer::claim(&image.changes, &mounts, (&mut items, &mut notes))?;
             let (files, staying) = compose::belongings(image.engine, &inspected)?;
             items.extend(files);
             notes.extend(staying);
@@ -128,20 +132,37 @@ pub fn candidates(
     })
 }
 
+/// Returns the bind mounts of a system container from outside its own directory. One that is not mounted is optional, or is compared.
+fn system_binds(image: &ContainerImage, init: u32) -> io::Result<Vec<DataItem>> {
+    let sources = image.engine.engine().bind_sources(image)?;
+    let (mut items, _) = mounted_items(
+        sources.iter().map(|path| (path.as_str(), None)),
+        &mountinfo::of("self")?,
+        &mountinfo::of(&init.to_string())?,
+    )?;
+    let own = fs::canonicalize(&image.id)?;
+    items.retain(|item| !item.path.starts_with(&own));
+    Ok(items)
+}
+
+/// Returns the host path of each volume and bind mount of an `inspected` container, with the name of a volume.
+fn sources(inspected: &Value) -> impl Iterator<Item = (&str, Option<&str>)> {
+    let volumes = json::mounts(inspected, "volume")
+        .map(|mount| (text(mount, "/Source"), Some(text(mount, "/Name"))));
+    volumes.chain(json::mounts(inspected, "bind").map(|mount| (text(mount, "/Source"), None)))
+}
+
 /// Also returns a note for each mount whose source is no longer where the engine would look for it.
-fn mounted_items(
-    inspected: &Value,
+fn mounted_items<'a>(
+    sources: impl Iterator<Item = (&'a str, Option<&'a str>)>,
     host: &[MountInfo],
     container: &[MountInfo],
 ) -> io::Result<(Vec<DataItem>, Vec<Found>)> {
     let (mut items, mut notes) = (Vec::<DataItem>::new(), Vec::new());
-    for mount in json::mounts(inspected, "volume").chain(json::mounts(inspected, "bind")) {
+    for (declared, volume) in sources {
         let is_shown = |path: &PathBuf| !volumes::showing(path, host, container).0.is_empty();
-        let Some(source) = fs::canonicalize(text(mount, "/Source"))
-            .unless_gone()?
-            .filter(is_shown)
-        else {
-            notes.push(Found::new(&MOUNT_REPLACED, text(mount, "/Source")));
+        let Some(source) = fs::canonicalize(declared).unless_gone()?.filter(is_shown) else {
+            notes.push(Found::new(&MOUNT_REPLACED, declared));
             continue;
         };
         // Bind mounts are recursive. That of the root directory is a view of the host.
@@ -158,8 +179,8 @@ fn mounted_items(
                 .iter()
                 .any(|mount| mount.options.iter().any(|option| option == "rw"));
             let bind = format!("bind mount on {}", path_of(&shown[0].point).display());
-            let (treatment, reason) = match text(mount, "/Type") {
-                "volume" => (Treatment::Managed, volumes::role(text(mount, "/Name"))),
+            let (treatment, reason) = match volume {
+                Some(name) => (Treatment::Managed, volumes::role(name)),
                 _ if is_writable => (Treatment::Moved, bind),
                 _ => (Treatment::Copied, bind),
             };
@@ -206,11 +227,18 @@ pub fn relocate(image: &ContainerImage, workload: &mut Workload) -> io::Result<(
             "the volumes of this container cannot be replicated",
         ));
     }
-    let root = setns::outside(|| fs::canonicalize(image.engine.engine().volume_root()?))?;
-    for item in workload.items.iter_mut().filter(|item| is_managed(item)) {
-        item.path = volumes::directory(&root, volumes::name_in(&item.reason)?);
-    }
-    Ok(())
+    setns::outside(|| {
+        let engine = image.engine.engine();
+        let root = fs::canonicalize(engine.volume_root()?)?;
+        for item in workload.items.iter_mut().filter(|item| is_managed(item)) {
+            item.path = match layer::is_layer(item) {
+                // The engine has yet to choose its path, so this one only names the file system.
+                true => fs::canonicalize(engine.layer_root()?)?.join("pmig-layer"),
+                false => volumes::directory(&root, volumes::name_in(&item.reason)?),
+            };
+        }
+        Ok(())
+    })
 }
 
 /// Returns whether `path` will lead into one of `items` once they are here. Until then a symlink in it may dangle.
@@ -265,7 +293,7 @@ impl Data {
             role,
             managed_ancestors: 2,
         };
-        let layer = upper.map(|path| directory(path, "writable layer".to_owned()));
+        let layer = upper.map(|path| directory(path, volumes::LAYER_ROLE.to_owned()));
         let volumes = volumes.iter().map(|volume| {
             directory(
                 text(volume, "/Mountpoint").into(),
@@ -354,7 +382,7 @@ mod tests {
         ];
         let volume = serde_json::json!({ "Type": "volume", "Name": "db", "Source": at("volume") });
         let inspected = serde_json::json!({ "Mounts": [volume, volume, { "Type": "bind", "Source": at("link") }] });
-        let items = mounted_items(&inspected, &host, &container)?.0;
+        let items = mounted_items(sources(&inspected), &host, &container)?.0;
         let found: Vec<_> = items
             .iter()
             .map(|item| {
@@ -373,7 +401,7 @@ mod tests {
                 (at("site/disk"), Treatment::Moved, 1)
             ]
         );
-        let (rest, notes) = mounted_items(&inspected, &host, &container[1..])?;
+        let (rest, notes) = mounted_items(sources(&inspected), &host, &container[1..])?;
         assert_eq!(rest, items[..1]);
         assert_eq!(
             (notes[0].obstacle.code, &notes[0].object),

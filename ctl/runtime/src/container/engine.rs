@@ -147,6 +147,16 @@ pub(crate) trait Engine {
         Err(io::Error::other("this engine has no volumes"))
     }
 
+    /// Returns the directory below which it creates writable layers.
+    fn layer_root(&self) -> io::Result<PathBuf> {
+        Err(io::Error::other("this engine has no layers"))
+    }
+
+    /// Returns the host paths that the configuration of a system container mounts into it.
+    fn bind_sources(&self, one: &ContainerImage) -> io::Result<Vec<String>> {
+        Ok(one.binds.clone())
+    }
+
     /// Returns the files that [`Self::remove`] would delete.
     fn data(&self, id: &str, owned: &[String]) -> io::Result<Data>;
 

@@ -21,6 +21,7 @@ pub(crate) mod fence;
 pub(crate) mod http;
 pub mod image;
 pub(crate) mod json;
+pub mod layer;
 pub mod networks;
 pub mod oci;
 pub mod ownership;

@@ -5,6 +5,7 @@
 //! just before the OCI runtime mounts it.
 
 use crate::container::volumes;
+use crate::container::volumes::LAYER_ROLE;
 use pmig_host::set_aside::directory::Directory;
 use pmig_sys::gone::UnlessGone;
 use std::fs;
@@ -18,6 +19,11 @@ const RENAMES: &str = "replicas.json";
 /// Its name once the wrapper has begun.
 const PLACED: &str = "placed.json";
 
+/// The writable layer is placed in the freeze.
+fn without_layer(staged: &[(String, PathBuf)]) -> impl Iterator<Item = &(String, PathBuf)> {
+    staged.iter().filter(|(role, _)| role != LAYER_ROLE)
+}
+
 /// Tells the wrapper in `workspace` what to place. `locate` maps a volume's name on the source to its directory here, which
 /// must be created for this container.
 pub(crate) fn announce(
@@ -26,7 +32,7 @@ pub(crate) fn announce(
     locate: impl Fn(&str) -> Option<PathBuf>,
 ) -> io::Result<()> {
     let mut renames = Vec::new();
-    for (role, replica) in staged {
+    for (role, replica) in without_layer(staged) {
         let volume = locate(volumes::name_in(role)?)
             .ok_or_else(|| io::Error::other(format!("the container has no {role} here")))?;
         renames.push((replica, volume));
@@ -52,10 +58,13 @@ pub fn place(workspace: &Path) -> io::Result<()> {
 
 /// Records for [`withdraw`] that the caller is about to rename `replica` to `target`.
 pub(crate) fn will_place(workspace: &Path, replica: &Path, target: &Path) -> io::Result<()> {
-    fs::write(
-        workspace.join(PLACED),
-        serde_json::to_vec(&[(replica, target)])?,
-    )
+    let list = workspace.join(PLACED);
+    let mut renames: Vec<(PathBuf, PathBuf)> = match fs::read(&list).unless_gone()? {
+        Some(renames) => serde_json::from_slice(&renames)?,
+        None => Vec::new(),
+    };
+    renames.push((replica.to_owned(), target.to_owned()));
+    fs::write(list, serde_json::to_vec(&renames)?)
 }
 
 /// Undoes [`place`] before the engine removes the volumes, so that the next attempt sends only what has changed.
@@ -84,7 +93,7 @@ pub fn move_back(volume: &Path, replica: &Path) -> io::Result<()> {
 
 /// Fails if the container was created without one of its replicas.
 pub(crate) fn require_placed(staged: &[(String, PathBuf)]) -> io::Result<()> {
-    for (role, replica) in staged {
+    for (role, replica) in without_layer(staged) {
         if replica.try_exists()? {
             return Err(io::Error::other(format!(
                 "the container was created without its {role}"

@@ -15,6 +15,9 @@ use std::io;
 use std::path::Path;
 use std::path::PathBuf;
 
+/// The role of the writable layer among a container's data.
+pub(crate) const LAYER_ROLE: &str = "writable layer";
+
 /// Returns the role of the volume `name` among a container's data.
 pub(crate) fn role(name: &str) -> String {
     format!("volume {name}")

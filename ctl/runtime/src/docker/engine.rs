@@ -232,6 +232,10 @@ impl Engine for Docker {
         Ok(create::data_root()?.join("volumes"))
     }
 
+    fn layer_root(&self) -> io::Result<PathBuf> {
+        layer::root(&api::call("GET /info", None)?)
+    }
+
     fn data(&self, id: &str, owned: &[String]) -> io::Result<Data> {
         let container = api::inspect(id)?;
         // The anonymous ones too.

@@ -20,6 +20,28 @@ pub(super) fn is_supported(inspected: &Value) -> bool {
     [GRAPH_DRIVER, SNAPSHOTTER].contains(&text(inspected, "/Driver"))
 }
 
+/// Returns the directory below which the daemon with this `info` creates writable layers.
+pub(super) fn root(info: &Value) -> io::Result<PathBuf> {
+    if info["Driver"] != SNAPSHOTTER {
+        return Ok(PathBuf::from(text(info, "/DockerRootDir")).join(GRAPH_DRIVER));
+    }
+    let (address, _) = setns::outside(shim::containerd)?;
+    let filter = format!("type==io.containerd.snapshotter.v1,id=={SNAPSHOTTER}");
+    let plugin = command::run(&[
+        "ctr",
+        "--address",
+        &address,
+        "plugins",
+        "list",
+        "--detailed",
+        &filter,
+    ])?;
+    let mut exports = plugin.lines().map(str::trim);
+    exports
+        .find_map(|line| Some(line.strip_prefix("root")?.trim().into()))
+        .ok_or_else(|| io::Error::other("containerd names no directory for its snapshots"))
+}
+
 fn upper_in<'a>(mut options: impl Iterator<Item = &'a str>) -> io::Result<&'a str> {
     let upper = options.find_map(|option| option.strip_prefix("upperdir="));
     upper

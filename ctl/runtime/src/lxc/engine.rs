@@ -93,6 +93,7 @@ fn settings(directory: &Path) -> io::Result<Settings> {
         "lxc.ephemeral",
         "lxc.hook.start",
         "lxc.net",
+        "lxc.mount.entry",
     ];
     Settings::of(directory, &keys.map(str::to_owned))
 }
@@ -251,6 +252,16 @@ fn stop(directory: &Path) -> io::Result<()> {
 impl Engine for Lxc {
     fn kind(&self) -> EngineKind {
         EngineKind::Lxc
+    }
+
+    fn bind_sources(&self, one: &ContainerImage) -> io::Result<Vec<String>> {
+        let all = settings(Path::new(&one.id))?;
+        // As in fstab(5).
+        let sources = all
+            .list("lxc.mount.entry")
+            .iter()
+            .filter_map(|entry| Some(entry.split_whitespace().next()?.replace("\\040", " ")));
+        Ok(sources.filter(|path| path.starts_with('/')).collect())
     }
 
     fn init_of(&self, name: &str) -> io::Result<Option<u32>> {

@@ -224,6 +224,11 @@ impl Engine for Podman {
             .into())
     }
 
+    fn layer_root(&self) -> io::Result<PathBuf> {
+        let root = self.run(&["info", "--format={{.Store.GraphRoot}}"])?;
+        Ok(Path::new(root.trim()).join("overlay"))
+    }
+
     fn data(&self, id: &str, owned: &[String]) -> io::Result<Data> {
         let inspected = self.inspect_if_known(id, "json")?;
         let inspected: Vec<Value> = serde_json::from_str(inspected.as_deref().unwrap_or("[]"))?;

@@ -3,6 +3,7 @@
 
 use crate::files::trees::walk::walk;
 use crate::image::tree::Tree;
+use crate::resources::mounts::saved_binds;
 use pmig_core::obstacle::destination::DATA_MIXED;
 use pmig_host::found::Found;
 use pmig_host::paths::path_of;
@@ -15,9 +16,12 @@ use std::os::unix::ffi::OsStrExt;
 /// Returns whether a checkpoint of `tree` holds `item`.
 pub fn is_saved(tree: &Tree, item: &DataItem) -> bool {
     let path = item.path.as_os_str().as_bytes();
-    !tree.has_other_root()
-        && (tree.copied.contains(path)
-            || item.is_file && tree.offered().iter().any(|entry| entry.first.path == path))
+    if tree.has_other_root() {
+        let points = saved_binds::points(tree);
+        return points.iter().any(|point| item.seen_at == [path_of(point)]);
+    }
+    tree.copied.contains(path)
+        || item.is_file && tree.offered().iter().any(|entry| entry.first.path == path)
 }
 
 /// Refuses each named tree in which this host has a file that is not saved or, unless the user `overwrites`, has changed.

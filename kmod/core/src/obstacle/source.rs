@@ -62,6 +62,9 @@ obstacles! {
     DIRECTORY_SHARED, Note, Both, "F2", "directory-shared",
         "the directory {object} is on a network file system, and is not copied",
         "nothing to do if both hosts see the same directory";
+    LAYER_WALKED, Note, Source, "O19", "layer-walked",
+        "each file of the container's large writable layer is checked during the pause: {object}",
+        "keep such data in a volume to shorten the pause";
     CHATTR_LOST, Note, Source, "F2", "chattr-lost",
         "a copy does not get the chattr flags of {object}",
         "set them again with chattr; for +C, set it beforehand on the destination's directory";

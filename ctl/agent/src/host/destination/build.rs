@@ -59,6 +59,11 @@ impl HostDestination {
             .map_err(failure(FailureCode::ProtocolError))?;
         let failed = failure(FailureCode::RestoreFailed);
         self.follow_changes(&tree)?;
+        if let Some(created) = &self.arrival.container {
+            created
+                .place_layer()
+                .map_err(pmig_proto::system_error("the writable layer"))?;
+        }
         if let Some(fetcher) = &mut self.private_copies {
             fetcher
                 .fetch(&mut tree, CaptureMode::Frozen, ask)

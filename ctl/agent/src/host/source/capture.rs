@@ -38,6 +38,7 @@ use pmig_state::resources::files;
 use pmig_state::resources::ghost_files;
 use pmig_state::resources::ghost_files::capture::Content;
 use pmig_state::resources::mounts::binds;
+use pmig_state::resources::mounts::saved_binds;
 use pmig_state::resources::pipe;
 use pmig_state::resources::service::activation;
 use pmig_state::resources::vdso;
@@ -95,6 +96,7 @@ impl HostSource {
             copies: self.files.copies,
             options: &self.plan.options,
             container: self.departure.container.as_ref(),
+            saved_binds: &saved_binds::points(&self.survey),
         };
         let mut selection = Surveyed {
             survey: &self.survey,

@@ -43,7 +43,7 @@ impl HostMachine {
             })) => {
                 let note = |item: &DataItem| {
                     let mut note = Found::new(&DATA_UNSAVED, describe(item)).report();
-                    if item.is_file || workload.name.starts_with("container:") {
+                    if item.is_file {
                         BACK_UP.clone_into(&mut note.hint);
                     }
                     note
@@ -60,18 +60,22 @@ impl HostMachine {
         Ok(survey)
     }
 
-    /// Selects the data as `--copy-dir` would, and refuses what that cannot save.
+    /// Selects a service's data as `--copy-dir` would, and a container's bind mounts like volumes. Refuses what that cannot save.
     pub(crate) fn survey_saving_data(&self, mut plan: Plan) -> Result<Survey, Failure> {
         let discovery = self.discover(&plan)?.ok_or_else(|| {
             Failure::new(FailureCode::NotMovable, "--with-data needs a service or container that root saves: name other directories with --copy-dir")
         })?;
         let workload = &discovery.workload;
         let is_container = workload.name.starts_with("container:");
-        let directories =
-            moved(workload).filter(|item| !is_container && !item.is_file && item.doubt.is_none());
-        plan.options
-            .copy_dirs
-            .extend(directories.map(|item| item.path.clone()));
+        for item in moved(workload).filter(|item| !item.is_file && item.doubt.is_none()) {
+            match &item.seen_at[..] {
+                _ if !is_container => plan.options.copy_dirs.push(item.path.clone()),
+                [point] => plan
+                    .saved_binds
+                    .push(point.as_os_str().as_encoded_bytes().to_vec()),
+                _ => {}
+            }
+        }
         let mut survey = self.survey_until_stable(&plan)?;
         survey.obstacles.extend(
             discovery
@@ -83,9 +87,9 @@ impl HostMachine {
         survey.obstacles.extend(unclaimed(&discovery.found));
         for item in unsaved(workload, &survey)? {
             let (cause, remedy) = match &item.doubt {
-                _ if is_container => ("a bind mount", BACK_UP),
                 _ if item.is_file => ("a single file", BACK_UP),
                 Some(doubt) => (doubt.as_str(), DECIDE),
+                None if is_container => ("it is not mounted exactly once", BACK_UP),
                 None => ("the processes do not see it at that path", BACK_UP),
             };
             let object = format!("{} ({cause})", item.path.display());

@@ -15,6 +15,7 @@ use pmig_state::capture;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::tree::Tree;
 use pmig_state::resources::inet;
+use pmig_state::resources::mounts::saved_binds;
 use pmig_state::resources::siblings;
 use pmig_state::resources::unix::in_flight;
 use pmig_sys::kernel::Kernel;
@@ -37,6 +38,8 @@ pub(super) struct Description<'a> {
     pub(super) copies: Option<CopyMode>,
     pub(super) options: &'a MigrateOptions,
     pub(super) container: Option<&'a Container>,
+    /// See [`crate::plan::Plan::saved_binds`].
+    pub(super) saved_binds: &'a [Vec<u8>],
 }
 
 /// The namespaces of the processes, which the calling thread is in until the guard is dropped.
@@ -57,6 +60,7 @@ impl Description<'_> {
             in_flight::borrow_in_flight(tree, selection.kernel()?, self.mode).map_err(&failed)?;
         }
         capture::describe_mounts(tree, self.container);
+        saved_binds::mark(tree, self.saved_binds);
         if !selection.outside_view(tree)? {
             return Ok(None);
         }

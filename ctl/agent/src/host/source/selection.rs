@@ -200,6 +200,7 @@ impl HostMachine {
                 copies: Some(mode),
                 options,
                 container: container.as_ref(),
+                saved_binds: &plan.saved_binds,
             };
             let Some(view) = description.run(&mut tree, &mut selector)? else {
                 let obstacles = selector.found.iter().map(Found::report).collect();

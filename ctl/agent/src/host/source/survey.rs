@@ -27,6 +27,7 @@ use pmig_proto::Target;
 use pmig_relay::program;
 use pmig_runtime::container::data::archive_root;
 use pmig_runtime::container::exec;
+use pmig_runtime::container::layer::leave_to_manifest;
 use pmig_state::admission::detached_helpers;
 use pmig_state::admission::records;
 use pmig_state::image::tree::Tree;
@@ -69,6 +70,9 @@ impl HostMachine {
         }
         if let Some(discovery) = discovery.as_mut().filter(|_| plan.archives_root) {
             archive_root(&mut discovery.workload, &mut discovery.found);
+        }
+        if let Some(discovery) = discovery.as_mut().filter(|_| !plan.replicates_layers) {
+            leave_to_manifest(&mut discovery.workload, &mut discovery.found);
         }
         let mut frozen_limit = FROZEN_LIMITS.0;
         loop {

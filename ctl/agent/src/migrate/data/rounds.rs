@@ -23,6 +23,7 @@ use pmig_replica::Control;
 use pmig_replica::Round;
 use pmig_replica::Sender;
 use pmig_replica::Source;
+use pmig_runtime::container::layer::is_layer;
 use pmig_state::resources::data::open_files;
 use std::io;
 use std::sync::mpsc;
@@ -133,6 +134,9 @@ fn source_of(item: &DataItem) -> io::Result<Source> {
     let source = match item.path.parent().zip(item.path.file_name()) {
         Some((parent, name)) if item.is_file => {
             Source::file(openat2(AT_FDCWD, parent, how)?, name, &item.path)
+        }
+        _ if is_layer(item) => {
+            Source::new(openat2(AT_FDCWD, &item.path, how)?, &item.path).upper_layer()
         }
         // On the destination it may be a mount point, which holds what is set aside.
         _ => Source::new(openat2(AT_FDCWD, &item.path, how)?, &item.path).exclude(HOLDER.as_ref()),

@@ -176,6 +176,12 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
             return wrong("unknown flags");
         }
         let is_good = match one.source {
+            source if one.flags & property::SAVED_BIND != 0 => {
+                source == MountSource::Memory
+                    && !is_root
+                    && is_plain(&one.from)
+                    && tree.container.is_some()
+            }
             MountSource::Host
             | MountSource::Nothing
             | MountSource::Queues

@@ -16,6 +16,7 @@ use crate::resources::mounts::restore::attach;
 use crate::resources::mounts::restore::c_path;
 use crate::resources::mounts::restore::create_for;
 use crate::resources::mounts::restore::set_properties;
+use crate::resources::mounts::saved_binds;
 use crate::resources::namespaces::users;
 use nix::dir::Dir;
 use nix::fcntl::OFlag;
@@ -41,6 +42,7 @@ use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use pmig_runtime::container::image::Container;
 use pmig_runtime::container::image::Storage;
+use pmig_runtime::container::layer::is_layer;
 use pmig_sys::credentials;
 use pmig_sys::file;
 use pmig_sys::mount;
@@ -101,6 +103,7 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container, items: &
         .volumes
         .iter()
         .any(|point| !points.contains(point));
+    let layer = items.iter().find(|item| is_layer(item));
     let mut copied_volumes = HashSet::new();
     for one in mounts {
         let is_copied_volume =
@@ -124,6 +127,9 @@ pub(super) fn mark(mounts: &mut Vec<MountPoint>, container: &Container, items: &
                 MountSource::Other,
                 b"a volume has left its mount point meanwhile".to_vec(),
             );
+        } else if let Some(layer) = layer.filter(|_| one.path == b"/") {
+            let upper = layer.path.as_os_str().as_encoded_bytes();
+            (one.source, one.from) = (MountSource::Bind, upper.to_vec());
         } else if one.path == b"/dev/shm" && image.shares_ipc && image.is_follower {
             (one.source, one.from) = (MountSource::Bind, one.path.clone());
         } else if is_copied_volume && !copied_volumes.insert(one.from.clone()) {
@@ -335,8 +341,11 @@ fn refill(tree: &Tree, existing: &HashSet<Vec<u8>>) -> io::Result<()> {
         mount::set_attributes(path, 0, libc::MOUNT_ATTR_RDONLY, 0)?;
     }
     for mount in whole {
-        tree.confined(|| clear(AT_FDCWD, &mount.path, &mount.path, existing))
-            .map_err(at(mount))?;
+        tree.confined(|| match saved_binds::is_saved(mount) {
+            true => saved_binds::require_empty(mount, existing),
+            false => clear(AT_FDCWD, &mount.path, &mount.path, existing),
+        })
+        .map_err(at(mount))?;
     }
     make_nodes(tree, |_| false)?;
     closed

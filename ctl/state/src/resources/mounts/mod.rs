@@ -19,4 +19,5 @@ pub mod nodes;
 pub mod overlay;
 pub mod resource;
 pub mod restore;
+pub mod saved_binds;
 pub(crate) mod xattrs;
