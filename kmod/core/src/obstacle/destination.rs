@@ -49,7 +49,7 @@ obstacles! {
         "the destination's kernel lacks {object}",
         "nothing to do unless the program calls for that later; a process with such state is refused";
     RING_TIMEOUTS, Note, Destination, "O21", "ring-timeouts",
-        "if the program begins to use io_uring on the destination, absolute timeouts will be off by the difference of the uptimes",
+        "if the program begins to use io_uring there, absolute timeouts will be off by the difference of the uptimes",
         "nothing to do unless it will; Linux 7.1 and later are not affected";
     KERNEL_FEATURE, Refusal, Destination, "O21", "kernel-feature",
         "the destination's kernel lacks a feature that the process uses: {object}",
@@ -164,7 +164,7 @@ obstacles! {
         "{object} is removed on the destination: these processes left it there, and it has since been deleted here",
         "nothing to do unless other processes also use the file";
     DATA_MIXED, Refusal, Destination, "F2", "data-mixed",
-        "the destination has data of its own in {object}, which the service's would be mixed with",
+        "the destination has data of its own in {object}, which the workload's would be mixed with",
         "rename that directory on the destination";
     DATA_IN_DOUBT, Refusal, Destination, "F2", "data-in-doubt",
         "the destination lacks data that may not be the workload's alone: {object}",
