@@ -222,7 +222,7 @@ def bind_mounts_arrive():
     run(1, f"{TOOL} checkpoint --stop --with-data container:docker/box {saved}")
     code, text = ask("run", 1, f"{TOOL} restore --detach --overwrite {saved}")
     assert code != 0 and "[data-mixed]" in text, text
-    run(1, f"mv /srv/site /srv/renamed && {TOOL} restore --detach {saved} && rm {saved}")
+    run(1, f"mv /srv/site /srv/renamed && mkdir /srv/site && {TOOL} restore --detach {saved} && rm {saved}")
     for directory in ("/srv/renamed", "/srv/site", f"{root_of('docker', 1)}/data"):
         assert_same(before, look(1, directory))
     run(1, "rm -r /srv/renamed")

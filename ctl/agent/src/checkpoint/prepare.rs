@@ -175,8 +175,7 @@ fn admit(
     Ok((survey.records, allowance, all))
 }
 
-/// Changes the tree of `saved`. On this host it only creates the missing directories of saved bind mounts. `was_restored` says
-/// that a job has run from it before.
+/// Changes the tree of `saved`, but nothing on this host. `was_restored` says that a job has run from it before.
 pub(super) fn prepare(
     restore: &Restore<'_>,
     saved: &mut Saved,
@@ -278,10 +277,6 @@ fn plan_files(
     let since = UNIX_EPOCH + Duration::from_nanos(summary.frozen_at_ns.unsigned_abs());
     let planned = act(restore.user, || {
         found.extend(saved_binds::mixtures(tree)?);
-        // Admission requires the source of a bind mount. A user's restore of one is refused there.
-        if restore.user.is_none() && !found.iter().any(Found::refuses) {
-            saved_binds::create_directories(tree)?;
-        }
         if summary.with_data {
             found.extend(data::mixtures(tree, policy.overwrites));
         }

@@ -52,6 +52,8 @@ pub struct CreatedContainer {
     workspace: Workspace,
     /// The replica of its writable layer.
     layer: Option<PathBuf>,
+    /// What [`layer::place`] has returned.
+    old_root: Mutex<Option<File>>,
     /// Set when the caller has taken over its removal.
     is_released: AtomicBool,
 }
@@ -97,6 +99,7 @@ impl CreatedContainer {
                 .iter()
                 .find(|(role, _)| role == volumes::LAYER_ROLE)
                 .map(|(_, replica)| replica.clone()),
+            old_root: Mutex::default(),
             is_released: AtomicBool::new(false),
         };
         networks::wanted(workload)
@@ -185,9 +188,11 @@ impl CreatedContainer {
 
     /// Gives it the replica of its writable layer, if there is one. Call it after the last round, from within its view.
     pub fn place_layer(&self) -> io::Result<()> {
-        self.layer.as_ref().map_or(Ok(()), |replica| {
-            layer::place(replica, self.pid(), &self.workspace.path())
-        })
+        if let Some(replica) = &self.layer {
+            *lock(&self.old_root) =
+                Some(layer::place(replica, self.pid(), &self.workspace.path())?);
+        }
+        Ok(())
     }
 
     /// Returns the PID of its init process.
@@ -260,6 +265,7 @@ impl Drop for CreatedContainer {
         // The engine waits for the end of the output, and for commands that are entering the container.
         self.streams.clear();
         self.gate = None;
+        *lock(&self.old_root) = None;
         if !*self.is_released.get_mut() {
             self.workspace.undo();
             networks::release(&*self.engine.engine(), &self.networks());

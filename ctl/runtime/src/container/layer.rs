@@ -28,9 +28,11 @@ use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::mount;
+use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_sys::procfs::names;
+use std::collections::BTreeSet;
 use std::ffi::CString;
 use std::fs;
 use std::fs::DirBuilder;
@@ -211,7 +213,10 @@ pub fn leave_to_manifest(workload: &mut Workload, found: &mut Vec<Found>) {
 
 /// Makes `replica` the writable layer of the created container with this `init`. The calling thread is in a copy of its mount
 /// namespace, which gets the new root too.
-pub(crate) fn place(replica: &Path, init: u32, workspace: &Path) -> io::Result<()> {
+///
+/// Returns the old root, to be closed after the pause: the end of an overlay syncs its upper file system (`ovl_sync_fs()`).
+pub(crate) fn place(replica: &Path, init: u32, workspace: &Path) -> io::Result<File> {
+    let old = File::open(procfs::path::root(init))?;
     let mounts = mountinfo::of(&init.to_string())?;
     let overlay = Overlay::of(&mounts).map_err(io::Error::other)?;
     let open = |task: &str| pmig_sys::setns::file(task, CloneFlags::CLONE_NEWNS);
@@ -226,7 +231,7 @@ pub(crate) fn place(replica: &Path, init: u32, workspace: &Path) -> io::Result<(
     };
     let is_outermost =
         |point: &&[u8]| points().all(|other| other == *point || !is_below(point, other));
-    let children = Vec::from_iter(points().filter(is_outermost));
+    let children = BTreeSet::from_iter(points().filter(is_outermost));
     let propagation = match overlay.mount.follows {
         true => libc::MS_SLAVE,
         false => libc::MS_PRIVATE,
@@ -237,12 +242,12 @@ pub(crate) fn place(replica: &Path, init: u32, workspace: &Path) -> io::Result<(
             pivot(root, propagation, &children)
         })?;
     }
-    Ok(())
+    Ok(old)
 }
 
 /// Makes the detached mount `root` the root of the calling thread's namespace. The mounts at `children` are moved, and not
 /// copied, since files on them are open.
-fn pivot(root: &OwnedFd, propagation: u64, children: &[&[u8]]) -> io::Result<()> {
+fn pivot(root: &OwnedFd, propagation: u64, children: &BTreeSet<&[u8]>) -> io::Result<()> {
     let open = |point: &&[u8]| {
         let mut options = File::options();
         options
@@ -257,14 +262,26 @@ fn pivot(root: &OwnedFd, propagation: u64, children: &[&[u8]]) -> io::Result<()>
     // This stacks the old root on the new one, where only umount(2) finds it.
     pivot_root(".", ".")?;
     for (point, handle) in children.iter().zip(handles) {
-        mount::attach(handle.as_fd(), &CString::new(*point)?).map_err(|error| {
-            io::Error::other(format!(
-                "the mount on {}: {error}",
-                path_of(point).display()
-            ))
-        })?;
+        let (name, path) = (CString::new(*point)?, path_of(point));
+        ensure_mount_point(path, &handle)
+            .and_then(|()| mount::attach(handle.as_fd(), &name))
+            .map_err(|error| {
+                io::Error::other(format!("the mount on {}: {error}", path.display()))
+            })?;
     }
     Ok(umount2(".", MntFlags::MNT_DETACH)?)
+}
+
+/// This host's engine may have a `mount` that the source's lacked.
+fn ensure_mount_point(path: &Path, mount: &File) -> io::Result<()> {
+    if path.symlink_metadata().unless_gone()?.is_some() {
+        return Ok(());
+    }
+    if mount.metadata()?.is_dir() {
+        return fs::create_dir_all(path);
+    }
+    path.parent().map_or(Ok(()), fs::create_dir_all)?;
+    File::create_new(path).map(drop)
 }
 
 #[cfg(test)]
@@ -330,7 +347,8 @@ mod tests {
             unshare(CloneFlags::CLONE_NEWNS)?;
             mount::set_tree_attributes(c"/", 0, libc::MS_PRIVATE)?;
             let script = "mkdir old new; for root in old new; do mount -t tmpfs none $root; mkdir $root/data; printf $root >$root/name; done
-                mount -t tmpfs none old/data; mkdir old/data/inner; mount -t tmpfs none old/data/inner; printf kept >old/data/inner/file";
+                mount -t tmpfs none old/data; mkdir old/data/inner; mount -t tmpfs none old/data/inner; printf kept >old/data/inner/file
+                mkdir old/only; touch old/only/here; mount --bind old/name old/only/here";
             let mut shell = Command::new("sh");
             assert!(shell
                 .args(["-ec", script])
@@ -343,9 +361,14 @@ mod tests {
             pivot_root(".", ".")?;
             umount2(".", MntFlags::MNT_DETACH)?;
             let open = File::open("/data/inner")?;
-            pivot(&new, libc::MS_PRIVATE, &[b"/data"])?;
+            pivot(
+                &new,
+                libc::MS_PRIVATE,
+                &[&b"/data"[..], b"/only/here"].into(),
+            )?;
             assert_eq!(fs::read("/name")?, b"new");
             assert_eq!(fs::read("/data/inner/file")?, b"kept");
+            assert_eq!(fs::read("/only/here")?, b"old");
             fchdir(open)?;
             assert_eq!(std::env::current_dir()?, Path::new("/data/inner"));
             Ok(())

@@ -2,18 +2,20 @@
 //! Refuses processes that do not fit below the `memory.max` of a cgroup that they share with others. The kernel would make room for
 //! them by killing its largest process.
 //!
-//! Where the memory controller is on cgroup v1, the limits are those of the agent's cgroup, which the processes inherit.
+//! Where the memory controller is on cgroup v1, they begin in the agent's cgroup, and then join those of their old paths.
 
 use crate::host::machine::HostMachine;
 use crate::survey::Survey;
 use pmig_core::obstacle::destination::CGROUP_MEMORY;
 use pmig_host::found::Found;
+use pmig_host::paths::path_of;
 use pmig_host::process::cgroup_directory;
 use pmig_host::process::CGROUPS;
 use pmig_host::view;
 use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_runtime::systemd::scope::Purpose;
+use pmig_state::image::membership::CgroupPath;
 use pmig_state::image::ranges;
 use pmig_state::image::tree::Tree;
 use pmig_state::vessels::spawn_options::SpawnOptions;
@@ -23,6 +25,7 @@ use pmig_sys::procfs::names;
 use pmig_sys::sync::lock;
 use pmig_wire::pages::PageRange;
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::path::PathBuf;
@@ -88,13 +91,19 @@ fn levels(directory: &Path) -> impl Iterator<Item = &Path> {
         .take_while(|level| *level != Path::new(CGROUPS))
 }
 
-/// Returns the agent's cgroup of the memory controller, if that is on cgroup v1. `own` is `/proc/self/cgroup`.
-fn legacy_directory(own: &str) -> Option<PathBuf> {
-    own.lines().find_map(|line| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(":/")?;
-        let has_memory = controllers.split(',').any(|name| name == "memory");
-        has_memory.then(|| Path::new(CGROUPS).join(controllers).join(path))
-    })
+/// Returns the cgroups that `tree` may be charged to, if the memory controller is on cgroup v1. `own` is `/proc/self/cgroup`.
+fn legacy_directories(own: &[u8], tree: &Tree) -> BTreeSet<PathBuf> {
+    let has_memory = |cgroup: &CgroupPath| cgroup.hierarchy.split(',').any(|name| name == "memory");
+    let Some(own) = CgroupPath::all(own).into_iter().find(has_memory) else {
+        return BTreeSet::new();
+    };
+    let joined = tree.memberships.cgroups.iter().map(|member| &member.cgroup);
+    let root = Path::new(CGROUPS).join(&own.hierarchy);
+    joined
+        .filter(|cgroup| cgroup.hierarchy == own.hierarchy)
+        .chain([&own])
+        .map(|cgroup| root.join(cgroup.components().map(path_of).collect::<PathBuf>()))
+        .collect()
 }
 
 /// A limit that arrivals share with others.
@@ -125,8 +134,8 @@ struct Cgroup {
     is_exclusive: bool,
     /// Its [`usage`] before they came.
     baseline: u64,
-    /// See [`legacy_directory`].
-    legacy: Option<PathBuf>,
+    /// See [`legacy_directories`].
+    legacy: BTreeSet<PathBuf>,
 }
 
 impl Cgroup {
@@ -134,10 +143,15 @@ impl Cgroup {
         let is_empty = is_exclusive || directory == Path::new(CGROUPS);
         Ok(Self {
             baseline: if is_empty { 0 } else { usage(&directory)? },
-            legacy: legacy_directory(&procfs::read_to_string("/proc/self/cgroup")?),
+            legacy: BTreeSet::new(),
             directory,
             is_exclusive,
         })
+    }
+
+    fn with_legacy(mut self, tree: &Tree) -> io::Result<Self> {
+        self.legacy = legacy_directories(&procfs::read("/proc/self/cgroup")?, tree);
+        Ok(self)
     }
 
     fn growth(&self) -> io::Result<u64> {
@@ -145,16 +159,21 @@ impl Cgroup {
     }
 
     fn limits(&self) -> io::Result<Vec<Limit<'_>>> {
-        let (directory, file, own) = match &self.legacy {
-            Some(directory) => (directory, "memory.limit_in_bytes", 0),
-            None => (&self.directory, "memory.max", self.is_exclusive.into()),
-        };
+        let unified = levels(&self.directory).skip(self.is_exclusive.into());
+        let legacy = self.legacy.iter().flat_map(|directory| levels(directory));
         let mut found = Vec::new();
-        for level in levels(directory).skip(own) {
+        for (level, is_legacy) in unified
+            .map(|level| (level, false))
+            .chain(legacy.map(|level| (level, true)))
+        {
+            let file = match is_legacy {
+                true => "memory.limit_in_bytes",
+                false => "memory.max",
+            };
             found.extend(number(level, file)?.map(|bytes| Limit {
                 level,
                 bytes,
-                is_legacy: self.legacy.is_some(),
+                is_legacy,
             }));
         }
         Ok(found)
@@ -206,7 +225,9 @@ pub(super) fn check(
             Some(location) => Some(Path::new(CGROUPS).join(names::unescape_path(&location.path))),
             None => Purpose::Subtree.new_directory()?,
         };
-        cgroup_of(machine, tree, own, true)?.shortage(survey.memory_bytes, &[])
+        cgroup_of(machine, tree, own, true)?
+            .with_legacy(tree)?
+            .shortage(survey.memory_bytes, &[])
     };
     find().map_err(system_error(WHAT))
 }
@@ -251,7 +272,10 @@ impl Reservation {
             Some(created) => cgroup_directory(created.pid()).and_then(|own| Cgroup::new(own, true)),
             None => cgroup_of(machine, tree, options.cgroup.clone(), is_exclusive),
         };
-        cgroup.map(Self::new).map_err(system_error(WHAT))
+        cgroup
+            .and_then(|cgroup| cgroup.with_legacy(tree))
+            .map(Self::new)
+            .map_err(system_error(WHAT))
     }
 
     /// Notes the `bytes` that pre-copy will bring.
@@ -304,14 +328,22 @@ impl Reservation {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pmig_state::image::membership::CgroupMember;
     use std::fs;
 
     #[test]
     fn a_limit_of_cgroup_v1_holds_too() -> io::Result<()> {
-        assert_eq!(legacy_directory("0::/system.slice\n"), None);
+        let mut tree = Tree::default();
+        let joined = CgroupPath::all(b"2:cpu:/x\n1:memory:/jobs\n").into_iter();
+        tree.memberships.cgroups = joined
+            .map(|cgroup| CgroupMember { tid: 5, cgroup })
+            .collect();
+        assert!(legacy_directories(b"0::/system.slice\n", &tree).is_empty());
         assert_eq!(
-            legacy_directory("5:cpu,cpuacct:/\n4:memory:/a/b\n0::/c\n"),
-            Some("/sys/fs/cgroup/memory/a/b".into())
+            legacy_directories(b"5:cpu,cpuacct:/\n4:memory:/a/b\n0::/c\n", &tree),
+            ["a/b", "jobs"]
+                .map(|path| Path::new("/sys/fs/cgroup/memory").join(path))
+                .into()
         );
         let slice = tempfile::tempdir()?;
         for (name, key, mebibytes) in [
@@ -322,7 +354,7 @@ mod tests {
             fs::write(slice.path().join(name), format!("{key}{}", mebibytes << 20))?;
         }
         let cgroup = Cgroup {
-            legacy: Some(slice.path().join("agent")),
+            legacy: [slice.path().join("agent")].into(),
             ..Cgroup::new("/new".into(), true)?
         };
         assert_eq!(cgroup.shortage(20 << 20, &[])?, None);
@@ -342,10 +374,8 @@ mod tests {
             .expect("written");
         };
         let arrive = |name: &str, mebibytes: u64| {
-            let reservation = Reservation::new(Cgroup {
-                legacy: None,
-                ..Cgroup::new(slice.path().join(name), true).expect("a cgroup")
-            });
+            let reservation =
+                Reservation::new(Cgroup::new(slice.path().join(name), true).expect("a cgroup"));
             reservation.request(mebibytes << 20);
             reservation.confirm().map(|()| reservation)
         };

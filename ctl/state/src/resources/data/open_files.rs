@@ -2,10 +2,12 @@
 //! Names the files through which the processes can change their data without an fanotify event.
 
 use crate::files::held;
+use crate::image::data;
 use crate::image::data::is_replicated;
 use crate::image::tree::Tree;
 use pmig_host::paths::path_of;
 use pmig_host::process_tree;
+use pmig_runtime::container::layer::is_layer;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::maps;
@@ -20,6 +22,7 @@ use std::path::PathBuf;
 pub fn of_frozen(tree: &Tree) -> Vec<PathBuf> {
     let (uses, places) = (tree.uses(), held::places(tree));
     let root = procfs::path::root(tree.first().map_or(0, |process| process.host_tid()));
+    let has_layer = data::items(tree).iter().any(is_layer);
     let (mut seen, mut paths) = (HashSet::new(), Vec::new());
     for file in &tree.files {
         // By any path, since it may have a hard link in the data.
@@ -29,15 +32,16 @@ pub fn of_frozen(tree: &Tree) -> Vec<PathBuf> {
         if !may_change || seen.contains(&file.object()) {
             continue;
         }
-        paths.push(match held::link(tree, &uses, &places, file) {
-            Some(link) => link.into(),
-            // It is in flight in a socket, or registered with io_uring.
-            None if is_replicated(tree, &file.path) && !file.is_deleted() => {
-                path_of(&[root.as_bytes(), &file.path].concat()).to_owned()
-            }
-            None => continue,
-        });
-        seen.insert(file.object());
+        let link = held::link(tree, &uses, &places, file);
+        // Without a link it is in flight in a socket, or registered with io_uring. An upper inode is found by its path in the
+        // overlay, and the link may show a removed name, or one in a nested mount namespace.
+        let needs_path = link.is_none() || has_layer && tree.is_in_root_mount(&file.path);
+        let path = (needs_path && is_replicated(tree, &file.path) && !file.is_deleted())
+            .then(|| path_of(&[root.as_bytes(), &file.path].concat()).to_owned());
+        for path in link.map(PathBuf::from).into_iter().chain(path) {
+            paths.push(path);
+            seen.insert(file.object());
+        }
     }
     paths
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The bind mounts of a container whose files are in its checkpoint. They are saved like volumes, and restored only into an
-//! empty directory.
+//! empty directory. That must exist, since a missing one may lack its file system.
 
 use crate::image::mounts::MountPoint;
 use crate::image::tree::Tree;
@@ -74,11 +74,6 @@ pub fn mixtures(tree: &Tree) -> io::Result<Vec<Found>> {
     Ok(found)
 }
 
-/// Creates those of their directories that this host lacks. The restore gives them their owners and modes.
-pub fn create_directories(tree: &Tree) -> io::Result<()> {
-    saved(tree).try_for_each(|mount| fs::create_dir_all(path_of(&mount.from)))
-}
-
 /// Like [`mixtures`], for what the engine has mounted. The calling thread must see the container's mount `points`.
 pub(super) fn require_empty(mount: &MountPoint, points: &HashSet<Vec<u8>>) -> io::Result<()> {
     let inner = points.iter().filter(|point| is_below(point, &mount.path));
@@ -114,9 +109,7 @@ mod tests {
         assert_eq!(points(&tree), [b"/data"]);
         assert!(tree.is_private(b"/data/file") && !tree.is_private(b"/data/way/inner/file"));
         assert_eq!(mixtures(&tree)?, []);
-        create_directories(&tree)?;
-        fs::create_dir(directory.join("way"))?;
-        fs::create_dir(directory.join("way/inner"))?;
+        fs::create_dir_all(directory.join("way/inner"))?;
         assert_eq!(mixtures(&tree)?, []);
         fs::write(directory.join("way/own"), "")?;
         assert!(mixtures(&tree)?[0].object.ends_with("/site/way/own)"));
