@@ -189,14 +189,16 @@ impl HostMachine {
             }
             let refusals = survey.obstacles.iter().filter(|one| one.refuses());
             let refusals: Vec<String> = refusals.map(|one| one.message.clone()).collect();
-            // Only in frozen processes can PID 1's reference to a listener be told from that of a `select`.
-            let is_activated = discovery
-                .as_ref()
-                .is_some_and(|found| !found.workload.activated_sockets.is_empty());
+            // Only in frozen processes can another's reference to a listener or a FIFO be told from that of a `select`.
+            let is_fifo = |one: &ObstacleReport| one.code == obstacle::source::FIFO_OUTSIDE.code;
+            let may_be_polled = survey.obstacles.iter().any(is_fifo)
+                || discovery
+                    .as_ref()
+                    .is_some_and(|found| !found.workload.activated_sockets.is_empty());
             // Exiting processes hold resources that are about to be released.
             let moves = !refusals.is_empty()
                 && (!are_settled
-                    || is_activated
+                    || may_be_polled
                     || are_others
                     || pids.iter().copied().any(process_tree::is_ending)
                     || members_with(target, &helpers)? != pids);
