@@ -23,29 +23,26 @@ const CASES: &[&str] = &[
     "t9_registers: all",
     // Confinement.
     "t17_credentials: another user",
-    "t19_namespaces:",
     // Files and IPC.
     "f2_missing:",
     "f6_unix:",
     "f13_events:",
-    "m5_shm:",
     // TCP.
     "f7_queue:",
     // Ties.
     "home_exit_status:",
     // Checkpoints.
     "checkpoint_keeps_state: f13_events",
-    "files_of_others:",
     // Refusals, and exactly one copy.
     "explain names all obstacles",
-    "one_copy_after_a_fault: one fault in each phase of the source",
-    // The previous release, with a terminal, sockets and served files.
-    "upgrade_keeps_ties_home_first:",
+    "one_copy_after_a_fault: one fault in each phase of the destination",
+    // The previous release, with a terminal and sockets.
+    "previous_release_takes_ties:",
     // From Debian 13's own kernel to the newest, and back.
     "oldest_series_round_trip:",
     // Stock servers: a drain of a real server, and a container.
     "drain_moves_a_packaged_service:",
-    "a_volume_moves_and_is_set_aside:",
+    "files_are_set_aside_and_given_back: lxc",
 ];
 
 /// Puts those cases into the merge tier. Fails unless each entry names exactly one, so that a rename drops none.

@@ -38,7 +38,7 @@ def stop_at_home(unit: str, pid: int) -> None:
     run(0, f"systemctl stop {unit}")
 
 
-def drain():
+def drain_redis() -> None:
     unit = "redis-server"
     # The image lacks the link in multi-user.target.wants, but has the unit's alias, which systemd takes for "enabled".
     run(1, f"systemctl disable --no-reload {unit} && ! systemctl is-enabled {unit}")
@@ -54,6 +54,11 @@ def drain():
     assert run(1, f"systemctl is-enabled {unit}") == "enabled"
     run(0, f"systemctl start {unit} && test ! -e /var/lib/redis/dump.rdb")
     assert main_pid(0, unit) == 0
+
+
+def drain_and_take_back() -> None:
+    unit = "redis-server"
+    drain_redis()
     until(0, f"systemctl show --property Description {unit} | grep moved.to")
     run(1, f"systemctl stop {unit}")
     # As a boot does.
@@ -139,4 +144,4 @@ def placement():
 
 
 if __name__ == "__main__":
-    main({"drain": drain, "triggers": triggers, "accounts": accounts, "placement": placement})
+    main({"drain": drain_redis, "take_back": drain_and_take_back, "triggers": triggers, "accounts": accounts, "placement": placement})

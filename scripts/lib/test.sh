@@ -109,9 +109,25 @@ unit_test_needs() {
 # Unit tests that take a minute or more, and so belong to the full tier.
 SLOW_UNIT_TESTS=(traffic_is_flat_no_host_is_swamped)
 
+UNIT_STAGE="unit and property tests"
+UNIT_PENDING=$TEST_LOGS/unit-tests.pending
+
+expect_unit_tests() {
+	mkdir -p "$TEST_LOGS"
+	rm -f "$(test_log "$UNIT_STAGE")"
+	touch "$UNIT_PENDING"
+}
+
+end_unit_tests() { rm -f "$UNIT_PENDING"; }
+
+# wait_for_unit_tests returns once they have begun to run, or will not.
+wait_for_unit_tests() {
+	while [ -e "$UNIT_PENDING" ] && kill -0 $$ && ! grep -qsE '^ *(Starting|Running) ' "$(test_log "$UNIT_STAGE")"; do sleep 1; done
+}
+
 # unit_tests runs the other tests of all host crates and counts them, by nextest where that is installed.
 unit_tests() {
-	local name="unit and property tests" UNIT_SKIPS=() slow
+	local name=$UNIT_STAGE UNIT_SKIPS=() slow
 	cd "$PMIG_REPO"
 	for slow in "${SLOW_UNIT_TESTS[@]}"; do UNIT_SKIPS+=(--skip "$slow"); done
 	# Tests that need root are marked as ignored, for those who run cargo by hand. Some need more than that.
@@ -120,7 +136,7 @@ unit_tests() {
 	unit_test_needs ten_thousand_threads_have_their_tids "kernel.threads-max is below 20000" \
 		test "$(cat /proc/sys/kernel/threads-max)" -ge 20000
 	if cargo nextest --version >/dev/null 2>&1; then
-		run_stage "$name" cargo nextest run --locked --workspace --no-fail-fast --color never --status-level slow -- \
+		run_stage "$name" cargo nextest run --locked --workspace --no-fail-fast --color never --status-level pass -- \
 			--include-ignored "${UNIT_SKIPS[@]}" || true
 		count_nextest "$name"
 	else

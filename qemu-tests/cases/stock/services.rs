@@ -11,6 +11,11 @@ pub(super) fn cases() -> Vec<Case> {
         scenario(
             "drain_moves_a_packaged_service: redis arrives with its memory and its dump",
             "stock_services.py drain",
+        )
+        .spoils(),
+        scenario(
+            "drained_service_starts_where_it_lives: at a boot, until its old host takes it back",
+            "stock_services.py take_back",
         ),
         scenario(
             "triggers_move_with_their_service: it shares its listeners with the socket unit there, and a client restarts it",
