@@ -107,6 +107,7 @@ CENSUS = {
         store=f"QUERY_STRING=$word {FASTCGI}",
         fetch=FASTCGI,
         remove=f"rm -f {PHP_SCRIPT} /var/lib/php/sessions/sess_census",
+        regenerated="/var/lib/dpkg/alternatives/php-fpm.sock",
     ),
     "apache": replace(
         web_server("apache2"),

@@ -8,16 +8,30 @@ import shlex
 from pathlib import Path
 
 from home_harness import HERE, TOOL, ask, main, run, until
-from stock_volumes import FILES, MAX_DOWNTIME_US, assert_same, codes, has_nothing, look, pipe, remove, root_of, shell
+from stock_volumes import (
+    FILES,
+    MAX_DOWNTIME_US,
+    assert_same,
+    codes,
+    has_nothing,
+    look,
+    pipe,
+    remove,
+    root_of,
+    shell,
+)
 
 IDLE_FILES = 5000
 # redis has its log, its data and its socket in the layer. The shell creates a file for each line, and rewrites one beside the libraries.
-COMMAND = """redis-server --port 0 --unixsocket /work/socket --appendonly yes --logfile log --dir /work &
-exec 3>>/work/lines 4<>/scratch/fifo
-for ((n = 1; ; n++)); do echo $n >/work/$n; echo $n >/usr/lib/last; echo $n >&3; read -t 0.5 -u 4; done"""
+COMMAND = (
+    "mkfifo /scratch/fifo; redis-server --port 0 --unixsocket /work/socket --appendonly yes --logfile log --dir /work &"
+    " exec 3>>/work/lines 4<>/scratch/fifo;"
+    " for ((n = 1; ; n++)); do echo $n >/work/$n; echo $n >/usr/lib/last; echo $n >&3; read -t 0.5 -u 4; done"
+)
 
 
 def start(engine: str) -> None:
+    """The shell waits in select(2), which holds a reference to its FIFO."""
     for host in (0, 1) if engine == "docker" else ():
         run(host, "systemctl start docker")
     shell(f"""{HERE}/make_root.sh /tmp/layered bash redis-server mkfifo; cd /tmp/layered
@@ -26,7 +40,7 @@ def start(engine: str) -> None:
     if engine != "docker":
         pipe(f"{engine} save --quiet layered", f"{engine} load --quiet")
     options = "--network none --stop-signal KILL --workdir /work --volume data:/data --tmpfs /scratch"
-    run(0, f"{engine} run --detach --name box {options} layered bash -c {shlex.quote(f'mkfifo /scratch/fifo; {COMMAND}')}")
+    run(0, f"{engine} run --detach --name box {options} layered bash -c {shlex.quote(COMMAND)}")
 
 
 def redis(engine: str, host: int, command: str) -> str:
@@ -54,7 +68,8 @@ def goes_there_and_back(engine: str) -> None:
 
     # The replica is in the container by then.
     ask("start", 1, "--fault destination:rebuild:error")
-    assert ask("run", 0, f"{TOOL} migrate container:{engine}/box node2")[0] != 0
+    code, text = ask("run", 0, f"{TOOL} migrate container:{engine}/box node2")
+    assert code != 0 and "a fault was asked for in phase rebuild" in text, text
     has_nothing(engine, 1)
     for source in (0, 1):
         destination = 1 - source
