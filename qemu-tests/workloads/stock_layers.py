@@ -24,9 +24,9 @@ from stock_volumes import (
 IDLE_FILES = 5000
 # redis has its log, its data and its socket in the layer. The shell creates a file for each line, and rewrites one beside the libraries.
 COMMAND = (
-    "mkfifo /scratch/fifo; redis-server --port 0 --unixsocket /work/socket --appendonly yes --logfile log --dir /work &"
-    " exec 3>>/work/lines 4<>/scratch/fifo;"
-    " for ((n = 1; ; n++)); do echo $n >/work/$n; echo $n >/usr/lib/last; echo $n >&3; read -t 0.5 -u 4; done"
+    "mkfifo /scratch/fifo; redis-server --port 0 --unixsocket /app/socket --appendonly yes --logfile log --dir /app &"
+    " exec 3>>/app/lines 4<>/scratch/fifo;"
+    " for ((n = 1; ; n++)); do echo $n >/app/$n; echo $n >/usr/lib/last; echo $n >&3; read -t 0.5 -u 4; done"
 )
 
 
@@ -35,24 +35,24 @@ def start(engine: str) -> None:
     for host in (0, 1) if engine == "docker" else ():
         run(host, "systemctl start docker")
     shell(f"""{HERE}/make_root.sh /tmp/layered bash redis-server mkfifo; cd /tmp/layered
-        mkdir -p work m/{{directory,opaque}}; echo old | tee m/{{deleted,changed,stays}} m/opaque/deleted >m/directory/file
+        mkdir -p app m/{{directory,opaque}}; echo old | tee m/{{deleted,changed,stays}} m/opaque/deleted >m/directory/file
         tar -c . | {engine} import - layered &>/dev/null; rm -r /tmp/layered""")
     if engine != "docker":
         pipe(f"{engine} save --quiet layered", f"{engine} load --quiet")
-    options = "--network none --stop-signal KILL --workdir /work --volume data:/data --tmpfs /scratch"
+    options = "--network none --stop-signal KILL --workdir /app --volume data:/data --tmpfs /scratch"
     run(0, f"{engine} run --detach --name box {options} layered bash -c {shlex.quote(COMMAND)}")
 
 
 def redis(engine: str, host: int, command: str) -> str:
-    client = f"redis-cli -s {root_of(engine, host)}/work/socket"
+    client = f"redis-cli -s {root_of(engine, host)}/app/socket"
     until(host, f"{client} ping | grep PONG")
     return run(host, f"{client} {command}")
 
 
 def assert_writes_on(host: int, root: str) -> None:
-    lines = run(host, f"cat {root}/work/lines").split()
+    lines = run(host, f"cat {root}/app/lines").split()
     assert lines == [str(number + 1) for number in range(len(lines))], lines
-    assert run(host, f"cd {root}/work && cat {{1..{len(lines)}}}").split() == lines
+    assert run(host, f"cd {root}/app && cat {{1..{len(lines)}}}").split() == lines
     until(host, f'test "$(cat {root}/usr/lib/last)" -gt {len(lines)}')
 
 

@@ -374,6 +374,8 @@ def root_file_system_is_kept(engine):
         run(0, "incus create --quiet --empty box </dev/null && incus config device add box bound disk source=/srv/bound path=/data")
         shell(fill)
         run(0, "incus start box")
+    if engine == "lxc":
+        assert "/srv/bound (a bind mount)" in run(0, f"{TOOL} checkpoint container:lxc/box /var/tmp/lxc.pmig 2>&1 && rm /var/tmp/lxc.pmig")
     # Only a replica has this flag.
     run(0, f"chattr +d {directory}/rootfs/file")
     moves(engine)

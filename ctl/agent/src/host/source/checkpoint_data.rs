@@ -18,6 +18,9 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
 use pmig_state::checkpoint::data;
+use pmig_state::resources::container::codec;
+use pmig_state::resources::mounts::binds;
+use std::path::Path;
 
 const BACK_UP: &str = "back it up yourself, and list it under [leave-dirs] in pmig.toml";
 const DECIDE: &str =
@@ -36,6 +39,12 @@ impl HostMachine {
                 item.reason
             )
         };
+        let workload = discovery
+            .iter()
+            .flatten()
+            .next()
+            .map(|found| &found.workload);
+        let binds = unclaimed_binds(workload, &survey)?;
         let notes = match discovery {
             Ok(None) => Vec::new(),
             Ok(Some(Discovery {
@@ -56,7 +65,7 @@ impl HostMachine {
                 vec![Found::new(&DATA_UNSAVED, format!("its directories ({failure})")).report()]
             }
         };
-        survey.obstacles.extend(notes);
+        survey.obstacles.extend(notes.into_iter().chain(binds));
         Ok(survey)
     }
 
@@ -85,6 +94,7 @@ impl HostMachine {
                 .map(Found::report),
         );
         survey.obstacles.extend(unclaimed(&discovery.found));
+        let binds = unclaimed_binds(Some(workload), &survey)?;
         for item in unsaved(workload, &survey)? {
             let (cause, remedy) = match &item.doubt {
                 _ if item.is_file => ("a single file", BACK_UP),
@@ -99,6 +109,7 @@ impl HostMachine {
                 ..Found::new(&COPY_DIR_REFUSED, object).report()
             });
         }
+        survey.obstacles.extend(binds);
         Ok(survey)
     }
 }
@@ -109,6 +120,31 @@ fn unclaimed(found: &[Found]) -> impl Iterator<Item = ObstacleReport> + '_ {
         .iter()
         .filter(|note| note.obstacle.code == DATA_UNCLAIMED.code);
     notes.map(Found::report)
+}
+
+/// Returns the notes on writable bind mounts that are no item of `workload`, as those of LXC, Incus and rootless containers.
+fn unclaimed_binds(
+    workload: Option<&Workload>,
+    survey: &Survey,
+) -> Result<Vec<ObstacleReport>, Failure> {
+    if codec::among(&survey.records).is_none()
+        || survey.obstacles.iter().any(ObstacleReport::refuses)
+    {
+        return Ok(Vec::new());
+    }
+    let is_known = |path: &Path| {
+        workload.is_some_and(|workload| {
+            workload.items.iter().any(|item| item.covers(path))
+                || workload.left.iter().any(|left| path.starts_with(left))
+        })
+    };
+    let note = |path: &Path| ObstacleReport {
+        hint: "back it up yourself".to_owned(),
+        ..Found::new(&DATA_UNSAVED, format!("{} (a bind mount)", path.display())).report()
+    };
+    let tree = own_tree(&survey.records)?;
+    let unknown = binds::unsaved(&tree).filter(|path| !is_known(path));
+    Ok(unknown.map(note).collect())
 }
 
 fn moved(workload: &Workload) -> impl Iterator<Item = &DataItem> {

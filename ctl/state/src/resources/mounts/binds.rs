@@ -38,6 +38,7 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 /// Larger files are compared by size and mtime, with a note. Peers and checkpoints depend on this value.
 const MAX_READ: u64 = 1 << 20;
@@ -85,7 +86,7 @@ fn is_system(mount: &MountPoint, is_directory: bool) -> bool {
     let from = &mount.from[..];
     matches!(from, b"/" | b"/etc")
         || is_in(from, &SYSTEM)
-        || is_below(from, b"/usr") && mount.flags & property::READ_ONLY != 0
+        || is_below(from, b"/usr") && !is_writable(mount)
         || !is_directory && split(from).is_some_and(|(parent, _)| parent == b"/etc")
 }
 
@@ -187,7 +188,14 @@ fn expectation(
 ) -> io::Result<Option<BindDigest>> {
     let point = path_of(&mount.path);
     let is_directory = fs::metadata(point)?.is_dir();
-    if !is_exact || is_system(mount, is_directory) || is_shared(point)? {
+    let is_system = is_system(mount, is_directory);
+    // Such as a package's web root, which an administrator fills.
+    let may_be_data =
+        is_writable(mount) || is_below(&mount.from, b"/usr") && !is_in(&mount.from, &SYSTEM);
+    if is_system && is_directory && may_be_data {
+        notes.push(system_note(mount));
+    }
+    if !is_exact || is_system || is_shared(point)? {
         // An empty directory is a mount point without its file system.
         return Ok((is_directory && !is_empty(&mount.path)?).then_some(NOT_EMPTY));
     }
@@ -206,6 +214,18 @@ fn large_files_note(mount: &MountPoint) -> Found {
         ),
         ..Found::new(&destination::MOUNT_UNVERIFIED, &object)
     }
+}
+
+fn system_note(mount: &MountPoint) -> Found {
+    let object = name(mount);
+    Found {
+        message: format!("the bind mount {object} is taken for a part of the operating system, and will show the destination's files"),
+        ..Found::new(&destination::MOUNT_UNVERIFIED, &object)
+    }
+}
+
+fn is_writable(mount: &MountPoint) -> bool {
+    mount.flags & property::READ_ONLY == 0
 }
 
 fn name(mount: &MountPoint) -> String {
@@ -239,12 +259,19 @@ fn of_user(tree: &Tree) -> impl Iterator<Item = &MountPoint> {
     })
 }
 
+/// Returns the host paths of the writable bind mounts whose files the checkpoint of `tree` lacks.
+pub fn unsaved(tree: &Tree) -> impl Iterator<Item = &Path> {
+    of_user(tree)
+        .filter(|mount| is_writable(mount))
+        .map(|mount| path_of(&mount.from))
+}
+
 /// Returns the obstacles with a peer that compares none. The calling thread must see the mounts of the host.
 pub(crate) fn with_earlier_peer(tree: &Tree) -> impl Iterator<Item = Found> + '_ {
     of_user(tree).map(|mount| {
         let from = path_of(&mount.from);
         // In doubt it holds data.
-        let is_harmless = mount.flags & property::READ_ONLY != 0
+        let is_harmless = !is_writable(mount)
             || is_system(mount, !from.is_file())
             || matches!(is_shared(from), Ok(true));
         let obstacle = if is_harmless {
@@ -346,7 +373,7 @@ pub fn changed(survey: &Tree) -> Vec<Found> {
         survey,
         "it was written to during the migration",
         |mount, expected| {
-            let is_watched = *expected != NOT_EMPTY && mount.flags & property::READ_ONLY == 0;
+            let is_watched = *expected != NOT_EMPTY && is_writable(mount);
             Ok(is_watched && digest(&mount.path, false)?.0.inodes != expected.inodes)
         },
     )
@@ -373,7 +400,6 @@ pub(super) fn encode(tree: &Tree, out: &mut Buffer) {
 mod tests {
     use super::*;
     use pmig_runtime::container::image::ContainerImage;
-    use std::path::Path;
     use std::process::Command;
 
     fn container(from: &str, point: &Path) -> Tree {
@@ -453,6 +479,29 @@ mod tests {
         assert_eq!(after("/usr/lib/modules", "touch new"), (false, false));
         assert_eq!(after("/usr/lib/modules", "rm -r *"), (true, false));
         assert_eq!(after("/etc/app", "touch new"), (true, true));
+    }
+
+    #[test]
+    fn a_system_directory_that_may_hold_data_gets_a_note() -> io::Result<()> {
+        let point = tempfile::tempdir()?;
+        for (from, flags, expected) in [
+            (
+                "/usr/share/nginx/html",
+                property::READ_ONLY,
+                "mount-unverified",
+            ),
+            ("/usr/lib/app/data", 0, "mount-unverified"),
+            ("/usr/lib/modules", property::READ_ONLY, ""),
+        ] {
+            let mut tree = container(from, point.path());
+            tree.mounts[1].flags = flags;
+            assert_eq!(codes(describe(&mut tree)).concat(), expected, "{from}");
+            assert_eq!(
+                Vec::from_iter(unsaved(&tree)) == [Path::new(from)],
+                flags == 0
+            );
+        }
+        Ok(())
     }
 
     #[test]
