@@ -186,15 +186,6 @@ impl CreatedContainer {
         names.filter(|(old, new)| old != new).collect()
     }
 
-    /// Gives it the replica of its writable layer, if there is one. Call it after the last round, from within its view.
-    pub fn place_layer(&self) -> io::Result<()> {
-        if let Some(replica) = &self.layer {
-            *lock(&self.old_root) =
-                Some(layer::place(replica, self.pid(), &self.workspace.path())?);
-        }
-        Ok(())
-    }
-
     /// Returns the PID of its init process.
     pub fn pid(&self) -> u32 {
         self.placeholder.pid
@@ -258,6 +249,18 @@ impl CreatedContainer {
     pub fn release(&self) {
         self.is_released.store(true, Ordering::Relaxed);
     }
+}
+
+/// Gives a container the replica of its writable layer, if there is one. Call it after the last round, from within its view.
+pub fn place_layer(created: &CreatedContainer) -> io::Result<()> {
+    if let Some(replica) = &created.layer {
+        *lock(&created.old_root) = Some(layer::place(
+            replica,
+            created.pid(),
+            &created.workspace.path(),
+        )?);
+    }
+    Ok(())
 }
 
 impl Drop for CreatedContainer {

@@ -16,6 +16,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::Role;
 use pmig_relay::mailbox::Order;
+use pmig_runtime::container::created::place_layer;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::namespaces::NamespaceImage;
 use pmig_state::image::tree::Tree;
@@ -60,9 +61,7 @@ impl HostDestination {
         let failed = failure(FailureCode::RestoreFailed);
         self.follow_changes(&tree)?;
         if let Some(created) = &self.arrival.container {
-            created
-                .place_layer()
-                .map_err(pmig_proto::system_error("the writable layer"))?;
+            place_layer(created).map_err(pmig_proto::system_error("the writable layer"))?;
         }
         if let Some(fetcher) = &mut self.private_copies {
             fetcher
