@@ -21,6 +21,7 @@ use pmig_state::image::tree::Tree;
 use pmig_state::vessels::spawn_options::SpawnOptions;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
+use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::names;
 use pmig_sys::sync::lock;
 use pmig_wire::pages::PageRange;
@@ -92,17 +93,17 @@ fn levels(directory: &Path) -> impl Iterator<Item = &Path> {
 }
 
 /// Returns the cgroups that `tree` may be charged to, if the memory controller is on cgroup v1. `own` is `/proc/self/cgroup`.
+/// They are relative to the root of the hierarchy.
 fn legacy_directories(own: &[u8], tree: &Tree) -> BTreeSet<PathBuf> {
     let has_memory = |cgroup: &CgroupPath| cgroup.hierarchy.split(',').any(|name| name == "memory");
     let Some(own) = CgroupPath::all(own).into_iter().find(has_memory) else {
         return BTreeSet::new();
     };
     let joined = tree.memberships.cgroups.iter().map(|member| &member.cgroup);
-    let root = Path::new(CGROUPS).join(&own.hierarchy);
     joined
         .filter(|cgroup| cgroup.hierarchy == own.hierarchy)
         .chain([&own])
-        .map(|cgroup| root.join(cgroup.components().map(path_of).collect::<PathBuf>()))
+        .map(|cgroup| cgroup.components().map(path_of).collect())
         .collect()
 }
 
@@ -150,7 +151,18 @@ impl Cgroup {
     }
 
     fn with_legacy(mut self, tree: &Tree) -> io::Result<Self> {
-        self.legacy = legacy_directories(&procfs::read("/proc/self/cgroup")?, tree);
+        let directories = legacy_directories(&procfs::read("/proc/self/cgroup")?, tree);
+        if directories.is_empty() {
+            return Ok(self);
+        }
+        let mount = mountinfo::of("self")?.into_iter().find(|mount| {
+            let mut options = mount.file_system_options.iter();
+            mount.kind == "cgroup" && mount.root == b"/" && options.any(|name| name == "memory")
+        });
+        let mount =
+            mount.ok_or_else(|| io::Error::other("mount the memory hierarchy of cgroup v1"))?;
+        let root = path_of(&mount.point);
+        self.legacy = directories.iter().map(|path| root.join(path)).collect();
         Ok(self)
     }
 
@@ -341,9 +353,7 @@ mod tests {
         assert!(legacy_directories(b"0::/system.slice\n", &tree).is_empty());
         assert_eq!(
             legacy_directories(b"5:cpu,cpuacct:/\n4:memory:/a/b\n0::/c\n", &tree),
-            ["a/b", "jobs"]
-                .map(|path| Path::new("/sys/fs/cgroup/memory").join(path))
-                .into()
+            ["a/b", "jobs"].map(PathBuf::from).into()
         );
         let slice = tempfile::tempdir()?;
         for (name, key, mebibytes) in [
