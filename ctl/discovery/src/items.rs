@@ -9,7 +9,7 @@ use crate::host::existing;
 use crate::host::Host;
 use crate::layout::classify;
 use crate::layout::is_configuration;
-use crate::layout::is_shared_content;
+use crate::layout::is_in_program_directory;
 use crate::layout::Class;
 use crate::processes::Processes;
 use crate::tree;
@@ -17,11 +17,14 @@ use crate::tree::Tree;
 use crate::Discovery;
 use crate::Overrides;
 use bytesize::ByteSize;
+use pmig_core::obstacle::source::CHATTR_LOST;
 use pmig_core::obstacle::source::COPY_DIR_REFUSED;
 use pmig_core::obstacle::source::DATA_COPIED;
 use pmig_core::obstacle::source::DATA_IMMOVABLE;
 use pmig_core::obstacle::source::DATA_MOVES;
+use pmig_core::obstacle::source::FILE_NOT_COPIED;
 use pmig_host::found::Found;
+use pmig_host::set_aside::HOLDER;
 use pmig_host::workload::Ancestor;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
@@ -55,6 +58,22 @@ fn absorb(outer: &mut Claim, inner: Claim) {
         outer.sign = inner.sign.min(Sign::Named);
     }
     outer.item.seen_at.extend(inner.item.seen_at);
+}
+
+/// Returns notes on what a replica of `tree` lacks.
+fn omissions(tree: &Tree) -> impl Iterator<Item = Found> + '_ {
+    let reserved = tree.reserved.iter().filter(|path| !path.ends_with(HOLDER));
+    let reserved = reserved.map(|path| {
+        let object = format!(
+            "{} (names that begin with .pmig- are reserved)",
+            path.display()
+        );
+        Found::new(&FILE_NOT_COPIED, object)
+    });
+    let flagged = tree.flagged.iter().map(|(path, letters)| {
+        Found::new(&CHATTR_LOST, format!("{} (+{letters})", path.display()))
+    });
+    reserved.chain(flagged)
 }
 
 impl Facts<'_> {
@@ -96,6 +115,7 @@ impl Facts<'_> {
                 discovery.found.push(Found::new(&DATA_IMMOVABLE, object));
                 continue;
             }
+            discovery.found.extend(omissions(&tree));
             let item = self.complete(claim, &tree, overrides, &mut discovery.sharers)?;
             let note = if item.treatment == Treatment::Copied {
                 &DATA_COPIED
@@ -142,7 +162,7 @@ impl Facts<'_> {
             .any(|claim| target.path.starts_with(&claim.item.path));
         Ok(match classify(&target.path) {
             _ if excluded.contains(&target.path) => Some("--leave-dir names it too"),
-            Class::Host if !is_claimed && !is_shared_content(&target.path) => {
+            Class::Host if !is_claimed && !is_in_program_directory(&target.path) => {
                 Some("it belongs to this host's operating system, identity or logs")
             }
             Class::Parent => Some("it holds the files of other programs too"),

@@ -102,6 +102,14 @@ pub(crate) fn is_shared_content(path: &Path) -> bool {
         .is_some_and(|parent| parent.starts_with("/usr/share"))
 }
 
+/// Returns whether `path` is within the directory of one program in `/usr`, which may keep data there.
+pub(crate) fn is_in_program_directory(path: &Path) -> bool {
+    ["/usr/lib", "/usr/libexec", "/usr/share"]
+        .iter()
+        .filter_map(|parent| path.strip_prefix(parent).ok())
+        .any(|rest| rest.components().count() > 1)
+}
+
 pub(crate) fn is_configuration(path: &Path) -> bool {
     path.starts_with("/etc") || path.starts_with("/usr/local/etc")
 }

@@ -17,6 +17,7 @@ mod mounts;
 mod processes;
 mod remote;
 mod service;
+mod system_files;
 #[cfg(test)]
 mod tests;
 mod tree;

@@ -776,6 +776,55 @@ fn files_that_a_service_can_read_are_noted_whoever_owns_them() {
 
 #[test]
 #[ignore = "needs root"]
+fn files_of_a_service_in_etc_and_usr_are_in_doubt_or_noted() {
+    let mut host = Fixture::new();
+    let shipped = "/usr/share/blog/ /usr/share/blog/index /usr/lib/super/ /usr/lib/super/helper";
+    host.install("blog", "", shipped);
+    host.create(0, "/etc/other/conf /usr/lib/super/__pycache__/a.pyc");
+    host.create(WWW, "/etc/keys/ /etc/keys/1 /usr/share/blog/uploads/1");
+    host.create(WWW, "/usr/lib/wiki/pages/ /usr/lib/wiki/pages/1");
+    host.create(DB, "/usr/local/db/1");
+    host.start("plain.service", &[WWW], &[]);
+    host.start("super.service", &[0], &[]);
+    let found = host.discover("plain.service");
+    assert_eq!(
+        summary(&found),
+        ["Copied /etc/keys?", "Copied /usr/lib/wiki/pages?"]
+    );
+    assert_eq!(
+        objects(&found, "data-unclaimed"),
+        ["/usr/share/blog (its account owns /usr/share/blog/uploads/1)"]
+    );
+    assert!(objects(&host.discover("super.service"), "data-unclaimed").is_empty());
+    host.create(0, "/usr/lib/super/state");
+    assert_eq!(
+        objects(&host.discover("super.service"), "data-unclaimed"),
+        ["/usr/lib/super (its account owns /usr/lib/super/state)"]
+    );
+
+    host.overrides.added = paths("/usr/lib/wiki/pages /usr/share/blog/uploads");
+    host.overrides.excluded = paths("/etc/keys");
+    let found = host.discover("plain.service");
+    assert_eq!(
+        summary(&found),
+        ["Moved /usr/lib/wiki/pages", "Moved /usr/share/blog/uploads"]
+    );
+    assert!(objects(&found, "data-unclaimed").is_empty());
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_reserved_name_within_data_is_noted() {
+    let mut host = web_server();
+    host.create(WWW, "/var/lib/web/.pmig-job /var/lib/web/.pmig-set-aside/");
+    assert_eq!(
+        objects(&host.discover("web.service"), "file-not-copied"),
+        ["/var/lib/web/.pmig-job (names that begin with .pmig- are reserved)"]
+    );
+}
+
+#[test]
+#[ignore = "needs root"]
 fn scratch_files_markers_and_files_behind_an_acl_are_noted() {
     let mut host = Fixture::new();
     host.create(0, "/tmp/ /tmp/other /var/tmp/ /var/tmp/systemd-private-1/");

@@ -4,6 +4,10 @@
 use crate::host::existing;
 use crate::host::Host;
 use crate::processes::Process;
+use rustix::fs::IFlags;
+use rustix::fs::Mode;
+use rustix::fs::OFlags;
+use rustix::io::Errno;
 use std::collections::BTreeSet;
 use std::fs;
 use std::fs::Metadata;
@@ -25,6 +29,24 @@ pub(crate) struct Tree {
     pub(crate) boundaries: Vec<PathBuf>,
     /// What pmig has staged or set aside there.
     pub(crate) reserved: Vec<PathBuf>,
+    /// The first directory with chattr flags that a replica lacks. Its new files inherit them.
+    pub(crate) flagged: Option<(PathBuf, String)>,
+}
+
+/// Returns the letters of those flags.
+fn lost_flags(directory: &Path) -> io::Result<String> {
+    let how = OFlags::DIRECTORY | OFlags::CLOEXEC;
+    let flags = match rustix::fs::ioctl_getflags(rustix::fs::open(directory, how, Mode::empty())?) {
+        Err(Errno::NOTTY | Errno::OPNOTSUPP | Errno::NOSYS) => IFlags::empty(),
+        flags => flags?,
+    };
+    let all = [
+        (IFlags::COMPRESSED, 'c'),
+        (IFlags::JOURNALING, 'j'),
+        (IFlags::PROJECT_INHERIT, 'P'),
+    ];
+    let set = all.into_iter().filter(|(flag, _)| flags.contains(*flag));
+    Ok(set.map(|(_, letter)| letter).collect())
 }
 
 /// Walks `root`, but for the absolute paths `skipped`. Returns `None` if it does not exist.
@@ -65,6 +87,11 @@ pub(crate) fn walk(
     let mut hard_links = BTreeSet::new();
     let mut pending = Vec::from_iter(top.is_dir().then(|| root.to_owned()));
     while let Some(directory) = pending.pop() {
+        if tree.flagged.is_none() {
+            let letters = existing(lost_flags(&host.reach(&directory)), &directory)?;
+            let letters = letters.filter(|letters| !letters.is_empty());
+            tree.flagged = letters.map(|letters| (directory.clone(), letters));
+        }
         for entry in existing(fs::read_dir(host.reach(&directory)), &directory)?
             .into_iter()
             .flatten()

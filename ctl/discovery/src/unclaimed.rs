@@ -11,6 +11,8 @@ use crate::layout::is_configuration;
 use crate::layout::name_of;
 use crate::layout::Class;
 use crate::service::Service;
+use crate::system_files;
+use crate::system_files::Signs;
 use crate::Discovery;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_host::found::Found;
@@ -239,6 +241,43 @@ fn areas(
     Ok(areas)
 }
 
+/// Returns the areas of `/etc` and `/usr` in which `service` has files.
+fn system_areas(
+    host: &Host,
+    lists: &Lists,
+    service: &Service<'_>,
+    reader: &Reader,
+    is_claimed: &dyn Fn(&Path) -> bool,
+) -> io::Result<Vec<Area>> {
+    let signs = Signs {
+        uids: reader
+            .uids
+            .iter()
+            .copied()
+            .filter(|uid| *uid != 0)
+            .collect(),
+        names: match reader.is_root() {
+            true => service.names(),
+            false => BTreeSet::new(),
+        },
+    };
+    let file = |(path, inode): (PathBuf, Metadata)| DataFile {
+        path,
+        uid: inode.uid(),
+        is_readable: true,
+        is_empty: inode.len() == 0,
+    };
+    let area = |(path, files): (PathBuf, Vec<_>)| Area {
+        is_packaged: !lists.owners(&path).is_empty(),
+        is_scratch: false,
+        path,
+        files: files.into_iter().map(file).collect(),
+        is_complete: true,
+    };
+    let found = system_files::search(host, lists, &signs, is_claimed)?;
+    Ok(found.into_iter().map(area).collect())
+}
+
 /// See [`crate::unclaimed_data`].
 pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Result<Vec<PathBuf>> {
     let mut areas = areas(host, &Lists::load(host)?, &Reader::default(), is_claimed)?;
@@ -264,7 +303,9 @@ pub(crate) fn of_service(
         path.ancestors()
             .any(|above| claimed.contains(above.as_os_str()))
     };
-    for area in areas(host, lists, &reader, &is_known)? {
+    let mut areas = areas(host, lists, &reader, &is_known)?;
+    areas.extend(system_areas(host, lists, service, &reader, &is_known)?);
+    for area in areas {
         let mut cause = (!area.is_complete).then(|| "searched only in part".to_owned());
         for DataFile {
             path: file,

@@ -100,6 +100,13 @@ impl Service<'_> {
             .collect()
     }
 
+    /// Returns the names of its unit and its programs.
+    pub(crate) fn names(&self) -> BTreeSet<&str> {
+        let programs = self.programs().into_iter().map(|path| name_of(path));
+        let names = programs.chain([self.prefix()]);
+        names.filter(|name| !name.is_empty()).collect()
+    }
+
     /// Returns whether one of its accounts owns `inode`, or root lets the primary group of one write it.
     fn owns(&self, inode: &Metadata) -> bool {
         let is_granted =

@@ -30,6 +30,7 @@ use pmig_sys::gone::UnlessGone;
 use pmig_sys::mount;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::values;
 use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_sys::procfs::names;
 use std::collections::BTreeSet;
@@ -72,11 +73,6 @@ pub(crate) struct Overlay {
     mount: MountInfo,
     upper: PathBuf,
     work: PathBuf,
-}
-
-fn values<'a>(mount: &'a MountInfo, name: &'a str) -> impl Iterator<Item = &'a str> {
-    let options = mount.file_system_options.iter();
-    options.filter_map(move |option| option.strip_prefix(name)?.strip_prefix('='))
 }
 
 impl Overlay {

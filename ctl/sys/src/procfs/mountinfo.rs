@@ -120,6 +120,12 @@ pub fn of(tid: &str) -> io::Result<Vec<MountInfo>> {
     Ok(visible(all))
 }
 
+/// Returns each value of the file system's option `name`, still escaped.
+pub fn values<'a>(mount: &'a MountInfo, name: &'a str) -> impl Iterator<Item = &'a str> {
+    let options = mount.file_system_options.iter();
+    options.filter_map(move |option| option.strip_prefix(name)?.strip_prefix('='))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -71,6 +71,8 @@ const SYSTEM: [&str; 8] = [
     "/usr/sbin",
     "/usr/share/zoneinfo",
 ];
+/// Containers mount these without `ro` by habit. Any other directory that they can write within [`SYSTEM`] may hold data.
+const OF_THE_KERNEL: [&str; 3] = ["/boot", "/usr/lib/firmware", "/usr/lib/modules"];
 
 /// By mount point.
 type Digests = BTreeMap<Vec<u8>, BindDigest>;
@@ -84,8 +86,12 @@ fn is_in(path: &[u8], directories: &[&str]) -> bool {
 /// Returns whether each host has its own version of what is mounted.
 fn is_system(mount: &MountPoint, is_directory: bool) -> bool {
     let from = &mount.from[..];
+    let is_programs_data = is_directory
+        && is_writable(mount)
+        && !SYSTEM.iter().any(|top| from == top.as_bytes())
+        && !is_in(from, &OF_THE_KERNEL);
     matches!(from, b"/" | b"/etc")
-        || is_in(from, &SYSTEM)
+        || is_in(from, &SYSTEM) && !is_programs_data
         || is_below(from, b"/usr") && !is_writable(mount)
         || !is_directory && split(from).is_some_and(|(parent, _)| parent == b"/etc")
 }
@@ -479,6 +485,7 @@ mod tests {
         assert_eq!(after("/usr/lib/modules", "touch new"), (false, false));
         assert_eq!(after("/usr/lib/modules", "rm -r *"), (true, false));
         assert_eq!(after("/etc/app", "touch new"), (true, true));
+        assert_eq!(after("/usr/lib/app/data", "touch new"), (true, true));
     }
 
     #[test]
@@ -490,7 +497,7 @@ mod tests {
                 property::READ_ONLY,
                 "mount-unverified",
             ),
-            ("/usr/lib/app/data", 0, "mount-unverified"),
+            ("/usr/lib", 0, "mount-unverified"),
             ("/usr/lib/modules", property::READ_ONLY, ""),
         ] {
             let mut tree = container(from, point.path());

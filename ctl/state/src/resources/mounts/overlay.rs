@@ -60,23 +60,21 @@ impl Layers {
     /// Finds the layers of a mount of the thread `tid`. This can fail, because the kernel reports the paths as they
     /// were at mount time.
     pub fn of(tid: u32, mount: &MountInfo) -> io::Result<Self> {
-        let values = |name| {
-            let options = mount.file_system_options.iter();
-            options.filter_map(move |option| option.strip_prefix(name))
-        };
+        let values = |name| mountinfo::values(mount, name);
         if mount.root != b"/" {
             return Err(io::Error::other("a bind mount of a subdirectory"));
         }
+        let options = &mount.file_system_options;
         if let Some(name) = ["userxattr", "datadir+"]
             .iter()
-            .find(|name| values(**name).count() != 0)
+            .find(|name| options.iter().any(|option| option.starts_with(**name)))
         {
             return Err(io::Error::other(format!("the option {name}")));
         }
         let lost = |path: &str| io::Error::other(format!("its layer {path} was not found"));
         let on_host = |path: &str| view::on_host(&names::unescape_path(path));
-        let lower = values("lowerdir=").flat_map(|list| list.split(':'));
-        let lower = lower.chain(values("lowerdir+=")).map(|path| {
+        let lower = values("lowerdir").flat_map(|list| list.split(':'));
+        let lower = lower.chain(values("lowerdir+")).map(|path| {
             let is_there = path.starts_with('/') && !path.contains(':') && on_host(path).is_dir();
             let plain: PathBuf = Path::new(path).components().collect();
             is_there
@@ -84,7 +82,7 @@ impl Layers {
                 .ok_or_else(|| lost(path))
         });
         let point = path_of(&mount.point);
-        let upper = values("upperdir=").next().map(|path| {
+        let upper = values("upperdir").next().map(|path| {
             if path.strip_prefix('/') == Some(UPPER) {
                 return beneath(tid, point);
             }
