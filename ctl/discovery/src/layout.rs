@@ -102,12 +102,19 @@ pub(crate) fn is_shared_content(path: &Path) -> bool {
         .is_some_and(|parent| parent.starts_with("/usr/share"))
 }
 
-/// Returns whether `path` is within the directory of one program in `/usr`, which may keep data there.
+/// Returns whether `path` is, or is within, the directory of one program in `/usr`, which may keep data there.
 pub(crate) fn is_in_program_directory(path: &Path) -> bool {
-    ["/usr/lib", "/usr/libexec", "/usr/share"]
-        .iter()
-        .filter_map(|parent| path.strip_prefix(parent).ok())
-        .any(|rest| rest.components().count() > 1)
+    const OF_THE_HOST: [&str; 4] = ["firmware", "modules", "systemd", "udev"];
+    let is_within = |rest: &Path| {
+        let program = rest.iter().next().unwrap_or_default().to_string_lossy();
+        !program.is_empty() && !OF_THE_HOST.contains(&&*program) && !program.contains("-linux-")
+    };
+    let below = |parent: &str| path.strip_prefix(parent).ok();
+    is_shared_content(path)
+        || ["/usr/lib", "/usr/libexec"]
+            .into_iter()
+            .filter_map(below)
+            .any(is_within)
 }
 
 pub(crate) fn is_configuration(path: &Path) -> bool {

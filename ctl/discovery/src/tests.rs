@@ -815,7 +815,7 @@ fn files_of_a_service_in_etc_and_usr_are_in_doubt_or_noted() {
 #[test]
 #[ignore = "needs root"]
 fn a_reserved_name_within_data_is_noted() {
-    let mut host = web_server();
+    let host = web_server();
     host.create(WWW, "/var/lib/web/.pmig-job /var/lib/web/.pmig-set-aside/");
     assert_eq!(
         objects(&host.discover("web.service"), "file-not-copied"),

@@ -92,6 +92,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_records_of_0_10_0_open() {
+        let mut expected = Tree::from(crate::image::process::Image::empty(1));
+        let mount = |source, path: &str, from: &str| MountPoint {
+            source,
+            flags: 0,
+            path: path.into(),
+            from: from.into(),
+        };
+        expected.mounts = vec![
+            mount(MountSource::Memory, "/", ""),
+            mount(MountSource::Bind, "/data", "/srv/site"),
+        ];
+        expected.container = Some(pmig_runtime::container::image::ContainerImage {
+            id: "0f".repeat(32),
+            image: "1e".repeat(32),
+            name: "web".into(),
+            restart: "no".into(),
+            ..Default::default()
+        });
+        mark(&mut expected, &[b"/data".to_vec()]);
+        let tree = Tree::from_records(include_bytes!("golden-0.10.0.records")).expect("a tree");
+        assert_eq!(points(&tree), [b"/data"]);
+        assert_eq!(tree.mounts[1].from, b"/srv/site");
+    }
+
+    #[test]
     fn saved_files_are_never_mixed_with_the_hosts() -> io::Result<()> {
         let top = tempfile::tempdir()?;
         let directory = top.path().join("site");
