@@ -231,7 +231,8 @@ def postgres(spare: int, _: ExitStack) -> list[Check]:
     once(run, SERVER, f"pg_createcluster {PG_VERSION} main -- --no-sync && systemctl enable --now {unit}")
     once(run, SERVER, f"{PSQL} 'create table numbers (n int)'")
     writes = keeps_writes("postgres", f"{PSQL} 'insert into numbers values ({{}})'", f"{PSQL} 'select n from numbers order by n'")
-    return [service(unit, spare), writes]
+    # It is bound through /var/run, and the drained host forwards it.
+    return [service(unit, spare), writes, lambda _: until(SERVER, f"{PSQL} 'select 1'")]
 
 
 PROJECT = """services:
@@ -300,6 +301,27 @@ def incus(spare: int, _: ExitStack) -> list[Check]:
     # Its file has each number as the last line of a command.
     stored = f"grep -h -A 2 ^numbers {root}/data/appendonlydir/*.aof | grep '^[0-9]'"
     return [runs_on, keeps_writes("incus", f"{client} rpush numbers {{}}", stored)]
+
+
+def lxc(spare: int, _: ExitStack) -> list[Check]:
+    directory = "/var/lib/lxc/box"
+    init = "#!/bin/sh\nexec /bin/redis-server --port 0 --unixsocket /socket --hz 1 --dir / --appendonly yes --logfile log\n"
+    settings = ("include = /usr/share/lxc/config/common.conf", "net.0.type = empty", f"rootfs.path = dir:{directory}/rootfs", "start.auto = 1")
+    run(SERVER, f"{HERE}/make_root.sh {directory}/rootfs bash redis-server")
+    write(SERVER, f"{directory}/rootfs/sbin/init", init)
+    write(SERVER, f"{directory}/config", "".join(f"lxc.{line}\n" for line in (*settings, "apparmor.profile = generated")))
+    run(SERVER, f"chmod +x {directory}/rootfs/sbin/init && systemctl enable --now lxc")
+    client = f"timeout {PATIENCE} redis-cli -e -s {directory}/rootfs/socket"
+    identity = f"{client} info server | grep run_id"
+    until(SERVER, f"{client} ping")
+    run_id = run(SERVER, identity)
+
+    def runs_on(host: int) -> None:
+        assert run(host, identity) == run_id
+        until(SERVER + spare - host, "! pgrep -x redis-server")
+
+    stored = f"grep -h -A 2 ^numbers {directory}/rootfs/appendonlydir/*.aof | grep '^[0-9]'"
+    return [runs_on, keeps_writes("lxc", f"{client} rpush numbers {{}}", stored)]
 
 
 def tmux(_spare: int, _: ExitStack) -> list[Check]:
@@ -384,7 +406,8 @@ def whole_server(first: int = 1, last: int | None = None) -> None:
 if __name__ == "__main__":
     main(
         {scenario.__name__: scenario for scenario in (one_service, at_shutdown, forwarding)}
-        | {part.__name__: partial(maintain, [part]) for part in (site, postgres, compose, incus, temporary_file)}
+        | {part.__name__: partial(maintain, [part]) for part in (site, postgres, compose, incus, lxc, temporary_file)}
+        | {"lxc_and_postgres": partial(maintain, [lxc, postgres])}
         | {"jobs": partial(maintain, [tmux, temporary_file])}
         | {"whole_server": whole_server}
     )

@@ -120,7 +120,12 @@ fn note_displaced(state: &Path, name: &str) {
             for own in entries {
                 let [path, kept] =
                     [&own.origin, &own.content()].map(|path| printable(&path.to_string_lossy()));
-                eprintln!("pmigctl: note: {name} has brought its {path} back, so changes made here meanwhile are not in effect: see `diff -r {path} {kept}`");
+                // Only configuration can be merged.
+                let advice = match own.origin.starts_with("/etc") {
+                    true => format!("see `diff -r {path} {kept}`"),
+                    false => format!("they are in {kept}"),
+                };
+                eprintln!("pmigctl: note: {name} has brought its {path} back, so changes made here meanwhile are not in effect: {advice}");
             }
         }
         Err(error) => eprintln!("pmigctl: cannot tell which files {name} has replaced: {error}"),

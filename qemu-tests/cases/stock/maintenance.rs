@@ -33,6 +33,13 @@ pub(super) fn cases() -> Vec<Case> {
             "forwarding",
         ),
         case(
+            "lxc_outlives_a_reboot: with PostgreSQL, whose socket file is forwarded",
+            "lxc_and_postgres",
+        )
+        .guests(3)
+        .timeout(1500)
+        .spoils(),
+        case(
             "site_outlives_a_reboot: nginx, php-fpm and MariaDB fail no request",
             "site",
         )

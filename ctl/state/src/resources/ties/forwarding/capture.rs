@@ -16,6 +16,7 @@ use crate::resources::ties::capture::drop_sockets;
 use crate::resources::ties::capture::relayed;
 use crate::resources::ties::capture::take_out;
 use crate::resources::ties::find;
+use crate::resources::ties::forwarding::port::leads_to;
 use crate::resources::ties::forwarding::port::Port;
 use crate::resources::ties::notes::obstacle_of;
 use crate::resources::ties::options;
@@ -353,7 +354,8 @@ impl Lifter<'_> {
         for end in listeners.filter(|_| tree.container.is_none()) {
             let name = tree.unix_path(end);
             let path = path_of(name);
-            let is_plain = name == end.name && path.is_absolute() && tree.is_reachable(end);
+            let is_plain =
+                leads_to(path_of(&end.name), path) && path.is_absolute() && tree.is_reachable(end);
             let port = is_plain.then(|| Port::of_file(path, end.socket.kind.get() as i32));
             match port {
                 Some(Ok(port)) => {

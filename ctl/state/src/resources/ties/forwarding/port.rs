@@ -190,6 +190,16 @@ fn bind_unix(path: &Path, kind: i32, access: &[Ancestor]) -> io::Result<OwnedFd>
     Ok(listener)
 }
 
+/// Returns whether a socket that was bound to `name` has its file at `path`. Some are bound through a symlink, such as `/var/run`.
+pub(super) fn leads_to(name: &Path, path: &Path) -> bool {
+    let is_same =
+        |(own, other): (&Path, &Path)| fs::canonicalize(own).is_ok_and(|own| own == other);
+    name == path
+        || name.is_absolute()
+            && name.file_name() == path.file_name()
+            && name.parent().zip(path.parent()).is_some_and(is_same)
+}
+
 /// Returns whether `path` is a socket file without a socket. A listener does not notice the probe, which has another type.
 pub fn is_stale(path: &Path) -> io::Result<bool> {
     let status = fs::symlink_metadata(path).unless_gone()?;
