@@ -27,6 +27,8 @@ use crate::resources::process;
 use crate::resources::ptrace;
 use crate::resources::seccomp;
 use crate::resources::seccomp::Filters;
+#[cfg(CONFIG_SECURITY_SELINUX)]
+use crate::resources::selinux;
 use crate::resources::signals;
 use crate::resources::sysv;
 use crate::resources::threads;
@@ -80,6 +82,10 @@ pub(crate) fn restore(
             Kind::LandlockThread => landlock::restore_domain(&mut finder, &record),
             #[cfg(CONFIG_SECURITY_LANDLOCK)]
             Kind::LandlockFile => landlock::restore_file(&record),
+            #[cfg(CONFIG_SECURITY_SELINUX)]
+            Kind::SelinuxContext => selinux::restore_thread(&mut finder, &record),
+            #[cfg(CONFIG_SECURITY_SELINUX)]
+            Kind::SelinuxSocket => selinux::restore_socket(&record),
             Kind::Login => audit::restore_login(&mut finder, &record),
             Kind::PendingSignal => signals::restore_pending(&mut finder, &record),
             Kind::IntervalTimer => timers::restore_interval_timer(&mut finder, &record),

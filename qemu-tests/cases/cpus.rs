@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Between different CPUs it counts what a process uses.
 
+use crate::cases::program_trees::told;
 use crate::cases::workload::agents;
 use crate::cases::workload::is_refused;
 use crate::cases::workload::migrate;
@@ -13,6 +14,11 @@ use qemu_tests::Case;
 use qemu_tests::Cluster;
 
 const WITHOUT_AVX: &str = "max,-aes,-vaes,-avx,-avx2,-fma,-f16c,-mpx,-pku";
+/// Two models with the features that both have, as docs/cpus.md advises. AMD's keeps the flags on which no program depends.
+pub(crate) const VENDORS: [&str; 2] = [
+    "Haswell-noTSX",
+    "EPYC,-adx,-rdseed,-sha-ni,-sse4a,-clflushopt,-3dnowprefetch,-mmxext,-xgetbv1,+erms",
+];
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
@@ -20,7 +26,67 @@ pub(crate) fn cases() -> Vec<Case> {
             .cpu(["max", "max,-pku,-aes"]).timeout(180),
         Case::new("a_visit_to_a_larger_cpu: the loader gets room for its registers, and a job returns unless it may have chosen newer code", visit)
             .cpu([WITHOUT_AVX, "max,-aes,-vaes"]).timeout(300),
+        Case::new("cpu_numbers_stay_within_the_first_hosts: and an affinity outlasts a smaller host", counts)
+            .most_cpus([1, 2]).timeout(180),
+        Case::new("vendors_differ: numpy and a JVM go from one CPU of Intel to two of AMD and back", vendors)
+            .cpu(VENDORS).most_cpus([1, 2]).timeout(1500).thorough(),
     ]
+}
+
+fn counts(cluster: &Cluster) -> Result<()> {
+    let agents = agents(cluster)?;
+    let visits = |job: &Workload, to: usize, cpus: &str| {
+        let report = migrate(cluster, &agents, job, 1 - to, to)?;
+        let found = cluster
+            .guest(to)
+            .run_ok(&format!("taskset -c -p {}", job.pid))?;
+        ensure!(
+            found.trim().ends_with(&format!(": {cpus}")),
+            "{found} and not {cpus}"
+        );
+        Ok(report)
+    };
+    let (small, large) = (cluster.guest(0), cluster.guest(1));
+    let job = Workload::start(large, "m1_anonymous_memory")?;
+    large.run_ok(&format!("taskset -a -c -p 0,1 {}", job.pid))?;
+    ensure!(visits(&job, 0, "0")?.contains("cpu-fewer"));
+    visits(&job, 1, "0,1")?;
+    job.finish(large)?;
+
+    let job = Workload::start(small, "m1_anonymous_memory")?;
+    for _ in 0..2 {
+        ensure!(visits(&job, 1, "0")?.contains("cpu-limited"));
+        visits(&job, 0, "0")?;
+    }
+    visits(&job, 1, "0")?;
+    large.run_ok(&format!("taskset -a -c -p 0,1 {}", job.pid))?;
+    visits(&job, 0, "0")?;
+    visits(&job, 1, "0,1")?;
+    job.finish(large)?;
+
+    let job = Workload::start(small, "m1_anonymous_memory")?;
+    small.run_ok("mkdir -p /etc/pmig && echo 'all-cpus = true' >/etc/pmig/pmig.toml")?;
+    let visited = visits(&job, 1, "0,1");
+    small.run_ok("rm /etc/pmig/pmig.toml")?;
+    visited?;
+    job.finish(large).map(drop)
+}
+
+fn vendors(cluster: &Cluster) -> Result<()> {
+    let (agents, intel) = (agents(cluster)?, cluster.guest(0));
+    intel.run_ok("grep -q GenuineIntel /proc/cpuinfo")?;
+    cluster
+        .guest(1)
+        .run_ok("grep -q AuthenticAMD /proc/cpuinfo")?;
+    travel_with(cluster, &agents, "python_numpy.py", &[1, 0])?;
+    let java = told("java -cp /usr/lib/pmig-tests JavaThreads LOG");
+    let java = Workload::launch(intel, "java_threads", &java)?;
+    intel.wait_until(300, &format!("grep -qsv ^0 {}.beat", java.log))?;
+    for to in [1, 0] {
+        migrate(cluster, &agents, &java, 1 - to, to)?;
+        java.wait_for_beat(cluster.guest(to))?;
+    }
+    java.finish(intel).map(drop)
 }
 
 fn by_use(cluster: &Cluster) -> Result<()> {

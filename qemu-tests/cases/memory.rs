@@ -2,6 +2,7 @@
 
 //! Memory that a host has to prepare, or that several processes have together.
 
+use crate::cases::workload::travel_with;
 use anyhow::ensure;
 use anyhow::Result;
 use qemu_tests::Case;
@@ -44,7 +45,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .append("hugepagesz=1G hugepages=1")
         .timeout(180).thorough(),
         Case::new(
-            "m9_nodes: policies that name two nodes move where there are two, and are refused elsewhere",
+            "m9_nodes: policies that name two nodes outlast a host with one, unless they need the other",
             two_nodes,
         )
         .guests(3)
@@ -157,6 +158,11 @@ fn huge_pages(
     Ok(())
 }
 
+/// As `numactl --interleave=all`.
+const INTERLEAVED: &str = "python3 -c 'import ctypes, os, signal
+assert ctypes.CDLL(None).syscall(238, 3, ctypes.byref(ctypes.c_long(3)), 64) == 0
+print(\"READY\", os.getpid(), flush=True); signal.pause()' LOG";
+
 /// The third guest has one node only.
 fn two_nodes(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
@@ -174,8 +180,19 @@ fn two_nodes(cluster: &Cluster) -> Result<()> {
         workload.wait_for_beat(cluster.guest(to))?;
     }
     workload.finish(node1)?;
+    let workload = Workload::launch(node1, "interleaved", INTERLEAVED)?;
+    let policy = format!(
+        "awk '/stack/ {{ print $2 }}' /proc/{}/numa_maps",
+        workload.pid
+    );
+    for (from, to, expected) in [(0, 2, "interleave=static:0"), (2, 1, "interleave:0-1")] {
+        agents.migrate(from, workload.pid, to)?;
+        let found = cluster.guest(to).run_ok(&policy)?;
+        ensure!(found.trim() == expected, "{found} and not {expected}");
+    }
+    cluster.guest(1).run_ok(&format!("kill {}", workload.pid))?;
     // One that names the first node only can be moved there.
-    travel(cluster, "m9_numa", &[2, 1])
+    travel_with(cluster, &agents, "m9_numa", &[2, 1])
 }
 
 /// Sets aside as many huge pages of a size as there shall be. Memory in one piece may have to be made first, and who is just

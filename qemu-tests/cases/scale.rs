@@ -27,7 +27,7 @@ const LEAST_MEMORY: f64 = 16_384.0;
 const FIRST_PID: u32 = 15_000;
 
 /// How long one migration may take.
-const PATIENCE: Duration = Duration::from_secs(200);
+const PATIENCE: Duration = Duration::from_secs(1200);
 
 pub(crate) fn cases() -> Vec<Case> {
     vec![
@@ -80,6 +80,20 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .memory_mib(2048)
         .timeout(300)
+        .thorough(),
+        Case::new(
+            "scale_connections: a server with 10,000 TCP connections",
+            |cluster| grows_evenly(cluster, "connections", &[1_000, 10_000]),
+        )
+        .memory_mib(2048)
+        .timeout(900)
+        .thorough(),
+        Case::new(
+            "scale_random_writes: 8 GiB that are written at random",
+            |cluster| grows_evenly(cluster, "random", &[1, 8]),
+        )
+        .memory_mib(8960)
+        .timeout(2400)
         .thorough(),
     ]
 }

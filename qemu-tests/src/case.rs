@@ -43,6 +43,8 @@ pub enum Need {
     Dkms,
     /// The root file system of `scripts/lib/census.sh`.
     CensusGuest,
+    /// That of `scripts/lib/site.sh`.
+    SiteGuest,
     /// Packages of the guests' release that they lack, unpacked in /pmig/extras/stable.
     ExtraPackages,
     /// Docker, containerd and runc of Debian unstable, unpacked in /pmig/extras/docker.
@@ -58,6 +60,7 @@ impl fmt::Display for Need {
             Self::FirstRelease => f.write_str("first-release"),
             Self::Dkms => f.write_str("dkms"),
             Self::CensusGuest => f.write_str("census-guest"),
+            Self::SiteGuest => f.write_str("site-guest"),
             Self::ExtraPackages => f.write_str("extra-packages"),
             Self::NewestDocker => f.write_str("newest-docker"),
             Self::Kernel => f.write_str("kernel"),
@@ -135,6 +138,13 @@ impl Case {
         self.needs(Need::CensusGuest).thorough()
     }
 
+    /// Like [`Self::census_guest`], with name services, an automounter and SELinux.
+    #[must_use]
+    pub fn site_guest(mut self) -> Self {
+        self.shape.guest_files = Some("site-guest");
+        self.needs(Need::SiteGuest).thorough()
+    }
+
     /// Needs a build product that most tests do without.
     pub fn needs(mut self, need: Need) -> Self {
         self.needs.push(need);
@@ -147,7 +157,7 @@ impl Case {
         self
     }
 
-    /// Needs guests that could switch on that many processors, one number for each.
+    /// Needs guests that could switch on that many processors, one number for each. None starts with more.
     pub fn most_cpus(mut self, most: impl IntoIterator<Item = u32>) -> Self {
         self.shape.most_cpus = most.into_iter().collect();
         self

@@ -209,14 +209,16 @@ impl Builder {
             // `slab_debug=FZPU kfence.sample_interval=10`, say, finds most of those that use memory which is not theirs.
             let more = std::env::var("PMIG_GUEST_ARGUMENTS").unwrap_or_default();
             let most_cpus = self.shape.most_cpus.get(index);
-            let most_cpus = most_cpus.or(self.shape.most_cpus.last()).copied();
+            let most_cpus = *most_cpus
+                .or(self.shape.most_cpus.last())
+                .unwrap_or(&self.shape.cpus);
             let spec = Spec {
                 rig: rig.clone(),
                 index,
                 mode: self.shape.mode,
                 cpu: cpu.to_owned(),
-                cpus: self.shape.cpus,
-                most_cpus: most_cpus.unwrap_or(0).max(self.shape.cpus),
+                cpus: self.shape.cpus.min(most_cpus),
+                most_cpus,
                 memory_mib: self.shape.memory_mib,
                 nodes: nodes.copied().unwrap_or(1),
                 append: format!("{} {more}", self.shape.append),

@@ -35,14 +35,19 @@ impl Cluster {
         Servers(self)
     }
 
-    /// Installs pmig and joins the guests, unless an earlier test has.
+    /// Gives their daemons different UIDs, installs pmig and joins the guests, unless an earlier test has.
     pub fn stock_servers(&self) -> Result<Servers<'_>> {
         let first = self.guest(0);
         if first.run(&format!("[ -d {TRUST} ]"))?.success() {
             return Ok(Servers(self));
         }
         let install = format!("{MASK_GENERATORS}; {}", install_script());
-        self.in_each_guest(|_, guest| guest.run_ok_within(180, &install))?;
+        self.in_each_guest(|index, guest| {
+            if index != 0 {
+                guest.run_ok_within(180, &format!("/pmig/workloads/rotate_accounts.py {index}"))?;
+            }
+            guest.run_ok_within(180, &install)
+        })?;
         let printed = first.run_ok("pmigctl trust init")?;
         let join = printed.lines().last().context("no invitation")?;
         wait_for_port(first)?;

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: GPL-2.0 */
 /*
- * Much of one kind: processes=<n>, threads=<n>, mappings=<n>, descriptors=<n>, sparse=<gigabytes>. Each is checked: who a
+ * Much of one kind: processes=<n>, threads=<n>, mappings=<n>, descriptors=<n>, sparse=<gigabytes>,
+ * connections=<n>, random=<gigabytes>. Each is checked: who a
  * process is and what its page holds, a number that each thread keeps on its stack, a word in every mapping, what is behind
  * every descriptor, a page in each gigabyte. What is checked again and again is little; all is at the end.
  */
 #include "check.h"
+#include <netinet/in.h>
 #include <sched.h>
 #include <signal.h>
 #include <sys/eventfd.h>
@@ -179,10 +181,73 @@ static void check_sparse(void)
 	}
 }
 
+/* A server and its clients, on the loopback interface. */
+static void make_connections(long count)
+{
+	struct sockaddr_in address = { .sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK) };
+	struct rlimit limit = { 2 * count + 100, 2 * count + 100 };
+	int listener = CHECK_CALL("socket", socket(AF_INET, SOCK_STREAM, 0));
+	socklen_t length = sizeof(address);
+
+	CHECK_CALL("setrlimit", setrlimit(RLIMIT_NOFILE, &limit));
+	CHECK_CALL("bind", bind(listener, (struct sockaddr *)&address, length));
+	CHECK_CALL("listen", listen(listener, 1));
+	CHECK_CALL("getsockname", getsockname(listener, (struct sockaddr *)&address, &length));
+	numbers = calloc(2 * count, sizeof(*numbers));
+	for (long i = 0; i < count; i++) {
+		int *ends = numbers + 2 * i;
+
+		ends[0] = CHECK_CALL("socket", socket(AF_INET, SOCK_STREAM, 0));
+		CHECK_CALL("connect", connect(ends[0], (struct sockaddr *)&address, length));
+		ends[1] = CHECK_CALL("accept", accept(listener, NULL, NULL));
+		CHECK_EQUAL("write", write(ends[0], &i, sizeof(i)), sizeof(i));
+	}
+}
+
+/* The server echoes what each client has sent before the move. */
+static void check_connections(long count)
+{
+	for (long i = 0; i < count; i++) {
+		int *ends = numbers + 2 * i;
+		long word;
+
+		CHECK_EQUAL("read of the server", read(ends[1], &word, sizeof(word)), sizeof(word));
+		CHECK_EQUAL("write", write(ends[1], &word, sizeof(word)), sizeof(word));
+		CHECK_EQUAL("read of a client", read(ends[0], &word, sizeof(word)), sizeof(word));
+		CHECK_EQUAL("echo", word, i);
+	}
+}
+
+/* Each page begins with a word that depends on how often it has been written. */
+static uint64_t *dense;
+static uint32_t *writes;
+static size_t dense_pages;
+
+static void write_page(size_t page)
+{
+	dense[page * (PAGE / 8)] = check_word(++writes[page], page);
+}
+
+static void make_random(long size)
+{
+	dense_pages = ((size_t)size << 30) / PAGE;
+	dense = mmap(NULL, dense_pages * PAGE, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+	writes = calloc(dense_pages, sizeof(*writes));
+	CHECK(dense != MAP_FAILED && writes, "mmap");
+	for (size_t page = 0; page < dense_pages; page++)
+		write_page(page);
+}
+
+static void check_random(void)
+{
+	for (size_t page = 0; page < dense_pages; page++)
+		CHECK(dense[page * (PAGE / 8)] == check_word(writes[page], page), "page %zu", page);
+}
+
 int main(int argc, char **argv)
 {
 	unsigned long turns = 0;
-	long others;
+	long others, connections;
 
 	check_begin(argc, argv, "scale");
 	processes = check_number("processes", 0);
@@ -203,9 +268,19 @@ int main(int argc, char **argv)
 		make_descriptors();
 	if (gigabytes)
 		make_sparse();
+	connections = check_number("connections", 0);
+	if (connections)
+		make_connections(connections);
+	if (check_number("random", 0))
+		make_random(check_number("random", 0));
 	check_ready();
-	while (!check_turn())
+	while (!check_turn()) {
+		for (int i = 0; dense && i < 16; i++)
+			write_page(check_word(turns, i) % dense_pages);
 		turns++;
+	}
+	check_connections(connections);
+	check_random();
 	stage->stop = 1;
 	syscall(SYS_futex, &stage->stop, 1 /* FUTEX_WAKE */, INT_MAX, NULL, NULL, 0);
 	for (int i = 0; i < 12000 && stage->ended < others; i++)

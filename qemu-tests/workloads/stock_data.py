@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from home_harness import HERE, ask, free_ports, main, run, until, wait_for
-from stock_services import is_refused, main_pid, runs_only_on
+from stock_services import align_accounts, is_refused, main_pid, runs_only_on
 
 BALLAST_BYTES = 4 << 20
 EXTRAS = "/pmig/extras/stable"
@@ -187,6 +187,10 @@ def assert_writes_are_listed(daemon: Daemon) -> None:
     written = run(0, f"{search} -o -type f -cnewer {START_STAMP} -print").splitlines()
     # A passing obstacle is no failure here.
     _, report = ask("run", 0, f"pmigctl explain --to node2 {daemon.unit}.service")
+    if "[account-differs]" in report:
+        assert "it can switch to a number" in report, report
+        print(f"RESULT {daemon.unit} is refused until its accounts are aligned")
+        align_accounts(report, 1)
     listed = re.findall(r"(/\S+) \([\d.]+ \w*B, ", report)
     missed = [file for file in written if not any(Path(file).is_relative_to(item) for item in listed)]
     assert missed in ([], [daemon.regenerated]), f"written, but not listed: {missed}\n{report}"

@@ -3,6 +3,7 @@
 """An administrator who moves Debian's packaged services between stock servers."""
 
 import json
+import re
 import subprocess
 from pathlib import Path
 
@@ -100,26 +101,44 @@ def triggers() -> None:
     run(0, "systemctl disable --now activated.socket activated.timer activated.service; rm /etc/systemd/system/activated.* /usr/local/bin/activated")
 
 
-def accounts():
-    unit = "memcached"
-    uid = run(0, "id -u memcache")
-    run(1, f"usermod --uid 702 memcache && useradd --system --uid {uid} stranger")
-    run(0, f"systemctl start {unit}")
-    pid = main_pid(0, unit)
-    until(0, f'test "$(ps -o user= {pid})" = memcache')
-    cause = f"memcache has UID {uid} on the source and UID 702 on the destination"
-    is_refused(f"{unit}.service", "account-differs", cause)
+def align_accounts(refusal: str, host: int) -> None:
+    """Runs the commands that a refusal has printed."""
+    commands = re.findall(r"`(pmig-renumber [^`]+)`", refusal)
+    assert commands, refusal
+    run(host, " && ".join(commands))
 
+
+def accounts():
+    """The hosts have different numbers for memcache."""
+    unit = "memcached"
+    uids = [run(host, "id -u memcache") for host in (0, 1)]
+    cause = f"memcache has UID {uids[0]} on the source and UID {uids[1]} on the destination"
     pipe = subprocess.PIPE
     visitor = subprocess.Popen(["cat"], user="memcache", cwd="/", stdin=pipe, stdout=pipe, stderr=pipe)
     is_refused(visitor.pid, "account-differs", cause)
     assert visitor.communicate(b"alive", PATIENCE)[0] == b"alive"
 
-    run(1, f"userdel stranger && usermod --uid {uid} memcache")
-    run(0, f"pmigctl migrate {unit}.service node2")
-    runs_only_on(1, unit, pid)
-    assert run(1, f"ps -o user= {pid}") == "memcache"
-    stop_at_home(unit, pid)
+    run(0, f"systemctl start {unit}")
+    pid = main_pid(0, unit)
+    until(0, f'test "$(ps -o user= {pid})" = memcache')
+    for source in (0, 1):
+        run(source, f"pmigctl migrate {unit}.service node{2 - source}")
+        runs_only_on(1 - source, unit, pid)
+        assert run(1 - source, f"ps -o ruser=,suser=,rgroup=,sgroup= {pid}").split() == ["memcache"] * 4
+    run(0, f"systemctl stop {unit}")
+
+    # Root's process has stored the number for its next child.
+    Path("/etc/systemd/system/master.service").write_text("[Service]\nExecStart=runuser -u memcache sleep infinity\n")
+    run(0, "systemctl start master")
+    until(0, "pgrep -u memcache -x sleep")
+    run(1, "install -o memcache -g memcache -m 6755 /dev/null /srv/setuid")
+    code, text = ask("run", 0, "pmigctl migrate master.service node2")
+    assert code == 4 and cause in text and "it can switch to a number" in text, text
+    align_accounts(text, 1)
+    assert run(1, "stat -c '%a %U %G %u' /srv/setuid && rm /srv/setuid") == f"6755 memcache memcache {uids[0]}"
+    run(0, "pmigctl migrate master.service node2")
+    run(1, "pgrep -u memcache -x sleep")
+    stop_at_home("master", main_pid(1, "master"))
 
 
 def placement():

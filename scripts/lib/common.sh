@@ -84,7 +84,7 @@ with_lock() {
 # would go on: bash ignores -e in all that is called from a condition.
 in_new_shell() {
 	bash -euo pipefail -c '
-		for library in common chroot debian base kernel guest census extras guest-tests debug source-kernels other-kernels releases libraries; do . "$1/$library.sh"; done
+		for library in common chroot debian base kernel guest census site extras guest-tests debug source-kernels other-kernels releases libraries; do . "$1/$library.sh"; done
 		shift
 		"$@"' "$0" "$PMIG_REPO/scripts/lib" "$@"
 }

@@ -10,6 +10,7 @@ use crate::migrate::source::attempts::extend_distinct;
 use crate::peer;
 use crate::plan::Plan;
 use crate::remedies;
+use crate::renumbering::Renumbering;
 use crate::survey::Survey;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Transport;
@@ -86,21 +87,24 @@ impl Explainer {
         address: &PeerAddress,
     ) -> Result<Vec<ObstacleReport>, Failure> {
         let machine = &self.machine;
-        let inspect =
-            |survey: Option<&Survey>| peer::inspect(transport, address, machine.facts()?, survey);
         let mut survey = self.survey()?;
+        let facts = survey.request_accounts(machine.facts()?)?;
+        let inspect =
+            |survey: Option<&Survey>| peer::inspect(transport, address, facts.clone(), survey);
+        let mut renumbering = Renumbering::default();
         if survey.depends_on_peer() {
             let peer = inspect(None)?;
             if survey.narrow(&mut self.plan, address, &peer.agent, &peer.facts) {
                 survey = self.survey()?;
             }
+            renumbering = Renumbering::of(&survey, &self.plan, &peer.agent, &peer.facts)?;
         }
         self.plan.ensure_group_is_taken()?;
         // The destination cannot check a refused target whose records do not form a valid tree.
         if survey.is_odd && survey.obstacles.iter().any(ObstacleReport::refuses) {
             return self.finish(survey);
         }
-        let (version, inspection) = match inspect(Some(&survey)) {
+        let (version, inspection) = match inspect(Some(&*renumbering.offer(&survey)?)) {
             Ok(inspection) => (inspection.agent.clone(), Ok(inspection)),
             // An earlier release cannot parse every survey.
             Err(failure) if failure.code == FailureCode::ProtocolError => {
@@ -118,6 +122,7 @@ impl Explainer {
             let outdated = earlier_peer::of_cpu(&version, &inspection.facts);
             survey.obstacles.extend(outdated);
             survey.obstacles = both_sides(survey.obstacles, inspection.obstacles);
+            renumbering.explain(&mut survey.obstacles);
         }
         self.finish(survey)
     }

@@ -29,6 +29,7 @@ pub mod drain;
 pub mod journal;
 pub mod options;
 pub mod policy;
+mod renumbering;
 mod residents;
 
 pub mod client;
@@ -51,6 +52,7 @@ pub mod peer;
 mod ticketing;
 mod users;
 
+pub mod way_back;
 mod workload_call;
 
 pub mod commit;

@@ -51,3 +51,9 @@ impl Default for Options {
         }
     }
 }
+
+/// Extends the `limit` of a step by itself for each 8 GiB of memory and each 4 MiB of records, since the work grows with both.
+pub(crate) fn for_size(limit: Duration, memory_bytes: u64, records: &[u8]) -> Duration {
+    let units = (memory_bytes >> 33).saturating_add(records.len() as u64 >> 22);
+    limit.saturating_mul(u32::try_from(units).unwrap_or(u32::MAX).saturating_add(1))
+}

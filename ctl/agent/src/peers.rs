@@ -2,6 +2,7 @@
 //! Incoming connections from other agents: authenticates the caller and dispatches by purpose.
 
 use crate::commit::switchover;
+use crate::way_back;
 use std::io;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
@@ -169,12 +170,12 @@ pub(crate) fn answer(
         Purpose::Stripes(migration) => deliver(agent, connection, migration, Channel::Stripes),
         Purpose::Memory(migration) => deliver(agent, connection, migration, Channel::Memory),
         crate::workload_call::OWNERSHIP => {
-            welcome(agent, connection.as_mut(), false)?;
+            welcome(agent, connection.as_mut())?;
             ownership::answer(agent, connection.as_mut())
         }
         Purpose::Query(migration) => settle(agent, connection, migration),
         Purpose::Status => {
-            welcome(agent, connection.as_mut(), false)?;
+            welcome(agent, connection.as_mut())?;
             let reply =
                 status_for(agent, &connection.identity()).map_or_else(Reply::Failed, Reply::Status);
             Ok(write_body(connection.as_mut(), &reply)?)
@@ -185,12 +186,12 @@ pub(crate) fn answer(
             "cluster members are queried on their own port",
         )),
         Purpose::Doubts => {
-            welcome(agent, connection.as_mut(), false)?;
+            welcome(agent, connection.as_mut())?;
             resolution::ask_caller(agent, hello.journal, connection.as_mut());
             Ok(())
         }
         Purpose::Processes => {
-            welcome(agent, connection.as_mut(), false)?;
+            welcome(agent, connection.as_mut())?;
             let policy = agent
                 .options
                 .config
@@ -206,27 +207,27 @@ pub(crate) fn answer(
             )?)
         }
         Purpose::Tie(migration, epoch) => {
-            welcome(agent, connection.as_mut(), false)?;
+            welcome(agent, connection.as_mut())?;
             ties::calls::answer(agent, connection, migration, epoch)
         }
         crate::workload_call::RECALL => {
-            welcome(agent, connection.as_mut(), false)?;
+            welcome(agent, connection.as_mut())?;
             recall::owner::answer(agent, connection)
         }
         crate::workload_call::FORWARDING => {
-            welcome(agent, connection.as_mut(), false)?;
+            welcome(agent, connection.as_mut())?;
             ties::forwarding::inlet::answer(agent, connection)
         }
         Purpose::Direct(migration, epoch) => {
-            welcome(agent, connection.as_mut(), false)?;
+            welcome(agent, connection.as_mut())?;
             ties::direct::answer(agent, connection.as_ref(), migration, epoch)
         }
         migrate_order::FORWARD => {
-            welcome(agent, connection.as_mut(), false)?;
+            welcome(agent, connection.as_mut())?;
             migrate_order::answer(agent, connection)
         }
         Purpose::Recall(export) => {
-            welcome(agent, connection.as_mut(), false)?;
+            welcome(agent, connection.as_mut())?;
             write_body(
                 connection.as_mut(),
                 &crate::api::cluster::Answer(recall::visitors::answer(agent, export)),
@@ -235,13 +236,20 @@ pub(crate) fn answer(
         }
         Purpose::Inspect => {
             let facts = facts_for(agent, &connection.identity(), &hello.facts)?;
+            let facts = way_back::answer(
+                facts,
+                &hello.facts,
+                connection.peer(),
+                agent.transport.as_ref(),
+            );
+            let facts = facts.map_err(pmig_proto::system_error("the host facts"))?;
             welcome_with(agent, connection.as_mut(), facts)?;
             destination::admit::inspect(agent, connection, &hello)
         }
     }
 }
 
-/// Returns the host facts for an inspection. A `peer` that may act as root gets the local accounts too, if it asks.
+/// Returns the host facts for an inspection or a migration. A `peer` that may act as root gets the local accounts too, if it asks.
 fn facts_for(agent: &Agent, peer: &str, request: &[u8]) -> Result<Vec<u8>, Failure> {
     let facts = agent.machine.facts()?;
     let is_root = || {
@@ -268,17 +276,8 @@ fn status_for(agent: &Agent, peer: &str) -> Result<StatusReport, Failure> {
     Ok(report)
 }
 
-fn welcome(
-    agent: &Agent,
-    connection: &mut dyn Connection,
-    with_facts: bool,
-) -> Result<(), Failure> {
-    let facts = if with_facts {
-        agent.machine.facts()?
-    } else {
-        Vec::new()
-    };
-    welcome_with(agent, connection, facts)
+fn welcome(agent: &Agent, connection: &mut dyn Connection) -> Result<(), Failure> {
+    welcome_with(agent, connection, Vec::new())
 }
 
 fn welcome_with(
@@ -300,7 +299,7 @@ fn welcome_with(
 
 /// Answers a request to join the cluster.
 fn admit(agent: &Agent, connection: &mut dyn Connection, caller: &Caller) -> Result<(), Failure> {
-    welcome(agent, connection, false)?;
+    welcome(agent, connection)?;
     let wanted: JoinRequest = read_body(connection)?;
     match agent.transport.admit(&wanted, caller) {
         Ok(reply) => {
@@ -343,7 +342,8 @@ fn receive_migration(
         )?;
         // Checked after registering: a drain sets the cordon first, and then waits for the registered migrations.
         agent.options.cordon.ensure_lifted()?;
-        welcome(agent, connection.as_mut(), true).map(|()| (active, permit))
+        let facts = facts_for(agent, &connection.identity(), &hello.facts)?;
+        welcome_with(agent, connection.as_mut(), facts).map(|()| (active, permit))
     };
     match begin().map_err(|failure| failure.on(Side::Destination)) {
         Ok((active, permit)) => {
@@ -377,7 +377,7 @@ fn deliver(
         let _ = write_body(connection.as_mut(), &Abort(failure.clone()));
         return Err(failure);
     }
-    welcome(agent, connection.as_mut(), false)?;
+    welcome(agent, connection.as_mut())?;
     peer::leave_to_control_link(agent, connection.as_ref())?;
     let rest = match carries {
         Channel::Copies | Channel::Pages | Channel::Stripes => Some(connection),
@@ -394,7 +394,7 @@ fn settle(
     mut connection: Box<dyn Connection>,
     migration: MigrationId,
 ) -> Result<(), Failure> {
-    welcome(agent, connection.as_mut(), false)?;
+    welcome(agent, connection.as_mut())?;
     let query: Query = read_body(connection.as_mut())?;
     if query.migration != migration {
         return Err(Failure::new(

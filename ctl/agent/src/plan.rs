@@ -63,6 +63,8 @@ pub(crate) struct MemberPlan {
     pub(crate) pod_size: usize,
     /// Whether any member replicates data for another.
     pub(crate) shares_data: bool,
+    /// Whether it has data in common with a container of the group.
+    pub(crate) shares_with_container: bool,
     /// Found once for all members, so that they agree on who replicates what.
     pub(crate) discovery: Option<Discovery>,
 }

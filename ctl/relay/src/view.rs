@@ -36,8 +36,13 @@ pub const FILLED_IN: [&str; 2] = ["/etc", "/usr"];
 pub const OVERLAY_SOURCE: &str = "pmig";
 /// Symlinks of the operating system that lead out of it, to its resolver and its log.
 const LINKS: [&str; 2] = ["/etc/resolv.conf", "/dev/log"];
-/// The sockets of this host's agent, and of its user database.
-const SERVICES: [&str; 2] = ["/run/pmig", "/run/systemd/userdb"];
+/// The sockets of this host's agent, and the sockets and caches of its name services.
+const SERVICES: [&str; 4] = [
+    "/run/pmig",
+    "/run/systemd/userdb",
+    "/var/cache/nscd",
+    "/var/lib/sss",
+];
 /// Where the new root is put together. Every host has it, and it has been copied by then.
 const STAGE: &str = "/sys";
 

@@ -5,6 +5,7 @@ use crate::digest::Digest;
 use crate::digest::HashKey;
 use crate::inode::Inode;
 use crate::wire::Attributes;
+use pmig_sys::id_map::IdMap;
 use rustix::fs;
 use rustix::fs::AtFlags;
 use rustix::fs::FileType;
@@ -118,6 +119,13 @@ impl Attributes {
             }
         }
         Ok(attributes)
+    }
+
+    /// See [`IdMap::file`].
+    pub(crate) fn translate(&mut self, map: &IdMap) -> Option<String> {
+        let xattrs = self.xattrs.iter_mut();
+        let xattrs = xattrs.map(|(name, value)| (&name[..], &mut value[..]));
+        map.file((&mut self.uid, &mut self.gid), xattrs)
     }
 
     /// Leaves out the atime, and the flags that are set at the end.

@@ -94,6 +94,7 @@ pub use report::Round;
 pub use sender::Sender;
 pub use sender::Source;
 pub use tree_digest::digest;
+pub use tree_digest::digest_with;
 
 const _: () = {
     const fn assert_send<T: Send>() {}

@@ -4,6 +4,7 @@
 use crate::inode;
 use crate::inode::Inode;
 use crate::wire::Attributes;
+use pmig_sys::id_map::IdMap;
 use rustix::fs;
 use rustix::fs::FileType;
 use rustix::fs::OFlags;
@@ -22,6 +23,11 @@ const MAX_ENTRIES: usize = 20_000;
 /// `excluded` are absolute, or relative to `path`. Returns `None`, before it reads any data, above 20,000 entries or 1 GiB,
 /// or if the tree contains a mount point.
 pub fn digest(path: &Path, excluded: &[PathBuf]) -> io::Result<Option<String>> {
+    digest_with(path, excluded, &IdMap::default())
+}
+
+/// Like [`digest`], of a copy whose owners and ACLs `map` has translated.
+pub fn digest_with(path: &Path, excluded: &[PathBuf], map: &IdMap) -> io::Result<Option<String>> {
     let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let root = Inode::new(fs::open(path, flags, fs::Mode::empty())?)?;
     let excluded: Vec<_> = excluded.iter().map(|entry| path.join(entry)).collect();
@@ -34,7 +40,7 @@ pub fn digest(path: &Path, excluded: &[PathBuf]) -> io::Result<Option<String>> {
     let mut hasher = blake3::Hasher::new();
     for entry in entries {
         if let Some(inode) = find(&root, &entry)? {
-            hasher.update(&describe(&entry, inode)?);
+            hasher.update(&describe(&entry, inode, map)?);
         }
     }
     Ok(Some(hasher.finalize().to_string()))
@@ -74,10 +80,11 @@ fn list(root: &Inode, is_excluded: impl Fn(&[u8]) -> bool) -> io::Result<Option<
     Ok((bytes <= MAX_BYTES).then_some(paths))
 }
 
-fn describe(path: &[u8], inode: Inode) -> io::Result<Vec<u8>> {
+fn describe(path: &[u8], inode: Inode, map: &IdMap) -> io::Result<Vec<u8>> {
     let inode = inode.open(OFlags::RDONLY)?;
     let mut contents = blake3::Hasher::new();
-    let attributes = Attributes::capture(&inode)?;
+    let mut attributes = Attributes::capture(&inode)?;
+    attributes.translate(map);
     if inode.file_type() == FileType::RegularFile {
         contents.update_reader((&inode.file).take(MAX_BYTES + 1))?;
     }

@@ -11,6 +11,8 @@ use pmig_agent::client::Client;
 use pmig_agent::drain::cordon::Maintenance;
 use pmig_agent::drain::tickets::Tickets;
 use pmig_agent::released;
+use pmig_agent::way_back;
+use pmig_cluster::offer::Node;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
@@ -30,6 +32,7 @@ use pmig_sys::kernel::ModuleInfo;
 use serde::Serialize;
 use std::io;
 use std::io::Write;
+use std::net::ToSocketAddrs;
 use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
@@ -131,20 +134,62 @@ pub(super) fn run(
     })
 }
 
-/// Compares the CPUs of the cluster's members. Other checks report a missing agent or cluster.
-fn cluster_cpus(context: &Context) -> Option<Check> {
+/// Returns the members of the cluster. Other checks report a missing agent or cluster.
+fn members(context: &Context) -> Result<Vec<Node>, String> {
     const PATIENCE: Duration = Duration::from_secs(5);
-    let (client, (sender, answer)) = (Client::connect(&context.socket).ok()?, mpsc::channel());
-    // An agent that hangs must not keep the diagnosis from being printed.
-    thread::spawn(move || sender.send(client.nodes().ok()));
-    let Ok(nodes) = answer.recv_timeout(PATIENCE) else {
-        let detail = "the agent does not answer";
-        return Some(Check::new("cpu-baseline", CheckStatus::Warn, detail, ""));
+    let Ok(client) = Client::connect(&context.socket) else {
+        return Ok(Vec::new());
     };
-    let nodes = nodes?;
+    let (sender, answer) = mpsc::channel();
+    // An agent that hangs must not keep the diagnosis from being printed.
+    thread::spawn(move || sender.send(client.nodes()).is_ok());
+    match answer.recv_timeout(PATIENCE) {
+        Ok(Err(failure)) if failure.code == FailureCode::NoNodes => Ok(Vec::new()),
+        Ok(nodes) => nodes.map_err(|failure| failure.message),
+        Err(_) => Err("the agent does not answer".into()),
+    }
+}
+
+/// Compares the CPUs of the cluster's members.
+fn cluster_cpus(context: &Context) -> Option<Check> {
+    let nodes = match members(context) {
+        Ok(nodes) => nodes,
+        Err(detail) => return Some(Check::new("cpu-baseline", CheckStatus::Warn, detail, "")),
+    };
     let features = nodes.iter().map(|node| &node.offer.cpu_features[..]);
     // A member's offer is empty until it has been heard from.
     checks::check_cluster_cpus(&Vec::from_iter(features.filter(|own| !own.is_empty())))
+}
+
+/// Names what keeps the two agents from each other, although this host reaches the peer, which has answered with `facts`.
+fn network_checks(address: &PeerAddress, nodes: &[Node], facts: &[u8]) -> Vec<Check> {
+    let way_back =
+        way_back::result(facts).map(|result| {
+            match result {
+        Ok(()) => Check::new("way-back", CheckStatus::Ok, "the peer reaches this host's agent", ""),
+        Err(cause) => Check::new(
+            "way-back",
+            CheckStatus::Fail,
+            format!("the peer does not reach this host's agent: {cause}"),
+            "open that TCP port in this host's firewall, and have the agent listen on that address",
+        ),
+    }
+        });
+    let addresses = (address.host.as_str(), address.port).to_socket_addrs();
+    let addresses = Vec::from_iter(addresses.into_iter().flatten());
+    let peer = nodes
+        .iter()
+        .find(|node| node.name == address.host || addresses.contains(&node.address));
+    let cause = match peer {
+        Some(node) if super::nodes::is_silent(node) => {
+            Some(format!("no gossip comes from {}", node.address))
+        }
+        None if nodes.len() == 1 => Some("no gossip comes from any host".to_owned()),
+        _ => None,
+    };
+    let hint = "open that UDP port on both hosts; with several interfaces, give each agent --listen with an address that all reach";
+    let gossip = cause.map(|cause| Check::new("gossip", CheckStatus::Warn, cause, hint));
+    way_back.into_iter().chain(gossip).collect()
 }
 
 /// Warns of a temporary drain that has not ended, and of what waits for a recall.
@@ -196,21 +241,27 @@ fn peer_checks(
     module: Option<&ModuleInfo>,
 ) -> anyhow::Result<Vec<Check>> {
     let here = HostFacts::collect(module)?;
-    let there = released::inspect(
-        context.transport().as_ref(),
-        address,
-        account_table::request(&here.to_bytes()?)?,
-        None,
-    )
-    .and_then(|inspection| {
-        HostFacts::from_bytes(&inspection.facts)
-            .map(|there| (there, inspection.facts))
-            .map_err(|error| Failure::new(FailureCode::ProtocolError, error.to_string()))
-    });
+    let mut request = account_table::request(&here.to_bytes()?)?;
+    // Without its agent's answer, which the checks of this host report, the way back is not known.
+    let nodes = members(context).unwrap_or_default();
+    if let Some(own) = nodes
+        .iter()
+        .find(|node| node.is_local && !address.is_by_ssh())
+    {
+        request = way_back::request(&request, own.address.port())?;
+    }
+    let there = released::inspect(context.transport().as_ref(), address, request, None).and_then(
+        |inspection| {
+            HostFacts::from_bytes(&inspection.facts)
+                .map(|there| (there, inspection.facts))
+                .map_err(|error| Failure::new(FailureCode::ProtocolError, error.to_string()))
+        },
+    );
     Ok(match there {
         Ok((there, facts)) => [
             checks::check_peer(&here, &there),
             accounts::check_peer(&facts)?,
+            network_checks(address, &nodes, &facts),
         ]
         .concat(),
         Err(failure) => vec![checks::unreachable_peer(&failure)],

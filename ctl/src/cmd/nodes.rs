@@ -82,7 +82,7 @@ struct Members<'a> {
     nodes: &'a [Node],
 }
 
-fn is_silent(node: &Node) -> bool {
+pub(super) fn is_silent(node: &Node) -> bool {
     matches!(node.offer.state, State::Down | State::Unknown)
 }
 

@@ -4,16 +4,24 @@
 use crate::compat::cpu::CpuFacts;
 use crate::compat::facts::HostFacts;
 use crate::files::trees::service_data;
+use crate::image::data;
+use crate::image::file_rules::rule;
+use crate::image::file_rules::Rule;
 use crate::image::tree::Tree;
 use crate::resources::accounts;
 use crate::resources::mounts::binds;
 use crate::resources::mounts::xattrs;
 use pmig_core::obstacle::destination::PEER_OUTDATED;
 use pmig_core::obstacle::destination::PEER_UNVERIFIED;
+use pmig_core::obstacle::source::AMX;
 use pmig_host::found::Found;
 use pmig_host::paths::path_of;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
+use pmig_wire::process::facts;
+use pmig_wire::process::Process;
+use pmig_wire::record::Kind;
+use pmig_wire::record::Reader;
 use pmig_wire::syslog::SERVICE_MANAGER;
 
 /// Returns whether an agent of this `version` sends and fetches a Docker log apart from the container's archive.
@@ -48,6 +56,11 @@ pub fn replicates_layers(version: &str) -> bool {
     forwards_udp(version) && !version.starts_with("0.9.")
 }
 
+/// Returns whether an agent of this `version` gives a service the destination's numbers for its accounts.
+pub fn renumbers(version: &str) -> bool {
+    replicates_layers(version) && !version.starts_with("0.10.")
+}
+
 /// Returns the obstacle to a destination with these `facts`, if its `version` does not make room for the registers of
 /// its CPU.
 pub fn of_cpu(version: &str, facts: &[u8]) -> Option<ObstacleReport> {
@@ -77,7 +90,7 @@ pub fn obstacles(version: &str, role: Role, records: &[u8]) -> Vec<ObstacleRepor
         .any(|series| version.starts_with(series));
     // Admission refuses records that form no tree.
     let Some(Ok(tree)) = (!replicates_data(version)).then(|| Tree::from_records(records)) else {
-        return Vec::new();
+        return before_0_11(version, role, records);
     };
     let mut found = if is_earlier {
         find(&tree, role)
@@ -85,7 +98,40 @@ pub fn obstacles(version: &str, role: Role, records: &[u8]) -> Vec<ObstacleRepor
         Vec::new()
     };
     found.extend(of_service(&tree, role));
-    found.iter().map(Found::report).collect()
+    let found = found.iter().map(Found::report);
+    found.chain(before_0_11(version, role, records)).collect()
+}
+
+/// Returns what a destination before 0.11.0 would drop.
+fn before_0_11(version: &str, role: Role, records: &[u8]) -> Vec<ObstacleReport> {
+    if role != Role::Source || renumbers(version) {
+        return Vec::new();
+    }
+    let all = Reader::new(records).map_while(Result::ok);
+    let mut found = Vec::from_iter(all.filter_map(|record| match record.kind {
+        Kind::SelinuxContext => Some(Found::new(&PEER_OUTDATED, "its SELinux contexts").report()),
+        Kind::Process => {
+            let (process, _) = record.parse::<Process>().ok()?;
+            (process.facts.get() & facts::AMX != 0).then(|| Found::process(&AMX).report())
+        }
+        _ => None,
+    }));
+    found.dedup();
+    // It takes that rule only with a workload.
+    let has = |wanted: Kind| {
+        Reader::new(records)
+            .map_while(Result::ok)
+            .any(|record| record.kind == wanted)
+    };
+    if let Some(Ok(tree)) = has(Kind::FileRule).then(|| Tree::from_records(records)) {
+        let mut files = tree
+            .files
+            .iter()
+            .filter(|_| data::root_workload(&tree).is_none());
+        let cache = files.find(|of| rule(&tree, of.id()) == Some(&Rule::HostCache));
+        found.extend(cache.map(|of| Found::new(&PEER_OUTDATED, of.display()).report()));
+    }
+    found
 }
 
 /// An earlier source does not look for a service's closed files, so the user must name its data. This release, as the
@@ -159,6 +205,15 @@ mod tests {
     use pmig_runtime::container::image::EngineKind;
     use pmig_runtime::systemd::image::ServiceImage;
     use pmig_wire::syslog::LogSocket;
+
+    #[test]
+    fn amx_needs_a_destination_that_restores_its_permission() {
+        let mut tree = Tree::from(crate::image::process::Image::empty(5));
+        tree.processes[0].process.facts.set(facts::AMX);
+        let found = |version| obstacles(version, Role::Source, &tree.to_records());
+        assert_eq!(found("0.10.0")[0].code, "amx");
+        assert!(found("0.11.0").is_empty());
+    }
 
     #[test]
     fn an_earlier_destination_takes_no_process_from_a_smaller_cpu() {

@@ -18,6 +18,7 @@ use crate::resources::apparmor::resource::ApparmorResource;
 use crate::resources::bpf::resource::BpfResource;
 use crate::resources::cgroup::resource::CgroupResource;
 use crate::resources::container::resource::ContainerResource;
+use crate::resources::cpu_origin::resource::CpuOriginResource;
 use crate::resources::data::resource::DataResource;
 use crate::resources::events::resource::EventsResource;
 use crate::resources::fdtable::resource::FdtableResource;
@@ -39,6 +40,7 @@ use crate::resources::mempolicy::resource::MempolicyResource;
 use crate::resources::mm::resource::MmResource;
 use crate::resources::mounts::resource::MountsResource;
 use crate::resources::mqueue::resource::MqueueResource;
+use crate::resources::name_services::resource::NameServicesResource;
 use crate::resources::namespaces::resource::NamespacesResource;
 use crate::resources::nested_namespaces::resource::NestedNamespacesResource;
 use crate::resources::netlink::resource::NetlinkResource;
@@ -50,7 +52,9 @@ use crate::resources::pipe::resource::PipeResource;
 use crate::resources::private_copies::resource::PrivateCopiesResource;
 use crate::resources::process::resource::ProcessResource;
 use crate::resources::ptrace::resource::PtraceResource;
+use crate::resources::selinux::resource::SelinuxResource;
 use crate::resources::service::resource::ServiceResource;
+use crate::resources::shares::resource::SharesResource;
 use crate::resources::siblings::resource::SiblingsResource;
 use crate::resources::socket_states::resource::SocketStatesResource;
 use crate::resources::sockopt::resource::SockoptResource;
@@ -136,7 +140,12 @@ pub(crate) static RESOURCES: &[&dyn Resource] = &[
     // After `namespaces` and `mounts`: once the decoder has seen a nested namespace, it gives it all mounts and host
     // names. After `unix`: its capture reads where the socket files are.
     &NestedNamespacesResource,
+    &NameServicesResource,
     &ApparmorResource,
+    // After `file_rules`, which creates the runtime files.
+    &SelinuxResource,
+    &SharesResource,
+    &CpuOriginResource,
     // After `filesync`: a rule may name a directory that the restore creates.
     &LandlockResource,
     // After `namespaces`: cgroup v1 paths are captured relative to the cgroup namespace.
@@ -305,7 +314,12 @@ mod tests {
     #[test]
     fn each_record_kind_of_a_tree_has_one_owner() {
         // These go to the module or into the file content stream.
-        let foreign = [Kind::UnixPeer, Kind::PidfdInode, Kind::Blocks];
+        let foreign = [
+            Kind::UnixPeer,
+            Kind::PidfdInode,
+            Kind::Blocks,
+            Kind::SelinuxSocket,
+        ];
         for kind in Kind::all() {
             let owners = RESOURCES
                 .iter()

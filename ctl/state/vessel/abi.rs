@@ -167,12 +167,14 @@ pub const CHECK_EQUAL: u32 = 1 << 9;
 pub const SPAWN_THREAD: u32 = 1 << 31;
 /// [`Entry::number`]: creates a process, with the same arguments.
 pub const SPAWN_PROCESS: u32 = 1 << 30;
+/// [`Entry::number`]: uses an AMX tile, so that the kernel makes room for them. Argument: address of a tile configuration.
+pub const TOUCH_TILES: u32 = 1 << 29;
 
 /// One system call.
 #[derive(Clone, Copy)]
 #[repr(C)]
 pub struct Entry {
-    /// The system call number, or [`SPAWN_THREAD`] or [`SPAWN_PROCESS`].
+    /// The system call number, or [`SPAWN_THREAD`], [`SPAWN_PROCESS`] or [`TOUCH_TILES`].
     pub number: u32,
     /// Bit n: argument n is the index of an earlier entry, whose result is substituted. Also [`CHECK_SUCCESS`],
     /// [`CHECK_EQUAL`].

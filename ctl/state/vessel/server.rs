@@ -7,6 +7,7 @@ use crate::abi::CHECK_EQUAL;
 use crate::abi::CHECK_SUCCESS;
 use crate::abi::SPAWN_PROCESS;
 use crate::abi::SPAWN_THREAD;
+use crate::abi::TOUCH_TILES;
 use crate::sys;
 use core::ptr;
 use core::sync::atomic::Ordering;
@@ -95,6 +96,10 @@ unsafe fn execute(list: *mut Entry, length: u32) -> u32 {
             let result = match number {
                 SPAWN_THREAD => sys::pmig_clone_thread(clone_arguments, size, slot),
                 SPAWN_PROCESS => sys::pmig_clone_process(clone_arguments, size, slot),
+                TOUCH_TILES => {
+                    core::arch::asm!("ldtilecfg [{}]", "tilezero tmm0", "tilerelease", in(reg) arguments[0], options(nostack));
+                    0
+                }
                 _ => sys::syscall(number.into(), arguments),
             };
             (*entry).result = result;

@@ -398,7 +398,11 @@ pub fn set_thread_real_uid(uid: u32) -> io::Result<()> {
 
 /// Returns XCR0: the XSAVE components that the kernel has enabled.
 pub fn enabled_xsave_components() -> u64 {
-    match is_x86_feature_detected!("xsave") {
+    /// In ECX of CPUID leaf 1. `is_x86_feature_detected!("xsave")` would also ask for AVX.
+    const OSXSAVE: u32 = 1 << 27;
+    static IS_ALLOWED: std::sync::LazyLock<bool> =
+        std::sync::LazyLock::new(|| std::arch::x86_64::__cpuid(1).ecx & OSXSAVE != 0);
+    match *IS_ALLOWED {
         // SAFETY: the CPU has the instruction, and the kernel allows it.
         true => unsafe { std::arch::x86_64::_xgetbv(0) },
         false => 0,

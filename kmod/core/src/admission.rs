@@ -85,7 +85,6 @@ pub static FACTS: &[(u64, &Obstacle)] = &[
     (facts::IO_PORTS, &found::IO_PORTS),
     (facts::BREAKPOINT, &found::BREAKPOINT),
     (facts::SHADOW_STACK, &found::SHADOW_STACK),
-    (facts::AMX, &found::AMX),
     (facts::PERF_EVENTS, &found::PERF_EVENTS),
     (facts::SEM_UNDO, &found::SEM_UNDO),
     (facts::KEYRINGS, &found::KEYRINGS),
@@ -214,7 +213,7 @@ pub fn process(
     context: &Context<'_>,
     report: &mut impl FnMut(&'static Obstacle, Object),
 ) {
-    let mut rest = process.facts.get();
+    let mut rest = process.facts.get() & !facts::AMX;
     if !context.is_frozen {
         // The child was just forked, and will be part of the tree by the freeze.
         rest &= !facts::CHILDREN;

@@ -113,7 +113,7 @@ pub const FEATURES: &[Feature] = &[
         "x87, SSE, AVX, AVX-512, PKRU, segments; per-thread TSC, CPUID and speculation controls",
         Coverage::Moved,
     ),
-    feature("T10", "AMX", Coverage::Refused),
+    feature("T10", "AMX", Coverage::Moved),
     feature("T11", "shadow stacks", Coverage::Refused),
     feature("T12", "rseq", Coverage::Moved),
     feature("T13", "robust lists, clear_child_tid", Coverage::Moved),

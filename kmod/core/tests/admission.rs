@@ -70,7 +70,7 @@ use zerocopy::FromZeros;
 use zerocopy::IntoBytes;
 
 /// Every fact with its code. Spelled out once more, so that a wrong line in the table is noticed.
-const FACTS: [(u64, &str); 33] = [
+const FACTS: [(u64, &str); 32] = [
     (facts::KERNEL_THREAD, "kernel-thread"),
     (facts::INIT, "init-process"),
     (facts::CHILDREN, "children"),
@@ -91,7 +91,6 @@ const FACTS: [(u64, &str); 33] = [
     (facts::IO_PORTS, "io-ports"),
     (facts::BREAKPOINT, "hardware-breakpoint"),
     (facts::SHADOW_STACK, "shadow-stack"),
-    (facts::AMX, "amx"),
     (facts::PERF_EVENTS, "perf-events"),
     (facts::SEM_UNDO, "semaphore-undo"),
     (facts::KEYRINGS, "keyrings"),
@@ -197,8 +196,13 @@ fn each_fact_alone_gives_exactly_its_code() {
 }
 
 #[test]
+fn the_permission_for_amx_is_no_obstacle() {
+    assert!(of_facts(facts::AMX).is_empty());
+}
+
+#[test]
 fn each_unknown_fact_is_reported() {
-    for bit in (0..64).filter(|bit| code_of(*bit) == "unknown-fact") {
+    for bit in (0..64).filter(|bit| code_of(*bit) == "unknown-fact" && 1 << bit != facts::AMX) {
         let mut process = plain();
         process.facts.set(1 << bit);
         let mut found = Vec::new();
@@ -1059,7 +1063,7 @@ proptest! {
     fn facts_are_reported_all_at_once_and_nothing_else(word: u64) {
         // What is not known comes last.
         let mut expected: Vec<&str> = (0..64)
-            .filter(|bit| word & (1 << bit) != 0)
+            .filter(|bit| word & !facts::AMX & (1 << bit) != 0)
             .map(code_of)
             .collect();
         expected.sort_by_key(|code| *code == "unknown-fact");

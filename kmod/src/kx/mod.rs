@@ -58,6 +58,8 @@ pub(crate) mod ring;
 pub(crate) mod rseq;
 pub(crate) mod seccomp;
 pub(crate) mod segment;
+#[cfg(CONFIG_SECURITY_SELINUX)]
+pub(crate) mod selinux;
 pub(crate) mod seq_file;
 pub(crate) mod settings;
 pub(crate) mod share;

@@ -33,6 +33,8 @@ pub(crate) mod process;
 pub(crate) mod ptrace;
 pub(crate) mod records;
 pub(crate) mod seccomp;
+#[cfg(CONFIG_SECURITY_SELINUX)]
+pub(crate) mod selinux;
 pub(crate) mod sharing;
 pub(crate) mod signals;
 pub(crate) mod sysv;

@@ -14,6 +14,7 @@
 #include <linux/netfilter_ipv4.h>
 #include <linux/netfilter_ipv6.h>
 #include <linux/rtnetlink.h>
+#include <linux/security.h>
 #include <linux/skmsg.h>
 #include <net/addrconf.h>
 #include <net/af_unix.h>

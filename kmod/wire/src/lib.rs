@@ -65,6 +65,7 @@ pub mod ptrace;
 pub mod record;
 pub mod seccomp;
 pub mod segment;
+pub mod selinux;
 pub mod service;
 pub mod signal;
 pub mod syslog;

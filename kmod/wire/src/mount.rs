@@ -210,3 +210,20 @@ pub struct BindDigest {
 }
 const _: () = assert!(size_of::<BindDigest>() == 64);
 payload!(BindDigest, BindDigest, tail = true, critical = false);
+
+/// What tells a network file system from another at its mount point. The tail is JSON.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct MountWitnesses {
+    /// Counts these records from 0.
+    pub index: U32,
+}
+const _: () = assert!(size_of::<MountWitnesses>() == 4);
+payload!(
+    MountWitnesses,
+    MountWitnesses,
+    tail = true,
+    critical = false
+);

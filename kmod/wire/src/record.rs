@@ -351,6 +351,14 @@ pub enum Kind {
     SocketLink = 263,
     /// [`crate::inet::SocketCause`]
     SocketCause = 264,
+    /// [`crate::thread::CpuOrigin`]
+    CpuOrigin = 265,
+    /// [`crate::mount::MountWitnesses`]
+    MountWitnesses = 266,
+    /// [`crate::selinux::SelinuxContext`]
+    SelinuxContext = 267,
+    /// [`crate::selinux::SelinuxSocket`]
+    SelinuxSocket = 268,
 }
 
 impl Kind {
@@ -512,6 +520,10 @@ impl Kind {
         Kind::FileRule,
         Kind::SocketLink,
         Kind::SocketCause,
+        Kind::CpuOrigin,
+        Kind::MountWitnesses,
+        Kind::SelinuxContext,
+        Kind::SelinuxSocket,
     ];
 
     /// Returns every kind, in numerical order.

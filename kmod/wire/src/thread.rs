@@ -144,6 +144,18 @@ payload!(Placement, Placement, tail = true);
 /// Maximum size of a CPU mask in bytes, for the largest kernel configuration.
 pub const MAX_CPU_SET: usize = 1024;
 
+/// The host on which the processes were started. Without this record they may use any CPU.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
+)]
+#[repr(C)]
+pub struct CpuOrigin {
+    /// One more than its highest possible CPU number.
+    pub cpus: U32,
+}
+const _: () = assert!(size_of::<CpuOrigin>() == 4);
+payload!(CpuOrigin, CpuOrigin, critical = false);
+
 /// The `SCHED_DEADLINE` parameters of a thread, in nanoseconds. The agent reads and sets them.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,

@@ -96,6 +96,7 @@ use pmig_wire::mm::Vma;
 use pmig_wire::mount::BindDigest;
 use pmig_wire::mount::Mount;
 use pmig_wire::mount::MountNode;
+use pmig_wire::mount::MountWitnesses;
 use pmig_wire::mount::NodeXattr;
 use pmig_wire::mount::Space;
 use pmig_wire::mount::SpacePath;
@@ -140,6 +141,8 @@ use pmig_wire::seccomp::Seccomp;
 use pmig_wire::seccomp::SeccompFilter;
 use pmig_wire::segment;
 use pmig_wire::segment::Segment;
+use pmig_wire::selinux::SelinuxContext;
+use pmig_wire::selinux::SelinuxSocket;
 use pmig_wire::service::Service;
 use pmig_wire::signal::Action;
 use pmig_wire::signal::Pending;
@@ -154,6 +157,7 @@ use pmig_wire::sysv::SharedMemory;
 use pmig_wire::thread;
 use pmig_wire::thread::speculation;
 use pmig_wire::thread::Apart;
+use pmig_wire::thread::CpuOrigin;
 use pmig_wire::thread::Deadline;
 use pmig_wire::thread::Ended;
 use pmig_wire::thread::IoContext;
@@ -371,6 +375,45 @@ fn records() -> Vec<(&'static str, Vec<u8>)> {
                     item: half(1).into(),
                 },
                 b"{}",
+            ),
+        ),
+        (
+            "cpu origin",
+            record(
+                &CpuOrigin {
+                    cpus: half(1).into(),
+                },
+                b"",
+            ),
+        ),
+        (
+            "mount witnesses",
+            record(
+                &MountWitnesses {
+                    index: half(1).into(),
+                },
+                b"{}",
+            ),
+        ),
+        (
+            "selinux context",
+            record(
+                &SelinuxContext {
+                    subject: half(1).into(),
+                    id: half(2).into(),
+                },
+                b"u:r:t:s0",
+            ),
+        ),
+        (
+            "selinux socket",
+            record(
+                &SelinuxSocket {
+                    fd: half(1).into(),
+                    template: half(2).into(),
+                    peer: half(3).into(),
+                },
+                b"",
             ),
         ),
         (

@@ -88,6 +88,7 @@ use pmig_wire::mm::Vma;
 use pmig_wire::mount::BindDigest;
 use pmig_wire::mount::Mount;
 use pmig_wire::mount::MountNode;
+use pmig_wire::mount::MountWitnesses;
 use pmig_wire::mount::NodeXattr;
 use pmig_wire::mount::Space;
 use pmig_wire::mount::SpacePath;
@@ -125,6 +126,8 @@ use pmig_wire::record::MAX_PAYLOAD;
 use pmig_wire::seccomp::Seccomp;
 use pmig_wire::seccomp::SeccompFilter;
 use pmig_wire::segment::Segment;
+use pmig_wire::selinux::SelinuxContext;
+use pmig_wire::selinux::SelinuxSocket;
 use pmig_wire::service::Service;
 use pmig_wire::signal::Action;
 use pmig_wire::signal::Pending;
@@ -135,6 +138,7 @@ use pmig_wire::sysv::SemaphoreSet;
 use pmig_wire::sysv::SemaphoreUndo;
 use pmig_wire::sysv::SharedMemory;
 use pmig_wire::thread::Apart;
+use pmig_wire::thread::CpuOrigin;
 use pmig_wire::thread::Deadline;
 use pmig_wire::thread::Ended;
 use pmig_wire::thread::IoContext;
@@ -276,6 +280,10 @@ fn parse(record: &Record<'_>) -> Result<(), DecodeError> {
         Kind::SocketLink => record.parse::<SocketLink>().map(drop),
         Kind::UnixPending => record.parse::<UnixPending>().map(drop),
         Kind::SocketCause => record.parse::<SocketCause>().map(drop),
+        Kind::CpuOrigin => record.parse::<CpuOrigin>().map(drop),
+        Kind::MountWitnesses => record.parse::<MountWitnesses>().map(drop),
+        Kind::SelinuxContext => record.parse::<SelinuxContext>().map(drop),
+        Kind::SelinuxSocket => record.parse::<SelinuxSocket>().map(drop),
         Kind::InetShutdown => record.parse::<InetShutdown>().map(drop),
         Kind::LogSocket => record.parse::<LogSocket>().map(drop),
         Kind::HostNames => record.parse::<HostNames>().map(drop),
@@ -438,6 +446,10 @@ fn shape(kind: Kind) -> (usize, bool) {
         Kind::SocketLink => of::<SocketLink>(),
         Kind::UnixPending => of::<UnixPending>(),
         Kind::SocketCause => of::<SocketCause>(),
+        Kind::CpuOrigin => of::<CpuOrigin>(),
+        Kind::MountWitnesses => of::<MountWitnesses>(),
+        Kind::SelinuxContext => of::<SelinuxContext>(),
+        Kind::SelinuxSocket => of::<SelinuxSocket>(),
         Kind::InetShutdown => of::<InetShutdown>(),
         Kind::LogSocket => of::<LogSocket>(),
         Kind::HostNames => of::<HostNames>(),

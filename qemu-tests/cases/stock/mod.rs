@@ -16,6 +16,7 @@ mod programs;
 mod resets;
 mod rings;
 mod services;
+mod sites;
 mod tutorial;
 mod visitors;
 mod volumes;
@@ -41,6 +42,7 @@ pub(crate) fn cases() -> Vec<Case> {
         resets::cases(),
         volumes::cases(),
         containers::cases(),
+        sites::cases(),
         tutorial::cases(),
     ];
     subjects.into_iter().flatten().collect()

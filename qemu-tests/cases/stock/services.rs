@@ -22,9 +22,9 @@ pub(super) fn cases() -> Vec<Case> {
             "stock_services.py triggers",
         ),
         scenario(
-            "accounts_must_match: neither a service nor a visitor runs as a stranger",
+            "accounts_go_by_name: a service gets the destination's numbers, and nothing runs as a stranger",
             "stock_services.py accounts",
-        ),
+        ).spoils(),
         scenario(
             "failed_placement_resumes_the_source: a staged file that cannot get its name fails the migration",
             "stock_services.py placement",

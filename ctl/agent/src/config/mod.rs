@@ -48,6 +48,9 @@ pub struct Config {
     pub(crate) owner: Option<cluster::Owner>,
     #[serde(rename = "keep-set-aside")]
     retention: Retention,
+    /// Whether processes that leave may use CPU numbers which they have not seen.
+    #[serde(rename = "all-cpus")]
+    pub(crate) all_cpus: bool,
 }
 
 /// How long directories stay set aside.

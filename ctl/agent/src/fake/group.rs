@@ -20,6 +20,7 @@ pub(super) fn plans(plan: &Plan, pids: &[u32]) -> Vec<Plan> {
             targets: targets.clone(),
             predecessors,
             pod_size: 1,
+            shares_with_container: false,
             shares_data: true,
             discovery: None,
         }),

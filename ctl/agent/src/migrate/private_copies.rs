@@ -11,8 +11,9 @@ use pmig_proto::system_error;
 use pmig_proto::Failure;
 use pmig_proto::ObstacleReport;
 use pmig_state::resources::private_copies::transfer::open_marked;
+use pmig_state::resources::private_copies::transfer::server_with;
 use pmig_state::resources::private_copies::transfer::Ask;
-use pmig_state::resources::private_copies::transfer::Server;
+use pmig_sys::id_map::IdMap;
 use std::io;
 
 /// Returns whether a migration with these `obstacles` of the destination has the exchange.
@@ -21,9 +22,14 @@ pub(super) fn are_needed(obstacles: &[ObstacleReport]) -> bool {
 }
 
 /// Serves the files of the processes in `records`. Returns the bytes sent.
-pub(super) fn serve(agent: &Agent, link: &Link, records: &[u8]) -> Result<u64, Failure> {
+pub(super) fn serve(
+    agent: &Agent,
+    link: &Link,
+    records: &[u8],
+    ids: &IdMap,
+) -> Result<u64, Failure> {
     let tree = own_tree(records)?;
-    let (uses, mut server, mut sent) = (tree.uses(), Server::default(), 0);
+    let (uses, mut server, mut sent) = (tree.uses(), server_with(ids.clone()), 0);
     loop {
         let request = peer::receive_wanted(agent, link)?;
         if request.is_empty() {

@@ -167,7 +167,13 @@ impl Tree {
             )?;
             (self.model[node].body, self.buffer) = (Body::File(blocks), buffer);
         }
-        let attributes = Attributes::capture(&inode)?;
+        let mut attributes = Attributes::capture(&inode)?;
+        if let Some(id) = attributes.translate(&self.ids) {
+            let text = format!(
+                "its {id} is another account's on the destination: see `pmigctl doctor --peer`"
+            );
+            return Err(std::io::Error::other(text).into());
+        }
         let digest = attributes.digest(flags, &session.key)?;
         // A write to the replica changes its mtime, and removes its capabilities.
         if digest != self.model[node].attributes || session.channel.traffic != traffic {

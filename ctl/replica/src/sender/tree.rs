@@ -20,6 +20,7 @@ use crate::tracking::fanotify::SharedWatcher;
 use crate::tracking::ranges::ChangedRanges;
 use crate::wire::Request;
 use crate::wire::TreeHeader;
+use pmig_sys::id_map::IdMap;
 use rustix::fs::IFlags;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -41,6 +42,7 @@ pub struct Source {
     header: TreeHeader,
     only_entry: Option<Vec<u8>>,
     is_upper_layer: bool,
+    ids: IdMap,
 }
 
 impl Source {
@@ -59,6 +61,7 @@ impl Source {
             },
             only_entry: None,
             is_upper_layer: false,
+            ids: IdMap::default(),
         }
     }
 
@@ -81,6 +84,12 @@ impl Source {
         self
     }
 
+    /// Translates owners and ACLs. A round fails for an ID that has no counterpart.
+    #[must_use]
+    pub fn with_ids(self, ids: IdMap) -> Self {
+        Self { ids, ..self }
+    }
+
     /// Leaves out a path, relative to the root. What the replica has there stays, as long as its parent does.
     #[must_use]
     pub fn exclude(mut self, path: &Path) -> Self {
@@ -97,6 +106,7 @@ impl Source {
 pub(super) struct Tree {
     pub(super) index: usize,
     pub(super) is_upper_layer: bool,
+    pub(super) ids: IdMap,
     pub(super) header: TreeHeader,
     /// The name of a single file. The root is then its parent, of which nothing else is replicated.
     pub(super) only_entry: Option<Vec<u8>>,
@@ -136,6 +146,7 @@ impl Tree {
                 model: Model::new(),
                 watcher,
                 is_upper_layer: source.is_upper_layer,
+                ids: source.ids,
                 named_open: Vec::new(),
                 recently_open: BTreeSet::new(),
                 pending: Changes::default(),

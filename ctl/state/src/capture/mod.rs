@@ -14,6 +14,7 @@ use crate::engine::stage::Capture;
 use crate::error::CaptureError;
 use crate::files::credentials::assume_user;
 use crate::image::capture_mode::CaptureMode;
+use crate::image::limits::MAX_RANGES;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use crate::memory::cow;
@@ -52,7 +53,7 @@ pub fn scan_precopied(
     let present: Result<Vec<_>, _> = parallel::map(&tree.processes, scan).into_iter().collect();
     let present = present?;
     let mut all = Vec::with_capacity(present.len());
-    let mut inherited = Vec::with_capacity(present.len());
+    let (mut inherited, mut room) = (Vec::with_capacity(present.len()), MAX_RANGES);
     for (place, (image, own)) in tree.processes.iter().zip(&present).enumerate() {
         let parent = tree
             .place_of(image.process.parent_pid.get())
@@ -67,6 +68,9 @@ pub fn scan_precopied(
             Some(parent) => cow::capture::share(parent, (image, own))?,
             None => None,
         };
+        // Beyond that, the child gets copies of its pages.
+        let share = share.filter(|share| share.apart.len() <= room);
+        room -= share.as_ref().map_or(0, |share| share.apart.len());
         let (ranges, apart) = match share {
             Some(share) => (share.ranges, Some(share.apart)),
             None => (own.clone(), None),

@@ -9,7 +9,7 @@ use pmig_core::obstacle::destination::ACCOUNT_DIFFERS;
 use pmig_proto::printable;
 use std::io;
 
-/// Lists the accounts of this host that the peer would refuse. `facts` are its answer to a
+/// Lists the accounts of this host that differ on the peer. `facts` are its answer to a
 /// [request](crate::resources::accounts::table::request).
 pub fn check_peer(facts: &[u8]) -> io::Result<Vec<Check>> {
     match Table::among(facts) {
@@ -26,13 +26,18 @@ pub fn check_peer(facts: &[u8]) -> io::Result<Vec<Check>> {
 fn compare(here: &Table, there: &Table) -> io::Result<Vec<Check>> {
     let differences = check::between(here, there)?;
     let row = |status, text: &str| Check::new(ACCOUNT_DIFFERS.code, status, printable(text), "");
-    let mut rows = Vec::from_iter(differences.iter().map(|text| row(CheckStatus::Warn, text)));
-    match rows.last_mut() {
-        Some(last) => ACCOUNT_DIFFERS.hint.clone_into(&mut last.hint),
-        None => rows.push(row(
+    let mut rows = Vec::from_iter(differences.iter().map(|difference| Check {
+        hint: printable(&format!(
+            "if that refuses a move, run `{}` on the peer",
+            difference.command
+        )),
+        ..row(CheckStatus::Warn, &difference.text)
+    }));
+    if rows.is_empty() {
+        rows.push(row(
             CheckStatus::Ok,
             "no local user or group has other numbers",
-        )),
+        ));
     }
     Ok(rows)
 }
@@ -56,7 +61,11 @@ mod tests {
                 "ssl has GID 110 here and GID 111 on the peer",
             ]
         );
-        assert_eq!(rows[2].hint, ACCOUNT_DIFFERS.hint);
+        assert_eq!(
+            Vec::from_iter(rows.iter().filter_map(|row| row.hint.split('`').nth(1))),
+            ["user redis 101", "user redis", "group ssl 110"]
+                .map(|rest| format!("pmig-renumber {rest}"))
+        );
         Ok(())
     }
 

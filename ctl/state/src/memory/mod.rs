@@ -4,6 +4,7 @@
 pub mod contents;
 pub mod cow;
 pub mod digests;
+pub mod fragmentation;
 pub mod page_cache;
 pub mod page_store;
 pub mod postcopy;

@@ -7,13 +7,14 @@ use crate::engine::stage::FdTable;
 use crate::image;
 use crate::image::process::Image;
 use crate::image::ranges;
-use crate::image::thread::ThreadPlacement;
+use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
 use crate::memory::staging::huge_pages;
 use crate::memory::staging::mappings;
 use crate::memory::staging::reshape;
 use crate::registry::stage;
 use crate::resources::aio;
+use crate::resources::cpu_origin::affinity;
 use crate::resources::fdtable;
 use crate::resources::locks;
 use crate::resources::mempolicy;
@@ -134,7 +135,8 @@ impl Vessel {
         let mut list = List::new();
         mm::restore::seal(&mut list, image);
         self.run_long(list)?;
-        self.set_scheduling(image)
+        let limit = affinity::limit(tree).map_err(VesselError::agent("count the CPUs"))?;
+        self.set_scheduling(image, limit)
     }
 
     /// Sets the limits, and then the credentials of all threads at once.
@@ -271,7 +273,7 @@ impl Vessel {
     }
 
     /// Restores the scheduling of all threads. This comes last, since a low-priority thread is slow.
-    fn set_scheduling(&self, image: &Image) -> Result<(), VesselError> {
+    fn set_scheduling(&self, image: &Image, cpu_limit: Option<u32>) -> Result<(), VesselError> {
         for one in &image.threads {
             let tid = one.tid();
             let host_tid = self
@@ -286,8 +288,8 @@ impl Vessel {
             };
             let what = format!("set the scheduling of thread {tid}");
             process::set_scheduling(host_tid, scheduling).map_err(VesselError::agent(what))?;
-            if let Some(own) = &one.placement {
-                set_placement(host_tid, own).map_err(VesselError::agent(format!(
+            if one.placement.is_some() || cpu_limit.is_some() {
+                set_placement(host_tid, one, cpu_limit).map_err(VesselError::agent(format!(
                     "set the CPU affinity or I/O priority of thread {tid}"
                 )))?;
             }
@@ -305,14 +307,16 @@ impl Vessel {
     }
 }
 
-fn set_placement(host_tid: u32, own: &ThreadPlacement) -> io::Result<()> {
-    let priority = own.placement.io_priority.get();
+fn set_placement(host_tid: u32, thread: &ThreadImage, cpu_limit: Option<u32>) -> io::Result<()> {
+    let placement = thread.placement.as_ref();
+    let priority = placement.map_or(0, |own| own.placement.io_priority.get());
     if priority != 0 {
         process::set_io_priority(host_tid, priority)?;
     }
-    match own.cpus.is_empty() {
+    let cpus = affinity::effective(thread, cpu_limit)?;
+    match cpus.is_empty() {
         true => Ok(()),
-        false => process::set_cpus(host_tid, &own.cpus),
+        false => process::set_cpus(host_tid, &cpus),
     }
 }
 

@@ -8,6 +8,7 @@ use crate::vessels::abi::Header;
 use crate::vessels::abi::Slot;
 use crate::vessels::abi::PAGE;
 use crate::vessels::confinement::Confinement;
+use crate::vessels::patience::Patience;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::CallResults;
 use crate::vessels::syscall_list::List;
@@ -25,7 +26,6 @@ use std::sync::atomic::Ordering;
 use std::sync::OnceLock;
 use std::sync::RwLock;
 use std::time::Duration;
-use std::time::Instant;
 
 /// Bytes of code that are copied into the stub.
 pub(crate) const CODE_SIZE: u64 = parse(env!("PMIG_VESSEL_CODE_SIZE"));
@@ -271,13 +271,13 @@ impl Control {
         );
         list.call("exit a thread", libc::SYS_exit, args![0]);
         self.submit_last(slot, &list)?;
-        let deadline = Instant::now() + timeout;
+        let mut patience = Patience::new(timeout);
         while runs.load(Ordering::Acquire) != 0 {
             memory::wait(runs, 1, TICK);
             if process::pidfd_wait(vessel, Duration::ZERO) {
                 return Err(VesselError::Died);
             }
-            if Instant::now() >= deadline {
+            if patience.is_over(vessel) {
                 let what = list.what(1);
                 return Err(VesselError::Timeout { what });
             }
@@ -292,7 +292,7 @@ impl Control {
         list: &List,
         offset: usize,
         vessel: BorrowedFd<'_>,
-        deadline: Instant,
+        patience: &mut Patience,
     ) -> Result<CallResults, VesselError> {
         let place = Self::slot_offset(slot);
         let wanted = self
@@ -311,7 +311,7 @@ impl Control {
             if process::pidfd_wait(vessel, Duration::ZERO) {
                 return Err(VesselError::Died);
             }
-            if Instant::now() >= deadline {
+            if patience.is_over(vessel) {
                 let what = list.what(0);
                 return Err(VesselError::Timeout { what });
             }
@@ -346,7 +346,7 @@ impl Control {
         let _reserved = self.reserve(list.size());
         let offset = self.arena().start;
         self.submit(slot, list, offset)?;
-        self.collect(slot, list, offset, vessel, Instant::now() + timeout)
+        self.collect(slot, list, offset, vessel, &mut Patience::new(timeout))
     }
 
     /// Executes a list in one thread. Fails unless all entries complete.
@@ -388,9 +388,9 @@ impl Control {
                 batch.push((*slot, list, offset));
                 offset += list.size().next_multiple_of(8);
             }
-            let deadline = Instant::now() + timeout;
+            let mut patience = Patience::new(timeout);
             for (slot, list, offset) in &batch {
-                let answers = self.collect(*slot, list, *offset, vessel, deadline)?;
+                let answers = self.collect(*slot, list, *offset, vessel, &mut patience)?;
                 finished(list, &answers)?;
             }
             rest = rest.get(batch.len()..).unwrap_or_default();

@@ -20,6 +20,7 @@ pub mod host_pids;
 pub(crate) mod idle;
 pub mod layout;
 pub mod opener;
+mod patience;
 pub mod pid_cursor;
 pub mod plan;
 pub mod restore_plan;

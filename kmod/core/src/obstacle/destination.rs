@@ -10,7 +10,7 @@ obstacles! {
         "ask its administrator for an account, or have root migrate the process";
     ACCOUNT_DIFFERS, Refusal, Destination, "T17", "account-differs",
         "the hosts have different accounts: {object}",
-        "give the account the same name and number on both hosts (usermod, groupmod, useradd), and chown its files";
+        "give the account the same name and number on both hosts, with pmig-renumber";
     USER_RIGHTS, Refusal, Destination, "O18", "user-rights",
         "{object} needs more privileges than you have on the destination",
         "have root migrate the process; if you own all of it, compare your UID, groups and limits on both hosts";
@@ -113,12 +113,27 @@ obstacles! {
     CPU_MISSING, Refusal, Destination, "T16", "cpu-missing",
         "a thread's CPU affinity contains no CPU of the destination: {object}",
         "widen the affinity: taskset -a -p ffffffff PID";
+    CPU_LIMITED, Note, Destination, "T16", "cpu-limited",
+        "it gets only the CPUs below {object}, as on its first host; taskset -a -p or `all-cpus` gives it more",
+        "a program may have sized its arrays for those CPU numbers";
     CPU_FEWER, Note, Destination, "T16", "cpu-fewer",
         "the destination has only some of the CPUs in a thread's affinity: {object}",
         "nothing to do unless the process relies on that number of CPUs";
     CPU_SETTINGS, Refusal, Destination, "T9", "cpu-settings",
         "the destination does not support a thread's CPUID faulting or speculation control: {object}",
         "choose a host whose CPU supports it, booted without mitigations=off";
+    NUMA_FEWER, Note, Destination, "M9", "numa-fewer",
+        "the destination has only some of the nodes of a NUMA memory policy: {object}",
+        "it gets the others back on a host that has them";
+    SHARE_DIFFERS, Refusal, Destination, "F2", "share-differs",
+        "the destination does not show the same file system at {object}",
+        "mount the same export there; if it is the same, try again";
+    SELINUX_DIFFERS, Refusal, Destination, "T17", "selinux-differs",
+        "SELinux differs between the hosts: {object}",
+        "load the same policy on both, with pmig's module (semodule -i /usr/share/pmig/pmig.cil); restart pmig-agent";
+    SELINUX_UNLABELLED, Note, Destination, "T17", "selinux-unlabelled",
+        "it has no SELinux context, and gets the unconfined one of the destination's agent",
+        "nothing to do: it was not confined on the source either";
     NUMA_NODE_MISSING, Refusal, Destination, "M9", "numa-node-missing",
         "the destination lacks a node of a NUMA memory policy: {object}",
         "choose a host with the same NUMA nodes, or run the program without numactl and mbind";

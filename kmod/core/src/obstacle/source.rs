@@ -247,8 +247,14 @@ obstacles! {
         "{object} runs 32-bit or x32 code",
         "only 64-bit programs can be migrated";
     LSM_LABEL, Refusal, Source, "T17", "lsm-label",
-        "{object} is confined by a security module such as SELinux or Smack",
+        "{object} is confined by a security module such as Smack, or has set an SELinux context for its next object",
         "such a label cannot be migrated; if it is Landlock, put it first in the boot parameter lsm=";
+    SELINUX_CONFINED, Refusal, Source, "T17", "selinux-confined",
+        "with SELinux, pmig cannot move {object}",
+        "move a job with --home=never, and stop a container here";
+    NAME_CACHE, Refusal, Source, "F2", "name-cache",
+        "{object} is a cache of nscd that is not persistent, so no other host has it",
+        "set `persistent` to yes in nscd.conf, restart nscd, and wait until the process has looked up a name";
     LANDLOCK_RULE, Refusal, Source, "T17", "landlock-rule",
         "a Landlock rule refers to a file whose path is unknown: {object}",
         "if the file still has a name, look it up (find MOUNT -xdev -inum INODE -ls) and try again";
@@ -316,7 +322,7 @@ obstacles! {
         "only if it may run without that protection, start it with GLIBC_TUNABLES=glibc.cpu.x86_shstk=off";
     AMX, Refusal, Source, "T10", "amx",
         "{object} has permission to use Intel AMX",
-        "AMX state cannot be migrated yet; disable AMX in the program";
+        "the destination needs pmig 0.11.0 or later for that";
 
     // Memory.
     USERFAULTFD, Refusal, Source, "F13", "userfaultfd",

@@ -50,7 +50,11 @@ impl HostMachine {
         // The IDs of a visitor are those of its home node.
         if !self.is_home_of(&tree) {
             let differing = accounts::check::obstacles(&tree);
-            all.extend(differing.map_err(pmig_proto::system_error("the accounts"))?);
+            let differing = differing.map_err(pmig_proto::system_error("the accounts"))?;
+            // They make the owners of files differ too.
+            if !differing.is_empty() {
+                return Ok([reports(&all), differing].concat());
+            }
         }
         let mut directories = None;
         for runtime in RUNTIMES {

@@ -28,11 +28,13 @@ use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::data;
 use pmig_state::image::process::Image;
 use pmig_state::image::tree::Tree;
+use pmig_state::memory::fragmentation;
 use pmig_state::memory::postcopy::selection;
 use pmig_state::memory::precopy::rounds;
 use pmig_state::memory::precopy::rounds::CleanPages;
 use pmig_state::page_scan;
 use pmig_state::resources::accounts;
+use pmig_state::resources::cpu_origin;
 use pmig_state::resources::file_rules::runtime_files;
 use pmig_state::resources::files;
 use pmig_state::resources::ghost_files;
@@ -97,6 +99,7 @@ impl HostSource {
             options: &self.plan.options,
             container: self.departure.container.as_ref(),
             saved_binds: &saved_binds::points(&self.survey),
+            may_use_all_cpus: cpu_origin::note::may_use_all(&self.survey),
         };
         let mut selection = Surveyed {
             survey: &self.survey,
@@ -214,9 +217,12 @@ impl HostSource {
                 rounds::exclude_precopied(image, ranges, &known.pages);
             }
         }
+        let mut scattered = fragmentation::fit(tree, &mut ranges, |image| &mut image.sent_ahead);
         if let Some(least) = least {
             selection::defer_to_postcopy(tree, &mut ranges, least);
+            scattered += fragmentation::fit(tree, &mut ranges, |image| &mut image.left_behind);
         }
+        self.memory.scattered_bytes = scattered;
         self.write_to_store(tree)?;
         let images = tree.processes.iter();
         let later = images.flat_map(|image| &image.left_behind);

@@ -16,6 +16,7 @@ use pmig_checkpoint::writer::Writer;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_state::image::ranges;
+use pmig_state::memory::fragmentation;
 use pmig_state::memory::postcopy::selection;
 use pmig_state::memory::precopy::order::Order;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
@@ -186,6 +187,7 @@ impl HostSource {
             extents.insert(Object::memory(pid), own);
         }
         selection::defer_to_postcopy(&mut self.tree, &mut all, LAZY_BYTES);
+        fragmentation::fit(&mut self.tree, &mut all, |image| &mut image.left_behind);
         for image in &mut self.tree.processes {
             image.sent_ahead = std::mem::take(&mut image.left_behind);
         }

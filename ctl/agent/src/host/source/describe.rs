@@ -14,6 +14,7 @@ use pmig_runtime::container::image::Container;
 use pmig_state::capture;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::tree::Tree;
+use pmig_state::resources::cpu_origin;
 use pmig_state::resources::inet;
 use pmig_state::resources::mounts::saved_binds;
 use pmig_state::resources::siblings;
@@ -40,6 +41,8 @@ pub(super) struct Description<'a> {
     pub(super) container: Option<&'a Container>,
     /// See [`crate::plan::Plan::saved_binds`].
     pub(super) saved_binds: &'a [Vec<u8>],
+    /// See [`cpu_origin::note::describe`].
+    pub(super) may_use_all_cpus: bool,
 }
 
 /// The namespaces of the processes, which the calling thread is in until the guard is dropped.
@@ -68,6 +71,8 @@ impl Description<'_> {
         let guard = enter(view.as_ref())?;
         selection.in_view(tree)?;
         capture::describe(tree, self.mode, self.copies).map_err(&failed)?;
+        cpu_origin::note::describe(tree, self.may_use_all_cpus)
+            .map_err(pmig_proto::system_error("the CPU affinity"))?;
         if !self.options.without_view {
             inet::capture::restart_connects(tree);
         }

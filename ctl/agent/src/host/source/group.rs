@@ -71,6 +71,8 @@ impl HostMachine {
         // Services are prepared at once, so that they share systemd's reloads.
         let containers =
             members.partition_point(|member| !matches!(member.target, Target::Unit(_)));
+        let of_containers = items(&discoveries[..containers]).map(|item| item.path.clone());
+        let of_containers = Vec::from_iter(of_containers);
         let mut plans = Vec::new();
         for (index, (member, discovery)) in members.iter().zip(discoveries).enumerate() {
             let first_of_pod = members
@@ -86,6 +88,10 @@ impl HostMachine {
             let mut own = plan_for(plan, member);
             own.options.is_follower = leader != member.pid;
             own.addresses.extend(&addresses);
+            let shares_with_container = items(std::slice::from_ref(&discovery)).any(|item| {
+                let overlaps = |other: &PathBuf| item.covers(other) || item.path.starts_with(other);
+                of_containers.iter().any(overlaps)
+            });
             own.member = Some(MemberPlan {
                 name: member.name.clone(),
                 is_named: member.pid == named,
@@ -96,6 +102,7 @@ impl HostMachine {
                     .unwrap_or(index.min(containers)),
                 pod_size: member.pod.len().max(1),
                 shares_data,
+                shares_with_container,
                 discovery,
             });
             plans.push(own);

@@ -134,6 +134,8 @@ pub(crate) struct SourceMemory {
     ranges: Vec<(u32, Vec<PageRange>)>,
     /// Whether any memory is left for post-copy.
     has_postcopy: bool,
+    /// What is sent in the freeze only because its ranges are too many to list.
+    scattered_bytes: u64,
     /// The page store, which takes the pages that would be left for post-copy.
     pub(crate) page_store: Option<PageStore>,
     /// The dirty trackers of the pre-copied processes and shmem files.
@@ -153,7 +155,12 @@ impl Source for HostSource {
     }
 
     fn notes(&self) -> Vec<String> {
+        let scattered = Some(self.memory.scattered_bytes >> 20).filter(|mib| *mib != 0);
+        let scattered = scattered.map(|mib| {
+            format!("its dirty pages are so scattered that {mib} MiB more were sent in the pause")
+        });
         [
+            Vec::from_iter(scattered),
             self.memory.failures.notes(),
             deltas::notes(&self.files.deltas),
             crate::outcome::encode_skipped(&self.files.skipped),

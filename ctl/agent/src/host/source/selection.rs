@@ -201,6 +201,8 @@ impl HostMachine {
                 options,
                 container: container.as_ref(),
                 saved_binds: &plan.saved_binds,
+                // A new program has not counted them yet.
+                may_use_all_cpus: plan.job.is_new || self.config.read()?.all_cpus,
             };
             let Some(view) = description.run(&mut tree, &mut selector)? else {
                 let obstacles = selector.found.iter().map(Found::report).collect();

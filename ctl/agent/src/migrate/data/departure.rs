@@ -30,6 +30,7 @@ use pmig_runtime::container::ownership::LeavingContainer;
 use pmig_state::resources::container::codec;
 use pmig_switchover::DepartureGuard;
 use pmig_switchover::Handover;
+use pmig_sys::id_map::IdMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -55,7 +56,7 @@ impl DataDeparture {
         agent: &Agent,
         (migration, plan): (MigrationId, &Plan),
         (link, address): (&Link, &PeerAddress),
-        survey: &Survey,
+        (survey, ids): (&Survey, &IdMap),
         cancel: &Cancel,
     ) -> Result<Self, Failure> {
         let mut departure = Self::default();
@@ -111,7 +112,7 @@ impl DataDeparture {
                 |member| member.targets.clone(),
             );
             let connection = peer::connect_for(agent, address, Purpose::Copies(migration), cancel)?;
-            let rounds = Rounds::start(connection, &workload.items, writers, cancel)?;
+            let rounds = Rounds::start(connection, (&workload.items, ids), writers, cancel)?;
             rounds.control.set_limit(plan.bandwidth);
             departure.rounds = Some(rounds);
         }

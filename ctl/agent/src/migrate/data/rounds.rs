@@ -25,6 +25,7 @@ use pmig_replica::Sender;
 use pmig_replica::Source;
 use pmig_runtime::container::layer::is_layer;
 use pmig_state::resources::data::open_files;
+use pmig_sys::id_map::IdMap;
 use std::io;
 use std::sync::mpsc;
 use std::sync::mpsc::RecvTimeoutError;
@@ -61,11 +62,14 @@ impl Rounds {
     /// Starts the thread for the `items` of `writers`. If it fails, it trips `cancel`.
     pub(super) fn start(
         connection: Box<dyn Connection>,
-        items: &[DataItem],
+        (items, ids): (&[DataItem], &IdMap),
         writers: Vec<Target>,
         cancel: &Cancel,
     ) -> Result<Self, Failure> {
-        let open = |item: &DataItem| source_of(item).map_err(error_of(item.path.display()));
+        let open = |item: &DataItem| {
+            let source = source_of(item).map_err(error_of(item.path.display()));
+            source.map(|source| source.with_ids(ids.clone()))
+        };
         let sources = items.iter().map(open).collect::<Result<_, _>>()?;
         let lost = system_error("the data connection");
         let ((orders, inbox), (outbox, answers)) = (mpsc::channel(), mpsc::channel());

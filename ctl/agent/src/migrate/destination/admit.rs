@@ -29,6 +29,7 @@ use pmig_proto::Hello;
 use pmig_proto::ObstacleReport;
 use pmig_proto::Obstacles;
 use pmig_proto::Offer;
+use std::time::Duration;
 
 use pmig_proto::Role;
 use pmig_proto::Side;
@@ -57,7 +58,7 @@ pub(crate) fn inspect(
     let look = || {
         let mut obstacles = agent.machine.compare(&hello.facts, Role::Destination)?;
         let policy = agent.options.config.read()?.peer(&peer);
-        let (_, survey) = receive_offer(&link, &policy)?;
+        let (_, survey) = receive_offer(agent, &link, &policy)?;
         policy::ensure_permitted(&policy)?;
         agent.options.cordon.ensure_lifted()?;
         obstacles.extend(judge(agent, &policy, &survey, &source, hello)?.1);
@@ -121,11 +122,25 @@ fn judge(
     Ok((allowance, all))
 }
 
+/// Returns how long the source may take for a survey, in which it walks all data. A restricted peer has none.
+fn survey_limit(agent: &Agent, policy: &PeerPolicy) -> Duration {
+    match policy::ensure_permitted(policy).is_ok() && policy.users.is_none() {
+        true => agent.options.step_limit.max(STEP_LIMIT),
+        false => STEP_LIMIT,
+    }
+}
+
 /// Answers time requests until an offer arrives, then receives its records.
-fn receive_offer(link: &Link, policy: &PeerPolicy) -> Result<(Offer, Survey), Failure> {
+fn receive_offer(
+    agent: &Agent,
+    link: &Link,
+    policy: &PeerPolicy,
+) -> Result<(Offer, Survey), Failure> {
     let begin = Instant::now();
     loop {
-        let limit = STEP_LIMIT.checked_sub(begin.elapsed()).unwrap_or_default();
+        let limit = survey_limit(agent, policy)
+            .checked_sub(begin.elapsed())
+            .unwrap_or_default();
         let frame = link.receive_frame(limit)?;
         if frame.kind == MessageKind::TimeRequest {
             frame.parse::<TimeRequest>()?;
@@ -158,7 +173,7 @@ impl DestinationRun<'_> {
     pub(super) fn negotiate(&mut self) -> Result<Survey, Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         self.phases.run(Phase::Negotiate, |_| {
-            let (offer, survey) = receive_offer(link, self.policy)?;
+            let (offer, survey) = receive_offer(agent, link, self.policy)?;
             let registry = &agent.registry;
             registry.wait_for_rollback(Role::Destination, offer.pid);
             registry.set_pid(migration, Role::Destination, offer.pid);
@@ -191,7 +206,7 @@ impl DestinationRun<'_> {
                     agent.options.step_limit.saturating_mul(members as u32)
                 }
                 Some(_) => agent.options.step_limit,
-                None => STEP_LIMIT,
+                None => survey_limit(agent, policy),
             };
             let frame = link.receive_frame(limit)?;
             match frame.kind {

@@ -7,9 +7,11 @@ use crate::migrate::private_copies;
 use crate::migrate::source::unattended;
 use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
+use crate::options::for_size;
 use crate::peer;
 use crate::plan::Plan;
 use crate::remedies;
+use crate::renumbering::Renumbering;
 use crate::retry::Retries;
 use crate::retry::Step;
 use crate::survey::Survey;
@@ -82,7 +84,9 @@ impl SourceRun<'_> {
             if own.iter().any(ObstacleReport::refuses) && survey.is_odd {
                 return Err(refusal(own));
             }
-            let facts = plan.job.add_to(agent.machine.facts()?);
+            let facts = plan
+                .job
+                .add_to(survey.request_accounts(agent.machine.facts()?)?);
             // The destination does not wait long for the greeting.
             let early = early.filter(|early| early.is_err() || begin.elapsed() < EARLY_LIMIT);
             let mut connection = early.unwrap_or_else(connect)?;
@@ -145,8 +149,15 @@ impl SourceRun<'_> {
                 if earlier.iter().any(ObstacleReport::refuses) {
                     return Err(refusal(own));
                 }
-                peer::send_offer(link, &survey)?;
-                let theirs = link.receive::<Obstacles>(peer::REPLY_LIMIT)?.0;
+                self.renumbering = Renumbering::of(&survey, plan, &welcome.agent, &welcome.facts)?;
+                peer::send_offer(link, &*self.renumbering.offer(&survey)?)?;
+                // Its checks read up to a gigabyte for each item of data.
+                let limit = for_size(
+                    agent.options.step_limit,
+                    survey.memory_bytes,
+                    &survey.records,
+                );
+                let theirs = link.receive::<Obstacles>(limit.max(peer::REPLY_LIMIT))?.0;
                 if !plan.archives_root
                     && theirs
                         .iter()
@@ -161,6 +172,7 @@ impl SourceRun<'_> {
                 self.has_private_copies = private_copies::are_needed(&theirs);
                 self.sends_image = container_image::is_needed(&theirs);
                 let mut all = both_sides(own, theirs);
+                self.renumbering.explain(&mut all);
                 remedies::spell_out(&mut all, plan, &survey.records);
                 if plan.options.is_unattended {
                     unattended::tighten(&mut all);

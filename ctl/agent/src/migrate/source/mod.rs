@@ -26,6 +26,7 @@ use crate::outcome::Migrated;
 use crate::outcome::Rebuilt;
 use crate::peer;
 use crate::plan::Plan;
+use crate::renumbering::Renumbering;
 use crate::survey::Survey;
 use crate::ties;
 use pmig_core::phase::Phase;
@@ -98,6 +99,7 @@ fn migrate_once(
         first_stream: None,
         has_private_copies: false,
         sends_image: false,
+        renumbering: Renumbering::default(),
         data: DataDeparture::default(),
         group,
         index,
@@ -126,6 +128,7 @@ struct SourceRun<'a> {
     has_private_copies: bool,
     /// Whether it asks for the image of their container.
     sends_image: bool,
+    renumbering: Renumbering,
     data: DataDeparture,
     /// The migrations that it succeeds or fails with.
     group: &'a Group,

@@ -9,6 +9,7 @@ use crate::migrate::data::departure::DataDeparture;
 use crate::migrate::private_copies;
 use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
+use crate::options::for_size;
 use crate::peer;
 use crate::peer::connect_for;
 use crate::survey::Survey;
@@ -45,7 +46,7 @@ impl SourceRun<'_> {
                 agent,
                 (migration, plan),
                 (&peer.link, &address),
-                survey,
+                (survey, &self.renumbering.map),
                 cancel,
             )?;
             self.data.converge(phases)?;
@@ -88,10 +89,20 @@ impl SourceRun<'_> {
                 copied = container_image::serve(agent, &peer.link, source.as_mut())?;
             }
             source.prepare()?;
-            let prepared: Prepared = peer.link.receive(agent.options.step_limit)?;
+            let limit = for_size(
+                agent.options.step_limit,
+                survey.memory_bytes,
+                &survey.records,
+            );
+            let prepared: Prepared = peer.link.receive(limit)?;
             self.group.end_turn();
             if self.has_private_copies {
-                copied += private_copies::serve(agent, &peer.link, &survey.records)?;
+                copied += private_copies::serve(
+                    agent,
+                    &peer.link,
+                    &survey.records,
+                    &self.renumbering.map,
+                )?;
             }
             if copies.is_none() {
                 return Ok((source, copied, prepared.ahead));

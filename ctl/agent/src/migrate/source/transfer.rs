@@ -8,6 +8,7 @@ use crate::migrate::private_copies;
 use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
 use crate::migrate::source::Transferred;
+use crate::options::for_size;
 use crate::outcome::Rebuilt;
 use crate::peer;
 use crate::peer::connect_for;
@@ -46,7 +47,7 @@ impl SourceRun<'_> {
             survey.copies.is_some(),
         )?;
         let server = self.serve(source)?;
-        let ready = self.rebuild(&peer.link)?;
+        let ready = self.rebuild(&peer.link, survey)?;
         // Until all are ready, a cancellation and the limit of the downtime still count.
         self.wait_for_group()?;
         self.ensure_within_limit(held.frozen_at, &held.captured)?;
@@ -85,18 +86,20 @@ impl SourceRun<'_> {
             } else {
                 self.data.begin_last_round([&captured.records[..]]);
             }
-            let length = captured.records.len() as u64;
+            let records = self.renumbering.capture(&captured.records)?;
+            let length = records.len() as u64;
             link.send(&Capture {
                 length,
                 memory_bytes: captured.memory_bytes,
             })?;
-            link.send_records(&captured.records)?;
+            link.send_records(&records)?;
             if !shares_data {
                 self.data.end_last_round()?;
             }
             let mut copied = 0;
             if self.has_private_copies {
-                copied = private_copies::serve(agent, link, &captured.records)?;
+                copied =
+                    private_copies::serve(agent, link, &captured.records, &self.renumbering.map)?;
             }
             let wanted = copies
                 .then(|| peer::receive_wanted(agent, link))
@@ -129,8 +132,12 @@ impl SourceRun<'_> {
         Ok(self.server.take().map(|server| server.serve(memory)))
     }
 
-    fn rebuild(&mut self, link: &Link) -> Result<Rebuilt, Failure> {
-        let limit = self.agent.options.step_limit;
+    fn rebuild(&mut self, link: &Link, survey: &Survey) -> Result<Rebuilt, Failure> {
+        let limit = for_size(
+            self.agent.options.step_limit,
+            survey.memory_bytes,
+            &survey.records,
+        );
         self.phases
             .run(Phase::Rebuild, |_| link.receive(limit).map(Rebuilt::decode))
     }

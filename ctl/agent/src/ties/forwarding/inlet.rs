@@ -232,9 +232,9 @@ impl Caller<'_> {
             });
             forwarder.relay([(connection, socket.as_fd())])
         };
-        let connected = group
-            .map_or(Ok(()), ClientGroup::check)
-            .and_then(|()| delivery.connect(client, relay));
+        let connected = client
+            .renumbered(group)
+            .and_then(|client| delivery.connect(&client, relay));
         Ok(Verdict::of(connected))
     }
 }

@@ -80,7 +80,12 @@ fn write(record: &Path, copies: &[StaleCopy]) -> io::Result<()> {
 
 /// Removes the records of processes that have exited.
 pub(crate) fn clean_up() {
-    let notes: Vec<fs::DirEntry> = fs::read_dir(RECORDS_DIRECTORY)
+    remove_outdated(RECORDS_DIRECTORY);
+}
+
+/// Removes the files in `directory` that are not named after a time namespace in use.
+pub(crate) fn remove_outdated(directory: &str) {
+    let notes: Vec<fs::DirEntry> = fs::read_dir(directory)
         .into_iter()
         .flatten()
         .flatten()
@@ -91,7 +96,7 @@ pub(crate) fn clean_up() {
     let alive = match time_namespaces() {
         Ok(alive) => alive,
         Err(error) => {
-            return tracing::warn!(%error, "cannot tell which records of stale copies are outdated")
+            return tracing::warn!(%error, directory, "cannot tell which records are outdated")
         }
     };
     for note in notes {

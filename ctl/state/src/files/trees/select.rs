@@ -26,6 +26,7 @@ use pmig_proto::MigrateOptions;
 use pmig_proto::ObstacleReport;
 use pmig_sys::credentials;
 use pmig_sys::procfs;
+use pmig_sys::selinux;
 use pmig_sys::xattr;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
@@ -350,9 +351,15 @@ pub(super) fn lost_attributes(entry: &Entry) -> io::Result<Vec<String>> {
         lost.push(format!("the chattr +i or +a of {path}"));
     }
     let link = CString::new(procfs::path::own_fd(entry.handle.as_raw_fd()))?;
+    // A new directory inherits the SELinux context of its parent.
+    let is_inherited = |name: &[u8]| {
+        let parent = CString::new([link.as_bytes(), b"/.."].concat()).unwrap_or_default();
+        name == selinux::XATTR.to_bytes()
+            && selinux::of_file(&parent).ok() == selinux::of_file(&link).ok()
+    };
     if xattr::names(&link)?
         .split(|byte| *byte == 0)
-        .any(belongs_to_file)
+        .any(|name| belongs_to_file(name) && !is_inherited(name))
     {
         lost.push(format!("an ACL or extended attribute of {path}"));
     }

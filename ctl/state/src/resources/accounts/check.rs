@@ -9,22 +9,51 @@ use crate::resources::accounts::table::Database;
 use crate::resources::accounts::table::Table;
 use pmig_core::obstacle::destination::ACCOUNT_DIFFERS;
 use pmig_host::found::Found;
+use pmig_proto::ObstacleReport;
 use std::io;
 
 /// Refuses each ID that stands for another account here, or whose account has another ID.
-pub fn obstacles(tree: &Tree) -> io::Result<Vec<Found>> {
+pub fn obstacles(tree: &Tree) -> io::Result<Vec<ObstacleReport>> {
     let accounts = tree.parts.get::<Accounts>().into_iter();
     let wanted = accounts.flat_map(|accounts| &accounts.0);
     let wanted = Vec::from_iter(wanted.map(|(id, name)| (*id, name.as_deref())));
     let hosts = ["on the source", "on the destination"];
-    let all = differences(&wanted, &Nss, hosts)?;
-    Ok(Vec::from_iter(
-        all.iter().map(|text| Found::new(&ACCOUNT_DIFFERS, text)),
-    ))
+    let refusal = |Difference { text, command }| ObstacleReport {
+        hint: format!("run `{command}` on the destination, unless a name service has that account"),
+        ..Found::new(&ACCOUNT_DIFFERS, text).report()
+    };
+    Ok(differences(&wanted, &Nss, hosts)?
+        .into_iter()
+        .map(refusal)
+        .collect())
+}
+
+/// An ID that does not stand for the same account.
+pub(crate) struct Difference {
+    pub(crate) text: String,
+    /// What aligns the destination with the source.
+    pub(crate) command: String,
+}
+
+/// Gives the account `name` this `number`, or a free one.
+fn command(like: Id, name: &str, number: Option<u32>) -> String {
+    let kind = match like {
+        Id::User(_) => "user",
+        Id::Group(_) => "group",
+    };
+    // The name may be a peer's, and the command gets pasted into a shell.
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "._-".contains(letter);
+    let name = if name.chars().all(is_plain) {
+        name
+    } else {
+        "NAME"
+    };
+    let number = number.map_or_else(String::new, |number| format!(" {number}"));
+    format!("pmig-renumber {kind} {name}{number}")
 }
 
 /// Returns how the local accounts of a peer differ from this host's.
-pub(crate) fn between(here: &Table, there: &Table) -> io::Result<Vec<String>> {
+pub(crate) fn between(here: &Table, there: &Table) -> io::Result<Vec<Difference>> {
     // A process is known by the first name of its ID.
     let first = (here.0.iter()).filter(|(name, id)| here.name(*id) == Some(name));
     let wanted = Vec::from_iter(first.map(|(name, id)| (*id, Some(name.as_str()))));
@@ -35,17 +64,20 @@ fn differences(
     wanted: &[(Id, Option<&str>)],
     database: &impl Database,
     [source, destination]: [&str; 2],
-) -> io::Result<Vec<String>> {
+) -> io::Result<Vec<Difference>> {
     let mut all = Vec::new();
     for &(id, name) in wanted {
         let own = name.map(|name| database.id_of(name, id)).transpose()?;
         let name = name.unwrap_or("no account");
         all.extend(match own.flatten() {
-            Some(own) => {
-                (own != id).then(|| format!("{name} has {id} {source} and {own} {destination}"))
-            }
-            None => (database.name_of(id)?.filter(|other| other != name))
-                .map(|other| format!("{id} is {name} {source} and {other} {destination}")),
+            Some(own) => (own != id).then(|| Difference {
+                text: format!("{name} has {id} {source} and {own} {destination}"),
+                command: command(id, name, Some(id.number())),
+            }),
+            None => (database.name_of(id)?.filter(|other| other != name)).map(|other| Difference {
+                text: format!("{id} is {name} {source} and {other} {destination}"),
+                command: command(id, &other, None),
+            }),
         });
     }
     Ok(all)
@@ -89,7 +121,7 @@ mod tests {
             *tree.parts.get_mut() = Accounts([(id, name.map(str::to_owned))].into());
             let received = Tree::from_records(&tree.to_records()).expect("a tree");
             let found = obstacles(&received).expect("NSS answers").into_iter();
-            let objects: String = found.map(|found| found.report().object).collect();
+            let objects: String = found.map(|found| found.object).collect();
             assert_eq!(objects, expected);
         }
     }

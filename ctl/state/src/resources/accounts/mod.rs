@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The names of the UIDs and GIDs of the processes and their copied files. The numbers migrate unchanged, so they must stand
-//! for the same accounts on both hosts.
+//! The names of the UIDs and GIDs of the processes and their copied files. The numbers that arrive must stand
+//! for the same accounts. Those of a service may have been [translated](renumber) for that.
 //!
 //! NSS is asked only while the processes run, because its server may be among them, and only from the host's namespaces.
 
@@ -8,5 +8,6 @@ pub mod capture;
 pub mod check;
 mod image;
 pub(crate) mod nss;
+pub mod renumber;
 pub mod resource;
 pub mod table;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The local accounts of a host, which `doctor --peer` asks for along with the host facts.
+//! The local accounts of a host, which `doctor --peer` and the source of a service ask for along with the host facts.
 
 use crate::resources::accounts::image::Id;
 use serde::Deserialize;

@@ -66,6 +66,13 @@ fn rules(tree: &Tree, mode: CaptureMode) -> Result<BTreeMap<u32, Rule>, CaptureE
                 false => Rule::PartlyListed,
             }));
         }
+        let is_cache = |path: PathBuf| HOST_CACHES.iter().any(|cache| path.starts_with(cache));
+        if of.can_be_offered()
+            && !of.is_writable()
+            && host_path(tree, &of.path).is_some_and(is_cache)
+        {
+            return Ok(Some(Rule::HostCache));
+        }
         // Opening the file would break its write lease.
         if !of.can_be_offered() || of.has(open::WRITE_LEASE) || tree.copied.is_checkpoint {
             return Ok(None);
@@ -74,9 +81,6 @@ fn rules(tree: &Tree, mode: CaptureMode) -> Result<BTreeMap<u32, Rule>, CaptureE
             if path.starts_with(LOGS) {
                 // By path, since many services open their log for each line.
                 return log_rule(&uses, of, &HeldFile::at(path_of(&of.path))?);
-            }
-            if !of.is_writable() && HOST_CACHES.iter().any(|cache| path.starts_with(cache)) {
-                return Ok(Some(Rule::HostCache));
             }
         }
         if !digests::may_be_known(of) || written.contains(&of.object()) {

@@ -39,7 +39,7 @@ impl Resource for FileRulesResource {
         }
     }
 
-    /// All but digests are valid only with a workload, which needs root.
+    /// Digests and caches only compare a file. The other rules are valid only with a workload, which needs root.
     fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {}
 
     fn stages(&self) -> &'static [Stage] {
@@ -124,6 +124,7 @@ fn validate(tree: &Tree) -> Result<(), ImageError> {
                     && of.has(open::READ)
                     && !of.has(open::PATH)
             }
+            Rule::HostCache => of.can_be_offered() && !of.is_writable(),
             Rule::Listed | Rule::PartlyListed => is_workload && of.kind() == FileKind::Directory,
             _ => is_workload && of.can_be_offered(),
         });

@@ -13,6 +13,7 @@ use crate::image::filesync::FileAttribute;
 use crate::resources::filesync;
 use crate::resources::filesync::tree_codec;
 use crate::resources::ghost_files;
+use pmig_sys::selinux;
 use pmig_wire::filesync::Attribute;
 use pmig_wire::filesync::ATTRIBUTE_TOO_LONG;
 use std::collections::BTreeSet;
@@ -89,7 +90,9 @@ fn is_unprivileged_attribute(one: &FileAttribute) -> bool {
         b"system.nfs4_dacl",
         b"system.nfs4_sacl",
     ];
-    one.name.starts_with(b"user.") || ACLS.contains(&&one.name[..])
+    // With SELinux, only an unconfined user gets this far.
+    let is_context = one.name == selinux::XATTR.to_bytes() && selinux::is_enabled();
+    is_context || one.name.starts_with(b"user.") || ACLS.contains(&&one.name[..])
 }
 
 /// The paths of the files that migrate with the processes whether or not they are open.

@@ -3,32 +3,12 @@
 
 use crate::image::homefs::is_system;
 use crate::image::homefs::NetworkMount;
+use crate::resources::shares::witnesses::KINDS;
 use pmig_host::paths::is_plain;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_sys::procfs::path::SELF;
 use std::io;
-
-/// Those whose source names the same files on every host. Any other is served by the home node, which is only slower.
-const KINDS: [&str; 17] = [
-    "9p",
-    "afs",
-    "beegfs",
-    "ceph",
-    "cifs",
-    "fuse.ceph-fuse",
-    "fuse.glusterfs",
-    "gfs2",
-    "gpfs",
-    "lustre",
-    "nfs",
-    "nfs4",
-    "ocfs2",
-    "panfs",
-    "smb3",
-    "virtiofs",
-    "wekafs",
-];
 
 fn of(one: MountInfo) -> Option<NetworkMount> {
     // A direct map may mount a local disk, as systemd's automount units do.

@@ -12,6 +12,7 @@ use crate::image::homefs::ServedDirectory;
 use crate::image::tree::Tree;
 use crate::resources::homefs::export;
 use crate::resources::homefs::network;
+use crate::resources::shares::witnesses;
 use crate::vessels::spawn_options::PreparedNamespaces;
 use nix::errno::Errno;
 use nix::fcntl;
@@ -82,9 +83,13 @@ fn lay_out(tree: &mut Tree) -> io::Result<()> {
     }
     mount::FileSystem::new(c"overlay")
         .map_err(|error| io::Error::other(format!("overlayfs: {error}")))?;
-    let common = network::common(&own.network, own.is_confined)?;
-    let common = common.iter().map(|path| path_of(path).to_owned());
-    tree.homefs.mount_points = Some(view::mount_points(common)?);
+    let mut common = Vec::new();
+    for point in network::common(&own.network, own.is_confined)? {
+        if !witnesses::is_refuted(tree, &point)? {
+            common.push(path_of(&point).to_owned());
+        }
+    }
+    tree.homefs.mount_points = Some(view::mount_points(common.into_iter())?);
     // They are read-only, which a working directory may not be meant to be.
     let working = working_directories(tree);
     let is_filled_in = |of: &&OpenFile| {

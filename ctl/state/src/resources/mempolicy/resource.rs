@@ -2,6 +2,7 @@
 //! The [`Resource`] implementation for NUMA policies.
 
 use crate::engine::prelude::*;
+use crate::image::bitmap;
 use crate::resources::mempolicy;
 use pmig_core::obstacle::destination;
 
@@ -29,6 +30,14 @@ impl Resource for MempolicyResource {
             let of_processes = processes.filter_map(mempolicy::restore::missing);
             for text in of_files.into_iter().chain(of_processes) {
                 check.report.add(&destination::NUMA_NODE_MISSING, text);
+            }
+            let own = tree.processes.iter().flat_map(|image| &image.policies);
+            let mut all = own.chain(tree.file_policies.iter().map(|range| &range.own));
+            if let Some(own) = all.find(|own| mempolicy::restore::is_made_static(own)) {
+                let nodes = bitmap::list_of(&own.nodes);
+                check
+                    .report
+                    .add(&destination::NUMA_FEWER, format!("nodes {nodes}"));
             }
         })]
     }

@@ -35,6 +35,7 @@ const LOCAL: u32 = 4;
 
 /// Returns the mode with flags, the node mask and `maxnode` for `mbind` and `set_mempolicy`.
 fn arguments(list: &mut List, own: &NodePolicy) -> (u32, Argument, u64) {
+    let flags = own.policy.flags | if is_made_static(own) { STATIC_NODES } else { 0 };
     // `MPOL_F_*` of include/uapi/linux/mempolicy.h.
     let mode = [
         (STATIC_NODES, 1 << 15),
@@ -42,7 +43,7 @@ fn arguments(list: &mut List, own: &NodePolicy) -> (u32, Argument, u64) {
         (BALANCING, 1 << 13),
     ]
     .iter()
-    .filter(|(ours, _)| own.policy.flags & ours != 0)
+    .filter(|(ours, _)| flags & ours != 0)
     .fold(u32::from(own.policy.mode), |sum, (_, number)| sum | number);
     if own.nodes.is_empty() {
         return (mode, 0u64.into(), 0);
@@ -200,21 +201,25 @@ fn nodes_here() -> Option<Vec<u8>> {
     Some(here)
 }
 
+fn lacks_some(own: &NodePolicy, here: &[u8]) -> bool {
+    let mut bytes = own.nodes.iter().enumerate();
+    own.policy.flags & (STATIC_NODES | RELATIVE_NODES) == 0
+        && bytes.any(|(index, byte)| byte & !here.get(index).unwrap_or(&0) != 0)
+}
+
+/// Returns whether a policy gets `MPOL_F_STATIC_NODES` here, without which the kernel would forget the nodes that this host lacks.
+pub(crate) fn is_made_static(own: &NodePolicy) -> bool {
+    !own.nodes.is_empty() && nodes_here().is_some_and(|here| lacks_some(own, &here))
+}
+
 /// Describes the nodes of a policy if `here` cannot satisfy it.
 fn missing_pages(own: &NodePolicy, here: &[u8]) -> Option<String> {
     let of = |index: usize| here.get(index).copied().unwrap_or(0);
     let sets = || own.nodes.iter().enumerate();
-    let (any, every) = (
-        sets().any(|(index, byte)| byte & of(index) != 0),
-        sets().all(|(index, byte)| byte & !of(index) == 0),
-    );
-    let enough = match own.policy.flags & (STATIC_NODES | RELATIVE_NODES) {
-        0 => every,
-        // A static mask uses whichever of its nodes exist.
-        STATIC_NODES => any,
-        // A relative mask is mapped onto the available nodes.
-        _ => true,
-    };
+    // A static mask uses whichever of its nodes exist, and a relative one is mapped onto them.
+    let enough = own.policy.flags & RELATIVE_NODES != 0
+        || sets().all(|(_, byte)| *byte == 0)
+        || sets().any(|(index, byte)| byte & of(index) != 0);
     let home = own.policy.home_node.get();
     let has = |node: usize| of(node / 8) >> (node % 8) & 1 != 0;
     if enough && (home == NO_NODE || has(home as usize)) {
@@ -282,7 +287,8 @@ mod tests {
         };
         assert_eq!(lacks(0, &[0b100], NO_NODE), None);
         assert_eq!(lacks(0, &[], NO_NODE), None);
-        assert_eq!(lacks(0, &[0b110], NO_NODE).as_deref(), Some("nodes 1-2"));
+        assert_eq!(lacks(0, &[0b110], NO_NODE), None);
+        assert_eq!(lacks(0, &[0b1010], NO_NODE).as_deref(), Some("nodes 1,3"));
         assert_eq!(lacks(STATIC_NODES, &[0b110], NO_NODE), None);
         assert!(lacks(STATIC_NODES, &[0b1010], NO_NODE).is_some());
         assert_eq!(lacks(RELATIVE_NODES, &[0, 1], NO_NODE), None);

@@ -15,6 +15,7 @@ use nix::fcntl::AT_FDCWD;
 use pmig_host::paths::path_of;
 use pmig_host::view::is_covered;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::id_map::IdMap;
 use pmig_sys::procfs;
 use pmig_sys::xattr;
 use pmig_wire::mount::NodeXattr;
@@ -33,6 +34,13 @@ struct Xattr {
 
 fn all(tree: &Tree) -> &[Xattr] {
     tree.parts.get::<Vec<Xattr>>().map_or(&[], Vec::as_slice)
+}
+
+/// Translates the IDs in the ACLs.
+pub(crate) fn renumber(tree: &mut Tree, map: &IdMap) {
+    for xattr in tree.parts.get_mut::<Vec<Xattr>>() {
+        map.xattr(xattr.name.as_bytes(), &mut xattr.value);
+    }
 }
 
 /// Returns the path of the first node that has any.

@@ -13,6 +13,7 @@ use crate::resources::private_copies::cache::Cache;
 use crate::resources::private_copies::restore;
 use blake3::Hash;
 use pmig_host::paths::path_of;
+use pmig_sys::id_map::IdMap;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::HashMap;
@@ -59,6 +60,12 @@ fn encode(value: &impl Serialize) -> io::Result<Vec<u8>> {
 #[derive(Debug, Default)]
 pub struct Server {
     file: Option<File>,
+    ids: IdMap,
+}
+
+/// Returns a server that translates the owners of the files.
+pub fn server_with(ids: IdMap) -> Server {
+    Server { file: None, ids }
 }
 
 impl Server {
@@ -75,8 +82,8 @@ impl Server {
                     let (own, digest) = (file.metadata()?, cache::digest(file)?.into());
                     io::Result::Ok(Description {
                         digest,
-                        uid: own.uid(),
-                        gid: own.gid(),
+                        uid: self.ids.user(own.uid()),
+                        gid: self.ids.group(own.gid()),
                     })
                 };
                 encode(&self.file.as_ref().map(describe).transpose()?)

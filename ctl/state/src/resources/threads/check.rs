@@ -6,6 +6,7 @@ use crate::image::bitmap::list_of;
 use crate::image::process::Image;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
+use crate::resources::cpu_origin::affinity;
 use crate::resources::threads::cpu_settings;
 use pmig_core::obstacle::destination;
 use pmig_host::report::Report;
@@ -32,18 +33,31 @@ pub(crate) fn check(tree: &Tree, check: &mut Check<'_>) {
         let text = format!("{}, the limit is {limit}", count(tree));
         report.add(&destination::TASK_LIMIT, text);
     }
-    deadlines(tree, report);
+    let cpu_limit = report.checked("the CPUs", affinity::limit(tree)).flatten();
+    let here = process::cpus(0).unwrap_or_default();
+    // CPUs that are merely possible take nothing from it.
+    let is_felt = |limit: &u32| {
+        here.iter().map(|byte| byte.count_ones()).sum::<u32>()
+            > affinity::granted(&here, Some(*limit))
+                .iter()
+                .map(|byte| byte.count_ones())
+                .sum()
+    };
+    if let Some(limit) = cpu_limit.filter(is_felt) {
+        report.add(&destination::CPU_LIMITED, limit.to_string());
+    }
+    deadlines(tree, cpu_limit, report);
     sandbox(tree, report);
     cpu_settings::check(tree, report);
     for image in &tree.processes {
-        cpus(image, report);
+        cpus(image, cpu_limit, report);
         capabilities(image, report);
     }
 }
 
 /// Checks that this host can admit the `SCHED_DEADLINE` threads. Bandwidth in use by other tasks shows only when the
 /// policy is set.
-fn deadlines(tree: &Tree, report: &mut Report) {
+fn deadlines(tree: &Tree, cpu_limit: Option<u32>, report: &mut Report) {
     let threads = || tree.processes.iter().flat_map(|image| &image.threads);
     let all: Vec<&Deadline> = threads().filter_map(|one| one.deadline.as_ref()).collect();
     if all.is_empty() {
@@ -61,10 +75,7 @@ fn deadlines(tree: &Tree, report: &mut Report) {
     // The kernel refuses `SCHED_DEADLINE` to a thread whose affinity excludes a CPU (`__sched_setscheduler()`,
     // kernel/sched/syscalls.c).
     let is_pinned = |one: &&ThreadImage| {
-        let own = one
-            .placement
-            .as_ref()
-            .map_or(&[][..], |own| own.cpus.as_slice());
+        let own = affinity::granted(affinity::requested(one), cpu_limit);
         let has = |(index, byte): (usize, &u8)| byte & !own.get(index).unwrap_or(&0) == 0;
         one.deadline.is_some() && !own.is_empty() && !here.iter().enumerate().all(has)
     };
@@ -128,21 +139,21 @@ fn sandbox(tree: &Tree, report: &mut Report) {
 }
 
 /// Checks that the CPUs in each thread's affinity mask are available.
-fn cpus(image: &Image, report: &mut Report) {
+fn cpus(image: &Image, limit: Option<u32>, report: &mut Report) {
     let Ok(here) = process::cpus(0) else { return };
-    let placed = image
-        .threads
-        .iter()
-        .filter_map(|one| Some((one.tid(), one.placement.as_ref()?)))
-        .filter(|(_, own)| !own.cpus.is_empty());
-    for (tid, own) in placed {
-        let all = || own.cpus.iter().enumerate();
+    for thread in &image.threads {
+        let own = report.checked("the CPUs", affinity::effective(thread, limit));
+        let Some(own) = own.filter(|own| !own.is_empty()) else {
+            continue;
+        };
+        let tid = thread.tid();
+        let all = || own.iter().enumerate();
         let of = |index: usize| here.get(index).copied().unwrap_or(0);
         let (any, every) = (
             all().any(|(index, byte)| byte & of(index) != 0),
             all().all(|(index, byte)| byte & !of(index) == 0),
         );
-        let text = format!("thread {tid}, CPUs {}", list_of(&own.cpus));
+        let text = format!("thread {tid}, CPUs {}", list_of(&own));
         if !any {
             report.add(&destination::CPU_MISSING, text);
             return;
@@ -171,7 +182,7 @@ mod tests {
                 cpus: cpus.to_vec(),
             });
             let mut report = Report(Vec::new());
-            super::cpus(&image, &mut report);
+            super::cpus(&image, None, &mut report);
             report.0.first().map(|finding| finding.code)
         };
         let here = process::cpus(0).expect("own");

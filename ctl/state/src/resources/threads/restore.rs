@@ -4,6 +4,7 @@
 use crate::image::process::Image;
 use crate::image::thread::ThreadImage;
 use crate::resources::mempolicy;
+use crate::resources::threads::amx;
 use crate::resources::threads::credentials;
 use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::List;
@@ -60,6 +61,7 @@ pub(crate) fn finish(
         list.call("set the personality", libc::SYS_personality, arguments);
     }
     mempolicy::restore::of_thread(list, image, one.tid());
+    amx::prepare(list, image);
     // The module sets the addresses that the kernel writes at thread exit, at the thaw.
     alternate_stack(list, one);
     if thread.flags.get() & NO_NEW_PRIVS != 0 {

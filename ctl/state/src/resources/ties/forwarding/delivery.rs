@@ -5,6 +5,7 @@
 
 use crate::resources::accounts::nss;
 use crate::resources::ties::endpoints;
+use crate::resources::ties::forwarding::port::leads_to;
 use crate::resources::ties::forwarding::port::Port;
 use nix::sys::socket;
 use nix::sys::socket::sockopt;
@@ -68,8 +69,13 @@ impl ClientGroup {
         Ok(Self { gid, name })
     }
 
-    /// Fails with `PermissionDenied` if the GID is another group's on this host.
-    pub fn check(&self) -> io::Result<()> {
+    /// Returns the GID of that group on this host. Fails with `PermissionDenied` if it has none, and its own is another group's.
+    fn here(&self) -> io::Result<u32> {
+        if let Some(name) = &self.name {
+            if let Some(group) = nss::entry(Group::from_name(name))? {
+                return Ok(group.gid.into());
+            }
+        }
         match Self::of(self.gid)?.name {
             Some(name) if Some(&name) != self.name.as_ref() => {
                 let text = format!(
@@ -78,8 +84,26 @@ impl ClientGroup {
                 );
                 Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
             }
-            _ => Ok(()),
+            _ => Ok(self.gid),
         }
+    }
+}
+
+impl Client {
+    /// Returns it with the numbers that its accounts have on this host.
+    pub fn renumbered(&self, group: Option<&ClientGroup>) -> io::Result<Self> {
+        let mut client = self.clone();
+        if let Endpoint::Unix {
+            peer_ids: [uid, gid],
+            ..
+        } = &mut client.endpoint
+        {
+            if let Some(name) = &self.user {
+                *uid = nss::entry(User::from_name(name))?.map_or(*uid, |user| user.uid.into());
+            }
+            *gid = group.map_or(Ok(*gid), ClientGroup::here)?;
+        }
+        Ok(client)
     }
 }
 
@@ -243,7 +267,8 @@ fn serves(socket: &OwnedFd, port: &Port) -> io::Result<bool> {
     let bound = || TcpListener::from(socket.try_clone()?).local_addr();
     Ok(match port {
         Port::Unix { path, .. } => {
-            socket::getsockname::<UnixAddr>(socket.as_raw_fd())?.path() == Some(path)
+            let name = socket::getsockname::<UnixAddr>(socket.as_raw_fd())?;
+            name.path().is_some_and(|name| leads_to(name, path))
         }
         Port::Tcp { address, .. } => {
             let bound = bound()?;
@@ -314,9 +339,9 @@ mod tests {
     fn a_client_never_joins_another_group() -> io::Result<()> {
         let check = |gid, name: Option<&str>| {
             let name = name.map(str::to_owned);
-            ClientGroup { gid, name }.check()
+            ClientGroup { gid, name }.here()
         };
-        for name in [Some("staff"), None] {
+        for name in [Some("only-on-the-old-host"), None] {
             let error = check(0, name).expect_err("a refusal");
             assert_eq!(error.kind(), io::ErrorKind::PermissionDenied);
             assert_eq!(
@@ -324,8 +349,9 @@ mod tests {
                 "its GID 0 belongs to another group there, root"
             );
         }
-        check(0, Some("root"))?;
-        check(987_654, Some("only-on-the-old-host"))
+        assert_eq!(check(0, Some("daemon"))?, 1);
+        assert_eq!(check(987_654, Some("only-on-the-old-host"))?, 987_654);
+        Ok(())
     }
 
     #[test]

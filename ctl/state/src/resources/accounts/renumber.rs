@@ -1,0 +1,381 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Gives a service the destination's numbers for its accounts.
+//!
+//! The source translates what it sends, and keeps its own image as it is. The names travel with the new numbers, so the
+//! destination's [check](super::check) verifies the result, and refuses what has not been translated.
+
+use crate::image::data;
+use crate::image::file_rules::FileRules;
+use crate::image::file_rules::Ownership;
+use crate::image::file_rules::Rule;
+use crate::image::tree::Tree;
+use crate::resources::accounts::image::Accounts;
+use crate::resources::accounts::image::Id;
+use crate::resources::accounts::nss::Nss;
+use crate::resources::accounts::table::Database;
+use crate::resources::accounts::table::Table;
+use crate::resources::mounts;
+use crate::resources::shares::witnesses;
+use pmig_host::paths::path_of;
+use pmig_relay::spec::Endpoint;
+use pmig_runtime::systemd::manager;
+use pmig_runtime::systemd::manager::Properties;
+use pmig_sys::credentials::SETGID;
+use pmig_sys::credentials::SETUID;
+use pmig_sys::id_map::IdMap;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
+use pmig_sys::procfs::path::SELF;
+use pmig_wire::cred::Credentials;
+use std::io;
+use zerocopy::little_endian::U32;
+
+const ON_NETWORK: &str = "its files on a network file system keep their numbers";
+
+/// Compares this host's local accounts with those among a peer's encoded host facts, if it has sent them.
+pub fn towards(facts: &[u8]) -> io::Result<Option<IdMap>> {
+    let map = |there| between(&Table::read()?, &there, &Nss);
+    Table::among(facts).map(map).transpose()
+}
+
+/// `all` has this host's accounts of name services too.
+fn between(here: &Table, there: &Table, all: &impl Database) -> io::Result<IdMap> {
+    let mut map = IdMap::default();
+    let counterpart = |id: Id| Some(there.0[there.index(here.name(id)?, id)?].1);
+    for id in here.0.iter().chain(&there.0).map(|(_, id)| *id) {
+        // Two accounts must not become one, nor any become root.
+        let is_exclusive = |other: &Id| {
+            let mut rivals = here.0.iter().filter(|(_, rival)| *rival != id);
+            other.number() != 0 && !rivals.any(|(_, rival)| counterpart(*rival) == Some(*other))
+        };
+        let number = match counterpart(id) {
+            _ if id.number() == 0 => continue,
+            Some(other) if other == id => continue,
+            Some(other) => Some(other).filter(is_exclusive).map(Id::number),
+            None if there.name(id).is_none() => continue,
+            None if here.0.iter().any(|(_, own)| counterpart(*own) == Some(id)) => None,
+            // A number without an account stays, so that it has its own again at home.
+            None => match all.name_of(id)? {
+                Some(name) if there.name(id) != Some(&name) => None,
+                _ => continue,
+            },
+        };
+        match id {
+            Id::User(uid) => map.users.insert(uid, number),
+            Id::Group(gid) => map.groups.insert(gid, number),
+        };
+    }
+    Ok(map)
+}
+
+/// Returns whether a thread can switch to an ID that it may have stored.
+fn can_switch(cred: &Credentials) -> bool {
+    cred.permitted.get() & (SETUID | SETGID) != 0
+        || [cred.euid, cred.suid, cred.fsuid] != [cred.uid; 3]
+        || [cred.egid, cred.sgid, cred.fsgid] != [cred.gid; 3]
+}
+
+/// Returns why the numbers of `tree` cannot change, if so.
+pub fn hindrance(tree: &Tree) -> Option<&'static str> {
+    let threads = tree.processes.iter().flat_map(|image| &image.threads);
+    let mut credentials = threads.filter_map(|thread| thread.credentials.as_ref());
+    let Some(workload) = data::workload(tree).filter(|_| tree.container.is_none()) else {
+        return Some("only a service gets the destination's numbers");
+    };
+    if credentials.any(|thread| can_switch(&thread.credentials)) {
+        Some("it can switch to a number that it has stored")
+    } else if tree.user_namespace.is_some() {
+        Some("its user namespace has the source's numbers")
+    } else if !workload.remote_mounts.is_empty() {
+        Some(ON_NETWORK)
+    } else {
+        None
+    }
+}
+
+/// Like [`hindrance`], for what this host's systemd and mounts say of the service.
+pub fn hindrance_on_host(tree: &Tree, map: &IdMap) -> io::Result<Option<&'static str>> {
+    let Some(workload) = data::workload(tree) else {
+        return Ok(None);
+    };
+    let is_left = |mount: &MountInfo| {
+        (witnesses::KINDS.contains(&mount.kind.as_str()) || mount.kind.starts_with("fuse"))
+            && workload
+                .left
+                .iter()
+                .any(|left| path_of(&mount.point).starts_with(left))
+    };
+    if !workload.left.is_empty() && mountinfo::of(SELF)?.iter().any(is_left) {
+        return Ok(Some(ON_NETWORK));
+    }
+    let triggers = workload
+        .triggers
+        .iter()
+        .map(|trigger| trigger.name.as_str());
+    let units = Vec::from_iter(workload.unit.as_deref().into_iter().chain(triggers));
+    let all = manager::properties_of_each(
+        &units,
+        "User,SocketUser,Group,SocketGroup,SupplementaryGroups",
+    )?;
+    let has_number = all.iter().any(|unit| names_by_number(unit, map));
+    Ok(has_number.then_some("its unit names the account by its number"))
+}
+
+fn names_by_number(unit: &Properties, map: &IdMap) -> bool {
+    unit.iter().any(|(key, value)| {
+        let ids = if key.ends_with("User") {
+            &map.users
+        } else {
+            &map.groups
+        };
+        let mut numbers = value
+            .split_whitespace()
+            .filter_map(|word| word.parse().ok());
+        numbers.any(|number: u32| ids.contains_key(&number))
+    })
+}
+
+/// Translates every UID and GID in `tree`.
+pub fn apply(tree: &mut Tree, map: &IdMap) {
+    let user = |uid: &mut U32| uid.set(map.user(uid.get()));
+    let group = |gid: &mut U32| gid.set(map.group(gid.get()));
+    let both = |uid: &mut U32, gid: &mut U32| (user(uid), group(gid));
+    let plain = |uid: &mut u32, gid: &mut u32| (*uid, *gid) = (map.user(*uid), map.group(*gid));
+    macro_rules! owners {
+        ($($all:expr),+ $(,)?) => {$(for owned in $all {
+            both(&mut owned.uid, &mut owned.gid);
+        })+};
+    }
+
+    let threads = tree
+        .processes
+        .iter_mut()
+        .flat_map(|image| &mut image.threads);
+    for thread in threads.filter_map(|thread| thread.credentials.as_mut()) {
+        let cred = &mut thread.credentials;
+        both(&mut cred.uid, &mut cred.gid);
+        both(&mut cred.euid, &mut cred.egid);
+        both(&mut cred.suid, &mut cred.sgid);
+        both(&mut cred.fsuid, &mut cred.fsgid);
+        thread
+            .groups
+            .iter_mut()
+            .for_each(|gid| *gid = map.group(*gid));
+        thread.groups.sort_unstable();
+    }
+    let nested = tree.spaces.iter_mut().flat_map(|space| &mut space.nodes);
+    owners!(
+        &mut tree.zombies,
+        &mut tree.contents,
+        &mut tree.access,
+        &mut tree.terminals,
+        tree.ways.iter_mut().map(|way| &mut way.directory),
+        tree.copied.nodes.iter_mut().map(|entry| &mut entry.node),
+        tree.nodes
+            .iter_mut()
+            .chain(nested)
+            .map(|entry| &mut entry.node),
+        tree.mqueues.iter_mut().map(|entry| &mut entry.queue),
+        tree.unix_sockets
+            .iter_mut()
+            .filter_map(|end| end.file.as_mut()),
+        tree.unix_messages
+            .iter_mut()
+            .map(|queued| &mut queued.message),
+    );
+    for end in &mut tree.unix_sockets {
+        both(&mut end.socket.peer_uid, &mut end.socket.peer_gid);
+    }
+    let segments = tree
+        .sysv
+        .segments
+        .iter_mut()
+        .map(|segment| &mut segment.ipc);
+    let sets = tree.sysv.sets.iter_mut().map(|all| &mut all.set.ipc);
+    let queues = tree.sysv.queues.iter_mut().map(|queue| &mut queue.ipc);
+    for ipc in segments.chain(sets).chain(queues) {
+        both(&mut ipc.uid, &mut ipc.gid);
+        both(&mut ipc.creator_uid, &mut ipc.creator_gid);
+    }
+    for owner in &mut tree.owners {
+        user(&mut owner.uid);
+        user(&mut owner.euid);
+    }
+    for login in &mut tree.memberships.logins {
+        user(&mut login.uid);
+    }
+    for cgroup in &mut tree.groups {
+        plain(&mut cgroup.owner.0, &mut cgroup.owner.1);
+    }
+    for attribute in &mut tree.attributes {
+        map.xattr(
+            &attribute.name,
+            attribute.value.as_deref_mut().unwrap_or_default(),
+        );
+    }
+    mounts::xattrs::renumber(tree, map);
+    for (spec, _) in tree
+        .ties
+        .image
+        .iter_mut()
+        .flat_map(|image| &mut image.state.channels)
+    {
+        if let Endpoint::Unix {
+            peer_ids: [uid, gid],
+            ..
+        } = &mut spec.endpoint
+        {
+            plain(uid, gid);
+        }
+    }
+
+    let rules = tree.parts.get_mut::<FileRules>();
+    let mut ownerships = Vec::from_iter(rules.runtime.iter_mut().map(|file| &mut file.ownership));
+    for rule in rules.by_file.values_mut() {
+        if let Rule::Log { file, directories } = rule {
+            ownerships.extend(directories.iter_mut().chain([file]));
+        }
+    }
+    for Ownership { uid, gid, .. } in ownerships {
+        plain(uid, gid);
+    }
+    if let Some(mut workload) = data::workload(tree).cloned() {
+        for ancestor in workload
+            .items
+            .iter_mut()
+            .flat_map(|item| &mut item.ancestors)
+        {
+            plain(&mut ancestor.uid, &mut ancestor.gid);
+        }
+        data::set_workload(tree, Some(workload));
+    }
+
+    let Accounts(names) = tree.parts.get_mut();
+    let there = |id: Id| match id {
+        Id::User(uid) => Id::User(map.user(uid)),
+        Id::Group(gid) => Id::Group(map.group(gid)),
+    };
+    let (moved, kept): (Vec<_>, Vec<_>) = std::mem::take(names)
+        .into_iter()
+        .partition(|(id, _)| there(*id) != *id);
+    names.extend(moved.into_iter().map(|(id, name)| (there(id), name)));
+    // One that has no counterpart wins its number, so that the destination refuses it.
+    names.extend(kept);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::process::Image;
+    use crate::image::thread::ThreadCredentials;
+    use crate::restorer::testing;
+    use pmig_host::workload::Workload;
+    use zerocopy::FromZeros;
+
+    #[test]
+    fn accounts_are_matched_by_name_and_never_become_strangers() {
+        let here = "root:x:0\nredis:x:101\nmysql:x:102\nonly:x:103\nsame:x:104\ngone:x:107\ntoor:x:108\na:x:109\nb:x:110";
+        let there = "root:x:0\nmysql:x:101\nredis:x:103\nsame:x:104\nother:x:105\ntoor:x:0\na:x:111\nb:x:111";
+        let all = Table::parse(&format!("{here}\nldap:x:105\nann:x:1000"), "ssl:x:110");
+        let there = Table::parse(&format!("{there}\nann:x:1000\nbackup:x:998"), "ssl:x:111");
+        let map = between(&Table::parse(here, "ssl:x:110"), &there, &all).expect("a map");
+        let strangers = [103, 105, 108, 109, 110, 111].map(|uid| (uid, None));
+        let users = [(101, Some(103)), (102, Some(101))]
+            .into_iter()
+            .chain(strangers);
+        assert_eq!(map.users, users.collect());
+        assert_eq!(map.groups, [(110, Some(111)), (111, None)].into());
+    }
+
+    #[test]
+    fn a_number_in_a_unit_is_not_translated() {
+        let map = IdMap {
+            users: [(1001, Some(1002))].into(),
+            groups: [(50, Some(51))].into(),
+        };
+        for (text, expected) in [
+            ("User=1001", true),
+            ("User=app\nGroup=1001", false),
+            ("SupplementaryGroups=adm 50", true),
+        ] {
+            assert_eq!(
+                names_by_number(&manager::parse(text), &map),
+                expected,
+                "{text}"
+            );
+        }
+    }
+
+    fn service(change: impl Fn(&mut Credentials)) -> Tree {
+        let mut tree = testing::image(7);
+        let mut credentials = Credentials::new_zeroed();
+        let Credentials {
+            uid,
+            euid,
+            suid,
+            fsuid,
+            gid,
+            egid,
+            sgid,
+            fsgid,
+            ..
+        } = &mut credentials;
+        for id in [uid, euid, suid, fsuid, gid, egid, sgid, fsgid] {
+            id.set(101);
+        }
+        change(&mut credentials);
+        let groups = vec![101, 105];
+        tree.processes[0].threads[0].credentials = Some(ThreadCredentials {
+            credentials,
+            groups,
+        });
+        data::set_workload(&mut tree, Some(Workload::default()));
+        tree
+    }
+
+    #[test]
+    fn a_process_that_can_switch_its_account_keeps_its_numbers() {
+        assert_eq!(hindrance(&service(|_| {})), None);
+        assert!(hindrance(&service(|cred| cred.permitted.set(SETUID))).is_some());
+        assert!(hindrance(&service(|cred| cred.suid.set(0))).is_some());
+        assert!(hindrance(&service(|cred| cred.sgid.set(7))).is_some());
+        assert!(hindrance(&Tree::from(Image::empty(5))).is_some());
+    }
+
+    #[test]
+    fn credentials_and_names_get_the_new_numbers() {
+        let map = IdMap {
+            users: [(101, Some(103)), (103, None)].into(),
+            groups: [(101, Some(110))].into(),
+        };
+        let mut tree = service(|_| {});
+        let named =
+            |all: [(Id, &str); 2]| Accounts(all.map(|(id, name)| (id, Some(name.into()))).into());
+        *tree.parts.get_mut() = named([(Id::User(101), "redis"), (Id::Group(101), "redis")]);
+        apply(&mut tree, &map);
+        let thread = tree.processes[0].threads[0]
+            .credentials
+            .clone()
+            .expect("credentials");
+        let cred = thread.credentials;
+        assert!(!can_switch(&cred));
+        assert_eq!(
+            (cred.uid.get(), cred.gid.get(), thread.groups),
+            (103, 110, vec![105, 110])
+        );
+        assert_eq!(
+            tree.parts.get(),
+            Some(&named([
+                (Id::User(103), "redis"),
+                (Id::Group(110), "redis")
+            ]))
+        );
+
+        *tree.parts.get_mut() = named([(Id::User(101), "redis"), (Id::User(103), "only")]);
+        apply(&mut tree, &map);
+        assert_eq!(
+            tree.parts.get_mut::<Accounts>().0[&Id::User(103)].as_deref(),
+            Some("only")
+        );
+    }
+}

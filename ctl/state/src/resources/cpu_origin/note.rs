@@ -1,0 +1,243 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The note that a host keeps of processes which have come from a host of another size. It is named after their time
+//! namespace, which their descendants inherit and nothing else shares.
+
+use crate::engine::stage::Restore;
+use crate::files::stale_copies::restore::remove_outdated;
+use crate::image::mempolicy::NodePolicy;
+use crate::image::thread::ThreadPlacement;
+use crate::image::tree::Tree;
+use crate::resources::cpu_origin::affinity;
+use crate::resources::mempolicy::restore::is_made_static;
+use pmig_host::view;
+use pmig_proto::Schema;
+use pmig_sys::gone::UnlessGone;
+use pmig_sys::process;
+use pmig_wire::mempolicy::STATIC_NODES;
+use pmig_wire::thread::CpuOrigin;
+use pmig_wire::thread::Placement;
+use serde::Deserialize;
+use serde::Serialize;
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+
+/// A reboot clears it along with the processes.
+const DIRECTORY: &str = "/proc/self/root/run/pmig/cpu-origins";
+const SCHEMA: Schema = Schema(1);
+
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Note {
+    /// See [`CpuOrigin::cpus`]. `None` if they may use all CPUs.
+    cpus: Option<u32>,
+    masks: Vec<Mask>,
+    /// The node masks of the NUMA policies that have `MPOL_F_STATIC_NODES` only here.
+    static_nodes: Vec<Vec<u8>>,
+}
+
+/// An affinity that is not what its threads have asked for.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct Mask {
+    /// Their TIDs in their own PID namespace.
+    tids: Vec<u32>,
+    requested: Vec<u8>,
+    effective: Vec<u8>,
+}
+
+fn path(tid: u32) -> io::Result<Option<PathBuf>> {
+    let namespace = view::try_own_time_namespace(tid)?;
+    Ok(namespace.map(|own| PathBuf::from(format!("{DIRECTORY}/{own}"))))
+}
+
+fn trimmed(mask: &[u8]) -> &[u8] {
+    let length = mask
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .map_or(0, |last| last + 1);
+    &mask[..length]
+}
+
+fn policies(tree: &mut Tree) -> impl Iterator<Item = &mut NodePolicy> {
+    let own = tree
+        .processes
+        .iter_mut()
+        .flat_map(|image| &mut image.policies);
+    own.chain(tree.file_policies.iter_mut().map(|range| &mut range.own))
+}
+
+impl Note {
+    /// Puts back what the processes have asked for. Returns their origin, which is `possible` once somebody has given them more.
+    fn apply(&self, tree: &mut Tree, possible: u32) -> Option<u32> {
+        let mut origin = self.cpus;
+        let threads = tree
+            .processes
+            .iter_mut()
+            .flat_map(|image| &mut image.threads);
+        for thread in threads.filter(|thread| thread.ended.is_none()) {
+            let (tid, now) = (thread.tid(), trimmed(affinity::requested(thread)).to_vec());
+            // A later thread has inherited its mask.
+            let alike = self.masks.iter().filter(|mask| mask.effective == now);
+            if let Some(mask) = alike.max_by_key(|mask| mask.tids.contains(&tid)) {
+                let placement = Placement {
+                    tid: tid.into(),
+                    io_priority: 0.into(),
+                };
+                let own = thread.placement.get_or_insert(ThreadPlacement {
+                    placement,
+                    cpus: Vec::new(),
+                });
+                own.cpus.clone_from(&mask.requested);
+                thread
+                    .placement
+                    .take_if(|own| own.cpus.is_empty() && own.placement.io_priority == 0);
+            } else if trimmed(&affinity::granted(&now, origin)) != now {
+                origin = origin.max(Some(possible));
+            }
+        }
+        for own in policies(tree).filter(|own| {
+            self.static_nodes
+                .iter()
+                .any(|nodes| nodes == trimmed(&own.nodes))
+        }) {
+            own.policy.flags &= !STATIC_NODES;
+        }
+        origin
+    }
+}
+
+/// Completes a captured `tree`. If it `may_use_all`, no later host limits it to the CPU numbers that it has seen.
+pub fn describe(tree: &mut Tree, may_use_all: bool) -> io::Result<()> {
+    let possible = affinity::possible()?;
+    let file = tree
+        .first()
+        .map_or(Ok(None), |first| path(first.host_tid()))?;
+    let bytes = file.map_or(Ok(None), |file| fs::read(file).unless_gone())?;
+    let origin = match bytes {
+        Some(bytes) => SCHEMA
+            .parse::<Note>(&bytes)
+            .map_err(io::Error::other)?
+            .apply(tree, possible),
+        None => None,
+    };
+    let cpus = origin.unwrap_or(possible).into();
+    *tree.parts.get_mut() = (!may_use_all).then_some(CpuOrigin { cpus });
+    Ok(())
+}
+
+/// Returns what [`describe`] was told for `tree`.
+pub fn may_use_all(tree: &Tree) -> bool {
+    affinity::origin(tree).is_none()
+}
+
+fn of_restored(tree: &Tree, restore: &Restore<'_>) -> io::Result<Note> {
+    let (mut note, limit) = (Note::default(), affinity::limit(tree)?);
+    if let Some(origin) = affinity::origin(tree) {
+        note.cpus = (origin != affinity::possible()?).then_some(origin);
+    }
+    for (index, image) in tree.processes.iter().enumerate() {
+        for thread in image.threads.iter().filter(|thread| thread.ended.is_none()) {
+            let (tid, requested) = (thread.tid(), trimmed(affinity::requested(thread)));
+            if requested.is_empty() && limit.is_none() {
+                continue;
+            }
+            let host_tid = restore
+                .vessels
+                .get(&index)
+                .and_then(|vessel| vessel.host_tid(tid));
+            let effective = process::cpus(host_tid.ok_or(io::ErrorKind::NotFound)?)?;
+            let effective = trimmed(&effective);
+            let is_same =
+                |mask: &&mut Mask| mask.requested == requested && mask.effective == effective;
+            match note.masks.iter_mut().find(is_same) {
+                Some(mask) => mask.tids.push(tid),
+                None => note.masks.push(Mask {
+                    tids: vec![tid],
+                    requested: requested.into(),
+                    effective: effective.into(),
+                }),
+            }
+        }
+    }
+    if note
+        .masks
+        .iter()
+        .all(|mask| mask.requested == mask.effective)
+    {
+        note.masks.clear();
+    }
+    let own = tree.processes.iter().flat_map(|image| &image.policies);
+    let all = own.chain(tree.file_policies.iter().map(|range| &range.own));
+    note.static_nodes = all
+        .filter(|own| is_made_static(own))
+        .map(|own| trimmed(&own.nodes).to_vec())
+        .collect();
+    note.static_nodes.sort();
+    note.static_nodes.dedup();
+    Ok(note)
+}
+
+/// Writes the note of processes whose scheduling has been restored.
+pub(super) fn write(tree: &Tree, restore: &Restore<'_>) -> io::Result<()> {
+    let first = restore.vessels.get(&0).zip(tree.first());
+    let alive = first.and_then(|(vessel, image)| {
+        vessel.host_tid(
+            image
+                .threads
+                .iter()
+                .find(|thread| thread.ended.is_none())?
+                .tid(),
+        )
+    });
+    let Some(file) = alive.map_or(Ok(None), path)? else {
+        return Ok(());
+    };
+    let note = of_restored(tree, restore)?;
+    if note == Note::default() {
+        // Namespace inode numbers are reused.
+        return fs::remove_file(file).unless_gone().map(drop);
+    }
+    fs::create_dir_all(DIRECTORY)?;
+    let bytes = serde_json::to_vec(&SCHEMA.tag(&note))?;
+    fs::write(file, bytes)
+}
+
+/// Removes the notes of processes that have exited.
+pub(super) fn clean_up() {
+    remove_outdated(DIRECTORY);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::process::Image;
+
+    const VERSION_1: &str = r#"{"schema":1,"cpus":4,"static_nodes":[],
+        "masks":[{"tids":[5],"requested":[],"effective":[15]},{"tids":[6],"requested":[15,1],"effective":[15]}]}"#;
+
+    /// Returns the origin and the mask that a thread with the affinity `now` takes along.
+    fn sent(tid: u32, now: &[u8]) -> (Option<u32>, Vec<u8>) {
+        let mut tree = Tree::from(Image::empty(tid));
+        let placement = Placement {
+            tid: tid.into(),
+            io_priority: 0.into(),
+        };
+        tree.processes[0].threads[0].placement = Some(ThreadPlacement {
+            placement,
+            cpus: now.into(),
+        });
+        let note: Note = SCHEMA.parse(VERSION_1.as_bytes()).expect("a note");
+        let origin = note.apply(&mut tree, 128);
+        (
+            origin,
+            affinity::requested(&tree.processes[0].threads[0]).to_vec(),
+        )
+    }
+
+    #[test]
+    fn a_thread_takes_along_what_it_has_asked_for() {
+        assert_eq!(sent(5, &[15, 0]), (Some(4), vec![]));
+        assert_eq!(sent(6, &[15]), (Some(4), vec![15, 1]));
+        assert_eq!(sent(5, &[2]), (Some(4), vec![2]));
+        assert_eq!(sent(5, &[255; 16]), (Some(128), vec![255; 16]));
+    }
+}

@@ -1,0 +1,83 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The [`Resource`] implementation for the witnesses of network file systems.
+
+use crate::engine::prelude::*;
+use crate::error;
+use crate::image::records::charge;
+use crate::image::records::parse;
+use crate::image::references::invalid;
+use crate::resources::shares::witnesses;
+use crate::resources::shares::witnesses::Share;
+use pmig_core::obstacle::destination::SHARE_DIFFERS;
+use pmig_host::paths::is_below;
+use pmig_host::paths::is_plain;
+use pmig_host::paths::path_of;
+use pmig_wire::mount::MountWitnesses;
+
+const MAX_BYTES: usize = 4 << 20;
+
+pub(crate) struct SharesResource;
+
+impl Resource for SharesResource {
+    fn codec(&self) -> Codec {
+        Codec {
+            kinds: &[Kind::MountWitnesses],
+            decode,
+            encode,
+            ..Codec::NONE
+        }
+    }
+
+    /// The witnesses are looked up with the credentials of the processes.
+    fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {}
+
+    fn stages(&self) -> &'static [Stage] {
+        &[
+            CaptureEnvironment(|tree, capture| {
+                // By the restore of a checkpoint, every witness may have changed.
+                match capture.mode == CaptureMode::Running && !tree.copied.is_checkpoint {
+                    true => witnesses::describe(tree)
+                        .map_err(error::io("inspect the network file systems")),
+                    false => Ok(()),
+                }
+            }),
+            CheckPaths(|tree, check| {
+                let own = witnesses::all(tree).iter();
+                for share in
+                    own.filter(|share| share.is_written && !tree.homefs.serves(&share.point))
+                {
+                    let point = path_of(&share.point).display().to_string();
+                    if check.report.checked(&point, share.is_proven(tree)) == Some(false) {
+                        check.report.add(&SHARE_DIFFERS, point);
+                    }
+                }
+            }),
+        ]
+    }
+}
+
+fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
+    charge(counts.of(record.kind), MAX_BYTES, record)?;
+    let (header, json) = parse::<MountWitnesses>(record)?;
+    let is_valid = |share: &Share| {
+        let mut paths = share.witnesses.iter().map(|(path, _)| path);
+        paths.all(|path| (path == b"/" || is_plain(path)) && is_below(path, &share.point))
+    };
+    match serde_json::from_slice(json).ok().filter(is_valid) {
+        Some(share) => tree.parts.get_mut::<Vec<Share>>().push(share),
+        None => return invalid(record.kind, header.index.get().into(), "it is malformed"),
+    }
+    Ok(())
+}
+
+fn encode(tree: &Tree, out: &mut Buffer) {
+    for (index, share) in (0u32..).zip(witnesses::all(tree)) {
+        let json = serde_json::to_vec(share).unwrap_or_default();
+        out.record(
+            &MountWitnesses {
+                index: index.into(),
+            },
+            &json,
+        );
+    }
+}

@@ -1,0 +1,240 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Takes the witnesses on the source, and compares them on the destination.
+
+use crate::files::trees::select::working_directories;
+use crate::image::data;
+use crate::image::tree::Tree;
+use pmig_host::paths::ancestor_directories;
+use pmig_host::paths::is_below;
+use pmig_host::paths::path_of;
+use pmig_sys::file;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
+use pmig_sys::procfs::path::THREAD_SELF;
+use pmig_wire::file::open;
+use serde::Deserialize;
+use serde::Serialize;
+use std::ffi::CString;
+use std::fs;
+use std::io;
+use std::io::ErrorKind;
+use std::os::unix::ffi::OsStrExt;
+
+/// The network file systems that a visitor may use directly. Any other is served by the home node, which is only slower.
+#[rustfmt::skip]
+pub(crate) const KINDS: [&str; 17] = [
+    "9p", "afs", "beegfs", "ceph", "cifs", "fuse.ceph-fuse", "fuse.glusterfs", "gfs2", "gpfs", "lustre", "nfs", "nfs4", "ocfs2",
+    "panfs", "smb3", "virtiofs", "wekafs",
+];
+/// Their source is a tag, and their server is the hypervisor.
+const TAGGED: [&str; 2] = ["9p", "virtiofs"];
+/// How many paths in use are taken, and how many other entries: those in use may change at any time.
+const MAX_USED: usize = 4;
+const MAX_ENTRIES: usize = 4;
+/// All must fit into a record.
+const MAX_PATH: usize = 512;
+
+/// The witnesses of one mount point. It crosses the wire as JSON.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Share {
+    pub(super) point: Vec<u8>,
+    /// Whether the processes keep results there.
+    pub(super) is_written: bool,
+    pub(super) witnesses: Vec<(Vec<u8>, Ctime)>,
+}
+
+type Ctime = (i64, u32);
+
+pub(super) fn all(tree: &Tree) -> &[Share] {
+    tree.parts.get::<Vec<Share>>().map_or(&[], Vec::as_slice)
+}
+
+/// Asks the server, and mounts what an automounter has on the way.
+fn ctime(path: &[u8]) -> io::Result<Option<Ctime>> {
+    match file::status_of_path(&CString::new(path)?, false) {
+        Ok(status) => {
+            Ok(Some((status.ctime_seconds, status.ctime_nanoseconds)).filter(|time| time.0 != 0))
+        }
+        Err(error) => match error.kind() {
+            ErrorKind::NotFound
+            | ErrorKind::NotADirectory
+            | ErrorKind::PermissionDenied
+            | ErrorKind::StaleNetworkFileHandle => Ok(None),
+            kind => Err(io::Error::new(
+                kind,
+                format!("{}: {error}", path_of(path).display()),
+            )),
+        },
+    }
+}
+
+fn witnesses(point: &[u8], used: &[&[u8]]) -> io::Result<Vec<(Vec<u8>, Ctime)>> {
+    let mut paths = vec![point.to_vec()];
+    for path in used.iter().take(MAX_USED) {
+        let way = ancestor_directories(path).into_iter().chain([*path]);
+        paths.extend(
+            way.filter(|above| is_below(above, point))
+                .take(MAX_USED)
+                .map(Vec::from),
+        );
+    }
+    // The user may be unable to list it.
+    let entries = fs::read_dir(path_of(point)).into_iter().flatten().flatten();
+    paths.extend(
+        entries
+            .take(MAX_ENTRIES)
+            .map(|entry| entry.path().as_os_str().as_bytes().to_vec()),
+    );
+    paths.retain(|path| path.len() <= MAX_PATH);
+    paths.sort();
+    paths.dedup();
+    let mut all = Vec::new();
+    for path in paths {
+        all.extend(ctime(&path)?.map(|time| (path, time)));
+    }
+    Ok(all)
+}
+
+fn shares(tree: &Tree, mounts: &[MountInfo]) -> io::Result<Vec<Share>> {
+    let written = tree
+        .files
+        .iter()
+        .filter(|of| of.is_writable() && !of.has(open::UNLINKED));
+    let of_data = data::workload(tree)
+        .into_iter()
+        .flat_map(|workload| &workload.remote_mounts);
+    let results: Vec<&[u8]> = (working_directories(tree).into_iter())
+        .chain(written.map(|of| &of.path[..]))
+        .chain(of_data.map(|path| path.as_os_str().as_bytes()))
+        .collect();
+    // The last of the longest is on top.
+    let holder = |path: &[u8]| {
+        mounts
+            .iter()
+            .filter(|mount| is_below(path, &mount.point))
+            .max_by_key(|mount| mount.point.len())
+    };
+    let mut all = Vec::new();
+    for mount in mounts
+        .iter()
+        .filter(|mount| KINDS.contains(&mount.kind.as_str()) || mount.kind == "fuse.sshfs")
+    {
+        let is_on_it = |path: &&[u8]| {
+            is_below(path, &mount.point) && holder(path).is_some_and(|top| std::ptr::eq(top, mount))
+        };
+        let used = Vec::from_iter(results.iter().copied().filter(is_on_it));
+        let may_be_visited = tree.homefs.view().is_some()
+            && TAGGED.contains(&mount.kind.as_str())
+            && is_on_it(&&mount.point[..]);
+        if !used.is_empty() || may_be_visited {
+            let mut witnesses = witnesses(&mount.point, &used)?;
+            witnesses.retain(|(path, _)| is_on_it(&&path[..]));
+            all.push(Share {
+                point: mount.point.clone(),
+                is_written: !used.is_empty() && mount.options.iter().all(|option| option != "ro"),
+                witnesses,
+            });
+        }
+    }
+    // A key that is in use speaks for its map. Without one, or where this host lacks home's mount, there is no proof.
+    for mount in tree
+        .homefs
+        .view()
+        .into_iter()
+        .flat_map(|view| &view.network)
+    {
+        let needs_proof = mount.kind == "autofs" || TAGGED.contains(&mount.kind.as_str());
+        if needs_proof && all.iter().all(|share| share.point != mount.point) {
+            let keys = all
+                .iter()
+                .filter(|share| mount.kind == "autofs" && is_below(&share.point, &mount.point));
+            let witnesses = keys
+                .flat_map(|share| share.witnesses.clone())
+                .take(4 * MAX_USED)
+                .collect();
+            all.push(Share {
+                point: mount.point.clone(),
+                is_written: false,
+                witnesses,
+            });
+        }
+    }
+    Ok(all)
+}
+
+/// The calling thread must see the mounts of the processes, and have their credentials.
+pub(super) fn describe(tree: &mut Tree) -> io::Result<()> {
+    *tree.parts.get_mut() = shares(tree, &mountinfo::of(THREAD_SELF)?)?;
+    Ok(())
+}
+
+impl Share {
+    pub(super) fn is_proven(&self, tree: &Tree) -> io::Result<bool> {
+        let _user = tree.assume_user()?;
+        for (path, theirs) in &self.witnesses {
+            if ctime(path)? == Some(*theirs) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Returns whether the survey has witnesses for the mount at `point`, and this host has none of them.
+pub(crate) fn is_refuted(tree: &Tree, point: &[u8]) -> io::Result<bool> {
+    let share = all(tree).iter().find(|share| share.point == point);
+    share.map_or(Ok(false), |share| Ok(!share.is_proven(tree)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::image::process::Image;
+    use pmig_host::workload::Workload;
+
+    #[test]
+    fn another_file_system_at_the_same_path_is_told_apart() -> io::Result<()> {
+        let top = tempfile::tempdir()?;
+        let (point, mut tree) = (top.path().join("home"), Tree::from(Image::empty(5)));
+        let fill = || fs::create_dir_all(point.join("ann"));
+        fill()?;
+        let remote_mounts = vec![point.clone()];
+        data::set_workload(
+            &mut tree,
+            Some(Workload {
+                remote_mounts,
+                ..Workload::default()
+            }),
+        );
+        let (template, bytes) = (
+            mountinfo::of(THREAD_SELF)?.remove(0),
+            point.as_os_str().as_bytes(),
+        );
+        let mount = |point: &[u8]| MountInfo {
+            point: point.to_vec(),
+            kind: "nfs4".into(),
+            options: Vec::new(),
+            ..template.clone()
+        };
+        *tree.parts.get_mut() = shares(&tree, &[mount(b"/unused"), mount(bytes)])?;
+        let tree = Tree::from_records(&tree.to_records()).expect("a tree");
+        assert!(matches!(
+            all(&tree),
+            [Share {
+                is_written: true,
+                ..
+            }]
+        ));
+        // Past the tick of the clock that stamps files.
+        while ctime(bytes)? == Some(all(&tree)[0].witnesses[0].1) {
+            fs::write(point.join("result"), "")
+                .and_then(|()| fs::remove_file(point.join("result")))?;
+        }
+        assert!(!is_refuted(&tree, bytes)?);
+        while ctime(&all(&tree)[0].witnesses[1].0)? == Some(all(&tree)[0].witnesses[1].1) {
+            fs::remove_dir_all(&point).and_then(|()| fill())?;
+        }
+        assert!(is_refuted(&tree, bytes)? && !is_refuted(&tree, b"/unused")?);
+        Ok(())
+    }
+}

@@ -1,0 +1,35 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Intel AMX. A process asks for permission, and each thread gets room for the tiles when it first uses one
+//! (Documentation/arch/x86/xstate.rst). Until then the kernel refuses to set them.
+
+use crate::image::process::Image;
+use crate::vessels::abi::TOUCH_TILES;
+use crate::vessels::syscall_list::args;
+use crate::vessels::syscall_list::List;
+use pmig_sys::process::enabled_xsave_components;
+use pmig_wire::process::facts;
+
+/// `XFEATURE_XTILE_DATA`
+const TILE_DATA: u64 = 18;
+const ARCH_REQ_XCOMP_PERM: u64 = 0x1023;
+
+/// Appends what lets a thread have its tiles. It must precede `sigaltstack`, since the kernel checks that size against the permission.
+pub(crate) fn prepare(list: &mut List, image: &Image) {
+    // Admission lets a process go to a CPU without AMX only if none of its code uses that.
+    if image.process.facts.get() & facts::AMX == 0
+        || enabled_xsave_components() >> TILE_DATA & 1 == 0
+    {
+        return;
+    }
+    list.call(
+        "ask for AMX",
+        libc::SYS_arch_prctl,
+        args![ARCH_REQ_XCOMP_PERM, TILE_DATA],
+    );
+    // Also without tile data: a thread may be in a signal handler, and `sigreturn` takes no frame that exceeds its room.
+    // Palette 1, and a first tile of one row with 4 bytes (Intel SDM, LDTILECFG).
+    let mut configuration = [0u8; 64];
+    (configuration[0], configuration[16], configuration[48]) = (1, 4, 1);
+    let configuration = list.data(&configuration);
+    list.call("use a tile", TOUCH_TILES.into(), args![configuration]);
+}

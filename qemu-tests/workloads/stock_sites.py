@@ -1,0 +1,198 @@
+#!/usr/bin/python3
+# SPDX-License-Identifier: GPL-2.0
+"""Servers as a site sets them up: with name services, automounted homes, SELinux, or only IPv6 behind a firewall."""
+
+import json
+
+from home_harness import HERE, Evaluator, ask, login, main, run, until
+from stock_data import CENSUS, census, custom_unit, move
+from stock_maintenance import write
+from stock_services import is_refused, main_pid
+
+HOSTS = (0, 1)
+LDAP_BASE = "dc=census,dc=test"
+SSSD = f"""[sssd]
+domains = site
+services = nss
+[domain/site]
+id_provider = ldap
+ldap_uri = ldap://node1
+ldap_search_base = {LDAP_BASE}
+ldap_id_use_start_tls = false
+"""
+# Answers each name in its FIFO with the UID.
+RESOLVER = """#!/usr/bin/python3
+import pwd
+for name in open("/run/resolver/names", "r+b", 0):
+    open(f"/run/resolver/{name.decode().strip()}", "w").write(str(pwd.getpwnam(name.decode().strip()).pw_uid))
+"""
+
+
+def add_user(uid: int) -> None:
+    classes = "objectClass: account\nobjectClass: posixAccount"
+    entry = f"dn: uid=u{uid},{LDAP_BASE}\n{classes}\ncn: u{uid}\nuidNumber: {uid}\ngidNumber: 100\nhomeDirectory: /\n"
+    write(0, "/tmp/user.ldif", entry)
+    run(0, f"ldapadd -x -H ldap://localhost -D cn=admin,{LDAP_BASE} -w census -f /tmp/user.ldif")
+
+
+def looks_up_users(cache: str, first_uid: int) -> None:
+    """A service and a visitor have mapped `cache`. Each finds a user who was added after its move."""
+    uids = iter(range(first_uid, first_uid + 10))
+    identity = f"stat -c '%i %w' {cache}"
+    before = [run(host, identity) for host in HOSTS]
+
+    def service_finds(host: int) -> None:
+        add_user(uid := next(uids))
+        run(host, f"echo u{uid} >/run/resolver/names")
+        until(host, f"grep -qsx {uid} /run/resolver/u{uid}")
+
+    write(0, "/usr/local/bin/resolver", RESOLVER)
+    settings = ("User=daemon", "RuntimeDirectory=resolver", "ExecStartPre=mkfifo /run/resolver/names")
+    with custom_unit("resolver", *settings, "ExecStart=python3 /usr/local/bin/resolver"):
+        service_finds(0)
+        service_finds(0)
+        for source in HOSTS:
+            run(source, f"grep -q {cache} /proc/{main_pid(source, 'resolver')}/maps")
+            move("resolver", source)
+            service_finds(1 - source)
+    job = Evaluator("/var/tmp")
+    job("import pwd")
+    for host in (None, None, 1, 0):
+        if host is not None:
+            job.visit(host, "parent", "pipe")
+        add_user(uid := next(uids))
+        job(f"pwd.getpwnam('u{uid}').pw_uid", uid)
+        job(f"'{cache}' in open('/proc/self/maps').read()", True)
+    job.end()
+    assert [run(host, identity) for host in HOSTS] == before
+
+
+def name_services() -> None:
+    run(0, "systemctl start slapd")
+    for host in HOSTS:
+        write(host, "/etc/sssd/sssd.conf", SSSD)
+        run(host, "chmod 600 /etc/sssd/sssd.conf && systemctl start sssd")
+    looks_up_users("/var/lib/sss/mc/passwd", 20000)
+    for host in HOSTS:
+        run(host, "systemctl start nscd")
+    looks_up_users("/var/cache/nscd/passwd", 20010)
+    for host in HOSTS:
+        run(host, "systemctl stop nscd sssd")
+
+
+def automounted_homes() -> None:
+    """Both hosts have the map auto.homes. First it names the same export on both, and then it does not."""
+
+    def use(host: int, export: str) -> None:
+        write(host, "/etc/auto.homes", f"* -fstype=nfs4 10.77.0.11:/srv/homes/{export}&\n")
+        write(host, "/etc/auto.master", "/auto /etc/auto.homes\n")
+        run(host, "modprobe autofs4 && systemctl restart autofs")
+
+    run(0, f"{HERE}/nfs_homes.sh && install -d -m 1777 /srv/homes/other/scratch")
+    use(0, "")
+    for export, kind in (("", "nfs"), ("other/", "fuse")):
+        use(1, export)
+        job = Evaluator("/auto/scratch")
+        if export:
+            is_refused(f"--copy-files {job.pid}", "share-differs", "/auto/scratch")
+        job.move(1, "parent", "pipe")
+        job(f"with open('{kind}', 'w') as file: file.write('result')")
+        job("subprocess.getoutput('stat -f -c %T .').removesuffix('blk')", kind)
+        assert run(0, f"cat /srv/homes/scratch/{kind} && ls /srv/homes/other/scratch") == "result"
+        job.come_home().end()
+        until(1, "! pgrep '^pmig-homefs'")
+
+
+def contexts(host: int, pid: int) -> list[str]:
+    """Those of its threads and of all that it has open."""
+    threads = f"for task in /proc/{pid}/task/*; do tr -d '\\0' <$task/attr/current; echo; done"
+    return run(host, f"{threads}; stat -L -c '%F %C' /proc/{pid}/fd/*").splitlines()
+
+
+def selinux(enforcing: int = 1) -> None:
+    unit = "redis-server"
+    run(0, "echo 'unixsocket /run/redis/redis.sock' >>/etc/redis/redis.conf")
+    for host in HOSTS:
+        run(host, f"restorecon -R /etc /run /usr/sbin/pmigctl /usr/libexec/pmig /var/lib/pmig && setenforce {enforcing}")
+        assert ":pmig_t:" in run(host, f"cat /proc/{main_pid(host, 'pmig-agent')}/attr/current")
+    run(0, f"systemctl start {unit} && redis-cli set key value && redis-cli save")
+    files = "stat -c '%n %C' /var/lib/redis /var/lib/redis/dump.rdb /run/redis /run/redis/*"
+    before, labels = contexts(0, main_pid(0, unit)), run(0, files)
+    assert before[0].startswith("system_u:system_r:redis_t:") and "redis_var_lib_t" in labels, (before, labels)
+    for source in HOSTS:
+        move(unit, source)
+        host = 1 - source
+        assert (found := contexts(host, main_pid(host, unit))) == before, (before, found)
+        assert run(host, files) == labels
+        for client_host, options in ((host, ""), (host, "-s /run/redis/redis.sock"), (source, "")):
+            assert run(client_host, f"redis-cli {options} get key") == "value"
+        run(host, "redis-cli -e save")
+    run(0, f"systemctl stop {unit} && rm /var/lib/redis/dump.rdb")
+    census(CENSUS["nginx"])
+
+    shell = login()
+    shell.type("sh -c 'echo pid $$.; read line; echo $line >result; id -Z'\n")
+    pid = int(shell.expect(r"pid (\d+)\.")[1])
+    own = run(0, f"tr -d '\\0' </proc/{pid}/attr/current")
+    assert own.startswith("unconfined_u:unconfined_r:unconfined_t:"), own
+    report = json.loads(run(0, f"runuser -u user -- pmigctl --json migrate {pid} node2"))
+    assert contexts(1, report["destination_pid"])[0] == own
+    shell.type("typed\n")
+    shell.expect(own)
+    assert run(0, "cat /home/user/result") == "typed"
+    shell.type("exit\n")
+    shell.close()
+
+    # A process of his in a domain that he could not have entered.
+    with custom_unit("foreign", "User=user", "ExecStart=sleep infinity"):
+        code, text = ask("run", 0, f"runuser -u user -- pmigctl checkpoint {main_pid(0, 'foreign')} /home/user/foreign.pmig")
+        assert code != 0 and "SELinux context" in text, text
+
+
+FIREWALL = """table inet site {{ chain input {{ type filter hook input priority 0; policy drop
+    iif lo accept; ct state established,related accept; meta l4proto ipv6-icmp accept
+    meta l4proto {{ {protocols} }} th dport 7788 accept
+}}; }}"""
+
+
+def ipv6_behind_a_firewall() -> None:
+    def opens(host: int, protocols: str) -> None:
+        write(host, "/etc/nftables.conf", "flush ruleset\n" + FIREWALL.format(protocols=protocols))
+        run(host, "nft -f /etc/nftables.conf")
+
+    def doctor() -> dict[str, str]:
+        _, text = ask("run", 0, "pmigctl --json doctor --peer node2")
+        return {check["name"]: check["status"] for check in json.loads(text)["peer"]["checks"]}
+
+    for host in HOSTS:
+        run(host, "systemctl stop pmig-agent && rm -r /etc/pmig/trust /var/lib/pmig/seeds; ip -4 address flush dev eth0")
+        # The peer has no route to the second interface.
+        run(host, f"ip link add private type veth && ip address add fd00:{host}::1/64 dev private nodad && ip link set private up")
+        run(host, f"ip address add fd77::1{host + 1}/64 dev eth0 nodad && sed -i 's/^10.77.0.1/fd77::1/' /etc/hosts")
+        opens(host, "tcp, udp")
+        run(host, "systemctl start pmig-agent")
+    join = run(0, "pmigctl trust init").splitlines()[-1]
+    until(0, "ss -Htln sport 7788 | grep -q .")
+    run(1, join)
+    until(0, "pmigctl nodes | grep -q 'node2 *ready'")
+    assert (checks := doctor())["way-back"] == "ok" and "gossip" not in checks, checks
+
+    job = Evaluator("/var/tmp")
+    job("file = tempfile.NamedTemporaryFile(buffering=0)")
+    job.move(1, "parent", "pipe")
+    job("file.write(b'away')", 4)
+    job.come_home()("open(file.name).read()", "away")
+    job.end()
+    census(CENSUS["redis"])
+
+    opens(0, "udp")
+    assert doctor()["way-back"] == "fail"
+    for host in HOSTS:
+        opens(host, "tcp")
+        run(host, "nft insert rule inet site input udp dport 7788 drop")
+    until(0, "pmigctl nodes | grep -q 'node2 *down'")
+    assert (checks := doctor())["way-back"] == "ok" and checks["gossip"] == "warn", checks
+
+
+if __name__ == "__main__":
+    main({scenario.__name__: scenario for scenario in (name_services, automounted_homes, selinux, ipv6_behind_a_firewall)})
