@@ -38,18 +38,19 @@ def add_user(uid: int) -> None:
 def looks_up_users(cache: str, first_uid: int) -> None:
     """A service and a visitor have mapped `cache`. Each finds a user who was added after its move."""
     uids = iter(range(first_uid, first_uid + 10))
+    add_user(next(uids))
     identity = f"stat -c '%i %w' {cache}"
     before = [run(host, identity) for host in HOSTS]
 
     def service_finds(host: int) -> None:
         add_user(uid := next(uids))
-        run(host, f"echo u{uid} >/run/resolver/names")
+        # The first lookup drops the mapping of another host's cache, and the second maps this one's.
+        run(host, f"printf 'u{uid - 1}\\nu{uid}\\n' >/run/resolver/names")
         until(host, f"grep -qsx {uid} /run/resolver/u{uid}")
 
     write(0, "/usr/local/bin/resolver", RESOLVER)
     settings = ("User=daemon", "RuntimeDirectory=resolver", "ExecStartPre=mkfifo /run/resolver/names")
     with custom_unit("resolver", *settings, "ExecStart=python3 /usr/local/bin/resolver"):
-        service_finds(0)
         service_finds(0)
         for source in HOSTS:
             run(source, f"grep -q {cache} /proc/{main_pid(source, 'resolver')}/maps")
@@ -61,21 +62,21 @@ def looks_up_users(cache: str, first_uid: int) -> None:
         if host is not None:
             job.visit(host, "parent", "pipe")
         add_user(uid := next(uids))
-        job(f"pwd.getpwnam('u{uid}').pw_uid", uid)
+        job(f"[pwd.getpwnam('u{uid}').pw_uid for _ in range(2)]", [uid, uid])
         job(f"'{cache}' in open('/proc/self/maps').read()", True)
     job.end()
     assert [run(host, identity) for host in HOSTS] == before
 
 
-def name_services() -> None:
+def name_services(first_uid: int = 20000) -> None:
     run(0, "systemctl start slapd")
     for host in HOSTS:
         write(host, "/etc/sssd/sssd.conf", SSSD)
         run(host, "chmod 600 /etc/sssd/sssd.conf && systemctl start sssd")
-    looks_up_users("/var/lib/sss/mc/passwd", 20000)
+    looks_up_users("/var/lib/sss/mc/passwd", first_uid)
     for host in HOSTS:
         run(host, "systemctl start nscd")
-    looks_up_users("/var/cache/nscd/passwd", 20010)
+    looks_up_users("/var/cache/nscd/passwd", first_uid + 10)
     for host in HOSTS:
         run(host, "systemctl stop nscd sssd")
 
@@ -84,11 +85,12 @@ def automounted_homes() -> None:
     """Both hosts have the map auto.homes. First it names the same export on both, and then it does not."""
 
     def use(host: int, export: str) -> None:
-        write(host, "/etc/auto.homes", f"* -fstype=nfs4 10.77.0.11:/srv/homes/{export}&\n")
+        # node1 stands in for a third host as the server, so it must mount as a client does.
+        write(host, "/etc/auto.homes", f"* -fstype=nfs4,nobind,port=2049 10.77.0.11:/srv/homes/{export}&\n")
         write(host, "/etc/auto.master", "/auto /etc/auto.homes\n")
         run(host, "modprobe autofs4 && systemctl restart autofs")
 
-    run(0, f"{HERE}/nfs_homes.sh && install -d -m 1777 /srv/homes/other/scratch")
+    run(0, f"mountpoint -q /homes || {HERE}/nfs_homes.sh && install -d -m 1777 /srv/homes/other/scratch")
     use(0, "")
     for export, kind in (("", "nfs"), ("other/", "fuse")):
         use(1, export)
@@ -106,16 +108,30 @@ def automounted_homes() -> None:
 def contexts(host: int, pid: int) -> list[str]:
     """Those of its threads and of all that it has open."""
     threads = f"for task in /proc/{pid}/task/*; do tr -d '\\0' <$task/attr/current; echo; done"
-    return run(host, f"{threads}; stat -L -c '%F %C' /proc/{pid}/fd/*").splitlines()
+    return run(host, f"{threads}; find /proc/{pid}/fd/* ! -lname 'anon_inode:*' | xargs stat -L -c '%F %C'").splitlines()
 
 
-def selinux(enforcing: int = 1) -> None:
+def enforce() -> None:
+    for host in HOSTS:
+        # The policy would not let the harness read the journal.
+        run(host, "sysctl kernel.printk_ratelimit=0 && chcon -t bin_t /usr/bin/journalctl")
+        run(host, "restorecon -R /etc /run /usr/lib/modules/* /usr/sbin/pmigctl /usr/libexec/pmig /var/lib/pmig && setenforce 1")
+        assert ":pmig_t:" in run(host, f"cat /proc/{main_pid(host, 'pmig-agent')}/attr/current")
+
+
+def selinux(with_services: int = 1) -> None:
+    # The policy would not let the harness create a key.
+    shell = login()
+    enforce()
+    if with_services:
+        confined_services()
+    unconfined_job(shell)
+
+
+def confined_services() -> None:
     unit = "redis-server"
     run(0, "echo 'unixsocket /run/redis/redis.sock' >>/etc/redis/redis.conf")
-    for host in HOSTS:
-        run(host, f"restorecon -R /etc /run /usr/sbin/pmigctl /usr/libexec/pmig /var/lib/pmig && setenforce {enforcing}")
-        assert ":pmig_t:" in run(host, f"cat /proc/{main_pid(host, 'pmig-agent')}/attr/current")
-    run(0, f"systemctl start {unit} && redis-cli set key value && redis-cli save")
+    run(0, f"systemctl restart {unit} && redis-cli set key value && redis-cli save")
     files = "stat -c '%n %C' /var/lib/redis /var/lib/redis/dump.rdb /run/redis /run/redis/*"
     before, labels = contexts(0, main_pid(0, unit)), run(0, files)
     assert before[0].startswith("system_u:system_r:redis_t:") and "redis_var_lib_t" in labels, (before, labels)
@@ -130,13 +146,16 @@ def selinux(enforcing: int = 1) -> None:
     run(0, f"systemctl stop {unit} && rm /var/lib/redis/dump.rdb")
     census(CENSUS["nginx"])
 
-    shell = login()
+
+def unconfined_job(shell) -> None:
     shell.type("sh -c 'echo pid $$.; read line; echo $line >result; id -Z'\n")
     pid = int(shell.expect(r"pid (\d+)\.")[1])
     own = run(0, f"tr -d '\\0' </proc/{pid}/attr/current")
     assert own.startswith("unconfined_u:unconfined_r:unconfined_t:"), own
     report = json.loads(run(0, f"runuser -u user -- pmigctl --json migrate {pid} node2"))
     assert contexts(1, report["destination_pid"])[0] == own
+    run(0, f"pmigctl migrate {pid} node1")
+    assert contexts(0, pid)[0] == own
     shell.type("typed\n")
     shell.expect(own)
     assert run(0, "cat /home/user/result") == "typed"

@@ -36,6 +36,7 @@ static ALTERNATIVES: &[(&Obstacle, &str)] = &[
     (&source::TIE_UNSAVED, "checkpoint both ends together"),
     (&source::FILE_UNSAVABLE, CLOSE),
     (&source::CONTAINER_AWAITED, "detach or end that client"),
+    (&source::SELINUX_CONFINED, "stop it here, and start it on the destination"),
     (&source::PARENT_WAITS, "migrate the parent too"),
     (&source::RELAY_FORBIDDEN, "migrate it together with the processes that it is tied to"),
     (&source::RELAY_MISSING, "install pmig-relay beside pmigctl or in /usr/libexec/pmig, and reload the module"),

@@ -32,15 +32,20 @@ pub(super) fn of_current() -> ARef<Credential> {
     }
 }
 
+/// Runs `work` with `cred` as the subjective credentials of the current task.
+pub(super) fn overridden<T>(cred: &Credential, work: impl FnOnce() -> T) -> T {
+    // SAFETY: `cred` outlives the override.
+    let own = unsafe { sys::pmig_override_creds(cred.as_ptr()) };
+    let result = work();
+    // SAFETY: `own` is what the override above has returned.
+    unsafe { sys::pmig_revert_creds(own) };
+    result
+}
+
 /// Returns a copy that only the caller has, and may change until it publishes it.
 pub(super) fn copy(cred: &Credential) -> Result<ARef<Credential>> {
-    // SAFETY: `prepare_creds()` copies only the credentials of the current task. `cred` outlives the override.
-    let copy = unsafe {
-        let own = sys::pmig_override_creds(cred.as_ptr());
-        let copy = bindings::prepare_creds();
-        sys::pmig_revert_creds(own);
-        copy
-    };
+    // SAFETY: `prepare_creds()` copies only the credentials of the current task.
+    let copy = overridden(cred, || unsafe { bindings::prepare_creds() });
     let copy = NonNull::new(copy).ok_or(ENOMEM)?;
     // SAFETY: `prepare_creds()` returns a counted reference.
     Ok(unsafe { ARef::from_raw(copy.cast()) })

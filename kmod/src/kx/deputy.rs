@@ -8,11 +8,14 @@
 //! session, cgroup and credentials. No instruction of the program runs again: if the exec fails, the process exits.
 
 use super::call;
+use super::cred;
 use super::file::FileRef;
 use super::identity::Identity;
 use super::seccomp;
 use super::task::Flag;
 use super::task::Task;
+use crate::kx::base::references::Credential;
+use crate::kx::compat::ARef;
 use crate::kx::prelude::*;
 use crate::sys;
 use core::ptr;
@@ -63,6 +66,8 @@ pub(crate) struct Deputy {
     code: &'static [u8; CODE.len()],
     /// Without it the thread keeps its own.
     identity: Option<Identity>,
+    /// The caller's, with which the trampoline is mapped: SELinux denies most domains `execmem`.
+    mapper: ARef<Credential>,
 }
 
 impl Deputy {
@@ -80,6 +85,7 @@ impl Deputy {
             arguments: own,
             code: &CODE,
             identity: None,
+            mapper: cred::of_current(),
         })
     }
 
@@ -144,7 +150,8 @@ impl Deputy {
         let protection = sys::PMIG_PROT_READ | sys::PMIG_PROT_EXEC;
         let flags = sys::PMIG_MAP_PRIVATE | sys::PMIG_MAP_ANONYMOUS;
         // SAFETY: A parked task has an mm and holds no lock, and `vm_mmap()` checks its arguments.
-        let base = unsafe { bindings::vm_mmap(ptr::null_mut(), 0, SIZE, protection, flags, 0) };
+        let map = || unsafe { bindings::vm_mmap(ptr::null_mut(), 0, SIZE, protection, flags, 0) };
+        let base = cred::overridden(&self.mapper, map);
         from_err_ptr(base as *mut u8)?;
         let mut image = self.image(base, socket)?;
         let length = c_int::try_from(image.len())?;

@@ -48,6 +48,7 @@ fn socket(file: &FileRef) -> Result<NonNull<net::socket>> {
 }
 
 /// Gives the socket `file` the context of `template`, and that of `peer` as its peer's, as `accept` does with a listener's.
+/// `template` must be a unix socket, and is of no other use afterwards.
 pub(crate) fn set_socket(file: &FileRef, template: &FileRef, peer: Option<&FileRef>) -> Result {
     require_no_apparmor()?;
     let (own, template) = (socket(file)?.as_ptr(), socket(template)?.as_ptr());
@@ -55,11 +56,11 @@ pub(crate) fn set_socket(file: &FileRef, template: &FileRef, peer: Option<&FileR
         // SAFETY: The files keep both sockets. The hook writes only the IDs of their peers.
         to_result(unsafe { net::security_socket_socketpair(template, socket(peer)?.as_ptr()) })?;
     }
-    // SAFETY: The files keep the sockets and their `sk`. SELinux's hooks copy IDs,
-    // and the second one restores the class that the first has overwritten.
+    // SAFETY: The files keep the sockets and their `sk`. SELinux's hooks only copy IDs: the first one the template's context
+    // to the inode and the inode's class to the template, and the second one both to the `sk`.
     unsafe {
+        net::security_sock_graft((*template).sk, own);
         net::security_sk_clone((*template).sk, (*own).sk);
-        net::security_sock_graft((*own).sk, own);
     }
     Ok(())
 }

@@ -17,6 +17,7 @@ use pmig_host::view::is_covered;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::id_map::IdMap;
 use pmig_sys::procfs;
+use pmig_sys::selinux;
 use pmig_sys::xattr;
 use pmig_wire::mount::NodeXattr;
 use std::collections::BTreeSet;
@@ -48,13 +49,14 @@ pub(crate) fn first_path(tree: &Tree) -> Option<&[u8]> {
     all(tree).first().map(|xattr| &xattr.path[..])
 }
 
-/// Returns the paths of the nodes that can have any.
-fn paths(tree: &Tree) -> BTreeSet<&[u8]> {
+/// Returns the paths of the directories and FIFOs, and `with_others` of all nodes. Those have only an SELinux context here.
+fn paths(tree: &Tree, with_others: bool) -> BTreeSet<&[u8]> {
     let can_have = |node: &&Node| {
-        matches!(
-            node.node.mode.get() & libc::S_IFMT,
-            libc::S_IFDIR | libc::S_IFIFO
-        )
+        with_others
+            || matches!(
+                node.node.mode.get() & libc::S_IFMT,
+                libc::S_IFDIR | libc::S_IFIFO
+            )
     };
     let paths = tree
         .nodes
@@ -69,19 +71,20 @@ fn paths(tree: &Tree) -> BTreeSet<&[u8]> {
 /// Runs `work` with a name for the node at `path` that no symlink can redirect.
 fn with_node<T>(path: &[u8], work: impl FnOnce(&CStr) -> io::Result<T>) -> io::Result<T> {
     let how = OpenHow::new()
-        .flags(OFlag::O_PATH | OFlag::O_CLOEXEC)
+        .flags(OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
         .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
     let node = openat2(AT_FDCWD, path, how)?;
     work(&CString::new(procfs::path::own_fd(node.as_raw_fd()))?)
 }
 
 pub(super) fn capture(tree: &mut Tree) -> Result<(), CaptureError> {
-    let mut found = Vec::new();
-    for path in paths(tree) {
+    let (mut found, with_all) = (Vec::new(), paths(tree, false));
+    for path in paths(tree, selinux::is_enabled()) {
         let read = with_node(path, |node| {
             for name in xattr::names(node)?
                 .split(|byte| *byte == 0)
                 .filter(|name| belongs_to_file(name))
+                .filter(|name| with_all.contains(path) || *name == selinux::XATTR.to_bytes())
             {
                 let name = CString::new(name)?;
                 found.extend(xattr::value(node, &name)?.map(|value| Xattr {
@@ -126,7 +129,7 @@ fn remove_others(tree: &Tree, path: &[u8]) -> io::Result<()> {
 pub(super) fn restore(tree: &Tree) -> Result<(), VesselError> {
     // Up to release 0.7, a source lists none for a system container.
     if tree.container.is_some() && tree.system_container().is_none() {
-        for path in paths(tree) {
+        for path in paths(tree, false) {
             let what = format!(
                 "remove an extended attribute of {}",
                 path_of(path).display()
@@ -184,10 +187,12 @@ pub(super) fn encode(tree: &Tree, out: &mut Buffer) {
 }
 
 pub(super) fn validate(tree: &Tree) -> Result<(), ImageError> {
-    let paths = std::cell::LazyCell::new(|| paths(tree));
+    let paths =
+        [false, true].map(|with_others| std::cell::LazyCell::new(move || paths(tree, with_others)));
+    let paths_for = |xattr: &Xattr| &paths[usize::from(*xattr.name == *selinux::XATTR)];
     match all(tree)
         .iter()
-        .position(|xattr| !paths.contains(&xattr.path[..]))
+        .position(|xattr| !paths_for(xattr).contains(&xattr.path[..]))
     {
         Some(index) => invalid(
             Kind::NodeXattr,

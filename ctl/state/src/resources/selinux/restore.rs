@@ -59,7 +59,6 @@ fn relabel(
     file: OwnedFd,
     sockets: &mut Sockets,
 ) -> io::Result<()> {
-    selinux::set_file(&link(&file)?, context)?;
     let is_bound = tree
         .unix_socket(id)
         .is_some_and(|end| tree.is_reachable(end));
@@ -67,8 +66,9 @@ fn relabel(
         selinux::set_file(&link(&net::unix_file(file.as_fd())?)?, context)?;
     }
     match tree.file(id).map(|of| of.kind()) {
+        // `setxattr` would change its class to `sock_file`.
         Some(FileKind::Socket) => sockets.add(file, context, image::get(tree, subject::PEER, id)),
-        _ => Ok(()),
+        _ => selinux::set_file(&link(&file)?, context),
     }
 }
 
