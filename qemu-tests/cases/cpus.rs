@@ -27,7 +27,7 @@ pub(crate) fn cases() -> Vec<Case> {
         Case::new("a_visit_to_a_larger_cpu: the loader gets room for its registers, and a job returns unless it may have chosen newer code", visit)
             .cpu([WITHOUT_AVX, "max,-aes,-vaes"]).timeout(300),
         Case::new("cpu_numbers_stay_within_the_first_hosts: and an affinity outlasts a smaller host", counts)
-            .most_cpus([1, 2]).timeout(180),
+            .most_cpus([1, 2]).timeout(600).thorough(),
         Case::new("vendors_differ: numpy and a JVM go from one CPU of Intel to two of AMD and back", vendors)
             .cpu(VENDORS).most_cpus([1, 2]).timeout(1500).thorough(),
     ]

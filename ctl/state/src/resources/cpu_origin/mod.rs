@@ -5,6 +5,5 @@
 //! those numbers on a larger host. On a smaller one the kernel forgets what is missing. Either way the destination keeps a
 //! [`note`] of what the threads have asked for, and the next migration sends that.
 
-pub(crate) mod affinity;
 pub mod note;
 pub mod resource;

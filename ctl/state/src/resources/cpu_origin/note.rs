@@ -7,8 +7,8 @@ use crate::files::stale_copies::restore::remove_outdated;
 use crate::image::mempolicy::NodePolicy;
 use crate::image::thread::ThreadPlacement;
 use crate::image::tree::Tree;
-use crate::resources::cpu_origin::affinity;
 use crate::resources::mempolicy::restore::is_made_static;
+use crate::resources::threads::affinity;
 use pmig_host::view;
 use pmig_proto::Schema;
 use pmig_sys::gone::UnlessGone;
@@ -16,6 +16,7 @@ use pmig_sys::process;
 use pmig_wire::mempolicy::STATIC_NODES;
 use pmig_wire::thread::CpuOrigin;
 use pmig_wire::thread::Placement;
+use pmig_wire::thread::PINNED;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fs;
@@ -87,6 +88,9 @@ impl Note {
                     cpus: Vec::new(),
                 });
                 own.cpus.clone_from(&mask.requested);
+                if mask.requested.is_empty() {
+                    thread.thread.flags &= !PINNED;
+                }
                 thread
                     .placement
                     .take_if(|own| own.cpus.is_empty() && own.placement.io_priority == 0);
@@ -226,7 +230,13 @@ mod tests {
             cpus: now.into(),
         });
         let note: Note = SCHEMA.parse(VERSION_1.as_bytes()).expect("a note");
+        tree.processes[0].threads[0].thread.flags |= PINNED;
         let origin = note.apply(&mut tree, 128);
+        let thread = &tree.processes[0].threads[0];
+        assert_eq!(
+            thread.thread.flags.get() & PINNED != 0,
+            thread.placement.is_some()
+        );
         (
             origin,
             affinity::requested(&tree.processes[0].threads[0]).to_vec(),

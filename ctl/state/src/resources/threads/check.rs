@@ -6,7 +6,7 @@ use crate::image::bitmap::list_of;
 use crate::image::process::Image;
 use crate::image::thread::ThreadImage;
 use crate::image::tree::Tree;
-use crate::resources::cpu_origin::affinity;
+use crate::resources::threads::affinity;
 use crate::resources::threads::cpu_settings;
 use pmig_core::obstacle::destination;
 use pmig_host::report::Report;

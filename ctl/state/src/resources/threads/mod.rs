@@ -7,6 +7,7 @@
 //! before the last freeze, so the module finds the same kind of process on both hosts. The module restores its exit
 //! status and resource usage.
 
+pub(crate) mod affinity;
 pub(crate) mod amx;
 pub mod capture;
 pub mod check;
