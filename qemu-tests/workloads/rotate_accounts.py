@@ -6,6 +6,7 @@ usage: rotate_accounts.py STEPS
 """
 
 import os
+import shlex
 import stat
 import subprocess
 import sys
@@ -13,7 +14,7 @@ from pathlib import Path
 
 # Some of their processes run from the boot on.
 OF_THE_HOST = ("systemd", "messagebus", "polkitd", "sshd", "_")
-TOPS = "/etc /run /srv /usr/lib/dovecot /usr/sbin /var/cache /var/lib /var/log /var/spool".split()
+TOPS = ["/etc", "/run", "/srv", "/usr/lib/dovecot", "/usr/sbin", "/var/cache", "/var/lib", "/var/log", "/var/spool"]
 
 
 def rotate(path: str, names: set[str], steps: int) -> dict[int, int]:
@@ -34,7 +35,7 @@ def main(steps: int) -> None:
     accounts = [line.split(":") for line in Path("/etc/passwd").read_text().splitlines()]
     names = {name for name, _, uid, *_ in accounts if 100 <= int(uid) < 1000 and not name.startswith(OF_THE_HOST)}
     users, groups = rotate("/etc/passwd", names, steps), rotate("/etc/group", names | {"ssl-cert", "postdrop"}, steps)
-    search = "-xdev -path /var/lib/dpkg -prune -o -path /var/lib/selinux -prune -o ( -uid +99 -o -gid +99 ) -print0".split()
+    search = shlex.split("-xdev -path /var/lib/dpkg -prune -o -path /var/lib/selinux -prune -o ( -uid +99 -o -gid +99 ) -print0")
     found = subprocess.run(["find", *filter(os.path.exists, TOPS), *search], stdout=subprocess.PIPE, check=True).stdout
     for path, status in {path: os.lstat(path) for path in found.split(b"\0")[:-1]}.items():
         os.lchown(path, users.get(status.st_uid, status.st_uid), groups.get(status.st_gid, status.st_gid))

@@ -29,7 +29,6 @@ pub mod drain;
 pub mod journal;
 pub mod options;
 pub mod policy;
-mod renumbering;
 mod residents;
 
 pub mod client;
@@ -59,6 +58,8 @@ pub mod commit;
 pub mod ties;
 
 pub mod host;
+
+mod renumbering;
 
 pub mod migrate;
 

@@ -82,10 +82,12 @@ pub fn hindrance(tree: &Tree) -> Option<&'static str> {
     let Some(workload) = data::workload(tree).filter(|_| tree.container.is_none()) else {
         return Some("only a service gets the destination's numbers");
     };
+    let namespace = tree.user_namespace.iter();
+    let mut ranges = namespace.flat_map(|own| own.users.iter().chain(&own.groups));
     if credentials.any(|thread| can_switch(&thread.credentials)) {
         Some("it can switch to a number that it has stored")
-    } else if tree.user_namespace.is_some() {
-        Some("its user namespace has the source's numbers")
+    } else if ranges.any(|range| range.count.get() != 1 || range.inside != range.outside) {
+        Some("its user namespace maps other numbers than those of PrivateUsers=yes")
     } else if !workload.remote_mounts.is_empty() {
         Some(ON_NETWORK)
     } else {
@@ -162,6 +164,16 @@ pub fn apply(tree: &mut Tree, map: &IdMap) {
             .iter_mut()
             .for_each(|gid| *gid = map.group(*gid));
         thread.groups.sort_unstable();
+    }
+    if let Some(namespace) = &mut tree.user_namespace {
+        for range in &mut namespace.users {
+            user(&mut range.inside);
+            user(&mut range.outside);
+        }
+        for range in &mut namespace.groups {
+            group(&mut range.inside);
+            group(&mut range.outside);
+        }
     }
     let nested = tree.spaces.iter_mut().flat_map(|space| &mut space.nodes);
     owners!(
@@ -293,17 +305,11 @@ mod tests {
             users: [(1001, Some(1002))].into(),
             groups: [(50, Some(51))].into(),
         };
-        for (text, expected) in [
-            ("User=1001", true),
-            ("User=app\nGroup=1001", false),
-            ("SupplementaryGroups=adm 50", true),
-        ] {
-            assert_eq!(
-                names_by_number(&manager::parse(text), &map),
-                expected,
-                "{text}"
-            );
-        }
+        let names = |key: &str, value: &str| {
+            names_by_number(&[(key.to_owned(), value.to_owned())].into(), &map)
+        };
+        assert!(names("User", "1001") && names("SupplementaryGroups", "adm 50"));
+        assert!(!names("User", "app") && !names("Group", "1001"));
     }
 
     fn service(change: impl Fn(&mut Credentials)) -> Tree {
