@@ -112,7 +112,11 @@ mod tests {
             ..Default::default()
         });
         mark(&mut expected, &[b"/data".to_vec()]);
-        let tree = Tree::from_records(include_bytes!("golden-0.10.0.records")).expect("a tree");
+        let golden = "tests/golden/saved-bind-0.10.0.records";
+        if std::env::var_os("UPDATE").is_some() && !Path::new(golden).exists() {
+            fs::write(golden, expected.to_records()).expect("a new file");
+        }
+        let tree = Tree::from_records(&fs::read(golden).expect("its records")).expect("a tree");
         assert_eq!(points(&tree), [b"/data"]);
         assert_eq!(tree.mounts[1].from, b"/srv/site");
     }
