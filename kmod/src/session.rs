@@ -367,6 +367,8 @@ impl Session {
         let (records, moving) = capture::capture(&subjects, holds, staying)?;
         drop(subjects);
         inner.moving = moving;
+        // `stay` searches them.
+        inner.moving.sort_unstable_by_key(MigratingSocket::key);
         if !inner.holds.is_empty() {
             inner.moving.iter().for_each(MigratingSocket::pause);
         }
@@ -398,7 +400,7 @@ impl Session {
             return Ok(());
         };
         // The connections of one accept queue arrive consecutively.
-        match inner.moving.last().is_some_and(|last| last.is(&connection)) {
+        match inner.moving.last().map(MigratingSocket::key) == Some(connection.key()) {
             true => Ok(()),
             false => Ok(inner.moving.push(connection, GFP_KERNEL)?),
         }

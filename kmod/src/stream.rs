@@ -15,6 +15,7 @@ use crate::kx::pages::Access;
 use crate::kx::pages::PageBatch;
 use crate::kx::prelude::*;
 use crate::kx::socket::Socket;
+use crate::kx::time;
 use pmig_core::validate;
 use pmig_core::validate::Span;
 use pmig_wire::mm::vma;
@@ -145,6 +146,8 @@ fn send_range(
             address = address.saturating_add((taken as u64).saturating_mul(PAGE_SIZE));
         }
         if batch.len() == 0 {
+            // GUP fails for an unmapped page before it reschedules.
+            time::cond_resched();
             address = address.saturating_add(PAGE_SIZE);
             continue;
         }

@@ -93,6 +93,7 @@ fn reach_goals<'a>(parks: &(impl Iterator<Item = &'a Arc<Park>> + Clone)) {
         return;
     }
     for park in with_goals() {
+        time::cond_resched();
         let all = parks.clone().map(|park| &**park);
         // If the tracer exited here, its tracees would resume from an intermediate state.
         if trace::park_of_tracer(park.task(), all).is_some_and(|tracer| !tracer.detain()) {
@@ -144,6 +145,7 @@ fn set_quiet<'a>(
     quiet: bool,
 ) {
     for tracee in tracees {
+        time::cond_resched();
         let all = parks.clone().map(|park| &**park);
         let Some(tracer) = trace::park_of_tracer(tracee.task(), all) else {
             continue;

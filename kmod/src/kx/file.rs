@@ -17,6 +17,7 @@ use crate::kx::live::Live;
 use crate::kx::park::FrozenTask;
 use crate::kx::prelude::*;
 use crate::kx::task::Task;
+use crate::kx::time;
 use crate::sys;
 use crate::sys::btf;
 use core::mem::MaybeUninit;
@@ -179,8 +180,10 @@ impl FileRef {
         u32::try_from(number).map_err(|_| Error::from_errno(number))
     }
 
-    /// Returns the first open file of `task` at or after `*fd`, and sets `*fd` to its file descriptor.
+    /// Returns the first open file of `task` at or after `*fd`, and sets `*fd` to its file descriptor. It may sleep.
     pub(crate) fn next_of(task: &Task, fd: &mut u32) -> Option<Self> {
+        // The loops over a whole fd table get here.
+        time::cond_resched();
         // SAFETY: The task is alive; the call returns a counted reference or null (fs/file.c).
         unsafe { Self::from_counted(compat::next_file(task.as_ptr(), fd)) }
     }

@@ -29,7 +29,8 @@ impl Records {
 
     /// Appends all records of another stream.
     pub(crate) fn append(&mut self, other: &Self) -> Result {
-        Ok(self.0.extend_from_slice(&other.0, GFP_KERNEL)?)
+        self.0.reserve(other.0.len(), GFP_KERNEL)?;
+        other.0.chunks(1 << 20).try_for_each(|part| self.put(part))
     }
 
     /// Appends a record without a tail.

@@ -30,11 +30,9 @@ impl Session {
             ));
         }
         // One that has been captured already goes on at once.
-        if let Some(socket) = MigratingSocket::of(socket) {
-            if inner.moving.iter().any(|moving| moving.is(&socket)) {
-                inner.moving.retain(|moving| !moving.is(&socket));
-                socket.wake(0);
-            }
+        let moving = &mut inner.moving;
+        if let Ok(index) = moving.binary_search_by_key(&socket.key(), MigratingSocket::key) {
+            moving.remove(index).map_err(|_| EINVAL)?.wake(0);
         }
         let (Ok(index) | Err(index)) = inner.staying.binary_search(&socket.key());
         inner.staying.reserve(1, GFP_KERNEL)?;

@@ -174,6 +174,7 @@ impl Filter {
             }
         }
         while let Some(packet) = self.dequeue() {
+            time::cond_resched();
             if packet.timestamp() < oldest {
                 packet.consume();
                 continue;

@@ -185,6 +185,7 @@ fn for_each_orphan(filter: &Filter, mut each: impl FnMut(Hashed<'_>)) {
             if is_end(first.read_volatile()) {
                 continue;
             }
+            time::cond_resched();
             let _guard = SpinBhGuard::lock(net::inet_ehash_lockp(table, bucket));
             let mut node = first.read_volatile();
             while !is_end(node) {

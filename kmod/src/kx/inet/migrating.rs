@@ -18,9 +18,9 @@ impl MigratingSocket {
         is_tcp.then(|| Self(file.clone()))
     }
 
-    /// Returns whether both are the same open file.
-    pub(crate) fn is(&self, other: &Self) -> bool {
-        self.0.key() == other.0.key()
+    /// See [`FileRef::key`].
+    pub(crate) fn key(&self) -> usize {
+        self.0.key()
     }
 
     /// Suspends its timers until [`Self::wake`], while its packets are blocked.

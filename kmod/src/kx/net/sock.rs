@@ -10,6 +10,7 @@ use crate::kx::compat::AlwaysRefCounted;
 use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::time;
 use crate::sys;
 use crate::sys::net;
 use core::marker::PhantomData;
@@ -170,6 +171,8 @@ impl Sock {
     /// A running process can keep the lock for as long as it likes: `sendmsg` holds it while it copies from user memory, which may
     /// map a file whose server does not answer.
     pub(crate) fn lock_timeout(&self) -> Option<SockGuard> {
+        // As the `might_sleep()` of `lock_sock()` does. The loops over all sockets get here.
+        time::cond_resched();
         let sk = self.as_ptr();
         let entry = Opaque::new(bindings::wait_queue_entry::default());
         let mut left = LOCK_TIMEOUT;

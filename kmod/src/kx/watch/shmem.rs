@@ -14,6 +14,7 @@ use crate::kx::file::FileRef;
 use crate::kx::live::read_once;
 use crate::kx::prelude::*;
 use crate::kx::table;
+use crate::kx::time;
 use crate::sys;
 use core::mem;
 use core::ptr::NonNull;
@@ -133,6 +134,16 @@ struct State {
     /// The armed folios, by the index of their window's first page. Dropped before the claim.
     windows: RBTree<usize, KVec<Option<Folio>>>,
     claim: Option<Claim>,
+}
+
+impl Drop for State {
+    fn drop(&mut self) {
+        // A window without an armed folio would not reschedule.
+        for folios in self.windows.values_mut() {
+            *folios = KVec::new();
+            time::cond_resched();
+        }
+    }
 }
 
 type Tracker = Mutex<State>;

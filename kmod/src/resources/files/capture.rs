@@ -15,6 +15,7 @@ use crate::kx::mqueue::QueueRef;
 use crate::kx::prelude::*;
 use crate::kx::ring;
 use crate::kx::task::Task;
+use crate::kx::time;
 use crate::resources::records::Records;
 use kernel::bindings;
 use kernel::rbtree::RBTree;
@@ -392,9 +393,14 @@ impl Files {
         self.ids.get(&key).copied().unwrap_or(0)
     }
 
+    /// Most passes over the files skip nearly all, and so would not reschedule by themselves.
+    fn each(&self) -> impl Iterator<Item = &Known> {
+        self.known.iter().inspect(|_| time::cond_resched())
+    }
+
     /// Returns all known open files with their IDs.
     pub(crate) fn all(&self) -> impl Iterator<Item = (u32, &FileRef)> {
-        (1..).zip(self.known.iter().map(|known| &known.file))
+        (1..).zip(self.each().map(|known| &known.file))
     }
 
     /// Returns one of the captured processes.
@@ -516,7 +522,7 @@ impl Files {
 
     /// Returns the open files that have a file descriptor, with their IDs and [`Known::is_shared_terminal`].
     pub(crate) fn with_descriptors(&self) -> impl Iterator<Item = (u32, &FileRef, bool)> {
-        let all = self.known.iter().zip(1..);
+        let all = self.each().zip(1..);
         all.filter(|(known, _)| known.is_descriptor)
             .map(|(known, id)| (id, &known.file, known.is_shared_terminal()))
     }

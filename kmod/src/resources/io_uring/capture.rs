@@ -257,14 +257,28 @@ fn credentials(
     Ok(())
 }
 
+/// Returns the SQPOLL threads of the rings that the processes have open.
+fn own_pollers(files: &Files) -> Result<KVVec<u32>> {
+    let mut all = KVVec::new();
+    for poller in files
+        .all()
+        .filter_map(|(_, file)| RingRef::of(file)?.poller())
+    {
+        all.push(poller.thread.get(), GFP_KERNEL)?;
+    }
+    Ok(all)
+}
+
 /// Captures the SQPOLL threads of rings that none of the processes has open.
 fn foreign_pollers(records: &mut Records, files: &Files) -> Result {
+    let mut known = None;
     for first in files.firsts() {
         for thread in ring::pollers(first) {
-            let mut rings = files.all().filter_map(|(_, file)| RingRef::of(file));
-            let is_known =
-                |ring: RingRef<'_>| ring.poller().is_some_and(|own| own.thread.get() == thread);
-            if !rings.any(is_known) {
+            let known = match &mut known {
+                Some(known) => known,
+                None => known.insert(own_pollers(files)?),
+            };
+            if !known.contains(&thread) {
                 records.add(&RingPoller {
                     file: U32::new(0),
                     thread: U32::new(first.global_tgid()),
