@@ -17,6 +17,7 @@ use pmig_state::image::tree::Tree;
 use pmig_state::resources::cpu_origin;
 use pmig_state::resources::inet;
 use pmig_state::resources::mounts::saved_binds;
+use pmig_state::resources::name_services;
 use pmig_state::resources::siblings;
 use pmig_state::resources::unix::in_flight;
 use pmig_sys::kernel::Kernel;
@@ -63,6 +64,7 @@ impl Description<'_> {
             in_flight::borrow_in_flight(tree, selection.kernel()?, self.mode).map_err(&failed)?;
         }
         capture::describe_mounts(tree, self.container);
+        name_services::capture::disconnect(tree, self.mode).map_err(&failed)?;
         saved_binds::mark(tree, self.saved_binds);
         if !selection.outside_view(tree)? {
             return Ok(None);

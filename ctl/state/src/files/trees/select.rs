@@ -352,16 +352,15 @@ pub(super) fn lost_attributes(entry: &Entry) -> io::Result<Vec<String>> {
     }
     let link = CString::new(procfs::path::own_fd(entry.handle.as_raw_fd()))?;
     // A new directory inherits the SELinux context of its parent.
-    let is_inherited = |name: &[u8]| {
-        let parent = CString::new([link.as_bytes(), b"/.."].concat()).unwrap_or_default();
-        name == selinux::XATTR.to_bytes()
-            && selinux::of_file(&parent).ok() == selinux::of_file(&link).ok()
+    let is_inherited = || -> io::Result<bool> {
+        let parent = CString::new([link.as_bytes(), b"/.."].concat())?;
+        Ok(selinux::of_file(&parent)? == selinux::of_file(&link)?)
     };
-    if xattr::names(&link)?
-        .split(|byte| *byte == 0)
-        .any(|name| belongs_to_file(name) && !is_inherited(name))
-    {
-        lost.push(format!("an ACL or extended attribute of {path}"));
+    for name in xattr::names(&link)?.split(|byte| *byte == 0) {
+        if belongs_to_file(name) && !(name == selinux::XATTR.to_bytes() && is_inherited()?) {
+            lost.push(format!("an ACL or extended attribute of {path}"));
+            break;
+        }
     }
     Ok(lost)
 }

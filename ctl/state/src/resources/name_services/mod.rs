@@ -4,4 +4,5 @@
 //! A connection arrives reset by its peer, and the client repeats its request on a new one.
 //! The mapped caches are a [file rule](crate::image::file_rules::Rule::HostCache).
 
+pub mod capture;
 pub mod resource;
