@@ -161,20 +161,36 @@ fn cluster_cpus(context: &Context) -> Option<Check> {
     checks::check_cluster_cpus(&Vec::from_iter(features.filter(|own| !own.is_empty())))
 }
 
-/// Names what keeps the two agents from each other, although this host reaches the peer, which has answered with `facts`.
-fn network_checks(address: &PeerAddress, nodes: &[Node], facts: &[u8]) -> Vec<Check> {
-    let way_back =
-        way_back::result(facts).map(|result| {
-            match result {
-        Ok(()) => Check::new("way-back", CheckStatus::Ok, "the peer reaches this host's agent", ""),
-        Err(cause) => Check::new(
-            "way-back",
+fn way_back_check(nodes: &[Node], facts: &[u8]) -> Check {
+    let (status, detail, hint) = match way_back::result(facts) {
+        Some(Ok(())) => (
+            CheckStatus::Ok,
+            "the peer reaches this host's agent".into(),
+            "",
+        ),
+        Some(Err(cause)) => (
             CheckStatus::Fail,
             format!("the peer does not reach this host's agent: {cause}"),
             "open that TCP port in this host's firewall, and have the agent listen on that address",
         ),
-    }
-        });
+        None if nodes.iter().any(|node| node.is_local) => (
+            CheckStatus::Warn,
+            "not checked: the peer has not reported a result".into(),
+            "upgrade the peer to pmig 0.11.0 or later",
+        ),
+        None => (
+            CheckStatus::Warn,
+            "not checked: this host's agent has not named its address".into(),
+            "start pmig-agent, join this host to the cluster, and run this as root",
+        ),
+    };
+    Check::new("way-back", status, detail, hint)
+}
+
+/// Names what keeps the two agents from each other, although this host reaches the peer, which has answered with `facts`.
+fn network_checks(address: &PeerAddress, nodes: &[Node], facts: &[u8]) -> Vec<Check> {
+    // The way back to a host that is reached by ssh is that connection.
+    let way_back = (!address.is_by_ssh()).then(|| way_back_check(nodes, facts));
     let addresses = (address.host.as_str(), address.port).to_socket_addrs();
     let addresses = Vec::from_iter(addresses.into_iter().flatten());
     let peer = nodes
@@ -242,7 +258,7 @@ fn peer_checks(
 ) -> anyhow::Result<Vec<Check>> {
     let here = HostFacts::collect(module)?;
     let mut request = account_table::request(&here.to_bytes()?)?;
-    // Without its agent's answer, which the checks of this host report, the way back is not known.
+    // The checks of this host report the error, and that of the way back what it lacks.
     let nodes = members(context).unwrap_or_default();
     if let Some(own) = nodes
         .iter()
