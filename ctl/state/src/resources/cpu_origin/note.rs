@@ -1,19 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The note that a host keeps of processes which have come from a host of another size. It is named after their time
+//! The note that a host keeps of processes which have come from a host with other CPUs. It is named after their time
 //! namespace, which their descendants inherit and nothing else shares.
 
 use crate::engine::stage::Restore;
 use crate::files::stale_copies::restore::remove_outdated;
 use crate::image::mempolicy::NodePolicy;
+use crate::image::process::Image;
 use crate::image::thread::ThreadPlacement;
 use crate::image::tree::Tree;
 use crate::resources::mempolicy::restore::is_made_static;
 use crate::resources::threads::affinity;
+use crate::resources::threads::amx;
 use pmig_host::view;
 use pmig_proto::Schema;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::process;
 use pmig_wire::mempolicy::STATIC_NODES;
+use pmig_wire::process::facts;
 use pmig_wire::thread::CpuOrigin;
 use pmig_wire::thread::Placement;
 use pmig_wire::thread::PINNED;
@@ -34,6 +37,9 @@ struct Note {
     masks: Vec<Mask>,
     /// The node masks of the NUMA policies that have `MPOL_F_STATIC_NODES` only here.
     static_nodes: Vec<Vec<u8>>,
+    /// The PIDs of the processes that have asked for AMX, if this host has none.
+    #[serde(default)]
+    amx: Vec<u32>,
 }
 
 /// An affinity that is not what its threads have asked for.
@@ -67,9 +73,14 @@ fn policies(tree: &mut Tree) -> impl Iterator<Item = &mut NodePolicy> {
 }
 
 impl Note {
-    /// Puts back what the processes have asked for. Returns their origin, which is `possible` once somebody has given them more.
+    /// Puts back what the processes have asked for. Returns their origin, which is `possible` if their affinity has been widened since.
     fn apply(&self, tree: &mut Tree, possible: u32) -> Option<u32> {
         let mut origin = self.cpus;
+        for image in &mut tree.processes {
+            if self.amx.contains(&image.pid()) {
+                image.process.facts |= facts::AMX;
+            }
+        }
         let threads = tree
             .processes
             .iter_mut()
@@ -177,6 +188,14 @@ fn of_restored(tree: &Tree, restore: &Restore<'_>) -> io::Result<Note> {
         .collect();
     note.static_nodes.sort();
     note.static_nodes.dedup();
+    let permitted = tree
+        .processes
+        .iter()
+        .filter(|image| amx::is_permitted(image));
+    note.amx = permitted
+        .filter(|_| !amx::is_available())
+        .map(Image::pid)
+        .collect();
     Ok(note)
 }
 
@@ -213,7 +232,6 @@ pub(super) fn clean_up() {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::image::process::Image;
 
     const VERSION_1: &str = r#"{"schema":1,"cpus":4,"static_nodes":[],
         "masks":[{"tids":[5],"requested":[],"effective":[15]},{"tids":[6],"requested":[15,1],"effective":[15]}]}"#;
@@ -241,6 +259,20 @@ mod tests {
             origin,
             affinity::requested(&tree.processes[0].threads[0]).to_vec(),
         )
+    }
+
+    #[test]
+    fn the_permission_for_amx_outlasts_a_host_without_it() {
+        let note = Note {
+            amx: vec![5],
+            ..Note::default()
+        };
+        let permitted = [5, 6].map(|pid| {
+            let mut tree = Tree::from(Image::empty(pid));
+            note.apply(&mut tree, 2);
+            amx::is_permitted(&tree.processes[0])
+        });
+        assert_eq!(permitted, [true, false]);
     }
 
     #[test]

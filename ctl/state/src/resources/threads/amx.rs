@@ -13,12 +13,20 @@ use pmig_wire::process::facts;
 const TILE_DATA: u64 = 18;
 const ARCH_REQ_XCOMP_PERM: u64 = 0x1023;
 
+/// Returns whether the process has the permission.
+pub(crate) fn is_permitted(image: &Image) -> bool {
+    image.process.facts.get() & facts::AMX != 0
+}
+
+/// Returns whether this host has AMX.
+pub(crate) fn is_available() -> bool {
+    enabled_xsave_components() >> TILE_DATA & 1 != 0
+}
+
 /// Appends what lets a thread have its tiles. It must precede `sigaltstack`, since the kernel checks that size against the permission.
 pub(crate) fn prepare(list: &mut List, image: &Image) {
     // Admission lets a process go to a CPU without AMX only if none of its code uses that.
-    if image.process.facts.get() & facts::AMX == 0
-        || enabled_xsave_components() >> TILE_DATA & 1 == 0
-    {
+    if !is_permitted(image) || !is_available() {
         return;
     }
     list.call(
