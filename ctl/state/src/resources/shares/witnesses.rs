@@ -4,10 +4,16 @@
 use crate::files::trees::select::working_directories;
 use crate::image::data;
 use crate::image::tree::Tree;
+use nix::errno::Errno;
+use nix::fcntl::AT_FDCWD;
+use nix::sys::stat::utimensat;
+use nix::sys::stat::UtimensatFlags;
+use nix::sys::time::TimeSpec;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
 use pmig_sys::file;
+use pmig_sys::file::Status;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::procfs::mountinfo::MountInfo;
 use pmig_sys::procfs::path::THREAD_SELF;
@@ -50,11 +56,9 @@ pub(super) fn all(tree: &Tree) -> &[Share] {
 }
 
 /// Asks the server, and mounts what an automounter has on the way.
-fn ctime(path: &[u8]) -> io::Result<Option<Ctime>> {
+fn status(path: &[u8]) -> io::Result<Option<Status>> {
     match file::status_of_path(&CString::new(path)?, false) {
-        Ok(status) => {
-            Ok(Some((status.ctime_seconds, status.ctime_nanoseconds)).filter(|time| time.0 != 0))
-        }
+        Ok(status) => Ok(Some(status).filter(|own| own.ctime_seconds != 0)),
         Err(error) => match error.kind() {
             ErrorKind::NotFound
             | ErrorKind::NotADirectory
@@ -68,6 +72,46 @@ fn ctime(path: &[u8]) -> io::Result<Option<Ctime>> {
     }
 }
 
+fn ctime_of(status: &Status) -> Ctime {
+    (status.ctime_seconds, status.ctime_nanoseconds)
+}
+
+fn ctime(path: &[u8]) -> io::Result<Option<Ctime>> {
+    Ok(status(path)?.as_ref().map(ctime_of))
+}
+
+fn is_directory(status: &Status) -> bool {
+    status.mode & libc::S_IFMT == libc::S_IFDIR
+}
+
+/// Gives the innermost directory of `paths` that the caller owns a new ctime, by setting its atime.
+fn touch_one(paths: &[Vec<u8>]) -> io::Result<()> {
+    for path in paths.iter().rev() {
+        if !status(path)?.as_ref().is_some_and(is_directory) {
+            continue;
+        }
+        let (now, same) = (TimeSpec::UTIME_NOW, TimeSpec::UTIME_OMIT);
+        match utimensat(
+            AT_FDCWD,
+            path_of(path),
+            &now,
+            &same,
+            UtimensatFlags::NoFollowSymlink,
+        ) {
+            Err(
+                Errno::EPERM
+                | Errno::EACCES
+                | Errno::EROFS
+                | Errno::ENOENT
+                | Errno::ESTALE
+                | Errno::EOPNOTSUPP,
+            ) => {}
+            result => return Ok(result?),
+        }
+    }
+    Ok(())
+}
+
 fn witnesses(point: &[u8], used: &[&[u8]]) -> io::Result<Vec<(Vec<u8>, Ctime)>> {
     let mut paths = vec![point.to_vec()];
     for path in used.iter().take(MAX_USED) {
@@ -77,6 +121,10 @@ fn witnesses(point: &[u8], used: &[&[u8]]) -> io::Result<Vec<(Vec<u8>, Ctime)>> 
                 .take(MAX_USED)
                 .map(Vec::from),
         );
+    }
+    paths.retain(|path| path.len() <= MAX_PATH);
+    if !used.is_empty() {
+        touch_one(&paths)?;
     }
     // The user may be unable to list it.
     let entries = fs::read_dir(path_of(point)).into_iter().flatten().flatten();
@@ -171,16 +219,20 @@ pub(super) fn describe(tree: &mut Tree) -> io::Result<()> {
 impl Share {
     pub(super) fn is_proven(&self, tree: &Tree) -> io::Result<bool> {
         let _user = tree.assume_user()?;
+        let mut is_proven = false;
         for (path, theirs) in &self.witnesses {
-            if ctime(path)? == Some(*theirs) {
-                return Ok(true);
+            let Some(own) = status(path)? else { continue };
+            // Not a file, whose times a client may keep while it caches writes.
+            if is_directory(&own) && ctime_of(&own) < *theirs {
+                return Ok(false);
             }
+            is_proven |= ctime_of(&own) == *theirs;
         }
-        Ok(false)
+        Ok(is_proven)
     }
 }
 
-/// Returns whether the survey has witnesses for the mount at `point`, and this host has none of them.
+/// Returns whether the survey has witnesses for the mount at `point`, and they do not prove that this host shares it.
 pub(crate) fn is_refuted(tree: &Tree, point: &[u8]) -> io::Result<bool> {
     let share = all(tree).iter().find(|share| share.point == point);
     share.map_or(Ok(false), |share| Ok(!share.is_proven(tree)?))
@@ -191,6 +243,33 @@ mod tests {
     use super::*;
     use crate::image::process::Image;
     use pmig_host::workload::Workload;
+
+    #[test]
+    fn a_clone_with_the_same_ctimes_is_told_apart() -> io::Result<()> {
+        let (top, tree) = (tempfile::tempdir()?, Tree::from(Image::empty(5)));
+        let results = top.path().join("results");
+        fs::create_dir(&results)?;
+        let [point, used] = [top.path(), &results].map(|path| path.as_os_str().as_bytes());
+        let (cloned, mtime) = (witnesses(point, &[])?, results.metadata()?.modified()?);
+        // Past the tick of the clock that stamps files.
+        let surveyed = loop {
+            match witnesses(point, &[used])? {
+                same if same == cloned => {}
+                touched => break touched,
+            }
+        };
+        assert!(surveyed[0] == cloned[0] && surveyed[1] > cloned[1]);
+        assert_eq!(results.metadata()?.modified()?, mtime);
+        let mut share = Share {
+            witnesses: surveyed,
+            ..Share::default()
+        };
+        assert!(share.is_proven(&tree)?);
+        // As the destination sees it if the source has touched another copy.
+        share.witnesses[1].1 .0 += 1;
+        assert!(!share.is_proven(&tree)?);
+        Ok(())
+    }
 
     #[test]
     fn another_file_system_at_the_same_path_is_told_apart() -> io::Result<()> {
