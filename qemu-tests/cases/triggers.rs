@@ -29,9 +29,15 @@ pub(crate) fn cases() -> Vec<Case> {
         .timeout(300).shares_agents(),
         Case::new(
             "t20_hooks: hooks run once if a move fails, if the job ends during one, and if it fails after one",
-            hooks,
+            |cluster| hooks(cluster, true),
         )
         .thorough()
+        .systemd()
+        .timeout(600),
+        Case::new(
+            "exec_stop_post_is_switched: it is wrapped before the freeze, and runs once",
+            |cluster| hooks(cluster, false),
+        )
         .systemd()
         .timeout(600),
         Case::new(
@@ -185,15 +191,28 @@ fn triggers(cluster: &Cluster) -> Result<()> {
     remove_units(cluster)
 }
 
-fn hooks(cluster: &Cluster) -> Result<()> {
+/// The service has `ExecStopPost=`, and `OnSuccess=` and `OnFailure=` if it `starts_units`.
+fn hooks(cluster: &Cluster, starts_units: bool) -> Result<()> {
     let agents = agents(cluster)?;
     let (node1, node2) = (cluster.guest(0), cluster.guest(1));
     let restart = |index, options: &[&str]| {
         agents.stop(index)?;
         agents.start_with(index, options)
     };
-    add_units(node1, "")?;
-    add_units(node2, "")?;
+    let ran = |result: &str, unit: &str| match starts_units {
+        true => format!("post {result}\n{unit}"),
+        false => format!("post {result}"),
+    };
+    for guest in [node1, node2] {
+        add_units(
+            guest,
+            if starts_units {
+                ""
+            } else {
+                "sed -i /^On/d job.service"
+            },
+        )?;
+    }
     start_job(node1, "job.service")?;
 
     // The destination gives up, and ends the service that has waited there.
@@ -207,10 +226,16 @@ fn hooks(cluster: &Cluster) -> Result<()> {
     restart(0, &["--fault", "source:freeze:delay=15000"])?;
     let migration = agents.spawn(0, MIGRATE)?;
     node2.wait_until(60, "systemctl --quiet is-active job.service")?;
+    for guest in [node1, node2].into_iter().filter(|_| !starts_units) {
+        guest.wait_until(
+            60,
+            "systemctl show -p ExecStopPost job.service | grep -q PMIG_SKIP_HOOK",
+        )?;
+    }
     signal_job(node1, "USR1")?;
     let output = migration.wait(Duration::from_secs(120))?;
     ensure!(!output.success(), "{output}");
-    ensure_hooks(node1, "inactive", "post success\nsuccess")?;
+    ensure_hooks(node1, "inactive", &ran("success", "success"))?;
     ensure_hooks(node2, "inactive", "")?;
 
     node1.run_ok(": >/run/hooks")?;
@@ -218,18 +243,24 @@ fn hooks(cluster: &Cluster) -> Result<()> {
     let output = agents.pmigctl(0, MIGRATE)?;
     ensure!(output.success(), "{output}");
     signal_job(node2, "USR2")?;
-    ensure_hooks(node2, "failed", "post exit-code\nfailure")?;
+    ensure_hooks(node2, "failed", &ran("exit-code", "failure"))?;
     ensure_hooks(node1, "inactive", "")?;
 
     // The unit is taken there.
-    node1.run_ok_within(120, "pmigctl set-aside --take-back job.service")?;
+    let output = agents.pmigctl(0, "set-aside --take-back job.service")?;
+    ensure!(output.success(), "{output}");
     for guest in [node1, node2] {
         start_job(guest, "job.service")?;
     }
     refuses_to(&agents, MIGRATE, "service-hooks-missing")?;
+    let last = if starts_units {
+        "success"
+    } else {
+        "post success"
+    };
     for guest in [node1, node2] {
         guest.run_ok("systemctl stop job.service")?;
-        guest.wait_until(30, "grep -qx success /run/hooks")?;
+        guest.wait_until(30, &format!("tail -n 1 /run/hooks | grep -qx '{last}'"))?;
     }
     remove_units(cluster)
 }

@@ -11,6 +11,7 @@ use crate::runtime::Job;
 use crate::runtime::Runtime;
 use crate::runtime::Supervised;
 use crate::systemd::fence;
+use crate::systemd::hooks;
 use crate::systemd::hooks::hides_hooks;
 use crate::systemd::image::ServiceImage;
 use crate::systemd::launcher;
@@ -259,6 +260,17 @@ fn stop_launcher(name: &str, main: u32) {
 
 /// Enables a service's hooks while its processes are still frozen. Returns that service and its main PID.
 fn enable_hooks(entries: &mut Entries) -> Option<(String, u32)> {
+    let mut own = entries.service.iter().chain(&entries.departs);
+    if let Some((name, main)) = own.find(|(name, _)| hooks::is_switched_off(name)) {
+        // Its hooks get the exit status of the main process.
+        if entries.service.is_some() {
+            restore::set_main(name, *main);
+        }
+        if let Err(error) = hooks::switch(name, true) {
+            tracing::error!(%error, service = name, "its hooks are off until systemd has reloaded");
+        }
+        return Some((name.clone(), *main));
+    }
     if let Some((name, main)) = entries
         .service
         .clone()

@@ -21,6 +21,9 @@ pub const MANAGED: &str = "/run/systemd/system";
 /// Name of our drop-in. Drop-ins apply in lexical order, and the last one wins.
 pub const DROP_IN: &str = "zz-pmig.conf";
 
+/// See [`DropIn::switch`]. systemd takes only `*.conf` for a drop-in.
+pub(super) const SWITCH: &str = "pmig-hooks.env";
+
 /// Begins a comment in the drop-in of a service, which names a trigger that pmig starts. The next agent finds it there.
 pub(super) const STARTS: &str = "# Starts ";
 /// The drop-in of such a trigger, which is still fenced. A socket may listen on an address that has yet to arrive.
@@ -48,6 +51,11 @@ impl DropIn {
             name: name.to_owned(),
             file: view::on_host(&directory.join(file)),
         }
+    }
+
+    /// Refers to the environment file that switches its [hooks](super::hooks::Hooks::Switched) off.
+    pub(super) fn switch(name: &str) -> Self {
+        Self::named(name, SWITCH)
     }
 
     /// Returns the content of the drop-in, or `None` if it does not exist.
@@ -164,6 +172,7 @@ impl DropIn {
 
     fn remove(&self) -> io::Result<Option<Reload>> {
         self.unlink_triggers()?;
+        Self::switch(&self.name).unlink()?;
         self.unlink()?;
         self.is_loaded()
             .unwrap_or(true)

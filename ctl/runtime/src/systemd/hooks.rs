@@ -1,11 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Exit hooks of a service, such as `OnSuccess=` and `ExecStopPost=`. They must run when the service really exits, and
-//! not when a migration kills its frozen copy.
+//! not when a migration kills its frozen copy or its placeholder. So they are turned off and on while it is frozen.
 
 use crate::systemd::drop_in::DropIn;
 use crate::systemd::drop_in::DROP_IN;
+use crate::systemd::drop_in::MANAGED;
+use crate::systemd::drop_in::SWITCH;
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
+use crate::systemd::manager::ExecCommand;
+use crate::systemd::manager::Manager;
 use crate::systemd::manager::Properties;
 use std::io;
 
@@ -30,9 +34,80 @@ pub fn among(unit: &Properties) -> Vec<&'static str> {
     HOOKS.split(',').filter(is_set).collect()
 }
 
-/// Returns whether the service `name` has hooks.
-pub fn has_hooks(name: &str) -> io::Result<bool> {
-    Ok(!among(&properties(Some(name), HOOKS)?).is_empty())
+/// The variable that a wrapped command has before its program: empty, or a program that ignores the rest.
+const SKIP: &str = "PMIG_SKIP_HOOK";
+/// With these settings, a command may be unable to execute the wrapper.
+const SANDBOXES: &str = "RootDirectory,RootImage,NoExecPaths,TemporaryFileSystem";
+
+/// How the hooks of a service are turned off.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Hooks {
+    None,
+    /// It has only `ExecStopPost=`. These settings wrap its commands, so that [`switch`] needs no reload: systemd reads an
+    /// `EnvironmentFile=` for each command.
+    Switched(String),
+    /// By [`NO_HOOKS`], and a reload.
+    Reloaded,
+}
+
+impl Hooks {
+    /// Inspects the service `name`, which must have its own settings.
+    pub(super) fn of(name: &str) -> io::Result<Self> {
+        let unit = properties(Some(name), &format!("{HOOKS},{SANDBOXES},DropInPaths"))?;
+        match among(&unit)[..] {
+            [] => Ok(Self::None),
+            ["ExecStopPost"] if is_plain(&unit) => {
+                let commands = Manager::System.commands(name, "ExecStopPost")?;
+                Ok(wrap(name, &commands).map_or(Self::Reloaded, Self::Switched))
+            }
+            _ => Ok(Self::Reloaded),
+        }
+    }
+}
+
+/// Returns whether a wrapper can run, and no drop-in overrides it. One of ours may still be loaded from the last migration.
+fn is_plain(unit: &Properties) -> bool {
+    let mut drop_ins = word(unit, "DropInPaths").split_whitespace();
+    SANDBOXES.split(',').all(|name| word(unit, name).is_empty())
+        && drop_ins.all(|path| path.rsplit('/').next() < Some(DROP_IN))
+}
+
+/// Returns the settings of [`Hooks::Switched`], unless env(1) cannot run one of the commands.
+fn wrap(name: &str, commands: &[ExecCommand]) -> Option<String> {
+    // The path is a glob, and the name of a unit may have escapes.
+    let file = format!("{MANAGED}/{name}.d/{SWITCH}").replace('\\', r"\\");
+    let mut text =
+        format!("[Service]\nEnvironment={SKIP}=\nEnvironmentFile=-{file}\nExecStopPost=\n");
+    for command in commands {
+        if command.name != command.program || command.program.contains(['=', '$']) {
+            return None;
+        }
+        text += "ExecStopPost=";
+        for flag in &command.flags {
+            text += match flag.as_str() {
+                "ignore-failure" => "-",
+                "privileged" => "+",
+                "no-setuid" => "!",
+                "no-env-expand" => "",
+                _ => return None,
+            };
+        }
+        text += &format!("/usr/bin/env ${SKIP}{}\n", command.quoted_after(&[]));
+    }
+    Some(text)
+}
+
+/// Turns [`Hooks::Switched`] on or off.
+pub(super) fn switch(name: &str, is_on: bool) -> io::Result<()> {
+    match is_on {
+        true => DropIn::switch(name).unlink(),
+        false => DropIn::switch(name).store(&format!("{SKIP}=/usr/bin/true\n")),
+    }
+}
+
+/// Returns whether the service has [`Hooks::Switched`] that are off. Does not query systemd.
+pub(super) fn is_switched_off(name: &str) -> bool {
+    !DropIn::switch(name).is_absent()
 }
 
 /// Returns whether our drop-in turns off the hooks of the service. Does not query systemd.
@@ -62,6 +137,39 @@ fn in_force(unit: &Properties) -> Option<&'static str> {
 mod tests {
     use super::*;
     use crate::systemd::manager::parse;
+
+    #[test]
+    fn only_commands_that_env_can_run_are_wrapped() {
+        let command = |name: &str, flags: &[&str]| ExecCommand {
+            program: "/bin/a".into(),
+            name: name.into(),
+            arguments: vec!["$B 5%".into()],
+            flags: flags.iter().map(|flag| flag.to_string()).collect(),
+        };
+        let both = [
+            command("/bin/a", &["ignore-failure", "privileged"]),
+            command("/bin/a", &["no-env-expand"]),
+        ];
+        let expected = r#"[Service]
+Environment=PMIG_SKIP_HOOK=
+EnvironmentFile=-/run/systemd/system/a\\x2db.service.d/pmig-hooks.env
+ExecStopPost=
+ExecStopPost=-+/usr/bin/env $PMIG_SKIP_HOOK "/bin/a" "$B 5%%"
+ExecStopPost=/usr/bin/env $PMIG_SKIP_HOOK "/bin/a" "$$B 5%%"
+"#;
+        assert_eq!(wrap(r"a\x2db.service", &both).as_deref(), Some(expected));
+        assert_eq!(wrap("a.service", &[command("other", &[])]), None);
+        assert_eq!(
+            wrap("a.service", &[command("/bin/a", &["via-shell"])]),
+            None
+        );
+        assert!(is_plain(&parse(
+            "DropInPaths=/etc/a.d/override.conf /etc/a.d/zz-pmig-fence.conf"
+        )));
+        assert!(!is_plain(&parse("DropInPaths=/etc/a.d/zzz.conf")));
+        assert!(!is_plain(&parse("DropInPaths=/run/a.d/zz-pmig.conf")));
+        assert!(!is_plain(&parse("RootDirectory=/srv/a")));
+    }
 
     #[test]
     fn hooks_are_found_until_they_are_turned_off() {

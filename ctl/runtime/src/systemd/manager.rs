@@ -240,6 +240,8 @@ impl Manager {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct ExecCommand {
     pub(crate) program: String,
+    /// `argv[0]`.
+    pub(crate) name: String,
     /// Without `argv[0]`.
     pub(crate) arguments: Vec<String>,
     /// Its prefixes, such as `ignore-failure` for `-`.
@@ -247,6 +249,31 @@ pub(crate) struct ExecCommand {
 }
 
 impl ExecCommand {
+    pub(super) fn has(&self, flag: &str) -> bool {
+        self.flags.iter().any(|found| found == flag)
+    }
+
+    /// Quotes `wrapper`, the program and its arguments for a unit file, each after a space.
+    pub(super) fn quoted_after(&self, wrapper: &[&str]) -> String {
+        let dollar = if self.has("no-env-expand") { "$$" } else { "$" };
+        let own = [&self.program].into_iter().chain(&self.arguments);
+        let quote = |word: &str| {
+            let escaped = word
+                .replace('\\', r"\\")
+                .replace('"', "\\\"")
+                .replace('\n', r"\n")
+                .replace('%', "%%")
+                .replace('$', dollar);
+            format!(" \"{escaped}\"")
+        };
+        wrapper
+            .iter()
+            .copied()
+            .chain(own.map(String::as_str))
+            .map(quote)
+            .collect()
+    }
+
     fn list(value: Value<'_>) -> io::Result<Vec<Self>> {
         type Entry = (
             String,
@@ -263,6 +290,7 @@ impl ExecCommand {
         let entries = Vec::<Entry>::try_from(value).map_err(io::Error::other)?;
         let command = |(program, argv, flags, ..): Entry| Self {
             program,
+            name: argv.first().cloned().unwrap_or_default(),
             arguments: argv.into_iter().skip(1).collect(),
             flags,
         };
@@ -504,6 +532,7 @@ mod tests {
         );
         let expected = ExecCommand {
             program: "/bin/a".into(),
+            name: "a".into(),
             arguments: vec!["b c".into()],
             flags: vec!["privileged".into()],
         };

@@ -9,8 +9,8 @@
 //! A drop-in of a loaded unit needs a reload of the manager, which no D-Bus call replaces: `Restart=` and `ExecStop=` can be
 //! set only while a transient unit is created. Both hosts reload at the same time, and the final reloads are asynchronous.
 //!
-//! For a service with exit hooks ([`hooks`]), the drop-ins change only while its processes are frozen: on the source at
-//! the commit, and on the destination before the thaw. So it cannot exit while its hooks are disabled.
+//! Exit hooks ([`hooks`]) are turned off and on only while the processes are frozen: on the source at the commit, and on the
+//! destination before the thaw. So the service cannot exit while they are off. For `ExecStopPost=` that takes no reload.
 
 pub mod accounting;
 pub(crate) mod adapter;

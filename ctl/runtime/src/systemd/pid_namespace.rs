@@ -70,8 +70,7 @@ pub(super) fn settings(name: &str, workload: &Workload) -> io::Result<Option<Str
         text.extend([setting, "=\n"]);
         for command in &commands {
             // A stop ends the namespace with the command in it, or finds it gone.
-            let may_fail =
-                setting == "ExecStop" || command.flags.iter().any(|flag| flag == "ignore-failure");
+            let may_fail = setting == "ExecStop" || command.has("ignore-failure");
             text.extend([
                 setting,
                 if may_fail { "=-" } else { "=" },
@@ -84,27 +83,14 @@ pub(super) fn settings(name: &str, workload: &Workload) -> io::Result<Option<Str
 }
 
 fn wrap(command: &ExecCommand, user: &str, group: &str) -> String {
-    let has = |flag: &str| command.flags.iter().any(|found| found == flag);
-    let mut line = format!("+{NSENTER} --target=${{MAINPID}} --pid --mount --wd --");
     let mut words = Vec::new();
-    if !(user.is_empty() || has("privileged") || has("no-setuid")) {
+    if !(user.is_empty() || command.has("privileged") || command.has("no-setuid")) {
         words.extend(["/usr/sbin/runuser", "-u", user]);
         words.extend(["-g", group].into_iter().filter(|_| !group.is_empty()));
         words.push("--");
     }
-    words.push(&command.program);
-    words.extend(command.arguments.iter().map(String::as_str));
-    let dollar = if has("no-env-expand") { "$$" } else { "$" };
-    for word in words {
-        let escaped = word
-            .replace('\\', r"\\")
-            .replace('"', "\\\"")
-            .replace('\n', r"\n")
-            .replace('%', "%%")
-            .replace('$', dollar);
-        line.extend([" \"", &escaped, "\""]);
-    }
-    line
+    let words = command.quoted_after(&words);
+    format!("+{NSENTER} --target=${{MAINPID}} --pid --mount --wd --{words}")
 }
 
 /// Writes these [`settings`] if `main` has another PID than it thinks. They apply from the next reload.
@@ -133,7 +119,7 @@ mod tests {
         let command = ExecCommand {
             program: "/bin/ctl".into(),
             arguments: vec!["5% \"a\"".into(), "$DIR".into()],
-            flags: Vec::new(),
+            ..ExecCommand::default()
         };
         let entered = "+/usr/bin/nsenter --target=${MAINPID} --pid --mount --wd --";
         let words = r#""/bin/ctl" "5%% \"a\"" "$DIR""#;

@@ -9,8 +9,9 @@ use crate::systemd::drop_in::DropIn;
 use crate::systemd::dynamic_user::UidHint;
 use crate::systemd::fence;
 use crate::systemd::fence::Fenced;
-use crate::systemd::hooks::has_hooks;
+use crate::systemd::hooks;
 use crate::systemd::hooks::hides_hooks;
+use crate::systemd::hooks::Hooks;
 use crate::systemd::hooks::NO_HOOKS;
 use crate::systemd::manager::is_inactive;
 use crate::systemd::manager::properties;
@@ -272,7 +273,11 @@ impl StandbyService {
         };
         let start = || {
             // The placeholder's exit must not trigger the unit's hooks.
-            let hooks = if has_hooks(name)? { NO_HOOKS } else { "" };
+            let hooks = match Hooks::of(name)? {
+                Hooks::None => String::new(),
+                Hooks::Switched(wrappers) => hooks::switch(name, false).map(|()| wrappers)?,
+                Hooks::Reloaded => NO_HOOKS.to_owned(),
+            };
             let hint = UidHint::create(name, uid)?;
             let directory = hint.as_ref().map(UidHint::setting).unwrap_or_default();
             let conditions = match fence::state_of(name)? {
@@ -285,7 +290,7 @@ impl StandbyService {
             let shared = runtime_directory::settings(name)?;
             let triggers = triggers::to_start(workload)?;
             let settings = DropIn::of(name)
-                .set(&[SETTINGS, &directory, shared, hooks, conditions, &triggers].concat())?;
+                .set(&[SETTINGS, &directory, shared, &hooks, conditions, &triggers].concat())?;
             let (sockets, others): (Vec<_>, Vec<_>) = settings
                 .triggers()?
                 .into_iter()
@@ -384,9 +389,22 @@ fn end(name: &str) {
 pub fn take_over(name: &str, main: u32) {
     let _guard = ServiceLock::new(name);
     // A service with hooks was taken over before the thaw.
-    if DropIn::of(name).is_absent() {
+    if DropIn::of(name).is_absent() || !set_main(name, main) {
         return;
     }
+    // Hooks must be in force before the thaw, and the unit's own settings before it loses its main process. A watchdog must
+    // not be armed while systemd takes no keep-alives.
+    if hides_hooks(name) || is_ending(main) || !matches!(watchdog(main), Ok(None)) {
+        settle(name);
+        watch(main, true);
+    } else {
+        kill_placeholder(name);
+        DropIn::of(name).forget_in_background();
+    }
+}
+
+/// Makes `main` the main process, unless it has exited. Returns whether the service can do without its placeholder.
+pub(super) fn set_main(name: &str, main: u32) -> bool {
     let is_alive = || !is_ending(main);
     let is_known = || main_process(name).is_ok_and(|found| found == main);
     let end = Instant::now() + SYSTEMD_TIMEOUT;
@@ -398,22 +416,14 @@ pub fn take_over(name: &str, main: u32) {
     if !is_known() && is_alive() {
         tracing::error!(service = name, main, ?told,
             "systemd did not accept the main process of a service; the process runs in it regardless");
-        return;
+        return false;
     }
     if is_alive() {
         if let Err(error) = write_pid_file(name, main) {
             tracing::warn!(%error, service = name, "cannot write the PID file of a service");
         }
     }
-    // Hooks must be in force before the thaw, and the unit's own settings before it loses its main process. A watchdog must
-    // not be armed while systemd takes no keep-alives.
-    if hides_hooks(name) || !is_alive() || !matches!(watchdog(main), Ok(None)) {
-        settle(name);
-        watch(main, true);
-    } else {
-        kill_placeholder(name);
-        DropIn::of(name).forget_in_background();
-    }
+    true
 }
 
 /// Restores the unit's own settings and kills the placeholder. A service without another main process then stops.

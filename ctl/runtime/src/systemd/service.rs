@@ -4,7 +4,7 @@
 use crate::systemd::drop_in::DropIn;
 use crate::systemd::drop_in::MANAGED;
 use crate::systemd::hooks;
-use crate::systemd::hooks::has_hooks;
+use crate::systemd::hooks::Hooks;
 use crate::systemd::hooks::NO_HOOKS;
 use crate::systemd::manager::is_inactive;
 use crate::systemd::manager::properties;
@@ -205,8 +205,8 @@ pub fn watch(main: u32, is_watched: bool) {
 pub struct ServiceDeparture {
     name: String,
     main: u32,
-    /// The service keeps its own settings until [`Self::commit`], because its job may end before that.
-    has_hooks: bool,
+    /// They stay on until [`Self::commit`], because its job may end before that.
+    hooks: Hooks,
     reload: Option<Reload>,
 }
 
@@ -221,17 +221,23 @@ impl ServiceDeparture {
 
     /// Like [`Self::begin`], but systemd reloads in the background. [`Self::wait`] must precede the freeze.
     pub fn announce(name: &str, main: u32) -> io::Result<Option<Self>> {
-        let has_hooks = has_hooks(name)?;
         // Even during a shutdown: `ExecStop=` could reach the migrated service over the network. A reload keeps all jobs.
         let mut departure = Self {
             name: name.to_owned(),
             main,
-            has_hooks,
+            hooks: Hooks::of(name)?,
             reload: None,
         };
-        if !has_hooks {
-            departure.reload =
-                DropIn::of(name).write(&(leaving(main) + runtime_directory::settings(name)?))?;
+        let wrappers = match &departure.hooks {
+            Hooks::None => Some(""),
+            Hooks::Switched(wrappers) => Some(wrappers.as_str()),
+            Hooks::Reloaded => None,
+        };
+        if let Some(wrappers) = wrappers {
+            // An agent that has died may have left them off.
+            hooks::switch(name, true)?;
+            let settings = leaving(main) + wrappers + runtime_directory::settings(name)?;
+            departure.reload = DropIn::of(name).write(&settings)?;
         }
         set_watchdog(main, false)?;
         Ok(Some(departure))
@@ -244,9 +250,10 @@ impl ServiceDeparture {
 
     /// Turns the hooks of the service off. Its processes must be frozen, so that its job cannot end meanwhile.
     pub fn commit(&self) -> io::Result<()> {
-        match self.has_hooks {
-            true => hide_hooks(&self.name, self.main),
-            false => Ok(()),
+        match self.hooks {
+            Hooks::None => Ok(()),
+            Hooks::Switched(_) => hooks::switch(&self.name, false),
+            Hooks::Reloaded => hide_hooks(&self.name, self.main),
         }
     }
 
