@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 pub type ChannelId = u32;
 
 /// A relayed file, as the process sees it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Endpoint {
     /// One end of a pipe or FIFO.
     Pipe {

@@ -13,7 +13,7 @@ use std::os::fd::FromRawFd;
 use std::os::fd::OwnedFd;
 
 /// `struct termios2`
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[repr(C)]
 pub struct Termios {
     /// `c_iflag`

@@ -2,12 +2,12 @@
 //! Builds the findings of the source.
 
 use crate::image::tree::Tree;
+use crate::image::tree::Uses;
 use pmig_core::obstacle::Obstacle;
 use pmig_host::found::Found;
 
 /// Returns `obstacle` for an open file, named by the first file descriptor that refers to it.
-pub(crate) fn of_file(tree: &Tree, id: u32, obstacle: &'static Obstacle) -> Found {
-    let uses = tree.uses();
+pub(crate) fn of_file(tree: &Tree, uses: &Uses<'_>, id: u32, obstacle: &'static Obstacle) -> Found {
     let first = uses.descriptors(id).first();
     let name = first.and_then(|holder| {
         let pid = tree.processes.get(holder.place)?.host_pid();

@@ -22,21 +22,27 @@ pub fn socket(family: i32, kind: i32, protocol: i32) -> io::Result<OwnedFd> {
 }
 
 /// Returns the value of a socket option of at most `most` bytes.
-pub fn option(
+pub fn option(socket: BorrowedFd<'_>, name: (i32, i32), most: usize) -> io::Result<Vec<u8>> {
+    let mut value = vec![0u8; most];
+    let length = read_option(socket, name, &mut value)?.len();
+    value.truncate(length);
+    Ok(value)
+}
+
+/// Like [`option`], into the start of `buffer`.
+pub fn read_option<'a>(
     socket: BorrowedFd<'_>,
     (level, name): (i32, i32),
-    most: usize,
-) -> io::Result<Vec<u8>> {
-    let mut value = vec![0u8; most];
-    let mut length = most as libc::socklen_t;
+    buffer: &'a mut [u8],
+) -> io::Result<&'a [u8]> {
+    let mut length = buffer.len() as libc::socklen_t;
     // SAFETY: the length is that of the buffer, and both outlive the call.
     let result = unsafe {
-        let to = value.as_mut_ptr().cast();
+        let to = buffer.as_mut_ptr().cast();
         libc::getsockopt(socket.as_raw_fd(), level, name, to, &mut length)
     };
     check_errno(result.into())?;
-    value.truncate(length as usize);
-    Ok(value)
+    Ok(&buffer[..buffer.len().min(length as usize)])
 }
 
 /// Returns an integer socket option.

@@ -38,6 +38,9 @@ const DUE: Duration = Duration::from_millis(2);
 /// Maximum number of reads of a periodic timer that keeps expiring meanwhile.
 const MAX_READS: usize = 5;
 
+/// `st_dev` and `st_ino`.
+type Inode = (u64, u64);
+
 /// Captures the eventfds, signalfds, timerfds and epoll instances.
 pub(crate) fn describe(tree: &mut Tree, capture_mode: CaptureMode) -> Result<(), CaptureError> {
     let mut found = Found::new(tree, capture_mode);
@@ -206,7 +209,7 @@ impl<'a> Found<'a> {
         &mut self,
         of: &OpenFile,
         set: Holder<'a>,
-        entries: Vec<(EpollEntry, u64)>,
+        entries: Vec<(EpollEntry, Inode)>,
     ) -> Result<(), CaptureError> {
         // Several files may have been added under the same fd; `KCMP_EPOLL_TFD` tells them apart by index.
         let mut counts: HashMap<u32, u32> = HashMap::new();
@@ -233,7 +236,7 @@ impl<'a> Found<'a> {
         set: Holder<'a>,
         fd: u32,
         index: u32,
-        inode: u64,
+        (device, inode): Inode,
     ) -> Result<u32, CaptureError> {
         let watches = |candidate: Holder<'_>| {
             let is_closed = || {
@@ -261,7 +264,11 @@ impl<'a> Found<'a> {
             self.capture_mode == CaptureMode::Frozen || of.is_some_and(|of| of.file.inode == inode)
         };
         if let Some(descriptor) = same.filter(is_recorded) {
-            if watches(Holder { descriptor, ..set })? {
+            // A socket has one open file. `KCMP_EPOLL_TFD` would walk the whole set for each entry.
+            let is_that_socket = self.tree.file(descriptor.file.get()).is_some_and(|of| {
+                of.kind() == FileKind::Socket && of.file.inode == inode && of.file.device == device
+            });
+            if is_that_socket || watches(Holder { descriptor, ..set })? {
                 return Ok(descriptor.file.get());
             }
         }
@@ -341,7 +348,7 @@ fn span(text: &str) -> Option<i64> {
 }
 
 /// Parses the entries of an epoll instance, each with the inode number of its target.
-fn epoll(text: &str) -> Option<Vec<(EpollEntry, u64)>> {
+fn epoll(text: &str) -> Option<Vec<(EpollEntry, Inode)>> {
     let of_line = |line: &str| {
         let mut words = line.split_ascii_whitespace();
         let mut next = |name: &str, base: u32| {
@@ -352,10 +359,13 @@ fn epoll(text: &str) -> Option<Vec<(EpollEntry, u64)>> {
         entry.fd.set(next("tfd:", 10)?.try_into().ok()?);
         entry.events.set(next("events:", 16)?.try_into().ok()?);
         entry.data.set(next("data:", 16)?);
-        let inode = line
-            .split_ascii_whitespace()
-            .find_map(|word| word.strip_prefix("ino:"))?;
-        Some((entry, u64::from_str_radix(inode, 16).ok()?))
+        let mut number = |name: &str| {
+            u64::from_str_radix(words.find_map(|word| word.strip_prefix(name))?, 16).ok()
+        };
+        let (inode, device) = (number("ino:")?, number("sdev:")?);
+        // The kernel's own encoding (include/linux/kdev_t.h).
+        let device = nix::sys::stat::makedev(device >> 20, device & 0xfffff);
+        Some((entry, (device, inode)))
     };
     text.lines()
         .filter(|line| line.starts_with("tfd:"))
@@ -403,11 +413,11 @@ mod tests {
         let text = "tfd:        5 events:       19 data:                5  pos:0 ino:61af sdev:7\n\
                     tfd:       17 events: 80000001 data: ffffffffffffffff  pos:0 ino:61af sdev:7\n";
         let entries = epoll(&shown(text)).expect("readable");
-        let words = |(entry, inode): &(EpollEntry, u64)| {
+        let words = |(entry, inode): &(EpollEntry, Inode)| {
             (entry.fd.get(), entry.events.get(), entry.data.get(), *inode)
         };
         let words: Vec<_> = entries.iter().map(words).collect();
-        let inode = 0x61af;
+        let inode = (7, 0x61af);
         assert_eq!(
             words,
             [(5, 0x19, 5, inode), (17, 0x8000_0001, u64::MAX, inode)]

@@ -16,6 +16,7 @@ use crate::vessels::restore_plan::RestorePlan;
 use pmig_core::obstacle::source;
 use pmig_wire::inet::property;
 use pmig_wire::inet::OUTSIDE;
+use std::cell::LazyCell;
 use std::os::fd::AsRawFd;
 
 pub(crate) struct InetResource;
@@ -93,7 +94,8 @@ impl Resource for InetResource {
 
 fn obstacles(tree: &Tree, _: &RestorePlan, found: &mut Vec<Found>) {
     let stranded = inet::capture::stranded_sockets(tree).into_iter();
-    found.extend(stranded.map(|(id, why)| of_file(tree, id, why)));
+    let uses = LazyCell::new(|| tree.uses());
+    found.extend(stranded.map(|(id, why)| of_file(tree, &uses, id, why)));
     let addresses = tree
         .host_addresses()
         .map(|one| address_of(one.family.get(), one.address));

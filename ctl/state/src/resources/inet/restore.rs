@@ -57,6 +57,8 @@ use std::os::fd::AsFd;
 const CHUNK_SIZE: usize = 64 * 1024;
 /// Bytes sent to the restore helper in one list.
 const BYTES: usize = 8 * CHUNK_SIZE;
+/// The most queued bytes of a connection in a [batch](crate::vessels::batch), which must fit into one list.
+const BATCHED_BYTES: usize = 4096;
 /// Temporary buffer size that fits all queued data, until the original size is restored.
 const TEMPORARY_BUFFER_SIZE: i32 = 1 << 29;
 
@@ -354,8 +356,59 @@ fn make_one(
     if activation::is_activated(restorer.tree, end.id()) {
         return activation::adopt_inet(restorer, end);
     }
+    let mut own = append(restorer, List::new(), end, borrows_reuseport)?;
+    sockopt::restore::finish(restorer, &mut own.list, (own.socket, end.id()), own.filter)
+}
+
+/// Returns the bytes of a connection's send queue that have been sent, and the rest.
+fn send_queue<'a>(end: &'a InetSocketImage, one: &TcpConnection) -> (&'a [u8], &'a [u8]) {
+    let length = one.send_next.get().wrapping_sub(one.send_first.get()) as usize;
+    end.sent.split_at(length.min(end.sent.len()))
+}
+
+/// Returns whether a socket is a connection that needs no list of its own, as most of a server's are.
+fn is_batched(tree: &Tree, end: &InetSocketImage) -> bool {
+    let is_all_sent = |one: &TcpConnection| send_queue(end, one).1.is_empty();
+    end.connection.as_ref().is_some_and(is_all_sent)
+        && end.received.len() + end.sent.len() <= BATCHED_BYTES
+        && !end
+            .options
+            .iter()
+            .any(|one| one.is(libc::SOL_SOCKET, FILTER as i32))
+        && !activation::is_activated(tree, end.id())
+}
+
+/// Queues the calls that create such a connection with its data.
+fn add_to_batch(restorer: &FileRestorer<'_>, end: &InetSocketImage) -> Result<(), VesselError> {
+    let queued = std::mem::take(&mut restorer.batch.borrow_mut().list);
+    let Builder {
+        mut list, socket, ..
+    } = append(restorer, queued, end, false)?;
+    sockopt::restore::set_flags(restorer, &mut list, (socket, end.id()));
+    for (queue, bytes) in [(TCP_RECV_QUEUE, &end.received), (TCP_SEND_QUEUE, &end.sent)] {
+        if !bytes.is_empty() {
+            append_fill(
+                &mut list,
+                socket.into(),
+                &[(TCP_REPAIR_QUEUE, queue)],
+                bytes,
+            );
+        }
+    }
+    restorer.add(end.id(), |batch| {
+        *batch = list;
+        socket
+    })
+}
+
+/// Appends the calls that create a socket to `list`.
+fn append<'a>(
+    restorer: &FileRestorer<'_>,
+    mut list: List,
+    end: &'a InetSocketImage,
+    borrows_reuseport: bool,
+) -> Result<Builder<'a>, VesselError> {
     let socket = &end.socket;
-    let mut list = List::new();
     // A connection in an accept queue belongs to the owner of the listener.
     let opener = restorer.opener_of(match socket.listener.get() {
         0 => end.id(),
@@ -412,8 +465,7 @@ fn make_one(
         let arguments = args![made, socket.backlog.get()];
         builder.list.call("listen", libc::SYS_listen, arguments);
     }
-    let filter = builder.filter.take();
-    sockopt::restore::finish(restorer, &mut builder.list, (made, end.id()), filter)
+    Ok(builder)
 }
 
 /// Returns the local address and port to bind to. A socket that did not choose its address gets one of this host when
@@ -443,21 +495,26 @@ fn fill(
 ) -> Result<(), VesselError> {
     for (index, part) in bytes.chunks(BYTES).enumerate() {
         let mut list = List::new();
-        for (name, value) in before.iter().filter(|_| index == 0) {
-            let place = list.data(&value.to_ne_bytes());
-            let arguments = args![number, libc::IPPROTO_TCP, *name, place, size_of::<i32>()];
-            list.call("set TCP_REPAIR_QUEUE", libc::SYS_setsockopt, arguments);
-        }
-        for piece in part.chunks(CHUNK_SIZE) {
-            let place = list.data(piece);
-            let how = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
-            let arguments = args![number, place, piece.len(), how, 0, 0];
-            let what = "fill the queue of a connection";
-            list.expect(what, libc::SYS_sendto, arguments, piece.len() as u64);
-        }
+        let before = if index == 0 { before } else { &[] };
+        append_fill(&mut list, number.into(), before, part);
         restorer.restore_helper.run(&list)?;
     }
     Ok(())
+}
+
+fn append_fill(list: &mut List, socket: Argument, before: &[(i32, i32)], bytes: &[u8]) {
+    for (name, value) in before {
+        let place = list.data(&value.to_ne_bytes());
+        let arguments = args![socket, libc::IPPROTO_TCP, *name, place, size_of::<i32>()];
+        list.call("set TCP_REPAIR_QUEUE", libc::SYS_setsockopt, arguments);
+    }
+    for piece in bytes.chunks(CHUNK_SIZE) {
+        let place = list.data(piece);
+        let how = libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
+        let arguments = args![socket, place, piece.len(), how, 0, 0];
+        let what = "fill the queue of a connection";
+        list.expect(what, libc::SYS_sendto, arguments, piece.len() as u64);
+    }
 }
 
 /// Creates all IP sockets. Connections stay in `TCP_REPAIR` mode until the module has restored their state.
@@ -474,6 +531,11 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         if restorer.tree.ties.provided.0.contains_key(&end.id()) {
             continue;
         }
+        if is_batched(restorer.tree, end) {
+            add_to_batch(restorer, end)?;
+            continue;
+        }
+        restorer.flush()?;
         let borrows = borrowers.contains(&end.id());
         let number = make_one(restorer, end, borrows)?;
         if borrows {
@@ -494,8 +556,7 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
             &[(TCP_REPAIR_QUEUE, TCP_RECV_QUEUE)],
             &end.received,
         )?;
-        let length = one.send_next.get().wrapping_sub(one.send_first.get()) as usize;
-        let (sent, waiting) = end.sent.split_at(length.min(end.sent.len()));
+        let (sent, waiting) = send_queue(end, one);
         fill(
             restorer,
             number,
@@ -525,6 +586,7 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
             filled?;
         }
     }
+    restorer.flush()?;
     if !borrowers.is_empty() {
         restorer.restore_helper.run(&reset)?;
     }

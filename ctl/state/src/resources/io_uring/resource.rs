@@ -59,7 +59,9 @@ impl Resource for IoUringResource {
         &[
             AdmitPlan(|tree, plan, found| {
                 let rings = plan.early_rings(tree).into_iter();
-                found.extend(rings.map(|id| of_file(tree, id, &source::IO_URING_SHARED)));
+                found.extend(
+                    rings.map(|id| of_file(tree, &tree.uses(), id, &source::IO_URING_SHARED)),
+                );
             }),
             CheckHost(|tree, check| io_uring::restore::check(tree, &mut check.report)),
             OpenObjects(|restorer| {

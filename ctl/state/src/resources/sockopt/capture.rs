@@ -295,9 +295,12 @@ pub(crate) fn is_unprivileged_option(one: &OptionValue) -> bool {
 /// Domain, type and protocol of a socket, as `socket(2)` takes them.
 type SocketKind = [u32; 3];
 
+/// The level and name of an option, and its value if a new socket has one.
+type DefaultOption = ((i32, i32), Option<Vec<u8>>);
+
 /// A cache of the default options of each kind of socket.
 #[derive(Default)]
-pub(crate) struct DefaultOptions(HashMap<SocketKind, Vec<OptionValue>>);
+pub(crate) struct DefaultOptions(HashMap<SocketKind, Vec<DefaultOption>>);
 
 impl DefaultOptions {
     /// Returns the options of a socket that differ from those of a new socket of its kind.
@@ -321,8 +324,18 @@ impl DefaultOptions {
                 self.0.entry(kind).or_insert(values(&fresh, kind)?)
             }
         };
-        let own = values(socket, kind)?.into_iter();
-        Ok(own.filter(|one| !defaults.contains(one)).collect())
+        let (mut changed, mut buffer) = (Vec::new(), [0; MAX_OPTION]);
+        for (name, default) in defaults {
+            let value = read(socket, *name, &mut buffer)?;
+            if let Some(value) = value.filter(|value| default.as_deref() != Some(value)) {
+                changed.push(OptionValue {
+                    level: name.0 as u32,
+                    name: name.1 as u32,
+                    value: value.to_vec(),
+                });
+            }
+        }
+        Ok(changed)
     }
 }
 
@@ -337,17 +350,27 @@ pub(crate) fn filter(socket: &OwnedFd) -> std::io::Result<Option<OptionValue>> {
     }))
 }
 
+/// Returns `None` for an option that the socket lacks, such as one of another address family.
+fn read<'a>(
+    socket: &OwnedFd,
+    name: (i32, i32),
+    buffer: &'a mut [u8],
+) -> Result<Option<&'a [u8]>, CaptureError> {
+    let value = net::read_option(socket.as_fd(), name, buffer).unless_unreadable();
+    value.map_err(|error| io("read a socket option")(error))
+}
+
 /// Reads all options that apply to a socket of this kind, except its filter.
 fn values(
     socket: &OwnedFd,
     [family, kind, protocol]: SocketKind,
-) -> Result<Vec<OptionValue>, CaptureError> {
-    let mut found = Vec::new();
+) -> Result<Vec<DefaultOption>, CaptureError> {
     let is_level = |level: i32| match level {
         OF_TCP if protocol == MPTCP => true,
         OF_TCP | OF_UDP => level as u32 == protocol,
         IPV6 => family == libc::AF_INET6 as u32,
         _ if level == packet::LEVEL as i32 => family == packet::PACKET,
+        _ if level == netlink_socket::LEVEL as i32 => family == netlink_socket::NETLINK,
         _ => true,
     };
     let more: &[(i32, i32)] = match (family, kind as i32) {
@@ -359,18 +382,16 @@ fn values(
     let has = |one: &(i32, i32)| kind != libc::SOCK_STREAM as u32 || !OF_DATAGRAMS.contains(one);
     let all = OPTIONS.into_iter().filter(|(level, _)| is_level(*level));
     let all = all.flat_map(|(level, names)| names.iter().map(move |name| (level, *name)));
-    for (level, name) in all.filter(has).chain(more.iter().copied()) {
-        // Options of other address families fail, and are skipped.
-        let value = net::option(socket.as_fd(), (level, name), MAX_OPTION).unless_unreadable();
-        if let Some(value) = value.map_err(io("read a socket option"))? {
-            found.push(OptionValue {
-                level: level as u32,
-                name: name as u32,
-                value,
-            });
-        }
-    }
-    Ok(found)
+    let of = |name| {
+        Ok((
+            name,
+            read(socket, name, &mut [0; MAX_OPTION])?.map(Vec::from),
+        ))
+    };
+    all.filter(has)
+        .chain(more.iter().copied())
+        .map(of)
+        .collect()
 }
 
 /// Gives the sockets that cannot migrate their family and protocol as a name, for the refusal.

@@ -30,6 +30,15 @@ impl Filter {
     }
 }
 
+/// Appends the call that gives the socket with open file ID `id` its status flags.
+pub(crate) fn set_flags(restorer: &FileRestorer<'_>, list: &mut List, (made, id): (Call, u32)) {
+    let flags = restorer.tree.file(id).map_or(0, status_flags);
+    if flags != 0 {
+        let arguments = args![made, libc::F_SETFL, flags];
+        list.call("set flags", libc::SYS_fcntl, arguments);
+    }
+}
+
 /// Completes and executes the list that creates the socket with open file ID `id`. Returns the socket's fd.
 pub(crate) fn finish(
     restorer: &FileRestorer<'_>,
@@ -37,11 +46,7 @@ pub(crate) fn finish(
     (made, id): (Call, u32),
     filter: Option<Filter>,
 ) -> Result<u32, VesselError> {
-    let flags = restorer.tree.file(id).map_or(0, status_flags);
-    if flags != 0 {
-        let arguments = args![made, libc::F_SETFL, flags];
-        list.call("set flags", libc::SYS_fcntl, arguments);
-    }
+    set_flags(restorer, list, (made, id));
     if let Some(filter) = filter {
         filter.complete(list, restorer.restore_helper.list_address());
     }

@@ -81,6 +81,7 @@ pub fn unsaved(tree: &Tree, obstacle: &'static Obstacle) -> Vec<Found> {
     let mut files = Vec::new();
     if let Some(image) = &tree.ties.image {
         let streams = standard_streams(tree, image);
+        let relayed = image.files_by_channel();
         for spec in image
             .channels()
             .filter(|spec| streams.iter().all(|(.., own)| own.id != spec.id))
@@ -94,7 +95,7 @@ pub fn unsaved(tree: &Tree, obstacle: &'static Obstacle) -> Vec<Found> {
                 }
                 Endpoint::Listener { address, .. } => format!("listens on {address}"),
             };
-            files.extend(image.files_of(spec.id).next().map(|one| (one.file, what)));
+            files.extend(relayed.of(spec.id).next().map(|one| (one.file, what)));
         }
     }
     // A migration would take these along with their address, but no peer waits for a restore.
@@ -258,7 +259,8 @@ fn assign(
     let has_terminal = caller.is_none_or(|own| own.has_terminal);
     let mut sources = BTreeMap::new();
     let terminals = image.channels().filter(|spec| spec.endpoint.is_terminal());
-    for one in terminals.flat_map(|spec| image.files_of(spec.id)) {
+    let by_channel = image.files_by_channel();
+    for one in terminals.flat_map(|spec| by_channel.of(spec.id)) {
         sources.insert(
             one.file,
             Ok(if has_terminal {
@@ -277,7 +279,7 @@ fn assign(
             // Output to a severed pipe would kill it.
             None => CallerFile::Terminal,
         });
-        for one in image.files_of(spec.id) {
+        for one in image.files_by_channel().of(spec.id) {
             sources.entry(one.file).or_insert(wanted);
         }
         let Some(mut copy) = tree

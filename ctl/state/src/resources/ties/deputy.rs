@@ -122,13 +122,9 @@ impl DeputyPlan {
     /// Plans the deputy for `image`, while `tree` still describes the files as they are here.
     pub(super) fn of(tree: &Tree, image: &TiesImage, takes_foreground: bool) -> Self {
         let mut plan = Self::default();
-        let uses = tree.uses();
+        let (uses, relayed) = (tree.uses(), image.files_by_channel());
         for spec in image.channels() {
-            let files = || {
-                image
-                    .files_of(spec.id)
-                    .filter_map(|one| tree.file(one.file))
-            };
+            let files = || relayed.of(spec.id).filter_map(|one| tree.file(one.file));
             let direct = files().find(|of| of.path != b"/dev/tty");
             let of = direct.or(files().next().filter(|_| !spec.endpoint.is_controlling()));
             match of.and_then(|of| Some((of, uses.descriptors(of.id()).first()?.name()))) {

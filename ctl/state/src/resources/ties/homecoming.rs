@@ -107,16 +107,17 @@ impl Homecoming {
         let ids = state.setup.channels.iter().map(|spec| spec.id);
         let own: BTreeMap<ChannelId, &OwnedFd> = ids.zip(&files).collect();
         let (mut opened, mut requeues) = (Vec::new(), Vec::new());
+        let relayed = image.files_by_channel();
         let gone = image.channels().filter(|spec| !own.contains_key(&spec.id));
         for spec in state.setup.channels.iter().chain(gone) {
             let data = data.remove(&spec.id).unwrap_or_default();
-            let has_files = image.files_of(spec.id).next().is_some();
+            let has_files = relayed.of(spec.id).next().is_some();
             let file = match own.get(&spec.id) {
                 Some(file) => file.try_clone()?,
                 None if has_files => ended(spec)?,
                 None => continue,
             };
-            for one in image.files_of(spec.id) {
+            for one in relayed.of(spec.id) {
                 let of = tree.file(one.file).ok_or(io::ErrorKind::NotFound)?;
                 opened.push((one.file, open(spec, &file, access(of))?));
             }

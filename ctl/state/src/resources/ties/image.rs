@@ -66,9 +66,23 @@ impl TiesImage {
         self.state.channels.iter().map(|(spec, _)| spec)
     }
 
+    /// Indexes its open files.
+    pub(crate) fn files_by_channel(&self) -> ChannelFiles<'_> {
+        let mut all = Vec::from_iter(&self.files);
+        all.sort_by_key(|one| one.channel);
+        ChannelFiles(all)
+    }
+}
+
+/// The open files of each channel.
+pub(crate) struct ChannelFiles<'a>(Vec<&'a RelayedFile>);
+
+impl<'a> ChannelFiles<'a> {
     /// Returns the open files of a channel.
-    pub fn files_of(&self, channel: ChannelId) -> impl Iterator<Item = &RelayedFile> {
-        self.files.iter().filter(move |one| one.channel == channel)
+    pub(crate) fn of(&self, channel: ChannelId) -> impl Iterator<Item = &'a RelayedFile> + '_ {
+        let first = self.0.partition_point(|one| one.channel < channel);
+        let rest = self.0[first..].iter().copied();
+        rest.take_while(move |one| one.channel == channel)
     }
 }
 

@@ -59,12 +59,15 @@ pub(super) fn keep_moving(tree: &mut Tree, image: &mut TiesImage, kept: &Connect
 
 /// Returns the channel and the address of each such listener.
 pub(super) fn of(image: &TiesImage) -> impl Iterator<Item = (ChannelId, SocketAddr)> + '_ {
-    image.channels().filter_map(|spec| match spec.endpoint {
-        Endpoint::Listener { address, .. } if image.files_of(spec.id).next().is_none() => {
-            Some((spec.id, address))
-        }
-        _ => None,
-    })
+    let relayed = image.files_by_channel();
+    image
+        .channels()
+        .filter_map(move |spec| match spec.endpoint {
+            Endpoint::Listener { address, .. } if relayed.of(spec.id).next().is_none() => {
+                Some((spec.id, address))
+            }
+            _ => None,
+        })
 }
 
 /// On the home node, where the deputy has their ports: makes them relayed files. One with connections in its accept queue

@@ -86,9 +86,9 @@ pub fn of(tree: &Tree, image: &TiesImage) -> Vec<Found> {
             .has_parent
             .then(|| Found::process(&source::TIE_PARENT)),
     );
-    let mut has_services = false;
+    let (mut has_services, files) = (false, image.files_by_channel());
     for spec in image.channels() {
-        let name = image.files_of(spec.id).find_map(|one| name(one.file));
+        let name = files.of(spec.id).find_map(|one| name(one.file));
         let object = match (&spec.endpoint, name) {
             (endpoint, _) if endpoint.is_controlling() => "the controlling terminal".to_owned(),
             (_, None) => continue,

@@ -29,7 +29,9 @@ use pmig_sys::procfs::tasks;
 use pmig_sys::terminal;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::collections::HashSet;
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 
@@ -95,7 +97,7 @@ impl LocalProxy {
 
     /// Returns the IP sockets of `tree` that it relays.
     pub(super) fn connections(&self, tree: &Tree) -> Connections {
-        let uses = tree.uses();
+        let (uses, index) = (tree.uses(), self.index());
         let files = tree
             .inet_sockets
             .iter()
@@ -103,35 +105,30 @@ impl LocalProxy {
         let endpoint = |of: &OpenFile| {
             Some((
                 of.file.inode.get(),
-                self.channel_of(tree, &uses, of)?.endpoint.clone(),
+                index.channel_of(tree, &uses, of)?.endpoint.clone(),
             ))
         };
         files.filter_map(endpoint).collect()
     }
 
-    /// Returns the channel whose end is the open file `of`.
-    fn channel_of(&self, tree: &Tree, uses: &Uses<'_>, of: &OpenFile) -> Option<&ChannelSpec> {
-        let identity = match of.kind() {
-            FileKind::Pipe | FileKind::Socket => of.file.inode.get(),
-            FileKind::Terminal if find::outside_terminals(tree).any(|one| one.id() == of.id()) => {
-                terminal::device(find::copy(uses, of.id()).ok()?.as_fd())
-                    .ok()?
-                    .into()
-            }
-            _ => return None,
-        };
-        let addresses = tree.inet_socket(of.id()).map(|end| [end.own(), end.peer()]);
-        self.channels().find(|spec| {
+    fn index(&self) -> ChannelIndex<'_> {
+        let mut index = ChannelIndex::default();
+        for spec in self.channels() {
             let kind = match spec.endpoint {
                 Endpoint::Pipe { .. } => FileKind::Pipe,
                 Endpoint::Terminal { .. } => FileKind::Terminal,
                 _ => FileKind::Socket,
             };
-            match self.outline.identities.get(&spec.id) {
-                Some(known) => kind == of.kind() && *known == identity,
-                None => addresses.is_some_and(|own| spec.endpoint == Endpoint::Tcp(own)),
+            if let Some(identity) = self.outline.identities.get(&spec.id) {
+                index
+                    .by_identity
+                    .entry((kind as u32, *identity))
+                    .or_insert(spec);
+            } else if let Endpoint::Tcp(ends) = spec.endpoint {
+                index.by_addresses.entry(ends).or_insert(spec);
             }
-        })
+        }
+        index
     }
 
     /// Returns the image that continues this relay, or `None` if some of `ties` lead to this host and not to the proxy.
@@ -140,8 +137,8 @@ impl LocalProxy {
         tree: &Tree,
         ties: &[Tie],
     ) -> Result<Option<TiesImage>, CaptureError> {
-        let uses = tree.uses();
-        let own = |of: &OpenFile| Some(relayed(of.id(), self.channel_of(tree, &uses, of)?.id));
+        let (uses, index) = (tree.uses(), self.index());
+        let own = |of: &OpenFile| Some(relayed(of.id(), index.channel_of(tree, &uses, of)?.id));
         let files: Vec<_> = tree.files.iter().filter_map(own).collect();
         let ids: HashSet<u32> = files.iter().map(|one| one.file).collect();
         if !ties
@@ -199,5 +196,34 @@ impl LocalProxy {
 
     pub(super) fn stay_paused(&self) -> Result<(), CaptureError> {
         mailbox::send(self.socket.as_fd(), &Step::Stay, &[]).map_err(io("keep the proxy paused"))
+    }
+}
+
+/// The channels of a relay, by what their ends are known by.
+#[derive(Default)]
+struct ChannelIndex<'a> {
+    /// By [`FileKind`], and inode or device number.
+    by_identity: HashMap<(u32, u64), &'a ChannelSpec>,
+    by_addresses: HashMap<[SocketAddr; 2], &'a ChannelSpec>,
+}
+
+impl<'a> ChannelIndex<'a> {
+    /// Returns the channel whose end is the open file `of`.
+    fn channel_of(&self, tree: &Tree, uses: &Uses<'_>, of: &OpenFile) -> Option<&'a ChannelSpec> {
+        let identity = match of.kind() {
+            FileKind::Pipe | FileKind::Socket => of.file.inode.get(),
+            FileKind::Terminal if find::outside_terminals(tree).any(|one| one.id() == of.id()) => {
+                terminal::device(find::copy(uses, of.id()).ok()?.as_fd())
+                    .ok()?
+                    .into()
+            }
+            _ => return None,
+        };
+        let by_addresses = || {
+            let end = tree.inet_socket(of.id())?;
+            self.by_addresses.get(&[end.own(), end.peer()])
+        };
+        let known = self.by_identity.get(&(of.kind() as u32, identity));
+        known.or_else(by_addresses).copied()
     }
 }

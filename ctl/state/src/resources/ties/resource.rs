@@ -124,10 +124,12 @@ fn admit_bound_sockets(tree: &Tree, found: &mut Vec<Found>) {
         .as_ref()
         .is_some_and(TiesImage::is_forwarded)
     {
-        for end in tree.inet_sockets.iter().filter(|end| !end.has_peer()) {
-            let refusal = of_file(tree, end.id(), &source::ADDRESS_STAYS);
-            found.retain(|other| other.message != refusal.message);
-        }
+        let uses = tree.uses();
+        let bound = tree.inet_sockets.iter().filter(|end| !end.has_peer());
+        let refusals: HashSet<_> = bound
+            .map(|end| of_file(tree, &uses, end.id(), &source::ADDRESS_STAYS).message)
+            .collect();
+        found.retain(|other| !refusals.contains(&other.message));
     }
 }
 

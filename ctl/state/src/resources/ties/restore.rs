@@ -39,6 +39,7 @@ use pmig_sys::process;
 use pmig_sys::setns;
 use pmig_wire::record::Kind;
 use std::collections::HashMap;
+use std::collections::HashSet;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
@@ -70,9 +71,9 @@ pub(crate) fn make(restorer: &FileRestorer<'_>, image: &TiesImage) -> Result<(),
     let (network, ends) = make_ends(restorer, image)?;
     let ends_of = |id| ends.get(&id).ok_or(io::ErrorKind::NotFound);
     let open_files = || {
-        let mut files = Vec::new();
+        let (mut files, relayed) = (Vec::new(), image.files_by_channel());
         for spec in image.channels() {
-            for one in image.files_of(spec.id) {
+            for one in relayed.of(spec.id) {
                 let of = restorer
                     .tree
                     .file(one.file)
@@ -245,9 +246,7 @@ pub(super) fn make_inet_ends(
     }
     // A connection cannot be bound to the port of a listener.
     inet.sort_by_key(|spec| matches!(spec.endpoint, Endpoint::Listener { .. }));
-    let (apart, inet): (Vec<_>, Vec<_>) = inet
-        .into_iter()
-        .partition(|spec| is_own_client(image, spec));
+    let (apart, inet): (Vec<_>, Vec<_>) = inet.into_iter().partition(own_clients(image));
     let mut make = |specs: Vec<&ChannelSpec>| {
         setns::aside(|| {
             let network = endpoints::enter_scratch_network()?;
@@ -263,17 +262,25 @@ pub(super) fn make_inet_ends(
     make(inet).map(Some)
 }
 
-/// Returns whether a channel needs a second scratch namespace, because the other end of its connection is a channel too, or
-/// will be when a listener has accepted it.
-fn is_own_client(image: &TiesImage, spec: &ChannelSpec) -> bool {
-    let (Endpoint::Tcp([local, peer]) | Endpoint::Udp([local, peer])) = spec.endpoint else {
-        return false;
-    };
-    let mut all = image.channels().map(|other| &other.endpoint);
-    let reverse = [Endpoint::Tcp([peer, local]), Endpoint::Udp([peer, local])];
-    match all.clone().any(|other| reverse.contains(other)) {
-        true => local > peer,
-        false => all.any(|other| matches!(other, Endpoint::Listener { address, .. } if address.port() == peer.port())),
+/// Returns a test of whether a channel needs a second scratch namespace, because the other end of its connection is a channel
+/// too, or will be when a listener has accepted it.
+fn own_clients(image: &TiesImage) -> impl Fn(&&ChannelSpec) -> bool {
+    let (mut connections, mut ports) = (HashSet::new(), HashSet::new());
+    for spec in image.channels() {
+        match spec.endpoint {
+            Endpoint::Tcp(ends) | Endpoint::Udp(ends) => connections.extend([ends]),
+            Endpoint::Listener { address, .. } => ports.extend([address.port()]),
+            _ => {}
+        }
+    }
+    move |spec| match spec.endpoint {
+        Endpoint::Tcp([local, peer]) | Endpoint::Udp([local, peer]) => {
+            match connections.contains(&[peer, local]) {
+                true => local > peer,
+                false => ports.contains(&peer.port()),
+            }
+        }
+        _ => false,
     }
 }
 

@@ -94,7 +94,7 @@ fn one_sided_refusal(tree: &Tree, id: u32) -> Found {
     } else {
         "connected to an unnamed socket that is not connected to it"
     };
-    let mut finding = of_file(tree, id, &source::UNIX_STATE);
+    let mut finding = of_file(tree, &tree.uses(), id, &source::UNIX_STATE);
     finding.message = format!("{} is {cause}", finding.object);
     finding
 }

@@ -257,9 +257,8 @@ impl TreeRestorer {
         tree: &'a Tree,
     ) -> impl Iterator<Item = Result<PendingSocket, VesselError>> + 'a {
         let copy = move |id: u32| {
-            let name = (self.restore_helper.pid(), self.store.fd_of(id)?);
             let what = VesselError::agent("get a file descriptor of the restore helper");
-            process::copy_descriptor(name).map_err(what)
+            process::pidfd_getfd(self.restore_helper.pidfd(), self.store.fd_of(id)?).map_err(what)
         };
         stage!(ModuleSockets).flat_map(move |run| run(tree, Box::new(copy)))
     }

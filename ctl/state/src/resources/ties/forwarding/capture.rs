@@ -137,6 +137,7 @@ pub fn lift(
         circumstances,
         plan: ForwardingPlan::default(),
         notes: Vec::new(),
+        noted: HashSet::new(),
         image: None,
         listeners: Vec::new(),
         dropped: HashSet::new(),
@@ -193,6 +194,8 @@ struct Lifter<'a> {
     circumstances: &'a Circumstances,
     plan: ForwardingPlan,
     notes: Vec<Found>,
+    /// Their messages.
+    noted: HashSet<String>,
     image: Option<TiesImage>,
     listeners: Vec<(u32, Port, Holder)>,
     /// The connections without a file that stay.
@@ -214,7 +217,7 @@ impl Lifter<'_> {
     }
 
     fn note(&mut self, note: Found) {
-        if self.notes.iter().all(|known| known.message != note.message) {
+        if self.noted.insert(note.message.clone()) {
             self.notes.push(note);
         }
     }
@@ -411,6 +414,9 @@ impl Lifter<'_> {
         let mut stranded: BTreeMap<_, _> = stranded_sockets(tree).into_iter().collect();
         stranded.retain(|_, why| **why != source::ADDRESS_CHANGES);
         let forwarded = self.circumstances.forwarded.as_deref().unwrap_or_default();
+        let forwarded: HashSet<&Endpoint> = forwarded.iter().collect();
+        let listeners = tree.inet_sockets.iter().filter(|end| end.is_listening());
+        let ports: HashSet<u16> = listeners.map(|end| end.own().port()).collect();
         for end in &tree.inet_sockets {
             let endpoint = find::endpoint_of(end);
             let is_forwarded = endpoint
@@ -437,11 +443,8 @@ impl Lifter<'_> {
             } else if !end.has_peer() {
                 self.image.get_or_insert_with(TiesImage::forwarded);
             } else if let Some(endpoint) = endpoint {
-                let is_served = |other: &InetSocketImage| {
-                    other.is_listening() && other.own().port() == end.own().port()
-                };
                 if end.peer().ip().to_canonical().is_loopback()
-                    && !tree.inet_sockets.iter().any(is_served)
+                    && !ports.contains(&end.own().port())
                 {
                     self.note(Found::process(&source::LOCAL_SERVICES));
                 }

@@ -66,11 +66,11 @@ pub fn connect(tree: &mut Tree) -> io::Result<Vec<(Forwarded, OwnedFd)>> {
         let inet = image.channels().filter(|spec| spec.endpoint.is_inet());
         make_inet_ends(&image, inet.collect(), &mut all)
     })?;
-    let mut relayed = Vec::new();
+    let (mut relayed, files) = (Vec::new(), image.files_by_channel());
     for (spec, flow) in &image.state.channels {
         let ends = all.remove(&spec.id).ok_or(io::ErrorKind::InvalidData)?;
-        let (file, own) = image
-            .files_of(spec.id)
+        let (file, own) = files
+            .of(spec.id)
             .next()
             .zip(ends.proxy)
             .ok_or(io::ErrorKind::InvalidData)?;
