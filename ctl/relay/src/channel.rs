@@ -16,6 +16,8 @@ use crate::passing::Passing;
 use crate::spec::ChannelSpec;
 use crate::spec::Endpoint;
 use crate::stream::Stream;
+use crate::window::Window;
+use crate::window::MAX_WINDOW;
 use nix::errno::Errno;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
@@ -33,11 +35,12 @@ use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
+use std::time::Instant;
 
 /// How much is read at once.
 pub(crate) const CHUNK: usize = 64 << 10;
-/// The window, and that of a terminal, whose output should end soon after Ctrl-C.
-const WINDOW: u64 = 256 << 10;
+/// The least size of the [`Window`], and the fixed one of a terminal, whose output should end soon after Ctrl-C.
+const MIN_WINDOW: u64 = 256 << 10;
 const TERMINAL_WINDOW: u64 = 16 << 10;
 /// By how much a [drain](Channel::drain) may exceed the window: more than the kernel buffers for a file.
 const SLACK: u64 = 16 << 20;
@@ -108,6 +111,7 @@ pub(crate) struct Channel {
     /// Whether it lacks `O_NONBLOCK`, as sockets and the standard streams of `pmigctl restore` may.
     pub(crate) is_blocking: bool,
     pub(crate) flow: Flow,
+    window: Window,
     /// At home: whether the deputy is in the background of this terminal.
     pub(crate) is_background: bool,
     pub(crate) passing: Passing,
@@ -135,6 +139,7 @@ impl Channel {
                 .is_ok_and(|flags| flags & libc::O_NONBLOCK == 0),
             fd,
             flow,
+            window: Window::default(),
             is_background: false,
             passing: Passing::default(),
             identity: None,
@@ -151,10 +156,10 @@ impl Channel {
         self.flow.inbox.is_empty()
     }
 
-    fn window(&self) -> u64 {
+    fn min_window(&self) -> u64 {
         match self.spec.endpoint.is_terminal() {
             true => TERMINAL_WINDOW,
-            false => WINDOW,
+            false => MIN_WINDOW,
         }
     }
 
@@ -163,7 +168,7 @@ impl Channel {
     }
 
     pub(crate) fn has_credit(&self) -> bool {
-        self.in_flight() < self.window()
+        self.in_flight() < self.window.size(self.min_window())
     }
 
     pub(crate) fn waits_for_demand(&self) -> bool {
@@ -242,7 +247,14 @@ impl Channel {
             Event::Termios(termios) => self.enqueue(Item::Termios(termios), OVERHEAD, stream),
             Event::End => self.enqueue(Item::End, OVERHEAD, stream),
             Event::Reset => self.enqueue(Item::Reset, OVERHEAD, stream),
-            Event::Credit(credit) => self.flow.credit = self.flow.credit.max(credit),
+            Event::Credit(credit) => {
+                self.flow.credit = self.flow.credit.max(credit);
+                let may_grow = !self.spec.endpoint.is_terminal();
+                if let Some(round_trip) = stream.round_trip().filter(|_| may_grow) {
+                    self.window
+                        .advance(self.flow.credit, round_trip, Instant::now());
+                }
+            }
             Event::Closed => {
                 self.flow.is_read_out = true;
                 if matches!(self.spec.endpoint, Endpoint::Unix { .. }) && !self.waits_for_demand() {
@@ -280,7 +292,7 @@ impl Channel {
         }
         self.flow.received += cost;
         // Only a peer that ignores its window gets here.
-        if self.flow.received - self.flow.delivered > 2 * (WINDOW + SLACK) {
+        if self.flow.received - self.flow.delivered > 2 * (MIN_WINDOW + SLACK) {
             return self.close(stream);
         }
         self.flow.inbox.push_back(item);
@@ -312,7 +324,7 @@ impl Channel {
             self.flow.written = 0;
             self.flow.delivered += cost;
         }
-        if self.flow.delivered - self.flow.credited >= self.window() / 4 {
+        if self.flow.delivered - self.flow.credited >= self.min_window() / 4 {
             self.flow.credited = self.flow.delivered;
             self.tell(stream, Event::Credit(self.flow.credited));
         }
@@ -495,7 +507,7 @@ impl Channel {
 
     /// Reads all that the file has, beyond the window if need be. Returns whether that was all.
     pub(crate) fn drain(&mut self, stream: &mut Stream, buffer: &mut [u8]) -> bool {
-        while self.in_flight() < SLACK {
+        while self.in_flight() < MAX_WINDOW + SLACK {
             if self.flow.is_read_out || !self.read(stream, buffer) {
                 return true;
             }

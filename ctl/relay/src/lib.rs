@@ -39,6 +39,7 @@ mod terminal;
 #[cfg(test)]
 mod tests;
 pub mod view;
+mod window;
 
 use crate::mailbox::Mailbox;
 use crate::spec::Setup;

@@ -14,6 +14,7 @@ use crate::frame::Kind;
 use crate::frame::Notice;
 use crate::link::Link;
 use crate::message::Message;
+use crate::window::Window;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::VecDeque;
@@ -21,10 +22,12 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
+use std::time::Instant;
 
-/// No more is read from files or signals while this much is unacknowledged.
-const MAX_UNACKED_BYTES: usize = 384 << 10;
-const MAX_UNACKED_FRAMES: usize = 1024;
+/// No more is read from files or signals while a [`Window`] is unacknowledged. It has at least this size.
+const MIN_WINDOW: u64 = 384 << 10;
+/// How many frames it may have for each [`MIN_WINDOW`].
+const WINDOW_FRAMES: u64 = 1024;
 /// An acknowledgement is sent after this much. Less than the above, or the stream would stall.
 const ACK_BYTES: usize = 64 << 10;
 const ACK_FRAMES: usize = 32;
@@ -74,6 +77,12 @@ pub enum Incoming {
 pub struct Stream {
     unacked: VecDeque<Arc<Frame>>,
     unacked_bytes: usize,
+    /// When the latest of them were sent.
+    sent_at: VecDeque<Instant>,
+    acked_bytes: u64,
+    /// The shortest on this link.
+    round_trip: Option<Duration>,
+    window: Window,
     sent: u64,
     received: u64,
     link: Option<Link>,
@@ -126,6 +135,9 @@ impl Stream {
             direct.close();
         }
         self.link = Link::new(socket).ok();
+        // Those frames have waited for it.
+        self.sent_at.clear();
+        self.round_trip = None;
         self.transmit();
         self.acknowledge();
         for text in self.reports.clone() {
@@ -170,7 +182,14 @@ impl Stream {
 
     /// Returns whether the other end keeps up.
     pub(crate) fn has_room(&self) -> bool {
-        self.unacked_bytes < MAX_UNACKED_BYTES && self.unacked.len() < MAX_UNACKED_FRAMES
+        let size = self.window.size(MIN_WINDOW);
+        (self.unacked_bytes as u64) < size
+            && (self.unacked.len() as u64) < WINDOW_FRAMES * size / MIN_WINDOW
+    }
+
+    /// Returns the time from a message to its acknowledgement without any queue, once that is known.
+    pub(crate) fn round_trip(&self) -> Option<Duration> {
+        self.round_trip
     }
 
     pub(crate) fn send(&mut self, message: &Message) {
@@ -196,6 +215,7 @@ impl Stream {
         self.sent += 1;
         self.unacked_bytes += frame.bytes().len();
         self.unacked.push_back(frame);
+        self.sent_at.push_back(Instant::now());
         if kind != Kind::Message || !matches!(message, Message::Channel(..) | Message::File) {
             self.supervised_until = self.sent;
         }
@@ -226,6 +246,7 @@ impl Stream {
     pub fn abandon(&mut self) {
         self.catch_up();
         self.unacked.clear();
+        self.sent_at.clear();
         self.unacked_bytes = 0;
     }
 
@@ -346,7 +367,18 @@ impl Stream {
     fn forget(&mut self, sequence: u64) {
         while let Some(frame) = self.unacked.front().filter(|one| one.sequence() < sequence) {
             self.unacked_bytes -= frame.bytes().len();
+            self.acked_bytes += frame.bytes().len() as u64;
             self.unacked.pop_front();
+        }
+        let (now, acked) = (
+            Instant::now(),
+            self.sent_at.len().saturating_sub(self.unacked.len()),
+        );
+        // The last of them has caused the acknowledgement.
+        if let Some(sample) = self.sent_at.drain(..acked).next_back().map(|at| now - at) {
+            let least = self.round_trip.map_or(sample, |known| known.min(sample));
+            self.round_trip = Some(least);
+            self.window.advance(self.acked_bytes, least, now);
         }
     }
 }

@@ -196,6 +196,51 @@ fn a_reader_that_does_not_read_stops_the_writer() {
 }
 
 #[test]
+fn more_is_in_flight_on_a_link_with_a_long_round_trip() {
+    const DELAY: Duration = Duration::from_millis(50);
+    let (mut relay, mut peer, mut process) = Relay::new();
+    let [(home, mut near), (remote, mut far)] =
+        [(); 2].map(|()| UnixStream::pair().expect("sockets"));
+    relay.0[0].stream.attach(home.into());
+    relay.0[1].stream.attach(remote.into());
+    for end in [&near, &far] {
+        end.set_nonblocking(true).expect("non-blocking");
+    }
+    let (piece, deadline) = (
+        data(64 << 10),
+        std::time::Instant::now() + Duration::from_secs(60),
+    );
+    // Each turn is a round trip. The link carries nothing until the sender has stopped.
+    let (mut sent, mut received, mut in_flight) = (Vec::new(), Vec::new(), Vec::new());
+    while in_flight.len() < 1 << 20 {
+        assert!(
+            std::time::Instant::now() < deadline,
+            "{} bytes",
+            in_flight.len()
+        );
+        in_flight.clear();
+        for _ in 0..100 {
+            sent.extend(&piece[..peer.write(&piece).unwrap_or(0)]);
+            relay.step(0);
+            let _ = near.read_to_end(&mut in_flight);
+        }
+        std::thread::sleep(DELAY);
+        let (mut rest, mut answers) = (in_flight.as_slice(), Vec::new());
+        for _ in 0..200 {
+            rest = &rest[far.write(rest).unwrap_or(0)..];
+            relay.step(1);
+            let _ = (
+                process.read_to_end(&mut received),
+                far.read_to_end(&mut answers),
+            );
+        }
+        assert!(rest.is_empty());
+        near.write_all(&answers).expect("written");
+    }
+    assert!(received.len() > 1 << 20 && sent.starts_with(&received));
+}
+
+#[test]
 fn a_half_close_leaves_the_other_direction_open() {
     let (mut relay, mut peer, mut process) = Relay::new();
     peer.write_all(b"question").expect("written");
