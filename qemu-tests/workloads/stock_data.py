@@ -161,26 +161,28 @@ CENSUS = {
 
 
 @contextmanager
-def with_own_data(directory: str | None) -> Iterator[None]:
-    """After a round trip the destination has its own data, and an unchanged file has not been sent back."""
+def with_own_data(directory: str | None) -> Iterator[Callable[[], None]]:
+    """After a round trip the destination has its own data, and an unchanged file has not been sent back.
+
+    Yields the function to call once the administrator has changed the destination's files."""
     if not directory:
-        yield
+        yield lambda: None
         return
     run(0, f"head -c {BALLAST_BYTES} /dev/urandom >{directory}/ballast")
     run(1, f"echo own >{directory}/own")
     for host, name in enumerate(("ballast", "own")):
         run(host, f"chown --reference {directory} {directory}/{name}")
     status = f"stat -c '%i %z' {directory}/ballast"
-    ballast, own = run(0, status), listing(1, directory)
-    yield
+    ballast, own = run(0, status), [listing(1, directory)]
+    yield lambda: own.append(listing(1, directory))
     assert run(0, status) == ballast, "the way back has rewritten an unchanged file"
     until(1, f"test -e {directory}/own")
-    assert listing(1, directory) == own
+    assert listing(1, directory) == own[-1]
     run(0, f"rm {directory}/ballast")
     run(1, f"rm {directory}/own")
 
 
-def assert_writes_are_listed(daemon: Daemon) -> None:
+def assert_writes_are_listed(daemon: Daemon, renumbered: Callable[[], None]) -> None:
     """Each file that has changed since the daemon's start is in a path that `explain` lists."""
     pruned = " -o ".join(f"-path /var/{path}" for path in HOST_DIRECTORIES)
     search = rf"find /etc /home /opt /srv /usr/local /var -xdev -ignore_readdir_race \( {pruned} \) -prune"
@@ -191,6 +193,7 @@ def assert_writes_are_listed(daemon: Daemon) -> None:
         assert "it can switch to a number" in report, report
         print(f"RESULT {daemon.unit} is refused until its accounts are aligned")
         align_accounts(report, 1)
+        renumbered()
     listed = re.findall(r"(/\S+) \([\d.]+ \w*B, ", report)
     missed = [file for file in written if not any(Path(file).is_relative_to(item) for item in listed)]
     assert missed in ([], [daemon.regenerated]), f"written, but not listed: {missed}\n{report}"
@@ -210,14 +213,14 @@ def census(daemon: Daemon) -> None:
     run(0, f"touch {START_STAMP}")
     restart(0)
     run(0, daemon.initialize)
-    with with_own_data(directory):
+    with with_own_data(directory) as changed:
         for source, word in enumerate(("outward", "homeward")):
             destination = 1 - source
             run(source, f"word={word}; {daemon.store}")
             stored = run(source, daemon.fetch)
             assert daemon.expected.replace("$word", word) in stored, stored
             if source == 0:
-                assert_writes_are_listed(daemon)
+                assert_writes_are_listed(daemon, changed)
             if source == 0 and daemon.doubtful:
                 code, text = ask("run", 0, f"pmigctl migrate {unit}.service node2")
                 assert code != 0 and f"--copy-dir {daemon.doubtful}" in text, text
