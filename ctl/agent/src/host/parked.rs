@@ -22,6 +22,7 @@ use pmig_runtime::container::supervisor::LateClients;
 use pmig_runtime::runtime;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
+use pmig_runtime::systemd::service;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::files::stale_copies;
 use pmig_state::image::data;
@@ -318,6 +319,9 @@ impl Parked for HostParked {
         self.ties.after_kill();
         wait_until_reaped(&killed);
         self.leftovers.remove();
+        if let Some((name, _)) = &self.supervisor.departs {
+            service::wait_for_hook(name);
+        }
         // A service's last reload is to read its fence. A container's data is in use until its removal.
         let early = (self.supervisor.departs.is_some() && self.supervisor.left_container.is_none())
             .then(|| self.switch_over(false));

@@ -260,23 +260,21 @@ fn stop_launcher(name: &str, main: u32) {
 
 /// Enables a service's hooks while its processes are still frozen. Returns that service and its main PID.
 fn enable_hooks(entries: &mut Entries) -> Option<(String, u32)> {
-    let mut own = entries.service.iter().chain(&entries.departs);
-    if let Some((name, main)) = own.find(|(name, _)| hooks::is_switched_off(name)) {
-        // Its hooks get the exit status of the main process.
-        if entries.service.is_some() {
-            restore::set_main(name, *main);
-        }
+    let are_off = |name: &str| hides_hooks(name) || hooks::is_switched_off(name);
+    let switch_on = |name: &str| {
         if let Err(error) = hooks::switch(name, true) {
             tracing::error!(%error, service = name, "its hooks are off until systemd has reloaded");
         }
-        return Some((name.clone(), *main));
-    }
-    if let Some((name, main)) = entries
-        .service
-        .clone()
-        .filter(|(name, _)| hides_hooks(name))
-    {
+    };
+    if let Some((name, main)) = entries.service.clone().filter(|(name, _)| are_off(name)) {
+        // Switched hooks do not wait for its reload, but systemd handles an exit only after that.
         restore::take_over(&name, main);
+        switch_on(&name);
+        return Some((name, main));
+    }
+    let departs = entries.departs.clone();
+    if let Some((name, main)) = departs.filter(|(name, _)| hooks::is_switched_off(name)) {
+        switch_on(&name);
         return Some((name, main));
     }
     let (name, main) = entries.departs.take_if(|(name, _)| hides_hooks(name))?;

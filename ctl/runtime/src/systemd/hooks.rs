@@ -43,7 +43,7 @@ const SANDBOXES: &str = "RootDirectory,RootImage,NoExecPaths,TemporaryFileSystem
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Hooks {
     None,
-    /// It has only `ExecStopPost=`. These settings wrap its commands, so that [`switch`] needs no reload: systemd reads an
+    /// It has only one `ExecStopPost=`. These settings wrap that command, so that [`switch`] needs no reload: systemd reads an
     /// `EnvironmentFile=` for each command.
     Switched(String),
     /// By [`NO_HOOKS`], and a reload.
@@ -72,29 +72,35 @@ fn is_plain(unit: &Properties) -> bool {
         && drop_ins.all(|path| path.rsplit('/').next() < Some(DROP_IN))
 }
 
-/// Returns the settings of [`Hooks::Switched`], unless env(1) cannot run one of the commands.
+/// Returns the settings of [`Hooks::Switched`], unless env(1) would not run the same program. There must be only one: after a
+/// reload during a command that has changed, systemd skips the rest (`service_deserialize_exec_command()`).
 fn wrap(name: &str, commands: &[ExecCommand]) -> Option<String> {
+    let [command] = commands else {
+        return None;
+    };
+    let program = &command.program;
+    if command.name != *program || !program.starts_with('/') || program.contains(['=', '$']) {
+        return None;
+    }
+    let prefix = |flag: &String| match flag.as_str() {
+        "ignore-failure" => Some("-"),
+        "privileged" => Some("+"),
+        "no-setuid" => Some("!"),
+        "no-env-expand" => Some(""),
+        _ => None,
+    };
+    let prefixes: String = command.flags.iter().map(prefix).collect::<Option<_>>()?;
     // The path is a glob, and the name of a unit may have escapes.
     let file = format!("{MANAGED}/{name}.d/{SWITCH}").replace('\\', r"\\");
-    let mut text =
-        format!("[Service]\nEnvironment={SKIP}=\nEnvironmentFile=-{file}\nExecStopPost=\n");
-    for command in commands {
-        if command.name != command.program || command.program.contains(['=', '$']) {
-            return None;
-        }
-        text += "ExecStopPost=";
-        for flag in &command.flags {
-            text += match flag.as_str() {
-                "ignore-failure" => "-",
-                "privileged" => "+",
-                "no-setuid" => "!",
-                "no-env-expand" => "",
-                _ => return None,
-            };
-        }
-        text += &format!("/usr/bin/env ${SKIP}{}\n", command.quoted_after(&[]));
-    }
-    Some(text)
+    Some(format!(
+        "[Service]
+Environment={SKIP}=
+EnvironmentFile=-{file}
+ExecStopPost=
+ExecStopPost={prefixes}/usr/bin/env ${SKIP}{}
+",
+        command.quoted_after(&[])
+    ))
 }
 
 /// Turns [`Hooks::Switched`] on or off.
@@ -155,9 +161,16 @@ Environment=PMIG_SKIP_HOOK=
 EnvironmentFile=-/run/systemd/system/a\\x2db.service.d/pmig-hooks.env
 ExecStopPost=
 ExecStopPost=-+/usr/bin/env $PMIG_SKIP_HOOK "/bin/a" "$B 5%%"
-ExecStopPost=/usr/bin/env $PMIG_SKIP_HOOK "/bin/a" "$$B 5%%"
 "#;
-        assert_eq!(wrap(r"a\x2db.service", &both).as_deref(), Some(expected));
+        let wrapped = wrap(r"a\x2db.service", &both[..1]);
+        assert_eq!(wrapped.as_deref(), Some(expected));
+        assert!(wrap("a.service", &both[1..]).is_some_and(|text| text.contains("\"$$B 5%%\"")));
+        assert_eq!(wrap("a.service", &both), None);
+        let relative = ExecCommand {
+            program: "a".into(),
+            ..command("a", &[])
+        };
+        assert_eq!(wrap("a.service", &[relative]), None);
         assert_eq!(wrap("a.service", &[command("other", &[])]), None);
         assert_eq!(
             wrap("a.service", &[command("/bin/a", &["via-shell"])]),

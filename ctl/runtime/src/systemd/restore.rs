@@ -404,7 +404,7 @@ pub fn take_over(name: &str, main: u32) {
 }
 
 /// Makes `main` the main process, unless it has exited. Returns whether the service can do without its placeholder.
-pub(super) fn set_main(name: &str, main: u32) -> bool {
+fn set_main(name: &str, main: u32) -> bool {
     let is_alive = || !is_ending(main);
     let is_known = || main_process(name).is_ok_and(|found| found == main);
     let end = Instant::now() + SYSTEMD_TIMEOUT;

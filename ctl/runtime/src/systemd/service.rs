@@ -284,9 +284,14 @@ pub fn stay(name: &str, main: u32) {
     watch(main, true);
 }
 
-/// Finishes the departure of a service whose processes have been killed here. Waits until systemd has noticed; then the
-/// service can be started again.
-pub fn left(name: &str) {
+/// After the kill: waits for a hook that is only switched off. systemd still sets up the unit's directories for it.
+pub fn wait_for_hook(name: &str) {
+    if hooks::is_switched_off(name) {
+        with_one_connection(|| wait_until_stopped(name));
+    }
+}
+
+fn wait_until_stopped(name: &str) {
     let end = Instant::now() + STOP_TIMEOUT;
     while !is_inactive(name).unwrap_or(false) {
         if Instant::now() < end {
@@ -300,6 +305,12 @@ pub fn left(name: &str) {
         }
         break;
     }
+}
+
+/// Finishes the departure of a service whose processes have been killed here. Waits until systemd has noticed; then the
+/// service can be started again.
+pub fn left(name: &str) {
+    wait_until_stopped(name);
     if let Err(error) = pid_namespace::remove(name) {
         tracing::warn!(%error, service = name, "cannot remove a drop-in");
     }
