@@ -77,7 +77,7 @@ impl Note {
     fn apply(&self, tree: &mut Tree, possible: u32) -> Option<u32> {
         let mut origin = self.cpus;
         for image in &mut tree.processes {
-            if self.amx.contains(&image.pid()) {
+            if self.amx.contains(&image.pid()) && amx::fits_stacks(image) {
                 image.process.facts |= facts::AMX;
             }
         }

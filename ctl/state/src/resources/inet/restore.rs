@@ -401,6 +401,14 @@ fn add_to_batch(restorer: &FileRestorer<'_>, end: &InetSocketImage) -> Result<()
     })
 }
 
+/// Returns the file whose owner a socket has. A connection in an accept queue belongs to that of the listener.
+fn owned_as(end: &InetSocketImage) -> u32 {
+    match end.socket.listener.get() {
+        0 => end.id(),
+        listener => listener,
+    }
+}
+
 /// Appends the calls that create a socket to `list`.
 fn append<'a>(
     restorer: &FileRestorer<'_>,
@@ -409,11 +417,7 @@ fn append<'a>(
     borrows_reuseport: bool,
 ) -> Result<Builder<'a>, VesselError> {
     let socket = &end.socket;
-    // A connection in an accept queue belongs to the owner of the listener.
-    let opener = restorer.opener_of(match socket.listener.get() {
-        0 => end.id(),
-        listener => listener,
-    })?;
+    let opener = restorer.opener_of(owned_as(end))?;
     opener.begin(&mut list);
     let arguments = args![
         socket.family.get(),
@@ -527,11 +531,17 @@ pub(crate) fn make(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
             && !restorer.tree.is_disconnected(end)
     });
     let (borrowers, mut reset) = (reuseport_borrowers(&first), List::new());
+    let mut batched_as = None;
     for end in first.into_iter().chain(then) {
         if restorer.tree.ties.provided.0.contains_key(&end.id()) {
             continue;
         }
         if is_batched(restorer.tree, end) {
+            // The restore helper has one set of supplementary groups at a time.
+            let credentials = Some(restorer.credentials_of(owned_as(end)));
+            if std::mem::replace(&mut batched_as, credentials) != credentials {
+                restorer.flush()?;
+            }
             add_to_batch(restorer, end)?;
             continue;
         }

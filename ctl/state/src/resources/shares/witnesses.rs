@@ -102,6 +102,8 @@ fn touch_one(paths: &[Vec<u8>]) -> io::Result<()> {
                 Errno::EPERM
                 | Errno::EACCES
                 | Errno::EROFS
+                | Errno::ENOSPC
+                | Errno::EDQUOT
                 | Errno::ENOENT
                 | Errno::ESTALE
                 | Errno::EOPNOTSUPP,

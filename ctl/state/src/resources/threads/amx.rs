@@ -18,6 +18,14 @@ pub(crate) fn is_permitted(image: &Image) -> bool {
     image.process.facts.get() & facts::AMX != 0
 }
 
+/// Returns whether the kernel would accept the alternate signal stacks with the permission (`sigaltstack_size_valid()`).
+pub(crate) fn fits_stacks(image: &Image) -> bool {
+    /// `AT_MINSIGSTKSZ` is 11,952 on Sapphire Rapids.
+    const FRAME_BYTES: u64 = 12 << 10;
+    let mut sizes = image.threads.iter().map(|one| one.thread.altstack_size);
+    sizes.all(|size| !(1..FRAME_BYTES).contains(&size.get()))
+}
+
 /// Returns whether this host has AMX.
 pub(crate) fn is_available() -> bool {
     enabled_xsave_components() >> TILE_DATA & 1 != 0
