@@ -4,7 +4,7 @@
 //! A client's lookup may be that of `ls -l`, which must mount nothing. So a directory of autofs is mounted when it is used. Its
 //! node then becomes the root of that mount: with another one, the client's kernel would take it for removed.
 //!
-//! The job's other requests wait meanwhile, and the mount may not expire until the job ends or comes home.
+//! The mount may not expire until the job ends or comes home.
 
 use crate::store::paths;
 use crate::store::paths::Roots;

@@ -5,6 +5,7 @@ mod automount;
 mod grants;
 mod nodes;
 mod opens;
+mod probes;
 mod rights;
 mod session;
 mod sockets;
@@ -13,6 +14,7 @@ pub(crate) mod suspend;
 mod tracker;
 mod volatile;
 mod watches;
+mod workers;
 mod writers;
 
 use crate::server::grants::Grants;
@@ -183,6 +185,7 @@ impl Server {
     fn suspend(&mut self) -> io::Result<Suspended> {
         let (root, mut sessions) = (self.roots.find(&crate::sockets::root())?, Vec::new());
         for (id, session) in &mut self.sessions {
+            session.wait_for_workers(&mut self.store, &self.grants);
             sessions.extend(session.save(&root, &self.grants)?.map(|saved| (*id, saved)));
         }
         let store = self.store.save(&root)?;

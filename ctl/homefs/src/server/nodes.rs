@@ -75,6 +75,8 @@ pub(super) struct Nodes {
     mounts: HashMap<u64, Weak<File>>,
     /// The directories of autofs, each with its path.
     triggers: HashMap<NodeNumber, PathBuf>,
+    /// The nodes on each device whose file system may hang.
+    remote: HashMap<u64, HashMap<NodeNumber, Arc<File>>>,
     last: NodeNumber,
 }
 
@@ -182,6 +184,13 @@ impl Nodes {
     }
 
     fn insert(&mut self, number: NodeNumber, identity: Identity, anchor: Anchor) {
+        self.forget_remote(number);
+        if let Anchor::File(file) = &anchor {
+            if self.is_remote(identity.1) || file::may_be_shared(file.as_fd()) {
+                let all = self.remote.entry(identity.1).or_default();
+                all.insert(number, file.clone());
+            }
+        }
         let old = self.all.remove(&number);
         if let Some(old) = &old {
             self.by_identity.remove(&old.identity);
@@ -340,10 +349,42 @@ impl Nodes {
         if self.by_identity.get(&node.identity) == Some(&number) {
             self.by_identity.remove(&node.identity);
         }
+        self.forget_remote(number);
         self.all.remove(&number);
         self.held.remove(&number);
         self.triggers.remove(&number);
         true
+    }
+
+    pub(super) fn is_remote(&self, device: u64) -> bool {
+        self.remote.contains_key(&device)
+    }
+
+    /// Returns any `O_PATH` file descriptor on a device whose file system may hang.
+    pub(super) fn remote_file(&self, device: u64) -> Option<Arc<File>> {
+        self.remote.get(&device)?.values().next().cloned()
+    }
+
+    fn forget_remote(&mut self, number: NodeNumber) {
+        let Some((device, _)) = self.inode(number) else {
+            return;
+        };
+        if let Some(all) = self.remote.get_mut(&device) {
+            all.remove(&number);
+            if all.is_empty() {
+                self.remote.remove(&device);
+            }
+        }
+    }
+
+    pub(super) fn is_trigger(&self, number: NodeNumber) -> bool {
+        self.triggers.contains_key(&number)
+    }
+
+    /// Returns the inode of a node, without a system call.
+    pub(super) fn inode(&self, number: NodeNumber) -> Option<paths::Inode> {
+        let (_, device, inode) = self.all.get(&number)?.identity;
+        Some((device, inode))
     }
 
     pub(super) fn contains(&self, number: NodeNumber) -> bool {

@@ -15,11 +15,17 @@ use crate::protocol::SocketRequest;
 use crate::protocol::NO_REPLY;
 use crate::server::grants::Grants;
 use crate::server::nodes::SavedNodes;
+use crate::server::probes::Call;
+use crate::server::probes::Lane;
+use crate::server::probes::Lanes;
+use crate::server::probes::Probe;
 use crate::server::sockets::SavedListeners;
 use crate::server::sockets::Sockets;
 use crate::server::suspend::Renewed;
 use crate::server::suspend::Trail;
 use crate::server::tracker::Tracker;
+use crate::server::workers::Workers;
+use crate::store;
 use crate::store::paths::Roots;
 use crate::store::SessionId;
 use crate::store::Store;
@@ -43,6 +49,15 @@ const WINDOW: usize = 8 << 20;
 /// A client's kernel has one request for each task, so only a client that breaks the protocol reaches these.
 const MAX_DEFERRED: usize = 1 << 18;
 const MAX_BACKLOG: usize = 64 << 20;
+const MAX_WAITING_BYTES: usize = 16 << 30;
+
+/// What a worker has done.
+enum Finished {
+    /// The request with this ID.
+    Sync(u64, io::Result<()>),
+    /// The probes of this lane's first request.
+    Probes(Lane, io::Result<()>),
+}
 
 pub(super) struct Session {
     id: SessionId,
@@ -50,6 +65,11 @@ pub(super) struct Session {
     stream: Stream,
     /// A [`Request::As`] applies to the one after it.
     deferred: VecDeque<(u64, Request)>,
+    lanes: Lanes,
+    /// The lanes whose first request waits only for room in the window, each with the result of its probes.
+    probed: VecDeque<(Lane, io::Result<()>)>,
+    /// `None` only with an error.
+    workers: Option<Workers<Finished>>,
     /// `None` unless it is of a view.
     pub(super) sockets: Option<Sockets>,
     /// See [`Request::Members`]; and whether they have changed since the server last looked.
@@ -132,15 +152,19 @@ impl Session {
     }
 
     pub(super) fn new(id: SessionId, roots: Roots, is_view: bool) -> Self {
-        let (sockets, error) = match is_view.then(Sockets::new).transpose() {
-            Ok(sockets) => (sockets, None),
-            Err(error) => (None, Some(error)),
+        let new = || Ok((is_view.then(Sockets::new).transpose()?, Workers::new()?));
+        let (sockets, workers, error) = match new() {
+            Ok((sockets, workers)) => (sockets, Some(workers), None),
+            Err(error) => (None, None, Some(error)),
         };
         Self {
             id,
             roots,
             stream: Stream::default(),
             deferred: VecDeque::new(),
+            lanes: Lanes::default(),
+            probed: VecDeque::new(),
+            workers,
             tracker: None,
             error,
             sockets,
@@ -168,9 +192,11 @@ impl Session {
             events: libc::POLLIN,
             revents: 0,
         };
+        let none = libc::pollfd { fd: -1, ..changes };
+        let work = self.workers.as_ref().map_or(none, Workers::entry);
         let sockets = self.sockets.as_mut().map(|own| own.entries(&self.stream));
         [
-            vec![changes],
+            vec![changes, work],
             self.stream.entries().to_vec(),
             sockets.unwrap_or_default(),
         ]
@@ -201,6 +227,7 @@ impl Session {
         }
         if !self.is_over && !self.serve_client(store, grants, own) {
             (self.is_over, self.tracker, self.stream) = (true, None, Stream::default());
+            (self.lanes, self.workers) = (Lanes::default(), None);
             self.sockets.iter_mut().for_each(Sockets::end);
             (self.members, self.has_new_members) = (HashSet::new(), true);
             store.end(self.id);
@@ -216,7 +243,7 @@ impl Session {
         &mut self,
         store: &mut Store,
         grants: &Grants,
-        [changes, links @ ..]: &[libc::pollfd; 3],
+        [changes, work, links @ ..]: &[libc::pollfd; 4],
     ) -> bool {
         if let Some(tracker) = &mut self.tracker {
             tracker.expire();
@@ -224,10 +251,11 @@ impl Session {
         if changes.revents != 0 {
             self.collect_changes();
         }
-        if !Stream::has_input(links) {
-            return true;
+        if let Some(workers) = self.workers.as_mut().filter(|_| work.revents != 0) {
+            workers.take().into_iter().for_each(|one| self.finish(one));
         }
-        for incoming in self.stream.receive() {
+        let received = Stream::has_input(links).then(|| self.stream.receive());
+        for incoming in received.into_iter().flatten() {
             match incoming {
                 Incoming::Message(Message::File, bytes) => self.receive(store, grants, &bytes),
                 Incoming::Message(Message::Channel(id, event), data) => {
@@ -238,10 +266,14 @@ impl Session {
                 Incoming::Notice(Notice::Done | Notice::Lost) => return false,
                 _ => {}
             }
-            if self.deferred.len() > MAX_DEFERRED || self.stream.unacknowledged() > MAX_BACKLOG {
+            if self.deferred.len() > MAX_DEFERRED
+                || self.stream.unacknowledged() > MAX_BACKLOG
+                || self.lanes.bytes() > MAX_WAITING_BYTES
+            {
                 return false;
             }
         }
+        while self.has_room() && self.apply_probed((store, grants)) {}
         let mut caller = None;
         while let Some((id, request)) = self.has_room().then(|| self.deferred.pop_front()).flatten()
         {
@@ -355,13 +387,13 @@ impl Session {
         }
     }
 
-    /// Carries out a request with the credentials of its caller, so that this host's kernel decides as it would have.
+    /// Carries out a request, now or after its [probes](super::probes).
     fn apply_as(
         &mut self,
         (store, grants): (&mut Store, &Grants),
         id: u64,
         (caller, context): (Option<Credentials>, Context),
-        request: Request,
+        mut request: Request,
         data: &[u8],
     ) {
         let caller = caller.or_else(|| match &request {
@@ -371,10 +403,110 @@ impl Session {
             _ => None,
         });
         let caller = caller.map(|claimed| grants.rights.bound(claimed));
-        let apply = || self.apply((store, grants), id, context, request, data);
+        if let Request::Cancel(waiting) = request {
+            if self.lanes.cancel(waiting) {
+                return self.answer(waiting, &failed(Errno::EINTR));
+            }
+        }
+        let tracker = self.tracker.as_mut();
+        // The request finds such an error itself, and a `Close` must not be lost for it.
+        let probes = tracker.and_then(|own| own.probes(store, &context, &mut request).ok());
+        let (lanes, probes): (Vec<_>, _) = probes.into_iter().flatten().unzip();
+        let Some(lane) = lanes.into_iter().next() else {
+            return self.apply_now((store, grants), id, (caller, context), request, data);
+        };
+        let call = Call {
+            id,
+            caller,
+            context,
+            request,
+            data: data.to_vec(),
+        };
+        if self.lanes.push(lane.clone(), call, probes) {
+            self.start_probes((store, grants), lane);
+        }
+    }
+
+    /// Starts those of a lane's first request. While there is no thread for them, its requests block this one.
+    fn start_probes(&mut self, (store, grants): (&mut Store, &Grants), lane: Lane) {
+        while let Some(((call, probes), workers)) =
+            self.lanes.first(&lane).zip(self.workers.as_mut())
+        {
+            let (probes, own) = (probes.clone(), lane.clone());
+            let work = move || Finished::Probes(own, probes.iter().try_for_each(Probe::run));
+            if let Ok(Ok(())) = credentials::with(call.caller.as_ref(), || workers.start(work)) {
+                return;
+            }
+            self.apply_first((store, grants), &lane, Ok(()));
+        }
+    }
+
+    fn apply_first(&mut self, with: (&mut Store, &Grants), lane: &Lane, probed: io::Result<()>) {
+        match (self.lanes.pop(lane), probed) {
+            (Some(call), Ok(())) => {
+                let of_caller = (call.caller, call.context);
+                self.apply_now(with, call.id, of_caller, call.request, &call.data)
+            }
+            (Some(call), Err(error)) => self.answer(call.id, &failure(&error)),
+            (None, _) => {}
+        }
+    }
+
+    /// Carries out the next request whose probes are done. Returns whether there was one.
+    fn apply_probed(&mut self, (store, grants): (&mut Store, &Grants)) -> bool {
+        let Some((lane, probed)) = self.probed.pop_front() else {
+            return false;
+        };
+        self.apply_first((store, grants), &lane, probed);
+        self.start_probes((store, grants), lane);
+        true
+    }
+
+    fn finish(&mut self, finished: Finished) {
+        match finished {
+            Finished::Sync(id, Ok(())) => self.answer_late(id, &(Outcome::Done, Vec::new())),
+            Finished::Sync(id, Err(error)) => self.answer_late(id, &failure(&error)),
+            Finished::Probes(lane, probed) => self.probed.push_back((lane, probed)),
+        }
+    }
+
+    /// Completes the requests that wait for a worker, since they cannot be saved.
+    pub(super) fn wait_for_workers(&mut self, store: &mut Store, grants: &Grants) {
+        loop {
+            while self.apply_probed((store, grants)) {}
+            match self.workers.as_mut().and_then(Workers::wait) {
+                Some(finished) => self.finish(finished),
+                None => return,
+            }
+        }
+    }
+
+    /// Carries out a request with the credentials of its caller, so that this host's kernel decides as it would have.
+    fn apply_now(
+        &mut self,
+        with: (&mut Store, &Grants),
+        id: u64,
+        (caller, context): (Option<Credentials>, Context),
+        request: Request,
+        data: &[u8],
+    ) {
+        let apply = || self.apply(with, id, context, request, data);
         if let Err(error) = credentials::with(caller.as_ref(), apply) {
             self.answer(id, &failure(&error));
         }
+    }
+
+    /// Has a worker carry out `request` if it is a sync. Returns whether one does.
+    fn start_sync(&mut self, store: &Store, id: u64, request: &Request) -> bool {
+        let (Request::Sync(handle, _) | Request::SyncFs(handle)) = request else {
+            return false;
+        };
+        let file = store.file(self.id, *handle).and_then(File::try_clone);
+        let (Ok(file), Some(workers), request) = (file, &mut self.workers, request.clone()) else {
+            return false;
+        };
+        let work = move || Finished::Sync(id, store::sync(&file, &request));
+        workers.start(work).is_ok()
     }
 
     fn apply(
@@ -394,6 +526,9 @@ impl Session {
                 Ok(Some(outcome)) => self.answer(id, &(outcome, Vec::new())),
                 Err(error) => self.answer(id, &failure(&error)),
             };
+        }
+        if self.start_sync(store, id, &request) {
+            return;
         }
         let mapped = request.handle().filter(|_| context.is_write_back);
         let listener = match request {

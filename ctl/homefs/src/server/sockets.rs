@@ -2,7 +2,7 @@
 //! The home node's ends of a visitor's connections, and its listeners here.
 //!
 //! A connection is relayed once the client has said that it has the other end. What may block or needs another real UID has
-//! a thread of its own, which inherits the caller's credentials.
+//! a [worker](super::workers).
 
 use crate::protocol;
 use crate::protocol::failure;
@@ -12,12 +12,11 @@ use crate::protocol::Outcome;
 use crate::protocol::SocketRequest;
 use crate::protocol::FIRST_ACCEPTED;
 use crate::protocol::NO_REPLY;
+use crate::server::workers::Workers;
 use crate::sockets;
 use crate::store::paths;
 use crate::store::paths::Roots;
 use nix::errno::Errno;
-use nix::sys::eventfd::EfdFlags;
-use nix::sys::eventfd::EventFd;
 use nix::sys::socket;
 use nix::sys::socket::sockopt;
 use nix::sys::socket::Backlog;
@@ -36,15 +35,13 @@ use std::collections::HashSet;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
-use std::sync::mpsc;
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 use std::time::Instant;
 
 /// How often an address is tried that is in use, as by the deputy or by the session of the last host.
 const BIND_INTERVAL: Duration = Duration::from_secs(1);
-/// The most threads, listeners, and connections that the client has not taken yet.
+/// The most listeners, and connections that the client has not taken yet.
 const MAX_EACH: usize = 1024;
 
 /// The ID of a request, and what its thread has come to: perhaps a connection for a channel.
@@ -77,8 +74,7 @@ pub(super) struct Sockets {
     is_yielding: bool,
     /// The requests that have a thread.
     running: HashSet<u64>,
-    finished: (mpsc::Sender<Finished>, mpsc::Receiver<Finished>),
-    event: Arc<EventFd>,
+    workers: Workers<Finished>,
 }
 
 fn bind(kind: i32, address: &Address) -> io::Result<OwnedFd> {
@@ -109,10 +105,7 @@ impl Sockets {
             bind_error: None,
             is_yielding: false,
             running: HashSet::new(),
-            finished: mpsc::channel(),
-            event: Arc::new(EventFd::from_flags(
-                EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC,
-            )?),
+            workers: Workers::new()?,
         })
     }
 
@@ -198,15 +191,10 @@ impl Sockets {
         id: u64,
         work: impl FnOnce() -> io::Result<Option<(ChannelId, Connection)>> + Send + 'static,
     ) -> io::Result<Option<Outcome>> {
-        if self.running.len() >= MAX_EACH || self.offered.len() >= MAX_EACH {
+        if self.offered.len() >= MAX_EACH {
             return Err(Errno::ENOBUFS.into());
         }
-        let (finished, event) = (self.finished.0.clone(), self.event.clone());
-        thread::Builder::new().spawn(move || {
-            // Both fail only after the end of the session.
-            let _ = finished.send((id, work()));
-            let _ = event.write(1);
-        })?;
+        self.workers.start(move || (id, work()))?;
         self.running.insert(id);
         Ok(None)
     }
@@ -304,9 +292,10 @@ impl Sockets {
 
     /// Returns what to wait for.
     pub(super) fn entries(&mut self, stream: &Stream) -> Vec<libc::pollfd> {
-        let own = [self.event.as_fd()].into_iter();
-        let own = own.chain(self.listening().map(|(_, socket)| socket.as_fd()));
-        let own: Vec<_> = own.map(|fd| mailbox::entry(fd, libc::POLLIN)).collect();
+        let own = self
+            .listening()
+            .map(|(_, socket)| mailbox::entry(socket.as_fd(), libc::POLLIN));
+        let own: Vec<_> = [self.workers.entry()].into_iter().chain(own).collect();
         [self.channels.entries(stream), own].concat()
     }
 
@@ -322,9 +311,7 @@ impl Sockets {
         if own.iter().all(|entry| entry.revents == 0) {
             return;
         }
-        // It fails if no thread has finished.
-        let _ = self.event.read();
-        for (id, result) in self.finished.1.try_iter().collect::<Vec<_>>() {
+        for (id, result) in self.workers.take() {
             self.running.remove(&id);
             let outcome = result.and_then(|connection| match connection {
                 Some((channel, socket)) => self.offer(channel, socket).map(Outcome::Connected),

@@ -23,6 +23,8 @@ use crate::server::grants::Grants;
 use crate::server::nodes::Nodes;
 use crate::server::nodes::SavedNodes;
 use crate::server::opens::Opens;
+use crate::server::probes::Lane;
+use crate::server::probes::Probe;
 use crate::server::suspend::Renewed;
 use crate::server::watches::Watches;
 use crate::store::paths;
@@ -66,6 +68,16 @@ pub(super) struct Tracker {
 /// Returns the directory and the name of a place that is an entry of a node.
 fn entry(place: &Place) -> Option<(NodeNumber, &[u8])> {
     (!place.path.is_empty() && !place.path.contains(&b'/')).then_some((place.root, &place.path))
+}
+
+/// Returns whether a request uses the root of its `place` as a directory, which triggers an automount.
+fn enters(request: &Request, place: &Place) -> bool {
+    !place.path.is_empty() || matches!(request, Request::Open { .. } | Request::StatFs(_))
+}
+
+fn places_of(request: &mut Request) -> Vec<Place> {
+    let all = request.places().into_iter();
+    all.map(|place| place.clone()).collect()
 }
 
 fn only(outcome: Outcome) -> Option<Answer> {
@@ -157,6 +169,51 @@ impl Tracker {
         Ok(Some(format!("{} is not shared memory with process {pid} of the home node, which has it open for writing: migrate the job home if they need that", path.display())))
     }
 
+    /// Returns what a request may block on. The first lane is that of the file which it is about.
+    pub(super) fn probes(
+        &mut self,
+        store: &Store,
+        context: &Context,
+        request: &mut Request,
+    ) -> io::Result<Vec<(Lane, Probe)>> {
+        let mut all = Vec::new();
+        // The request reports a handle or a node that is gone.
+        if let Some(Ok(file)) = request.handle().map(|own| store.file(self.session, own)) {
+            let device = file::status_of_cached(file.as_fd())?.device;
+            if let Some(root) = self.nodes.remote_file(device) {
+                all.push((Lane::Device(device), Probe::FileSystem(root)));
+            }
+        }
+        for place in places_of(request) {
+            let Some(inode) = self.nodes.inode(place.root) else {
+                continue;
+            };
+            let Some(root) = self.nodes.open(place.root).unless_gone()? else {
+                continue;
+            };
+            let path = place.path.clone();
+            if self.nodes.is_trigger(place.root) && enters(request, &place) {
+                all.push((Lane::Place(inode, Vec::new()), Probe::Trigger(root)));
+            } else if self.nodes.is_remote(inode.0) {
+                all.push((Lane::Device(inode.0), Probe::FileSystem(root)));
+            } else if request.looked_up().is_some() && paths::crosses_mount(&root, &path) {
+                all.push((
+                    Lane::Place(inode, path.clone()),
+                    Probe::MountPoint(root, path),
+                ));
+            }
+        }
+        for (.., child) in &context.dentries {
+            let device = self.nodes.inode(*child).map(|(device, _)| device);
+            let is_new = |device: &u64| all.iter().all(|(lane, _)| *lane != Lane::Device(*device));
+            if let Some(device) = device.filter(is_new) {
+                let file = self.nodes.remote_file(device);
+                all.extend(file.map(|file| (Lane::Device(device), Probe::FileSystem(file))));
+            }
+        }
+        Ok(all)
+    }
+
     /// Like [`Store::apply`].
     pub(super) fn apply(
         &mut self,
@@ -180,16 +237,10 @@ impl Tracker {
             Request::Close(handle) => self.opens.remove(*handle),
             _ => {}
         }
-        let places: Vec<Place> = request
-            .places()
-            .into_iter()
-            .map(|place| place.clone())
-            .collect();
+        let places = places_of(&mut request);
         let mut roots = Roots::default();
         for place in &places {
-            if !place.path.is_empty()
-                || matches!(request, Request::Open { .. } | Request::StatFs(_))
-            {
+            if enters(&request, place) {
                 self.nodes.enter(place.root)?;
             }
             // A place without its root gives `ENOENT`.

@@ -86,6 +86,15 @@ fn offset(number: u64) -> io::Result<i64> {
     i64::try_from(number).map_err(|_| Errno::EINVAL.into())
 }
 
+/// Carries out a [`Request::Sync`] or a [`Request::SyncFs`].
+pub(crate) fn sync(file: &File, request: &Request) -> io::Result<()> {
+    match request {
+        Request::Sync(_, true) => file.sync_data(),
+        Request::Sync(_, false) => file.sync_all(),
+        _ => Ok(unistd::syncfs(file)?),
+    }
+}
+
 impl Store {
     /// Takes the open files through which the frozen processes `pids` hold locks.
     pub(crate) fn borrow(&mut self, pids: Vec<u32>, files: Vec<OwnedFd>) {
@@ -348,9 +357,9 @@ impl Store {
                 bytes.extend(next.map(|_| 1));
                 Outcome::Entries(all)
             }
-            Request::Sync(handle, true) => file(handle)?.sync_data().map(done)?,
-            Request::Sync(handle, false) => file(handle)?.sync_all().map(done)?,
-            Request::SyncFs(handle) => unistd::syncfs(file(handle)?).map(done)?,
+            Request::Sync(handle, _) | Request::SyncFs(handle) => {
+                sync(file(handle)?, request).map(done)?
+            }
             Request::Allocate(handle, mode, start, length) => {
                 let mode = FallocateFlags::from_bits_retain(*mode);
                 fcntl::fallocate(file(handle)?, mode, offset(*start)?, offset(*length)?)

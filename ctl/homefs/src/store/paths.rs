@@ -106,21 +106,28 @@ pub(crate) fn read_at(file: &File, buffer: &mut [u8], start: u64) -> io::Result<
     Ok(count)
 }
 
+fn open_beneath(root: &File, path: &[u8], more: ResolveFlag) -> nix::Result<File> {
+    let how = OpenHow::new()
+        .flags(OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
+        .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | more);
+    fcntl::openat2(root, path, how).map(File::from)
+}
+
 /// Opens what is at `path` beneath `root`, with `O_PATH`.
 pub(crate) fn resolve(root: &File, path: &[u8]) -> io::Result<File> {
     if path.is_empty() {
         return root.try_clone();
     }
-    let open = |more| {
-        let how = OpenHow::new()
-            .flags(OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC)
-            .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS | more);
-        fcntl::openat2(root, path, how).map(File::from)
-    };
-    match open(ResolveFlag::RESOLVE_NO_XDEV) {
-        Err(Errno::EXDEV) => unless_procfs(open(ResolveFlag::empty())?),
+    match open_beneath(root, path, ResolveFlag::RESOLVE_NO_XDEV) {
+        Err(Errno::EXDEV) => unless_procfs(open_beneath(root, path, ResolveFlag::empty())?),
         found => Ok(found?),
     }
+}
+
+/// Returns whether `path` leads into another mount. That one is not asked.
+pub(crate) fn crosses_mount(root: &File, path: &[u8]) -> bool {
+    let found = open_beneath(root, path, ResolveFlag::RESOLVE_NO_XDEV);
+    matches!(found, Err(Errno::EXDEV))
 }
 
 /// procfs lets a process do more to itself than its user may.

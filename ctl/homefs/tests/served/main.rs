@@ -11,6 +11,7 @@ mod outages;
 mod rig;
 mod rights;
 mod sockets;
+mod stalls;
 mod stand_ins;
 mod view;
 mod writes;

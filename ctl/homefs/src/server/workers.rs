@@ -1,0 +1,66 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Runs what may block on threads of its own. Each inherits the credentials of the thread that starts it.
+
+use nix::sys::eventfd::EfdFlags;
+use nix::sys::eventfd::EventFd;
+use pmig_relay::mailbox;
+use std::io;
+use std::os::fd::AsFd;
+use std::sync::mpsc;
+use std::sync::Arc;
+use std::thread;
+
+#[derive(Debug)]
+pub(super) struct Workers<T> {
+    running: usize,
+    finished: (mpsc::Sender<T>, mpsc::Receiver<T>),
+    event: Arc<EventFd>,
+}
+
+impl<T: Send + 'static> Workers<T> {
+    /// The most threads.
+    const MAX: usize = 1024;
+
+    pub(super) fn new() -> io::Result<Self> {
+        let flags = EfdFlags::EFD_NONBLOCK | EfdFlags::EFD_CLOEXEC;
+        Ok(Self {
+            running: 0,
+            finished: mpsc::channel(),
+            event: Arc::new(EventFd::from_flags(flags)?),
+        })
+    }
+
+    pub(super) fn start(&mut self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<()> {
+        if self.running >= Self::MAX {
+            return Err(io::Error::from_raw_os_error(libc::ENOBUFS));
+        }
+        let (finished, event) = (self.finished.0.clone(), self.event.clone());
+        thread::Builder::new().spawn(move || {
+            // Both fail only after the end of the session.
+            let _ = finished.send(work());
+            let _ = event.write(1);
+        })?;
+        self.running += 1;
+        Ok(())
+    }
+
+    /// Returns what is readable when [`Self::take`] is due.
+    pub(super) fn entry(&self) -> libc::pollfd {
+        mailbox::entry(self.event.as_fd(), libc::POLLIN)
+    }
+
+    /// Returns the results of the threads that have finished.
+    pub(super) fn take(&mut self) -> Vec<T> {
+        // It fails if none has.
+        let _ = self.event.read();
+        let all: Vec<T> = self.finished.1.try_iter().collect();
+        self.running -= all.len();
+        all
+    }
+
+    /// Waits for the next thread to finish, unless none runs.
+    pub(super) fn wait(&mut self) -> Option<T> {
+        self.running = self.running.checked_sub(1)?;
+        self.finished.1.recv().ok()
+    }
+}
