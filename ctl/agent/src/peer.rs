@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Outgoing connections and requests to another host's agent.
 
+use pmig_net::transport::buffers;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -75,6 +76,7 @@ pub(crate) fn greet(
         | Purpose::Direct(..)
         | Purpose::Query(_) => silence,
     };
+    buffers::fit(connection.socket());
     connection
         .set_read_timeout(Some(limit))
         .map_err(pmig_proto::system_error("the connection"))?;

@@ -3,6 +3,7 @@
 
 use crate::commit::switchover;
 use crate::way_back;
+use pmig_net::transport::buffers;
 use std::io;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering;
@@ -161,6 +162,7 @@ pub(crate) fn answer(
     }
     if caller != Caller::Stranger {
         agent.transport.learn(&hello.revoked);
+        buffers::fit(connection.socket());
     }
     match hello.purpose {
         Purpose::Join => admit(agent, connection.as_mut(), &caller),

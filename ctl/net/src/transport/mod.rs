@@ -3,6 +3,7 @@
 
 pub mod address;
 pub mod bind;
+pub mod buffers;
 pub mod compression;
 pub mod ktls_keys;
 pub mod listen_gate;

@@ -26,6 +26,7 @@ use pmig_sys::procfs;
 use pmig_sys::setns;
 
 use crate::transport::address::PeerAddress;
+use crate::transport::buffers;
 use crate::transport::ConnectError;
 use crate::transport::Connection;
 use crate::transport::Listener;
@@ -93,9 +94,6 @@ fn resolve(peer: &PeerAddress) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
-/// The receive buffer size in bytes: the memory of a small process arrives while it is still being restored.
-const RECEIVE_BUFFER: usize = 4 << 20;
-
 /// The agent's listening TCP socket.
 #[derive(Debug)]
 pub struct TcpPort {
@@ -108,10 +106,8 @@ impl TcpPort {
     pub fn listen(address: SocketAddr) -> io::Result<Self> {
         let listener = super::bind::tcp(address)?;
         listener.set_nonblocking(true)?;
-        // Accepted connections inherit the buffer size.
-        if let Err(error) = setsockopt(&listener, sockopt::RcvBufForce, &RECEIVE_BUFFER) {
-            tracing::debug!(%error, "cannot enlarge the receive buffer");
-        }
+        // It limits the window scale of accepted connections (`tcp_openreq_init_rwin()`).
+        buffers::set_receive(listener.as_fd(), buffers::MAX_BYTES);
         let port = listener.local_addr()?.port();
         Ok(Self { listener, port })
     }
@@ -125,6 +121,7 @@ impl Listener for TcpPort {
         match self.listener.accept() {
             Ok((stream, _)) => {
                 stream.set_nonblocking(false)?;
+                buffers::set_receive(stream.as_fd(), buffers::NEAR_BYTES);
                 Ok(Some(Box::new(prepare(stream)?)))
             }
             // The caller has already disconnected.

@@ -3,11 +3,13 @@
 
 use std::io;
 use std::os::fd::BorrowedFd;
+use std::time::Duration;
 
 /// Offsets in `struct tcp_info` (include/uapi/linux/tcp.h).
 const SND_MSS: usize = 16;
 const BYTES_ACKED: usize = 120;
 const BYTES_RECEIVED: usize = 128;
+const MIN_RTT: usize = 148;
 const DATA_SEGS_IN: usize = 152;
 const DATA_SEGS_OUT: usize = 156;
 const SIZE: usize = 160;
@@ -24,6 +26,8 @@ pub struct TcpInfo {
     pub bytes: u64,
     /// The maximum segment size.
     pub mss: u32,
+    /// The shortest round-trip time, once there is a sample.
+    pub min_rtt: Option<Duration>,
 }
 
 impl TcpInfo {
@@ -40,6 +44,9 @@ impl TcpInfo {
             data_segments: u64::from(word(DATA_SEGS_IN)) + u64::from(word(DATA_SEGS_OUT)),
             bytes: long(BYTES_ACKED) + long(BYTES_RECEIVED),
             mss: word(SND_MSS),
+            min_rtt: Some(word(MIN_RTT))
+                .filter(|micros| *micros != u32::MAX)
+                .map(|micros| Duration::from_micros(micros.into())),
         })
     }
 }
