@@ -10,12 +10,14 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import BinaryIO
 
 TOP = Path("/srv/bench-files")
 NOBODY = 65534
 #: NFSEXP_FSID | NFSEXP_NOSUBTREECHECK | NFSEXP_ASYNC | NFSEXP_INSECURE_PORT
 EXPORT_FLAGS = 0x2412
 NEVER = 2**31 - 1
+LONG_BYTES = 128 << 20
 
 
 def make_files() -> None:
@@ -57,10 +59,14 @@ def create() -> None:
     shutil.rmtree("new")
 
 
+def read_all(file: BinaryIO) -> None:
+    while file.read(1 << 17):
+        pass
+
+
 def read_large() -> None:
     with open("large", "rb", 0) as file:
-        while file.read(1 << 17):
-            pass
+        read_all(file)
 
 
 def log() -> None:
@@ -96,8 +102,18 @@ def work(directory: str) -> None:
     print(json.dumps([timed(step) for step in (read_small, read_small, create, read_large, read_large, log, compute, read_system)]))
 
 
-def visit() -> None:
-    with subprocess.Popen([__file__, "work", TOP], stdin=subprocess.PIPE, stderr=subprocess.PIPE) as child:
+def stream() -> None:
+    """Prints the bytes per second at which it reads a long file."""
+    with open(TOP / "long", "wb") as file:
+        file.truncate(LONG_BYTES)
+    print(file=sys.stderr, flush=True)
+    sys.stdin.read()
+    with open(TOP / "long", "rb", 0) as file:
+        print(LONG_BYTES / timed(lambda: read_all(file)))
+
+
+def visit(*task: str) -> None:
+    with subprocess.Popen([__file__, *task], stdin=subprocess.PIPE, stderr=subprocess.PIPE) as child:
         assert child.stderr
         child.stderr.readline()
         subprocess.check_call(["/pmig/pmigctl", "migrate", str(child.pid), "node2"], stdout=subprocess.DEVNULL)
@@ -113,5 +129,9 @@ if __name__ == "__main__":
             make_files()
         case ["work", directory]:
             work(directory)
+        case ["stream"]:
+            stream()
+        case ["throughput"]:
+            visit("stream")
         case _:
-            visit()
+            visit("work", str(TOP))

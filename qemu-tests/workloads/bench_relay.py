@@ -49,9 +49,9 @@ def pour(own, count=32):
     return total / seconds
 
 
-def throughput():
+def throughput(mib="32"):
     own, child = behind_relay("sh", "-c", SINK)
-    rate = pour(own)
+    rate = pour(own, int(mib))
     assert child.wait() == 0
     return rate
 

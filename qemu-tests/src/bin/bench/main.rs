@@ -27,6 +27,7 @@ mod checkpoints;
 mod comparison;
 mod containers;
 mod counted;
+mod far;
 mod files;
 mod goals;
 mod hosts;
@@ -133,6 +134,9 @@ struct Arguments {
     /// Only compare the file access of a visitor with NFS
     #[arg(long, conflicts_with = "only")]
     files: bool,
+    /// Only measure what a long round trip costs
+    #[arg(long, conflicts_with = "only")]
+    far: bool,
     /// Only compare load balancing with other placement policies
     #[arg(long)]
     balancing: bool,
@@ -200,6 +204,7 @@ struct Results {
     checkpoint_runs: u32,
     files: Vec<Comparison>,
     file_pairs: u32,
+    far: Vec<Comparison>,
     make: Vec<Comparison>,
     native: Vec<Comparison>,
     balancing: Vec<balancing::Outcome>,
@@ -253,6 +258,7 @@ fn in_guests(arguments: &Arguments, results: &mut Results) -> Result<()> {
         containers,
         checkpoints,
         files,
+        far,
         balancing,
         ..
     } = *arguments;
@@ -265,6 +271,7 @@ fn in_guests(arguments: &Arguments, results: &mut Results) -> Result<()> {
         || containers
         || checkpoints
         || files
+        || far
         || balancing
         || make
         || arguments.report
@@ -305,6 +312,10 @@ fn in_guests(arguments: &Arguments, results: &mut Results) -> Result<()> {
     if files || all {
         results.files = files::measure(&rig, runs)?;
         results.file_pairs = runs;
+        save(arguments, results)?;
+    }
+    if far || all {
+        results.far = far::measure(&rig, runs)?;
         save(arguments, results)?;
     }
     if clients || all {

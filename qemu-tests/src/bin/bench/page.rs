@@ -158,7 +158,7 @@ pub(crate) fn counted(results: &Results) -> String {
 
 /// All comparisons, for the terminal.
 pub(crate) fn table(results: &Results) -> String {
-    let groups: [(&str, &[Comparison]); 9] = [
+    let groups: [(&str, &[Comparison]); 10] = [
         ("migration", &results.pause),
         ("one guest", &results.counts.pause),
         ("service", &results.services),
@@ -166,6 +166,7 @@ pub(crate) fn table(results: &Results) -> String {
         ("checkpoint", &results.checkpoints),
         ("ties", &results.relays),
         ("files ÷ NFS", &results.files),
+        ("far host", &results.far),
         ("run", &results.make),
         ("native", &results.native),
     ];
