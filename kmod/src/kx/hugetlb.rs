@@ -61,7 +61,8 @@ impl<'a> HugeFileRef<'a> {
         unsafe {
             let map = compat::reserve_map(self.file.raw_inode().as_ptr());
             let _lock = SpinGuard::lock(&raw mut (*map).lock);
-            // A page is entered there at the latest when it is allocated (`alloc_hugetlb_folio()`, mm/hugetlb.c).
+            // A page is entered there at the latest when it is allocated (`alloc_hugetlb_folio()`, mm/hugetlb.c;
+            // `__alloc_hugetlb_folio()`, mm/hugetlb.c).
             list::entries(&raw mut (*map).regions).fold(0u64, |pages, link| {
                 let region = container_of!(link, btf::file_region, link);
                 pages.saturating_add((*region).to.abs_diff((*region).from) as u64)

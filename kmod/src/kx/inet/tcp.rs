@@ -115,6 +115,10 @@ impl<'a> Tcp<'a> {
                 self.has_ulp() && !is_mptcp_listener,
                 "a TCP_ULP, such as kTLS",
             ),
+            (
+                self.state() != net::TCP_LISTEN && !read_once!(self.raw(), sk_user_data).is_null(),
+                "a user in the kernel, such as KCM",
+            ),
             (has_accurate_ecn, "Accurate ECN"),
             (self.is_in_repair(), "TCP_REPAIR"),
             (read_once!(tp, urg_data) != 0, "urgent data"),
