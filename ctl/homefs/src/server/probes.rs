@@ -6,12 +6,17 @@
 
 use crate::credentials::Credentials;
 use crate::protocol::Context;
+use crate::protocol::Handle;
+use crate::protocol::NodeNumber;
 use crate::protocol::Request;
+use crate::protocol::SocketRequest;
+use crate::protocol::NO_REPLY;
 use crate::server::automount;
 use crate::store::paths;
 use crate::store::paths::Inode;
 use nix::sys::statfs;
 use std::collections::HashMap;
+use std::collections::HashSet;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
@@ -22,8 +27,8 @@ use std::sync::Arc;
 pub(super) enum Probe {
     /// The file system of a file.
     FileSystem(Arc<File>),
-    /// That of a path below a directory.
-    MountPoint(Arc<File>, Vec<u8>),
+    /// Those on a path below a directory, and the automounter of an indirect map.
+    Lookup(Arc<File>, Vec<u8>),
     /// The automounter of a directory.
     Trigger(Arc<File>),
 }
@@ -34,7 +39,7 @@ impl Probe {
         match self {
             Self::FileSystem(file) => drop(statfs::fstatfs(file)),
             // That calls `fstatfs` behind a mount point.
-            Self::MountPoint(directory, path) => drop(paths::resolve(directory, path)),
+            Self::Lookup(directory, path) => drop(paths::resolve(directory, path)),
             Self::Trigger(directory) => drop(automount::mount(directory)?),
         }
         Ok(())
@@ -88,14 +93,55 @@ impl Lanes {
         Some(call)
     }
 
+    fn lane_with(&self, is_wanted: impl Fn(&Request) -> bool) -> Option<Lane> {
+        let mut all = self.all.iter();
+        let found = all.find(|(_, queue)| queue.iter().any(|(call, _)| is_wanted(&call.request)));
+        found.map(|(lane, _)| lane.clone())
+    }
+
+    /// Returns the lane of an earlier request that the client has not waited for, and that `request` must follow.
+    pub(super) fn ahead_of(&self, request: &Request) -> Option<Lane> {
+        match request {
+            Request::Socket(SocketRequest::Sync) => self.with_write(),
+            other => self.opening(other.handle()?),
+        }
+    }
+
+    fn opening(&self, wanted: Handle) -> Option<Lane> {
+        self.lane_with(|other| matches!(other, Request::Open { handle, .. } if *handle == wanted))
+    }
+
+    pub(super) fn with_write(&self) -> Option<Lane> {
+        self.lane_with(|other| matches!(other, Request::Write(..)))
+    }
+
+    /// Takes those out of the nodes of a [`Request::Forget`] that a waiting request names. They are forgotten after it.
+    pub(super) fn postpone(&mut self, forgotten: &mut Vec<(NodeNumber, u64)>) {
+        for queue in self.all.values_mut() {
+            let places = queue.iter_mut().flat_map(|(call, _)| call.request.places());
+            let named: HashSet<NodeNumber> = places.map(|place| place.root).collect();
+            let later;
+            (later, *forgotten) = forgotten.iter().partition(|one| named.contains(&one.0));
+            if !Vec::is_empty(&later) {
+                let call = Call {
+                    id: NO_REPLY,
+                    caller: None,
+                    context: Context::default(),
+                    request: Request::Forget(later),
+                    data: Vec::new(),
+                };
+                self.bytes += size(&call);
+                queue.push_back((call, Vec::new()));
+            }
+        }
+    }
+
     /// Makes the waiting request `id` one that does nothing and has no answer. Returns whether there is one.
     pub(super) fn cancel(&mut self, id: u64) -> bool {
         let mut calls = self.all.values_mut().flatten().map(|(call, _)| call);
         let found = calls.find(|call| call.id == id && matches!(call.request, Request::Lock(_)));
         found
-            .map(|call| {
-                (call.id, call.request) = (crate::protocol::NO_REPLY, Request::Forget(Vec::new()))
-            })
+            .map(|call| (call.id, call.request) = (NO_REPLY, Request::Forget(Vec::new())))
             .is_some()
     }
 
@@ -107,4 +153,42 @@ impl Lanes {
 
 fn size(call: &Call) -> usize {
     size_of::<Call>() + call.data.len()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::Target;
+    use pmig_relay::files::Place;
+
+    #[test]
+    fn what_depends_on_a_waiting_open_stays_behind_it() {
+        let open = Request::Open {
+            handle: 3,
+            target: Target::Path(Place {
+                root: 7,
+                path: Vec::new(),
+            }),
+            flags: 0,
+            mode: 0,
+            creator: (0, 0),
+        };
+        let call = Call {
+            id: 2,
+            caller: None,
+            context: Context::default(),
+            request: open.clone(),
+            data: Vec::new(),
+        };
+        let (mut lanes, lane) = (Lanes::default(), Lane::Device(1));
+        assert!(lanes.push(lane.clone(), call, Vec::new()));
+        let ahead = [3, 4].map(|handle| lanes.ahead_of(&Request::Close(handle)));
+        assert_eq!(ahead, [Some(lane.clone()), None]);
+        let mut forgotten = vec![(7, 1), (8, 1)];
+        lanes.postpone(&mut forgotten);
+        assert_eq!(forgotten, [(8, 1)]);
+        let order: Vec<_> = std::iter::from_fn(|| Some(lanes.pop(&lane)?.request)).collect();
+        assert_eq!(order, [open, Request::Forget(vec![(7, 1)])]);
+        assert_eq!(lanes.bytes(), 0);
+    }
 }

@@ -226,6 +226,10 @@ impl Session {
             sockets.serve(others, &mut self.stream);
         }
         if !self.is_over && !self.serve_client(store, grants, own) {
+            // A delayed write has already returned.
+            if self.lanes.with_write().is_some() {
+                self.wait_for_workers(store, grants);
+            }
             (self.is_over, self.tracker, self.stream) = (true, None, Stream::default());
             (self.lanes, self.workers) = (Lanes::default(), None);
             self.sockets.iter_mut().for_each(Sockets::end);
@@ -403,16 +407,18 @@ impl Session {
             _ => None,
         });
         let caller = caller.map(|claimed| grants.rights.bound(claimed));
-        if let Request::Cancel(waiting) = request {
-            if self.lanes.cancel(waiting) {
-                return self.answer(waiting, &failed(Errno::EINTR));
+        match &mut request {
+            Request::Cancel(waiting) if self.lanes.cancel(*waiting) => {
+                return self.answer(*waiting, &failed(Errno::EINTR))
             }
+            Request::Forget(all) => self.lanes.postpone(all),
+            _ => {}
         }
         let tracker = self.tracker.as_mut();
         // The request finds such an error itself, and a `Close` must not be lost for it.
         let probes = tracker.and_then(|own| own.probes(store, &context, &mut request).ok());
         let (lanes, probes): (Vec<_>, _) = probes.into_iter().flatten().unzip();
-        let Some(lane) = lanes.into_iter().next() else {
+        let Some(lane) = self.lanes.ahead_of(&request).or(lanes.into_iter().next()) else {
             return self.apply_now((store, grants), id, (caller, context), request, data);
         };
         let call = Call {

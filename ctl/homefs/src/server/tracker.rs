@@ -191,20 +191,28 @@ impl Tracker {
             let Some(root) = self.nodes.open(place.root).unless_gone()? else {
                 continue;
             };
-            let path = place.path.clone();
-            if self.nodes.is_trigger(place.root) && enters(request, &place) {
+            let is_trigger = self.nodes.is_trigger(place.root);
+            let is_remote = self.nodes.is_remote(inode.0);
+            // A lookup needs no order, and may end in another mount.
+            if request.looked_up().is_some()
+                && (is_trigger || is_remote || paths::crosses_mount(&root, &place.path))
+            {
+                let probe = Probe::Lookup(root.clone(), place.path.clone());
+                all.push((Lane::Place(inode, place.path.clone()), probe));
+            }
+            if is_trigger && enters(request, &place) {
                 all.push((Lane::Place(inode, Vec::new()), Probe::Trigger(root)));
-            } else if self.nodes.is_remote(inode.0) {
+            } else if is_remote {
                 all.push((Lane::Device(inode.0), Probe::FileSystem(root)));
-            } else if request.looked_up().is_some() && paths::crosses_mount(&root, &path) {
-                all.push((
-                    Lane::Place(inode, path.clone()),
-                    Probe::MountPoint(root, path),
-                ));
             }
         }
-        for (.., child) in &context.dentries {
-            let device = self.nodes.inode(*child).map(|(device, _)| device);
+        let prefetched = match request {
+            Request::Prefetch(directory) => Some(*directory),
+            _ => None,
+        };
+        let walked = context.dentries.iter().map(|(.., child)| *child);
+        for number in prefetched.into_iter().chain(walked) {
+            let device = self.nodes.inode(number).map(|(device, _)| device);
             let is_new = |device: &u64| all.iter().all(|(lane, _)| *lane != Lane::Device(*device));
             if let Some(device) = device.filter(is_new) {
                 let file = self.nodes.remote_file(device);
