@@ -13,7 +13,8 @@ use std::time::Duration;
 
 /// The receive buffer for a near peer: the memory of a small process arrives while it is still being restored.
 pub(super) const NEAR_BYTES: usize = 4 << 20;
-pub(super) const MAX_BYTES: usize = 64 << 20;
+/// The largest window at the scale that follows from that (`tcp_select_initial_window()`).
+const MAX_BYTES: usize = 8 << 20;
 /// Buffers suffice for 10 Gbit/s.
 const BYTES_PER_MICROSECOND: u128 = 1250;
 
@@ -47,7 +48,7 @@ fn enlarge(socket: BorrowedFd<'_>, bytes: usize) {
         |what, name, value: &[u8]| log(what, net::set_option(socket, (libc::SOL_TCP, name), value));
     let number = |bytes: usize| (bytes as i32).to_ne_bytes();
     set_receive(socket, bytes);
-    // Only autotuning would raise it.
+    // On 6.12, only autotuning would raise it.
     set("TCP_WINDOW_CLAMP", libc::TCP_WINDOW_CLAMP, &number(bytes));
     let sent = setsockopt(&socket, sockopt::SndBufForce, &bytes);
     log("SO_SNDBUFFORCE", sent.map_err(Into::into));
@@ -68,8 +69,8 @@ mod tests {
 
     #[test]
     fn the_size_follows_the_round_trip() {
-        let sizes = [1, 3, 30, 300].map(|millis| size_for(Duration::from_millis(millis)));
-        assert_eq!(sizes, [None, None, Some(37_500_000), Some(MAX_BYTES)]);
+        let sizes = [1, 3, 4, 30].map(|millis| size_for(Duration::from_millis(millis)));
+        assert_eq!(sizes, [None, None, Some(5_000_000), Some(MAX_BYTES)]);
     }
 
     #[test]
