@@ -20,6 +20,7 @@ use nix::sys::stat::Mode;
 use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
 use std::collections::HashMap;
+use std::ffi::CString;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
@@ -332,9 +333,34 @@ impl Nodes {
         name: &[u8],
         child: NodeNumber,
     ) -> io::Result<bool> {
-        let file = paths::resolve(&*self.open(parent)?, name)?;
+        let directory = self.open(parent)?;
+        if self.is_held_entry((parent, &directory), name, child) {
+            return Ok(true);
+        }
+        let file = paths::resolve(&directory, name)?;
         let identity = identity(&file, &paths::stat(&file)?)?;
         Ok(self.known(&file, identity)? == Some(child))
+    }
+
+    /// The usual case of [`Self::leads_to`], in one system call: each open has it for every directory of its path.
+    fn is_held_entry(
+        &mut self,
+        (parent, directory): (NodeNumber, &File),
+        name: &[u8],
+        child: NodeNumber,
+    ) -> bool {
+        let identity = |number| self.all.get(&number).map(|node| node.identity);
+        // While it is held, no other file gets its inode number.
+        let (Some((mount, ..)), Some(wanted), Some((_, used_at))) =
+            (identity(parent), identity(child), self.held.get_mut(&child))
+        else {
+            return false;
+        };
+        *used_at = Instant::now();
+        let name = CString::new(name).ok();
+        let name = name.filter(|own| own != c".." && !own.as_bytes().contains(&b'/'));
+        let found = name.and_then(|name| file::status_at(directory.as_fd(), &name).ok());
+        found.is_some_and(|own| !own.is_mount() && (mount, own.device, own.inode) == wanted)
     }
 
     /// Drops references. Returns whether they were the last.

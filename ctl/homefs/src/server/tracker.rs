@@ -8,6 +8,7 @@ use crate::credentials;
 use crate::credentials::Credentials;
 use crate::credentials::ALL_CAPABILITIES;
 use crate::protocol::Answer;
+use crate::protocol::Attributes;
 use crate::protocol::Change;
 use crate::protocol::Context;
 use crate::protocol::Dentry;
@@ -277,7 +278,8 @@ impl Tracker {
         // The new name of a rename too: the client's kernel moves the dentry with the time that it has left.
         let mut untracked = self.track_entries(&roots, &places)?;
 
-        let usual = umask(Mode::from_bits_truncate(context.umask));
+        // The usual one is empty.
+        let usual = (context.umask != 0).then(|| umask(Mode::from_bits_truncate(context.umask)));
         let is_own_stat = matches!(request, Request::Stat(_)) && !is_lookup;
         let mut starts = roots.0.values().filter(|_| !is_own_stat);
         let done = starts
@@ -300,7 +302,7 @@ impl Tracker {
                 }
                 _ => store.execute(&roots, (self.session, id), request.clone(), data),
             });
-        umask(usual);
+        usual.map(umask);
         let done = match done {
             Err(error) if error.raw_os_error() == Some(libc::EACCES) => {
                 self.apply_granted((store, grants), &roots, context, &request)
@@ -489,9 +491,20 @@ impl Tracker {
     ) -> io::Result<Status> {
         let first = paths::stat(file)?;
         let number = self.nodes.refer(file, &first)?;
+        self.describe_node(store, (number, &first), file, place)
+    }
+
+    /// Like [`Self::describe`], once the reference is counted.
+    fn describe_node(
+        &mut self,
+        store: &Store,
+        (number, first): (NodeNumber, &Attributes),
+        file: &File,
+        place: Option<&Place>,
+    ) -> io::Result<Status> {
         let is_open = self.opens.is_open(number);
-        let is_watched = self.watches.watch(number, file, &first, is_open)
-            && self.watches.cache(number, is_open);
+        let is_watched =
+            self.watches.watch(number, file, first, is_open) && self.watches.cache(number, is_open);
         let attributes = paths::stat(file)?;
         let is_exclusive = is_watched && self.opens.is_exclusive(store, self.session, number);
         // A client checks one entry for each node, and does not know which symlinks its kernel has followed.
@@ -521,18 +534,17 @@ impl Tracker {
         has_writer: bool,
     ) -> io::Result<Status> {
         let own = paths::stat(file)?;
-        if own.is_directory() {
-            return self.describe(store, file, place);
-        }
         let number = self.nodes.refer(file, &own)?;
+        if own.is_directory() {
+            return self.describe_node(store, (number, &own), file, place);
+        }
         let is_writable = flags & libc::O_ACCMODE != libc::O_RDONLY;
         self.opens.add(
             (number, self.nodes.open(number)?),
             (handle, is_writable),
             has_writer,
         );
-        let status = self.describe(store, file, place);
-        self.forget(&[(number, 1)]);
+        let status = self.describe_node(store, (number, &own), file, place);
         Ok(Status {
             has_writer,
             ..status?
