@@ -32,10 +32,15 @@ pub(crate) fn map<'a, T: Sync, R: Send>(
     items: &'a [T],
     work: impl Fn(&'a T) -> R + Sync,
 ) -> Vec<R> {
-    match items.len() / ITEMS_PER_WORKER {
-        0 | 1 => items.iter().map(work).collect(),
-        workers => map_with(workers.min(*CPUS).min(MAX_WORKERS), items, work),
-    }
+    map_with((items.len() / ITEMS_PER_WORKER).min(*CPUS), items, work)
+}
+
+/// Like [`map`] for work that waits for a disk or a server, and so needs no CPU of its own.
+pub(crate) fn map_blocking<'a, T: Sync, R: Send>(
+    items: &'a [T],
+    work: impl Fn(&'a T) -> R + Sync,
+) -> Vec<R> {
+    map_with(items.len() / ITEMS_PER_WORKER, items, work)
 }
 
 fn map_with<'a, T: Sync, R: Send>(
@@ -43,6 +48,9 @@ fn map_with<'a, T: Sync, R: Send>(
     items: &'a [T],
     work: impl Fn(&'a T) -> R + Sync,
 ) -> Vec<R> {
+    if workers < 2 {
+        return items.iter().map(work).collect();
+    }
     let next = AtomicUsize::new(0);
     let take = || {
         let index = next.fetch_add(1, Ordering::Relaxed);
@@ -59,7 +67,7 @@ fn map_with<'a, T: Sync, R: Send>(
                 .spawn_scoped(scope, move || run(worker))
                 .ok()
         };
-        let threads: Vec<_> = (1..workers).filter_map(spawn).collect();
+        let threads: Vec<_> = (1..workers.min(MAX_WORKERS)).filter_map(spawn).collect();
         let mut results = run(0);
         for thread in threads {
             results.extend(thread.join().unwrap_or_else(|panic| resume_unwind(panic)));

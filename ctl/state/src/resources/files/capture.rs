@@ -10,6 +10,7 @@ use crate::files::held::places;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::image::tree::Uses;
+use crate::parallel;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::gone::UnlessGone;
@@ -19,6 +20,7 @@ use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
 use std::collections::BTreeMap;
 use std::collections::HashMap;
+use std::collections::HashSet;
 use std::ffi::CString;
 use std::fs::File;
 use std::io::ErrorKind;
@@ -30,6 +32,9 @@ use std::os::unix::fs::OpenOptionsExt;
 /// Kinds of files whose state is on storage.
 const SETTLED: [FileKind; 3] = [FileKind::Regular, FileKind::Directory, FileKind::Path];
 
+/// So many are open at a time, and flushed together.
+const FILES_AT_ONCE: usize = 64;
+
 /// Flushes the files that frozen processes have written, and refreshes their sizes, timestamps and names in the tree. A
 /// file whose path does not resolve to it gets [`open::UNLINKED`], so admission must run afterwards.
 pub fn settle(tree: &mut Tree) -> Result<(), CaptureError> {
@@ -38,27 +43,44 @@ pub fn settle(tree: &mut Tree) -> Result<(), CaptureError> {
         let uses = tree.uses();
         let places = places(tree);
         let settles = |of: &&OpenFile| SETTLED.contains(&of.kind());
-        let mut found: Vec<(u32, Status, Option<bool>)> = Vec::new();
-        // Workers open the same files and directories. On a network file system each flush and each path component may be a
-        // round trip, and a flush covers the whole inode.
-        let mut known = HashMap::new();
         let mut files: Vec<&OpenFile> = tree.files.iter().filter(settles).collect();
         files.sort_by_cached_key(|of| !is_written(&uses, of));
-        for of in files {
-            let place = (of.object(), &of.path);
-            if let Some((status, linked)) = known.get(&place) {
-                found.push((of.id(), *status, *linked));
-            } else if let Some(file) = reach(tree, &uses, &places, of)? {
-                let status = settled(&uses, of, file.as_fd())?;
+        // Workers open the same files and directories. On a network file system each flush and each path component may be a
+        // round trip, and a flush covers the whole inode.
+        let (mut reached, mut known) = (HashSet::new(), HashMap::new());
+        for some in files.chunks(FILES_AT_ONCE) {
+            let (mut opened, mut dirty) = (Vec::new(), Vec::new());
+            for &of in some {
+                let place = (of.object(), &of.path);
+                if reached.contains(&place) {
+                    continue;
+                }
+                if let Some(file) = reach(tree, &uses, &places, of)? {
+                    dirty.extend(needs_flush(&uses, of, file.as_fd())?.then_some(opened.len()));
+                    reached.insert(place);
+                    opened.push((of, file));
+                }
+            }
+            let flush = |index: &usize| {
+                let (of, file) = &opened[*index];
+                file::sync(file.as_fd()).map_err(io(format!("flush {} to storage", of.display())))
+            };
+            let flushed = parallel::map_blocking(&dirty, flush);
+            flushed.into_iter().collect::<Result<(), _>>()?;
+            for (of, file) in opened {
+                let status = status_of(of, file.as_fd())?;
                 let linked = match of.path.is_empty() {
                     true => None,
                     false => path_resolves_to(of, &status),
                 };
-                known.insert(place, (status, linked));
-                found.push((of.id(), status, linked));
+                known.insert((of.object(), &of.path), (status, linked));
             }
         }
-        found
+        let found = files.iter().filter_map(|of| {
+            let (status, linked) = known.get(&(of.object(), &of.path))?;
+            Some((of.id(), *status, *linked))
+        });
+        found.collect::<Vec<_>>()
     };
     for (id, status, linked) in found {
         if let Some(of) = tree.file_mut(id) {
@@ -179,15 +201,15 @@ fn is_written(uses: &Uses<'_>, of: &OpenFile) -> bool {
     of.is_writable() || uses.is_mapped_for_writing(of.id())
 }
 
-/// Flushes the file's data so that other hosts see it, and returns its current status.
-fn settled(uses: &Uses<'_>, of: &OpenFile, file: BorrowedFd<'_>) -> Result<Status, CaptureError> {
-    let status = || file::status_of(file).map_err(io(format!("inspect {}", of.display())));
-    let travels = of.has(open::UNLINKED) && status()?.links == 0;
+fn status_of(of: &OpenFile, file: BorrowedFd<'_>) -> Result<Status, CaptureError> {
+    file::status_of(file).map_err(io(format!("inspect {}", of.display())))
+}
+
+/// Returns whether other hosts may not see the file's data until it is flushed.
+fn needs_flush(uses: &Uses<'_>, of: &OpenFile, file: BorrowedFd<'_>) -> Result<bool, CaptureError> {
+    let travels = of.has(open::UNLINKED) && status_of(of, file)?.links == 0;
     let is_written = of.kind() == FileKind::Regular && is_written(uses, of) && !of.has(open::PATH);
-    if is_written && !travels && file::may_be_shared(file) {
-        file::sync(file).map_err(io(format!("flush {} to storage", of.display())))?;
-    }
-    status()
+    Ok(is_written && !travels && file::may_be_shared(file))
 }
 
 /// Returns whether the path still resolves to the file; `None` if that cannot be determined.
