@@ -81,7 +81,7 @@ fn vendors(cluster: &Cluster) -> Result<()> {
     travel_with(cluster, &agents, "python_numpy.py", &[1, 0])?;
     let java = told("java -cp /usr/lib/pmig-tests JavaThreads LOG");
     let java = Workload::launch(intel, "java_threads", &java)?;
-    intel.wait_until(300, &format!("grep -qsv ^0 {}.beat", java.log))?;
+    intel.wait_until(300, &format!("grep -qs '[1-9]' {}.beat", java.log))?;
     for to in [1, 0] {
         migrate(cluster, &agents, &java, 1 - to, to)?;
         java.wait_for_beat(cluster.guest(to))?;
