@@ -84,18 +84,20 @@ fn is_directory(status: &Status) -> bool {
     status.mode & libc::S_IFMT == libc::S_IFDIR
 }
 
-/// Gives the innermost directory of `paths` that the caller owns a new ctime, by setting its atime.
+/// Gives the innermost directory of `paths` that the caller owns a new ctime, by setting its atime. Without one, it takes a
+/// directory that the caller may write to, which requires setting its mtime too.
 fn touch_one(paths: &[Vec<u8>]) -> io::Result<()> {
-    for path in paths.iter().rev() {
+    let attempts = [TimeSpec::UTIME_OMIT, TimeSpec::UTIME_NOW].into_iter();
+    for (mtime, path) in attempts.flat_map(|mtime| paths.iter().rev().map(move |one| (mtime, one)))
+    {
         if !status(path)?.as_ref().is_some_and(is_directory) {
             continue;
         }
-        let (now, same) = (TimeSpec::UTIME_NOW, TimeSpec::UTIME_OMIT);
         match utimensat(
             AT_FDCWD,
             path_of(path),
-            &now,
-            &same,
+            &TimeSpec::UTIME_NOW,
+            &mtime,
             UtimensatFlags::NoFollowSymlink,
         ) {
             Err(
@@ -118,11 +120,10 @@ fn witnesses(point: &[u8], used: &[&[u8]]) -> io::Result<Vec<(Vec<u8>, Ctime)>> 
     let mut paths = vec![point.to_vec()];
     for path in used.iter().take(MAX_USED) {
         let way = ancestor_directories(path).into_iter().chain([*path]);
-        paths.extend(
-            way.filter(|above| is_below(above, point))
-                .take(MAX_USED)
-                .map(Vec::from),
-        );
+        let way: Vec<_> = way.filter(|above| is_below(above, point)).collect();
+        // The outer ones change least, and the innermost are most likely the user's.
+        let ends = (0..way.len()).filter(|index| *index < MAX_USED || index + 2 >= way.len());
+        paths.extend(ends.map(|index| way[index].to_vec()));
     }
     paths.retain(|path| path.len() <= MAX_PATH);
     if !used.is_empty() {
@@ -271,6 +272,31 @@ mod tests {
         share.witnesses[1].1 .0 += 1;
         assert!(!share.is_proven(&tree)?);
         Ok(())
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn a_deep_directory_that_the_user_may_only_write_to_is_touched() -> io::Result<()> {
+        use std::os::unix::fs::PermissionsExt;
+        let top = tempfile::tempdir()?;
+        let results = top.path().join("a/b/c/d/e/f");
+        fs::create_dir_all(&results)?;
+        fs::set_permissions(&top, PermissionsExt::from_mode(0o755))?;
+        fs::set_permissions(&results, PermissionsExt::from_mode(0o777))?;
+        let [point, used] = [top.path(), &results].map(|path| path.as_os_str().as_bytes());
+        let (before, begin) = (ctime(used)?, std::time::Instant::now());
+        pmig_sys::setns::aside(|| {
+            pmig_sys::process::set_thread_effective_ids(65534, 65534)?;
+            // Past the tick of the clock that stamps files.
+            loop {
+                let all = witnesses(point, &[used])?;
+                let own = all.iter().find(|(path, _)| path == used);
+                if own.is_some_and(|(_, time)| Some(*time) > before) {
+                    return Ok(());
+                }
+                assert!(begin.elapsed().as_secs() < 10, "{all:?}");
+            }
+        })
     }
 
     #[test]
