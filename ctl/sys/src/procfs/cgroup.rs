@@ -19,7 +19,7 @@ pub struct Entry {
 
 /// Reads the cgroups of a task, for [`parse`].
 pub fn read(task: impl Display) -> io::Result<String> {
-    procfs::read_to_string(path::of(task, "cgroup"))
+    procfs::read_record_to_string(path::of(task, "cgroup"))
 }
 
 /// Returns the entries of escaped text.

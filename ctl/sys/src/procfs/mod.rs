@@ -32,6 +32,27 @@ pub fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     bytes_of(&File::open(path)?)
 }
 
+/// Like [`read`] for a file that is one record of a `seq_file`, or a sysctl. A short read is its end.
+fn read_record(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    let (mut file, mut bytes) = (File::open(path)?, vec![0; INITIAL_CAPACITY]);
+    let count = loop {
+        match file.read(&mut bytes) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            count => break count?,
+        }
+    };
+    bytes.truncate(count);
+    if count == INITIAL_CAPACITY {
+        bytes.extend(bytes_of(&file)?);
+    }
+    Ok(bytes)
+}
+
+/// Like [`read_record`], as text.
+fn read_record_to_string(path: impl AsRef<Path>) -> io::Result<String> {
+    read_record(path).map(into_text)
+}
+
 fn bytes_of(file: &File) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
     // `take` avoids the size query that `File::read_to_end` makes.
@@ -47,11 +68,15 @@ pub fn read_to_string(path: impl AsRef<Path>) -> io::Result<String> {
 
 /// Like [`read_to_string`], for the rest of an open file.
 pub fn text_of(file: &File) -> io::Result<String> {
-    Ok(match String::from_utf8(bytes_of(file)?) {
+    bytes_of(file).map(into_text)
+}
+
+fn into_text(bytes: Vec<u8>) -> String {
+    match String::from_utf8(bytes) {
         Ok(text) if text.is_ascii() => text,
         Ok(text) => escape(text.as_bytes()),
         Err(error) => escape(error.as_bytes()),
-    })
+    }
 }
 
 /// Returns the value of the first line that starts with `key`, in the format of `status`, `fdinfo` and `meminfo`. The

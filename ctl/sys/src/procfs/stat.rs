@@ -23,7 +23,7 @@ impl From<Vec<u8>> for Stat {
 impl Stat {
     /// Reads the line of a task.
     pub fn read(task: impl Display) -> io::Result<Self> {
-        procfs::read(path::of(task, "stat")).map(Self)
+        procfs::read_record(path::of(task, "stat")).map(Self)
     }
 
     /// Returns the command name, which is in parentheses and may contain any byte.

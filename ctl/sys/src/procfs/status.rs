@@ -22,7 +22,7 @@ impl From<String> for Status {
 impl Status {
     /// Reads the status of a task.
     pub fn read(task: impl Display) -> io::Result<Self> {
-        procfs::read_to_string(path::of(task, "status")).map(Self)
+        procfs::read_record_to_string(path::of(task, "status")).map(Self)
     }
 
     /// Returns the text of a field. `key` includes its colon.

@@ -13,20 +13,20 @@ pub const CPUINFO: &str = "/proc/cpuinfo";
 
 /// Returns the first number of a sysctl, named as for [`path::sysctl`]; `None` if it is missing or negative.
 pub fn sysctl(name: &str) -> Option<u64> {
-    procfs::first_number(&procfs::read_to_string(path::sysctl(name)).ok()?)
+    procfs::first_number(&procfs::read_record_to_string(path::sysctl(name)).ok()?)
 }
 
 /// Returns `MemAvailable` in bytes. The `procfs` crate would fail if the kernel dropped an unrelated field.
 pub fn available_memory() -> Option<u64> {
     procfs::size_field(
-        &procfs::read_to_string("/proc/meminfo").ok()?,
+        &procfs::read_record_to_string("/proc/meminfo").ok()?,
         "MemAvailable:",
     )
 }
 
 /// Returns the number of runnable threads, including the caller.
 pub fn runnable() -> Option<u32> {
-    let text = procfs::read("/proc/loadavg").ok()?;
+    let text = procfs::read_record("/proc/loadavg").ok()?;
     Some(LoadAverage::from_read(text.as_slice()).ok()?.cur)
 }
 
@@ -44,7 +44,7 @@ pub fn pressure(resource: &str) -> Option<f32> {
 
 /// Returns the most recently allocated PID.
 pub fn last_pid() -> Option<u32> {
-    let text = procfs::read("/proc/loadavg").ok()?;
+    let text = procfs::read_record("/proc/loadavg").ok()?;
     Some(LoadAverage::from_read(text.as_slice()).ok()?.latest_pid)
 }
 
