@@ -4,6 +4,7 @@
 
 use anyhow::bail;
 use anyhow::ensure;
+use anyhow::Context;
 use anyhow::Result;
 use qemu_tests::agents::TOOL;
 use qemu_tests::boot::NEWEST_KERNEL;
@@ -20,7 +21,7 @@ const DOWNTIMES: [(&str, f64); 5] = [
     ("--home=never --strategy pre-copy", 18.0),
     ("--home=never --strategy hybrid", 18.0),
     ("--home=never --strategy post-copy", 20.5),
-    ("--home=always --strategy stop-and-copy", 117.0),
+    ("--home=always --strategy stop-and-copy", 60.5),
 ];
 
 /// Attempts to get there.
@@ -50,7 +51,7 @@ pub(crate) fn cases() -> Vec<Case> {
     .needs(Need::Optimized)
     // The limits were counted on it.
     .kernels(&[NEWEST_KERNEL])
-    .timeout(240)]
+    .timeout(360)]
 }
 
 /// The longest pause of a program that reads all of its 128 MiB in every turn, by the default strategy, milliseconds.
@@ -72,6 +73,27 @@ fn sweeping(counted: &Counted<'_>) -> Result<()> {
         seen.push(cost);
     }
     bail!("a sweeping program may pause for {SWEEPING} ms: {seen:?}")
+}
+
+/// The total time for each of these victims by the default strategy, milliseconds, with the same margin.
+const TOTAL_TIMES: [(&str, f64); 3] = [
+    ("size=1", 95.0),
+    ("size=128 sweep=1", 975.0),
+    ("size=1 each=1 processes=16", 690.0),
+];
+
+fn total_time(counted: &Counted<'_>, victim: &str, most: f64) -> Result<()> {
+    let mut seen = Vec::new();
+    for _ in 0..RUNS / 4 {
+        let report = counted.migrate(victim, "auto")?.report;
+        let time = report["total_us"].as_f64().context("no total time")? / 1e3;
+        println!("          {victim}: {time:.1} ms in all");
+        if time <= most {
+            return Ok(());
+        }
+        seen.push(report["phases"].clone());
+    }
+    bail!("{victim} may take {most} ms in all: {seen:?}")
 }
 
 fn cost(cluster: &Cluster) -> Result<()> {
@@ -98,6 +120,9 @@ fn cost(cluster: &Cluster) -> Result<()> {
         }
     }
     sweeping(&counted)?;
+    for (victim, most) in TOTAL_TIMES {
+        total_time(&counted, victim, most)?;
+    }
     // It is called off while its pages are on their way.
     let hasty = format!("{TOOL} --socket /run/source/socket migrate --home=never --strategy stop-and-copy --max-downtime 20ms $PID localhost:7789");
     let time = counted.gap(
