@@ -102,7 +102,10 @@ impl Lanes {
     /// Returns the lane of an earlier request that the client has not waited for, and that `request` must follow.
     pub(super) fn ahead_of(&self, request: &Request) -> Option<Lane> {
         match request {
-            Request::Socket(SocketRequest::Sync) => self.with_write(),
+            // Only appends are delayed on such a file system.
+            Request::Socket(SocketRequest::Sync) => {
+                self.lane_with(|other| matches!(other, Request::Write(_, None)))
+            }
             other => self.opening(other.handle()?),
         }
     }
@@ -111,8 +114,10 @@ impl Lanes {
         self.lane_with(|other| matches!(other, Request::Open { handle, .. } if *handle == wanted))
     }
 
-    pub(super) fn with_write(&self) -> Option<Lane> {
-        self.lane_with(|other| matches!(other, Request::Write(..)))
+    /// Returns the requests of each lane.
+    pub(super) fn into_queues(self) -> impl Iterator<Item = Vec<Call>> {
+        let queues = self.all.into_values();
+        queues.map(|queue| queue.into_iter().map(|(call, _)| call).collect())
     }
 
     /// Takes those out of the nodes of a [`Request::Forget`] that a waiting request names. They are forgotten after it.

@@ -35,13 +35,16 @@ use pmig_relay::message::Message;
 use pmig_relay::stream::Backlog;
 use pmig_relay::stream::Incoming;
 use pmig_relay::stream::Stream;
+use pmig_sys::file;
 use serde::Deserialize;
 use serde::Serialize;
 use std::collections::HashSet;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
+use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// While this much is unacknowledged, requests with large answers wait.
@@ -226,21 +229,49 @@ impl Session {
             sockets.serve(others, &mut self.stream);
         }
         if !self.is_over && !self.serve_client(store, grants, own) {
-            // A delayed write has already returned.
-            if self.lanes.with_write().is_some() {
-                self.wait_for_workers(store, grants);
-            }
+            self.flush_appends(store);
             (self.is_over, self.tracker, self.stream) = (true, None, Stream::default());
-            (self.lanes, self.workers) = (Lanes::default(), None);
             self.sockets.iter_mut().for_each(Sockets::end);
             (self.members, self.has_new_members) = (HashSet::new(), true);
             store.end(self.id);
         }
+        if let Some(workers) = self.workers.as_mut().filter(|_| self.is_over) {
+            workers.take();
+        }
         !self.is_over
+            || self.workers.as_ref().is_some_and(Workers::is_busy)
             || self
                 .sockets
                 .as_ref()
                 .is_some_and(|own| !own.channels.is_flushed())
+    }
+
+    /// Drops the waiting requests of a client that is gone. Its appends may have been delayed, and so have already returned:
+    /// they go to new workers, since their mount may hang.
+    fn flush_appends(&mut self, store: &Store) {
+        self.workers = Workers::new().ok();
+        for calls in std::mem::take(&mut self.lanes).into_queues() {
+            let appends = calls.into_iter().filter_map(|call| match call.request {
+                Request::Write(handle, None) => {
+                    let file = store.file(self.id, handle).ok()?.try_clone().ok()?;
+                    Some((file, call))
+                }
+                _ => None,
+            });
+            let appends = Arc::new(Vec::from_iter(appends));
+            let write = move || {
+                for (file, call) in &*appends {
+                    let append = || file::write_at(file.as_fd(), &call.data, None);
+                    // Nobody is left to hear of an error.
+                    drop(credentials::with(call.caller.as_ref(), append));
+                }
+                Finished::Sync(NO_REPLY, Ok(()))
+            };
+            let workers = self.workers.as_mut();
+            if workers.is_none_or(|own| own.start(write.clone()).is_err()) {
+                write();
+            }
+        }
     }
 
     fn serve_client(

@@ -58,6 +58,10 @@ impl<T: Send + 'static> Workers<T> {
         all
     }
 
+    pub(super) fn is_busy(&self) -> bool {
+        self.running != 0
+    }
+
     /// Waits for the next thread to finish, unless none runs.
     pub(super) fn wait(&mut self) -> Option<T> {
         self.running = self.running.checked_sub(1)?;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What blocks at home holds up only the calls that need it.
 
+use crate::rig::order;
 use crate::until;
 use crate::Served;
 use fuser::Config;
@@ -10,18 +11,24 @@ use fuser::FileType;
 use fuser::Filesystem;
 use fuser::Generation;
 use fuser::INodeNo;
+use fuser::LockOwner;
+use fuser::OpenFlags;
 use fuser::ReplyAttr;
 use fuser::ReplyEmpty;
 use fuser::ReplyEntry;
 use fuser::ReplyStatfs;
+use fuser::ReplyWrite;
 use fuser::Request;
 use fuser::Session;
 use fuser::SessionACL;
+use fuser::WriteFlags;
 use nix::mount::MntFlags;
 use nix::mount::MsFlags;
+use pmig_relay::mailbox::Order;
 use std::ffi::OsStr;
 use std::fs;
 use std::fs::File;
+use std::io::Write;
 use std::os::fd::AsRawFd;
 use std::process::Child;
 use std::sync::Arc;
@@ -34,6 +41,7 @@ struct State {
     hangs: bool,
     syncs: Vec<ReplyEmpty>,
     statfs: Vec<ReplyStatfs>,
+    written: Vec<u8>,
 }
 
 /// Has an empty file under each name. It leaves `fsync` unanswered, and `statfs` while it hangs.
@@ -82,6 +90,22 @@ impl Filesystem for Stalling {
             true => state.statfs.push(reply),
             false => answer(reply),
         });
+    }
+
+    fn write(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: u64,
+        bytes: &[u8],
+        _: WriteFlags,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyWrite,
+    ) {
+        self.with(|state| state.written.extend(bytes));
+        reply.written(bytes.len() as u32);
     }
 
     fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
@@ -172,5 +196,23 @@ fn a_hung_mount_holds_up_only_its_own_users() {
         remote.recover();
         assert_eq!(output(stalled), "777\n");
     }
+    unmount(&rig);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_waiting_append_outlasts_its_client() {
+    let rig = Served::new();
+    let remote = Stalling::mount(&rig);
+    let path = rig.away.join("remote/mount/file");
+    let log = File::options().read(true).append(true).open(path);
+    let mut log = log.expect("opened");
+    remote.with(|state| state.hangs = true);
+    // It ends at a page, and so is delayed.
+    log.write_all(&[7; 4096]).expect("written");
+    until(|| remote.with(|state| !state.statfs.is_empty()));
+    order(&rig.client, &Order::Sever);
+    until(|| remote.with(|state| state.written == [7; 4096]));
+    remote.recover();
     unmount(&rig);
 }
