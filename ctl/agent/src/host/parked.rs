@@ -319,12 +319,14 @@ impl Parked for HostParked {
         self.ties.after_kill();
         wait_until_reaped(&killed);
         self.leftovers.remove();
-        if let Some((name, _)) = &self.supervisor.departs {
-            service::wait_for_hook(name);
-        }
         // A service's last reload is to read its fence. A container's data is in use until its removal.
-        let early = (self.supervisor.departs.is_some() && self.supervisor.left_container.is_none())
-            .then(|| self.switch_over(false));
+        let departs = self.supervisor.departs.clone();
+        let early = departs
+            .filter(|_| self.supervisor.left_container.is_none())
+            .map(|(name, _)| {
+                service::wait_for_hook(&name);
+                self.switch_over(false)
+            });
         runtime::notify(Event::Killed, &mut self.supervisor);
         // A recall prints no notes.
         self.supervisor
