@@ -42,8 +42,8 @@ pub(crate) fn place(
     vessel.run(&list).map(drop)
 }
 
-/// Returns the PIDs of the processes that can [borrow](FdStore::borrowers) the fdstore. They must have one thread, since
-/// `close_range` would leave the others behind in the shared table.
+/// Returns the PIDs of the processes that should [borrow](FdStore::borrowers) the fdstore: those that have less than half of
+/// its files. They must have one thread, since `close_range` would leave the others behind in the shared table.
 pub(crate) fn borrowers(tree: &Tree, restore_helper: &Vessel) -> HashSet<u32> {
     // Yama may forbid `pidfd_getfd` even to root, and so may the profile of a container. It checks that before the fd.
     let probe = process::pidfd_getfd(restore_helper.pidfd(), i32::MAX as u32);
@@ -57,9 +57,11 @@ pub(crate) fn borrowers(tree: &Tree, restore_helper: &Vessel) -> HashSet<u32> {
     if !is_allowed || tree.container.is_some() || !tree.spaces.is_empty() {
         return HashSet::new();
     }
+    let borrows =
+        |image: &&Image| image.threads.len() == 1 && 2 * image.descriptors.len() < tree.files.len();
     tree.processes
         .iter()
-        .filter(|image| image.threads.len() == 1)
+        .filter(borrows)
         .map(Image::pid)
         .collect()
 }
