@@ -40,12 +40,10 @@ use pmig_switchover::Outcome;
 use pmig_switchover::Workloads;
 use pmig_sys::kernel::Kernel;
 use pmig_sys::process;
-use pmig_sys::procfs;
 use std::fmt::Debug;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -83,10 +81,10 @@ pub(crate) fn is_gone(kernel: &mut dyn Kernel, session: u32) -> bool {
 /// would get a PID namespace. The wait is bounded, since a parent may never reap its children.
 fn wait_until_reaped(killed: &[(u32, OwnedFd)]) {
     let end = Instant::now() + REAP_LIMIT;
-    for (pid, pidfd) in killed {
+    for (_, pidfd) in killed {
         process::pidfd_wait(pidfd.as_fd(), end.saturating_duration_since(Instant::now()));
-        let path = PathBuf::from(procfs::path::task(pid));
-        while path.exists() && Instant::now() < end {
+        // A zombie still takes signals. procfs cannot tell, since a visitor's stand-in gets its PID at once.
+        while process::pidfd_send_signal(pidfd.as_fd(), 0).is_ok() && Instant::now() < end {
             thread::sleep(Duration::from_millis(1));
         }
     }
