@@ -249,27 +249,35 @@ impl Session {
     /// Drops the waiting requests of a client that is gone. Its appends may have been delayed, and so have already returned:
     /// they go to new workers, since their mount may hang.
     fn flush_appends(&mut self, store: &Store) {
+        fn append(file: &File, call: &Call) {
+            let write = || file::write_at(file.as_fd(), &call.data, None);
+            // As with a write-back after `close`, no caller can get the error.
+            drop(credentials::with(call.caller.as_ref(), write));
+        }
         self.workers = Workers::new().ok();
-        for calls in std::mem::take(&mut self.lanes).into_queues() {
-            let appends = calls.into_iter().filter_map(|call| match call.request {
-                Request::Write(handle, None) => {
-                    let file = store.file(self.id, handle).ok()?.try_clone().ok()?;
-                    Some((file, call))
-                }
+        for mut calls in std::mem::take(&mut self.lanes).into_queues() {
+            // A write without an open file would have failed with `EBADF`.
+            let file_of = |call: &Call| match call.request {
+                Request::Write(handle, None) => store.file(self.id, handle).ok(),
                 _ => None,
-            });
-            let appends = Arc::new(Vec::from_iter(appends));
-            let write = move || {
-                for (file, call) in &*appends {
-                    let append = || file::write_at(file.as_fd(), &call.data, None);
-                    // Nobody is left to hear of an error.
-                    drop(credentials::with(call.caller.as_ref(), append));
-                }
-                Finished::Sync(NO_REPLY, Ok(()))
             };
-            let workers = self.workers.as_mut();
-            if workers.is_none_or(|own| own.start(write.clone()).is_err()) {
-                write();
+            calls.retain(|call| file_of(call).is_some());
+            let files: Vec<&File> = calls.iter().filter_map(file_of).collect();
+            let copies: io::Result<Vec<File>> = files.iter().map(|own| own.try_clone()).collect();
+            let calls = Arc::new(calls);
+            let own = calls.clone();
+            let started = copies.ok().zip(self.workers.as_mut());
+            let started = started.map(|(copies, workers)| {
+                workers.start(move || {
+                    let all = copies.iter().zip(&*own);
+                    all.for_each(|(file, call)| append(file, call));
+                    Finished::Sync(NO_REPLY, Ok(()))
+                })
+            });
+            // Without file descriptors or a thread for it, the server waits.
+            if !matches!(started, Some(Ok(()))) {
+                let all = files.into_iter().zip(&*calls);
+                all.for_each(|(file, call)| append(file, call));
             }
         }
     }
