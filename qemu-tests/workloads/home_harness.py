@@ -198,6 +198,6 @@ def main(scenarios):
     try:
         scenarios[sys.argv[1]](*map(int, sys.argv[2:]))
         for host in (0, 1):
-            until(host, 'test -z "$(ls /var/lib/pmig/ties)" && ! pgrep -r RSDT "^pmig-(proxy|witness|deputy|export|homefs)"')
+            until(host, 'test -z "$(ls /var/lib/pmig/ties)" && ! pgrep -ar RSDT "^pmig-(proxy|witness|deputy|export|homefs)"')
     finally:
         print(f"REQUEST {next(_numbers)} end", flush=True)

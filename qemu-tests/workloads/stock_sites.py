@@ -128,6 +128,47 @@ def automounted_homes() -> None:
     job.come_home().end()
 
 
+def unused_mounts() -> None:
+    """The job first writes to these mounts after it has moved. Both hosts show the same source for each."""
+
+    def mount(host: int, name: str, options: str = "rw") -> str:
+        run(host, f"mkdir -p /{name} && mount -t nfs4 -o nosharecache,{options} 10.77.0.11:/srv/homes/{name} /{name}")
+        return run(host, f"findmnt -no FSTYPE,SOURCE,FSROOT /{name}")
+
+    def served(job: Evaluator) -> list[str]:
+        found = json.loads(run(0, f"pmigctl --json check {job.pid} node2"))["obstacles"]
+        return [one["object"].split()[0] for one in found if one["code"] == "share-served"]
+
+    run(0, f"mountpoint -q /homes || {HERE}/nfs_homes.sh")
+    run(0, "cd /srv/homes && install -d -m 1777 same data && mkdir squashed apps && install -d -m 1777 squashed/results")
+    for name, options in (("same", "rw"), ("squashed", "rw"), ("apps", "ro")):
+        assert mount(0, name, options) == mount(1, name, options)
+    own = mount(0, "data")
+    run(0, "cd /srv/homes && mv data meant && cp -a meant data")
+    assert mount(1, "data") == own
+
+    job = Evaluator("/var/tmp")
+    assert served(job) == ["/data", "/squashed"]
+    job.move(1, "parent", "pipe")
+    for point, kind in (("same", "nfs"), ("apps", "nfs"), ("data", "fuse"), ("squashed", "fuse")):
+        job(f"subprocess.getoutput('stat -f -c %T /{point}').removesuffix('blk')", kind)
+    for directory in ("same", "data", "squashed/results"):
+        job(f"with open('/{directory}/result', 'w') as file: file.write('a')")
+    assert run(0, "cd /srv/homes && cat same/result meant/result squashed/results/result && ls data") == "aaa"
+    job.come_home()
+
+    # A server that does not answer, to either host, holds up no job that can do without it.
+    for host in HOSTS:
+        run(host, "nft 'add table inet nfs; add chain inet nfs out { type filter hook output priority 0; }; add rule inet nfs out tcp dport 2049 drop'")
+        assert served(job) == ["/apps", "/data", "/same", "/squashed"]
+        job.move(1, "parent", "pipe")
+        run(host, "nft delete table inet nfs")
+        job(f"with open('/same/late{host}', 'w') as file: file.write('b')")
+        assert run(0, f"cat /srv/homes/same/late{host}") == "b"
+        job.come_home()
+    job.end()
+
+
 def contexts(host: int, pid: int) -> list[str]:
     """Those of its threads and of all that it has open."""
     threads = f"for task in /proc/{pid}/task/*; do tr -d '\\0' <$task/attr/current; echo; done"
@@ -237,4 +278,4 @@ def ipv6_behind_a_firewall() -> None:
 
 
 if __name__ == "__main__":
-    main({scenario.__name__: scenario for scenario in (name_services, automounted_homes, selinux, ipv6_behind_a_firewall)})
+    main({scenario.__name__: scenario for scenario in (name_services, automounted_homes, unused_mounts, selinux, ipv6_behind_a_firewall)})

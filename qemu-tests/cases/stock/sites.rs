@@ -26,6 +26,11 @@ pub(super) fn cases() -> Vec<Case> {
         )
         .site_guest(),
         case(
+            "sharing_is_proven: also for mounts that a visitor does not use yet, whose server may hang",
+            "unused_mounts",
+        )
+        .site_guest(),
+        case(
             "selinux_contexts_migrate: enforcing, for redis, nginx and a user's job",
             "selinux",
         )

@@ -12,7 +12,7 @@ use crate::image::homefs::ServedDirectory;
 use crate::image::tree::Tree;
 use crate::resources::homefs::export;
 use crate::resources::homefs::network;
-use crate::resources::shares::witnesses;
+use crate::resources::shares::visit;
 use crate::vessels::spawn_options::PreparedNamespaces;
 use nix::errno::Errno;
 use nix::fcntl;
@@ -73,23 +73,19 @@ fn has_fuse() -> bool {
     program::open().is_ok() && std::path::Path::new(program::FUSE_DEVICE).exists()
 }
 
-/// Decides which paths of a view are this host's.
-fn lay_out(tree: &mut Tree) -> io::Result<()> {
+/// Decides which paths of a view are this host's, and returns the notes on that.
+fn lay_out(tree: &mut Tree) -> io::Result<Vec<Found>> {
     let Some(own) = tree.homefs.view() else {
-        return Ok(());
+        return Ok(Vec::new());
     };
     if !has_fuse() {
         return Err(io::Error::other(LACKS_FUSE));
     }
     mount::FileSystem::new(c"overlay")
         .map_err(|error| io::Error::other(format!("overlayfs: {error}")))?;
-    let mut common = Vec::new();
-    for point in network::common(&own.network, own.is_confined)? {
-        if !witnesses::is_refuted(tree, &point)? {
-            common.push(path_of(&point).to_owned());
-        }
-    }
-    tree.homefs.mount_points = Some(view::mount_points(common.into_iter())?);
+    let (shared, notes) = visit::shared(tree, network::common(&own.network, own.is_confined)?)?;
+    let shared = shared.iter().map(|point| path_of(point).to_owned());
+    tree.homefs.mount_points = Some(view::mount_points(shared)?);
     // They are read-only, which a working directory may not be meant to be.
     let working = working_directories(tree);
     let is_filled_in = |of: &&OpenFile| {
@@ -105,7 +101,7 @@ fn lay_out(tree: &mut Tree) -> io::Result<()> {
     };
     let all = tree.files.iter().filter(is_filled_in);
     tree.homefs.filled_in = all.map(|of| of.path.clone()).collect();
-    Ok(())
+    Ok(notes)
 }
 
 /// Returns why this host cannot mount a directory.
@@ -163,12 +159,10 @@ pub fn decide(tree: &mut Tree, is_home: bool, is_confined: bool) -> Vec<Found> {
     if let Some(view) = &mut image.view {
         view.is_confined |= is_confined;
         (tree.homefs.image, tree.homefs.is_back) = ((!is_back).then_some(image), is_back);
-        let flaw = lay_out(tree).err();
-        return Vec::from_iter(
-            flaw.map(|error| {
-                Found::new(&destination::DIRECTORY_UNMOUNTABLE, format!("/ ({error})"))
-            }),
-        );
+        return lay_out(tree).unwrap_or_else(|error| {
+            let flaw = format!("/ ({error})");
+            vec![Found::new(&destination::DIRECTORY_UNMOUNTABLE, flaw)]
+        });
     }
     let mut found = Vec::new();
     image.directories.retain(|one| {

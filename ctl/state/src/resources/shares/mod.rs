@@ -4,8 +4,10 @@
 //!
 //! A clone of a disk or dataset has the same timestamps, so the source *touches* one directory in use, or else a written file.
 //! The proof is that the destination shows that touch. Where nothing can be touched, *witnesses* are compared: some paths with their
-//! ctimes, which no program can set. A server that the processes do not use is not asked.
+//! ctimes, which no program can set. A visitor may write to any mount later, so for it those that are not in use are probed too.
 
+mod probe;
 pub mod resource;
 mod touch;
+pub(crate) mod visit;
 pub(crate) mod witnesses;

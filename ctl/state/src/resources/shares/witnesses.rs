@@ -3,7 +3,9 @@
 
 use crate::files::trees::select::working_directories;
 use crate::image::data;
+use crate::image::homefs::NetworkMount;
 use crate::image::tree::Tree;
+use crate::resources::shares::probe::Probe;
 use crate::resources::shares::touch::ctime_of;
 use crate::resources::shares::touch::status;
 use crate::resources::shares::touch::Timestamp;
@@ -34,8 +36,6 @@ pub(crate) const KINDS: [&str; 17] = [
     "9p", "afs", "beegfs", "ceph", "cifs", "fuse.ceph-fuse", "fuse.glusterfs", "gfs2", "gpfs", "lustre", "nfs", "nfs4", "ocfs2",
     "panfs", "smb3", "virtiofs", "wekafs",
 ];
-/// Their source is a tag, and their server is the hypervisor.
-const TAGGED: [&str; 2] = ["9p", "virtiofs"];
 /// How many paths in use are taken, and how many other entries: those in use may change at any time.
 const MAX_USED: usize = 4;
 const MAX_ENTRIES: usize = 4;
@@ -142,41 +142,42 @@ fn shares(tree: &Tree, mounts: &[MountInfo]) -> io::Result<Vec<Share>> {
             .filter(|mount| is_below(path, &mount.point))
             .max_by_key(|mount| mount.point.len())
     };
-    let mut all = Vec::new();
+    let visited = tree.homefs.view().map_or(&[][..], |view| &view.network);
+    let (mut all, mut probes) = (Vec::new(), Vec::new());
     for mount in mounts
         .iter()
         .filter(|mount| KINDS.contains(&mount.kind.as_str()) || mount.kind == "fuse.sshfs")
     {
-        let is_on_it = |path: &&[u8]| {
+        let is_on_it = move |path: &&[u8]| {
             is_below(path, &mount.point) && holder(path).is_some_and(|top| std::ptr::eq(top, mount))
         };
         let directories = Vec::from_iter(directories.iter().copied().filter(is_on_it));
         let files = Vec::from_iter(written.clone().filter(is_on_it));
-        let is_used = !directories.is_empty() || !files.is_empty();
-        let may_be_visited = tree.homefs.view().is_some()
-            && TAGGED.contains(&mount.kind.as_str())
-            && is_on_it(&&mount.point[..]);
-        if is_used || may_be_visited {
+        let is_writable = mount.options.iter().all(|option| option != "ro");
+        if !directories.is_empty() || !files.is_empty() {
             let mut share = witness(&mount.point, &directories, &files)?;
-            let is_writable = mount.options.iter().all(|option| option != "ro");
-            // Without a proof, the home node serves what a visitor may write to later.
-            let is_unproven = !is_used && is_writable && share.touch.is_none();
-            share
-                .witnesses
-                .retain(|(path, _)| !is_unproven && is_on_it(&&path[..]));
-            share.is_written = is_used && is_writable;
+            share.witnesses.retain(|(path, _)| is_on_it(&&path[..]));
+            share.is_written = is_writable;
+            all.push(share);
+        } else if is_on_it(&&mount.point[..])
+            && needs_proof(visited).any(|one| one.point == mount.point)
+        {
+            let point = mount.point.clone();
+            let probe = Probe::start(&mount.point, move || witness(&point, &[], &[]))?;
+            probes.push((probe, is_writable, is_on_it));
+        }
+    }
+    for (probe, is_writable, is_on_it) in probes {
+        // Old ctimes would let it write to a clone.
+        let is_enough = |share: &Share| !is_writable || share.touch.is_some();
+        if let Some(mut share) = probe.finish().and_then(Result::ok).filter(is_enough) {
+            share.witnesses.retain(|(path, _)| is_on_it(&&path[..]));
             all.push(share);
         }
     }
-    // A key that is in use speaks for its map. Without one, or where this host lacks home's mount, there is no proof.
-    for mount in tree
-        .homefs
-        .view()
-        .into_iter()
-        .flat_map(|view| &view.network)
-    {
-        let needs_proof = mount.kind == "autofs" || TAGGED.contains(&mount.kind.as_str());
-        if needs_proof && all.iter().all(|share| share.point != mount.point) {
+    // A key that is in use speaks for its map. Any other mount that has no witnesses by now is unproven.
+    for mount in needs_proof(visited) {
+        if all.iter().all(|share| share.point != mount.point) {
             let keys = all
                 .iter()
                 .filter(|share| mount.kind == "autofs" && is_below(&share.point, &mount.point));
@@ -196,6 +197,22 @@ fn shares(tree: &Tree, mounts: &[MountInfo]) -> io::Result<Vec<Share>> {
     Ok(all)
 }
 
+/// Leaves out the mounts for which another speaks: the keys of a map, and the submounts of a server. There can be hundreds.
+fn needs_proof(all: &[NetworkMount]) -> impl Iterator<Item = &NetworkMount> {
+    fn server(mount: &NetworkMount) -> Option<&[u8]> {
+        let end = mount.source.windows(2).position(|pair| pair == b":/")?;
+        Some(&mount.source[..end])
+    }
+    let speaks_for = |outer: &NetworkMount, inner: &NetworkMount| {
+        let has_its_server = server(outer).is_some() && server(outer) == server(inner);
+        outer.point != inner.point
+            && is_below(&inner.point, &outer.point)
+            && (outer.kind == "autofs" || has_its_server)
+    };
+    all.iter()
+        .filter(move |inner| !all.iter().any(|outer| speaks_for(outer, inner)))
+}
+
 /// The calling thread must see the mounts of the processes, and have their credentials.
 pub(super) fn describe(tree: &mut Tree) -> io::Result<()> {
     *tree.parts.get_mut() = shares(tree, &mountinfo::of(THREAD_SELF)?)?;
@@ -205,6 +222,11 @@ pub(super) fn describe(tree: &mut Tree) -> io::Result<()> {
 impl Share {
     pub(super) fn verdict(&self, tree: &Tree) -> io::Result<Verdict> {
         let _user = tree.assume_user()?;
+        self.compare()
+    }
+
+    /// The calling thread must have the credentials of the processes.
+    pub(super) fn compare(&self) -> io::Result<Verdict> {
         if let Some(touch) = &self.touch {
             return touch.verdict();
         }
@@ -224,16 +246,6 @@ impl Share {
         }
         Ok(verdict)
     }
-}
-
-/// Returns whether the survey has witnesses for the mount at `point`, and they speak against this host sharing it.
-pub(crate) fn is_refuted(tree: &Tree, point: &[u8]) -> io::Result<bool> {
-    let share = all(tree).iter().find(|share| share.point == point);
-    let verdict = share.map(|share| share.verdict(tree)).transpose()?;
-    Ok(matches!(
-        verdict,
-        Some(Verdict::Unproven | Verdict::Differs)
-    ))
 }
 
 #[cfg(test)]
@@ -374,11 +386,11 @@ mod tests {
             fs::write(point.join("result"), "")
                 .and_then(|()| fs::remove_file(point.join("result")))?;
         }
-        assert!(!is_refuted(&tree, bytes)?);
+        assert_eq!(all(&tree)[0].verdict(&tree)?, Verdict::Proven);
         while ctime(&all(&tree)[0].witnesses[1].0)? == Some(all(&tree)[0].witnesses[1].1) {
             fs::remove_dir_all(&point).and_then(|()| fill())?;
         }
-        assert!(is_refuted(&tree, bytes)? && !is_refuted(&tree, b"/unused")?);
+        assert_eq!(all(&tree)[0].verdict(&tree)?, Verdict::Differs);
         Ok(())
     }
 }
