@@ -136,7 +136,7 @@ def unused_mounts() -> None:
         return run(host, f"findmnt -no FSTYPE,SOURCE,FSROOT /{name}")
 
     def served(job: Evaluator) -> list[str]:
-        found = json.loads(run(0, f"pmigctl --json check {job.pid} node2"))["obstacles"]
+        found = json.loads(run(0, f"pmigctl --json migrate --dry-run {job.pid} node2"))["obstacles"]
         return [one["object"].split()[0] for one in found if one["code"] == "share-served"]
 
     run(0, f"mountpoint -q /homes || {HERE}/nfs_homes.sh")

@@ -61,7 +61,8 @@ pub const FUSE_DEVICE: &str = "/dev/fuse";
 /// A client's mounts have this FUSE subtype, followed by its PID.
 pub const FUSE_SUBTYPE: &str = "pmig-home-";
 /// The default of 128 would leave the link idle for most of each round trip.
-const READ_AHEAD_KIB: &str = "2048";
+#[doc(hidden)]
+pub const MIN_READ_AHEAD_KIB: u64 = 2048;
 /// How long the program may take to start.
 const START_LIMIT: Duration = Duration::from_secs(30);
 
@@ -133,7 +134,7 @@ impl Spawned {
         let (device, top) = self.new_file_system(&setup)?;
         roots.push(device);
         self.start(FilesSetup::Client(setup), &roots)?;
-        set_read_ahead(&top).map(|()| top)
+        init_read_ahead(&top).map(|()| top)
     }
 
     /// Makes it the client of a view, which falls back on the directory `root` once it is severed. Returns the mount
@@ -151,7 +152,7 @@ impl Spawned {
             FilesSetup::View(setup, view.clone()),
             &[root, second, device],
         )?;
-        [&top, &fill_in].into_iter().try_for_each(set_read_ahead)?;
+        [&top, &fill_in].into_iter().try_for_each(init_read_ahead)?;
         view::assemble(top, &fill_in, &view)
     }
 
@@ -211,10 +212,19 @@ fn new_fuse(subtype: &str, checks_permissions: bool) -> io::Result<(OwnedFd, Own
 }
 
 /// After `FUSE_INIT`, which can only lower it.
-fn set_read_ahead(mount: &OwnedFd) -> io::Result<()> {
-    let number = libc::minor(file::status_of_cached(mount.as_fd())?.device);
+fn init_read_ahead(mount: &OwnedFd) -> io::Result<()> {
+    set_read_ahead(
+        file::status_of_cached(mount.as_fd())?.device,
+        MIN_READ_AHEAD_KIB,
+    )
+}
+
+/// It applies to the files of a FUSE device that are opened later.
+#[doc(hidden)]
+pub fn set_read_ahead(device: u64, kib: u64) -> io::Result<()> {
+    let number = libc::minor(device);
     let path = format!("/sys/class/bdi/0:{number}/read_ahead_kb");
-    match fs::write(path, READ_AHEAD_KIB) {
+    match fs::write(path, kib.to_string()) {
         // Reads are only slower.
         Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => Ok(()),
         result => result,

@@ -43,6 +43,14 @@ pub(crate) fn map_blocking<'a, T: Sync, R: Send>(
     map_with(items.len() / ITEMS_PER_WORKER, items, work)
 }
 
+/// Like [`map_blocking`], with a worker for each item.
+pub(crate) fn map_each<'a, T: Sync, R: Send>(
+    items: &'a [T],
+    work: impl Fn(&'a T) -> R + Sync,
+) -> Vec<R> {
+    map_with(items.len(), items, work)
+}
+
 fn map_with<'a, T: Sync, R: Send>(
     workers: usize,
     items: &'a [T],

@@ -99,8 +99,10 @@ impl Filesystem for Requests {
             | InitFlags::FUSE_DONT_MASK
             | InitFlags::FUSE_AUTO_INVAL_DATA;
         wanted.set(InitFlags::FUSE_POSIX_ACL, self.1);
-        let is_set =
-            config.add_capabilities(wanted).is_ok() && config.set_max_write(MAX_DATA).is_ok();
+        let is_set = config.add_capabilities(wanted).is_ok()
+            && config.set_max_write(MAX_DATA).is_ok()
+            // The kernel stops reading ahead at three quarters of it.
+            && config.set_max_background(32).is_ok();
         is_set
             .then_some(())
             .ok_or(io::ErrorKind::Unsupported.into())

@@ -17,6 +17,7 @@ mod opens;
 mod permissions;
 mod pins;
 mod queue;
+mod read_ahead;
 mod replies;
 mod retries;
 mod writes;
@@ -31,6 +32,7 @@ use crate::client::nodes::Nodes;
 use crate::client::nodes::Side;
 use crate::client::notifier::Notifier;
 use crate::client::opens::OpenFile;
+use crate::client::read_ahead::ReadAhead;
 use crate::client::retries::Retries;
 use crate::client::writes::Writes;
 use crate::credentials;
@@ -119,6 +121,8 @@ struct Client {
     files: HashMap<Handle, OpenFile>,
     last_handle: Handle,
     leases: Leases,
+    /// `None` without a view, and after a failure.
+    read_ahead: Option<ReadAhead>,
     writes: Writes,
     pending: BTreeMap<u64, Pending>,
     /// The requests among them that end after [`pins::PATIENCE`].
@@ -182,6 +186,7 @@ pub(crate) fn run(
         files: HashMap::new(),
         last_handle: 0,
         leases: Leases::default(),
+        read_ahead: view.as_ref().map(|view| ReadAhead::new(view.device)),
         writes: Writes::default(),
         pending: BTreeMap::new(),
         impatient: Vec::new(),
@@ -466,6 +471,7 @@ impl Client {
                 }
             }
             outcome => {
+                self.follow_link(id);
                 let numbers = outcome.references();
                 self.nodes.count_references(&numbers);
                 self.finish(id, Side::Home, (outcome, data.to_vec()));
@@ -495,6 +501,7 @@ impl Client {
         match next {
             Some((Order::Link, Some(socket))) => {
                 self.stream.attach(socket);
+                self.read_ahead.iter_mut().for_each(ReadAhead::restart);
                 if self.is_severed {
                     self.stream.notify(&Notice::Done);
                 }

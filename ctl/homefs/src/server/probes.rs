@@ -2,7 +2,8 @@
 //! Keeps a hung mount or a slow automounter from holding up the requests that do not need it.
 //!
 //! A request that touches a network file system, FUSE or a mount point waits until a [worker](super::workers) has got an answer
-//! from there. Those of one file system stay in order. A mount that hangs between that answer and the request still blocks all.
+//! from there. Those of one file system stay in order. The worker itself carries out most reads and writes, and the write-back
+//! of a close. A mount that hangs between its answer and any other request still blocks all.
 
 use crate::credentials::Credentials;
 use crate::protocol::Context;
@@ -20,6 +21,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::sync::Arc;
+use std::sync::OnceLock;
 
 /// What has to answer before a request is carried out.
 #[derive(Clone, Debug)]
@@ -30,6 +32,8 @@ pub(super) enum Probe {
     Lookup(Arc<File>, Vec<u8>),
     /// The automounter of a directory.
     Trigger(Arc<File>),
+    /// The file system of an open file, which writes that back at each `close`.
+    Flush(Arc<File>),
 }
 
 impl Probe {
@@ -37,6 +41,7 @@ impl Probe {
     pub(super) fn run(&self) -> io::Result<()> {
         match self {
             Self::FileSystem(file) => drop(statfs::fstatfs(file)),
+            Self::Flush(file) => drop(file.try_clone()),
             // That calls `fstatfs` behind a mount point.
             Self::Lookup(directory, path) => drop(paths::resolve(directory, path)),
             Self::Trigger(directory) => drop(automount::mount(directory)?),
@@ -62,6 +67,8 @@ pub(super) struct Call {
     pub(super) data: Vec<u8>,
     /// The other lanes that it has to pass through.
     pub(super) further: Vec<Lane>,
+    /// Present if a worker carries it out, and set once that has.
+    pub(super) transfer: Option<Arc<OnceLock<()>>>,
 }
 
 /// The requests that wait. The probes of each lane's first are running.
@@ -80,8 +87,8 @@ impl Lanes {
         queue.len() == 1
     }
 
-    pub(super) fn first(&self, lane: &Lane) -> Option<&(Call, Vec<Probe>)> {
-        self.all.get(lane)?.front()
+    pub(super) fn first(&mut self, lane: &Lane) -> Option<&mut (Call, Vec<Probe>)> {
+        self.all.get_mut(lane)?.front_mut()
     }
 
     /// Removes the first request of a lane, and returns it unless it goes on to another.
@@ -135,6 +142,7 @@ impl Lanes {
                     request: Request::Forget(later),
                     data: Vec::new(),
                     further: Vec::new(),
+                    transfer: None,
                 };
                 self.bytes += size(&call);
                 queue.push_back((call, Vec::new()));
@@ -175,6 +183,7 @@ mod tests {
             request,
             data: Vec::new(),
             further: Vec::new(),
+            transfer: None,
         }
     }
 

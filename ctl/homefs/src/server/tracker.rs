@@ -184,9 +184,15 @@ impl Tracker {
     ) -> io::Result<Vec<(Lane, Probe)>> {
         let mut all = Vec::new();
         // The request reports a handle or a node that is gone.
-        if let Some(Ok(file)) = request.handle().map(|own| store.file(self.session, own)) {
+        if let Some(Ok(file)) = request
+            .handle()
+            .map(|own| store.shared_file(self.session, own))
+        {
             let device = file::status_of_cached(file.as_fd())?.device;
             if let Some(root) = self.nodes.remote_file(device) {
+                if matches!(request, Request::Close(_)) {
+                    all.push((Lane::Device(device), Probe::Flush(file.clone())));
+                }
                 all.push((Lane::Device(device), Probe::FileSystem(root)));
             }
         }

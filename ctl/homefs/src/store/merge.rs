@@ -34,6 +34,7 @@ use std::io;
 use std::io::IoSlice;
 use std::num::NonZeroU32;
 use std::ops::Range;
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::time::SystemTime;
 use xxhash_rust::xxh64::xxh64;
@@ -277,7 +278,12 @@ impl Store {
 
     /// Returns whether the client must get the pages of a file by [`Request::Read`].
     pub(crate) fn has_base(&self, session: SessionId, file: &File) -> io::Result<bool> {
-        Ok(!self.bases.is_empty() && self.bases.contains_key(&(session, paths::inode(file)?)))
+        if self.bases.is_empty() {
+            return Ok(false);
+        }
+        // Its file system may hang.
+        let own = pmig_sys::file::status_of_cached(file.as_fd())?;
+        Ok(self.bases.contains_key(&(session, (own.device, own.inode))))
     }
 
     /// Reads what [`Self::update_base`] needs to know of a file as it is before a request.

@@ -37,6 +37,7 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
+use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -68,7 +69,7 @@ pub(crate) enum Done {
 /// What the sessions have open in the served directories.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
-    files: HashMap<(SessionId, Handle), File>,
+    files: HashMap<(SessionId, Handle), Arc<File>>,
     /// Those that have not outlived a reboot. They give `EIO`.
     lost: HashSet<(SessionId, Handle)>,
     locks: Locks,
@@ -92,6 +93,23 @@ pub(crate) fn sync(file: &File, request: &Request) -> io::Result<()> {
         Request::Sync(_, true) => file.sync_data(),
         Request::Sync(_, false) => file.sync_all(),
         _ => Ok(unistd::syncfs(file)?),
+    }
+}
+
+/// Carries out a [`Request::Read`] or a [`Request::Write`].
+pub(crate) fn transfer(file: &File, request: &Request, data: &[u8]) -> io::Result<Answer> {
+    match request {
+        Request::Read(_, start, size) => {
+            let mut bytes = vec![0; MAX_DATA.min(*size) as usize];
+            let count = paths::read_at(file, &mut bytes, *start)?;
+            bytes.truncate(count);
+            Ok((Outcome::Done, bytes))
+        }
+        Request::Write(_, start) => {
+            let count = file::write_at(file.as_fd(), data, *start)?;
+            Ok((Outcome::Written(count as u32), Vec::new()))
+        }
+        _ => Err(Errno::EOPNOTSUPP.into()),
     }
 }
 
@@ -221,7 +239,7 @@ impl Store {
     ) -> io::Result<Done> {
         let found = file.try_clone()?;
         self.add_base(session, handle, &file)?;
-        self.files.insert((session, handle), file);
+        self.files.insert((session, handle), Arc::new(file));
         Ok(Done::File(found))
     }
 
@@ -246,6 +264,11 @@ impl Store {
     }
 
     pub(crate) fn file(&self, session: SessionId, handle: Handle) -> io::Result<&File> {
+        self.shared_file(session, handle).map(Arc::as_ref)
+    }
+
+    /// For a worker. A `dup` would have NFS write back the file at its `close`.
+    pub(crate) fn shared_file(&self, session: SessionId, handle: Handle) -> io::Result<&Arc<File>> {
         let missing = || match self.lost.contains(&(session, handle)) {
             true => Errno::EIO,
             false => Errno::EBADF,
@@ -334,14 +357,8 @@ impl Store {
                 self.locks.close(session, *handle);
                 Outcome::Done
             }
-            Request::Read(handle, start, size) => {
-                bytes = vec![0; MAX_DATA.min(*size) as usize];
-                let count = paths::read_at(file(handle)?, &mut bytes, *start)?;
-                bytes.truncate(count);
-                Outcome::Done
-            }
-            Request::Write(handle, start) => {
-                Outcome::Written(file::write_at(file(handle)?.as_fd(), data, *start)? as u32)
+            Request::Read(handle, ..) | Request::Write(handle, _) => {
+                return transfer(file(handle)?, request, data).map(Done::Answer)
             }
             Request::List(handle, start) => {
                 Outcome::Entries(file::entries(file(handle)?.as_fd(), offset(*start)?)?)

@@ -105,6 +105,6 @@ impl Store {
             .files
             .iter()
             .filter(move |((own, _), _)| *own == session);
-        own.map(|((_, handle), file)| (*handle, file))
+        own.map(|((_, handle), file)| (*handle, &**file))
     }
 }

@@ -13,6 +13,7 @@ use std::io::Read;
 use std::io::Write;
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
+use std::time::Duration;
 
 #[test]
 #[ignore = "needs root"]
@@ -212,4 +213,18 @@ open(H + '/f', 'w').write('old'); os.listdir(); os.stat('f'); open(H + '/f', 'a'
 os.sendfile(1, os.open('f', os.O_RDONLY), 0, 99)"));
     assert_eq!(found, "old and new");
     rig.wait_for_report("cannot read the system call");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_read_ahead_of_a_view_follows_the_round_trip() {
+    let view = Served::view();
+    let kib =
+        || view.run("stat -f / >/dev/null; cat /sys/class/bdi/0:$(stat -c %Ld /)/read_ahead_kb");
+    until(|| kib() == "2048\n");
+    view.link
+        .with(|state| state.latency = Duration::from_millis(15));
+    view.link.cut();
+    view.connect();
+    until(|| kib() == "8192\n");
 }

@@ -14,6 +14,7 @@ use fuser::INodeNo;
 use fuser::LockOwner;
 use fuser::OpenFlags;
 use fuser::ReplyAttr;
+use fuser::ReplyData;
 use fuser::ReplyEmpty;
 use fuser::ReplyEntry;
 use fuser::ReplyStatfs;
@@ -36,15 +37,22 @@ use std::sync::Mutex;
 use std::time::Duration;
 use std::time::SystemTime;
 
+/// The file `data`, which has four bytes.
+const DATA: INodeNo = INodeNo(3);
+
 #[derive(Default)]
 struct State {
     hangs: bool,
     syncs: Vec<ReplyEmpty>,
     statfs: Vec<ReplyStatfs>,
     written: Vec<u8>,
+    /// Whether it leaves reads and writes unanswered.
+    holds_data: bool,
+    reads: Vec<ReplyData>,
+    writes: Vec<(ReplyWrite, u32)>,
 }
 
-/// Has an empty file under each name. It leaves `fsync` unanswered, and `statfs` while it hangs.
+/// Has an empty file under each other name. It leaves `fsync` unanswered, and `statfs` while it hangs.
 #[derive(Clone, Default)]
 struct Stalling(Arc<Mutex<State>>);
 
@@ -52,7 +60,7 @@ fn attributes(node: INodeNo) -> FileAttr {
     let time = SystemTime::UNIX_EPOCH;
     FileAttr {
         ino: node,
-        size: 0,
+        size: if node == DATA { 4 } else { 0 },
         blocks: 0,
         atime: time,
         mtime: time,
@@ -77,8 +85,9 @@ fn answer(reply: ReplyStatfs) {
 }
 
 impl Filesystem for Stalling {
-    fn lookup(&self, _: &Request, _: INodeNo, _: &OsStr, reply: ReplyEntry) {
-        reply.entry(&Duration::ZERO, &attributes(INodeNo(2)), Generation(0));
+    fn lookup(&self, _: &Request, _: INodeNo, name: &OsStr, reply: ReplyEntry) {
+        let node = if name == "data" { DATA } else { INodeNo(2) };
+        reply.entry(&Duration::ZERO, &attributes(node), Generation(0));
     }
 
     fn getattr(&self, _: &Request, node: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
@@ -104,8 +113,30 @@ impl Filesystem for Stalling {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        self.with(|state| state.written.extend(bytes));
-        reply.written(bytes.len() as u32);
+        self.with(|state| {
+            state.written.extend(bytes);
+            match state.holds_data {
+                true => state.writes.push((reply, bytes.len() as u32)),
+                false => reply.written(bytes.len() as u32),
+            }
+        });
+    }
+
+    fn read(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: u64,
+        _: u32,
+        _: OpenFlags,
+        _: Option<LockOwner>,
+        reply: ReplyData,
+    ) {
+        self.with(|state| match state.holds_data {
+            true => state.reads.push(reply),
+            false => reply.data(b"text"),
+        });
     }
 
     fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
@@ -144,7 +175,12 @@ impl Stalling {
 
     fn recover(&self) {
         self.with(|state| {
-            state.hangs = false;
+            (state.hangs, state.holds_data) = (false, false);
+            state.reads.drain(..).for_each(|reply| reply.data(b"text"));
+            state
+                .writes
+                .drain(..)
+                .for_each(|(reply, count)| reply.written(count));
             state.statfs.drain(..).for_each(answer);
         });
     }
@@ -201,6 +237,26 @@ fn a_hung_mount_holds_up_only_its_own_users() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_mount_that_hangs_in_a_read_or_a_write_holds_up_only_its_own_users() {
+    let rig = Served::new();
+    let remote = Stalling::mount(&rig);
+    for (script, expected) in [
+        ("cat remote/mount/data", "text"),
+        ("echo line >>remote/mount/file", ""),
+    ] {
+        remote.with(|state| state.holds_data = true);
+        let mut stalled = rig.spawn(script);
+        until(|| remote.with(|state| state.reads.len() + state.writes.len() == 1));
+        assert_others_go_on(&rig, &mut stalled);
+        remote.recover();
+        assert_eq!(output(stalled), expected);
+    }
+    assert_eq!(remote.with(|state| state.written.clone()), b"line\n");
+    unmount(&rig);
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_waiting_append_outlasts_its_client() {
     let rig = Served::new();
     let remote = Stalling::mount(&rig);
@@ -214,5 +270,28 @@ fn a_waiting_append_outlasts_its_client() {
     order(&rig.client, &Order::Sever);
     until(|| remote.with(|state| state.written == [7; 4096]));
     remote.recover();
+    unmount(&rig);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn an_append_in_a_worker_is_not_repeated_when_its_client_goes() {
+    let rig = Served::new();
+    let remote = Stalling::mount(&rig);
+    remote.with(|state| state.holds_data = true);
+    let stalled = rig.spawn("echo line >>remote/mount/file");
+    until(|| remote.with(|state| !state.writes.is_empty()));
+    order(&rig.client, &Order::Sever);
+    output(stalled);
+    let threads = || {
+        fs::read_dir(format!("/proc/{}/task", rig.server.pid))
+            .expect("listed")
+            .count()
+    };
+    // The second worker takes over the appends.
+    until(|| threads() == 3);
+    remote.recover();
+    until(|| threads() == 1);
+    assert_eq!(remote.with(|state| state.written.clone()), b"line\n");
     unmount(&rig);
 }

@@ -194,9 +194,20 @@ impl Vessel {
         if tids.is_empty() {
             return Ok(());
         }
+        self.add_threads(tree, tids, |tid| image.undoes_with_process(tid))?;
+        self.part(image)
+    }
+
+    /// Creates threads with these TIDs. After a failure it knows those that exist.
+    pub(crate) fn add_threads(
+        &mut self,
+        tree: &Tree,
+        tids: Vec<u32>,
+        has_clone_sysvsem: impl Fn(u32) -> bool,
+    ) -> Result<(), VesselError> {
         let first = self.control.take_slots(tids.len())?;
         let wanted: Vec<(u32, usize)> = tids.into_iter().zip(first..).collect();
-        let is_common = |one: &(u32, usize)| image.undoes_with_process(one.0);
+        let is_common = |one: &(u32, usize)| has_clone_sysvsem(one.0);
         let (common, apart): (Vec<_>, Vec<_>) = wanted.iter().copied().partition(is_common);
         let made = self
             .make_some(tree, &common, share::UNDO)
@@ -217,7 +228,7 @@ impl Vessel {
             };
             self.threads.insert(tid, VesselThread { host_tid, slot });
         }
-        made.and_then(|()| self.part(image))
+        made
     }
 
     /// Ends all threads but the leader and `tids`, and waits until their TIDs are free.

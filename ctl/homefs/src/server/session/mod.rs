@@ -58,7 +58,7 @@ pub(super) struct Session {
     deferred: VecDeque<(u64, Request)>,
     lanes: Lanes,
     /// The lanes whose first request waits only for room in the window, each with the result of its probes.
-    probed: VecDeque<(Lane, io::Result<()>)>,
+    probed: VecDeque<(Lane, waiting::Probed)>,
     /// `None` only with an error.
     workers: Option<Workers<Finished>>,
     /// `None` unless it is of a view.

@@ -5,6 +5,7 @@ use crate::credentials;
 use crate::credentials::Credentials;
 use crate::protocol::failed;
 use crate::protocol::failure;
+use crate::protocol::Answer;
 use crate::protocol::Context;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
@@ -17,6 +18,7 @@ use crate::server::probes::Probe;
 use crate::server::session::Session;
 use crate::server::workers::Workers;
 use crate::store;
+use crate::store::SessionId;
 use crate::store::Store;
 use nix::errno::Errno;
 use pmig_sys::file;
@@ -25,12 +27,28 @@ use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
+/// The result of a request's probes, with its answer if the worker has carried it out.
+pub(super) type Probed = io::Result<Option<Answer>>;
+
 /// What a worker has done.
 pub(super) enum Finished {
     /// The request with this ID.
     Sync(u64, io::Result<()>),
     /// The probes of this lane's first request.
-    Probes(Lane, io::Result<()>),
+    Probes(Lane, Probed),
+}
+
+/// Returns the file of a read or a write that needs nothing of the store.
+fn transferable(store: &Store, session: SessionId, call: &Call) -> Option<Arc<File>> {
+    let (Request::Read(handle, ..) | Request::Write(handle, _)) = call.request else {
+        return None;
+    };
+    let file = store.shared_file(session, handle).ok()?;
+    let is_plain = call.further.is_empty()
+        && call.context.dentries.is_empty()
+        && !call.context.is_write_back
+        && !store.has_base(session, file).ok()?;
+    is_plain.then(|| file.clone())
 }
 
 impl Session {
@@ -72,6 +90,7 @@ impl Session {
             request,
             data: data.to_vec(),
             further,
+            transfer: None,
         };
         if self.lanes.push(lane.clone(), call, probes) {
             self.start_probes((store, grants), lane);
@@ -83,21 +102,44 @@ impl Session {
         while let Some(((call, probes), workers)) =
             self.lanes.first(&lane).zip(self.workers.as_mut())
         {
-            let (probes, own) = (probes.clone(), lane.clone());
-            let work = move || Finished::Probes(own, probes.iter().try_for_each(Probe::run));
-            if let Ok(Ok(())) = credentials::with(call.caller.as_ref(), || workers.start(work)) {
+            let file = transferable(store, self.id, call).filter(|_| self.error.is_none());
+            // One that has only followed another into this lane has no probes.
+            let file = file.filter(|_| matches!(probes[..], [Probe::FileSystem(_)]));
+            let own = lane.clone();
+            let started = credentials::with(call.caller.as_ref(), || match file {
+                Some(file) => {
+                    let (request, data) = (call.request.clone(), call.data.clone());
+                    let done = call.transfer.insert(Arc::default()).clone();
+                    workers.start(move || {
+                        let answer = store::transfer(&file, &request, &data);
+                        done.get_or_init(|| ());
+                        Finished::Probes(own, answer.map(Some))
+                    })
+                }
+                None => {
+                    let probes = probes.clone();
+                    let run = move || probes.iter().try_for_each(Probe::run);
+                    workers.start(move || Finished::Probes(own, run().map(|()| None)))
+                }
+            });
+            if let Ok(Ok(())) = started {
                 return;
             }
-            self.apply_first((store, grants), &lane, Ok(()));
+            self.apply_first((store, grants), &lane, Ok(None));
         }
     }
 
-    fn apply_first(&mut self, with: (&mut Store, &Grants), lane: &Lane, probed: io::Result<()>) {
+    fn apply_first(&mut self, with: (&mut Store, &Grants), lane: &Lane, probed: Probed) {
         match (self.lanes.pop(lane), probed) {
-            (Some(call), Ok(())) => {
+            (Some(call), Ok(None)) => {
                 let of_caller = (call.caller, call.context);
                 self.apply_now(with, call.id, of_caller, call.request, &call.data)
             }
+            // Such a file is not watched, and so never exclusive.
+            (Some(call), Ok(Some((Outcome::Written(count), _)))) => {
+                self.answer(call.id, &(Outcome::Stored(count, false), Vec::new()))
+            }
+            (Some(call), Ok(Some(answer))) => self.answer(call.id, &answer),
             (Some(call), Err(error)) => self.answer(call.id, &failure(&error)),
             (None, _) => {}
         }
@@ -149,6 +191,9 @@ impl Session {
     /// they go to new workers, since their mount may hang.
     pub(super) fn flush_appends(&mut self, store: &Store) {
         fn append(file: &File, call: &Call) {
+            if let Some(done) = &call.transfer {
+                return *done.wait();
+            }
             let write = || file::write_at(file.as_fd(), &call.data, None);
             // As with a write-back after `close`, no caller can get the error.
             drop(credentials::with(call.caller.as_ref(), write));

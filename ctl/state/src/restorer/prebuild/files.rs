@@ -7,6 +7,7 @@ use crate::files::staging::StagedFiles;
 use crate::image::data::is_replicated;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
+use crate::parallel;
 use crate::resources::files;
 use crate::vessels::batch::BATCH;
 use crate::vessels::syscall_list::args;
@@ -29,6 +30,9 @@ use std::sync::Arc;
 /// its `execve` of that file would fail with `ETXTBSY`.
 const NOT_AHEAD: u32 =
     open::WRITE | open::UNLINKED | open::TMPFILE | open::WRITE_LEASE | open::LOCKED;
+
+/// The list for so many files leaves the other workers their areas of the stub.
+const SHARED_BATCH: usize = 32;
 
 /// Where the first process that has an open file has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -154,13 +158,35 @@ fn close(helper: &Vessel, fds: impl IntoIterator<Item = u32>) -> Result<(), Vess
 }
 
 impl PreopenedFiles {
-    /// Has the restore helper open those files of `survey` that this host has unchanged.
-    pub(crate) fn open(helper: &Vessel, survey: &Tree, needs: &Needs) -> Result<Self, VesselError> {
+    /// Has the restore helper open those files of `survey` that this host has unchanged. Its `threads` take a share each.
+    pub(crate) fn open(
+        (helper, threads): (&Vessel, &[Vessel]),
+        survey: &Tree,
+        needs: &Needs,
+    ) -> Result<Self, VesselError> {
         // What is copied or missing differs here, and so is skipped.
         let copies = StagedFiles::default();
         let restorer = FileRestorer::new(helper, survey, &copies, needs, Arc::default());
         let wanted: Vec<_> = candidates(&restorer).map(|(of, ..)| of).collect();
-        files::restore::open_unchanged(&restorer, &wanted)?;
+        let openers = Vec::from_iter(std::iter::once(helper).chain(threads));
+        let shares = wanted.chunks(wanted.len().div_ceil(openers.len()).max(1));
+        let batch = if threads.is_empty() {
+            usize::MAX
+        } else {
+            SHARED_BATCH
+        };
+        let open = |(opener, share): &(&Vessel, &[&OpenFile])| {
+            let own = FileRestorer::new(opener, survey, &copies, needs, Arc::default());
+            let mut batches = share.chunks(batch);
+            batches.try_for_each(|some| files::restore::open_unchanged(&own, some))?;
+            let kept = share
+                .iter()
+                .filter_map(|of| Some((of.id(), own.kept(of.id())?)));
+            Ok::<_, VesselError>(Vec::from_iter(kept))
+        };
+        for kept in parallel::map_each(&Vec::from_iter(openers.into_iter().zip(shares)), open) {
+            kept?.into_iter().for_each(|(id, fd)| restorer.keep(id, fd));
+        }
         let opened =
             candidates(&restorer).filter_map(|one| Some((restorer.kept(one.0.id())?, one)));
         let (fds, opened): (Vec<_>, Vec<_>) = opened.unzip();

@@ -1,11 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Tests files that are opened from the survey, and change on either host before the freeze.
 
+use crate::image::homefs::HomefsImage;
+use crate::image::homefs::View;
 use crate::image::tree::Tree;
 use crate::restorer::testing::*;
 use crate::vessels::spawn_options::PidNamespaceMode;
 use crate::vessels::spawn_options::SpawnOptions;
 use pmig_host::error::VesselError;
+use pmig_proto::MigrationId;
+use pmig_relay::files::FileUser;
 use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_wire::file::open;
@@ -205,4 +209,37 @@ fn the_freeze_builds_what_a_prebuild_has_failed_to() {
         (pid, "3".into(), vec![3])
     );
     assert_eq!(io::read_to_string(vessel.copy(3)).expect("read"), "put");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_threads_that_open_served_files_miss_none_and_end() {
+    require_root();
+    let (pid, directory) = (free_pid(3), directory());
+    let names = Vec::from_iter((0..300).map(|index| format!("file{index:03}")));
+    for name in &names {
+        fs::write(directory.path().join(name), name).expect("written");
+    }
+    let files = Vec::from_iter((0..).zip(&names).map(|(fd, name)| (fd, name.as_str(), 0)));
+    let mut tree = holding(pid, directory.path(), &files);
+    let mut restorer = vessel(&tree, &SpawnOptions::default());
+    let user = FileUser {
+        uid: 0,
+        gid: 0,
+        groups: Vec::new(),
+    };
+    let view = View {
+        network: Vec::new(),
+        is_temporary: false,
+        is_confined: false,
+        pids: Vec::new(),
+    };
+    tree.homefs.image = HomefsImage::of_view(MigrationId::HIDDEN, user, view);
+    let helper = restorer.0.first();
+    restorer.0.begin_preopen(&tree).expect("begun");
+    assert_eq!(status(helper, "Threads:"), "8");
+    restorer.0.end_preopen().expect("preopened");
+    assert_eq!(status(helper, "Threads:"), "1");
+    assert_eq!(Vec::from_iter(of_helper(&restorer).into_keys()), names);
+    assert_eq!(fds(helper).len(), names.len());
 }

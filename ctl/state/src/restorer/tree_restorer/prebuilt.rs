@@ -3,8 +3,10 @@
 
 use crate::engine::late_files;
 use crate::files::staging::StagedFiles;
+use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
+use crate::parallel;
 use crate::registry;
 use crate::registry::stage;
 use crate::restorer::prebuild::files::PreopenedFiles;
@@ -31,6 +33,8 @@ use std::thread::JoinHandle;
 
 /// Creating a thread costs about as much as fetching this many files from the restore helper.
 const FILES_PER_THREAD: usize = 16;
+/// Fewer files of the home node do not pay for a thread that opens them.
+const FILES_PER_OPENER: usize = 4;
 
 /// A vessel, with the mappings of its staged address space if it has one.
 pub(super) type NewVessel = (Vessel, Option<Vec<Vma>>);
@@ -100,19 +104,48 @@ impl TreeRestorer {
     /// Opens the read-only files of `survey`. It comes before the last round of pre-copy, since on a file server each takes
     /// round trips, during which the processes would dirty pages.
     pub fn preopen(&mut self, survey: &Tree) -> Result<(), VesselError> {
+        let threads = self.add_openers(survey)?;
+        self.prebuilt.files =
+            PreopenedFiles::open((&self.restore_helper, &threads), survey, &self.needs)?;
+        self.restore_helper.retain_threads(&HashSet::new())
+    }
+
+    /// Readies the restore helper for preopening. Returns its new threads if many files are the home node's, whose round trips then overlap.
+    fn add_openers(&mut self, survey: &Tree) -> Result<Vec<Vessel>, VesselError> {
+        let is_served = |of: &&OpenFile| !of.is_writable() && survey.homefs.serves(&of.path);
+        let count = survey.files.iter().filter(is_served).count() / FILES_PER_OPENER;
+        let count = count.min(parallel::MAX_WORKERS).saturating_sub(1);
         self.needs = registry::needs(survey);
-        self.restore_helper.relax_limits(self.needs.limit())?;
-        self.prebuilt.files = PreopenedFiles::open(&self.restore_helper, survey, &self.needs)?;
-        Ok(())
+        // Each has a directory and a file open that are not in the fdstore yet.
+        self.restore_helper
+            .relax_limits(self.needs.limit() + 2 * count as u64)?;
+        if count == 0 {
+            return Ok(Vec::new());
+        }
+        let mut distant = DistantPids::new(survey);
+        let tids = Vec::from_iter((0..count).map(|_| distant.take()).filter(|tid| *tid != 0));
+        grow_fd_table(&self.restore_helper, self.needs.limit())?;
+        // The job's `pids.max` may have no room for them.
+        if let Err(error) = self
+            .restore_helper
+            .add_threads(survey, tids.clone(), |_| true)
+        {
+            tracing::warn!(%error, "fewer threads open the files of the home node");
+        }
+        let helper = &self.restore_helper;
+        let made = tids
+            .into_iter()
+            .filter(|tid| helper.threads.contains_key(tid));
+        made.map(|tid| helper.through(tid)).collect()
     }
 
     /// Like [`Self::preopen`], on a thread. Until [`Self::end_preopen`], only private memory may be staged.
     #[doc(hidden)]
     pub fn begin_preopen(&mut self, survey: &Tree) -> Result<(), VesselError> {
-        self.needs = registry::needs(survey);
-        self.restore_helper.relax_limits(self.needs.limit())?;
+        let threads = self.add_openers(survey)?;
         let (helper, survey) = (self.restore_helper.through(0)?, survey.clone());
-        let open = move || PreopenedFiles::open(&helper, &survey, &registry::needs(&survey));
+        let open =
+            move || PreopenedFiles::open((&helper, &threads), &survey, &registry::needs(&survey));
         let preopener = thread::Builder::new()
             .name("preopen".to_owned())
             .spawn(open);
@@ -127,6 +160,7 @@ impl TreeRestorer {
             self.prebuilt.files = preopener
                 .join()
                 .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+            self.restore_helper.retain_threads(&HashSet::new())?;
         }
         Ok(())
     }
