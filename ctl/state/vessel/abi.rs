@@ -55,6 +55,8 @@ pub const INIT_NAME: &str = "pmig-init";
 
 /// Name of the init process of a deputy container.
 pub const DEPUTY_NAME: &core::ffi::CStr = c"pmig-deputy";
+/// In place of a stop signal: the deputy stands for no container, and exits when its socket is closed.
+pub const NO_CONTAINER: u8 = u8::MAX;
 
 /// The steps of creating a vessel, for error reports.
 pub mod step {

@@ -2,6 +2,7 @@
 //! The init of a deputy container. It needs no file of the container, and the module has blocked all its signals.
 
 use crate::abi::DEPUTY_NAME;
+use crate::abi::NO_CONTAINER;
 use crate::spawn::name;
 use crate::sys;
 use crate::sys::syscall;
@@ -14,7 +15,7 @@ const SIGTERM: u8 = 15;
 
 /// Reads the container's stop signal from `socket`, as one byte.
 /// Then writes the number of each signal to it, and exits with the next byte that comes from it. If none does, the container
-/// may still run, so it stays until it is told to stop.
+/// may still run, so it stays until it is told to stop. With [`NO_CONTAINER`] for the stop signal, it exits then.
 pub fn serve(socket: u64) -> ! {
     const READABLE: u64 = 1 << 32;
     let all = u64::MAX;
@@ -44,7 +45,7 @@ pub fn serve(socket: u64) -> ! {
                 if syscall(sys::READ, [0, info, 1, 0, 0, 0]) == 1 {
                     sys::exit((info as *const u8).read_volatile().into());
                 }
-                while syscall(sys::READ, [signals.into(), info, 128, 0, 0, 0]) > 0
+                while stop != NO_CONTAINER && syscall(sys::READ, [signals.into(), info, 128, 0, 0, 0]) > 0
                     && !stops((info as *const u8).read_volatile())
                 {}
                 sys::exit(LOST);

@@ -211,6 +211,11 @@ impl Store {
         self.locks.seize(inode)
     }
 
+    /// Returns whether any client has, or has had, a lock on one of its open files.
+    pub(crate) fn has_locks(&self) -> bool {
+        self.locks.has_any()
+    }
+
     /// Returns whether a lock owner has an open file of its own on this inode.
     pub(crate) fn has_lock_holder(&self, file: &File) -> io::Result<bool> {
         Ok(self.locks.has_any() && self.locks.has_holder(paths::inode(file)?))
@@ -406,8 +411,9 @@ impl Store {
                 }
             }
             Request::Flush(handle, owner) => {
-                let inode = paths::inode(file(handle)?)?;
-                self.locks.flush(session, inode, *owner);
+                // A full `stat` has NFS write back the file.
+                let own = file::status_of_cached(file(handle)?.as_fd())?;
+                self.locks.flush(session, (own.device, own.inode), *owner);
                 Outcome::Done
             }
             Request::Cancel(id) => {

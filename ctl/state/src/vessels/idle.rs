@@ -1,10 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! A process that only waits, and lends the module its credentials or its mm.
 
+use crate::vessels::abi::NO_CONTAINER;
 use crate::vessels::spawn;
 use pmig_sys::setns;
 use pmig_wire::netlink::DEPUTY_VARIABLE;
 use std::io;
+use std::io::Write;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Child;
@@ -22,7 +24,8 @@ pub(crate) struct IdleProcess {
 impl IdleProcess {
     /// Starts it, after `configure` has seen the command.
     pub(crate) fn start(configure: impl FnOnce(&mut Command)) -> io::Result<Self> {
-        let (socket, other) = UnixStream::pair()?;
+        let (mut socket, other) = UnixStream::pair()?;
+        socket.write_all(&[NO_CONTAINER])?;
         let mut command = spawn::command(spawn::program()?);
         command
             .env(DEPUTY_VARIABLE, "0")
@@ -45,5 +48,19 @@ impl Drop for IdleProcess {
         if let Err(error) = self.child.kill().and_then(|()| self.child.wait()) {
             tracing::warn!(%error, "cannot reap an idle process");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn it_exits_when_the_agent_dies() -> io::Result<()> {
+        let mut idle = IdleProcess::start(|_| ())?;
+        idle._socket.shutdown(std::net::Shutdown::Both)?;
+        assert_eq!(idle.child.wait()?.code(), Some(255));
+        Ok(())
     }
 }

@@ -20,6 +20,7 @@ use crate::siblings::group_of;
 use crate::ties::forwarding::takeover;
 use crate::ties::forwarding::takeover::TakeoverGuard;
 use pmig_core::obstacle;
+use pmig_core::obstacle::destination::SHARE_SERVED;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_directory;
 use pmig_proto::Failure;
@@ -58,7 +59,13 @@ impl HostDestination {
         let (migration, allowance) = (plan.migration, plan.allowance);
         let mut tree = allowed_tree(plan.survey, allowance, migration)?;
         let pids = machine.yield_to_homecoming(&tree, &Order::YieldPids)?;
-        machine.decide_homefs(&mut tree, allowance.unprivileged.is_some())?;
+        let decided = machine.decide_homefs(&mut tree, allowance.unprivileged.is_some())?;
+        // This decision counts, and a server may have stopped answering since the admission.
+        let served = decided
+            .iter()
+            .filter(|one| one.obstacle.code == SHARE_SERVED.code);
+        let served =
+            Vec::from_iter(served.map(|one| format!("the home node serves {}", one.object)));
         machine.return_listeners(&mut tree)?;
         let takeover = TakeoverGuard::begin(machine.ties.clone(), migration, &tree)
             .map_err(pmig_proto::system_error("the forwarded ports"))?;
@@ -88,7 +95,8 @@ impl HostDestination {
             renumber::rename_bridges(&mut tree, &created.bridges());
         }
         let (group, missed) = cgroups::prepare_group(&tree, allowance)?;
-        let note = arrival.note.take().or(missed);
+        let notes = Vec::from_iter(arrival.note.take().or(missed).into_iter().chain(served));
+        let note = (!notes.is_empty()).then(|| notes.join("; "));
         let own_group = group
             .as_ref()
             .filter(|_| arrival.container.is_none())

@@ -44,7 +44,10 @@ fn transferable(store: &Store, session: SessionId, call: &Call) -> Option<Arc<Fi
         return None;
     };
     let file = store.shared_file(session, handle).ok()?;
-    let is_plain = call.further.is_empty()
+    // A write must not land after the lock that guards it is released.
+    let is_guarded = matches!(call.request, Request::Write(..)) && store.has_locks();
+    let is_plain = !is_guarded
+        && call.further.is_empty()
         && call.context.dentries.is_empty()
         && !call.context.is_write_back
         && !store.has_base(session, file).ok()?;

@@ -29,7 +29,7 @@ fn objection(share: &Share, verdict: Option<io::Result<Verdict>>) -> Option<Stri
         Some(Ok(Verdict::Assumed | Verdict::Unproven)) => {
             "the source has no proof that it is the same".into()
         }
-        Some(Ok(Verdict::Differs)) => "it has other files here".into(),
+        Some(Ok(Verdict::Differs)) => "its timestamps differ here".into(),
         Some(Err(error)) => error.to_string(),
         None => "its server does not answer here".into(),
     })
@@ -40,7 +40,18 @@ pub(crate) fn shared(
     tree: &Tree,
     mut common: Vec<Vec<u8>>,
 ) -> io::Result<(Vec<Vec<u8>>, Vec<Found>)> {
-    let (_user, shares) = (tree.assume_user()?, witnesses::all(tree));
+    let (_user, mut shares) = (tree.assume_user()?, witnesses::all(tree).to_vec());
+    common.sort();
+    // A source before 0.14.0 says nothing of most mounts. A checkpoint has no witnesses.
+    for point in common.iter().filter(|_| !tree.copied.is_checkpoint) {
+        if !shares.iter().any(|share| is_below(point, &share.point)) {
+            shares.push(Share {
+                point: point.clone(),
+                ..Share::default()
+            });
+        }
+    }
+    let shares = &shares[..];
     let mut asked = Vec::from_iter(
         common
             .iter()
@@ -104,9 +115,10 @@ mod tests {
             "other/key",
             "other/used",
             "outer",
+            "untold",
         ];
         let (direct, notes) = shared(&tree, common.map(path).to_vec())?;
-        assert_eq!(direct, ["same", "same/key", "other/used"].map(path));
+        assert_eq!(direct, ["other/used", "same", "same/key"].map(path));
         let note = |name| {
             let point = top.path().join(name);
             format!(
@@ -115,7 +127,7 @@ mod tests {
             )
         };
         let notes = Vec::from_iter(notes.into_iter().map(|one| one.object));
-        assert_eq!(notes, ["other", "outer/inner"].map(note));
+        assert_eq!(notes, ["other", "outer/inner", "untold"].map(note));
         Ok(())
     }
 }

@@ -143,6 +143,11 @@ fn shares(tree: &Tree, mounts: &[MountInfo]) -> io::Result<Vec<Share>> {
             .max_by_key(|mount| mount.point.len())
     };
     let visited = tree.homefs.view().map_or(&[][..], |view| &view.network);
+    let is_read_only = |point: &[u8]| {
+        holder(point)
+            .is_some_and(|top| top.point == point && top.options.iter().any(|own| own == "ro"))
+    };
+    let visited = needs_proof(visited, is_read_only);
     let (mut all, mut probes) = (Vec::new(), Vec::new());
     for mount in mounts
         .iter()
@@ -159,8 +164,7 @@ fn shares(tree: &Tree, mounts: &[MountInfo]) -> io::Result<Vec<Share>> {
             share.witnesses.retain(|(path, _)| is_on_it(&&path[..]));
             share.is_written = is_writable;
             all.push(share);
-        } else if is_on_it(&&mount.point[..])
-            && needs_proof(visited).any(|one| one.point == mount.point)
+        } else if is_on_it(&&mount.point[..]) && visited.iter().any(|one| one.point == mount.point)
         {
             let point = mount.point.clone();
             let probe = Probe::start(&mount.point, move || witness(&point, &[], &[]))?;
@@ -176,11 +180,12 @@ fn shares(tree: &Tree, mounts: &[MountInfo]) -> io::Result<Vec<Share>> {
         }
     }
     // A key that is in use speaks for its map. Any other mount that has no witnesses by now is unproven.
-    for mount in needs_proof(visited) {
+    for mount in visited {
         if all.iter().all(|share| share.point != mount.point) {
             let keys = all
                 .iter()
-                .filter(|share| mount.kind == "autofs" && is_below(&share.point, &mount.point));
+                .filter(|share| mount.kind == "autofs" && is_below(&share.point, &mount.point))
+                .filter(|share| share.touch.is_some() || share.is_written);
             let touch = keys.clone().find_map(|share| share.touch.clone());
             let witnesses = keys
                 .flat_map(|share| share.witnesses.clone())
@@ -198,7 +203,8 @@ fn shares(tree: &Tree, mounts: &[MountInfo]) -> io::Result<Vec<Share>> {
 }
 
 /// Leaves out the mounts for which another speaks: the keys of a map, and the submounts of a server. There can be hundreds.
-fn needs_proof(all: &[NetworkMount]) -> impl Iterator<Item = &NetworkMount> {
+/// A read-only mount, which needs no touch, speaks for no writable one.
+fn needs_proof(all: &[NetworkMount], is_read_only: impl Fn(&[u8]) -> bool) -> Vec<&NetworkMount> {
     fn server(mount: &NetworkMount) -> Option<&[u8]> {
         let end = mount.source.windows(2).position(|pair| pair == b":/")?;
         Some(&mount.source[..end])
@@ -208,9 +214,11 @@ fn needs_proof(all: &[NetworkMount]) -> impl Iterator<Item = &NetworkMount> {
         outer.point != inner.point
             && is_below(&inner.point, &outer.point)
             && (outer.kind == "autofs" || has_its_server)
+            && (!is_read_only(&outer.point) || is_read_only(&inner.point))
     };
     all.iter()
-        .filter(move |inner| !all.iter().any(|outer| speaks_for(outer, inner)))
+        .filter(|inner| !all.iter().any(|outer| speaks_for(outer, inner)))
+        .collect()
 }
 
 /// The calling thread must see the mounts of the processes, and have their credentials.
@@ -282,6 +290,32 @@ mod tests {
         share.witnesses[1].1 .0 += 1;
         assert_eq!(share.verdict(&tree)?, Verdict::Differs);
         Ok(())
+    }
+
+    #[test]
+    fn a_mount_speaks_for_those_below_it_that_have_its_server() {
+        let all = [
+            ("/auto", "autofs", "auto.homes"),
+            ("/auto/ann", "nfs4", "homes:/ann"),
+            ("/data", "nfs4", "nas:/data"),
+            ("/data/sub", "nfs4", "nas:/data/sub"),
+            ("/data/other", "nfs4", "other:/data"),
+            ("/ro", "nfs4", "nas:/apps"),
+            ("/ro/ro", "nfs4", "nas:/apps/more"),
+            ("/ro/out", "nfs4", "nas:/apps/out"),
+        ];
+        let all = all.map(|(point, kind, source)| NetworkMount {
+            point: point.into(),
+            kind: kind.into(),
+            source: source.into(),
+            root: "/".into(),
+        });
+        let left = needs_proof(&all, |point| point.ends_with(b"/ro"));
+        let left = Vec::from_iter(
+            left.iter()
+                .map(|one| path_of(&one.point).display().to_string()),
+        );
+        assert_eq!(left, ["/auto", "/data", "/data/other", "/ro", "/ro/out"]);
     }
 
     #[test]
