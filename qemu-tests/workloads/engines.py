@@ -187,7 +187,9 @@ def podman_quadlet():
         assert (after := run(1 - source, look)) == before, (before, after)
         counts_on("podman", 1 - source)
         has_nothing("podman", source)
-        assert run(source, "systemctl start box; systemctl show box -P ActiveState") == "inactive"
+        # The quadlet's file has only visited node2.
+        complaint = source * "Failed to start box.service: Unit box.service not found.\n"
+        assert (found := run(source, "systemctl start box; systemctl show box -P ActiveState")) == f"{complaint}inactive", found
     run(0, "podman kill box")
     until(0, "systemctl show box -P NRestarts | grep -q 1 && systemctl --quiet is-active box")
     run(0, "systemctl stop box")
@@ -350,7 +352,9 @@ def checkpoint(engine):
     has_nothing(engine, 0)
     counts_on(engine, 1)
     assert run(1, f"{engine} exec box cat /data/file; {engine} stop box >/dev/null; {engine} wait box") == "a\n42"
-    is_gapless(run(1, f"{engine} logs box"))
+    # podman's default log driver is journald, and the journal stays.
+    earlier = run(0, "journalctl --output cat CONTAINER_NAME=box") if engine == "podman" else ""
+    is_gapless(f"{earlier}\n{run(1, f'{engine} logs box')}")
 
 
 if __name__ == "__main__":
