@@ -489,8 +489,10 @@ fn full_disk(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     for (index, guest) in cluster.guests().iter().enumerate() {
         agents.stop(index)?;
-        guest.run_ok("mount -t tmpfs -o size=64k small /var/lib/pmig")?;
+        guest.run_ok("mount -t tmpfs -o size=1m small /var/lib/pmig")?;
         agents.start(index)?;
+        // As on a copy-on-write file system, the zeros after the last line then reserve nothing.
+        guest.run_ok("fallocate --dig-holes /var/lib/pmig/journal")?;
         guest.run_ok("! cat /dev/zero >/var/lib/pmig/hog")?;
         // Until the last page of the journal is full as well.
         let (workload, output) = loop {

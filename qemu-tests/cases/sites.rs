@@ -3,14 +3,16 @@
 //! Sites as they are: private homes on NFS, Slurm, many users, and programs with stray state.
 
 use crate::cases::home::play;
+use qemu_tests::extent::rounds;
 use qemu_tests::Case;
 
 pub(crate) fn cases() -> Vec<Case> {
-    let case = |name: &str, script: &'static str| {
-        Case::new(name, move |cluster| play(cluster, script)).timeout(600)
+    let case = |name: &str, script: &str| {
+        let script = script.to_owned();
+        Case::new(name, move |cluster| play(cluster, &script)).timeout(600)
     };
-    let plain = |name, script| case(name, script).shares_agents();
-    let slurm = |name, script| case(name, script).systemd().spoils().timeout(1500);
+    let plain = |name, script: &str| case(name, script).shares_agents();
+    let slurm = |name, script: &str| case(name, script).systemd().spoils().timeout(1500);
     vec![
         case("private_homes: a job in a private home on NFS is saved, restored and migrated, by its user and by root", "sites.py private_homes").spoils(),
         plain("files_of_others: a restore cuts nobody else's data, and --stop ends no job that it could not restore", "sites.py files_of_others"),
@@ -19,7 +21,7 @@ pub(crate) fn cases() -> Vec<Case> {
         case("ipc_outlives_a_logout: logind's RemoveIPC spares a job that has arrived", "sites.py logout").systemd().spoils().thorough(),
         case("many_users: nine users checkpoint while one stalls, whose streams end", "sites.py many_users").spoils(),
         case("agent_stays_small: after 30 saves and restores it has what it had after ten", "sites.py bounded 30"),
-        case("agent_stays_small: so it has after 1,000", "sites.py bounded 1000").thorough().timeout(7200),
+        case("agent_stays_small: so it has after up to 1,000", &format!("sites.py bounded {}", 10 + rounds(990))).thorough().timeout(7200),
         plain("sudo_moves: with its script", "ordinary.py sudo"),
         plain("shared_logs_stay_in_order: a step of a script moves, and a program with its detached helper", "ordinary.py logs"),
         plain("stray_descriptors_move: procfs and nsfs files, a pty master, watches on deleted files and a connect", "ordinary.py descriptors"),

@@ -189,7 +189,7 @@ def podman_quadlet():
         has_nothing("podman", source)
         # The quadlet's file has only visited node2.
         complaint = source * "Failed to start box.service: Unit box.service not found.\n"
-        assert (found := run(source, "systemctl start box; systemctl show box -P ActiveState")) == f"{complaint}inactive", found
+        assert (found := run(source, "systemctl start box 2>&1; systemctl show box -P ActiveState")) == f"{complaint}inactive", found
     run(0, "podman kill box")
     until(0, "systemctl show box -P NRestarts | grep -q 1 && systemctl --quiet is-active box")
     run(0, "systemctl stop box")
