@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Gossip, placement, `run` and load balancing. The scripts work as those of [`super::home`].
 
+use qemu_tests::extent::rounds;
 use qemu_tests::Case;
 
 use super::home::case;
@@ -38,13 +39,16 @@ pub(crate) fn cases() -> Vec<Case> {
             .spoils()
             .thorough()
     }));
-    let hour = "balancer_soak: an hour of balancing with crashes, partitions and drains loses no job but with its host, and doubles none";
+    let hour = "balancer_soak: up to an hour of balancing with crashes, partitions and drains loses no job but with its host, and doubles none";
     all.push(
-        case(hour, "cluster_soak.py soak 3600")
-            .guests(3)
-            .spoils()
-            .thorough()
-            .timeout(5400),
+        case(
+            hour,
+            &format!("cluster_soak.py soak {}", 240 + rounds(3360)),
+        )
+        .guests(3)
+        .spoils()
+        .thorough()
+        .timeout(5400),
     );
     all
 }

@@ -35,8 +35,9 @@ const PROGRAM_TOURS: [(&str, &str, &str); 7] = [
     ("make", "one compiler of make -j4", "home_programs.py make"),
 ];
 
-pub(crate) fn case(name: &str, script: &'static str) -> Case {
-    Case::new(name, move |cluster: &Cluster| play(cluster, script)).timeout(240)
+pub(crate) fn case(name: &str, script: &str) -> Case {
+    let script = script.to_owned();
+    Case::new(name, move |cluster: &Cluster| play(cluster, &script)).timeout(240)
 }
 
 pub(crate) fn cases() -> Vec<Case> {

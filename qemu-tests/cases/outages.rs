@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::ensure;
 use anyhow::Context;
 use anyhow::Result;
+use qemu_tests::extent::rounds;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 use qemu_tests::Guest;
@@ -27,7 +28,7 @@ pub(crate) fn cases() -> Vec<Case> {
     vec![
         case("checkpoint_across_a_reboot: the packages save a job and a service at shutdown, and restore them at boot", boot).systemd().thorough(),
         case("checkpoint_real_programs: numpy, a JVM, PostgreSQL, tmux and a container go on after a reboot, and on another host", programs).systemd().thorough(),
-        case("periodic_survives_host_crashes: a job ends right although its host is killed 20 times", crashes).thorough(),
+        case("periodic_survives_host_crashes: a job ends right although its host is killed up to 20 times", crashes).thorough(),
     ]
 }
 
@@ -162,7 +163,7 @@ fn crashes(cluster: &Cluster) -> Result<()> {
     cluster.guest(0).run_ok(&format!(
         "/pmig/pmigctl checkpoint --every 1s {pid} /shared/series"
     ))?;
-    for round in 0..20 {
+    for round in 0..2 * rounds(10) as usize {
         let (index, host, other) = (
             round % 2,
             cluster.guest(round % 2),

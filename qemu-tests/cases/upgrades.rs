@@ -18,6 +18,7 @@ use anyhow::Result;
 use qemu_tests::agents::TOOL;
 use qemu_tests::boot::Boot;
 use qemu_tests::boot::NEWEST_KERNEL;
+use qemu_tests::extent::rounds;
 use qemu_tests::Case;
 use qemu_tests::Cluster;
 
@@ -34,7 +35,7 @@ pub(crate) fn cases() -> Vec<Case> {
             |cluster| vdso(cluster, 4),
         )
         .timeout(300),
-        Case::new("older_series_endurance: so they do for 200 moves", |cluster| vdso(cluster, 200)).thorough().timeout(2400),
+        Case::new("older_series_endurance: so they do for up to 200 moves", |cluster| vdso(cluster, 2 * rounds(100) as usize)).thorough().timeout(2400),
         home::case("older_series_features: what 7.2 lacks is refused only for a process that has it", "upgrade.py features"),
         home::case("older_series_libraries: a process keeps its program and libraries, and an upgraded host its own", "upgrade.py libraries").spoils(),
     ];
