@@ -158,7 +158,10 @@ fn crashes(cluster: &Cluster) -> Result<()> {
     const NEWEST: &str = "ls /shared/series | tail -1";
     let agents = agents(cluster)?;
     cluster.in_each_guest(|_, guest| guest.sync())?;
-    let pid = cluster.guest(0).start(&format!("{JOB} {LOG}.end 8"), LOG)?;
+    // A restore does not rewind a log with `O_APPEND`.
+    let pid = cluster
+        .guest(0)
+        .start(&format!("{JOB} {LOG}.end 8 >{LOG} 2>&1"), "/dev/null")?;
     goes_on(cluster.guest(0), LOG)?;
     cluster.guest(0).run_ok(&format!(
         "/pmig/pmigctl checkpoint --every 1s {pid} /shared/series"

@@ -535,6 +535,20 @@ fn is_kernel_route(one: &NetlinkConfigImage) -> bool {
     one.message == libc::RTM_NEWROUTE && one.content.get(5) == Some(&RTPROT_KERNEL)
 }
 
+/// Returns whether the kernel may have added this route for an on-link prefix of a router advertisement. No address brings
+/// it back if that has `IFA_F_NOPREFIXROUTE`, as from systemd-networkd, or comes from DHCPv6.
+fn may_be_advertised(route: &NetlinkConfigImage) -> bool {
+    let (header, rest) = route
+        .content
+        .split_at(ROUTES.header.min(route.content.len()));
+    let destination = attributes(rest)
+        .into_iter()
+        .find(|(name, _)| *name == libc::RTA_DST);
+    let destination = destination.and_then(|(_, bytes)| parse_address(bytes));
+    header.get(7) == Some(&libc::RTN_UNICAST)
+        && matches!(destination, Some(IpAddr::V6(own)) if !own.is_unicast_link_local() && !own.is_multicast() && !own.is_loopback())
+}
+
 /// Returns the request for a dumped route. Only with `has_nexthops` does the ID of a nexthop mean the source's object.
 fn route_request(content: &[u8], has_nexthops: bool) -> Vec<u8> {
     let (header, rest) = content.split_at(ROUTES.header.min(content.len()));
@@ -624,7 +638,10 @@ fn make_all(
         if missing.is_empty() && !is_tentative {
             return Ok(());
         }
-        let others = missing.iter().filter(|one| !is_kernel_route(one));
+        // An address comes with its prefix route.
+        let has_addresses = missing.iter().all(|one| one.message != libc::RTM_NEWADDR);
+        let others = (missing.iter())
+            .filter(|one| !is_kernel_route(one) || has_addresses && may_be_advertised(one));
         let errors =
             others.filter_map(|object| Some((object, make(object, has_nexthops, &kernel).err()?)));
         let errors: Vec<_> = errors.collect();
@@ -693,11 +710,12 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn nexthops_and_their_routes_are_restored() {
+    fn nexthops_and_advertised_routes_are_restored() {
         const LINK: &str = "ip link add v0 type veth peer name v1; ip link set v0 addrgenmode none up; ip link set v1 addrgenmode none up";
         const ROUTING: &str = "ip address add 10.0.0.1/24 dev v0
             ip nexthop add id 7 via 10.0.0.2 dev v0; ip nexthop add id 3 group 7; ip route add default nhid 3
-            ip nexthop add id 9 via fe80::1 dev v0 proto ra; ip -6 route add default nhid 9 expires 600";
+            ip nexthop add id 9 via fe80::1 dev v0 proto ra; ip -6 route add default nhid 9 expires 600
+            ip address add fd42::5/64 dev v0 nodad noprefixroute; ip -6 route add fd42::/64 dev v0 proto kernel metric 256 expires 600";
         let sh = |script: &str| {
             let mut shell = std::process::Command::new("sh");
             let output = shell.args(["-ec", script]).output().expect("sh runs");
@@ -709,14 +727,17 @@ mod tests {
                 nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET)?;
                 sh(LINK);
                 configure();
-                let look = "ip nexthop; ip route; ip -6 route show default | grep -o '.* expires'";
+                let look = "ip nexthop; ip route; ip -6 route | grep -o '.* expires'";
                 Ok((all()?, sh(look)))
             })
             .expect("a network namespace")
         };
         let (source, text) = configured(&|| drop(sh(ROUTING)));
         let (_, copied) = configured(&|| complete(&source.images).expect("a restore"));
-        assert!(text.contains("default nhid 3"), "{text}");
+        assert!(
+            text.contains("default nhid 3") && text.contains("fd42::/64 dev v0 proto kernel"),
+            "{text}"
+        );
         assert_eq!(copied, text);
     }
 
