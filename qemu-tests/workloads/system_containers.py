@@ -313,6 +313,8 @@ def incus_private_bridge():
     until(0, "incus list --format csv --columns 4 | grep -q 10.8")
     until(0, "incus list --format csv --columns 6 | grep -q fd42:8:")
     inside(Incus, 0, "systemctl is-system-running --wait; true")
+    # The lease has started it, with `PrivateNetwork=`.
+    until(0, "incus exec box -- systemctl show --value --property ActiveState systemd-hostnamed | grep -qx inactive")
     look = "incus list --format csv --columns 46; incus exec box -- sh -c 'ip route; ip nexthop'; incus config show box | grep description"
     before = run(0, look)
     ipv6 = re.findall(r"fd42:8:[0-9a-f:]+", before)[0]
