@@ -148,7 +148,8 @@ pub(crate) fn obstacle(init: u32, root: &Path) -> io::Result<Option<String>> {
 
 /// Returns why `directory` cannot be copied and then deleted.
 pub(crate) fn copy_obstacle(directory: &Path) -> io::Result<Option<String>> {
-    let real = fs::canonicalize(directory)?;
+    // After a failed arrival, the caller is still in the container's mount namespace.
+    let real = setns::outside(|| fs::canonicalize(directory))?;
     let real = real.as_os_str().as_bytes();
     let mut mounts = mountinfo::of("self")?.into_iter();
     let inside = mounts.find(|one| one.point != real && is_below(&one.point, real));
