@@ -45,7 +45,8 @@ pub fn serve(socket: u64) -> ! {
                 if syscall(sys::READ, [0, info, 1, 0, 0, 0]) == 1 {
                     sys::exit((info as *const u8).read_volatile().into());
                 }
-                while stop != NO_CONTAINER && syscall(sys::READ, [signals.into(), info, 128, 0, 0, 0]) > 0
+                while stop != NO_CONTAINER
+                    && syscall(sys::READ, [signals.into(), info, 128, 0, 0, 0]) > 0
                     && !stops((info as *const u8).read_volatile())
                 {}
                 sys::exit(LOST);

@@ -136,7 +136,7 @@ obstacles! {
         "nothing to do if both hosts mount it from one server";
     SHARE_SERVED, Note, Destination, "F2", "share-served",
         "the home node serves a network file system that the destination mounts too: {object}",
-        "nothing to do unless that is too slow: mount it from one server, read-only or with a top directory that root or the user may write to";
+        "if that is too slow, mount it from one server, read-only or with a top directory that the user may write to";
     SELINUX_DIFFERS, Refusal, Destination, "T17", "selinux-differs",
         "SELinux differs between the hosts: {object}",
         "load the same policy on both, with pmig's module (semodule -i /usr/share/pmig/pmig.cil); restart pmig-agent";
