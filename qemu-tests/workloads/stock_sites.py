@@ -84,9 +84,9 @@ def name_services(first_uid: int = 20000) -> None:
 def automounted_homes() -> None:
     """Both hosts have the map auto.homes. First it names the same export on both, and then it does not."""
 
-    def use(host: int, export: str) -> None:
+    def use(host: int, export: str, first: str = "") -> None:
         # node1 stands in for a third host as the server, so it must mount as a client does.
-        write(host, "/etc/auto.homes", f"* -fstype=nfs4,nobind,port=2049 10.77.0.11:/srv/homes/{export}&\n")
+        write(host, "/etc/auto.homes", f"{first}* -fstype=nfs4,nobind,port=2049 10.77.0.11:/srv/homes/{export}&\n")
         write(host, "/etc/auto.master", "/auto /etc/auto.homes\n")
         run(host, "modprobe autofs4 && systemctl restart autofs")
 
@@ -103,6 +103,17 @@ def automounted_homes() -> None:
         assert run(0, f"cat /srv/homes/scratch/{kind} && ls /srv/homes/other/scratch") == "result"
         job.come_home().end()
         until(1, "! pgrep '^pmig-homefs'")
+
+    # The key that it works in says nothing of another. Its mount outlives the automounter's.
+    run(0, "install -d -m 1777 /srv/homes/results /srv/homes/other/results")
+    use(1, "", "results -fstype=nfs4,nobind,port=2049 10.77.0.11:/srv/homes/other/results\n")
+    job = Evaluator("/auto/scratch")
+    job.move(1, "parent", "pipe")
+    job("with open('/auto/results/late', 'w') as file: file.write('result')")
+    assert run(0, "cat /srv/homes/results/late && ls /srv/homes/other/results") == "result"
+    until(1, "pkill -USR1 -x automount; ! grep ' /auto/scratch ' /proc/self/mountinfo")
+    job("subprocess.getoutput('stat -f -c %T .')", "nfs")
+    job.come_home().end()
 
     # The destination's NFS client must show the touch of a directory that is written and listed all the time.
     use(1, "")
@@ -128,17 +139,48 @@ def automounted_homes() -> None:
     job.come_home().end()
 
 
+def mount(host: int, name: str, options: str = "rw") -> str:
+    run(host, f"mkdir -p /{name} && mount -t nfs4 -o nosharecache,{options} 10.77.0.11:/srv/homes/{name} /{name}")
+    return run(host, f"findmnt -no FSTYPE,SOURCE,FSROOT /{name}")
+
+
+def served(job: Evaluator) -> list[str]:
+    found = json.loads(run(0, f"pmigctl --json migrate --dry-run {job.pid} node2"))["obstacles"]
+    return [one["object"].split()[0] for one in found if one["code"] == "share-served"]
+
+
+def nested_mounts() -> None:
+    """Both hosts have the same shares, with other mounts below them or other options."""
+    names = ("crossed", "disk_at_home", "disk_there", "later", "sealed_at_home", "sealed_there")
+    run(0, f"mountpoint -q /homes || {HERE}/nfs_homes.sh")
+    for name in names:
+        run(0, f"cd /srv/homes && install -d -m 1777 {name} {name}/a {name}/b")
+    # The server has file systems there, which a client mounts on demand. Each host has done so for one.
+    for host, name in enumerate("ab"):
+        path = f"/srv/homes/crossed/{name}"
+        run(0, f"mount -t tmpfs child {path} && exportfs -o rw,fsid={host + 7} 10.77.0.0/24:{path}")
+    for host, sealed, disk in zip(HOSTS, ("sealed_at_home", "sealed_there"), ("disk_at_home", "disk_there")):
+        for name in names:
+            mount(host, name, "ro" if name == sealed else "rw")
+        run(host, f"mount -t tmpfs local /{disk}/a && ls /crossed/{'ab'[host]} && mountpoint /crossed/{'ab'[host]}")
+
+    job = Evaluator("/var/tmp")
+    assert served(job) == ["/disk_at_home", "/disk_there", "/sealed_at_home", "/sealed_there"]
+    job.move(1, "parent", "pipe")
+    run(1, "mount -t tmpfs local /later/a")
+    job("subprocess.getoutput('stat -f -c %T /crossed/a /crossed/b /later/a').split()", ["nfs"] * 3)
+    directories = ("crossed/a", "crossed/b", "disk_at_home/a", "disk_there/a", "later/a", "sealed_there/a")
+    for directory in directories:
+        job(f"with open('/{directory}/result', 'w') as file: file.write('a')")
+    job("'Read-only' in subprocess.getoutput('touch /sealed_at_home/a/result')", True)
+    job.come_home()
+    for directory in directories:
+        job(f"open('/{directory}/result').read()", "a")
+    job.end()
+
+
 def unused_mounts() -> None:
     """The job first writes to these mounts after it has moved. Both hosts show the same source for each."""
-
-    def mount(host: int, name: str, options: str = "rw") -> str:
-        run(host, f"mkdir -p /{name} && mount -t nfs4 -o nosharecache,{options} 10.77.0.11:/srv/homes/{name} /{name}")
-        return run(host, f"findmnt -no FSTYPE,SOURCE,FSROOT /{name}")
-
-    def served(job: Evaluator) -> list[str]:
-        found = json.loads(run(0, f"pmigctl --json migrate --dry-run {job.pid} node2"))["obstacles"]
-        return [one["object"].split()[0] for one in found if one["code"] == "share-served"]
-
     run(0, f"mountpoint -q /homes || {HERE}/nfs_homes.sh")
     run(0, "cd /srv/homes && install -d -m 1777 same data && mkdir squashed apps && install -d -m 1777 squashed/results")
     for name, options in (("same", "rw"), ("squashed", "rw"), ("apps", "ro")):

@@ -132,6 +132,14 @@ pub fn assemble(system: OwnedFd, fill_in: &OwnedFd, setup: &ViewSetup) -> io::Re
         {
             let (copy, path) = one?;
             mount::attach(copy.as_fd(), &staged(&path)?)?;
+            // A share was compared with the home node's as it is now, so later mounts of this host stay out of it.
+            if !SYSTEM
+                .iter()
+                .chain(&SERVICES)
+                .any(|one| path.starts_with(one))
+            {
+                mount::set_tree_attributes(&staged(&path)?, 0, libc::MS_PRIVATE)?;
+            }
         }
         nix::unistd::chdir(STAGE)?;
         nix::unistd::pivot_root(".", ".")?;

@@ -31,6 +31,11 @@ pub(super) fn cases() -> Vec<Case> {
         )
         .site_guest(),
         case(
+            "sharing_is_proven: the mounts below a share, and whether it is read-only, must be the same too",
+            "nested_mounts",
+        )
+        .site_guest(),
+        case(
             "selinux_contexts_migrate: enforcing, for redis, nginx and a user's job",
             "selinux",
         )

@@ -15,7 +15,7 @@ use crate::resources::accounts::nss::Nss;
 use crate::resources::accounts::table::Database;
 use crate::resources::accounts::table::Table;
 use crate::resources::mounts;
-use crate::resources::shares::witnesses;
+use crate::resources::shares::table;
 use pmig_host::paths::path_of;
 use pmig_relay::spec::Endpoint;
 use pmig_runtime::systemd::manager;
@@ -101,7 +101,7 @@ pub fn hindrance_on_host(tree: &Tree, map: &IdMap) -> io::Result<Option<&'static
         return Ok(None);
     };
     let is_left = |mount: &MountInfo| {
-        (witnesses::KINDS.contains(&mount.kind.as_str()) || mount.kind.starts_with("fuse"))
+        (table::KINDS.contains(&mount.kind.as_str()) || mount.kind.starts_with("fuse"))
             && workload
                 .left
                 .iter()

@@ -8,8 +8,10 @@ use crate::image::homefs::HomefsImage;
 use crate::image::tree::Tree;
 use crate::resources::homefs::locks::Reference;
 use crate::resources::mounts::capture::host_path;
+use crate::resources::shares::table::KINDS;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
+use pmig_host::paths::is_below;
 use pmig_relay::files::ClientOutline;
 use pmig_relay::files::HeldLocks;
 use pmig_relay::files::LockOwner;
@@ -84,6 +86,15 @@ pub(crate) fn take_mounts(
                 || one.root.ends_with(b"//deleted")
         };
         mounts.retain(|one| !is_given(one));
+        // A copy outlives the host's automount, and an NFS client adds submounts in each namespace.
+        let is_network = |one: &MountInfo| KINDS.contains(&one.kind.as_str());
+        if let Some(pid) = client.filter(|_| mounts.iter().any(is_network)) {
+            let view = HomefsImage::from_bytes(&describe(pid)?.image).and_then(|image| image.view);
+            let at_home = view.ok_or(std::io::ErrorKind::InvalidData)?.network;
+            mounts.retain(|one| {
+                !is_network(one) || !at_home.iter().any(|own| is_below(&one.point, &own.point))
+            });
+        }
         let others = host
             .iter()
             .filter(|own| mounts.iter().all(|one| one.point != own.point));
@@ -93,18 +104,19 @@ pub(crate) fn take_mounts(
     Ok(client)
 }
 
+fn describe(pid: u32) -> std::io::Result<ClientOutline> {
+    let (socket, theirs) = mailbox::pair()?;
+    let order = Order::Describe { pause: false };
+    mailbox::send(mailbox::of(pid)?.as_fd(), &order, &[theirs.as_fd()])?;
+    drop(theirs);
+    match mailbox::wait(&[socket.as_fd()], ANSWER_LIMIT)? {
+        true => Ok(mailbox::receive(socket.as_fd())?.0),
+        false => Err(std::io::ErrorKind::TimedOut.into()),
+    }
+}
+
 fn outline(pid: u32) -> Result<ClientOutline, CaptureError> {
-    let ask = || {
-        let (socket, theirs) = mailbox::pair()?;
-        let order = Order::Describe { pause: false };
-        mailbox::send(mailbox::of(pid)?.as_fd(), &order, &[theirs.as_fd()])?;
-        drop(theirs);
-        match mailbox::wait(&[socket.as_fd()], ANSWER_LIMIT)? {
-            true => Ok(mailbox::receive(socket.as_fd())?.0),
-            false => Err(std::io::ErrorKind::TimedOut.into()),
-        }
-    };
-    ask().map_err(io("ask the homefs client for its state"))
+    describe(pid).map_err(io("ask the homefs client for its state"))
 }
 
 /// Returns what the processes see of their home node, and whether that can be reached.

@@ -15,7 +15,6 @@ pub mod export;
 mod grants;
 pub(crate) mod intercept;
 pub mod locks;
-mod network;
 pub mod resource;
 pub mod restore;
 pub mod select;

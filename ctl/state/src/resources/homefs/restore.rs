@@ -11,7 +11,6 @@ use crate::image::homefs::HomefsImage;
 use crate::image::homefs::ServedDirectory;
 use crate::image::tree::Tree;
 use crate::resources::homefs::export;
-use crate::resources::homefs::network;
 use crate::resources::shares::visit;
 use crate::vessels::spawn_options::PreparedNamespaces;
 use nix::errno::Errno;
@@ -83,7 +82,7 @@ fn lay_out(tree: &mut Tree) -> io::Result<Vec<Found>> {
     }
     mount::FileSystem::new(c"overlay")
         .map_err(|error| io::Error::other(format!("overlayfs: {error}")))?;
-    let (shared, notes) = visit::shared(tree, network::common(&own.network, own.is_confined)?)?;
+    let (shared, notes) = visit::shared(tree, &own.network)?;
     let shared = shared.iter().map(|point| path_of(point).to_owned());
     tree.homefs.mount_points = Some(view::mount_points(shared)?);
     // They are read-only, which a working directory may not be meant to be.

@@ -15,7 +15,7 @@ use crate::image::tree::Tree;
 use crate::resources::homefs::capture;
 use crate::resources::homefs::directories;
 use crate::resources::homefs::intercept;
-use crate::resources::homefs::network;
+use crate::resources::shares::table;
 use crate::resources::ties::capture::may_have_ties;
 use pmig_core::obstacle::source;
 use pmig_host::found::Found;
@@ -213,7 +213,7 @@ fn visit(tree: &mut Tree, options: &MigrateOptions) -> Result<Vec<Found>, Captur
         )]);
     };
     let view = View {
-        network: network::mounts().map_err(io("list the mounts"))?,
+        network: table::own().map_err(io("list the mounts"))?,
         is_temporary: options.home == HomeMode::Temporary,
         is_confined: false,
         pids: intercept::other_pids(tree, user.uid).map_err(io("list the processes"))?,

@@ -8,6 +8,7 @@
 
 mod probe;
 pub mod resource;
+pub(crate) mod table;
 mod touch;
 pub(crate) mod visit;
 pub(crate) mod witnesses;

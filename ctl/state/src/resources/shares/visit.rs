@@ -1,133 +1,228 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Decides which network file systems a visitor uses directly. The home node serves the others.
+//! Decides which network file systems a visitor uses directly: those that are proven, with the same mounts below them on both
+//! hosts. The home node serves the others. An autofs map is never used, only single keys, since each may name another server.
 
 use crate::engine::prelude::*;
+use crate::image::homefs::NetworkMount;
 use crate::resources::shares::probe::Probe;
+use crate::resources::shares::table;
 use crate::resources::shares::touch::Verdict;
 use crate::resources::shares::witnesses;
 use crate::resources::shares::witnesses::Share;
 use pmig_core::obstacle::destination::SHARE_SERVED;
 use pmig_host::paths::is_below;
 use pmig_host::paths::path_of;
+use pmig_sys::procfs::mountinfo;
+use pmig_sys::procfs::mountinfo::MountInfo;
+use pmig_sys::procfs::path::THREAD_SELF;
 use std::io;
+use std::sync::Arc;
 
-/// Returns the shares that decide on the mount at `point`: the nearest at or above it, and those that would come with it.
-fn deciding<'a>(shares: &'a [Share], point: &'a [u8]) -> impl Iterator<Item = &'a Share> {
-    let above = shares.iter().filter(|share| is_below(point, &share.point));
-    let below =
-        (shares.iter()).filter(move |one| one.point != point && is_below(&one.point, point));
-    let nearest = above.max_by_key(|share| share.point.len());
-    nearest.into_iter().chain(below)
+const NO_PROOF: &str = "the source has no proof that it is the same";
+
+/// What the source has told.
+struct Theirs {
+    mounts: Vec<NetworkMount>,
+    shares: Vec<Share>,
 }
 
-/// Returns what speaks against using a share directly.
-fn objection(share: &Share, verdict: Option<io::Result<Verdict>>) -> Option<String> {
-    Some(match verdict {
-        Some(Ok(Verdict::Proven)) => return None,
-        // For one that is written, the user gets `share-assumed`. Otherwise the source vouches that it is read-only.
-        Some(Ok(Verdict::Assumed)) if share.is_written || share.touch.is_none() => return None,
-        Some(Ok(Verdict::Assumed | Verdict::Unproven)) => {
-            "the source has no proof that it is the same".into()
-        }
-        Some(Ok(Verdict::Differs)) => "its timestamps differ here".into(),
-        Some(Err(error)) => error.to_string(),
-        None => "its server does not answer here".into(),
-    })
-}
-
-/// Takes the mount points that both hosts have alike. Returns those that a visitor may use, and a note for each share that fails.
-pub(crate) fn shared(
-    tree: &Tree,
-    mut common: Vec<Vec<u8>>,
-) -> io::Result<(Vec<Vec<u8>>, Vec<Found>)> {
-    let (_user, mut shares) = (tree.assume_user()?, witnesses::all(tree).to_vec());
-    common.sort();
-    // A source before 0.14.0 says nothing of most mounts. A checkpoint has no witnesses.
-    for point in common.iter().filter(|_| !tree.copied.is_checkpoint) {
-        if !shares.iter().any(|share| is_below(point, &share.point)) {
-            shares.push(Share {
-                point: point.clone(),
+impl Theirs {
+    /// Returns the shares that this host has, or may mount on demand. A source before 0.14.0 says nothing of most, and a
+    /// checkpoint of none.
+    fn candidates(&self, own: &[MountInfo]) -> Vec<Share> {
+        let may_have = |one: &&NetworkMount| {
+            let mut above = own.iter().filter(|own| is_below(&one.point, &own.point));
+            above.any(|own| own.kind == "autofs" || self.mounts.contains(&table::entry(own)))
+        };
+        let share = |one: &NetworkMount| {
+            let is_left_out = table::is_automounted(one, &self.mounts)
+                || self
+                    .mounts
+                    .iter()
+                    .any(|outer| table::is_submount(one, outer));
+            let untold = (!is_left_out).then(|| Share {
+                point: one.point.clone(),
                 ..Share::default()
             });
-        }
+            let told = self.shares.iter().find(|share| share.point == one.point);
+            told.cloned().or(untold)
+        };
+        let all = self.mounts.iter().filter(|one| table::is_share(one));
+        let mut all = Vec::from_iter(all.filter(may_have).filter_map(share));
+        all.sort_by(|one, other| one.point.cmp(&other.point));
+        all.dedup();
+        all
     }
-    let shares = &shares[..];
-    let mut asked = Vec::from_iter(
-        common
-            .iter()
-            .flat_map(|point| deciding(shares, point))
-            .cloned(),
-    );
-    asked.sort_by(|one, other| one.point.cmp(&other.point));
-    asked.dedup();
+
+    /// Returns how the mounts at and below a share differ from this host's `own`.
+    fn difference(
+        &self,
+        share: &Share,
+        own: &[MountInfo],
+        is_automount_point: impl Fn(&[u8]) -> io::Result<bool>,
+    ) -> io::Result<Option<String>> {
+        let own = Vec::from_iter(
+            own.iter()
+                .map(|one| (table::entry(one), table::is_read_only(one))),
+        );
+        let theirs = self.mounts.iter();
+        let theirs =
+            Vec::from_iter(theirs.map(|one| (one.clone(), share.read_only.contains(&one.point))));
+        for (all, others) in [(&theirs, &own), (&own, &theirs)] {
+            for (one, is_read_only) in all
+                .iter()
+                .filter(|(one, _)| is_below(&one.point, &share.point))
+            {
+                let mut outer = all
+                    .iter()
+                    .filter(|(outer, _)| is_below(&outer.point, &share.point));
+                let is_submount = outer.any(|(outer, _)| table::is_submount(one, outer));
+                let is_proven = table::is_share(one)
+                    && (is_submount || self.shares.iter().any(|own| own.point == one.point));
+                let flaw = match others.iter().find(|(other, _)| other == one) {
+                    Some((_, other)) if other != is_read_only => "is read-only on one host",
+                    Some(_) if is_proven => continue,
+                    Some(_) => "is a mount that may differ",
+                    None if is_submount && is_automount_point(&one.point)? => continue,
+                    None => "is not the same mount on both hosts",
+                };
+                return Ok(Some(format!("{} {flaw}", path_of(&one.point).display())));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns what speaks against using a share directly. The calling thread must have the credentials of the processes.
+    fn objection(&self, share: &Share) -> io::Result<Option<String>> {
+        // For one that is written, the user gets `share-assumed`.
+        let needs_no_touch = share.is_written || share.read_only.contains(&share.point);
+        match share.compare()? {
+            Verdict::Proven => {}
+            Verdict::Assumed if needs_no_touch => {}
+            Verdict::Assumed | Verdict::Unproven => {
+                return Ok(share.failure.clone().or(Some(NO_PROOF.into())))
+            }
+            Verdict::Differs => return Ok(Some("its timestamps differ here".into())),
+        }
+        // The comparison has triggered the automounter.
+        let own = table::select(mountinfo::of(THREAD_SELF)?);
+        self.difference(share, &own, table::is_automount_point)
+    }
+}
+
+/// Takes the home node's table. Returns the mount points that a visitor may use, and a note for each share that fails.
+pub(crate) fn shared(
+    tree: &Tree,
+    mounts: &[NetworkMount],
+) -> io::Result<(Vec<Vec<u8>>, Vec<Found>)> {
+    let theirs = Arc::new(Theirs {
+        mounts: mounts.to_vec(),
+        shares: witnesses::all(tree).to_vec(),
+    });
+    let asked = theirs.candidates(&mountinfo::of(THREAD_SELF)?);
+    let _user = tree.assume_user()?;
     let probes = asked.iter().map(|share| {
-        let own = share.clone();
-        let probe = (!share.is_written).then(|| Probe::start(&share.point, move || own.compare()));
-        probe.transpose()
+        let (theirs, own) = (theirs.clone(), share.clone());
+        let start = || Probe::start(&share.point, move || theirs.objection(&own));
+        (!share.is_written).then(start).transpose()
     });
     let (mut failed, mut notes) = (Vec::new(), Vec::new());
     for (share, probe) in asked.iter().zip(probes.collect::<io::Result<Vec<_>>>()?) {
-        let verdict = match probe {
-            Some(probe) => probe.finish(),
-            None => Some(Ok(share.compare()?)),
+        let objection = match probe.map(Probe::finish) {
+            Some(Some(answer)) => answer.unwrap_or_else(|error| Some(error.to_string())),
+            Some(None) => Some("its server does not answer here".into()),
+            None => theirs.objection(share)?,
         };
-        if let Some(reason) = objection(share, verdict) {
+        if let Some(reason) = objection {
             let point = path_of(&share.point).display();
             notes.push(Found::new(&SHARE_SERVED, format!("{point} ({reason})")));
-            failed.push(share);
+            failed.push(&share.point);
         }
     }
-    common.retain(|point| !deciding(shares, point).any(|share| failed.contains(&share)));
-    Ok((common, notes))
+    // A mount brings those below it.
+    let direct = asked.iter().map(|share| share.point.clone());
+    let direct = direct.filter(|point| !failed.iter().any(|one| is_below(one, point)));
+    Ok((direct.collect(), notes))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::image::process::Image;
-    use crate::resources::shares::touch::Touch;
-    use std::os::unix::ffi::OsStrExt;
+    use crate::resources::shares::table::tests::table;
+
+    /// The first mounts have shares.
+    fn theirs(rows: &str, shares: usize) -> Theirs {
+        let all = table::select(table(rows));
+        let read_only = all.iter().filter(|one| table::is_read_only(one));
+        let read_only = Vec::from_iter(read_only.map(|one| one.point.clone()));
+        let share = |one: &MountInfo| Share {
+            point: one.point.clone(),
+            read_only: read_only.clone(),
+            ..Share::default()
+        };
+        Theirs {
+            mounts: all.iter().map(table::entry).collect(),
+            shares: all.iter().take(shares).map(share).collect(),
+        }
+    }
 
     #[test]
-    fn a_mount_is_used_only_if_all_that_comes_with_it_is_proven() -> io::Result<()> {
-        let (top, mut tree) = (tempfile::tempdir()?, Tree::from(Image::empty(5)));
-        let path = |name: &str| top.path().join(name).as_os_str().as_bytes().to_vec();
-        for (name, is_proven) in [
-            ("same", true),
-            ("other", false),
-            ("other/used", true),
-            ("outer", true),
-            ("outer/inner", false),
-            ("absent", false),
+    fn a_share_needs_the_same_mounts_below_it() -> io::Result<()> {
+        const OTHER: Option<&str> = Some("/d/a is not the same mount on both hosts");
+        const UNPROVEN: Option<&str> = Some("/d/a is a mount that may differ");
+        for (home, here, shares, expected) in [
+            ("", "", 1, None),
+            (" ro", " ro", 1, None),
+            (" ro", "", 1, Some("/d is read-only on one host")),
+            ("", " ro", 1, Some("/d is read-only on one host")),
+            (
+                "",
+                ", /d tmpfs tmpfs",
+                1,
+                Some("/d is not the same mount on both hosts"),
+            ),
+            (", /d/a xfs /dev/sda", "", 1, OTHER),
+            ("", ", /d/a xfs /dev/sda", 1, OTHER),
+            (", /d/a xfs /dev/sda", ", /d/a xfs /dev/sda", 1, UNPROVEN),
+            (", /d/a nfs nas:/d/a", "", 1, OTHER),
+            ("", ", /d/a nfs nas:/d/a", 1, OTHER),
+            (", /d/a nfs nas:/d/a", ", /d/a nfs nas:/d/a", 1, None),
+            (
+                ", /d/a nfs nas:/d/a ro",
+                ", /d/a nfs nas:/d/a",
+                1,
+                Some("/d/a is read-only on one host"),
+            ),
+            (", /d/a nfs far:/a", ", /d/a nfs far:/a", 1, UNPROVEN),
+            (", /d/a nfs far:/a", ", /d/a nfs far:/a", 2, None),
+            (", /d/crossmnt nfs nas:/d/crossmnt", "", 1, None),
+            ("", ", /d/crossmnt nfs nas:/d/crossmnt", 1, None),
+            (
+                "",
+                ", /d/crossmnt nfs far:/a",
+                1,
+                Some("/d/crossmnt is not the same mount on both hosts"),
+            ),
+            (", /dd xfs /dev/sda", ", /e nfs far:/e", 1, None),
         ] {
-            std::fs::create_dir(top.path().join(name))?;
-            let touch = Touch::one_of(&[&path(name)], libc::S_IFDIR)?;
-            tree.parts.get_mut::<Vec<Share>>().push(Share {
-                point: path(name),
-                touch: touch.filter(|_| is_proven),
-                ..Share::default()
-            });
+            let theirs = theirs(&format!("/d nfs nas:/d{home}"), shares);
+            let own = table::select(table(&format!("/d nfs nas:/d{here}")));
+            let found =
+                theirs.difference(&theirs.shares[0], &own, |point| Ok(point == b"/d/crossmnt"))?;
+            assert_eq!(found.as_deref(), expected, "{home:?} {here:?}");
         }
-        let common = [
-            "same",
-            "same/key",
-            "other",
-            "other/key",
-            "other/used",
-            "outer",
-            "untold",
-        ];
-        let (direct, notes) = shared(&tree, common.map(path).to_vec())?;
-        assert_eq!(direct, ["other/used", "same", "same/key"].map(path));
-        let note = |name| {
-            let point = top.path().join(name);
-            format!(
-                "{} (the source has no proof that it is the same)",
-                point.display()
-            )
-        };
-        let notes = Vec::from_iter(notes.into_iter().map(|one| one.object));
-        assert_eq!(notes, ["other", "outer/inner", "untold"].map(note));
         Ok(())
+    }
+
+    #[test]
+    fn neither_a_map_nor_an_idle_key_is_a_candidate() {
+        let map = "/auto autofs auto.homes indirect";
+        let both = format!("{map}, /untold nfs nas:/untold");
+        let rows = format!(
+            "/auto/ann nfs nas:/ann, {both}, /auto/bob nfs nas:/bob, /lacking nfs nas:/lacking"
+        );
+        let found = theirs(&rows, 2).candidates(&table(&format!("{both}, /auto/bob nfs nas:/bob")));
+        let points = Vec::from_iter(found.into_iter().map(|share| share.point));
+        assert_eq!(points, ["/auto/ann", "/untold"].map(Vec::from));
     }
 }

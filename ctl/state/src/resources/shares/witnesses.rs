@@ -6,6 +6,8 @@ use crate::image::data;
 use crate::image::homefs::NetworkMount;
 use crate::image::tree::Tree;
 use crate::resources::shares::probe::Probe;
+use crate::resources::shares::table;
+use crate::resources::shares::table::KINDS;
 use crate::resources::shares::touch::ctime_of;
 use crate::resources::shares::touch::status;
 use crate::resources::shares::touch::Timestamp;
@@ -30,12 +32,6 @@ use std::io;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 
-/// The network file systems that a visitor may use directly. Any other is served by the home node, which is only slower.
-#[rustfmt::skip]
-pub(crate) const KINDS: [&str; 17] = [
-    "9p", "afs", "beegfs", "ceph", "cifs", "fuse.ceph-fuse", "fuse.glusterfs", "gfs2", "gpfs", "lustre", "nfs", "nfs4", "ocfs2",
-    "panfs", "smb3", "virtiofs", "wekafs",
-];
 /// How many paths in use are taken, and how many other entries: those in use may change at any time.
 const MAX_USED: usize = 4;
 const MAX_ENTRIES: usize = 4;
@@ -49,6 +45,12 @@ pub(super) struct Share {
     pub(super) witnesses: Vec<(Vec<u8>, Timestamp)>,
     #[serde(default)]
     pub(super) touch: Option<Touch>,
+    /// The mount points at or below it that are read-only.
+    #[serde(default)]
+    pub(super) read_only: Vec<Vec<u8>>,
+    /// Why it has no witnesses.
+    #[serde(default)]
+    pub(super) failure: Option<String>,
 }
 
 pub(super) fn all(tree: &Tree) -> &[Share] {
@@ -143,11 +145,9 @@ fn shares(tree: &Tree, mounts: &[MountInfo]) -> io::Result<Vec<Share>> {
             .max_by_key(|mount| mount.point.len())
     };
     let visited = tree.homefs.view().map_or(&[][..], |view| &view.network);
-    let is_read_only = |point: &[u8]| {
-        holder(point)
-            .is_some_and(|top| top.point == point && top.options.iter().any(|own| own == "ro"))
-    };
-    let visited = needs_proof(visited, is_read_only);
+    let is_read_only = |point: &[u8]| holder(point).is_some_and(table::is_read_only);
+    let is_used = |point: &[u8]| tree.files.iter().any(|of| is_below(&of.path, point));
+    let visited = needs_proof(visited, is_read_only, is_used);
     let (mut all, mut probes) = (Vec::new(), Vec::new());
     for mount in mounts
         .iter()
@@ -158,7 +158,7 @@ fn shares(tree: &Tree, mounts: &[MountInfo]) -> io::Result<Vec<Share>> {
         };
         let directories = Vec::from_iter(directories.iter().copied().filter(is_on_it));
         let files = Vec::from_iter(written.clone().filter(is_on_it));
-        let is_writable = mount.options.iter().all(|option| option != "ro");
+        let is_writable = !table::is_read_only(mount);
         if !directories.is_empty() || !files.is_empty() {
             let mut share = witness(&mount.point, &directories, &files)?;
             share.witnesses.retain(|(path, _)| is_on_it(&&path[..]));
@@ -168,56 +168,58 @@ fn shares(tree: &Tree, mounts: &[MountInfo]) -> io::Result<Vec<Share>> {
         {
             let point = mount.point.clone();
             let probe = Probe::start(&mount.point, move || witness(&point, &[], &[]))?;
-            probes.push((probe, is_writable, is_on_it));
+            probes.push((&mount.point, probe, is_writable, is_on_it));
         }
     }
-    for (probe, is_writable, is_on_it) in probes {
-        // Old ctimes would let it write to a clone.
-        let is_enough = |share: &Share| !is_writable || share.touch.is_some();
-        if let Some(mut share) = probe.finish().and_then(Result::ok).filter(is_enough) {
-            share.witnesses.retain(|(path, _)| is_on_it(&&path[..]));
-            all.push(share);
-        }
+    let unproven = |point: &[u8], failure| Share {
+        point: point.to_vec(),
+        failure,
+        ..Share::default()
+    };
+    for (point, probe, is_writable, is_on_it) in probes {
+        all.push(match probe.finish() {
+            // Old ctimes would let it write to a clone.
+            Some(Ok(share)) if is_writable && share.touch.is_none() => unproven(point, None),
+            Some(Ok(mut share)) => {
+                share.witnesses.retain(|(path, _)| is_on_it(&&path[..]));
+                share
+            }
+            Some(Err(error)) => unproven(point, Some(format!("on the source: {error}"))),
+            None => unproven(point, Some("its server does not answer the source".into())),
+        });
     }
-    // A key that is in use speaks for its map. Any other mount that has no witnesses by now is unproven.
     for mount in visited {
         if all.iter().all(|share| share.point != mount.point) {
-            let keys = all
-                .iter()
-                .filter(|share| mount.kind == "autofs" && is_below(&share.point, &mount.point))
-                .filter(|share| share.touch.is_some() || share.is_written);
-            let touch = keys.clone().find_map(|share| share.touch.clone());
-            let witnesses = keys
-                .flat_map(|share| share.witnesses.clone())
-                .take(4 * MAX_USED)
-                .collect();
-            all.push(Share {
-                point: mount.point.clone(),
-                witnesses,
-                touch,
-                ..Share::default()
-            });
+            all.push(unproven(&mount.point, None));
         }
+    }
+    for share in &mut all {
+        let below = tree
+            .homefs
+            .view()
+            .into_iter()
+            .flat_map(|view| &view.network);
+        let below =
+            below.filter(|one| is_below(&one.point, &share.point) && is_read_only(&one.point));
+        share.read_only = below.map(|one| one.point.clone()).collect();
     }
     Ok(all)
 }
 
-/// Leaves out the mounts for which another speaks: the keys of a map, and the submounts of a server. There can be hundreds.
-/// A read-only mount, which needs no touch, speaks for no writable one.
-fn needs_proof(all: &[NetworkMount], is_read_only: impl Fn(&[u8]) -> bool) -> Vec<&NetworkMount> {
-    fn server(mount: &NetworkMount) -> Option<&[u8]> {
-        let end = mount.source.windows(2).position(|pair| pair == b":/")?;
-        Some(&mount.source[..end])
-    }
-    let speaks_for = |outer: &NetworkMount, inner: &NetworkMount| {
-        let has_its_server = server(outer).is_some() && server(outer) == server(inner);
-        outer.point != inner.point
-            && is_below(&inner.point, &outer.point)
-            && (outer.kind == "autofs" || has_its_server)
+/// Leaves out what there can be hundreds of: the keys of a map that are not in use, and the submounts that come with another
+/// mount. A read-only mount, which needs no touch, speaks for no writable one.
+fn needs_proof(
+    all: &[NetworkMount],
+    is_read_only: impl Fn(&[u8]) -> bool,
+    is_used: impl Fn(&[u8]) -> bool,
+) -> Vec<&NetworkMount> {
+    let comes_with = |inner: &NetworkMount, outer: &NetworkMount| {
+        table::is_submount(inner, outer)
             && (!is_read_only(&outer.point) || is_read_only(&inner.point))
     };
     all.iter()
-        .filter(|inner| !all.iter().any(|outer| speaks_for(outer, inner)))
+        .filter(|one| table::is_share(one) && !all.iter().any(|outer| comes_with(one, outer)))
+        .filter(|one| !table::is_automounted(one, all) || is_used(&one.point))
         .collect()
 }
 
@@ -293,29 +295,26 @@ mod tests {
     }
 
     #[test]
-    fn a_mount_speaks_for_those_below_it_that_have_its_server() {
-        let all = [
-            ("/auto", "autofs", "auto.homes"),
-            ("/auto/ann", "nfs4", "homes:/ann"),
-            ("/data", "nfs4", "nas:/data"),
-            ("/data/sub", "nfs4", "nas:/data/sub"),
-            ("/data/other", "nfs4", "other:/data"),
-            ("/ro", "nfs4", "nas:/apps"),
-            ("/ro/ro", "nfs4", "nas:/apps/more"),
-            ("/ro/out", "nfs4", "nas:/apps/out"),
-        ];
-        let all = all.map(|(point, kind, source)| NetworkMount {
-            point: point.into(),
-            kind: kind.into(),
-            source: source.into(),
-            root: "/".into(),
-        });
-        let left = needs_proof(&all, |point| point.ends_with(b"/ro"));
+    fn idle_keys_and_submounts_are_not_probed() {
+        let all = table::tests::table(
+            "/auto autofs auto.homes, /auto/ann nfs4 homes:/ann, /auto/bob nfs4 homes:/bob, /data nfs4 nas:/, \
+             /data/sub nfs4 nas:/sub, /data/apart nfs4 nas:/elsewhere, /data/other nfs4 other:/other, /data/disk xfs /dev/sda, \
+             /ro nfs4 nas:/apps, /ro/ro nfs4 nas:/apps/ro, /ro/out nfs4 nas:/apps/out",
+        );
+        let all = Vec::from_iter(all.iter().map(table::entry));
+        let left = needs_proof(
+            &all,
+            |point| point.ends_with(b"/ro"),
+            |point| point == b"/auto/ann",
+        );
         let left = Vec::from_iter(
             left.iter()
                 .map(|one| path_of(&one.point).display().to_string()),
         );
-        assert_eq!(left, ["/auto", "/data", "/data/other", "/ro", "/ro/out"]);
+        assert_eq!(
+            left.join(" "),
+            "/auto/ann /data /data/apart /data/other /ro /ro/out"
+        );
     }
 
     #[test]
