@@ -24,6 +24,7 @@ use pmig_sys::setns;
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde::Serialize;
+use std::collections::BTreeSet;
 use std::fs;
 use std::fs::File;
 use std::io;
@@ -281,22 +282,30 @@ impl Workloads {
         })
     }
 
+    /// Reads the records that have one of `extensions`. It needs no lock: a record may be renamed to a later extension meanwhile, once.
     fn read_all<T: DeserializeOwned>(&self, extensions: &[&str]) -> io::Result<Vec<T>> {
-        let mut records = Vec::new();
-        for file in fs::read_dir(self.directory())
-            .unless_gone()?
-            .into_iter()
-            .flatten()
-        {
-            let path = file?.path();
-            if extensions
-                .iter()
-                .any(|wanted| path.extension() == Some(wanted.as_ref()))
+        let mut names = BTreeSet::new();
+        // A listing may miss both names.
+        for _ in 0..2 {
+            for file in fs::read_dir(self.directory())
+                .unless_gone()?
+                .into_iter()
+                .flatten()
             {
-                records.extend(read::<T>(&path)?);
+                let path = file?.path();
+                if extensions
+                    .iter()
+                    .any(|wanted| path.extension() == Some(wanted.as_ref()))
+                {
+                    names.insert(path.with_extension(extensions[0]));
+                }
             }
         }
-        Ok(records)
+        let first = |name: &PathBuf| {
+            let mut all = extensions.iter();
+            all.find_map(|extension| read(&name.with_extension(extension)).transpose())
+        };
+        names.iter().filter_map(first).collect()
     }
 
     pub(crate) fn residence_path(&self, name: &str) -> PathBuf {

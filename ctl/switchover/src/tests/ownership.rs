@@ -280,3 +280,28 @@ fn shared_data_is_taken_back_before_its_reader() -> io::Result<()> {
     assert_eq!(files(&host.data)?, OWN);
     Ok(())
 }
+
+/// The old host gives up a workload's ports if it finds neither its switchover nor its absence.
+#[test]
+#[ignore = "needs root"]
+fn a_switchover_is_listed_while_it_is_being_decided() -> io::Result<()> {
+    let host = home()?;
+    host.park(random_id()?)?;
+    let workloads = &host.workloads;
+    let mut switchover = workloads.switchovers()?.remove(0);
+    for _ in 0..20 {
+        switchover.migration = random_id()?;
+        workloads.save_switchover(&switchover)?;
+    }
+    let all = workloads.unsettled()?;
+    assert_eq!(all.len(), 21);
+    std::thread::scope(|scope| {
+        let decide =
+            |(migration, role): &_| workloads.decide(*migration, *role, Outcome::Committed);
+        let decider = scope.spawn(move || all.iter().try_for_each(decide));
+        while !decider.is_finished() {
+            assert_eq!(workloads.unsettled()?.len(), 21);
+        }
+        decider.join().expect("no panic")
+    })
+}
