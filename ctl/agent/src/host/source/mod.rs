@@ -67,6 +67,7 @@ use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_state::memory::shmem::send::PrecopyShmem;
 use pmig_state::resources::ghost_files::capture::Content;
 use pmig_state::resources::homefs::export::Export;
+use pmig_state::resources::namespaces::census::Census;
 use pmig_state::resources::siblings::census::FrozenGroup;
 use pmig_state::undo_log::UndoLog;
 use pmig_state::user::User;
@@ -88,6 +89,8 @@ pub(crate) struct HostSource {
     frozen: Frozen,
     /// Their group, once they are frozen.
     group: Option<Arc<FrozenGroup>>,
+    /// Who was in their namespaces just before the freeze.
+    census: Option<Arc<Census>>,
     pub(crate) plan: Plan,
     /// The surveyed processes.
     survey: Tree,
@@ -218,6 +221,8 @@ impl Source for HostSource {
             .first()
             .map_or(Ok(None), |first| exec::wait(first.host_pid()))
             .map_err(pmig_proto::system_error("the container"))?;
+        let census = Census::take(&self.survey);
+        self.census = Some(census.map_err(pmig_proto::system_error("the namespaces"))?);
         Ok(())
     }
 

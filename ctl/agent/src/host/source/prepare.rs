@@ -74,6 +74,7 @@ impl HostSource {
             machine: machine.clone(),
             frozen,
             group: None,
+            census: None,
             plan: plan.clone(),
             survey: known,
             tree: Tree::default(),

@@ -9,6 +9,7 @@ use crate::image::namespaces::UtsImage;
 use crate::image::namespaces::IPC_SYSCTLS;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
+use crate::resources::namespaces::census;
 use crate::resources::namespaces::sysctls::settings;
 use crate::resources::namespaces::users;
 use crate::resources::netns;
@@ -105,15 +106,16 @@ pub(crate) fn require_whole(pid: u32) -> Result<(), Cause> {
 
 /// Finds a process that has entered the PID namespace of `init` from outside.
 fn entered_by(init: u32) -> io::Result<Option<u32>> {
-    let own = namespace(init, "pid")?;
-    for other in tasks::processes()? {
-        let other = other?;
-        if other == init || namespace(other, "pid")? != own {
-            continue;
-        }
+    let Some(own) = namespace(init, "pid")? else {
+        return Ok(None);
+    };
+    for other in census::members("pid", own)?
+        .into_iter()
+        .filter(|pid| *pid != init)
+    {
         // A parent that has just exited has had its children reparented inside the namespace.
         let around = parent(other)?.map_or(Ok(None), |pid| namespace(pid, "pid"))?;
-        if around.is_some() && around != own && !exec::is_transient(other, init)? {
+        if around.is_some_and(|around| around != own) && !exec::is_transient(other, init)? {
             return Ok(Some(other));
         }
     }
@@ -265,10 +267,8 @@ pub(crate) fn stranger(tid: u32, kind: &str, own: &[u32]) -> io::Result<Option<u
     let Some(number) = namespace(tid, kind)? else {
         return Ok(None);
     };
-    for pid in tasks::processes()? {
-        let pid = pid?;
-        if namespace(pid, kind)? == Some(number)
-            && !is_below(pid, own)
+    for pid in census::members(kind, number)? {
+        if !is_below(pid, own)
             && !is_keeper(pid)
             && !is_creator(pid, kind)?
             && !exec::is_transient(pid, tid)?

@@ -7,10 +7,11 @@
 //! maps, and the module moves the frozen threads into it.
 //!
 //! A PID namespace migrates with its init, if all its processes descend from that. The init's vessel comes first and
-//! clones the restore helper with `CLONE_FILES`, so it has the files that all others inherit. It reaps the temporary
+//! clones the restore helper with `CLONE_FILES`, so it shares the fdstore like all others. It reaps the temporary
 //! helpers.
 
 pub mod capture;
+pub mod census;
 pub mod codec;
 pub mod prepare;
 pub mod resource;
