@@ -320,4 +320,4 @@ def ipv6_behind_a_firewall() -> None:
 
 
 if __name__ == "__main__":
-    main({scenario.__name__: scenario for scenario in (name_services, automounted_homes, unused_mounts, selinux, ipv6_behind_a_firewall)})
+    main({scenario.__name__: scenario for scenario in (name_services, automounted_homes, unused_mounts, nested_mounts, selinux, ipv6_behind_a_firewall)})

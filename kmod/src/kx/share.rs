@@ -5,12 +5,15 @@
 mod exchange;
 mod tables;
 
+use super::file::FileRef;
 use super::park::FrozenTask;
 use super::park::Park;
 use super::park::TaskRequest;
+use super::ring::RingRef;
 use super::task::Task;
 use crate::kx::prelude::*;
 use crate::kx::sysv;
+use kernel::bindings;
 
 pub(crate) use exchange::exchange;
 pub(crate) use exchange::Pair;
@@ -37,6 +40,23 @@ impl Share {
     }
 }
 
+/// Makes the SQPOLL thread `poller` share the fd table of `first`, which must have its ring.
+pub(crate) fn give_files_to_poller(poller: &Task, first: &FrozenTask<'_>) -> Result {
+    let take = |thread| {
+        // SAFETY: `first` is held, and the thread is parked.
+        (thread == poller.as_ptr()).then(|| unsafe { tables::take_files(thread, first.task()) })
+    };
+    let mut fd = 0;
+    while let Some(file) = FileRef::next_of(first.task(), &mut fd) {
+        let ring = RingRef::of(&file);
+        if let Some(result) = ring.and_then(|ring| ring.with_parked_poller(take)?) {
+            return result;
+        }
+        fd = fd.saturating_add(1);
+    }
+    Err(ESRCH)
+}
+
 /// The request of [`Share::give`].
 ///
 /// # Invariants
@@ -54,7 +74,7 @@ impl Take {
         // system call uses the structure that it drops.
         unsafe {
             match self.what {
-                Share::Descriptors => tables::take_files(&self.first),
+                Share::Descriptors => tables::take_files(bindings::get_current(), &self.first),
                 Share::Directories => tables::take_fs(&self.first),
                 Share::Undo => sysv::share_undo_list(&self.first),
             }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The fdstore: the open files of a tree, created once in the restore helper. Vessels inherit or
-//! [borrow](FdStore::borrowers) them, and install their own.
+//! The fdstore: the open files of a tree, created once in the restore helper. All vessels share its fd table
+//! until they [install](crate::resources::fdtable::restore::install) their own.
 
 use crate::engine::needs::Needs;
 use crate::engine::proxy::PendingProxy;
@@ -16,7 +16,6 @@ use crate::vessels::batch::BATCH;
 use crate::vessels::cleanup_list::CleanupList;
 use crate::vessels::opener;
 use crate::vessels::opener::Opener;
-use crate::vessels::syscall_list::args;
 use crate::vessels::syscall_list::Argument;
 use crate::vessels::syscall_list::Call;
 use crate::vessels::syscall_list::List;
@@ -28,13 +27,13 @@ use nix::unistd::AccessFlags;
 use pmig_host::error::VesselError;
 use pmig_host::paths::split;
 use pmig_wire::file::open;
+use pmig_wire::file::Descriptor;
 use pmig_wire::file::FileKind;
 use pmig_wire::mm::vma;
 use pmig_wire::mm::Vma;
 use pmig_wire::record::Kind;
 use std::cell::Cell;
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::ffi::CString;
@@ -47,16 +46,11 @@ pub(crate) const SPARE: usize = 9;
 /// The fds at which the restore helper holds the open files of the tree.
 #[derive(Debug, Default)]
 pub(crate) struct FdStore {
-    /// The first fd above all that the processes use.
+    /// Its first fd; see [`Needs::scratch`].
     pub(crate) scratch: u32,
-    /// A pidfd of the restore helper, for vessels in nested PID namespaces.
-    pub(crate) restore_helper: Option<u32>,
     fds: HashMap<u32, u32>,
-    /// IDs of the files that were opened after the processes were forked, and so are not inherited.
-    pub(crate) late: BTreeSet<u32>,
-    /// PIDs of the vessels that share their creator's fd table until they install their fds, and then fetch only their own
-    /// files. Copying and closing the fdstore in every process would cost processes × files, with a `FUSE_FLUSH` for each.
-    pub(crate) borrowers: HashSet<u32>,
+    /// What it has below `scratch`: the table that was installed last.
+    pub(crate) installed: Vec<Descriptor>,
     /// Read-only fds of memfds, for mappings that can never become writable.
     read_only: HashMap<u32, u32>,
     /// Open files that the agent holds for the module, by ID.
@@ -83,15 +77,10 @@ impl FdStore {
     /// Records the fd of the open file `id`, which was opened after the processes were forked.
     pub(crate) fn keep_late(&mut self, id: u32, fd: u32) {
         self.fds.insert(id, fd);
-        self.late.insert(id);
     }
 
-    /// Returns whether `vessel` is one of the [borrowers](Self::borrowers).
-    pub(crate) fn is_borrowed_by(&self, vessel: &Vessel) -> bool {
-        self.borrowers.contains(&vessel.own_pid())
-    }
-
-    /// Returns the fds of the home node's read-only files that may stay open for a moment after the thaw, as after a `fork`.
+    /// Returns the restore helper's fds of the home node's read-only files that may stay open for a moment after the thaw, as
+    /// after a `fork`.
     pub(crate) fn served_read_only(&self, tree: &Tree) -> Vec<u32> {
         const NOTICED: u32 = open::WRITE | open::UNLINKED | open::LOCKED | open::WRITE_LEASE;
         let is_plain =
@@ -102,9 +91,13 @@ impl FdStore {
             .filter(is_plain)
             .filter(|of| tree.homefs.serves(&of.path))
             .filter(|of| !tree.homefs.serves_from_network(&of.path));
-        served
-            .filter_map(|of| self.fds.get(&of.id()).copied())
-            .collect()
+        let served = HashSet::<u32>::from_iter(served.map(OpenFile::id));
+        let low = self
+            .installed
+            .iter()
+            .filter(|one| served.contains(&one.file.get()));
+        let stored = served.iter().filter_map(|id| self.fds.get(id).copied());
+        stored.chain(low.map(|one| one.fd.get())).collect()
     }
 
     /// Returns the restore helper's fd of the open file `id`.
@@ -171,14 +164,12 @@ impl<'a> FileRestorer<'a> {
         }
     }
 
-    /// Returns what was created. See [`FdStore::restore_helper`] for `pidfd`.
-    pub(crate) fn into_store(self, pidfd: Option<u32>) -> FdStore {
+    /// Returns what was created.
+    pub(crate) fn into_store(self) -> FdStore {
         FdStore {
             scratch: self.scratch,
-            restore_helper: pidfd,
             fds: self.fds.into_inner(),
-            late: BTreeSet::new(),
-            borrowers: HashSet::new(),
+            installed: Vec::new(),
             read_only: self.read_only.into_inner(),
             lent: HashMap::new(),
             states: self.states,
@@ -186,16 +177,6 @@ impl<'a> FileRestorer<'a> {
 
             proxy: self.proxy.into_inner(),
         }
-    }
-
-    /// See [`FdStore::restore_helper`].
-    pub(crate) fn find_restore_helper(&self) -> Result<u32, VesselError> {
-        const WHAT: &str = "open a pidfd of the restore helper";
-        let mut list = List::new();
-        let pid = list.call(WHAT, libc::SYS_getpid, args![]);
-        let fresh = list.call(WHAT, libc::SYS_pidfd_open, args![pid, 0]);
-        let lifted = self.lift(&mut list, fresh);
-        Ok(self.restore_helper.run(&list)?.of(lifted) as u32)
     }
 
     /// Records the read-only fd of a memfd.

@@ -5,7 +5,6 @@ pub(crate) mod cause;
 pub mod demands;
 pub mod fd_passing;
 pub mod fdstore;
-pub mod late_files;
 pub(crate) mod needs;
 pub(crate) mod obstacles;
 pub(crate) mod prelude;

@@ -30,9 +30,10 @@ pub(crate) struct Needs {
 }
 
 impl Needs {
-    /// Returns the first fd of the fdstore. Temporary file descriptors take the lowest fds.
+    /// Returns the first fd of the fdstore, above all that the processes use. Temporary file descriptors take the lowest fds.
     pub(crate) fn scratch(&self) -> u32 {
-        self.last_fd.saturating_add(1).max(SPARE as u32)
+        // The kernel copies a table in units of 64 fds (`sane_fdtable_size()`, fs/file.c).
+        (self.last_fd | 63).saturating_add(1)
     }
 
     /// Returns the `RLIMIT_NOFILE` of the restore helper.

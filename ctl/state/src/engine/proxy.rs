@@ -57,10 +57,8 @@ impl PendingProxy {
         let score = fs::write(procfs::path::of(pid, "oom_score_adj"), "-1000");
         score.map_err(VesselError::agent("protect the proxy"))?;
         let mut list = List::new();
-        if !deferred.is_empty() {
-            let arguments = args![0, u32::MAX, libc::CLOSE_RANGE_CLOEXEC];
-            list.call("set FD_CLOEXEC", libc::SYS_close_range, arguments);
-        }
+        let arguments = args![0, u32::MAX, libc::CLOSE_RANGE_CLOEXEC];
+        list.call("set FD_CLOEXEC", libc::SYS_close_range, arguments);
         for fd in deferred {
             list.call(
                 "clear FD_CLOEXEC",

@@ -101,8 +101,8 @@ pub(crate) enum Stage {
     RestoreLateFiles(RestoreFn),
     /// Fills queues and sets values that name processes. The zombies have exited.
     RestoreQueues(RestoreFn),
-    /// For each fd table, in parallel: the vessel has the fdstore, and none of its own fds yet.
-    RestoreFdTable(fn(&FdTable<'_>) -> Restored),
+    /// The files are complete. The last stage at which the processes have the fdstore, and none of their own fds.
+    RestoreUninstalled(RestoreFn),
     /// The file descriptors are installed. The last stage at which the restore helper is alive.
     RestoreInstalled(RestoreFn),
     /// All pages have arrived.
@@ -224,15 +224,6 @@ pub(crate) struct Forked<'a> {
     /// The process that has forked it, unless a helper has.
     pub(crate) creator: Option<&'a Image>,
     pub(crate) by_temporary_helper: bool,
-}
-
-/// The fd table `tid` of the process at `index`; see [`FdTableView::tid`](crate::image::fdtable::FdTableView::tid).
-pub(crate) struct FdTable<'a> {
-    pub(crate) index: usize,
-    pub(crate) tid: u32,
-    pub(crate) vessel: &'a Vessel,
-    pub(crate) helper: &'a Vessel,
-    pub(crate) store: &'a FdStore,
 }
 
 /// A socket whose state the module still has to restore.

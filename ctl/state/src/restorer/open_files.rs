@@ -10,10 +10,6 @@ use pmig_wire::file::FileKind;
 
 /// Creates all open files of the tree, except those that refer to its processes.
 pub(crate) fn create(restorer: FileRestorer<'_>) -> Result<FdStore, VesselError> {
-    let pidfd = match restorer.tree.inner_numbers.is_empty() {
-        true => None,
-        false => Some(restorer.find_restore_helper()?),
-    };
     for of in &restorer.needed {
         let kind = of.kind();
         match registry::file_owner(kind) {
@@ -30,5 +26,5 @@ pub(crate) fn create(restorer: FileRestorer<'_>) -> Result<FdStore, VesselError>
         .chain(stage!(OpenContents))
         .chain(stage!(OpenChannels))
         .try_for_each(|run| run(&restorer))?;
-    Ok(restorer.into_store(pidfd))
+    Ok(restorer.into_store())
 }

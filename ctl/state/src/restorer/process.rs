@@ -2,8 +2,6 @@
 //! Restores the core of one process in its vessel: memory, file descriptors, signals, limits and credentials.
 
 use crate::engine::fdstore::FdStore;
-use crate::engine::late_files;
-use crate::engine::stage::FdTable;
 use crate::image;
 use crate::image::process::Image;
 use crate::image::ranges;
@@ -96,12 +94,7 @@ impl Vessel {
 
     /// Restores the state that needs all processes and their pages: memory attributes, locks, signal actions, timers,
     /// limits, credentials and scheduling.
-    pub(crate) fn finish(
-        &self,
-        tree: &Tree,
-        index: usize,
-        store: &FdStore,
-    ) -> Result<(), VesselError> {
+    pub(crate) fn finish(&self, tree: &Tree, index: usize) -> Result<(), VesselError> {
         let Some(image) = tree.processes.get(index) else {
             return Err(VesselError::Incomplete(Kind::Process));
         };
@@ -112,9 +105,7 @@ impl Vessel {
         mm::restore::segment(self, image)?;
         pkeys::finish(self, image)?;
         for table in image.tables() {
-            let vessel = self.through(table.tid)?;
-            fdtable::restore::close_store(&vessel, store)?;
-            locks::restore::take(&vessel, tree, &table)?;
+            locks::restore::take(&self.through(table.tid)?, tree, &table)?;
         }
         stage!(RestoreComplete).try_for_each(|run| run(self, tree, index))?;
         self.set_by_agent(image)?;
@@ -170,48 +161,6 @@ impl Vessel {
             fdtable::restore::directories(&self.through(own.tid)?, tree, image, &own, store)?;
         }
         Ok(())
-    }
-
-    /// Installs the file descriptors of each table that this process is the first to have. The restore helper must
-    /// still be alive, and the process survives it from here on.
-    pub(crate) fn install_fds(
-        &self,
-        restore_helper: &Vessel,
-        tree: &Tree,
-        index: usize,
-        store: &FdStore,
-    ) -> Result<(), VesselError> {
-        let Some(image) = tree.processes.get(index) else {
-            return Err(VesselError::Incomplete(Kind::Process));
-        };
-        locks::restore::take_detached(self, tree, index, store)?;
-        let mut first = Self::without_pdeathsig();
-        for table in image.tables() {
-            let vessel = self.through(table.tid)?;
-            let ids = table.descriptors.iter().map(|one| one.file.get());
-            let borrows = store.is_borrowed_by(&vessel);
-            match borrows {
-                true => fdtable::restore::unshare_empty(&vessel)?,
-                false => late_files::fetch(&vessel, restore_helper, ids, store)?,
-            }
-            let empty = FdTable {
-                index,
-                tid: table.tid,
-                vessel: &vessel,
-                helper: restore_helper,
-                store,
-            };
-            stage!(RestoreFdTable).try_for_each(|run| run(&empty))?;
-            let list = match table.tid {
-                0 => std::mem::take(&mut first),
-                _ => List::new(),
-            };
-            match borrows {
-                true => fdtable::restore::fetch(&vessel, list, &table, (restore_helper, store))?,
-                false => fdtable::restore::place(&vessel, list, &table, store)?,
-            }
-        }
-        self.run(&first).map(drop)
     }
 
     /// Returns the calls that restore signal actions, personality and the subreaper flag.

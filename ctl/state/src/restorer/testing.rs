@@ -200,6 +200,7 @@ impl Vessel {
         while self.0.fill(tree)?.is_some() {
             self.0.filled(tree)?;
         }
+        while self.0.share_memory(tree)?.is_some() {}
         self.0.settle(tree)
     }
 

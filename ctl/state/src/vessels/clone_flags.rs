@@ -66,11 +66,10 @@ pub(crate) fn shares(image: &Image, is_apart: bool) -> u64 {
     let all = [
         (sharing.memory.get() != 0 && !is_apart, share::MEMORY),
         (sharing.actions.get() != 0 && !is_apart, share::ACTIONS),
-        (sharing.descriptors.get() != 0, share::DESCRIPTORS),
         (sharing.directories.get() != 0, share::DIRECTORIES),
     ];
     let all = all.into_iter().filter(|(is_shared, _)| *is_shared);
-    all.fold(0, |flags, (_, flag)| flags | flag)
+    all.fold(share::DESCRIPTORS, |flags, (_, flag)| flags | flag)
 }
 
 /// Returns the maximum number of helpers needed for `CLONE_VM` sharing: one per thread.

@@ -268,25 +268,18 @@ impl Vessel {
         Ok(())
     }
 
-    /// Unshares `files_struct` and `fs_struct` in the threads that are the first to have their own.
+    /// Unshares the `fs_struct` in the threads that are the first to have their own.
     fn part(&self, image: &Image) -> Result<(), VesselError> {
         let mut lists = Vec::new();
-        for one in &image.apart {
-            let mut parts = 0;
-            for (is_own, flag) in [
-                (one.has_own_descriptors(), share::DESCRIPTORS),
-                (one.has_own_directories(), share::DIRECTORIES),
-            ] {
-                parts |= if is_own { flag } else { 0 };
-            }
-            if parts == 0 {
-                continue;
-            }
+        for one in image.apart.iter().filter(|one| one.has_own_directories()) {
             let thread = self.thread(one.apart.tid.get());
             let slot = thread.ok_or(VesselError::Incomplete(Kind::Thread))?.slot;
             let mut list = List::new();
-            let what = "unshare CLONE_FILES or CLONE_FS";
-            list.call(what, libc::SYS_unshare, args![parts]);
+            list.call(
+                "unshare CLONE_FS",
+                libc::SYS_unshare,
+                args![share::DIRECTORIES],
+            );
             lists.push((slot, list));
         }
         self.control.run_all(&lists, self.pidfd(), self.timeout)
@@ -415,19 +408,19 @@ impl Vessel {
 
     /// Clears `PR_SET_PDEATHSIG`, so that the process survives its parent.
     pub(crate) fn clear_pdeathsig(&self) -> Result<(), VesselError> {
-        self.run(&Self::without_pdeathsig()).map(drop)
+        let mut list = List::new();
+        Self::add_clear_pdeathsig(&mut list);
+        self.run(&list).map(drop)
     }
 
-    /// Returns the call of [`Self::clear_pdeathsig`].
-    pub(crate) fn without_pdeathsig() -> List {
+    /// Appends the call of [`Self::clear_pdeathsig`].
+    pub(crate) fn add_clear_pdeathsig(list: &mut List) {
         const PR_SET_PDEATHSIG: u64 = libc::PR_SET_PDEATHSIG as u64;
-        let mut list = List::new();
         list.call(
             "clear the parent death signal",
             libc::SYS_prctl,
             args![PR_SET_PDEATHSIG, 0],
         );
-        list
     }
 
     /// Makes the process exit.

@@ -9,10 +9,8 @@ use crate::kx::compat;
 use crate::kx::live::read_once;
 use crate::kx::park::FrozenTask;
 use crate::kx::prelude::*;
-use crate::kx::sync::MutexGuard;
 use crate::kx::xarray::xa_entries;
 use crate::sys;
-use crate::sys::btf;
 use kernel::bindings;
 use kernel::types::ScopeGuard;
 
@@ -72,44 +70,18 @@ impl RingRef<'_> {
         }
     }
 
-    /// Parks the SQPOLL thread meanwhile, as `io_sq_thread_park()` and `io_sq_thread_unpark()` do: nothing else keeps it from
-    /// using its credentials.
-    ///
     /// # Safety
     ///
     /// `cred` is valid.
     unsafe fn set_poller_cred(self, cred: *const bindings::cred) -> bool {
-        const SHOULD_PARK: usize = btf::IO_SQ_THREAD_SHOULD_PARK as usize;
-        let Some(data) = self.sq_data() else {
-            return false;
+        let ring = self.0.as_ptr();
+        // SAFETY: The thread is parked. The ring holds a reference to `sq_creds`, which only that thread uses.
+        let set = |thread| unsafe {
+            commit_creds(thread, cred);
+            sys::pmig_put_cred((*ring).sq_creds);
+            (*ring).sq_creds = sys::pmig_get_cred(cred);
         };
-        let (ring, data) = (self.0.as_ptr(), data.as_ptr());
-        // SAFETY: The ring keeps `data`. The thread holds its lock while it works, and clears `thread` under it before it exits.
-        // The ring holds a reference to `sq_creds`, which only that thread uses.
-        unsafe {
-            let (pending, state) = (&raw mut (*data).park_pending, &raw mut (*data).state);
-            sys::pmig_atomic_inc(pending);
-            sys::pmig_set_bit(SHOULD_PARK, state);
-            let lock = MutexGuard::lock(&raw mut (*data).lock);
-            let thread = (*data).thread;
-            if !thread.is_null() {
-                commit_creds(thread, cred);
-                sys::pmig_put_cred((*ring).sq_creds);
-                (*ring).sq_creds = sys::pmig_get_cred(cred);
-            }
-            sys::pmig_clear_bit(SHOULD_PARK, state);
-            if sys::pmig_atomic_dec_return(pending) != 0 {
-                sys::pmig_set_bit(SHOULD_PARK, state);
-            }
-            drop(lock);
-            bindings::__wake_up(
-                &raw mut (*data).wait,
-                bindings::TASK_NORMAL,
-                1,
-                core::ptr::null_mut(),
-            );
-            !thread.is_null()
-        }
+        self.with_parked_poller(set).is_some()
     }
 }
 

@@ -7,6 +7,7 @@ use super::RingRef;
 use crate::kx::base::rcu;
 use crate::kx::live::read_once;
 use crate::kx::live::Live;
+use crate::kx::sync::MutexGuard;
 use crate::kx::task::list;
 use crate::kx::task::Task;
 use crate::sys;
@@ -26,6 +27,37 @@ impl<'a> RingRef<'a> {
     fn poller_thread<'b>(self, _guard: &'b rcu::Guard) -> Option<Live<'b, bindings::task_struct>> {
         // SAFETY: `thread` is an RCU pointer, which the thread clears before it exits (`io_sq_thread()`).
         unsafe { Live::from_ptr(read_once!(self.sq_data()?, thread)) }
+    }
+
+    /// Runs `body` with its SQPOLL thread, which is parked as by `io_sq_thread_park()`: nothing else keeps it from using its
+    /// credentials and fd table. Returns `None` if there is none.
+    pub(in crate::kx) fn with_parked_poller<T>(
+        self,
+        body: impl FnOnce(*mut bindings::task_struct) -> T,
+    ) -> Option<T> {
+        const SHOULD_PARK: usize = btf::IO_SQ_THREAD_SHOULD_PARK as usize;
+        let data = self.sq_data()?.as_ptr();
+        // SAFETY: The ring keeps `data`. The thread holds its lock while it works, and clears `thread` under it before it exits.
+        unsafe {
+            let (pending, state) = (&raw mut (*data).park_pending, &raw mut (*data).state);
+            sys::pmig_atomic_inc(pending);
+            sys::pmig_set_bit(SHOULD_PARK, state);
+            let lock = MutexGuard::lock(&raw mut (*data).lock);
+            let thread = (*data).thread;
+            let result = (!thread.is_null()).then(|| body(thread));
+            sys::pmig_clear_bit(SHOULD_PARK, state);
+            if sys::pmig_atomic_dec_return(pending) != 0 {
+                sys::pmig_set_bit(SHOULD_PARK, state);
+            }
+            drop(lock);
+            bindings::__wake_up(
+                &raw mut (*data).wait,
+                bindings::TASK_NORMAL,
+                1,
+                core::ptr::null_mut(),
+            );
+            result
+        }
     }
 
     /// Describes its SQPOLL thread, with `file` left 0. The TID is that of the initial PID namespace, or 0 if it has exited.

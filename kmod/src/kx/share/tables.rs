@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 
-//! Makes the current task share the `files_struct` or `fs_struct` of another, as `copy_files()` and `copy_fs()` (kernel/fork.c).
+//! Makes a task share the `files_struct` or `fs_struct` of another, as `copy_files()` and `copy_fs()` (kernel/fork.c).
 //!
-//! `put_files_struct()` and `free_fs_struct()` are not exported. So the task that created the current one must still share
+//! `put_files_struct()` and `free_fs_struct()` are not exported. So another task must still share
 //! what it gives up; otherwise both functions fail with `EBUSY`.
 
 use crate::kx::compat;
@@ -15,21 +15,20 @@ use kernel::bindings;
 
 /// # Safety
 ///
-/// `first` is held. The current task is parked, so it is in no system call that uses its table.
-pub(super) unsafe fn take_files(first: &Task) -> Result {
+/// `first` is held. `task` is parked, so it neither exits nor is in a system call that uses its table.
+pub(super) unsafe fn take_files(task: *mut bindings::task_struct, first: &Task) -> Result {
     let shared = read_once!(first.raw(), files);
     // SAFETY: A held task keeps its table. The task lock protects the pointer against readers (`exit_files()`, fs/file.c).
     unsafe {
-        let current = bindings::get_current();
-        let _lock = SpinGuard::lock(&raw mut (*current).alloc_lock);
+        let _lock = SpinGuard::lock(&raw mut (*task).alloc_lock);
         if shared.is_null() {
             return Err(ESRCH);
         }
-        if !sys::pmig_atomic_add_unless(&raw mut (*(*current).files).count, -1, 1) {
+        if !sys::pmig_atomic_add_unless(&raw mut (*(*task).files).count, -1, 1) {
             return Err(EBUSY);
         }
         sys::pmig_atomic_inc(&raw mut (*shared).count);
-        (*current).files = shared;
+        (*task).files = shared;
     }
     Ok(())
 }

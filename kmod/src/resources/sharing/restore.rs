@@ -64,8 +64,10 @@ pub(crate) fn share(
     freeze::freeze(&mut subjects, DEADLINE)?;
     freeze::refuse_stopped(&subjects)?;
     let parks = subjects.iter().flat_map(|subject| subject.parks.iter());
-    let result = give_memory(bytes, parks.clone())
-        .and_then(|()| records(bytes).try_for_each(|one| give(one?, parks.clone())));
+    let result = sorted(parks.clone()).and_then(|parks| {
+        give_memory(bytes, &parks)?;
+        records(bytes).try_for_each(|one| give(one?, &parks))
+    });
     thaw::release(parks);
     result
 }
@@ -95,26 +97,31 @@ pub(crate) fn give_mm(donor: Task, vessel: Task) -> Result<(), Failure> {
     result.map_err(|errno| Failure::new(errno, format_args!("a vessel cannot take its mm")))
 }
 
+/// Sorts parks for [`find`].
+fn sorted<'a>(parks: impl Iterator<Item = &'a Arc<Park>>) -> Result<KVVec<&'a Arc<Park>>, Failure> {
+    let mut all = KVVec::new();
+    for park in parks {
+        all.push(park, GFP_KERNEL)?;
+    }
+    all.sort_unstable_by_key(|park| park.task().key());
+    Ok(all)
+}
+
 /// Returns the park of a thread.
-fn find<'a>(
-    mut parks: impl Iterator<Item = &'a Arc<Park>>,
-    tid: u32,
-) -> Result<&'a Arc<Park>, Failure> {
+fn find<'a>(parks: &[&'a Arc<Park>], tid: u32) -> Result<&'a Arc<Park>, Failure> {
     let task = task(tid)?;
-    let park = parks.find(|park| *park.task() == task);
+    let index = parks.binary_search_by_key(&task.key(), |park| park.task().key());
+    let park = index.ok().and_then(|index| parks.get(index).copied());
     park.ok_or_else(|| Failure::new(ESRCH, format_args!("thread {tid} has exited")))
 }
 
 /// Makes a process share the mm and `sighand` of others.
-fn give_memory<'a>(
-    bytes: &[u8],
-    parks: impl Iterator<Item = &'a Arc<Park>> + Clone,
-) -> Result<(), Failure> {
+fn give_memory<'a>(bytes: &[u8], parks: &[&'a Arc<Park>]) -> Result<(), Failure> {
     let mut pairs: KVVec<Pair<'a>> = KVVec::new();
     for one in records(bytes) {
         let one = one?;
         if one.memory.get() != 0 {
-            let [own, helper] = [one.tid, one.memory].map(|tid| find(parks.clone(), tid.get()));
+            let [own, helper] = [one.tid, one.memory].map(|tid| find(parks, tid.get()));
             pairs.push((own?, helper?), GFP_KERNEL)?;
         }
     }
@@ -127,11 +134,8 @@ fn give_memory<'a>(
 }
 
 /// Makes one thread share the structures that its record names.
-fn give<'a>(
-    one: &Apart,
-    parks: impl Iterator<Item = &'a Arc<Park>> + Clone,
-) -> Result<(), Failure> {
-    let find = |tid: u32| find(parks.clone(), tid);
+fn give(one: &Apart, parks: &[&Arc<Park>]) -> Result<(), Failure> {
+    let find = |tid: u32| find(parks, tid);
     for (first, what) in [
         (one.descriptors, Share::Descriptors),
         (one.directories, Share::Directories),
@@ -146,7 +150,14 @@ fn give<'a>(
         }
         // Hold the owner until the other thread has taken its reference.
         let from = find(first)?.hold()?;
-        what.give(find(tid)?, &from).map_err(|errno| {
+        let own = task(tid)?;
+        let given = match what {
+            Share::Descriptors if own.is_kernel_thread() => {
+                share::give_files_to_poller(&own, &from)
+            }
+            _ => what.give(find(tid)?, &from),
+        };
+        given.map_err(|errno| {
             Failure::new(
                 errno,
                 format_args!("thread {tid} cannot share state with thread {first}"),

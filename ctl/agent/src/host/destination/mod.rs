@@ -364,11 +364,11 @@ impl Destination for HostDestination {
             session,
             restorer,
         } = &mut self.vessels;
+        restorer.set_group(self.participant.clone());
         while let Some(records) = restorer.share_memory(&self.tree).map_err(&failed)? {
             kernel.share(*session, &records)?;
         }
         kernel.share(*session, &restorer.shares(&self.tree).map_err(&failed)?)?;
-        restorer.set_group(self.participant.clone());
         restorer.settle(&self.tree).map_err(&failed)?;
         self.copies.place_private(&self.tree).map_err(&failed)?;
         self.cpu_change.apply(&self.tree, restorer)?;

@@ -2,15 +2,12 @@
 //! The [`Resource`] implementation for eventfd, signalfd, timerfd and epoll.
 
 use crate::engine::demands::ALARMS;
-use crate::engine::late_files;
 use crate::engine::prelude::*;
-use crate::engine::stage::FdTable;
 use crate::image::limits::MAX_EPOLL_ENTRIES;
 use crate::image::limits::MAX_FILES;
 use crate::image::records::push_record;
 use crate::resources::events;
 use crate::resources::events::busy_poll;
-use crate::resources::events::restore::EpollSets;
 
 pub(crate) struct EventsResource;
 
@@ -64,26 +61,9 @@ impl Resource for EventsResource {
             CaptureOpenFiles(|tree, capture| events::capture::describe(tree, capture.mode)),
             CaptureOpenFiles(|tree, capture| busy_poll::describe(tree, capture.mode)),
             OpenObjects(|restorer| restorer.create_each(Self.file_kinds(), events::restore::make)),
-            RestoreQueues(|tree, restore| {
-                *restore.store.states.get_mut() = EpollSets::of(tree);
-                Ok(())
-            }),
-            RestoreFdTable(fill_epoll_sets),
+            RestoreUninstalled(events::restore::fill_epoll_sets),
         ]
     }
-}
-
-fn fill_epoll_sets(table: &FdTable<'_>) -> Result<(), VesselError> {
-    let all = table.store.states.get::<EpollSets>();
-    let sets = all.first_in(table.index, table.tid);
-    if sets.is_empty() {
-        return Ok(());
-    }
-    let entries = sets.iter().flat_map(|set| &set.entries);
-    let watched = entries.map(|entry| entry.target.get());
-    let needed = watched.chain(sets.iter().map(|set| set.id));
-    late_files::fetch(table.vessel, table.helper, needed, table.store)?;
-    events::restore::watch(table.vessel, sets, table.store)
 }
 
 fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {

@@ -3,6 +3,7 @@
 
 use crate::engine::fdstore::FdStore;
 use crate::engine::fdstore::FileRestorer;
+use crate::engine::stage::Restore;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
 use crate::resources::timers::clock;
@@ -23,7 +24,6 @@ use pmig_wire::file::FileKind;
 use pmig_wire::record::Kind;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
-use std::collections::HashMap;
 
 const TFD_IOC_SET_TICKS: u64 = ioctl::TFD_IOC_SET_TICKS as u64;
 /// The largest count that can be written to an eventfd.
@@ -235,58 +235,27 @@ fn set(restore_helper: &Vessel, fd: u32, timer: &Timerfd) -> Result<(), VesselEr
     Ok(())
 }
 
-/// An epoll set and its entries.
-pub(crate) struct EpollSet {
-    pub(crate) id: u32,
-    pub(crate) entries: Vec<EpollEntry>,
-}
-
-/// The epoll sets of a tree, keyed by the first fd table that has them: process index and [`crate::image::fdtable::FdTableView::tid`].
-#[derive(Default)]
-pub(crate) struct EpollSets(HashMap<(usize, u32), Vec<EpollSet>>);
-
-impl EpollSets {
-    pub(crate) fn of(tree: &Tree) -> Self {
-        let mut all = Self::default();
-        if tree.epoll_entries.is_empty() {
-            return all;
-        }
-        let uses = LazyCell::new(|| tree.uses());
-        let mut sets: BTreeMap<u32, Vec<EpollEntry>> = BTreeMap::new();
-        for entry in &tree.epoll_entries {
-            sets.entry(entry.file.get()).or_default().push(*entry);
-        }
-        for (id, entries) in sets {
-            if let Some(first) = uses.descriptors(id).first() {
-                let own = all.0.entry((first.place, first.tid)).or_default();
-                own.push(EpollSet { id, entries });
-            }
-        }
-        all
+/// Adds the entries of all epoll sets. A signalfd is polled for the process that adds it, so the first process that has the set
+/// does this.
+pub(crate) fn fill_epoll_sets(tree: &Tree, restore: &mut Restore<'_>) -> Result<(), VesselError> {
+    let uses = LazyCell::new(|| tree.uses());
+    let mut sets: BTreeMap<u32, Vec<&EpollEntry>> = BTreeMap::new();
+    for entry in &tree.epoll_entries {
+        sets.entry(entry.file.get()).or_default().push(entry);
     }
-
-    /// Returns the sets that this fd table is the first to have.
-    pub(crate) fn first_in(&self, place: usize, tid: u32) -> &[EpollSet] {
-        self.0.get(&(place, tid)).map_or(&[], Vec::as_slice)
-    }
-}
-
-/// Adds the entries of epoll sets. `vessel` has them and their targets in the fdstore, and no fd installed yet. A signalfd is
-/// polled for the process that adds it, so the first process that has the set must do this.
-pub(crate) fn watch(
-    vessel: &Vessel,
-    sets: &[EpollSet],
-    store: &FdStore,
-) -> Result<(), VesselError> {
-    for set in sets {
+    for (id, entries) in sets {
+        let Some(first) = uses.descriptors(id).first() else {
+            continue;
+        };
+        let vessel = &restore.vessel(first.place)?.through(first.tid)?;
         let watcher = Watcher {
             vessel,
-            store,
-            set: store.fd_of(set.id)?,
+            store: restore.store,
+            set: restore.store.fd_of(id)?,
         };
         // Fired one-shot entries come first: disarming them takes an `epoll_wait`, which must see no other entry.
-        let (reported, others): (Vec<&EpollEntry>, Vec<&EpollEntry>) =
-            set.entries.iter().partition(|entry| has_fired(entry));
+        let (reported, others): (Vec<_>, Vec<_>) =
+            entries.into_iter().partition(|entry| has_fired(entry));
         for entry in reported {
             watcher.add_disarmed(entry)?;
         }

@@ -28,6 +28,18 @@ pub fn mm_swap_records(threads: &[(u32, u32)]) -> Vec<u8> {
     buffer.0
 }
 
+/// Encodes the records that give the first thread of each pair the fd table of the second. They are host TIDs.
+pub(crate) fn fd_table_records(pairs: &[(u32, u32)]) -> Vec<u8> {
+    let mut buffer = Buffer::default();
+    for (tid, first) in pairs {
+        let mut record = Apart::new_zeroed();
+        record.tid.set(*tid);
+        record.descriptors.set(*first);
+        buffer.record(&record, &[]);
+    }
+    buffer.0
+}
+
 impl Tree {
     /// Encodes the records that make the module give threads the structures that they share with other tasks. The
     /// result is empty if each thread uses those of its process and no other process does.
@@ -77,6 +89,20 @@ impl Image {
             (tid, owners)
         });
         all.filter(|(_, owners)| *owners != [0; 3])
+    }
+
+    /// Returns the TID of each thread that is not the first with its fd table, and that of the first.
+    pub(crate) fn fd_table_sharers(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
+        let common = Some(self.sharing.descriptors.get()).filter(|first| *first != 0);
+        let common = common.unwrap_or(self.pid());
+        let apart = self
+            .apart
+            .iter()
+            .map(|one| (one.apart.tid.get(), one.apart.descriptors.get()));
+        let apart = HashMap::<u32, u32>::from_iter(apart.filter(|(_, first)| *first != 0));
+        let all = self.threads.iter().map(|one| one.tid());
+        let all = all.map(move |tid| (tid, apart.get(&tid).copied().unwrap_or(common)));
+        all.filter(|(tid, first)| tid != first)
     }
 
     /// Returns whether thread `tid` uses the `SEM_UNDO` list of its process, and the process is the first user of that

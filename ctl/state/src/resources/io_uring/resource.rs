@@ -87,7 +87,7 @@ fn make_bound(
     is_late: bool,
 ) -> Result<(), VesselError> {
     let process = (restore.vessel(index)?, index);
-    io_uring::restore::make_bound(process, restore.helper, tree, restore.store, is_late)
+    io_uring::restore::make_bound(process, tree, restore.store, is_late)
 }
 
 /// Registers the buffers of a process, and the ring fds of its threads.

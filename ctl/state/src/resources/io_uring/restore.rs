@@ -5,7 +5,6 @@
 use crate::compat::kernel_features;
 use crate::engine::fdstore::FdStore;
 use crate::engine::fdstore::FileRestorer;
-use crate::engine::late_files;
 use crate::image::file::OpenFile;
 use crate::image::io_uring::RingImage;
 use crate::image::limits::ADDRESS_END;
@@ -217,13 +216,16 @@ fn clear_submission_queue(vessel: &Vessel, address: u64) -> Result<(), VesselErr
     vessel.run(&list).map(drop)
 }
 
-/// Has the process at index `place` create its bound rings, and passes them to the restore helper. `is_in_memory`
+/// The IDs of the bound rings that exist.
+#[derive(Debug, Default)]
+struct BoundRings(std::collections::HashSet<u32>);
+
+/// Has the process at index `place` create its bound rings in the fdstore. `is_in_memory`
 /// selects the rings in user memory, whose pages must have arrived, or the others, which are yet to be mapped.
 pub(crate) fn make_bound(
     (vessel, place): (&Vessel, usize),
-    restore_helper: &Vessel,
     tree: &Tree,
-    store: &mut FdStore,
+    store: &FdStore,
     is_in_memory: bool,
 ) -> Result<(), VesselError> {
     let is_meant = |one: &&RingImage| is_bound(one) && one.memory.is_some() == is_in_memory;
@@ -245,7 +247,7 @@ pub(crate) fn make_bound(
         let shares = |other: &&RingImage| {
             thread(one).is_some()
                 && thread(other) == thread(one)
-                && store.late.contains(&other.id())
+                && store.states.get::<BoundRings>().0.contains(&other.id())
         };
         let peer = tree.rings.iter().find(shares);
         let peer = peer.map(|peer| store.fd_of(peer.id())).transpose()?;
@@ -264,13 +266,7 @@ pub(crate) fn make_bound(
             group.flags.get() & GROUP_MAPPED != 0
         });
         vessel.run(&list)?;
-        late_files::take(
-            restore_helper,
-            vessel.own_pid(),
-            [number],
-            (restore_helper, store),
-        )?;
-        store.keep_late(one.id(), number);
+        store.states.get_mut::<BoundRings>().0.insert(one.id());
     }
     Ok(())
 }

@@ -37,7 +37,7 @@ impl Resource for NestedNamespacesResource {
                 let from = (restore.helper, &*restore.store);
                 // A helper has the namespaces of whichever process forked it.
                 if new.by_temporary_helper {
-                    all.leave(new.vessel, from)?;
+                    all.leave(new.vessel, from.0)?;
                 }
                 all.enter(tree, (new.vessel, new.image), new.creator, from)
             }),

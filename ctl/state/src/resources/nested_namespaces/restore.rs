@@ -2,7 +2,6 @@
 //! Restores the mount and UTS namespaces that differ from those of the tree's first process.
 
 use crate::engine::fdstore::FdStore;
-use crate::engine::late_files;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
@@ -54,18 +53,10 @@ impl NestedNamespaces {
             None => Some(restore_helper.own_pid()),
         };
         if let Some(pid) = known {
-            join(vessel, pid, (restore_helper, store))?;
-            let own = wanted.map_or(Vec::new(), |place| apart(tree, place));
-            let numbers = own.iter().map(|of| store.fd_of(of.id()));
-            let numbers: Result<Vec<u32>, VesselError> = numbers.collect();
-            let numbers = numbers?;
-            return match numbers.is_empty() {
-                true => Ok(()),
-                false => late_files::take(vessel, pid, numbers, (restore_helper, store)),
-            };
+            return join(vessel, pid, restore_helper);
         }
         if now.is_some() {
-            join(vessel, restore_helper.own_pid(), (restore_helper, store))?;
+            join(vessel, restore_helper.own_pid(), restore_helper)?;
         }
         let Some((place, space)) = wanted.and_then(|place| Some((place, tree.spaces.get(place)?)))
         else {
@@ -80,7 +71,7 @@ impl NestedNamespaces {
             namespaces::restore::unshare_uts(&mut list, names);
         }
         match tree.system_container().and(tree.user_namespace.as_ref()) {
-            Some(_) => run_in_user_namespace(&list, vessel, (restore_helper, store))?,
+            Some(_) => run_in_user_namespace(&list, vessel, restore_helper)?,
             None => drop(vessel.run(&list)?),
         }
         if !space.mounts.is_empty() {
@@ -107,11 +98,11 @@ impl NestedNamespaces {
     pub(crate) fn leave(
         &self,
         vessel: &Vessel,
-        (restore_helper, store): (&Vessel, &FdStore),
+        restore_helper: &Vessel,
     ) -> Result<(), VesselError> {
         match self.members.is_empty() {
             true => Ok(()),
-            false => join(vessel, restore_helper.own_pid(), (restore_helper, store)),
+            false => join(vessel, restore_helper.own_pid(), restore_helper),
         }
     }
 }
@@ -132,7 +123,7 @@ fn apart(tree: &Tree, place: usize) -> Vec<&OpenFile> {
     tree.files.iter().filter(is_it).collect()
 }
 
-/// Reopens directories inside the vessel's mount namespace. The restore helper's fds would give access to hidden paths,
+/// Replaces directories in the fdstore with those of the vessel's mount namespace. The restore helper's would give access to hidden paths,
 /// or bypass read-only mounts.
 fn reopen(
     (vessel, image): (&Vessel, &Image),
@@ -179,12 +170,18 @@ fn reopen(
 }
 
 /// Moves a vessel into the mount and UTS namespaces of the process `pid`.
-fn join(vessel: &Vessel, pid: u32, by: (&Vessel, &FdStore)) -> Result<(), VesselError> {
-    let kinds = libc::CLONE_NEWNS | libc::CLONE_NEWUTS;
-    late_files::with_process(vessel, pid, by, |list, process| {
-        let what = "join the namespaces of another process";
-        list.call(what, libc::SYS_setns, args![process, kinds as u64]);
-    })
+fn join(vessel: &Vessel, pid: u32, restore_helper: &Vessel) -> Result<(), VesselError> {
+    // One in a nested PID namespace cannot name it.
+    let process = restore_helper.call(
+        "open a pidfd of a vessel",
+        libc::SYS_pidfd_open,
+        args![pid, 0],
+    )?;
+    let (mut list, kinds) = (List::new(), libc::CLONE_NEWNS | libc::CLONE_NEWUTS);
+    let what = "join the namespaces of another process";
+    list.call(what, libc::SYS_setns, args![process, kinds as u64]);
+    list.call("close a file descriptor", libc::SYS_close, args![process]);
+    vessel.privileged(|| vessel.run(&list)).map(drop)
 }
 
 /// Has a temporary helper in the container's user namespace run `unshare`, so that this owns the new namespaces, and moves
@@ -192,10 +189,10 @@ fn join(vessel: &Vessel, pid: u32, by: (&Vessel, &FdStore)) -> Result<(), Vessel
 fn run_in_user_namespace(
     unshare: &List,
     vessel: &Vessel,
-    by: (&Vessel, &FdStore),
+    restore_helper: &Vessel,
 ) -> Result<(), VesselError> {
     const WHAT: &str = "enter the user namespace of the container";
-    let (helper, mut list) = (by.0.spawn(CloneParams::default())?, List::new());
+    let (helper, mut list) = (restore_helper.spawn(CloneParams::default())?, List::new());
     let path = list.path(b"/proc/self/ns/pid");
     let pids = list.call(
         WHAT,
@@ -206,7 +203,7 @@ fn run_in_user_namespace(
     list.call(WHAT, libc::SYS_setns, args![owner, libc::CLONE_NEWUSER]);
     helper.run(&list)?;
     helper.run(unshare)?;
-    join(vessel, helper.own_pid(), by)?;
+    join(vessel, helper.own_pid(), restore_helper)?;
     helper.exit()?;
-    by.0.reap(&helper)
+    restore_helper.reap(&helper)
 }

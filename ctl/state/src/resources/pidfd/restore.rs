@@ -6,6 +6,7 @@ use crate::engine::fdstore::FdStore;
 use crate::engine::fdstore::FileRestorer;
 use crate::image::file::OpenFile;
 use crate::image::tree::Tree;
+use crate::vessels::clone::share;
 use crate::vessels::clone::CloneParams;
 use crate::vessels::opener::status_flags;
 use crate::vessels::syscall_list::args;
@@ -52,6 +53,7 @@ pub(crate) fn gone(restorer: &FileRestorer<'_>) -> Result<(), VesselError> {
         let end = end.ok_or(VesselError::Incomplete(Kind::Pidfd))?;
         let params = CloneParams {
             exit_signal: libc::SIGCHLD as u32,
+            shares: share::DESCRIPTORS,
             ..CloneParams::default()
         };
         let helper = restorer.restore_helper.spawn(params)?;

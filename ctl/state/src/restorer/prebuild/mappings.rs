@@ -21,12 +21,12 @@ const ORDINARY: u64 =
 const BATCH: usize = 512;
 
 /// Creates the private file mappings of the surveyed `image` in `vessel`, except where its newer `staged` mappings are. `fds` are
-/// those of the process `helper`, by file ID. Returns the mappings.
+/// by file ID. A staging vessel does not share them, and gets them from the process `helper`. Returns the mappings.
 pub(crate) fn map(
     vessel: &Vessel,
     image: &Image,
     staged: &[Vma],
-    (helper, fds): (u32, &HashMap<u32, u32>),
+    (helper, fds): (Option<u32>, &HashMap<u32, u32>),
 ) -> Result<Vec<Vma>, VesselError> {
     const WHAT: &str = "get a file descriptor of the restore helper";
     let staged: Vec<_> = staged.iter().map(Image::range).collect();
@@ -41,6 +41,13 @@ pub(crate) fn map(
     let vmas: Vec<Vma> = image.vmas.iter().filter(is_wanted).copied().collect();
     for batch in vmas.chunks(BATCH) {
         let mut list = List::new();
+        let Some(helper) = helper else {
+            for one in batch {
+                mm::restore::map(&mut list, one, Some(fds[&one.file.get()]))?;
+            }
+            vessel.run(&list)?;
+            continue;
+        };
         let pidfd = list.attempt(WHAT, libc::SYS_pidfd_open, args![helper, 0]);
         let ids: BTreeSet<u32> = batch.iter().map(|one| one.file.get()).collect();
         let get = |id| {

@@ -17,14 +17,14 @@ use std::path::Path;
 use std::path::PathBuf;
 use zerocopy::FromZeros;
 
-/// Returns each thread that is to share, with the owners of its `files_struct` and `fs_struct`.
-fn shares(vessel: &Vessel, tree: &Tree) -> Vec<[u32; 3]> {
+/// Returns each thread that is to share, with the first that has its fd table.
+fn shares(vessel: &Vessel, tree: &Tree) -> Vec<[u32; 2]> {
     let records = vessel.0.shares(tree).expect("all are there");
     Reader::new(&records)
         .map(|record| {
             let record = record.expect("a record");
             let (one, _) = record.parse::<Apart>().expect("one of a thread");
-            [one.tid, one.descriptors, one.directories].map(|tid| tid.get())
+            [one.tid, one.descriptors].map(|tid| tid.get())
         })
         .collect()
 }
@@ -106,17 +106,13 @@ fn threads_have_tables_of_their_own() {
     }
     let mut vessel = built(&tree, &SpawnOptions::default());
     vessel.finish(&tree).expect("finish");
-    assert_eq!(shares(&vessel, &tree), [[b, a, 0], [c, 0, b]]);
-    // Until the module runs, they use the process's structures in place of the shared ones.
-    for (tid, file, is_common) in [
-        (pid, 0, true),
-        (a, 1, true),
-        (b, 0, false),
-        (c, 2, true),
-        (d, 1, false),
-        (e, 0, true),
-    ] {
+    assert_eq!(shares(&vessel, &tree), [[b, a], [e, pid]]);
+    for (tid, file) in [(pid, 0), (a, 1), (c, 2), (d, 1)] {
         assert_eq!(descriptors(tid), [(3, paths[file].clone())], "{tid}");
+    }
+    // Until the module runs, `c` has the process's `fs_struct`.
+    for tid in pid..=e {
+        let is_common = ![b, d].contains(&tid);
         let place = fs::read_link(format!("/proc/{tid}/cwd")).expect("cwd");
         assert_eq!(place != directory.path(), is_common, "{tid}");
         let umask = if is_common { "0022" } else { "0071" };
@@ -153,19 +149,20 @@ fn processes_share_with_others_than_their_parents() {
     }
     let mut vessel = built(&tree, &SpawnOptions::default());
     vessel.finish(&tree).expect("finish");
-    let wanted = [[pid + 2, pid, 0], [pid + 4, pid + 3, 0]];
+    let wanted = [[pid + 2, pid], [pid + 4, pid + 3]];
     assert_eq!(shares(&vessel, &tree), wanted);
-    // Until the module runs, each has its creator's table.
     let numbers = |pid| -> Vec<u32> { descriptors(pid).iter().map(|(fd, _)| *fd).collect() };
-    let all: Vec<_> = (pid..pid + 5).map(numbers).collect();
-    assert_eq!(all, [vec![5], vec![], vec![], vec![7], vec![5]]);
+    assert_eq!(
+        [pid, pid + 1, pid + 3].map(numbers),
+        [vec![5], vec![], vec![7]]
+    );
 }
 
 #[test]
 #[ignore = "needs root"]
 fn no_process_copies_the_files_of_the_others() {
     require_root();
-    // Dense over several lists, with gaps, below a process with threads, and with no fd at all.
+    // Dense, with threads, with gaps, and with no fd at all.
     let all: [(u32, u32, Vec<u32>); 5] = [
         (0, 0, (0..300).collect()),
         (0, 2, (0..400).collect()),
@@ -200,7 +197,7 @@ fn no_process_copies_the_files_of_the_others() {
         }
         vessel.build(&tree).expect("built");
         vessel.finish(&tree).expect("finished");
-        for (pid, (_, threads, fds)) in (root..).zip(&all) {
+        for (pid, (_, _, fds)) in (root..).zip(&all) {
             let wanted: Vec<_> = fds.iter().map(|fd| (*fd, path(pid, *fd))).collect();
             assert_eq!(descriptors(pid), wanted);
             for fd in fds {
@@ -211,7 +208,7 @@ fn no_process_copies_the_files_of_the_others() {
             }
             // A table never shrinks, so a copy of the fdstore would show.
             let size: usize = status(pid, "FDSize:").parse().expect("a number");
-            assert_eq!(size < tree.files.len(), *threads == 0, "{size} slots");
+            assert!(size < tree.files.len(), "{size} slots");
         }
         vessel.kill();
     }

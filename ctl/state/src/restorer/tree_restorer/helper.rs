@@ -159,6 +159,7 @@ impl TreeRestorer {
             helpers: HashMap::new(),
             plan: Plan::default(),
             unshared_mm: BTreeSet::new(),
+            sharing: Default::default(),
             staged: StagedMemory::default(),
             staged_vmas: HashMap::new(),
             prebuilt: Prebuilt::default(),

@@ -8,6 +8,7 @@ mod memory;
 mod prebuilt;
 pub mod precopied;
 mod recall;
+mod sharing;
 pub mod steps;
 
 use crate::codec::encode;
@@ -29,7 +30,6 @@ use crate::memory::contents;
 use crate::parallel;
 use crate::registry;
 use crate::registry::stage;
-use crate::resources::fdtable;
 use crate::resources::mempolicy;
 use crate::resources::namespaces;
 use crate::resources::namespaces::users::PreparedUserNamespace;
@@ -37,6 +37,7 @@ use crate::restorer::open_files;
 use crate::restorer::prebuild::forks;
 use crate::restorer::tree_restorer::prebuilt::Prebuilt;
 use crate::restorer::tree_restorer::precopied::StagedMemory;
+use crate::restorer::tree_restorer::sharing::Sharing;
 use crate::undo_log::UndoLog;
 use crate::vessels::abi;
 use crate::vessels::control::Control;
@@ -99,6 +100,7 @@ pub struct TreeRestorer {
     plan: Plan,
     /// Indices of the processes that still have to be given the address space that they share.
     unshared_mm: BTreeSet<usize>,
+    sharing: Sharing,
     staged: StagedMemory,
     /// The mappings that processes have got with a staged address space, by index.
     staged_vmas: HashMap<usize, Vec<Vma>>,
@@ -209,7 +211,7 @@ impl TreeRestorer {
             return Err(VesselError::Unsupported { object });
         }
         self.steps = plan.steps.clone().into();
-        (self.plan, self.unshared_mm) = (plan, apart);
+        (self.plan, self.unshared_mm, self.sharing) = (plan, apart, Sharing::default());
         self.note(tree);
         self.restore_helper.relax_limits(self.needs.limit())?;
         let cgroup = self.group.clone();
@@ -244,9 +246,6 @@ impl TreeRestorer {
             });
         self.staged.shmem = states.take();
         self.store = store?;
-        if are_independent(tree, &self.needs) {
-            self.store.borrowers = fdtable::restore::borrowers(tree, &self.restore_helper);
-        }
         mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
         self.advance(tree)
     }
@@ -322,48 +321,18 @@ impl TreeRestorer {
         found.ok_or(VesselError::Incomplete(Kind::Process))
     }
 
-    /// Returns the records that make threads share `files_struct` and `fs_struct` with other tasks. The module must get
-    /// them after all processes exist and before [`TreeRestorer::settle`].
-    pub fn shares(&self, tree: &Tree) -> Result<Vec<u8>, VesselError> {
-        let host_tid = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
-        let records = tree.shares(host_tid);
-        records.ok_or(VesselError::Incomplete(Kind::Thread))
-    }
-
-    /// Lets [`TreeRestorer::settle`] meet the other members of the tree's group.
+    /// Lets [`TreeRestorer::share_memory`] meet the other members of the tree's group.
     pub fn set_group(&mut self, participant: Option<Arc<Participant>>) {
         *self.store.states.get_mut() = participant;
     }
 
-    /// Ends the helpers and installs the file descriptors. All processes must exist.
+    /// Ends the restore helper, after the module has got the records of [`TreeRestorer::shares`].
     pub fn settle(&mut self, tree: &Tree) -> Result<(), VesselError> {
-        let alive = tree.processes.len();
-        mempolicy::restore::of_files(&self.restore_helper, tree, &self.store)?;
-        // If no other parent exits before the restore helper, the processes do that when they install their fds.
-        let is_early = !self.helpers.is_empty() || !tree.zombies.is_empty();
-        let nodes = self.nodes.values().filter(|_| is_early);
-        let vessels: Vec<&Vessel> = nodes.chain(self.helpers.values()).collect();
-        parallel::map(&vessels, |vessel| vessel.clear_pdeathsig())
-            .into_iter()
-            .collect::<Result<(), _>>()?;
-        for (helper, by) in self.plan.helpers.clone() {
-            let vessel = self.vessel(PlanProcess::Helper(helper))?;
-            vessel.exit()?;
-            self.vessel(by)?.reap(vessel)?;
+        let is_ready = self.sharing == Sharing::Installed
+            || self.share_memory(tree)?.is_none() && self.shares(tree)?.is_empty();
+        if !is_ready {
+            return Err(VesselError::Incomplete(Kind::Apart));
         }
-        self.helpers.clear();
-        stage!(RestoreSessions).try_for_each(|run| run(tree, &mut self.context()))?;
-        self.for_each(tree, 0..alive, |vessel, index| {
-            vessel.change_directories(tree, index, &self.store)
-        })?;
-        stage!(RestoreLateFiles).try_for_each(|run| run(tree, &mut self.context()))?;
-        for index in alive..alive + tree.zombies.len() {
-            self.node(index)?.exit()?;
-        }
-        stage!(RestoreQueues).try_for_each(|run| run(tree, &mut self.context()))?;
-        self.for_each(tree, 0..alive, |vessel, index| {
-            vessel.install_fds(&self.restore_helper, tree, index, &self.store)
-        })?;
         stage!(RestoreInstalled).try_for_each(|run| run(tree, &mut self.context()))?;
         match &self.store.proxy {
             Some(proxy) => {
@@ -400,14 +369,13 @@ impl TreeRestorer {
             self.wait_for_proxy()?;
         }
         stage!(RestorePrivileged).try_for_each(|run| run(tree, &mut self.context()))?;
-        // Closing its copy of the fdstore in one process may decide whether another gets a lease.
-        if are_independent(tree, &self.needs) && !has_locks {
+        if are_independent(tree, &self.needs) {
             self.for_each(tree, 0..tree.processes.len(), |vessel, index| {
-                vessel.finish(tree, index, &self.store)
+                vessel.finish(tree, index)
             })?;
         } else {
             for (index, image) in tree.processes.iter().enumerate() {
-                self.node(index)?.finish(tree, index, &self.store)?;
+                self.node(index)?.finish(tree, index)?;
                 // The leader must exit before its children, which come later, set `PR_SET_PDEATHSIG`.
                 if let Some(vessel) = self.nodes.get_mut(&index) {
                     vessel.end_leader(image)?;
@@ -537,8 +505,7 @@ impl TreeRestorer {
         index: usize,
     ) -> Result<Vec<u8>, VesselError> {
         // Some records refer to threads of other processes.
-        let elsewhere = |tid| self.nodes.values().find_map(|vessel| vessel.host_tid(tid));
-        let host_tid = |tid| self.host_tid(index, tid).or_else(|| elsewhere(tid));
+        let host_tid = |tid| self.host_tid(index, tid).or_else(|| self.any_host_tid(tid));
         let descriptor = |id: u32| {
             let file = self.store.lent.get(&id)?;
             u32::try_from(file.as_raw_fd()).ok()

@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! [Prebuilds](crate::restorer::prebuild) vessels, and reconciles them with the frozen tree.
 
-use crate::engine::late_files;
 use crate::files::staging::StagedFiles;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
@@ -16,7 +15,6 @@ use crate::restorer::prebuild::mappings;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::vessels::clone::share;
 use crate::vessels::clone::CloneParams;
-use crate::vessels::clone_flags::HELPER_CLONE_FLAGS;
 use crate::vessels::distant_pids::DistantPids;
 use crate::vessels::fork_planner::model::Plan;
 use crate::vessels::restore_plan::RestorePlan;
@@ -31,8 +29,6 @@ use std::collections::HashSet;
 use std::thread;
 use std::thread::JoinHandle;
 
-/// Creating a thread costs about as much as fetching this many files from the restore helper.
-const FILES_PER_THREAD: usize = 16;
 /// Fewer files of the home node do not pay for a thread that opens them.
 const FILES_PER_OPENER: usize = 4;
 
@@ -45,9 +41,6 @@ pub(super) struct PrebuiltVessel {
     fork: Fork,
     /// The mappings that came with its staged address space.
     staged: Option<Vec<Vma>>,
-    /// Whether it has its own fd table. Otherwise it shares its parent's until that has the fdstore, which is cheaper, but
-    /// `unshare` would leave its threads behind.
-    has_threads: bool,
 }
 
 /// What a tree restorer has prebuilt.
@@ -189,9 +182,9 @@ impl TreeRestorer {
                 match (self.prebuilt.vessels.get(&image.pid()), staging) {
                     (Some(one), _) => (
                         (&one.vessel, one.staged.as_deref().unwrap_or_default()),
-                        self.restore_helper.own_pid(),
+                        None,
                     ),
-                    (None, Some(staging)) => (staging, self.restore_helper.pid()),
+                    (None, Some(staging)) => (staging, Some(self.restore_helper.pid())),
                     (None, None) => continue,
                 };
             match mappings::map(vessel, image, staged, (helper, &fds)) {
@@ -249,16 +242,13 @@ impl TreeRestorer {
         else {
             return Ok(());
         };
-        let has_threads =
-            image.threads.len().saturating_sub(1) * FILES_PER_THREAD > survey.files.len();
-        let shares = if has_threads { 0 } else { share::DESCRIPTORS };
         let is_init = self.is_helper_init();
         let vessel = match is_init {
             true => self.fork_helper(DistantPids::new(survey).take())?,
             false => parent.spawn(CloneParams {
                 pid: fork.pid,
                 exit_signal: fork.exit_signal,
-                shares,
+                shares: share::DESCRIPTORS,
                 tid,
                 inner: &[],
             })?,
@@ -268,15 +258,10 @@ impl TreeRestorer {
             vessel,
             fork,
             staged: None,
-            has_threads,
         };
         let new = self.prebuilt.vessels.entry(fork.pid).or_insert(new);
         if is_init {
-            let (what, flags) = (
-                "unshare from the restore helper",
-                HELPER_CLONE_FLAGS & !shares,
-            );
-            new.vessel.call(what, libc::SYS_unshare, args![flags])?;
+            new.vessel.leave_restore_helper()?;
         }
         if let Some(staging) = &mut self.staged.vessels {
             new.staged = staging.give(fork.source_pid, &new.vessel, &self.control)?;
@@ -288,21 +273,7 @@ impl TreeRestorer {
             }
             self.prebuilt.leaders.insert(fork.pid);
         }
-        if has_threads {
-            // It gets those that are still right with the rest of the fdstore.
-            let preopened = args![self.needs.scratch(), u32::MAX, 0];
-            new.vessel.call(
-                "close the preopened files",
-                libc::SYS_close_range,
-                preopened,
-            )?;
-            grow_fd_table(
-                &new.vessel,
-                u64::from(self.needs.scratch()) + survey.files.len() as u64,
-            )?;
-            new.vessel.make_threads(survey, image)?;
-        }
-        Ok(())
+        new.vessel.make_threads(survey, image)
     }
 
     fn parent_of(&self, fork: &Fork) -> Option<&Vessel> {
@@ -401,21 +372,10 @@ impl TreeRestorer {
         Ok(())
     }
 
-    /// Returns the prebuilt vessel with this PID. It has the fdstore, as if it had just been forked.
-    pub(super) fn claim(&mut self, pid: u32) -> Result<Option<NewVessel>, VesselError> {
-        let Some(one) = self.prebuilt.vessels.remove(&pid) else {
-            return Ok(None);
-        };
-        match one.has_threads {
-            true => late_files::take_all(&one.vessel, &self.restore_helper, &self.store)?,
-            false if self.store.is_borrowed_by(&one.vessel) => {}
-            false => drop(one.vessel.call(
-                "unshare CLONE_FILES",
-                libc::SYS_unshare,
-                args![share::DESCRIPTORS],
-            )?),
-        }
-        Ok(Some((one.vessel, one.staged)))
+    /// Returns the prebuilt vessel with this PID.
+    pub(super) fn claim(&mut self, pid: u32) -> Option<NewVessel> {
+        let one = self.prebuilt.vessels.remove(&pid)?;
+        Some((one.vessel, one.staged))
     }
 }
 

@@ -112,13 +112,10 @@ impl TreeRestorer {
             }
             _ => clone_flags::HELPER_CLONE_FLAGS,
         };
-        if self.store.borrowers.contains(&pid) {
-            params.shares |= share::DESCRIPTORS;
-        }
         if !matches!(by, PlanProcess::Node(_)) {
             params.tid = 0;
         }
-        let (mut vessel, staged) = match self.claim(pid)? {
+        let (mut vessel, staged) = match self.claim(pid) {
             Some(prebuilt) => prebuilt,
             None => self.fork(tree, by, params, image)?,
         };
@@ -177,14 +174,7 @@ impl TreeRestorer {
     ) -> Result<NewVessel, VesselError> {
         let vessel = match self.init.take_if(|init| params.pid == init.own_pid()) {
             Some(init) => {
-                // It forked the restore helper with `CLONE_FILES | CLONE_FS`, so it already has what the others
-                // inherit.
-                let what = "unshare from the restore helper";
-                init.call(
-                    what,
-                    libc::SYS_unshare,
-                    args![clone_flags::HELPER_CLONE_FLAGS],
-                )?;
+                init.leave_restore_helper()?;
                 init
             }
             None => pidns::restore::spawn(self.vessel(by)?, tree, params)?,
@@ -202,9 +192,8 @@ impl TreeRestorer {
 
     /// Prepares the next process that shares its address space with a process other than its creator. All processes
     /// must exist. For each of its threads, the owner of the address space (and of the signal handlers, if shared)
-    /// clones a helper that shares them. Returns the records that the module must get before the next call, or `None`
-    /// when no such process is left.
-    pub fn share_memory(&mut self, tree: &Tree) -> Result<Option<Vec<u8>>, VesselError> {
+    /// clones a helper that shares them. Returns the records for the module, or `None` when no such process is left.
+    pub(super) fn share_next_mm(&mut self, tree: &Tree) -> Result<Option<Vec<u8>>, VesselError> {
         let Some(index) = self.unshared_mm.pop_first() else {
             return Ok(None);
         };
