@@ -159,12 +159,16 @@ def nested_mounts() -> None:
     for host, name in enumerate("ab"):
         path = f"/srv/homes/crossed/{name}"
         run(0, f"mount -t tmpfs child {path} && exportfs -o rw,fsid={host + 7} 10.77.0.0/24:{path}")
+    # Another user's, which the job cannot reach.
+    private = "/srv/homes/crossed/private"
+    run(0, f"install -d {private}/c && mount -t tmpfs child {private}/c && exportfs -o rw,fsid=9 10.77.0.0/24:{private}/c")
     for host, sealed, disk in zip(HOSTS, ("sealed_at_home", "sealed_there"), ("disk_at_home", "disk_there")):
         for name in names:
             mount(host, name, "ro" if name == sealed else "rw")
         run(host, f"mount -t tmpfs local /{disk}/a && ls /crossed/{'ab'[host]} && mountpoint /crossed/{'ab'[host]}")
+    run(0, f"ls /crossed/private/c && mountpoint /crossed/private/c && chmod 700 {private}")
 
-    job = Evaluator("/var/tmp")
+    job = Evaluator("/crossed")
     assert served(job) == ["/disk_at_home", "/disk_there", "/sealed_at_home", "/sealed_there"]
     job.move(1, "parent", "pipe")
     run(1, "mount -t tmpfs local /later/a")

@@ -216,13 +216,13 @@ impl Source for HostSource {
     }
 
     fn wait_until_idle(&mut self) -> Result<(), Failure> {
+        let census = Census::take(&self.survey);
+        self.census = Some(census.map_err(pmig_proto::system_error("the namespaces"))?);
         self.departure.idle_at = self
             .survey
             .first()
             .map_or(Ok(None), |first| exec::wait(first.host_pid()))
             .map_err(pmig_proto::system_error("the container"))?;
-        let census = Census::take(&self.survey);
-        self.census = Some(census.map_err(pmig_proto::system_error("the namespaces"))?);
         Ok(())
     }
 

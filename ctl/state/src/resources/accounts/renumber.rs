@@ -8,6 +8,7 @@ use crate::image::data;
 use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Ownership;
 use crate::image::file_rules::Rule;
+use crate::image::homefs::KINDS;
 use crate::image::tree::Tree;
 use crate::resources::accounts::image::Accounts;
 use crate::resources::accounts::image::Id;
@@ -15,7 +16,6 @@ use crate::resources::accounts::nss::Nss;
 use crate::resources::accounts::table::Database;
 use crate::resources::accounts::table::Table;
 use crate::resources::mounts;
-use crate::resources::shares::table;
 use pmig_host::paths::path_of;
 use pmig_relay::spec::Endpoint;
 use pmig_runtime::systemd::manager;
@@ -101,7 +101,7 @@ pub fn hindrance_on_host(tree: &Tree, map: &IdMap) -> io::Result<Option<&'static
         return Ok(None);
     };
     let is_left = |mount: &MountInfo| {
-        (table::KINDS.contains(&mount.kind.as_str()) || mount.kind.starts_with("fuse"))
+        (KINDS.contains(&mount.kind.as_str()) || mount.kind.starts_with("fuse"))
             && workload
                 .left
                 .iter()

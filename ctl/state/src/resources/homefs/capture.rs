@@ -5,13 +5,13 @@ use crate::error::io;
 use crate::error::CaptureError;
 use crate::image::file::OpenFile;
 use crate::image::homefs::HomefsImage;
+use crate::image::homefs::KINDS;
 use crate::image::tree::Tree;
 use crate::resources::homefs::locks::Reference;
 use crate::resources::mounts::capture::host_path;
-use crate::resources::shares::table::KINDS;
+use crate::resources::shares::table;
 use nix::fcntl::fcntl;
 use nix::fcntl::FcntlArg;
-use pmig_host::paths::is_below;
 use pmig_relay::files::ClientOutline;
 use pmig_relay::files::HeldLocks;
 use pmig_relay::files::LockOwner;
@@ -92,7 +92,10 @@ pub(crate) fn take_mounts(
             let view = HomefsImage::from_bytes(&describe(pid)?.image).and_then(|image| image.view);
             let at_home = view.ok_or(std::io::ErrorKind::InvalidData)?.network;
             mounts.retain(|one| {
-                !is_network(one) || !at_home.iter().any(|own| is_below(&one.point, &own.point))
+                let one = table::entry(one);
+                !at_home
+                    .iter()
+                    .any(|own| own.is_share() && one == *own || one.is_submount_of(own))
             });
         }
         let others = host

@@ -26,7 +26,14 @@ pub(crate) fn is_system(path: &[u8]) -> bool {
         .any(|one| is_below(path, one.as_bytes()))
 }
 
-/// A mount of a network file system.
+/// The network file systems that a visitor may use directly. Any other is served by the home node, which is only slower.
+#[rustfmt::skip]
+pub(crate) const KINDS: [&str; 17] = [
+    "9p", "afs", "beegfs", "ceph", "cifs", "fuse.ceph-fuse", "fuse.glusterfs", "gfs2", "gpfs", "lustre", "nfs", "nfs4", "ocfs2",
+    "panfs", "smb3", "virtiofs", "wekafs",
+];
+
+/// A mount of a network file system, a mount on one, or an autofs map.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NetworkMount {
     /// Its mount point.
@@ -37,6 +44,25 @@ pub struct NetworkMount {
     pub source: Vec<u8>,
     /// What it shows of that.
     pub root: Vec<u8>,
+}
+
+impl NetworkMount {
+    /// Returns whether a visitor may use it directly, given a proof.
+    pub(crate) fn is_share(&self) -> bool {
+        let is_loopback =
+            self.source.starts_with(b"localhost:") || self.source.starts_with(b"127.");
+        KINDS.contains(&self.kind.as_str()) && !is_loopback
+    }
+
+    /// Returns whether it shows the path of the server that `outer` leads to there, as those do that NFS's `crossmnt` makes.
+    pub(crate) fn is_submount_of(&self, outer: &Self) -> bool {
+        let rest = self.point.strip_prefix(&outer.point[..]);
+        let top = outer.source.strip_suffix(b"/").unwrap_or(&outer.source);
+        outer.is_share()
+            && (&self.kind, &self.root) == (&outer.kind, &outer.root)
+            && rest
+                .is_some_and(|rest| rest.starts_with(b"/") && self.source == [top, rest].concat())
+    }
 }
 
 /// What belongs to an image whose only directory is the root.
@@ -50,6 +76,20 @@ pub struct View {
     pub is_temporary: bool,
     /// Whether a host has got it from a source that may only act for the user. It stays so on all further hosts.
     pub is_confined: bool,
+}
+
+impl View {
+    /// Returns whether a destination may use the mount of `path` directly.
+    fn may_share(&self, path: &[u8]) -> bool {
+        let above = self.network.iter().filter(|one| is_below(path, &one.point));
+        above.max_by_key(|one| one.point.len()).is_some_and(|top| {
+            let mut below = self
+                .network
+                .iter()
+                .filter(|one| is_below(&one.point, &top.point));
+            below.all(NetworkMount::is_share)
+        })
+    }
 }
 
 /// A directory that is served.
@@ -170,7 +210,7 @@ impl HomefsRecords {
             Some(all) => all
                 .iter()
                 .any(|one| is_below(path, one.path.as_os_str().as_bytes())),
-            None => view.network.iter().any(|one| is_below(path, &one.point)),
+            None => view.may_share(path),
         };
         let is_at_home = (path == b"/" || is_plain(path)) && !is_system(path) && !is_own;
         is_at_home || self.filled_in.iter().any(|one| one == path)
@@ -263,6 +303,15 @@ mod tests {
         ];
         let served = |records: &HomefsRecords| paths.map(|path| records.serves(path.as_bytes()));
         assert_eq!(served(&records), [true, true, false, false, false, false]);
+        let mut with_disk = records.clone();
+        let view = with_disk.image.as_mut().and_then(|own| own.view.as_mut());
+        let network = &mut view.expect("a view").network;
+        network.push(NetworkMount {
+            point: b"/n/disk".to_vec(),
+            kind: "xfs".to_owned(),
+            ..network[0].clone()
+        });
+        assert!(with_disk.serves(b"/n/a") && with_disk.serves(b"/n/disk/a"));
         (records.mount_points, records.filled_in) =
             (Some(Vec::new()), vec![b"/usr/bin/R".to_vec()]);
         assert_eq!(served(&records), [true, true, true, true, false, false]);

@@ -97,7 +97,8 @@ pub(crate) fn describe(tree: &mut Tree, container: Option<&Container>) {
     // A mount over the boot ID comes from an earlier migration.
     theirs.retain(|one| one.point != BOOT_ID_PATH);
     let (Ok(client), Ok(group)) = (
-        homefs::capture::take_mounts(&mut theirs, &own),
+        homefs::capture::take_mounts(&mut theirs, &own)
+            .inspect_err(|error| tracing::warn!(%error, "cannot tell which mounts are homefs's")),
         cgroup::capture::root(tree, tid),
     ) else {
         return;

@@ -70,6 +70,11 @@ impl Census {
                 .is_some_and(|count| count <= MAX_NEW)
         });
         let Some(((_, known), (before, now))) = known.zip(new) else {
+            known.inspect(|_| {
+                tracing::info!(
+                    "many PIDs were allocated during the freeze, so the host is scanned again"
+                )
+            });
             return Ok(None);
         };
         let mut all = known.clone();

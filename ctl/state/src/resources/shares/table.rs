@@ -18,14 +18,7 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::AsRawFd;
 
-/// The network file systems that a visitor may use directly. Any other is served by the home node, which is only slower.
-#[rustfmt::skip]
-pub(crate) const KINDS: [&str; 17] = [
-    "9p", "afs", "beegfs", "ceph", "cifs", "fuse.ceph-fuse", "fuse.glusterfs", "gfs2", "gpfs", "lustre", "nfs", "nfs4", "ocfs2",
-    "panfs", "smb3", "virtiofs", "wekafs",
-];
-
-pub(super) fn entry(one: &MountInfo) -> NetworkMount {
+pub(crate) fn entry(one: &MountInfo) -> NetworkMount {
     NetworkMount {
         point: one.point.clone(),
         kind: one.kind.clone(),
@@ -39,30 +32,15 @@ pub(super) fn is_read_only(one: &MountInfo) -> bool {
     options.any(|own| own == "ro")
 }
 
-/// Returns whether a visitor may use it directly, given a proof.
-pub(super) fn is_share(one: &NetworkMount) -> bool {
-    let is_loopback = one.source.starts_with(b"localhost:") || one.source.starts_with(b"127.");
-    KINDS.contains(&one.kind.as_str()) && !is_loopback
-}
-
 /// Returns whether `one` is in a key of an autofs map among `all`.
 pub(super) fn is_automounted(one: &NetworkMount, all: &[NetworkMount]) -> bool {
     (all.iter()).any(|map| map.kind == "autofs" && is_below(&one.point, &map.point))
 }
 
-/// Returns whether `inner` shows the path of the server that `outer` leads to there, as those do that NFS's `crossmnt` makes.
-pub(super) fn is_submount(inner: &NetworkMount, outer: &NetworkMount) -> bool {
-    let rest = inner.point.strip_prefix(&outer.point[..]);
-    let top = outer.source.strip_suffix(b"/").unwrap_or(&outer.source);
-    is_share(outer)
-        && (&inner.kind, &inner.root) == (&outer.kind, &outer.root)
-        && rest.is_some_and(|rest| rest.starts_with(b"/") && inner.source == [top, rest].concat())
-}
-
 /// Keeps the shares, whatever is mounted on them, and the indirect autofs maps.
 pub(super) fn select(mut all: Vec<MountInfo>) -> Vec<MountInfo> {
     all.retain(|one| is_plain(&one.point) && !is_system(&one.point));
-    let shares = all.iter().filter(|one| is_share(&entry(one)));
+    let shares = all.iter().filter(|one| entry(one).is_share());
     let shares = HashSet::<u64>::from_iter(shares.map(|one| one.id));
     all.retain(|one| {
         let has = |option| one.file_system_options.iter().any(|own| own == option);
@@ -78,7 +56,8 @@ pub(crate) fn own() -> io::Result<Vec<NetworkMount>> {
     Ok(select(mountinfo::of(SELF)?).iter().map(entry).collect())
 }
 
-/// Returns whether the file system around `point` mounts another there by itself, so that all its clients have that.
+/// Returns whether the file system around `point` mounts another there by itself, so that all its clients have that. One that
+/// the calling thread may not reach counts too.
 pub(super) fn is_automount_point(point: &[u8]) -> io::Result<bool> {
     let (directory, name) = split(point).ok_or(io::ErrorKind::InvalidInput)?;
     // A copy has none of the mounts below it. The dot triggers those on the way.
@@ -87,7 +66,10 @@ pub(super) fn is_automount_point(point: &[u8]) -> io::Result<bool> {
         let path = [own_fd(copy.as_raw_fd()).as_bytes(), b"/", name].concat();
         file::cached_status_of_path(&CString::new(path)?)
     };
-    let attributes = look().unless_gone()?.map_or(0, |status| status.attributes);
+    let attributes = match look().unless_gone() {
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(true),
+        status => status?.map_or(0, |status| status.attributes),
+    };
     Ok(attributes & libc::STATX_ATTR_AUTOMOUNT as u64 != 0)
 }
 

@@ -36,10 +36,7 @@ impl Theirs {
         };
         let share = |one: &NetworkMount| {
             let is_left_out = table::is_automounted(one, &self.mounts)
-                || self
-                    .mounts
-                    .iter()
-                    .any(|outer| table::is_submount(one, outer));
+                || self.mounts.iter().any(|outer| one.is_submount_of(outer));
             let untold = (!is_left_out).then(|| Share {
                 point: one.point.clone(),
                 ..Share::default()
@@ -47,7 +44,7 @@ impl Theirs {
             let told = self.shares.iter().find(|share| share.point == one.point);
             told.cloned().or(untold)
         };
-        let all = self.mounts.iter().filter(|one| table::is_share(one));
+        let all = self.mounts.iter().filter(|one| one.is_share());
         let mut all = Vec::from_iter(all.filter(may_have).filter_map(share));
         all.sort_by(|one, other| one.point.cmp(&other.point));
         all.dedup();
@@ -73,17 +70,19 @@ impl Theirs {
                 .iter()
                 .filter(|(one, _)| is_below(&one.point, &share.point))
             {
-                let mut outer = all
-                    .iter()
-                    .filter(|(outer, _)| is_below(&outer.point, &share.point));
-                let is_submount = outer.any(|(outer, _)| table::is_submount(one, outer));
-                let is_proven = table::is_share(one)
-                    && (is_submount || self.shares.iter().any(|own| own.point == one.point));
+                let outer = all.iter().filter(|(outer, _)| {
+                    is_below(&outer.point, &share.point) && one.is_submount_of(outer)
+                });
+                let outer = outer.max_by_key(|(outer, _)| outer.point.len());
+                // A mount on demand inherits the options.
+                let may_come = outer.is_some_and(|(_, outer)| outer == is_read_only);
+                let is_proven = one.is_share()
+                    && (outer.is_some() || self.shares.iter().any(|own| own.point == one.point));
                 let flaw = match others.iter().find(|(other, _)| other == one) {
                     Some((_, other)) if other != is_read_only => "is read-only on one host",
                     Some(_) if is_proven => continue,
                     Some(_) => "is a mount that may differ",
-                    None if is_submount && is_automount_point(&one.point)? => continue,
+                    None if may_come && is_automount_point(&one.point)? => continue,
                     None => "is not the same mount on both hosts",
                 };
                 return Ok(Some(format!("{} {flaw}", path_of(&one.point).display())));
@@ -196,6 +195,12 @@ mod tests {
             (", /d/a nfs far:/a", ", /d/a nfs far:/a", 1, UNPROVEN),
             (", /d/a nfs far:/a", ", /d/a nfs far:/a", 2, None),
             (", /d/crossmnt nfs nas:/d/crossmnt", "", 1, None),
+            (
+                ", /d/crossmnt nfs nas:/d/crossmnt ro",
+                "",
+                1,
+                Some("/d/crossmnt is not the same mount on both hosts"),
+            ),
             ("", ", /d/crossmnt nfs nas:/d/crossmnt", 1, None),
             (
                 "",

@@ -4,10 +4,10 @@
 use crate::files::trees::select::working_directories;
 use crate::image::data;
 use crate::image::homefs::NetworkMount;
+use crate::image::homefs::KINDS;
 use crate::image::tree::Tree;
 use crate::resources::shares::probe::Probe;
 use crate::resources::shares::table;
-use crate::resources::shares::table::KINDS;
 use crate::resources::shares::touch::ctime_of;
 use crate::resources::shares::touch::status;
 use crate::resources::shares::touch::Timestamp;
@@ -214,11 +214,10 @@ fn needs_proof(
     is_used: impl Fn(&[u8]) -> bool,
 ) -> Vec<&NetworkMount> {
     let comes_with = |inner: &NetworkMount, outer: &NetworkMount| {
-        table::is_submount(inner, outer)
-            && (!is_read_only(&outer.point) || is_read_only(&inner.point))
+        inner.is_submount_of(outer) && (!is_read_only(&outer.point) || is_read_only(&inner.point))
     };
     all.iter()
-        .filter(|one| table::is_share(one) && !all.iter().any(|outer| comes_with(one, outer)))
+        .filter(|one| one.is_share() && !all.iter().any(|outer| comes_with(one, outer)))
         .filter(|one| !table::is_automounted(one, all) || is_used(&one.point))
         .collect()
 }
