@@ -139,8 +139,15 @@ fn drain(cluster: &Cluster, reboots: bool) -> Result<()> {
     }
 
     // When the unit starts, it says something there too.
-    let report: Value =
-        serde_json::from_str(&outside.run_ok(&format!("sed -n '/^{{/,/^}}/p' {REPORT}"))?)?;
+    let text = outside.run_ok(&format!("sed -n '/^{{/,/^}}/p' {REPORT}"))?;
+    let reports = serde_json::Deserializer::from_str(&text).into_iter();
+    let reports: Vec<Value> = reports.collect::<Result<_, _>>()?;
+    // Since one process stays, the unit drains again with `--sever`.
+    let (report, later) = reports.split_first().context("no report")?;
+    ensure!(
+        later.len() == usize::from(reboots) && later.iter().all(|one| one["moved"] == 0),
+        "{later:?}"
+    );
     let items = report["processes"].as_array().context("no processes")?;
     let odd: Vec<_> = items
         .iter()
