@@ -151,7 +151,7 @@ def served(job: Evaluator) -> list[str]:
 
 def nested_mounts() -> None:
     """Both hosts have the same shares, with other mounts below them or other options."""
-    names = ("crossed", "disk_at_home", "disk_there", "later", "sealed_at_home", "sealed_there")
+    names = ("crossed", "disk_at_home", "disk_there", "hidden", "later", "sealed_at_home", "sealed_there")
     run(0, f"mountpoint -q /homes || {HERE}/nfs_homes.sh")
     for name in names:
         run(0, f"cd /srv/homes && install -d -m 1777 {name} {name}/a {name}/b")
@@ -159,21 +159,22 @@ def nested_mounts() -> None:
     for host, name in enumerate("ab"):
         path = f"/srv/homes/crossed/{name}"
         run(0, f"mount -t tmpfs child {path} && exportfs -o rw,fsid={host + 7} 10.77.0.0/24:{path}")
-    # Another user's, which the job cannot reach.
-    private = "/srv/homes/crossed/private"
+    # One that the job cannot reach at the move.
+    private = "/srv/homes/hidden/private"
     run(0, f"install -d {private}/c && mount -t tmpfs child {private}/c && exportfs -o rw,fsid=9 10.77.0.0/24:{private}/c")
     for host, sealed, disk in zip(HOSTS, ("sealed_at_home", "sealed_there"), ("disk_at_home", "disk_there")):
         for name in names:
             mount(host, name, "ro" if name == sealed else "rw")
         run(host, f"mount -t tmpfs local /{disk}/a && ls /crossed/{'ab'[host]} && mountpoint /crossed/{'ab'[host]}")
-    run(0, f"ls /crossed/private/c && mountpoint /crossed/private/c && chmod 700 {private}")
+    run(0, f"ls /hidden/private/c && mountpoint /hidden/private/c && chmod 700 {private}")
 
     job = Evaluator("/crossed")
-    assert served(job) == ["/disk_at_home", "/disk_there", "/sealed_at_home", "/sealed_there"]
+    assert served(job) == ["/disk_at_home", "/disk_there", "/hidden", "/sealed_at_home", "/sealed_there"]
     job.move(1, "parent", "pipe")
     run(1, "mount -t tmpfs local /later/a")
+    run(0, "chmod 755 /hidden/private")
     job("subprocess.getoutput('stat -f -c %T /crossed/a /crossed/b /later/a').split()", ["nfs"] * 3)
-    directories = ("crossed/a", "crossed/b", "disk_at_home/a", "disk_there/a", "later/a", "sealed_there/a")
+    directories = ("crossed/a", "crossed/b", "disk_at_home/a", "disk_there/a", "hidden/private/c", "later/a", "sealed_there/a")
     for directory in directories:
         job(f"with open('/{directory}/result', 'w') as file: file.write('a')")
     job("'Read-only' in subprocess.getoutput('touch /sealed_at_home/a/result')", True)

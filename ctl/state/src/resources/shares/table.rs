@@ -56,8 +56,7 @@ pub(crate) fn own() -> io::Result<Vec<NetworkMount>> {
     Ok(select(mountinfo::of(SELF)?).iter().map(entry).collect())
 }
 
-/// Returns whether the file system around `point` mounts another there by itself, so that all its clients have that. One that
-/// the calling thread may not reach counts too.
+/// Returns whether the file system around `point` mounts another there by itself, so that all its clients have that.
 pub(super) fn is_automount_point(point: &[u8]) -> io::Result<bool> {
     let (directory, name) = split(point).ok_or(io::ErrorKind::InvalidInput)?;
     // A copy has none of the mounts below it. The dot triggers those on the way.
@@ -66,10 +65,7 @@ pub(super) fn is_automount_point(point: &[u8]) -> io::Result<bool> {
         let path = [own_fd(copy.as_raw_fd()).as_bytes(), b"/", name].concat();
         file::cached_status_of_path(&CString::new(path)?)
     };
-    let attributes = match look().unless_gone() {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Ok(true),
-        status => status?.map_or(0, |status| status.attributes),
-    };
+    let attributes = look().unless_gone()?.map_or(0, |status| status.attributes);
     Ok(attributes & libc::STATX_ATTR_AUTOMOUNT as u64 != 0)
 }
 

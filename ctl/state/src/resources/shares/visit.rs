@@ -57,7 +57,8 @@ impl Theirs {
         share: &Share,
         own: &[MountInfo],
         is_automount_point: impl Fn(&[u8]) -> io::Result<bool>,
-    ) -> io::Result<Option<String>> {
+    ) -> Option<String> {
+        const OTHER: &str = "is not the same mount on both hosts";
         let own = Vec::from_iter(
             own.iter()
                 .map(|one| (table::entry(one), table::is_read_only(one))),
@@ -79,16 +80,21 @@ impl Theirs {
                 let is_proven = one.is_share()
                     && (outer.is_some() || self.shares.iter().any(|own| own.point == one.point));
                 let flaw = match others.iter().find(|(other, _)| other == one) {
-                    Some((_, other)) if other != is_read_only => "is read-only on one host",
+                    Some((_, other)) if other != is_read_only => "is read-only on one host".into(),
                     Some(_) if is_proven => continue,
-                    Some(_) => "is a mount that may differ",
-                    None if may_come && is_automount_point(&one.point)? => continue,
-                    None => "is not the same mount on both hosts",
+                    Some(_) => "is a mount that may differ".into(),
+                    None if !may_come => OTHER.into(),
+                    None => match is_automount_point(&one.point) {
+                        Ok(true) => continue,
+                        Ok(false) => OTHER.into(),
+                        // The job may get access to it later.
+                        Err(error) => format!("is mounted on one host only: {error}"),
+                    },
                 };
-                return Ok(Some(format!("{} {flaw}", path_of(&one.point).display())));
+                return Some(format!("{} {flaw}", path_of(&one.point).display()));
             }
         }
-        Ok(None)
+        None
     }
 
     /// Returns what speaks against using a share directly. The calling thread must have the credentials of the processes.
@@ -105,7 +111,7 @@ impl Theirs {
         }
         // The comparison has triggered the automounter.
         let own = table::select(mountinfo::of(THREAD_SELF)?);
-        self.difference(share, &own, table::is_automount_point)
+        Ok(self.difference(share, &own, table::is_automount_point))
     }
 }
 
@@ -166,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_needs_the_same_mounts_below_it() -> io::Result<()> {
+    fn a_share_needs_the_same_mounts_below_it() {
         const OTHER: Option<&str> = Some("/d/a is not the same mount on both hosts");
         const UNPROVEN: Option<&str> = Some("/d/a is a mount that may differ");
         for (home, here, shares, expected) in [
@@ -208,15 +214,23 @@ mod tests {
                 1,
                 Some("/d/crossmnt is not the same mount on both hosts"),
             ),
+            (
+                ", /d/private/a nfs nas:/d/private/a",
+                "",
+                1,
+                Some("/d/private/a is mounted on one host only: permission denied"),
+            ),
             (", /dd xfs /dev/sda", ", /e nfs far:/e", 1, None),
         ] {
             let theirs = theirs(&format!("/d nfs nas:/d{home}"), shares);
             let own = table::select(table(&format!("/d nfs nas:/d{here}")));
-            let found =
-                theirs.difference(&theirs.shares[0], &own, |point| Ok(point == b"/d/crossmnt"))?;
+            let is_automount_point = |point: &[u8]| match point {
+                b"/d/private/a" => Err(io::ErrorKind::PermissionDenied.into()),
+                _ => Ok(point == b"/d/crossmnt"),
+            };
+            let found = theirs.difference(&theirs.shares[0], &own, is_automount_point);
             assert_eq!(found.as_deref(), expected, "{home:?} {here:?}");
         }
-        Ok(())
     }
 
     #[test]
