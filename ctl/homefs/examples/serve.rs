@@ -24,7 +24,7 @@ fn main() -> Result<ExitCode, Box<dyn std::error::Error>> {
         programs: [server.as_ref(), client.as_ref()],
         uid: uid.parse()?,
         rights: None,
-        tmpfs: None,
+        mount: None,
         link: link::Link::default(),
         view: None,
         is_confined: false,

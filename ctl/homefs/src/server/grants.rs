@@ -19,13 +19,14 @@ use std::collections::HashSet;
 use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Grants {
     /// What they come on top of.
     pub(super) rights: Rights,
     /// By directory and name.
-    entries: HashMap<(Inode, Vec<u8>), File>,
+    entries: HashMap<(Inode, Vec<u8>), Arc<File>>,
     /// Each with its access mode.
     opens: HashSet<(Inode, i32)>,
     /// The directories that only lead to them, and those that the processes have themselves.
@@ -53,7 +54,8 @@ impl Grants {
                 true => self.passages.insert(inode),
                 false => self.own.insert(inode),
             };
-            self.entries.insert((grant.directory, grant.name), file);
+            self.entries
+                .insert((grant.directory, grant.name), Arc::new(file));
         }
         Ok(())
     }

@@ -96,11 +96,7 @@ impl Leases {
             .iter()
             .flat_map(|(parent, _, child)| [*parent, *child]);
         let all = Vec::from_iter([file].into_iter().chain(walked));
-        let is_remote = |number: &NodeNumber| {
-            nodes
-                .inode(*number)
-                .is_none_or(|own| nodes.is_remote(own.0))
-        };
+        let is_remote = |number: &NodeNumber| !nodes.contains(*number) || nodes.is_remote(*number);
         if all.iter().any(is_remote) || self.granted.as_ref().is_some_and(|own| own.is_recalled) {
             return Ok(false);
         }

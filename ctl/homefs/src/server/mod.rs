@@ -3,10 +3,11 @@
 
 mod automount;
 mod grants;
+mod lanes;
 mod leases;
 mod nodes;
 mod opens;
-mod probes;
+mod operation;
 mod rights;
 mod session;
 mod sockets;
@@ -44,6 +45,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
 /// Sessions end with their migrations, except on hosts that have crashed and not returned.
 const MAX_SESSIONS: usize = 64;
@@ -51,7 +53,8 @@ const MAX_SESSIONS: usize = 64;
 struct Server {
     roots: Roots,
     store: Store,
-    grants: Grants,
+    /// Workers share them.
+    grants: Arc<Grants>,
     sessions: BTreeMap<SessionId, Session>,
     /// Until the first migration is committed.
     lease: Option<OwnedFd>,
@@ -134,8 +137,8 @@ impl Server {
         grants.rights.usual().assume()?;
         Ok(Self {
             roots: Roots::new((0..).zip(roots)),
-            store: Store::default(),
-            grants,
+            store: Store::with_workers(),
+            grants: Arc::new(grants),
             sessions: BTreeMap::new(),
             lease: None,
             is_view,
@@ -145,7 +148,7 @@ impl Server {
     }
 
     fn limit(&mut self, rights: JobRights) -> io::Result<()> {
-        self.grants.rights.job = rights;
+        Arc::make_mut(&mut self.grants).rights.job = rights;
         self.grants.rights.usual().assume()
     }
 
@@ -188,8 +191,15 @@ impl Server {
 
     fn suspend(&mut self) -> io::Result<Suspended> {
         let (root, mut sessions) = (self.roots.find(&crate::sockets::root())?, Vec::new());
+        // What a worker has cannot be saved.
+        while self.sessions.values().any(Session::is_busy) {
+            for session in self.sessions.values_mut() {
+                session.advance(&mut self.store, &self.grants, true);
+                session.wait_for_worker(&mut self.store);
+            }
+        }
+        self.answer_waiters();
         for (id, session) in &mut self.sessions {
-            session.wait_for_workers(&mut self.store, &self.grants);
             sessions.extend(session.save(&root, &self.grants)?.map(|saved| (*id, saved)));
         }
         let store = self.store.save(&root)?;
@@ -241,7 +251,7 @@ impl Server {
             }
             Order::Lend(pids) => self.store.borrow(pids, files),
             // After an error the restore fails to open the file.
-            Order::Grant(all) => drop(self.grants.add(all, files)),
+            Order::Grant(all) => drop(Arc::make_mut(&mut self.grants).add(all, files)),
             Order::Yield | Order::YieldPids => {
                 self.yields.extend(files.pop().map(|agent| (order, agent)));
                 self.update_yielding();
@@ -254,10 +264,12 @@ impl Server {
                 self.stand_ins.add(all);
                 self.update_stand_ins();
             }
-            Order::DropLocks => self
-                .sessions
-                .values_mut()
-                .for_each(|one| one.drop_locks(&mut self.store)),
+            Order::DropLocks => {
+                for session in self.sessions.values_mut() {
+                    session.drop_locks(&self.store);
+                    session.advance(&mut self.store, &self.grants, false);
+                }
+            }
             Order::Limit(rights) => self.limit(rights)?,
             Order::Keep(_) => self.lease = None,
             _ => {}
@@ -307,12 +319,20 @@ impl Server {
     /// `entries` are those of [`Session::flush`], so many for each session, and then those of the yields.
     fn serve(&mut self, mut entries: &[libc::pollfd], mut counts: impl Iterator<Item = usize>) {
         let mut has_new_members = false;
-        self.sessions.retain(|_, session| {
+        for session in self.sessions.values_mut() {
             let own = entries.split_off(..counts.next().unwrap_or(0));
-            let goes_on = session.serve(&mut self.store, &self.grants, own.unwrap_or_default());
+            session.serve(&mut self.store, &self.grants, own.unwrap_or_default());
             has_new_members |= std::mem::take(&mut session.has_new_members);
-            goes_on
-        });
+        }
+        // Before the next loans, which hide locks from the search for deadlocks.
+        self.answer_waiters();
+        // They take turns at an inode that both need.
+        let mut sessions = Vec::from_iter(self.sessions.values_mut());
+        sessions.sort_by_key(|session| session.started_at);
+        for session in sessions {
+            session.advance(&mut self.store, &self.grants, false);
+        }
+        self.sessions.retain(|_, session| session.goes_on());
         if has_new_members {
             self.update_stand_ins();
         }
@@ -322,6 +342,9 @@ impl Server {
                 .retain(|_| entries.next().is_none_or(|entry| entry.revents == 0));
             self.update_yielding();
         }
+    }
+
+    fn answer_waiters(&mut self) {
         for (session, id, answer) in self.store.retry() {
             if let Some(session) = self.sessions.get_mut(&session) {
                 session.answer_late(id, &answer);

@@ -65,6 +65,36 @@ struct Node {
     identity: Identity,
     anchor: Anchor,
     references: u64,
+    is_remote: bool,
+}
+
+/// All that a node needs of a file whose file system may hang.
+#[derive(Debug)]
+pub(super) struct Remote {
+    /// With `O_PATH`.
+    file: Arc<File>,
+    identity: Identity,
+    pub(super) attributes: Attributes,
+    /// The path of a directory of autofs.
+    trigger: Option<PathBuf>,
+}
+
+impl Remote {
+    /// Returns `None` for a local file. `device` is known to be remote, and not of autofs.
+    pub(super) fn of(file: &File, device: Option<u64>) -> io::Result<Option<Self>> {
+        let attributes = paths::stat(file)?;
+        let is_known = Some(attributes.device) == device;
+        if !is_known && !file::may_be_shared(file.as_fd()) {
+            return Ok(None);
+        }
+        let is_trigger = !is_known && attributes.is_directory() && automount::is_trigger(file)?;
+        Ok(Some(Self {
+            file: path_of(file)?,
+            identity: identity(file, &attributes)?,
+            attributes,
+            trigger: is_trigger.then(|| paths::path_of(file)).transpose()?,
+        }))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -76,8 +106,6 @@ pub(super) struct Nodes {
     mounts: HashMap<u64, Weak<File>>,
     /// The directories of autofs, each with its path.
     triggers: HashMap<NodeNumber, PathBuf>,
-    /// The nodes on each device whose file system may hang.
-    remote: HashMap<u64, HashMap<NodeNumber, Arc<File>>>,
     last: NodeNumber,
 }
 
@@ -102,7 +130,7 @@ impl Nodes {
             // It brings the file descriptor of its mount, for the regular files in it.
             let handle = nodes.handle_of(root, &own, identity.0)?;
             let anchor = handle.map_or_else(|| Anchor::File(root.clone()), Anchor::Handle);
-            nodes.insert(*index, identity, anchor);
+            nodes.insert(*index, identity, anchor, file::may_be_shared(root.as_fd()));
         }
         Ok(nodes)
     }
@@ -159,39 +187,49 @@ impl Nodes {
         own: &Attributes,
         identity: Identity,
     ) -> io::Result<()> {
+        if self.mount(identity.0).is_none() {
+            if let Some(remote) = Remote::of(file, None)? {
+                self.bind_remote(number, remote);
+                return Ok(());
+            }
+        }
         let anchor = match self.handle_of(file, own, identity.0)? {
             Some(handle) => Anchor::Handle(handle),
             None => Anchor::File(path_of(file)?),
         };
-        match matches!(anchor, Anchor::File(_))
-            && own.is_directory()
-            && automount::is_trigger(file)?
-        {
-            true => self.triggers.insert(number, paths::path_of(file)?),
-            false => self.triggers.remove(&number),
-        };
-        self.insert(number, identity, anchor);
+        self.triggers.remove(&number);
+        self.insert(number, identity, anchor, false);
         Ok(())
     }
 
-    /// Before a node is used as a directory: has it mounted, if it is an automount point.
-    pub(super) fn enter(&mut self, number: NodeNumber) -> io::Result<()> {
-        if !self.triggers.contains_key(&number) {
-            return Ok(());
-        }
-        let mounted = automount::mount(&*self.open(number)?)?;
-        let own = paths::stat(&mounted)?;
-        self.bind(number, &mounted, &own, identity(&mounted, &own)?)
+    fn bind_remote(&mut self, number: NodeNumber, remote: Remote) {
+        match remote.trigger {
+            Some(path) => self.triggers.insert(number, path),
+            None => self.triggers.remove(&number),
+        };
+        self.insert(number, remote.identity, Anchor::File(remote.file), true);
     }
 
-    fn insert(&mut self, number: NodeNumber, identity: Identity, anchor: Anchor) {
-        self.forget_remote(number);
-        if let Anchor::File(file) = &anchor {
-            if self.is_remote(identity.1) || file::may_be_shared(file.as_fd()) {
-                let all = self.remote.entry(identity.1).or_default();
-                all.insert(number, file.clone());
+    /// Makes an automount point the `root` of what is mounted there.
+    pub(super) fn enter(
+        &mut self,
+        number: NodeNumber,
+        root: &File,
+        remote: Option<Remote>,
+    ) -> io::Result<()> {
+        match remote {
+            // A lookup has found that mount meanwhile.
+            _ if !self.is_trigger(number) => {}
+            Some(remote) => self.bind_remote(number, remote),
+            None => {
+                let own = paths::stat(root)?;
+                self.bind(number, root, &own, identity(root, &own)?)?;
             }
         }
+        Ok(())
+    }
+
+    fn insert(&mut self, number: NodeNumber, identity: Identity, anchor: Anchor, is_remote: bool) {
         let old = self.all.remove(&number);
         if let Some(old) = &old {
             self.by_identity.remove(&old.identity);
@@ -200,9 +238,15 @@ impl Nodes {
             identity,
             anchor,
             references: old.map_or(0, |old| old.references),
+            is_remote,
         };
         self.all.insert(number, node);
         self.by_identity.insert(identity, number);
+    }
+
+    /// Returns an open directory of a mount that is known to be local.
+    fn mount(&self, id: u64) -> Option<Arc<File>> {
+        self.mounts.get(&id).and_then(Weak::upgrade)
     }
 
     fn handle_of(
@@ -211,7 +255,7 @@ impl Nodes {
         own: &Attributes,
         mount_id: u64,
     ) -> io::Result<Option<FileHandle>> {
-        let mount = match self.mounts.get(&mount_id).and_then(Weak::upgrade) {
+        let mount = match self.mount(mount_id) {
             Some(mount) => mount,
             None if !own.is_directory() || file::may_be_shared(file.as_fd()) => return Ok(None),
             // It must not have `O_PATH`, and is never read.
@@ -234,7 +278,10 @@ impl Nodes {
         let identity = identity(file, own)?;
         let number = match self.known(file, identity)? {
             Some(number) => number,
-            None => self.add(file, own, identity)?,
+            None => {
+                let number = self.new_number(file, own)?;
+                self.bind(number, file, own, identity).map(|()| number)?
+            }
         };
         if let Some(node) = self.all.get_mut(&number) {
             node.references += 1;
@@ -245,6 +292,19 @@ impl Nodes {
         self.held
             .entry(number)
             .and_modify(|(_, used_at)| *used_at = Instant::now());
+        Ok(number)
+    }
+
+    /// Like [`Self::refer`], without a call to its file system.
+    pub(super) fn refer_remote(&mut self, remote: Remote) -> io::Result<NodeNumber> {
+        let known = self.by_identity.get(&remote.identity).copied();
+        let number = known.map_or_else(|| self.new_number(&remote.file, &remote.attributes), Ok)?;
+        if known.is_none() {
+            self.bind_remote(number, remote);
+        }
+        self.all
+            .entry(number)
+            .and_modify(|node| node.references += 1);
         Ok(number)
     }
 
@@ -262,7 +322,8 @@ impl Nodes {
         Ok(is_same.then_some(number))
     }
 
-    fn add(&mut self, file: &File, own: &Attributes, identity: Identity) -> io::Result<NodeNumber> {
+    /// Returns the number for a file that has none.
+    fn new_number(&mut self, file: &File, own: &Attributes) -> io::Result<NodeNumber> {
         if self.all.len() >= MAX_NODES {
             return Err(Errno::ENFILE.into());
         }
@@ -274,13 +335,12 @@ impl Nodes {
                 .iter()
                 .find(|(_, point)| Some(*point) == path.as_ref())
             {
-                return self.bind(number, file, own, identity).map(|()| number);
+                return Ok(number);
             }
         }
         loop {
             self.last = self.last.wrapping_add(1).max(FIRST_NUMBER);
             if !self.all.contains_key(&self.last) {
-                self.bind(self.last, file, own, identity)?;
                 return Ok(self.last);
             }
         }
@@ -319,7 +379,6 @@ impl Nodes {
 
     /// Keeps the node of a removed directory, which may still be a working directory. Its file handle no longer opens.
     pub(super) fn keep_removed(&mut self, directory: File) -> Option<NodeNumber> {
-        // On NFS it is stale at once, as it would be for the process at home.
         let identity = paths::stat(&directory).and_then(|own| identity(&directory, &own));
         let number = *self.by_identity.get(&identity.ok()?)?;
         self.all.get_mut(&number)?.anchor = Anchor::File(Arc::new(directory));
@@ -337,8 +396,10 @@ impl Nodes {
         if self.is_held_entry((parent, &directory), name, child) {
             return Ok(true);
         }
-        let file = paths::resolve(&directory, name)?;
-        let identity = identity(&file, &paths::stat(&file)?)?;
+        // It may be the root of a hung mount.
+        let file = paths::resolve_any(&directory, name)?;
+        let (device, inode) = paths::inode(&file)?;
+        let identity = (file::mount_id(file.as_fd())?, device, inode);
         Ok(self.known(&file, identity)? == Some(child))
     }
 
@@ -375,32 +436,15 @@ impl Nodes {
         if self.by_identity.get(&node.identity) == Some(&number) {
             self.by_identity.remove(&node.identity);
         }
-        self.forget_remote(number);
         self.all.remove(&number);
         self.held.remove(&number);
         self.triggers.remove(&number);
         true
     }
 
-    pub(super) fn is_remote(&self, device: u64) -> bool {
-        self.remote.contains_key(&device)
-    }
-
-    /// Returns any `O_PATH` file descriptor on a device whose file system may hang.
-    pub(super) fn remote_file(&self, device: u64) -> Option<Arc<File>> {
-        self.remote.get(&device)?.values().next().cloned()
-    }
-
-    fn forget_remote(&mut self, number: NodeNumber) {
-        let Some((device, _)) = self.inode(number) else {
-            return;
-        };
-        if let Some(all) = self.remote.get_mut(&device) {
-            all.remove(&number);
-            if all.is_empty() {
-                self.remote.remove(&device);
-            }
-        }
+    /// Returns whether the file system of a node may hang.
+    pub(super) fn is_remote(&self, number: NodeNumber) -> bool {
+        self.all.get(&number).is_some_and(|node| node.is_remote)
     }
 
     pub(super) fn is_trigger(&self, number: NodeNumber) -> bool {

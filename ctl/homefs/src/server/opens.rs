@@ -43,6 +43,18 @@ pub(super) struct Opens {
     by_handle: HashMap<Handle, NodeNumber>,
 }
 
+/// What is known of the writers of a file, before a further open.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Writers {
+    /// The client does not have it open.
+    Unknown,
+    Open {
+        is_writable: bool,
+        /// See [`OpenNode::has_writer`].
+        had_other: bool,
+    },
+}
+
 /// Returns `None` if a lease cannot tell. A file system may have none, and NFS and SMB refuse one without a delegation.
 fn has_conflict(file: &File, is_writable: bool) -> io::Result<Option<bool>> {
     let probe = || file::has_conflicting_open(file.as_fd(), is_writable);
@@ -57,6 +69,51 @@ fn has_conflict(file: &File, is_writable: bool) -> io::Result<Option<bool>> {
         .filter(|is_refused| !is_refused || !file::may_be_shared(file.as_fd())))
 }
 
+/// Before an open with `flags`: returns whether another process has the file `path` open for writing.
+pub(super) fn has_writer(
+    known: Writers,
+    store: &Store,
+    path: &File,
+    flags: i32,
+) -> io::Result<bool> {
+    if let Writers::Open {
+        is_writable,
+        had_other,
+    } = known
+    {
+        // The client's own writers look like any other.
+        if is_writable || store.has_lock_holder(path)? {
+            return Ok(had_other);
+        }
+    }
+    // Without `O_RDWR` the client cannot store to a mapping, which is not worth a search.
+    let search =
+        || Ok(flags & libc::O_ACCMODE == libc::O_RDWR && find_rival(store, path)?.is_some());
+    // The user may only be allowed to write or to execute it. Nothing is read.
+    let open = || paths::reopen(path, libc::O_RDONLY);
+    let probe = open().or_else(|error| {
+        paths::check_access(path, AccessFlags::W_OK)
+            .or_else(|_| paths::check_access(path, AccessFlags::X_OK))
+            .map_err(|_| error)?;
+        credentials::as_root(open)
+    });
+    match probe.unless_unreadable()? {
+        Some(probe) => has_conflict(&probe, false)?.map_or_else(search, Ok),
+        None => search(),
+    }
+}
+
+/// After a write-back: returns whether a process may write the file too, although the client does not lock it. No open has found
+/// one that came later, or that had the file open at a migration.
+pub(super) fn may_have_rival(store: &Store, file: &File) -> io::Result<bool> {
+    Ok(!store.has_lock_holder(file)? && has_conflict(file, true)? != Some(false))
+}
+
+/// Returns a process at home that has a file open for writing.
+pub(super) fn find_rival(store: &Store, file: &File) -> io::Result<Option<u32>> {
+    writers::find(file, &store.frozen)
+}
+
 impl Opens {
     pub(super) fn node_of(&self, handle: Handle) -> Option<NodeNumber> {
         self.by_handle.get(&handle).copied()
@@ -66,65 +123,28 @@ impl Opens {
         self.nodes.contains_key(&number)
     }
 
-    /// Before an open with `flags`: returns whether another process has the file `path` open for writing.
-    pub(super) fn has_writer(
-        &self,
-        store: &Store,
-        number: NodeNumber,
-        path: &File,
-        flags: i32,
-    ) -> io::Result<bool> {
-        if let Some(node) = self.nodes.get(&number) {
-            // The client's own writers look like any other.
-            if node.handles.iter().any(|(_, is_writable)| *is_writable)
-                || store.has_lock_holder(path)?
-            {
-                return Ok(node.has_writer);
-            }
-        }
-        // Without `O_RDWR` the client cannot store to a mapping, which is not worth a search.
-        let search = || {
-            Ok(flags & libc::O_ACCMODE == libc::O_RDWR
-                && writers::find(path, &store.frozen)?.is_some())
-        };
-        // The user may only be allowed to write or to execute it. Nothing is read.
-        let open = || paths::reopen(path, libc::O_RDONLY);
-        let probe = open().or_else(|error| {
-            paths::check_access(path, AccessFlags::W_OK)
-                .or_else(|_| paths::check_access(path, AccessFlags::X_OK))
-                .map_err(|_| error)?;
-            credentials::as_root(open)
-        });
-        match probe.unless_unreadable()? {
-            Some(probe) => has_conflict(&probe, false)?.map_or_else(search, Ok),
-            None => search(),
-        }
+    pub(super) fn writers(&self, number: NodeNumber) -> Writers {
+        self.nodes
+            .get(&number)
+            .map_or(Writers::Unknown, |node| Writers::Open {
+                is_writable: node.handles.iter().any(|(_, is_writable)| *is_writable),
+                had_other: node.has_writer,
+            })
     }
 
-    /// After a write-back: returns a process that writes the file too, unless the client locks it. No open has found one that
-    /// came later, or that had the file open at a migration.
-    pub(super) fn find_rival(
-        &mut self,
-        store: &Store,
-        session: SessionId,
-        handle: Handle,
-    ) -> io::Result<Option<u32>> {
-        let file = store.file(session, handle)?;
-        let node = self
-            .by_handle
-            .get(&handle)
-            .and_then(|number| self.nodes.get_mut(number));
-        let Some(node) = node.filter(|node| {
+    /// Returns whether a write-back is a reason to [look for a rival](find_rival).
+    pub(super) fn is_search_due(&self, number: NodeNumber) -> bool {
+        let node = self.nodes.get(&number);
+        node.is_some_and(|node| {
             node.searched_at
                 .is_none_or(|at| at.elapsed() >= SEARCH_INTERVAL)
-        }) else {
-            return Ok(None);
-        };
-        if store.has_lock_holder(file)? || has_conflict(file, true)? == Some(false) {
-            return Ok(None);
-        }
-        node.searched_at = Some(Instant::now());
-        writers::find(file, &store.frozen)
+        })
+    }
+
+    pub(super) fn note_search(&mut self, number: NodeNumber) {
+        self.nodes
+            .entry(number)
+            .and_modify(|node| node.searched_at = Some(Instant::now()));
     }
 
     pub(super) fn add(

@@ -9,7 +9,7 @@ use pmig_sys::credentials::SETGID;
 use pmig_sys::credentials::SETUID;
 use std::collections::BTreeSet;
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Rights {
     /// That of the first process.
     pub(super) user: FileUser,

@@ -4,9 +4,6 @@
 //! A node is watched before it is described, and events are collected before that. So a [`Change`] that precedes an answer
 //! is older than it, and every later change follows it.
 
-use crate::credentials;
-use crate::credentials::Credentials;
-use crate::credentials::ALL_CAPABILITIES;
 use crate::protocol::Answer;
 use crate::protocol::Attributes;
 use crate::protocol::Change;
@@ -18,15 +15,19 @@ use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Status;
 use crate::protocol::Target;
-use crate::protocol::OPEN_FOR_EXEC;
-use crate::server::automount;
 use crate::server::grants::Grants;
+use crate::server::lanes::Call;
+use crate::server::lanes::Lane;
+use crate::server::lanes::Step;
 use crate::server::leases::Leases;
 use crate::server::nodes::Nodes;
+use crate::server::nodes::Remote;
 use crate::server::nodes::SavedNodes;
 use crate::server::opens::Opens;
-use crate::server::probes::Lane;
-use crate::server::probes::Probe;
+use crate::server::opens::Writers;
+use crate::server::operation::Effect;
+use crate::server::operation::Executed;
+use crate::server::operation::Operation;
 use crate::server::suspend::Renewed;
 use crate::server::watches::Watches;
 use crate::store::paths;
@@ -34,18 +35,17 @@ use crate::store::paths::Roots;
 use crate::store::Done;
 use crate::store::SessionId;
 use crate::store::Store;
-use nix::sys::stat::umask;
-use nix::sys::stat::Mode;
-use nix::unistd::AccessFlags;
 use pmig_relay::files::Place;
 use pmig_sys::file;
 use pmig_sys::gone::is_gone;
 use pmig_sys::gone::UnlessGone;
 use std::fs::File;
 use std::io;
+use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 use std::os::fd::RawFd;
 use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -63,6 +63,8 @@ pub(super) struct Tracker {
     opens: Opens,
     watches: Watches,
     pub(super) leases: Leases,
+    /// What the user has to be told of a mapped file.
+    pub(super) warning: Option<String>,
     expired_at: Instant,
     /// See [`super::rights::Rights::can_share_entries`].
     can_share_entries: bool,
@@ -100,6 +102,7 @@ impl Tracker {
             opens: Opens::default(),
             watches,
             leases: Leases::default(),
+            warning: None,
             expired_at: Instant::now(),
             can_share_entries: false,
         };
@@ -162,76 +165,47 @@ impl Tracker {
         std::mem::take(&mut self.watches.changes)
     }
 
-    /// After a write-back: returns what the user has to be told of the file.
-    pub(super) fn check_mapping(
-        &mut self,
-        store: &Store,
-        handle: Handle,
-    ) -> io::Result<Option<String>> {
-        let Some(pid) = self.opens.find_rival(store, self.session, handle)? else {
-            return Ok(None);
-        };
-        let path = paths::path_of(store.file(self.session, handle)?)?;
-        Ok(Some(format!("{} is not shared memory with process {pid} of the home node, which has it open for writing: migrate the job home if they need that", path.display())))
+    /// See [`Nodes::open`].
+    pub(super) fn open(&mut self, number: NodeNumber) -> io::Result<Arc<File>> {
+        self.nodes.open(number)
     }
 
-    /// Returns what a request may block on. The first lane is that of the file which it is about.
-    pub(super) fn probes(
+    /// See [`Nodes::enter`].
+    pub(super) fn enter(
         &mut self,
-        store: &Store,
-        context: &Context,
-        request: &mut Request,
-    ) -> io::Result<Vec<(Lane, Probe)>> {
-        let mut all = Vec::new();
-        // The request reports a handle or a node that is gone.
-        if let Some(Ok(file)) = request
-            .handle()
-            .map(|own| store.shared_file(self.session, own))
-        {
-            let device = file::status_of_cached(file.as_fd())?.device;
-            if let Some(root) = self.nodes.remote_file(device) {
-                if matches!(request, Request::Close(_)) {
-                    all.push((Lane::Device(device), Probe::Flush(file.clone())));
-                }
-                all.push((Lane::Device(device), Probe::FileSystem(root)));
-            }
-        }
-        for place in places_of(request) {
+        number: NodeNumber,
+        root: &File,
+        remote: Option<Remote>,
+    ) -> io::Result<()> {
+        self.nodes.enter(number, root, remote)
+    }
+
+    /// Returns what the places of a request may block on. The request itself finds a node that is gone or does not open.
+    pub(super) fn route(&mut self, call: &mut Call) -> Option<(Lane, Step)> {
+        let mut route = None;
+        for place in places_of(&mut call.request) {
             let Some(inode) = self.nodes.inode(place.root) else {
                 continue;
             };
-            let Some(root) = self.nodes.open(place.root).unless_gone()? else {
-                continue;
-            };
             let is_trigger = self.nodes.is_trigger(place.root);
-            let is_remote = self.nodes.is_remote(inode.0);
-            // A lookup needs no order, and may end in another mount.
-            if request.looked_up().is_some()
-                && (is_trigger || is_remote || paths::crosses_mount(&root, &place.path))
-            {
-                let probe = Probe::Lookup(root.clone(), place.path.clone());
-                all.push((Lane::Place(inode, place.path.clone()), probe));
+            if is_trigger && enters(&call.request, &place) && !call.mounted.contains(&place.root) {
+                return Some((Lane::Place(inode, Vec::new()), Step::Mount(place.root)));
             }
-            if is_trigger && enters(request, &place) {
-                all.push((Lane::Place(inode, Vec::new()), Probe::Trigger(root)));
+            let is_remote = self.nodes.is_remote(place.root);
+            // What only reads needs no order, and may wait for another mount or for the automounter of an indirect map.
+            let may_leave = !place.path.is_empty() && call.request.only_reads();
+            let mut crosses = || {
+                let root = self.nodes.open(place.root);
+                root.is_ok_and(|root| paths::crosses_mount(&root, &place.path))
+            };
+            if may_leave && (is_trigger || call.crosses_mount || !is_remote && crosses()) {
+                route = Some((Lane::Place(inode, place.path), Step::Run(None)));
             } else if is_remote {
-                all.push((Lane::Device(inode.0), Probe::FileSystem(root)));
+                let own = place.path.is_empty().then_some(inode);
+                route = Some((Lane::Device(inode.0), Step::Run(own)));
             }
         }
-        let prefetched = match request {
-            Request::Prefetch(directory) => Some(*directory),
-            _ => None,
-        };
-        let walked = context.dentries.iter().map(|(.., child)| *child);
-        for number in prefetched.into_iter().chain(walked) {
-            let device = self.nodes.inode(number).map(|(device, _)| device);
-            let is_new = |device: &u64| all.iter().all(|(lane, _)| *lane != Lane::Device(*device));
-            if let Some(device) = device.filter(is_new) {
-                let file = self.nodes.remote_file(device);
-                all.extend(file.map(|file| (Lane::Device(device), Probe::FileSystem(file))));
-            }
-        }
-        Ok(all)
+        route
     }
 
     /// Before [`Self::apply`]: returns whether a request is an open that may be leased.
@@ -253,25 +227,67 @@ impl Tracker {
         }
     }
 
-    /// Like [`Store::apply`].
+    /// Like [`Store::apply`], for a request that needs no worker.
     pub(super) fn apply(
         &mut self,
         (store, grants): (&mut Store, &Grants),
         id: u64,
-        context: &Context,
-        mut request: Request,
+        context: Context,
+        request: Request,
         data: &[u8],
     ) -> io::Result<Option<Answer>> {
+        let operation = match self.begin(store, grants, id, context, request)? {
+            ControlFlow::Break(outcome) => return Ok(only(outcome)),
+            ControlFlow::Continue(operation) => operation,
+        };
+        // If this fails, so does the request.
+        let removed = match &operation.request {
+            Request::Remove {
+                place,
+                is_directory: true,
+            } => operation.roots.find(place).ok(),
+            _ => None,
+        };
+        let executed = operation.run(store, grants, data);
+        // Not after a worker: another request may have come to rely on the entry.
+        match (&executed.effect, &operation.request) {
+            (Err(_), _) => {
+                for (directory, name) in &operation.new_entries {
+                    self.watches.untrack_entry(*directory, name);
+                }
+            }
+            (Ok(_), Request::Remove { place, .. }) => {
+                if let Some((directory, name)) = entry(place) {
+                    self.watches.untrack_entry(directory, name);
+                }
+                // inotify does not report its new link count.
+                let number = removed.and_then(|directory| self.nodes.keep_removed(directory));
+                self.watches.changes.extend(number.map(Change::Attributes));
+            }
+            (Ok(_), _) => {}
+        }
+        self.finish(store, &operation, executed)
+    }
+
+    /// Does what precedes the system calls of a request, without a call to a remote file. It breaks if there are none.
+    pub(super) fn begin(
+        &mut self,
+        store: &Store,
+        grants: &Grants,
+        id: u64,
+        context: Context,
+        mut request: Request,
+    ) -> io::Result<ControlFlow<Outcome, Operation>> {
         self.collect(None);
         self.can_share_entries = grants.rights.can_share_entries();
         let is_lookup = request.looked_up().is_some();
         let moved = self.moved(if is_lookup { &[] } else { &context.dentries })?;
         match &request {
-            _ if !moved.is_empty() => return Ok(only(Outcome::Moved(moved))),
-            Request::Forget(all) => return Ok(only(self.forget(all))),
+            _ if !moved.is_empty() => return Ok(ControlFlow::Break(Outcome::Moved(moved))),
+            Request::Forget(all) => return Ok(ControlFlow::Break(self.forget(all))),
             Request::Prefetch(directory) => {
                 grants.check(&*self.nodes.open(*directory)?)?;
-                return self.prefetch(store, *directory).map(only);
+                return self.prefetch(store, *directory).map(ControlFlow::Break);
             }
             Request::Close(handle) => self.opens.remove(*handle),
             _ => {}
@@ -279,155 +295,101 @@ impl Tracker {
         let places = places_of(&mut request);
         let mut roots = Roots::default();
         for place in &places {
-            if enters(&request, place) {
-                self.nodes.enter(place.root)?;
-            }
             // A place without its root gives `ENOENT`.
-            roots.0.extend(
-                self.nodes
-                    .open(place.root)
-                    .unless_gone()?
-                    .map(|root| (place.root, root)),
-            );
+            let root = self.nodes.open(place.root).unless_gone()?;
+            roots.0.extend(root.map(|root| (place.root, root)));
         }
-        let has_writer = !context.is_restore && self.has_writer(store, &request)?;
-        let node = request
-            .handle()
-            .and_then(|handle| self.opens.node_of(handle));
+        let opened = match context.is_restore {
+            true => None,
+            false => self.writers(&request)?,
+        };
+        let node = self.node_of(&request);
         if let (Request::Read(..), Some(number)) = (&request, node) {
             self.watches.cache(number, true);
         }
-        // If this fails, so does the request.
-        let removed = match &request {
-            Request::Remove {
-                place,
-                is_directory: true,
-            } => roots.find(place).ok(),
-            _ => None,
-        };
-        // The new name of a rename too: the client's kernel moves the dentry with the time that it has left.
-        let mut untracked = self.track_entries(&roots, &places)?;
+        Ok(ControlFlow::Continue(Operation {
+            session: self.session,
+            id,
+            // The new name of a rename too: the client's kernel moves the dentry with the time that it has left.
+            new_entries: self.track_entries(&roots, &places)?,
+            is_search_due: context.is_write_back
+                && node.is_some_and(|own| self.opens.is_search_due(own)),
+            context,
+            request,
+            places,
+            roots,
+            opened,
+        }))
+    }
 
-        // The usual one is empty.
-        let usual = (context.umask != 0).then(|| umask(Mode::from_bits_truncate(context.umask)));
-        let is_own_stat = matches!(request, Request::Stat(_)) && !is_lookup;
-        let mut starts = roots.0.values().filter(|_| !is_own_stat);
-        let done = starts
-            .try_for_each(|root| grants.check(root))
-            .and_then(|()| match request {
-                Request::Write(handle, Some(start)) if context.is_write_back => {
-                    store.write_back((self.session, handle), start, data)
-                }
-                Request::Open {
-                    handle,
-                    ref target,
-                    flags,
-                    ..
-                } if flags & OPEN_FOR_EXEC != 0 => {
-                    let program = open_program(&store.find(&roots, self.session, target)?, grants)?;
-                    store.insert(self.session, handle, program)
-                }
-                Request::Stat(Target::Path(ref place)) if is_lookup => {
-                    automount::look_up(&roots, place).map(Done::File)
-                }
-                _ => store.execute(&roots, (self.session, id), request.clone(), data),
-            });
-        usual.map(umask);
-        let done = match done {
-            Err(error) if error.raw_os_error() == Some(libc::EACCES) => {
-                self.apply_granted((store, grants), &roots, context, &request)
-            }
-            done => done,
-        };
-        match (&done, &request) {
-            (Err(_), _) => {}
-            (Ok(_), Request::Remove { .. }) => {
-                untracked = places.iter().filter_map(entry).collect();
-                // inotify does not report its new link count.
-                let number = removed.and_then(|directory| self.nodes.keep_removed(directory));
-                self.watches.changes.extend(number.map(Change::Attributes));
-            }
-            (Ok(_), _) => untracked.clear(),
+    /// Does what follows the system calls of a request, and returns its answer.
+    pub(super) fn finish(
+        &mut self,
+        store: &mut Store,
+        operation: &Operation,
+        executed: Executed,
+    ) -> io::Result<Option<Answer>> {
+        let (request, place) = (&operation.request, operation.places.first());
+        let node = self.node_of(request);
+        if let Some((number, warning)) = node.zip(executed.search) {
+            self.opens.note_search(number);
+            self.warning = warning;
         }
-        for (directory, name) in untracked {
-            self.watches.untrack_entry(directory, name);
-        }
-        let done = match done {
-            Err(error) if is_lookup && is_gone(&error) => {
-                let moved = self.moved(&context.dentries)?;
-                return if moved.is_empty() {
-                    Err(error)
-                } else {
-                    Ok(only(Outcome::Moved(moved)))
+        let (effect, has_writer) = match executed.effect {
+            Err(error) if request.looked_up().is_some() && is_gone(&error) => {
+                let moved = self.moved(&operation.context.dentries)?;
+                return match moved.is_empty() {
+                    true => Err(error),
+                    false => Ok(only(Outcome::Moved(moved))),
                 };
             }
-            done => done?,
+            effect => effect?,
         };
         self.collect(node.filter(|_| matches!(request, Request::Write(..))));
         if !request.only_reads() {
-            self.describe_directories(&roots, &places);
+            self.describe_directories(&operation.roots, &operation.places);
         }
-        Ok(match (done, request) {
-            (Done::Waiting, _) => None,
-            (Done::File(file), Request::Open { handle, flags, .. }) => {
-                let opened = self.opened(store, &file, (handle, flags), places.first(), has_writer);
-                let answer = opened.and_then(|status| {
-                    // The base of a merge follows only reads.
-                    let bytes = match store.has_base(self.session, &file)? {
-                        true => Vec::new(),
-                        false => content(&file, &status, context)?,
-                    };
-                    Ok((Outcome::Node(status), bytes))
-                });
-                if answer.is_err() {
-                    self.opens.remove(handle);
-                    store.apply(&roots, (self.session, id), Request::Close(handle), &[]);
-                }
-                Some(answer?)
-            }
-            (Done::File(file), _) => only(Outcome::Node(self.describe(
-                store,
-                &file,
-                places.first(),
-            )?)),
-            (Done::Answer((Outcome::Written(count), _)), _) => {
+        let opened = match *request {
+            Request::Open { handle, flags, .. } => Some((handle, flags)),
+            _ => None,
+        };
+        let described = match (effect, opened) {
+            (Effect::Done(Done::Waiting), _) => return Ok(None),
+            (Effect::Done(Done::Answer((Outcome::Written(count), _))), _) => {
                 let is_exclusive = node.is_some_and(|number| {
                     self.watches.cache(number, true)
                         && self.opens.is_exclusive(store, self.session, number)
                 });
-                only(Outcome::Stored(count, is_exclusive))
+                return Ok(only(Outcome::Stored(count, is_exclusive)));
             }
-            (Done::Answer(answer), _) => Some(answer),
-        })
+            (Effect::Done(Done::Answer(answer)), _) => return Ok(Some(answer)),
+            (Effect::Done(Done::File(file)), Some(opened)) => {
+                let status = self.opened(store, &file, opened, place, has_writer);
+                // The base of a merge follows only reads.
+                status.and_then(|status| match store.has_base(self.session, &file)? {
+                    true => Ok((status, Vec::new())),
+                    false => Ok((status, content(&file, &status, &operation.context)?)),
+                })
+            }
+            (Effect::Done(Done::File(file)), None) => {
+                let status = self.describe(store, &file, place);
+                status.map(|status| (status, Vec::new()))
+            }
+            (Effect::Remote(remote), _) => {
+                let status = self.describe_remote(remote, opened, place, has_writer);
+                status.map(|status| (status, Vec::new()))
+            }
+        };
+        if let (Err(_), Some((handle, _))) = (&described, opened) {
+            self.opens.remove(handle);
+            operation.undo_open(store);
+        }
+        described.map(|(status, bytes)| Some((Outcome::Node(status), bytes)))
     }
 
-    /// Carries out a request that the user may not make, if a restore needs it.
-    fn apply_granted(
-        &self,
-        (store, grants): (&mut Store, &Grants),
-        roots: &Roots,
-        context: &Context,
-        request: &Request,
-    ) -> io::Result<Done> {
-        let denied = || io::Error::from_raw_os_error(libc::EACCES);
-        let root = |place: &Place| roots.0.get(&place.root).ok_or_else(denied);
-        match request {
-            Request::Stat(Target::Path(place)) => {
-                let found = grants.find(root(place)?, &place.path)?;
-                found.map(Done::File).ok_or_else(denied)
-            }
-            Request::Open {
-                handle,
-                target: Target::Path(place),
-                flags,
-                ..
-            } if context.is_restore && place.path.is_empty() => {
-                let file = root(place)?;
-                let opened = grants.open(file, *flags, store.is_open(file, *flags)?)?;
-                store.insert(self.session, *handle, opened)
-            }
-            _ => Err(denied()),
-        }
+    /// Returns the node of the open file that a request is about.
+    fn node_of(&self, request: &Request) -> Option<NodeNumber> {
+        self.opens.node_of(request.handle()?)
     }
 
     /// Returns the nodes that their entries no longer lead to, for the caller. `EACCES` counts: only the repeated walk shows
@@ -457,30 +419,29 @@ impl Tracker {
     }
 
     /// Watches the entries among `places`. Returns those that were not watched before.
-    fn track_entries<'a>(
+    fn track_entries(
         &mut self,
         roots: &Roots,
-        places: &'a [Place],
-    ) -> io::Result<Vec<(NodeNumber, &'a [u8])>> {
+        places: &[Place],
+    ) -> io::Result<Vec<(NodeNumber, Vec<u8>)>> {
         let mut new = Vec::new();
         for (directory, name) in places.iter().filter_map(entry) {
-            if let Some(file) = roots.0.get(&directory) {
+            let file = roots.0.get(&directory);
+            if let Some(file) = file.filter(|_| !self.nodes.is_remote(directory)) {
                 self.watches
                     .watch(directory, file, &paths::stat(file)?, false);
-                new.extend(
-                    self.watches
-                        .track_entry(directory, name)
-                        .then_some((directory, name)),
-                );
+                if self.watches.track_entry(directory, name) {
+                    new.push((directory, name.to_vec()));
+                }
             }
         }
         Ok(new)
     }
 
-    /// Before an open: returns whether another process has the file open for writing.
-    fn has_writer(&mut self, store: &Store, request: &Request) -> io::Result<bool> {
+    /// Returns [`Operation::opened`].
+    fn writers(&mut self, request: &Request) -> io::Result<Option<(Arc<File>, Writers)>> {
         let Request::Open { target, flags, .. } = request else {
-            return Ok(false);
+            return Ok(None);
         };
         let number = match target {
             Target::Path(place) => place.path.is_empty().then_some(place.root),
@@ -491,22 +452,17 @@ impl Tracker {
                 .filter(|number| self.nodes.contains(*number)),
         };
         match number.filter(|_| flags & libc::O_DIRECTORY == 0) {
-            Some(number) => {
-                self.opens
-                    .has_writer(store, number, &*self.nodes.open(number)?, *flags)
-            }
-            None => Ok(false),
+            Some(number) => Ok(Some((self.nodes.open(number)?, self.opens.writers(number)))),
+            None => Ok(None),
         }
     }
 
     /// Saves the client from asking for the directories whose entries it has changed.
     fn describe_directories(&mut self, roots: &Roots, places: &[Place]) {
         for (directory, _) in places.iter().filter_map(entry) {
-            let own = roots
-                .0
-                .get(&directory)
-                .and_then(|file| paths::stat(file).ok());
-            if let Some(own) = own.filter(|_| self.watches.cache(directory, false)) {
+            let file = roots.0.get(&directory);
+            let watched = file.filter(|_| self.watches.cache(directory, false));
+            if let Some(own) = watched.and_then(|file| paths::stat(file).ok()) {
                 self.watches.changes.push(Change::Directory(directory, own));
             }
         }
@@ -537,29 +493,65 @@ impl Tracker {
             self.watches.watch(number, file, first, is_open) && self.watches.cache(number, is_open);
         let attributes = paths::stat(file)?;
         let is_exclusive = is_watched && self.opens.is_exclusive(store, self.session, number);
-        // A client checks one entry for each node, and does not know which symlinks its kernel has followed.
-        let has_one_entry = attributes.is_directory()
-            || (attributes.links == 1 && attributes.mode & libc::S_IFMT != libc::S_IFLNK);
-        let entry = place
-            .and_then(entry)
-            .filter(|_| has_one_entry && self.can_share_entries);
         Ok(Status {
             number: Some(number),
             attributes,
             // As in Sprite, a file that both hosts have open is not cached while one of them writes.
             is_watched: is_watched && (is_exclusive || !is_open),
-            is_entry_watched: entry
-                .is_some_and(|(directory, name)| self.watches.tracks_entry(directory, name)),
+            is_entry_watched: self.is_entry_watched(place, &attributes),
             is_exclusive,
             has_writer: false,
         })
+    }
+
+    /// Returns the status of a file whose changes have no events. `opened` has the handle and the flags of an open.
+    fn describe_remote(
+        &mut self,
+        remote: Remote,
+        opened: Option<(Handle, i32)>,
+        place: Option<&Place>,
+        has_writer: bool,
+    ) -> io::Result<Status> {
+        let attributes = remote.attributes;
+        let number = self.nodes.refer_remote(remote)?;
+        if let Some(opened) = opened.filter(|_| !attributes.is_directory()) {
+            self.add_open(number, opened, has_writer)?;
+        }
+        Ok(Status {
+            number: Some(number),
+            attributes,
+            is_entry_watched: self.is_entry_watched(place, &attributes),
+            has_writer,
+            ..Status::default()
+        })
+    }
+
+    fn is_entry_watched(&self, place: Option<&Place>, own: &Attributes) -> bool {
+        // A client checks one entry for each node, and does not know which symlinks its kernel has followed.
+        let has_one_entry =
+            own.is_directory() || (own.links == 1 && own.mode & libc::S_IFMT != libc::S_IFLNK);
+        let entry = place.and_then(entry);
+        let entry = entry.filter(|_| has_one_entry && self.can_share_entries);
+        entry.is_some_and(|(directory, name)| self.watches.tracks_entry(directory, name))
+    }
+
+    fn add_open(
+        &mut self,
+        number: NodeNumber,
+        (handle, flags): (Handle, i32),
+        has_writer: bool,
+    ) -> io::Result<()> {
+        let is_writable = flags & libc::O_ACCMODE != libc::O_RDONLY;
+        let node = (number, self.nodes.open(number)?);
+        self.opens.add(node, (handle, is_writable), has_writer);
+        Ok(())
     }
 
     fn opened(
         &mut self,
         store: &Store,
         file: &File,
-        (handle, flags): (Handle, i32),
+        opened: (Handle, i32),
         place: Option<&Place>,
         has_writer: bool,
     ) -> io::Result<Status> {
@@ -568,12 +560,7 @@ impl Tracker {
         if own.is_directory() {
             return self.describe_node(store, (number, &own), file, place);
         }
-        let is_writable = flags & libc::O_ACCMODE != libc::O_RDONLY;
-        self.opens.add(
-            (number, self.nodes.open(number)?),
-            (handle, is_writable),
-            has_writer,
-        );
+        self.add_open(number, opened, has_writer)?;
         let status = self.describe_node(store, (number, &own), file, place);
         Ok(Status {
             has_writer,
@@ -582,6 +569,9 @@ impl Tracker {
     }
 
     fn prefetch(&mut self, store: &Store, number: NodeNumber) -> io::Result<Outcome> {
+        if self.nodes.is_remote(number) {
+            return Ok(Outcome::Prefetched(Vec::new()));
+        }
         let directory = paths::reopen(&*self.nodes.open(number)?, libc::O_DIRECTORY)?;
         let (mut all, mut offset) = (Vec::new(), 0);
         let is_watched = self
@@ -610,19 +600,6 @@ impl Tracker {
         }
         Ok(Outcome::Prefetched(all))
     }
-}
-
-/// Opens a file for `execve`. The caller need not be allowed to read it, but the job must: its host gets the content.
-fn open_program(file: &File, grants: &Grants) -> io::Result<File> {
-    paths::check_access(file, AccessFlags::X_OK)?;
-    let open = || paths::reopen(file, libc::O_RDONLY);
-    open().or_else(|_| {
-        let widest = grants.rights.bound(Credentials {
-            capabilities: ALL_CAPABILITIES,
-            ..grants.rights.usual()
-        });
-        credentials::with(Some(&widest), open)?
-    })
 }
 
 /// Returns the content of a file that has just been opened, if the client should get it.

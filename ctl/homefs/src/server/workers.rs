@@ -8,6 +8,8 @@ use std::io;
 use std::os::fd::AsFd;
 use std::sync::mpsc;
 use std::sync::Arc;
+use std::sync::Mutex;
+use std::sync::PoisonError;
 use std::thread;
 
 #[derive(Debug)]
@@ -31,15 +33,37 @@ impl<T: Send + 'static> Workers<T> {
     }
 
     pub(super) fn start(&mut self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<()> {
+        self.spawn(|| Some(work()))
+    }
+
+    /// Like [`Self::start`]. Without a thread for it, this one does the work.
+    pub(super) fn run(&mut self, work: impl FnOnce() -> T + Send + 'static) {
+        let slot = Arc::new(Mutex::new(Some(work)));
+        let run = move || {
+            let work = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
+            work.map(|work| work())
+        };
+        if self.spawn(run.clone()).is_err() {
+            self.running += 1;
+            self.reporter()(run());
+        }
+    }
+
+    fn reporter(&self) -> impl FnOnce(Option<T>) + Send + 'static {
+        let (finished, event) = (self.finished.0.clone(), self.event.clone());
+        move |result| {
+            // Both fail only after the end of the session.
+            let _ = result.map(|result| finished.send(result));
+            let _ = event.write(1);
+        }
+    }
+
+    fn spawn(&mut self, work: impl FnOnce() -> Option<T> + Send + 'static) -> io::Result<()> {
         if self.running >= Self::MAX {
             return Err(io::Error::from_raw_os_error(libc::ENOBUFS));
         }
-        let (finished, event) = (self.finished.0.clone(), self.event.clone());
-        thread::Builder::new().spawn(move || {
-            // Both fail only after the end of the session.
-            let _ = finished.send(work());
-            let _ = event.write(1);
-        })?;
+        let report = self.reporter();
+        thread::Builder::new().spawn(move || report(work()))?;
         self.running += 1;
         Ok(())
     }

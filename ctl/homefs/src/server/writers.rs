@@ -2,22 +2,16 @@
 //! Searches procfs for a process that writes a file. That is slow, so it is only done where a lease cannot tell.
 
 use crate::credentials;
-use pmig_sys::file;
+use crate::store::paths;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::tasks;
 use std::fs;
 use std::fs::File;
 use std::io;
-use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
-
-/// Returns the device and the inode number, without a request to a file server that may hang.
-fn identity(file: &File) -> io::Result<(u64, u64)> {
-    file::status_of_cached(file.as_fd()).map(|status| (status.device, status.inode))
-}
 
 /// The mode of a magic link is that of its open file.
 fn writes(link: &Path, wanted: (u64, u64)) -> io::Result<bool> {
@@ -27,13 +21,16 @@ fn writes(link: &Path, wanted: (u64, u64)) -> io::Result<bool> {
             .custom_flags(libc::O_PATH)
             .open(link)
     };
-    Ok(fs::symlink_metadata(link)?.mode() & libc::S_IWUSR != 0 && identity(&open()?)? == wanted)
+    Ok(
+        fs::symlink_metadata(link)?.mode() & libc::S_IWUSR != 0
+            && paths::inode(&open()?)? == wanted,
+    )
 }
 
 /// Returns another process than this one and those `ignored` that has `file` open or mapped for writing.
 pub(super) fn find(file: &File, ignored: &[u32]) -> io::Result<Option<u32>> {
     credentials::as_root(|| {
-        let wanted = identity(file)?;
+        let wanted = paths::inode(file)?;
         for pid in tasks::processes()? {
             let pid = pid?;
             if pid == std::process::id() || ignored.contains(&pid) {

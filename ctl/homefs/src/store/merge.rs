@@ -34,7 +34,6 @@ use std::io;
 use std::io::IoSlice;
 use std::num::NonZeroU32;
 use std::ops::Range;
-use std::os::fd::AsFd;
 use std::os::unix::fs::FileExt;
 use std::time::SystemTime;
 use xxhash_rust::xxh64::xxh64;
@@ -58,7 +57,7 @@ type Page = [u8; PAGE_SIZE];
 #[derive(Debug, Default)]
 pub(super) struct Base {
     /// Those with `O_RDWR`.
-    handles: Vec<Handle>,
+    pub(super) handles: Vec<Handle>,
     copies: BTreeMap<u64, Box<Page>>,
     digests: BTreeMap<u64, Box<[Option<NonZeroU32>; GROUP as usize]>>,
     /// The pages without a copy that the current request changes in part, if they have matched their digests before it.
@@ -254,16 +253,12 @@ impl Store {
     /// Begins to follow the client's pages of a file, if it can store to a mapping through this handle.
     pub(super) fn add_base(
         &mut self,
-        session: SessionId,
+        key: (SessionId, Inode),
         handle: Handle,
         file: &File,
     ) -> io::Result<()> {
         if fcntl(file, FcntlArg::F_GETFL)? & libc::O_ACCMODE == libc::O_RDWR {
-            self.bases
-                .entry((session, paths::inode(file)?))
-                .or_default()
-                .handles
-                .push(handle);
+            self.bases.entry(key).or_default().handles.push(handle);
         }
         Ok(())
     }
@@ -278,12 +273,13 @@ impl Store {
 
     /// Returns whether the client must get the pages of a file by [`Request::Read`].
     pub(crate) fn has_base(&self, session: SessionId, file: &File) -> io::Result<bool> {
-        if self.bases.is_empty() {
-            return Ok(false);
-        }
-        // Its file system may hang.
-        let own = pmig_sys::file::status_of_cached(file.as_fd())?;
-        Ok(self.bases.contains_key(&(session, (own.device, own.inode))))
+        Ok(!self.bases.is_empty() && self.bases.contains_key(&(session, paths::inode(file)?)))
+    }
+
+    /// Returns how many pages count towards [`MAX_COPIES`].
+    pub(super) fn copies(&self) -> usize {
+        let own = self.bases.values().map(|base| base.copies.len());
+        self.other_copies + own.sum::<usize>()
     }
 
     /// Reads what [`Self::update_base`] needs to know of a file as it is before a request.
@@ -318,7 +314,7 @@ impl Store {
             .and_then(|handle| self.files.get(&(session, *handle)));
         let start = start.unwrap_or(status.size);
         base.read_edges(
-            readable.ok_or(Errno::EBADF)?,
+            &readable.ok_or(Errno::EBADF)?.file,
             start..start.saturating_add(length),
         )
     }
@@ -343,7 +339,7 @@ impl Store {
             _ => return Ok(()),
         })?;
         let inode = (status.device, status.inode);
-        let mut copies: usize = self.bases.values().map(|base| base.copies.len()).sum();
+        let mut copies = self.copies();
         let may_copy = |index| {
             copies += 1;
             copies <= MAX_COPIES || (index < FIRST_PAGES && self.locks.has_holder(inode))
@@ -419,7 +415,11 @@ impl Store {
                 .find(|saved| saved.session == *session && saved.handles.contains(&handle))
             else {
                 // Servers up to 0.5.0 save none.
-                let file = self.files.get(&(*session, handle)).ok_or(Errno::EBADF)?;
+                let file = &self
+                    .files
+                    .get(&(*session, handle))
+                    .ok_or(Errno::EBADF)?
+                    .file;
                 base.is_incomplete = file.metadata()?.modified()? >= booted_at;
                 continue;
             };
@@ -441,7 +441,7 @@ impl Store {
     ) -> io::Result<Done> {
         super::offset(start)?;
         self.note_write_back(session, handle)?;
-        let file = self.files.get(&(session, handle)).ok_or(Errno::EBADF)?;
+        let file = &self.files.get(&(session, handle)).ok_or(Errno::EBADF)?.file;
         let base = self
             .bases
             .get_mut(&(session, paths::inode(file)?))

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Carries out requests on the directories of this host. The requests are not trusted.
 
+mod loans;
 mod locks;
 mod merge;
 pub(crate) mod paths;
@@ -17,9 +18,11 @@ use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Target;
 use crate::protocol::MAX_DATA;
+use crate::store::loans::Loan;
 use crate::store::locks::deadlock::Waiter;
 use crate::store::locks::Locks;
 use crate::store::merge::Bases;
+use crate::store::paths::Inode;
 use crate::store::paths::Roots;
 use nix::errno::Errno;
 use nix::fcntl;
@@ -37,7 +40,6 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStringExt;
-use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -48,7 +50,7 @@ pub(crate) use saved::SavedStore;
 pub(crate) type SessionId = u32;
 
 /// How often a lock that somebody waits for is tried.
-const LOCK_INTERVAL: Duration = Duration::from_millis(10);
+pub(crate) const LOCK_INTERVAL: Duration = Duration::from_millis(10);
 /// How often the waits are searched for a deadlock, which a process at home may have completed.
 const DEADLOCK_INTERVAL: Duration = Duration::from_millis(200);
 /// The most requests that may wait.
@@ -66,10 +68,18 @@ pub(crate) enum Done {
     Waiting,
 }
 
+#[derive(Debug)]
+struct OpenFile {
+    file: File,
+    inode: Inode,
+    /// Whether only a worker may use it, because its file system may hang.
+    is_remote: bool,
+}
+
 /// What the sessions have open in the served directories.
 #[derive(Debug, Default)]
 pub(crate) struct Store {
-    files: HashMap<(SessionId, Handle), Arc<File>>,
+    files: HashMap<(SessionId, Handle), OpenFile>,
     /// Those that have not outlived a reboot. They give `EIO`.
     lost: HashSet<(SessionId, Handle)>,
     locks: Locks,
@@ -81,6 +91,13 @@ pub(crate) struct Store {
     waiting: Vec<(SessionId, u64, Request)>,
     /// When `waiting` was last searched for a deadlock.
     searched_at: Option<Instant>,
+    /// To requests that wait no more.
+    answers: Vec<(SessionId, u64, Answer)>,
+    /// Without them, no file counts as remote.
+    has_workers: bool,
+    loans: HashMap<Inode, Loan>,
+    /// In a part that is lent: how many pages the bases of the lender keep.
+    other_copies: usize,
 }
 
 fn offset(number: u64) -> io::Result<i64> {
@@ -97,7 +114,7 @@ pub(crate) fn sync(file: &File, request: &Request) -> io::Result<()> {
 }
 
 /// Carries out a [`Request::Read`] or a [`Request::Write`].
-pub(crate) fn transfer(file: &File, request: &Request, data: &[u8]) -> io::Result<Answer> {
+fn transfer(file: &File, request: &Request, data: &[u8]) -> io::Result<Answer> {
     match request {
         Request::Read(_, start, size) => {
             let mut bytes = vec![0; MAX_DATA.min(*size) as usize];
@@ -167,16 +184,40 @@ impl Store {
     /// Returns the answers to requests that have waited long enough.
     pub(crate) fn retry(&mut self) -> Vec<(SessionId, u64, Answer)> {
         let deadlocked = self.take_deadlocked();
-        let all = std::mem::take(&mut self.waiting).into_iter();
-        all.filter_map(|(session, id, request)| {
+        self.retry_some(false);
+        self.answers.drain(..).chain(deadlocked).collect()
+    }
+
+    /// In a worker: tries the locks that are waited for. The lender's [`Self::retry`] has the answers.
+    pub(crate) fn retry_remote(&mut self) {
+        self.retry_some(true);
+    }
+
+    fn retry_some(&mut self, is_remote: bool) {
+        for (session, id, request) in std::mem::take(&mut self.waiting) {
             let answer = match request {
-                Request::Cancel(_) => failed(Errno::EINTR),
-                request => self.apply(&Roots::default(), (session, id), request, &[])?,
+                Request::Cancel(_) => Some(failed(Errno::EINTR)),
+                _ if self.awaited(session, &request).is_some() != is_remote => {
+                    self.waiting.push((session, id, request));
+                    None
+                }
+                _ => self.apply(&Roots::default(), (session, id), request, &[]),
             };
-            Some((session, id, answer))
-        })
-        .chain(deadlocked)
-        .collect()
+            self.answers
+                .extend(answer.map(|answer| (session, id, answer)));
+        }
+    }
+
+    /// Returns the inode that a waiting request is about, if it is remote.
+    fn awaited(&self, session: SessionId, request: &Request) -> Option<Inode> {
+        self.remote_inode(session, request.handle()?)
+    }
+
+    /// Returns the remote inodes on which a session waits for a lock, and that are not lent.
+    pub(crate) fn awaited_remote(&self, session: SessionId) -> HashSet<Inode> {
+        let own = self.waiting.iter().filter(|(own, ..)| *own == session);
+        let all = own.filter_map(|(.., request)| self.awaited(session, request));
+        all.filter(|inode| !self.is_lent(*inode)).collect()
     }
 
     /// Ends the latest wait that is part of a deadlock, and returns its answer.
@@ -192,7 +233,7 @@ impl Store {
         let waiter =
             |(index, (session, _, request)): (usize, &(SessionId, u64, Request))| match request {
                 Request::Lock(lock) if lock.action == LockAction::Wait && !lock.is_whole => {
-                    let inode = paths::inode(self.file(*session, lock.handle).ok()?).ok()?;
+                    let inode = self.files.get(&(*session, lock.handle))?.inode;
                     Some((index, Waiter::new(*session, inode, lock)))
                 }
                 _ => None,
@@ -211,11 +252,6 @@ impl Store {
         self.locks.seize(inode)
     }
 
-    /// Returns whether any client has, or has had, a lock on one of its open files.
-    pub(crate) fn has_locks(&self) -> bool {
-        self.locks.has_any()
-    }
-
     /// Returns whether a lock owner has an open file of its own on this inode.
     pub(crate) fn has_lock_holder(&self, file: &File) -> io::Result<bool> {
         Ok(self.locks.has_any() && self.locks.has_holder(paths::inode(file)?))
@@ -224,11 +260,9 @@ impl Store {
     /// Returns whether any session has a file open in a mode that includes that of `flags`.
     pub(crate) fn is_open(&self, file: &File, flags: i32) -> io::Result<bool> {
         let inode = paths::inode(file)?;
-        for other in self.files.values() {
-            let access = fcntl::fcntl(other, fcntl::FcntlArg::F_GETFL)? & libc::O_ACCMODE;
-            if [flags & libc::O_ACCMODE, libc::O_RDWR].contains(&access)
-                && paths::inode(other)? == inode
-            {
+        for other in self.files.values().filter(|other| other.inode == inode) {
+            let access = fcntl::fcntl(&other.file, fcntl::FcntlArg::F_GETFL)? & libc::O_ACCMODE;
+            if [flags & libc::O_ACCMODE, libc::O_RDWR].contains(&access) {
                 return Ok(true);
             }
         }
@@ -242,43 +276,31 @@ impl Store {
         handle: Handle,
         file: File,
     ) -> io::Result<Done> {
-        let found = file.try_clone()?;
-        self.add_base(session, handle, &file)?;
-        self.files.insert((session, handle), Arc::new(file));
+        let (found, inode) = (file.try_clone()?, paths::inode(&file)?);
+        self.add_base((session, inode), handle, &file)?;
+        let is_remote = self.has_workers && file::may_be_shared(file.as_fd());
+        let own = OpenFile {
+            file,
+            inode,
+            is_remote,
+        };
+        self.files.insert((session, handle), own);
         Ok(Done::File(found))
     }
 
-    /// Closes the files of a session.
-    pub(crate) fn end(&mut self, session: SessionId) {
-        self.files.retain(|(own, _), _| *own != session);
-        self.lost.retain(|(own, _)| *own != session);
-        self.bases.retain(|(own, _), _| *own != session);
-        self.waiting.retain(|(own, ..)| *own != session);
-        self.locks.end(session);
-    }
-
-    /// Releases the locks of a session and ends its waits, if it holds any. Returns whether it did.
-    pub(crate) fn drop_locks(&mut self, session: SessionId) -> io::Result<bool> {
-        let has_locks = self.locks.has_locks(session)?;
-        if has_locks {
-            self.locks.end(session);
-            let waiting = self.waiting.iter_mut().filter(|one| one.0 == session);
-            waiting.for_each(|one| one.2 = Request::Cancel(one.1));
-        }
-        Ok(has_locks)
+    pub(crate) fn close(&mut self, session: SessionId, handle: Handle) {
+        self.files.remove(&(session, handle));
+        self.lost.remove(&(session, handle));
+        self.remove_base(session, handle);
+        self.locks.close(session, handle);
     }
 
     pub(crate) fn file(&self, session: SessionId, handle: Handle) -> io::Result<&File> {
-        self.shared_file(session, handle).map(Arc::as_ref)
-    }
-
-    /// For a worker. A `dup` would have NFS write back the file at its `close`.
-    pub(crate) fn shared_file(&self, session: SessionId, handle: Handle) -> io::Result<&Arc<File>> {
         let missing = || match self.lost.contains(&(session, handle)) {
             true => Errno::EIO,
             false => Errno::EBADF,
         };
-        Ok(self.files.get(&(session, handle)).ok_or_else(missing)?)
+        Ok(&self.files.get(&(session, handle)).ok_or_else(missing)?.file)
     }
 
     /// The result may have `O_PATH`.
@@ -356,10 +378,7 @@ impl Store {
                 return self.insert(session, *handle, opened);
             }
             Request::Close(handle) => {
-                self.files.remove(&(session, *handle));
-                self.lost.remove(&(session, *handle));
-                self.remove_base(session, *handle);
-                self.locks.close(session, *handle);
+                self.close(session, *handle);
                 Outcome::Done
             }
             Request::Read(handle, ..) | Request::Write(handle, _) => {
@@ -411,16 +430,12 @@ impl Store {
                 }
             }
             Request::Flush(handle, owner) => {
-                // A full `stat` has NFS write back the file.
-                let own = file::status_of_cached(file(handle)?.as_fd())?;
-                self.locks.flush(session, (own.device, own.inode), *owner);
+                self.locks
+                    .flush(session, paths::inode(file(handle)?)?, *owner);
                 Outcome::Done
             }
             Request::Cancel(id) => {
-                let mut all = self.waiting.iter_mut();
-                if let Some(found) = all.find(|one| (one.0, one.1) == (session, *id)) {
-                    found.2 = Request::Cancel(*id);
-                }
+                self.cancel(session, Some(*id));
                 Outcome::Done
             }
             Request::Locks(handle) => Outcome::Locks(self.locks.of(session, *handle)?),

@@ -71,8 +71,9 @@ pub(crate) fn stat(file: &File) -> io::Result<Attributes> {
     })
 }
 
+/// Asks no file server, which may hang.
 pub(crate) fn inode(file: &File) -> io::Result<Inode> {
-    stat(file).map(|own| (own.device, own.inode))
+    pmig_sys::file::status_of_cached(file.as_fd()).map(|own| (own.device, own.inode))
 }
 
 /// Returns the procfs link to a file. Following it ends at that file, even if it is a symlink.
@@ -124,10 +125,15 @@ pub(crate) fn resolve(root: &File, path: &[u8]) -> io::Result<File> {
     }
 }
 
+/// Like [`resolve`] for a file that is only compared. It does not ask what kind of mount it has reached.
+pub(crate) fn resolve_any(root: &File, path: &[u8]) -> io::Result<File> {
+    Ok(open_beneath(root, path, ResolveFlag::empty())?)
+}
+
 /// Returns whether `path` leads into another mount. That one is not asked.
 pub(crate) fn crosses_mount(root: &File, path: &[u8]) -> bool {
-    let found = open_beneath(root, path, ResolveFlag::RESOLVE_NO_XDEV);
-    matches!(found, Err(Errno::EXDEV))
+    let find = || open_beneath(root, path, ResolveFlag::RESOLVE_NO_XDEV);
+    !path.is_empty() && matches!(find(), Err(Errno::EXDEV))
 }
 
 /// procfs lets a process do more to itself than its user may.
@@ -280,7 +286,7 @@ impl Roots {
             New::Socket(mode, kind, _) => {
                 let socket = sockets::socket(libc::AF_UNIX, kind | libc::SOCK_NONBLOCK)?;
                 stat::fchmod(&socket, Mode::from_bits_truncate(*mode))?;
-                // The whole path may not fit into `sun_path`. No other thread uses the working directory.
+                // The whole path may not fit into `sun_path`. No other thread uses this working directory.
                 unistd::fchdir(parent)?;
                 let done = net::bind(socket.as_fd(), &sockets::unix_name(name));
                 unistd::chdir("/")?;

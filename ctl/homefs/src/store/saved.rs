@@ -9,6 +9,7 @@ use crate::protocol::Request;
 use crate::server::suspend::Renewed;
 use crate::server::suspend::Trail;
 use crate::store::paths;
+use crate::store::OpenFile;
 use crate::store::SessionId;
 use crate::store::Store;
 use nix::fcntl::fcntl;
@@ -37,13 +38,13 @@ pub(crate) struct SavedStore {
 impl Store {
     pub(crate) fn save(&self, root: &File) -> io::Result<SavedStore> {
         let mut files = Vec::new();
-        for (key, file) in &self.files {
+        for (key, OpenFile { file, inode, .. }) in &self.files {
             files.push(SavedFile {
                 key: *key,
                 trail: Trail::of(root, file)?,
                 flags: fcntl(file, FcntlArg::F_GETFL)?,
                 locks: self.locks.requests_for(*key)?,
-                is_mapped: self.locks.is_mapped(paths::inode(file)?),
+                is_mapped: self.locks.is_mapped(*inode),
             });
         }
         files.extend(self.lost.iter().map(|key| SavedFile {
@@ -59,7 +60,7 @@ impl Store {
 
     /// A file that is gone, or whose lock another process has taken, is [lost](Self::lost).
     pub(crate) fn resume(root: &File, renewed: &Renewed, saved: SavedStore) -> io::Result<Self> {
-        let (mut store, mut mapped) = (Self::default(), Vec::new());
+        let (mut store, mut mapped) = (Self::with_workers(), Vec::new());
         for one in saved.files {
             let found = one
                 .trail
@@ -105,6 +106,6 @@ impl Store {
             .files
             .iter()
             .filter(move |((own, _), _)| *own == session);
-        own.map(|((_, handle), file)| (*handle, &**file))
+        own.map(|((_, handle), own)| (*handle, &own.file))
     }
 }

@@ -176,7 +176,7 @@ print(step)",
 #[test]
 #[ignore = "needs root"]
 fn the_server_does_not_keep_the_blocks_of_a_removed_file() {
-    let rig = Served::with(|setup| setup.tmpfs = Some("size=1m"));
+    let rig = Served::with(|setup| setup.mount = Some(("tmpfs", "size=1m")));
     let found = rig.python(
         "
 for remove in (lambda: os.unlink('big'), lambda: os.unlink(H + '/big')):

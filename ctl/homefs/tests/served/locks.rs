@@ -19,8 +19,8 @@ print([fails(lambda: lock(other, fcntl.LOCK_SH | fcntl.LOCK_NB)) for lock in (fc
 #[test]
 #[ignore = "needs root"]
 fn one_of_two_posix_locks_in_a_deadlock_fails() {
-    let rig = Served::new();
-    let found = rig.python(
+    for rig in Served::both_kinds() {
+        let found = rig.python(
         "
 def rival(path, own, other, ready, go):
     file = open(path, 'r+'); fcntl.lockf(file, fcntl.LOCK_EX, 1, own); os.write(ready, b'.'); os.read(go, 1)
@@ -32,14 +32,15 @@ for second in ('f', H + '/f'):
     os.read(all_ready, 1); os.read(all_ready, 1); os.write(start, b'..')
     print(sorted(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) for child in children)); os.listdir()",
     );
-    assert_eq!(found, "[0, 1]\n[0, 1]\n");
+        assert_eq!(found, "[0, 1]\n[0, 1]\n");
+    }
 }
 
 #[test]
 #[ignore = "needs root"]
 fn a_counter_under_a_lock_misses_no_increment() {
-    let rig = Served::new();
-    let found = rig.python(
+    for rig in Served::both_kinds() {
+        let found = rig.python(
         "
 def count(file, is_mapped, lock):
     shared = is_mapped and mmap.mmap(file.fileno(), 8)
@@ -55,7 +56,8 @@ for n, (is_mapped, lock) in enumerate((m, l) for m in (False, True) for l in (fc
         with open(path, 'r+b', 0) as file: children.append(os.fork() or count(file, is_mapped, lock))
     print([os.waitpid(child, 0)[1] for child in children], int(open(f'{H}/{n}').read()))",
     );
-    assert_eq!(found, "[0, 0] 120\n".repeat(4));
+        assert_eq!(found, "[0, 0] 120\n".repeat(4));
+    }
 }
 
 #[test]
@@ -103,15 +105,16 @@ def rows(name):
 #[test]
 #[ignore = "needs root"]
 fn sqlite_in_wal_mode_admits_one_host_at_a_time() {
-    let rig = Served::new();
-    let script = "
+    for rig in Served::both_kinds() {
+        let script = "
 create('db'); near, far, later = aside('db', 20), aside(H + '/db', 20), aside(H + '/db', 20)
 database = connect('db'); database.execute('INSERT INTO t VALUES (1)')
 print(near()(), far()()); database.close(); os.listdir()
 print(later()(), rows('db'))
 create('other'); near = aside('other', 20); database = connect(H + '/other')
 print(near()(), rows('other'))";
-    assert_eq!(rig.python(&format!("{WAL}{script}")), "20 0\n20 41\n0 0\n");
+        assert_eq!(rig.python(&format!("{WAL}{script}")), "20 0\n20 41\n0 0\n");
+    }
 }
 
 #[test]
@@ -131,15 +134,16 @@ print(n)";
 #[test]
 #[ignore = "needs root"]
 fn the_write_back_of_a_locked_mapping_keeps_what_was_stored_at_home() {
-    let rig = Served::new();
-    let script = "
+    for rig in Served::both_kinds() {
+        let script = "
 with open(H + '/f', 'w') as file: file.write('abcd')
 with open('f', 'r+b') as file, mmap.mmap(file.fileno(), 4) as pages:
     fcntl.lockf(file, fcntl.LOCK_SH, 1, 9); pages[:1] = b'A'
     with open(H + '/f', 'r+b') as other, mmap.mmap(other.fileno(), 4) as theirs:
         theirs[2:3] = b'C'; pages.flush(); print(theirs[:].decode())
         pages[:1] = b'a'; pages.flush(); print(theirs[:].decode())";
-    assert_eq!(rig.python(script), "AbCd\nabCd\n");
+        assert_eq!(rig.python(script), "AbCd\nabCd\n");
+    }
 }
 
 #[test]

@@ -53,7 +53,7 @@ impl Served {
             programs: [Path::new(env!("CARGO_BIN_EXE_pmig_test_relay")); 2],
             uid: NOBODY,
             rights: None,
-            tmpfs: None,
+            mount: None,
             link: Link::default(),
             view: None,
             is_confined: false,
@@ -67,6 +67,12 @@ impl Served {
 
     fn new() -> Self {
         Self::with(|_| ())
+    }
+
+    /// Returns one on a local file system, and then one on another, which the server leaves to its workers.
+    fn both_kinds() -> impl Iterator<Item = Self> {
+        let kinds = [None, Some(("ramfs", ""))].into_iter();
+        kinds.map(|kind| Self::with(|setup| setup.mount = kind))
     }
 
     fn view() -> Self {

@@ -47,8 +47,8 @@ pub(crate) struct Setup<'a> {
     pub(crate) uid: u32,
     /// The job's, if they are not just the user's. Scripts then start as root.
     pub(crate) rights: Option<JobRights>,
-    /// The options of a tmpfs for the served directory.
-    pub(crate) tmpfs: Option<&'a str>,
+    /// The type and the options of a file system for the served directory.
+    pub(crate) mount: Option<(&'a str, &'a str)>,
     pub(crate) link: Link,
     /// If the directory is the root of a view: a script that fills it.
     pub(crate) view: Option<&'a str>,
@@ -185,9 +185,9 @@ impl Rig {
         let [home, away, covered] = ["home", "away", "covered"].map(|name| top.path().join(name));
         for path in [&home, &away, &covered] {
             fs::create_dir(path).expect("made");
-            if setup.tmpfs.is_some() && *path == home {
-                nix::mount::mount(none, path, Some("tmpfs"), MsFlags::empty(), setup.tmpfs)
-                    .expect("a tmpfs");
+            if let Some((kind, options)) = setup.mount.filter(|_| *path == home) {
+                nix::mount::mount(none, path, Some(kind), MsFlags::empty(), Some(options))
+                    .expect("mounted");
             }
             std::os::unix::fs::chown(path, Some(setup.uid), Some(setup.uid)).expect("given");
         }
@@ -359,7 +359,7 @@ impl Drop for Rig {
             drop((child.kill(), child.wait()));
         }
         for path in [&self.away, &self.home] {
-            // The second is no mount without a tmpfs.
+            // The second is not always a mount.
             let _ = nix::mount::umount2(path, MntFlags::MNT_DETACH);
         }
     }

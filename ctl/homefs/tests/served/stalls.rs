@@ -29,8 +29,10 @@ use pmig_relay::mailbox::Order;
 use std::ffi::OsStr;
 use std::fs;
 use std::fs::File;
+use std::io::Read;
 use std::io::Write;
 use std::os::fd::AsRawFd;
+use std::os::fd::OwnedFd;
 use std::process::Child;
 use std::sync::Arc;
 use std::sync::Mutex;
@@ -42,9 +44,10 @@ const DATA: INodeNo = INodeNo(3);
 
 #[derive(Default)]
 struct State {
-    hangs: bool,
+    /// Whether each request has to be let through, and whether one waits for that.
+    is_gated: bool,
+    is_at_gate: bool,
     syncs: Vec<ReplyEmpty>,
-    statfs: Vec<ReplyStatfs>,
     written: Vec<u8>,
     /// Whether it leaves reads and writes unanswered.
     holds_data: bool,
@@ -52,7 +55,7 @@ struct State {
     writes: Vec<(ReplyWrite, u32)>,
 }
 
-/// Has an empty file under each other name. It leaves `fsync` unanswered, and `statfs` while it hangs.
+/// Has an empty file under each other name. It leaves `fsync` unanswered.
 #[derive(Clone, Default)]
 struct Stalling(Arc<Mutex<State>>);
 
@@ -80,10 +83,6 @@ fn attributes(node: INodeNo) -> FileAttr {
     }
 }
 
-fn answer(reply: ReplyStatfs) {
-    reply.statfs(0, 0, 0, 0, 0, 4096, 255, 4096);
-}
-
 impl Filesystem for Stalling {
     fn lookup(&self, _: &Request, _: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let node = if name == "data" { DATA } else { INodeNo(2) };
@@ -94,11 +93,12 @@ impl Filesystem for Stalling {
         reply.attr(&Duration::ZERO, &attributes(node));
     }
 
+    fn unlink(&self, _: &Request, _: INodeNo, _: &OsStr, reply: ReplyEmpty) {
+        reply.ok();
+    }
+
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        self.with(|state| match state.hangs {
-            true => state.statfs.push(reply),
-            false => answer(reply),
-        });
+        reply.statfs(0, 0, 0, 0, 0, 4096, 255, 4096);
     }
 
     fn write(
@@ -158,15 +158,32 @@ impl Stalling {
         let (name, flags) = (Some("fuse"), MsFlags::empty());
         nix::mount::mount(name, &point, name, flags, Some(options.as_str())).expect("mounted");
         let own = Self::default();
-        let session = Session::from_fd(
-            own.clone(),
-            device.into(),
-            SessionACL::All,
-            Config::default(),
-        );
+        let gate = own.gate(device);
+        let session = Session::from_fd(own.clone(), gate, SessionACL::All, Config::default());
         let session = session.expect("a session");
         std::thread::spawn(move || session.run());
         own
+    }
+
+    /// Returns a socket that stands in for `device`.
+    fn gate(&self, device: File) -> OwnedFd {
+        let (near, far) = pmig_relay::mailbox::pair().expect("a pair");
+        let ends = [Arc::new(device), Arc::new(File::from(near))];
+        for (from, to) in [(0, 1), (1, 0)] {
+            let (own, ends) = (self.clone(), ends.clone());
+            std::thread::spawn(move || {
+                let mut buffer = vec![0; 32 << 20];
+                while let Ok(count @ 1..) = (&*ends[from]).read(&mut buffer) {
+                    if from == 0 {
+                        own.with(|state| state.is_at_gate = state.is_gated);
+                        until(|| !own.with(|state| state.is_at_gate));
+                    }
+                    // The kernel refuses the answer to a request that has ended.
+                    drop((&*ends[to]).write(&buffer[..count]));
+                }
+            });
+        }
+        far
     }
 
     fn with<T>(&self, work: impl FnOnce(&mut State) -> T) -> T {
@@ -175,21 +192,24 @@ impl Stalling {
 
     fn recover(&self) {
         self.with(|state| {
-            (state.hangs, state.holds_data) = (false, false);
+            (state.is_gated, state.is_at_gate, state.holds_data) = (false, false, false);
             state.reads.drain(..).for_each(|reply| reply.data(b"text"));
             state
                 .writes
                 .drain(..)
                 .for_each(|(reply, count)| reply.written(count));
-            state.statfs.drain(..).for_each(answer);
         });
     }
 }
 
-fn assert_others_go_on(rig: &Served, stalled: &mut Child) {
-    let mut other = rig.spawn("echo text >other; sync other; grep -q text $H/other");
+fn use_other_files(rig: &Served) {
+    let mut other = rig.spawn("echo text >other; flock other sync other; grep -q text $H/other");
     until(|| other.try_wait().expect("a status").is_some());
     assert!(other.wait().expect("a status").success());
+}
+
+fn assert_others_go_on(rig: &Served, stalled: &mut Child) {
+    use_other_files(rig);
     assert_eq!(stalled.try_wait().expect("a status"), None);
 }
 
@@ -220,57 +240,66 @@ fn a_slow_fsync_holds_up_nothing_else_and_reports_its_error() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_hung_mount_holds_up_only_its_own_users() {
-    let rig = Served::new();
+fn a_mount_that_hangs_in_any_call_holds_up_only_its_own_users() {
+    let rig = Served::with(|setup| setup.mount = Some(("tmpfs", "")));
     let remote = Stalling::mount(&rig);
-    // The server meets it for the first time, and then knows it.
-    for _ in 0..2 {
-        remote.with(|state| state.hangs = true);
-        let mut stalled = rig.spawn("stat -c %a remote/mount/file");
-        until(|| remote.with(|state| !state.statfs.is_empty()));
-        assert_others_go_on(&rig, &mut stalled);
-        remote.recover();
-        assert_eq!(output(stalled), "777\n");
+    let program = "
+import contextlib, fcntl, mmap, os
+os.chdir('remote/mount'); print(oct(os.stat('file').st_mode), open('data').read())
+with open('data', 'r+b', 0) as file, mmap.mmap(file.fileno(), 4) as pages:
+    fcntl.flock(file, fcntl.LOCK_EX); fcntl.lockf(file, fcntl.LOCK_EX); file.write(b'one ')
+    pages[:] = b'1234'; pages.close()
+os.remove('file'); os.statvfs('.'); os.access('.', os.R_OK)
+for call in (os.listdir, os.readlink, os.listxattr, os.utime, os.rmdir, lambda name: os.rename(name, 'data')):
+    with contextlib.suppress(OSError): call('file')
+with contextlib.suppress(OSError): os.listdir()";
+    remote.with(|state| state.is_gated = true);
+    let mut stalled = rig.spawn(&format!("python3 -I - <<'END'{program}\nEND"));
+    let mut has_ended = || stalled.try_wait().expect("a status").is_some();
+    let is_at_gate = || remote.with(|state| state.is_at_gate);
+    loop {
+        until(|| is_at_gate() || has_ended());
+        if !is_at_gate() {
+            break;
+        }
+        use_other_files(&rig);
+        remote.with(|state| state.is_at_gate = false);
     }
-    unmount(&rig);
-}
-
-#[test]
-#[ignore = "needs root"]
-fn a_mount_that_hangs_in_a_read_or_a_write_holds_up_only_its_own_users() {
-    let rig = Served::new();
-    let remote = Stalling::mount(&rig);
-    for (script, expected) in [
-        ("cat remote/mount/data", "text"),
-        ("echo line >>remote/mount/file", ""),
-    ] {
-        remote.with(|state| state.holds_data = true);
-        let mut stalled = rig.spawn(script);
-        until(|| remote.with(|state| state.reads.len() + state.writes.len() == 1));
-        assert_others_go_on(&rig, &mut stalled);
-        remote.recover();
-        assert_eq!(output(stalled), expected);
-    }
-    assert_eq!(remote.with(|state| state.written.clone()), b"line\n");
-    unmount(&rig);
-}
-
-#[test]
-#[ignore = "needs root"]
-fn a_waiting_append_outlasts_its_client() {
-    let rig = Served::new();
-    let remote = Stalling::mount(&rig);
-    let path = rig.away.join("remote/mount/file");
-    let log = File::options().read(true).append(true).open(path);
-    let mut log = log.expect("opened");
-    remote.with(|state| state.hangs = true);
-    // It ends at a page, and so is delayed.
-    log.write_all(&[7; 4096]).expect("written");
-    until(|| remote.with(|state| !state.statfs.is_empty()));
-    order(&rig.client, &Order::Sever);
-    until(|| remote.with(|state| state.written == [7; 4096]));
     remote.recover();
+    assert_eq!(output(stalled), "0o100777 text\n");
+    assert_eq!(remote.with(|state| state.written.clone()), b"one 1234");
     unmount(&rig);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_lock_is_held_until_a_delayed_append_has_landed() {
+    // The append ends at a page, and so is delayed. It waits behind a read.
+    let program = "
+import fcntl, os
+lock, log = open('lock', 'w'), open('remote/mount/file', 'a+b', 0); fcntl.flock(lock, fcntl.LOCK_EX)
+os.fork() or (lock.close(), log.close(), os.read(os.open('remote/mount/data', 0), 4), os._exit(0))
+os.read(3, 1); log.write(b'7' * 4096); lock.close(); os.mkdir('closed')";
+    for is_severed in [false, true] {
+        let rig = Served::new();
+        let remote = Stalling::mount(&rig);
+        remote.with(|state| state.holds_data = true);
+        let mut holder = rig.spawn(&format!("python3 -I - 3<&0 <<'END'{program}\nEND"));
+        until(|| remote.with(|state| !state.reads.is_empty()));
+        holder.stdin.take();
+        until(|| rig.home.join("closed").exists());
+        if is_severed {
+            order(&rig.client, &Order::Sever);
+            holder.wait().expect("a status");
+        }
+        let try_lock = || rig.shell(&rig.home, "flock -n lock true").status();
+        assert!(!try_lock().expect("a status").success());
+        remote.recover();
+        until(|| try_lock().expect("a status").success());
+        assert_eq!(remote.with(|state| state.written.clone()), [b'7'; 4096]);
+        output(holder);
+        unmount(&rig);
+    }
 }
 
 #[test]
@@ -288,8 +317,6 @@ fn an_append_in_a_worker_is_not_repeated_when_its_client_goes() {
             .expect("listed")
             .count()
     };
-    // The second worker takes over the appends.
-    until(|| threads() == 3);
     remote.recover();
     until(|| threads() == 1);
     assert_eq!(remote.with(|state| state.written.clone()), b"line\n");

@@ -54,7 +54,7 @@ print([(log.write(b'y'), reader.read())[1] for _ in range(3)])",
 #[test]
 #[ignore = "needs root"]
 fn a_full_disk_fails_fsync_close_and_the_next_write() {
-    let rig = Served::with(|setup| setup.tmpfs = Some("size=64k"));
+    let rig = Served::with(|setup| setup.mount = Some(("tmpfs", "size=64k")));
     let found = rig.python(
         "
 fd = os.open('f', os.O_WRONLY | os.O_CREAT); print(os.write(fd, bytes(100_000)))

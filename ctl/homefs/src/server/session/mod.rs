@@ -4,7 +4,6 @@
 mod waiting;
 
 use crate::credentials;
-use crate::credentials::Credentials;
 use crate::protocol;
 use crate::protocol::failed;
 use crate::protocol::failure;
@@ -15,9 +14,9 @@ use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::NO_REPLY;
 use crate::server::grants::Grants;
+use crate::server::lanes::Call;
+use crate::server::lanes::Lanes;
 use crate::server::nodes::SavedNodes;
-use crate::server::probes::Lane;
-use crate::server::probes::Lanes;
 use crate::server::session::waiting::Finished;
 use crate::server::sockets::SavedListeners;
 use crate::server::sockets::Sockets;
@@ -42,6 +41,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
+use std::time::Instant;
 
 /// While this much is unacknowledged, requests with large answers wait.
 const WINDOW: usize = 8 << 20;
@@ -57,8 +57,11 @@ pub(super) struct Session {
     /// A [`Request::As`] applies to the one after it.
     deferred: VecDeque<(u64, Request)>,
     lanes: Lanes,
-    /// The lanes whose first request waits only for room in the window, each with the result of its probes.
-    probed: VecDeque<(Lane, waiting::Probed)>,
+    /// When a worker has last begun a request of a lane, and when one has last tried a lock that is waited for.
+    pub(super) started_at: Instant,
+    retried_at: Instant,
+    /// See [`Self::release`].
+    has_to_release: bool,
     /// `None` only with an error.
     workers: Option<Workers<Finished>>,
     /// `None` unless it is of a view.
@@ -154,7 +157,9 @@ impl Session {
             stream: Stream::default(),
             deferred: VecDeque::new(),
             lanes: Lanes::default(),
-            probed: VecDeque::new(),
+            started_at: Instant::now(),
+            retried_at: Instant::now(),
+            has_to_release: false,
             workers,
             tracker: None,
             error,
@@ -204,42 +209,39 @@ impl Session {
             .min()
     }
 
-    /// Handles the events of [`Self::flush`]. Returns whether the session goes on.
-    pub(super) fn serve(
-        &mut self,
-        store: &mut Store,
-        grants: &Grants,
-        entries: &[libc::pollfd],
-    ) -> bool {
-        let Some((own, others)) = entries.split_first_chunk() else {
-            return true;
+    /// Handles the events of [`Self::flush`].
+    pub(super) fn serve(&mut self, store: &mut Store, grants: &Grants, entries: &[libc::pollfd]) {
+        let Some((own @ [_, work, ..], others)) = entries.split_first_chunk::<5>() else {
+            return;
         };
         if let Some(sockets) = &mut self.sockets {
             sockets.serve(others, &mut self.stream);
         }
+        if let Some(workers) = self.workers.as_mut().filter(|_| work.revents != 0) {
+            let all = workers.take();
+            all.into_iter().for_each(|one| self.finish(store, one));
+        }
         if !self.is_over && !self.serve_client(store, grants, own) {
-            self.flush_appends(store);
+            // These have already returned. As with a write-back after `close`, no caller can get their errors.
+            self.lanes.retain(Call::is_delayed);
             (self.is_over, self.tracker, self.stream) = (true, None, Stream::default());
             self.sockets.iter_mut().for_each(Sockets::end);
             (self.members, self.has_new_members) = (HashSet::new(), true);
-            store.end(self.id);
+            self.has_to_release = true;
         }
-        if let Some(workers) = self.workers.as_mut().filter(|_| self.is_over) {
-            workers.take();
-        }
-        !self.is_over
-            || self.workers.as_ref().is_some_and(Workers::is_busy)
-            || self
-                .sockets
-                .as_ref()
-                .is_some_and(|own| !own.channels.is_flushed())
+        self.release(store);
+    }
+
+    pub(super) fn goes_on(&self) -> bool {
+        let mut sockets = self.sockets.iter();
+        !self.is_over || self.is_busy() || sockets.any(|own| !own.channels.is_flushed())
     }
 
     fn serve_client(
         &mut self,
         store: &mut Store,
         grants: &Grants,
-        [changes, work, leases, links @ ..]: &[libc::pollfd; 5],
+        [changes, _, leases, links @ ..]: &[libc::pollfd; 5],
     ) -> bool {
         if let Some(tracker) = &mut self.tracker {
             tracker.expire();
@@ -250,9 +252,6 @@ impl Session {
         self.send_recall();
         if changes.revents != 0 {
             self.collect_changes();
-        }
-        if let Some(workers) = self.workers.as_mut().filter(|_| work.revents != 0) {
-            workers.take().into_iter().for_each(|one| self.finish(one));
         }
         let received = Stream::has_input(links).then(|| self.stream.receive());
         for incoming in received.into_iter().flatten() {
@@ -273,28 +272,27 @@ impl Session {
                 return false;
             }
         }
-        while self.has_room() && self.apply_probed((store, grants)) {}
         let mut caller = None;
         while let Some((id, request)) = self.has_room().then(|| self.deferred.pop_front()).flatten()
         {
             match request {
                 Request::As(claimed) => caller = Some(claimed),
-                request => self.apply_as(
-                    (store, grants),
-                    id,
-                    (caller.take(), Context::default()),
-                    request,
-                    &[],
-                ),
+                request => {
+                    let call = Call {
+                        caller: caller.take(),
+                        ..Call::new(id, request)
+                    };
+                    self.submit((store, grants), call, &[])
+                }
             }
         }
         true
     }
 
     /// Answers a request that has waited for a lock. Its last holder may have changed the file.
-    pub(super) fn answer_late(&mut self, id: u64, (outcome, data): &Answer) {
+    pub(super) fn answer_late(&mut self, id: u64, answer: &Answer) {
         self.collect_changes();
-        protocol::send(&mut self.stream, id, outcome, data);
+        self.answer(id, answer);
     }
 
     /// Passes on the signal of a stand-in, if this client has its process.
@@ -317,11 +315,11 @@ impl Session {
     }
 
     /// See [`pmig_relay::mailbox::Order::DropLocks`].
-    pub(super) fn drop_locks(&mut self, store: &mut Store) {
-        match (!self.stream.is_linked()).then(|| store.drop_locks(self.id)) {
+    pub(super) fn drop_locks(&mut self, store: &Store) {
+        match (!self.stream.is_linked()).then(|| store.has_locks(self.id)) {
             Some(Ok(true)) => {
                 // Another process may now use what the locks have guarded.
-                self.error = Some(Errno::EIO.into());
+                (self.error, self.has_to_release) = (Some(Errno::EIO.into()), true);
                 self.report("file access gives EIO: the process was killed with its locks while its host was unreachable");
             }
             Some(Err(error)) => self.report(&format!(
@@ -377,7 +375,12 @@ impl Session {
                 self.deferred.push_back((id, request));
             }
             Some((request, data)) => {
-                self.apply_as((store, grants), id, (caller, context), request, data)
+                let call = Call {
+                    caller,
+                    context,
+                    ..Call::new(id, request)
+                };
+                self.submit((store, grants), call, data)
             }
         }
     }
@@ -396,28 +399,15 @@ impl Session {
     }
 
     /// Carries out a request with the credentials of its caller, so that this host's kernel decides as it would have.
-    fn apply_now(
-        &mut self,
-        with: (&mut Store, &Grants),
-        id: u64,
-        (caller, context): (Option<Credentials>, Context),
-        request: Request,
-        data: &[u8],
-    ) {
-        let apply = || self.apply(with, id, context, request, data);
-        if let Err(error) = credentials::with(caller.as_ref(), apply) {
+    fn apply_now(&mut self, with: (&mut Store, &Grants), mut call: Call, data: &[u8]) {
+        let (id, caller) = (call.id, call.caller.take());
+        if let Err(error) = credentials::with(caller.as_ref(), || self.apply(with, call, data)) {
             self.answer(id, &failure(&error));
         }
     }
 
-    fn apply(
-        &mut self,
-        (store, grants): (&mut Store, &Grants),
-        id: u64,
-        context: Context,
-        request: Request,
-        data: &[u8],
-    ) {
+    fn apply(&mut self, (store, grants): (&mut Store, &Grants), call: Call, data: &[u8]) {
+        let (id, request) = (call.id, call.request.clone());
         if let Some(error) = &self.error {
             return self.answer(id, &failure(error));
         }
@@ -431,56 +421,53 @@ impl Session {
         if self.start_sync(store, id, &request) {
             return;
         }
-        let mapped = request.handle().filter(|_| context.is_write_back);
-        let listener = match request {
-            Request::Create(_, New::Socket(.., listener), _) => Some(listener),
-            _ => None,
+        let Some(tracker) = &mut self.tracker else {
+            let answer = store.apply(&self.roots, (self.id, id), request, data);
+            return self.conclude(store, call, false, Ok(answer));
         };
-        let may_change = !request.only_reads() && !matches!(request, Request::Close(_));
-        let is_covered = self
-            .tracker
-            .as_mut()
-            .is_some_and(|own| own.cover(&context, &request));
-        let answer = match &mut self.tracker {
-            Some(tracker) => tracker
-                .apply((store, grants), id, &context, request, data)
-                .unwrap_or_else(|error| Some(failure(&error))),
-            None => store.apply(&self.roots, (self.id, id), request, data),
-        };
-        if let (Some(socket), Some(listener), Some(sockets)) =
-            (store.bound.take(), listener, &mut self.sockets)
+        let is_covered = tracker.cover(&call.context, &request);
+        let answer = tracker.apply((store, grants), id, call.context.clone(), request, data);
+        self.conclude(store, call, is_covered, answer);
+    }
+
+    /// Sends what has to precede the answer to a request, and then that.
+    fn conclude(
+        &mut self,
+        store: &mut Store,
+        call: Call,
+        is_covered: bool,
+        answer: io::Result<Option<Answer>>,
+    ) {
+        let answer = answer.unwrap_or_else(|error| Some(failure(&error)));
+        if let (Some(socket), Request::Create(_, New::Socket(.., listener), _), Some(sockets)) =
+            (store.bound.take(), &call.request, &mut self.sockets)
         {
-            sockets.add_bound(listener, socket);
+            sockets.add_bound(*listener, socket);
         }
-        if let Some((tracker, handle)) = self.tracker.as_mut().zip(mapped) {
-            match tracker.check_mapping(store, handle) {
-                Ok(text) => text.iter().for_each(|text| self.report(text)),
-                Err(error) => self.report(&format!(
-                    "cannot find the writers of a mapped file: {error}"
-                )),
-            }
+        if let Some(text) = self.tracker.as_mut().and_then(|own| own.warning.take()) {
+            self.report(&text);
         }
         self.send_changes();
         if let Some(leases) = self.tracker.as_mut().map(|own| &mut own.leases) {
             // The server's own changes do not wait, so their recall precedes their answer.
-            if may_change {
+            if !call.request.only_reads() && !matches!(call.request, Request::Close(_)) {
                 leases.check();
             }
             let status = answer.as_ref().and_then(|(outcome, _)| outcome.status());
             let is_calm = status.is_some_and(|own| own.is_exclusive && !own.has_writer);
             if let Some(epoch) = (is_covered && is_calm).then(|| leases.grant()).flatten() {
-                let outcome = Outcome::Leased(epoch, context.dentries);
-                protocol::send(&mut self.stream, id, &outcome, &[]);
+                let outcome = Outcome::Leased(epoch, call.context.dentries);
+                protocol::send(&mut self.stream, call.id, &outcome, &[]);
             }
         }
         self.send_recall();
         if let Some(answer) = answer {
-            self.answer(id, &answer);
+            self.answer(call.id, &answer);
         }
     }
 
     fn answer(&mut self, id: u64, (outcome, data): &Answer) {
-        if id != NO_REPLY {
+        if id != NO_REPLY && !self.is_over {
             protocol::send(&mut self.stream, id, outcome, data);
         }
     }

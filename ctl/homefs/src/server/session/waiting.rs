@@ -1,231 +1,367 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The requests of a session that wait for a worker: behind their probes, or as a sync.
+//! The requests of a session that a worker carries out: those of the [lanes](crate::server::lanes), and syncs.
 
 use crate::credentials;
-use crate::credentials::Credentials;
 use crate::protocol::failed;
 use crate::protocol::failure;
 use crate::protocol::Answer;
-use crate::protocol::Context;
+use crate::protocol::NodeNumber;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::SocketRequest;
 use crate::protocol::NO_REPLY;
+use crate::server::automount;
 use crate::server::grants::Grants;
-use crate::server::probes::Call;
-use crate::server::probes::Lane;
-use crate::server::probes::Probe;
+use crate::server::lanes::Call;
+use crate::server::lanes::Lane;
+use crate::server::lanes::Step;
+use crate::server::nodes::Remote;
+use crate::server::operation::Executed;
+use crate::server::operation::Operation;
 use crate::server::session::Session;
 use crate::server::workers::Workers;
 use crate::store;
-use crate::store::SessionId;
+use crate::store::paths::Inode;
 use crate::store::Store;
+use crate::store::LOCK_INTERVAL;
 use nix::errno::Errno;
-use pmig_sys::file;
 use std::fs::File;
 use std::io;
-use std::os::fd::AsFd;
+use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::time::Instant;
 
-/// The result of a request's probes, with its answer if the worker has carried it out.
-pub(super) type Probed = io::Result<Option<Answer>>;
+/// What a worker has done for the first request of a lane.
+pub(super) enum Work {
+    /// The root of the mount, and what is known of it if it is remote.
+    Mounted(NodeNumber, io::Result<(File, Option<Remote>)>),
+    Executed(Operation, Executed),
+    /// The request of a client without a tracker.
+    Answered(Option<Answer>),
+    /// Nothing, because the path leaves the lane's file system.
+    Crossed,
+}
+
+/// A part of the store, with the inode that it was lent for.
+type Part = (Option<Inode>, Store);
 
 /// What a worker has done.
 pub(super) enum Finished {
     /// The request with this ID.
     Sync(u64, io::Result<()>),
-    /// The probes of this lane's first request.
-    Probes(Lane, Probed),
+    Step(Lane, Box<(Work, Option<Part>)>),
+    /// It has tried the locks that are waited for.
+    Retry(Box<Part>),
 }
 
-/// Returns the file of a read or a write that needs nothing of the store.
-fn transferable(store: &Store, session: SessionId, call: &Call) -> Option<Arc<File>> {
-    let (Request::Read(handle, ..) | Request::Write(handle, _)) = call.request else {
-        return None;
-    };
-    let file = store.shared_file(session, handle).ok()?;
-    // A write must not land after the lock that guards it is released.
-    let is_guarded = matches!(call.request, Request::Write(..)) && store.has_locks();
-    let is_plain = !is_guarded
-        && call.further.is_empty()
-        && call.context.dentries.is_empty()
-        && !call.context.is_write_back
-        && !store.has_base(session, file).ok()?;
-    is_plain.then(|| file.clone())
+/// Returns whether a request changes what a lock may guard.
+fn is_guarded(call: &Call) -> bool {
+    use Request::{Allocate, Change, Create, Open, Remove, Rename, SetXattr, Write};
+    match &call.request {
+        request @ Open { .. } => !request.only_reads(),
+        Write(..) | Allocate(..) | Change(..) | SetXattr(..) => true,
+        Create(..) | Remove { .. } | Rename(..) => true,
+        _ => false,
+    }
 }
 
 impl Session {
-    /// Carries out a request, now or after its [probes](crate::server::probes).
-    pub(super) fn apply_as(
+    /// Carries out a request, or queues it in its lane.
+    pub(super) fn submit(
         &mut self,
         (store, grants): (&mut Store, &Grants),
-        id: u64,
-        (caller, context): (Option<Credentials>, Context),
-        mut request: Request,
+        mut call: Call,
         data: &[u8],
     ) {
-        let caller = caller.or_else(|| match &request {
+        let claimed = call.caller.take().or_else(|| match &call.request {
             Request::Socket(
                 SocketRequest::Connect { user, .. } | SocketRequest::Kill { user, .. },
             ) => Some(user.clone().into()),
             _ => None,
         });
-        let caller = caller.map(|claimed| grants.rights.bound(claimed));
-        match &mut request {
-            Request::Cancel(waiting) if self.lanes.cancel(*waiting) => {
-                return self.answer(*waiting, &failed(Errno::EINTR))
+        call.caller = claimed.map(|claimed| grants.rights.bound(claimed));
+        let follows_writes = match call.request {
+            Request::Cancel(waiting) if self.lanes.cancel(waiting) => {
+                return self.answer(waiting, &failed(Errno::EINTR))
             }
-            Request::Forget(all) => self.lanes.postpone(all),
-            _ => {}
-        }
-        let tracker = self.tracker.as_mut();
-        // The request finds such an error itself, and a `Close` must not be lost for it.
-        let probes = tracker.and_then(|own| own.probes(store, &context, &mut request).ok());
-        let (lanes, probes): (Vec<_>, _) = probes.into_iter().flatten().unzip();
-        let mut further = self.lanes.ahead_of(&request);
-        let Some(lane) = further.pop().or(lanes.into_iter().next()) else {
-            return self.apply_now((store, grants), id, (caller, context), request, data);
+            _ if self.lanes.is_empty() => false,
+            Request::Socket(SocketRequest::Sync) => true,
+            // A write must not land after the lock that guards it is released.
+            Request::Lock(lock) => store.may_be_locked(self.id, lock.handle),
+            Request::Flush(handle, _) | Request::Close(handle) => {
+                store.may_be_locked(self.id, handle)
+            }
+            _ => false,
         };
-        let call = Call {
-            id,
-            caller,
-            context,
-            request,
-            data: data.to_vec(),
-            further,
-            transfer: None,
-        };
-        if self.lanes.push(lane.clone(), call, probes) {
-            self.start_probes((store, grants), lane);
+        call.follows = follows_writes.then(|| self.lanes.delayed().max()).flatten();
+        let route =
+            match call.follows.is_some() || follows_writes && self.lanes.contains(&Lane::Barrier) {
+                true => Some((Lane::Barrier, Step::Follow)),
+                false => self.route(store, &mut call, None),
+            };
+        match route {
+            Some((lane, _)) => {
+                call.data = data.to_vec();
+                self.lanes.push(lane, call);
+            }
+            None => self.apply_now((store, grants), call, data),
         }
     }
 
-    /// Starts those of a lane's first request. While there is no thread for them, its requests block this one.
-    fn start_probes(&mut self, (store, grants): (&mut Store, &Grants), lane: Lane) {
-        while let Some(((call, probes), workers)) =
-            self.lanes.first(&lane).zip(self.workers.as_mut())
-        {
-            let file = transferable(store, self.id, call).filter(|_| self.error.is_none());
-            // One that has only followed another into this lane has no probes.
-            let file = file.filter(|_| matches!(probes[..], [Probe::FileSystem(_)]));
-            let own = lane.clone();
-            let started = credentials::with(call.caller.as_ref(), || match file {
-                Some(file) => {
-                    let (request, data) = (call.request.clone(), call.data.clone());
-                    let done = call.transfer.insert(Arc::default()).clone();
-                    workers.start(move || {
-                        let answer = store::transfer(&file, &request, &data);
-                        done.get_or_init(|| ());
-                        Finished::Probes(own, answer.map(Some))
-                    })
+    /// Returns where a request has to wait next, and for what. It is the first of the lane `at`, if any.
+    fn route(&mut self, store: &Store, call: &mut Call, at: Option<&Lane>) -> Option<(Lane, Step)> {
+        if let Request::Forget(all) = &mut call.request {
+            self.lanes.postpone(all);
+        }
+        let handle = call.request.handle();
+        let opening = handle.and_then(|handle| self.lanes.opening(handle));
+        if let Some(lane) = opening.filter(|lane| Some(lane) != at) {
+            return Some((lane, Step::Follow));
+        }
+        if self.error.is_some() && !matches!(call.request, Request::Close(_)) {
+            return None;
+        }
+        let of_places = self.tracker.as_mut().and_then(|own| own.route(call));
+        let open = handle.and_then(|handle| store.remote_inode(self.id, handle));
+        match (of_places, open) {
+            (route @ Some((_, Step::Mount(_))), _) => route,
+            (_, Some(inode)) => Some((Lane::Device(inode.0), Step::Run(Some(inode)))),
+            // A local file is never lent. A link to it in another mount fails with `EXDEV`.
+            (route, None) => route.filter(|_| handle.is_none()),
+        }
+    }
+
+    /// Starts what no longer has to wait. While the window is full, only if the server `is_ending`.
+    pub(in crate::server) fn advance(
+        &mut self,
+        store: &mut Store,
+        grants: &Arc<Grants>,
+        is_ending: bool,
+    ) {
+        if !is_ending && self.retried_at.elapsed() >= LOCK_INTERVAL {
+            self.start_retries(store);
+        }
+        self.advance_lanes(store, grants, is_ending);
+        if self.release(store) {
+            self.advance_lanes(store, grants, is_ending);
+        }
+    }
+
+    fn advance_lanes(&mut self, store: &mut Store, grants: &Arc<Grants>, is_ending: bool) {
+        let mut lanes = self.lanes.idle();
+        while let Some(lane) = lanes.pop().filter(|_| is_ending || self.has_room()) {
+            let Some(mut call) = self.lanes.next(&lane) else {
+                continue;
+            };
+            if (call.follows).is_some_and(|last| self.lanes.delayed().any(|id| id <= last)) {
+                self.lanes.put_back(lane, call);
+                continue;
+            }
+            call.follows = None;
+            match self.route(store, &mut call, Some(&lane)) {
+                Some((next, _)) if next != lane => {
+                    self.lanes.push(next.clone(), call);
+                    lanes.push(next);
                 }
-                None => {
-                    let probes = probes.clone();
-                    let run = move || probes.iter().try_for_each(Probe::run);
-                    workers.start(move || Finished::Probes(own, run().map(|()| None)))
+                // Its return wakes the server.
+                Some((_, Step::Run(Some(inode)))) if store.is_lent(inode) => {
+                    self.lanes.put_back(lane, call);
+                    continue;
                 }
+                Some((_, step)) if !call.request.is_sync() => {
+                    self.start((store, grants), lane.clone(), call, step)
+                }
+                _ => {
+                    let data = std::mem::take(&mut call.data);
+                    self.apply_now((store, grants), call, &data);
+                }
+            }
+            lanes.push(lane);
+        }
+    }
+
+    fn start(&mut self, with: (&mut Store, &Arc<Grants>), lane: Lane, mut call: Call, step: Step) {
+        self.started_at = Instant::now();
+        let caller = call.caller.clone();
+        let start = || match step {
+            Step::Mount(number) => self.start_mount(&lane, number),
+            Step::Run(inode) => self.start_run(with, &lane, &mut call, inode),
+            Step::Follow => Err(Errno::EINVAL.into()),
+        };
+        match credentials::with(caller.as_ref(), start).and_then(|started| started) {
+            Ok(ControlFlow::Continue(())) => self.lanes.start(lane, call),
+            Ok(ControlFlow::Break(outcome)) => self.answer_late(call.id, &(outcome, Vec::new())),
+            Err(error) => self.answer_late(call.id, &failure(&error)),
+        }
+    }
+
+    fn start_mount(&mut self, lane: &Lane, number: NodeNumber) -> io::Result<ControlFlow<Outcome>> {
+        let both = self.tracker.as_mut().zip(self.workers.as_mut());
+        let ((tracker, workers), lane) = (both.ok_or(Errno::EIO)?, lane.clone());
+        let trigger = tracker.open(number)?;
+        workers.run(move || {
+            let root = automount::mount(&trigger);
+            let found = root.and_then(|root| Remote::of(&root, None).map(|own| (root, own)));
+            Finished::Step(lane, Box::new((Work::Mounted(number, found), None)))
+        });
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Breaks with the outcome of a request that needs no worker after all.
+    fn start_run(
+        &mut self,
+        (store, grants): (&mut Store, &Arc<Grants>),
+        lane: &Lane,
+        call: &mut Call,
+        inode: Option<Inode>,
+    ) -> io::Result<ControlFlow<Outcome>> {
+        let workers = self.workers.as_mut().ok_or(Errno::EIO)?;
+        let (request, key) = (call.request.clone(), (self.id, call.id));
+        let begun = self.tracker.as_mut().map(|own| {
+            own.begin(
+                store,
+                grants,
+                call.id,
+                call.context.clone(),
+                request.clone(),
+            )
+        });
+        let operation = match begun.transpose()? {
+            Some(ControlFlow::Break(outcome)) => return Ok(ControlFlow::Break(outcome)),
+            Some(ControlFlow::Continue(operation)) => Some(operation),
+            None => None,
+        };
+        let device = match lane {
+            Lane::Device(device) => Some(*device),
+            _ => None,
+        };
+        let must_stay = device.is_some() && request.only_reads();
+        let (lane, grants, roots) = (lane.clone(), grants.clone(), self.roots.clone());
+        let (mut part, data) = (store.lend(inode), std::mem::take(&mut call.data));
+        workers.run(move || {
+            let work = match operation {
+                Some(own) if must_stay && own.crosses_mount() => Work::Crossed,
+                Some(own) => {
+                    let executed = own.run_in_worker(&mut part, &grants, &data, device);
+                    Work::Executed(own, executed)
+                }
+                None => Work::Answered(part.apply(&roots, key, request, &data)),
+            };
+            part.retry_remote();
+            Finished::Step(lane, Box::new((work, Some((inode, part)))))
+        });
+        Ok(ControlFlow::Continue(()))
+    }
+
+    /// Has workers try the locks on remote files that this session waits for.
+    fn start_retries(&mut self, store: &mut Store) {
+        let Some(workers) = &mut self.workers else {
+            return;
+        };
+        for inode in store.awaited_remote(self.id) {
+            let mut part = store.lend(Some(inode));
+            workers.run(move || {
+                part.retry_remote();
+                Finished::Retry(Box::new((Some(inode), part)))
             });
-            if let Ok(Ok(())) = started {
-                return;
-            }
-            self.apply_first((store, grants), &lane, Ok(None));
         }
     }
 
-    fn apply_first(&mut self, with: (&mut Store, &Grants), lane: &Lane, probed: Probed) {
-        match (self.lanes.pop(lane), probed) {
-            (Some(call), Ok(None)) => {
-                let of_caller = (call.caller, call.context);
-                self.apply_now(with, call.id, of_caller, call.request, &call.data)
-            }
-            // Such a file is not watched, and so never exclusive.
-            (Some(call), Ok(Some((Outcome::Written(count), _)))) => {
-                self.answer(call.id, &(Outcome::Stored(count, false), Vec::new()))
-            }
-            (Some(call), Ok(Some(answer))) => self.answer(call.id, &answer),
-            (Some(call), Err(error)) => self.answer(call.id, &failure(&error)),
-            (None, _) => {}
-        }
-    }
-
-    /// Carries out the next request whose probes are done. Returns whether there was one.
-    pub(super) fn apply_probed(&mut self, (store, grants): (&mut Store, &Grants)) -> bool {
-        let Some((lane, probed)) = self.probed.pop_front() else {
-            return false;
-        };
-        self.apply_first((store, grants), &lane, probed);
-        self.start_probes((store, grants), lane);
-        true
-    }
-
-    pub(super) fn finish(&mut self, finished: Finished) {
+    pub(super) fn finish(&mut self, store: &mut Store, finished: Finished) {
         match finished {
             Finished::Sync(id, Ok(())) => self.answer_late(id, &(Outcome::Done, Vec::new())),
             Finished::Sync(id, Err(error)) => self.answer_late(id, &failure(&error)),
-            Finished::Probes(lane, probed) => self.probed.push_back((lane, probed)),
-        }
-    }
-
-    /// Completes the requests that wait for a worker, since they cannot be saved.
-    pub(in crate::server) fn wait_for_workers(&mut self, store: &mut Store, grants: &Grants) {
-        loop {
-            while self.apply_probed((store, grants)) {}
-            match self.workers.as_mut().and_then(Workers::wait) {
-                Some(finished) => self.finish(finished),
-                None => return,
+            Finished::Retry(part) => {
+                self.retried_at = Instant::now();
+                store.take_back(part.0, part.1);
+            }
+            Finished::Step(lane, done) => {
+                let (work, part) = *done;
+                part.into_iter()
+                    .for_each(|(inode, part)| store.take_back(inode, part));
+                if let Some(call) = self.lanes.finish(&lane) {
+                    self.finish_step(store, lane, call, work);
+                }
+                // It is that of a request without an answer.
+                store.bound = None;
             }
         }
     }
 
-    /// Has a worker carry out `request` if it is a sync. Returns whether one does.
+    fn finish_step(&mut self, store: &mut Store, lane: Lane, mut call: Call, work: Work) {
+        if matches!(call.request, Request::Open { .. }) && (self.is_over || self.error.is_some()) {
+            self.has_to_release = true;
+        }
+        let (id, caller) = (call.id, call.caller.clone());
+        let finish = || match (work, &mut self.tracker) {
+            (Work::Answered(answer), _) => answer.iter().for_each(|own| self.answer(id, own)),
+            (_, None) => {}
+            (Work::Crossed, _) => {
+                call.crosses_mount = true;
+                self.lanes.put_back(lane, call);
+            }
+            (Work::Mounted(number, found), Some(tracker)) => {
+                match found.and_then(|(root, remote)| tracker.enter(number, &root, remote)) {
+                    Ok(()) => {
+                        call.mounted.push(number);
+                        self.lanes.put_back(lane, call);
+                    }
+                    Err(error) => self.answer(id, &failure(&error)),
+                }
+            }
+            (Work::Executed(operation, executed), Some(tracker)) => {
+                let answer = tracker.finish(store, &operation, executed);
+                self.conclude(store, call, false, answer);
+            }
+        };
+        if let Err(error) = credentials::with(caller.as_ref(), finish) {
+            self.answer(id, &failure(&error));
+        }
+    }
+
+    /// Closes the files of a session that has ended or lost its locks, once no change that these may guard is under way.
+    /// Returns whether it has.
+    pub(super) fn release(&mut self, store: &mut Store) -> bool {
+        if !self.has_to_release || self.lanes.calls().any(|(_, call)| is_guarded(call)) {
+            return false;
+        }
+        self.has_to_release = false;
+        for handle in store.end(self.id) {
+            if let Some((device, _)) = store.remote_inode(self.id, handle) {
+                let close = Call::new(NO_REPLY, Request::Close(handle));
+                self.lanes.push(Lane::Device(device), close);
+            }
+        }
+        true
+    }
+
+    /// Returns whether a request is in a lane or has a worker.
+    pub(in crate::server) fn is_busy(&self) -> bool {
+        self.has_to_release
+            || !self.lanes.is_empty()
+            || self.workers.as_ref().is_some_and(Workers::is_busy)
+    }
+
+    /// Waits for the next worker, if one runs.
+    pub(in crate::server) fn wait_for_worker(&mut self, store: &mut Store) {
+        if let Some(finished) = self.workers.as_mut().and_then(Workers::wait) {
+            self.finish(store, finished);
+        }
+    }
+
+    /// Has a worker carry out `request` if it is a sync, which holds up no lane. Returns whether it is.
     pub(super) fn start_sync(&mut self, store: &Store, id: u64, request: &Request) -> bool {
-        let (Request::Sync(handle, _) | Request::SyncFs(handle)) = request else {
+        let Some(handle) = request.handle().filter(|_| request.is_sync()) else {
             return false;
         };
-        let file = store.file(self.id, *handle).and_then(File::try_clone);
-        let (Ok(file), Some(workers), request) = (file, &mut self.workers, request.clone()) else {
-            return false;
-        };
-        let work = move || Finished::Sync(id, store::sync(&file, &request));
-        workers.start(work).is_ok()
-    }
-
-    /// Drops the waiting requests of a client that is gone. Its appends may have been delayed, and so have already returned:
-    /// they go to new workers, since their mount may hang.
-    pub(super) fn flush_appends(&mut self, store: &Store) {
-        fn append(file: &File, call: &Call) {
-            if let Some(done) = &call.transfer {
-                return *done.wait();
+        let file = store.file(self.id, handle).and_then(File::try_clone);
+        match (file, &mut self.workers, request.clone()) {
+            (Ok(file), Some(workers), request) => {
+                workers.run(move || Finished::Sync(id, store::sync(&file, &request)));
+                true
             }
-            let write = || file::write_at(file.as_fd(), &call.data, None);
-            // As with a write-back after `close`, no caller can get the error.
-            drop(credentials::with(call.caller.as_ref(), write));
-        }
-        self.workers = Workers::new().ok();
-        for mut calls in std::mem::take(&mut self.lanes).into_queues() {
-            // A write without an open file would have failed with `EBADF`.
-            let file_of = |call: &Call| match call.request {
-                Request::Write(handle, None) => store.file(self.id, handle).ok(),
-                _ => None,
-            };
-            calls.retain(|call| file_of(call).is_some());
-            let files: Vec<&File> = calls.iter().filter_map(file_of).collect();
-            let copies: io::Result<Vec<File>> = files.iter().map(|own| own.try_clone()).collect();
-            let calls = Arc::new(calls);
-            let own = calls.clone();
-            let started = copies.ok().zip(self.workers.as_mut());
-            let started = started.map(|(copies, workers)| {
-                workers.start(move || {
-                    let all = copies.iter().zip(&*own);
-                    all.for_each(|(file, call)| append(file, call));
-                    Finished::Sync(NO_REPLY, Ok(()))
-                })
-            });
-            // Without file descriptors or a thread for it, the server waits.
-            if !matches!(started, Some(Ok(()))) {
-                let all = files.into_iter().zip(&*calls);
-                all.for_each(|(file, call)| append(file, call));
-            }
+            // Without a file descriptor for it, the server waits.
+            _ => false,
         }
     }
 }

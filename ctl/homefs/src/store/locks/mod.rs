@@ -200,6 +200,44 @@ impl Locks {
         outcome
     }
 
+    /// Takes out those of some inodes, whose open files are those that it `has`.
+    pub(super) fn split_off(
+        &mut self,
+        is_wanted: impl Fn(Inode) -> bool,
+        has: impl Fn(SessionId, Handle) -> bool,
+    ) -> Self {
+        // After an error its lock is in the way of the restore.
+        let is_taken = |file: &mut Arc<File>| paths::inode(file).is_ok_and(&is_wanted);
+        Self {
+            holders: self
+                .holders
+                .extract_if(|key, _| is_wanted(key.inode))
+                .collect(),
+            frozen: self.frozen.clone(),
+            borrowed: self.borrowed.extract_if(.., is_taken).collect(),
+            testers: self
+                .testers
+                .extract_if(|key, _| has(key.0, key.1))
+                .collect(),
+            mapped: self
+                .mapped
+                .extract_if(|inode, _| is_wanted(*inode))
+                .collect(),
+        }
+    }
+
+    pub(super) fn merge(&mut self, part: Self) {
+        self.holders.extend(part.holders);
+        self.borrowed.extend(part.borrowed);
+        self.testers.extend(part.testers);
+        self.mapped.extend(part.mapped);
+    }
+
+    /// Returns the session of each lock owner.
+    pub(super) fn sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
+        self.holders.keys().map(|key| key.session)
+    }
+
     pub(super) fn has_any(&self) -> bool {
         !self.holders.is_empty()
     }
