@@ -31,11 +31,6 @@ pub(crate) const CACHE_TIME: Duration = Duration::from_secs(10);
 /// The ID of requests that need no answer, and of what the server says unasked. FUSE never uses it.
 pub(crate) const NO_REPLY: u64 = 0;
 
-/// Returns whether a task waits for the request with this ID. FUSE's are even, and those of the client itself odd.
-pub(crate) fn is_awaited(id: u64) -> bool {
-    id.is_multiple_of(2)
-}
-
 /// `__FMODE_EXEC`, among the flags of an open by `execve` (include/linux/fs.h).
 pub(crate) const OPEN_FOR_EXEC: i32 = 0x20;
 

@@ -5,7 +5,6 @@
 //! point. Those of one file system stay in order.
 
 use crate::credentials::Credentials;
-use crate::protocol::is_awaited;
 use crate::protocol::Context;
 use crate::protocol::Handle;
 use crate::protocol::NodeNumber;
@@ -46,8 +45,10 @@ pub(super) struct Call {
     pub(super) context: Context,
     pub(super) request: Request,
     pub(super) data: Vec<u8>,
-    /// In [`Lane::Barrier`]: the last delayed write before it. Their IDs increase.
-    pub(super) follows: Option<u64>,
+    /// Its place in the session's stream.
+    pub(super) number: u64,
+    /// Whether it is a write of which some may have returned to its task already.
+    pub(super) is_delayed: bool,
     /// The nodes whose automount it has had.
     pub(super) mounted: Vec<NodeNumber>,
     /// Whether a worker has found a mount point on its path.
@@ -62,15 +63,11 @@ impl Call {
             context: Context::default(),
             request,
             data: Vec::new(),
-            follows: None,
+            number: 0,
+            is_delayed: false,
             mounted: Vec::new(),
             crosses_mount: false,
         }
-    }
-
-    /// Returns whether it is a write that has already returned to its task.
-    pub(super) fn is_delayed(&self) -> bool {
-        matches!(self.request, Request::Write(..)) && !is_awaited(self.id)
     }
 
     fn size(&self) -> usize {
@@ -143,10 +140,10 @@ impl Lanes {
         })
     }
 
-    /// Returns the IDs of the delayed writes.
-    pub(super) fn delayed(&self) -> impl Iterator<Item = u64> + '_ {
+    /// Returns whether a delayed write precedes a request.
+    pub(super) fn has_delayed_before(&self, later: &Call) -> bool {
         self.calls()
-            .filter_map(|(_, call)| call.is_delayed().then_some(call.id))
+            .any(|(_, call)| call.is_delayed && call.number < later.number)
     }
 
     /// Returns the lane of the open that makes a handle, if that is not answered yet.

@@ -154,8 +154,8 @@ impl Server {
 
     fn run(mut self, mailbox: &Mailbox) -> io::Result<()> {
         mailbox.sign(mailbox::STARTED);
-        while self.lease.is_some() || !self.sessions.is_empty() {
-            let is_shared = self.sessions.len() > 1;
+        while self.lease.is_some() || self.sessions.values().any(Session::is_needed) {
+            let is_shared = self.sessions.values().filter(|own| !own.is_over).count() > 1;
             let all = self.sessions.values_mut();
             all.for_each(|session| session.set_shared(is_shared));
             let mut entries = self.stand_ins.entries();
@@ -266,7 +266,7 @@ impl Server {
             }
             Order::DropLocks => {
                 for session in self.sessions.values_mut() {
-                    session.drop_locks(&self.store);
+                    session.drop_locks();
                     session.advance(&mut self.store, &self.grants, false);
                 }
             }
@@ -332,7 +332,8 @@ impl Server {
         for session in sessions {
             session.advance(&mut self.store, &self.grants, false);
         }
-        self.sessions.retain(|_, session| session.goes_on());
+        self.sessions
+            .retain(|_, session| session.is_needed() || session.is_busy());
         if has_new_members {
             self.update_stand_ins();
         }

@@ -80,7 +80,7 @@ pub(super) struct Remote {
 }
 
 impl Remote {
-    /// Returns `None` for a local file. `device` is known to be remote, and not of autofs.
+    /// Returns `None` for a local file. `device` is known to be remote. One of autofs must have no file that lacks a node.
     pub(super) fn of(file: &File, device: Option<u64>) -> io::Result<Option<Self>> {
         let attributes = paths::stat(file)?;
         let is_known = Some(attributes.device) == device;
@@ -396,10 +396,13 @@ impl Nodes {
         if self.is_held_entry((parent, &directory), name, child) {
             return Ok(true);
         }
-        // It may be the root of a hung mount.
-        let file = paths::resolve_any(&directory, name)?;
-        let (device, inode) = paths::inode(&file)?;
-        let identity = (file::mount_id(file.as_fd())?, device, inode);
+        let remote = self.all.get(&child).filter(|own| own.is_remote);
+        if let Some(own) = remote.filter(|_| !self.is_remote(parent)) {
+            // It is the root of its mount.
+            return Ok(paths::mount_at(&directory, name)? == own.identity.0);
+        }
+        let file = paths::resolve(&directory, name)?;
+        let identity = identity(&file, &paths::stat(&file)?)?;
         Ok(self.known(&file, identity)? == Some(child))
     }
 

@@ -40,7 +40,8 @@ struct OpenNode {
 #[derive(Debug, Default)]
 pub(super) struct Opens {
     nodes: HashMap<NodeNumber, OpenNode>,
-    by_handle: HashMap<Handle, NodeNumber>,
+    /// Each with its access mode.
+    by_handle: HashMap<Handle, (NodeNumber, i32)>,
 }
 
 /// What is known of the writers of a file, before a further open.
@@ -116,7 +117,11 @@ pub(super) fn find_rival(store: &Store, file: &File) -> io::Result<Option<u32>> 
 
 impl Opens {
     pub(super) fn node_of(&self, handle: Handle) -> Option<NodeNumber> {
-        self.by_handle.get(&handle).copied()
+        self.by_handle.get(&handle).map(|(number, _)| *number)
+    }
+
+    pub(super) fn is_read_write(&self, handle: Handle) -> bool {
+        matches!(self.by_handle.get(&handle), Some((_, libc::O_RDWR)))
     }
 
     pub(super) fn is_open(&self, number: NodeNumber) -> bool {
@@ -150,10 +155,11 @@ impl Opens {
     pub(super) fn add(
         &mut self,
         (number, path): (NodeNumber, Arc<File>),
-        handle: (Handle, bool),
+        (handle, flags): (Handle, i32),
         has_writer: bool,
     ) {
-        self.remove(handle.0);
+        let access = flags & libc::O_ACCMODE;
+        self.remove(handle);
         let node = self.nodes.entry(number).or_insert_with(|| OpenNode {
             handles: Vec::new(),
             is_exclusive: None,
@@ -161,13 +167,13 @@ impl Opens {
             searched_at: None,
             _path: path,
         });
-        node.handles.push(handle);
+        node.handles.push((handle, access != libc::O_RDONLY));
         (node.is_exclusive, node.has_writer) = (None, has_writer);
-        self.by_handle.insert(handle.0, number);
+        self.by_handle.insert(handle, (number, access));
     }
 
     pub(super) fn remove(&mut self, handle: Handle) {
-        let Some(number) = self.by_handle.remove(&handle) else {
+        let Some((number, _)) = self.by_handle.remove(&handle) else {
             return;
         };
         if let Some(node) = self.nodes.get_mut(&number) {

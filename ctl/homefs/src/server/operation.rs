@@ -90,7 +90,7 @@ impl Operation {
         Executed { effect, search }
     }
 
-    /// Like [`Self::run`] in a worker. `device` is known to have a file system that may hang, and not autofs.
+    /// Like [`Self::run`] in a worker. See [`Remote::of`] for `device`.
     pub(super) fn run_in_worker(
         &self,
         store: &mut Store,

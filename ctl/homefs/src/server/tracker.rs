@@ -10,6 +10,7 @@ use crate::protocol::Change;
 use crate::protocol::Context;
 use crate::protocol::Dentry;
 use crate::protocol::Handle;
+use crate::protocol::New;
 use crate::protocol::NodeNumber;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
@@ -35,6 +36,7 @@ use crate::store::paths::Roots;
 use crate::store::Done;
 use crate::store::SessionId;
 use crate::store::Store;
+use nix::errno::Errno;
 use pmig_relay::files::Place;
 use pmig_sys::file;
 use pmig_sys::gone::is_gone;
@@ -180,6 +182,11 @@ impl Tracker {
         self.nodes.enter(number, root, remote)
     }
 
+    /// Returns whether the client may have delayed a write to a remote file: an append through its page cache.
+    pub(super) fn may_be_delayed(&self, request: &Request) -> bool {
+        matches!(request, Request::Write(handle, None) if self.opens.is_read_write(*handle))
+    }
+
     /// Returns what the places of a request may block on. The request itself finds a node that is gone or does not open.
     pub(super) fn route(&mut self, call: &mut Call) -> Option<(Lane, Step)> {
         let mut route = None;
@@ -245,7 +252,8 @@ impl Tracker {
             Request::Remove {
                 place,
                 is_directory: true,
-            } => operation.roots.find(place).ok(),
+            } => (operation.roots.0.get(&place.root))
+                .and_then(|root| paths::resolve_within(root, &place.path).ok()),
             _ => None,
         };
         let executed = operation.run(store, grants, data);
@@ -288,6 +296,13 @@ impl Tracker {
             Request::Prefetch(directory) => {
                 grants.check(&*self.nodes.open(*directory)?)?;
                 return self.prefetch(store, *directory).map(ControlFlow::Break);
+            }
+            // The kernel would first look up the new name.
+            Request::Create(place, New::Link(Target::Open(handle)), _)
+                if self.nodes.is_remote(place.root)
+                    && store.remote_inode(self.session, *handle).is_none() =>
+            {
+                return Err(Errno::EXDEV.into())
             }
             Request::Close(handle) => self.opens.remove(*handle),
             _ => {}
@@ -515,7 +530,8 @@ impl Tracker {
         let attributes = remote.attributes;
         let number = self.nodes.refer_remote(remote)?;
         if let Some(opened) = opened.filter(|_| !attributes.is_directory()) {
-            self.add_open(number, opened, has_writer)?;
+            self.opens
+                .add((number, self.nodes.open(number)?), opened, has_writer);
         }
         Ok(Status {
             number: Some(number),
@@ -535,18 +551,6 @@ impl Tracker {
         entry.is_some_and(|(directory, name)| self.watches.tracks_entry(directory, name))
     }
 
-    fn add_open(
-        &mut self,
-        number: NodeNumber,
-        (handle, flags): (Handle, i32),
-        has_writer: bool,
-    ) -> io::Result<()> {
-        let is_writable = flags & libc::O_ACCMODE != libc::O_RDONLY;
-        let node = (number, self.nodes.open(number)?);
-        self.opens.add(node, (handle, is_writable), has_writer);
-        Ok(())
-    }
-
     fn opened(
         &mut self,
         store: &Store,
@@ -560,7 +564,8 @@ impl Tracker {
         if own.is_directory() {
             return self.describe_node(store, (number, &own), file, place);
         }
-        self.add_open(number, opened, has_writer)?;
+        self.opens
+            .add((number, self.nodes.open(number)?), opened, has_writer);
         let status = self.describe_node(store, (number, &own), file, place);
         Ok(Status {
             has_writer,
@@ -584,14 +589,14 @@ impl Tracker {
                 break;
             };
             offset = *next as i64;
-            // A directory may be a mount point, whose file system can hang.
             for (.., path) in entries
                 .into_iter()
                 .filter(|(_, _, kind, _)| *kind == libc::DT_REG)
             {
                 self.watches.track_entry(number, &path);
                 let place = Place { root: number, path };
-                let file = paths::resolve(&directory, &place.path);
+                // Another mount may hang.
+                let file = paths::resolve_within(&directory, &place.path);
                 if let Ok(status) = file.and_then(|file| self.describe(store, &file, Some(&place)))
                 {
                     all.push((place.path, status));

@@ -6,6 +6,9 @@ use nix::sys::eventfd::EventFd;
 use pmig_relay::mailbox;
 use std::io;
 use std::os::fd::AsFd;
+use std::panic;
+use std::panic::AssertUnwindSafe;
+use std::process;
 use std::sync::mpsc;
 use std::sync::Arc;
 use std::sync::Mutex;
@@ -63,6 +66,9 @@ impl<T: Send + 'static> Workers<T> {
             return Err(io::Error::from_raw_os_error(libc::ENOBUFS));
         }
         let report = self.reporter();
+        // Its requests would wait for ever, and what it has borrowed is gone.
+        let work =
+            || panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| process::abort());
         thread::Builder::new().spawn(move || report(work()))?;
         self.running += 1;
         Ok(())
@@ -80,6 +86,10 @@ impl<T: Send + 'static> Workers<T> {
         let all: Vec<T> = self.finished.1.try_iter().collect();
         self.running -= all.len();
         all
+    }
+
+    pub(super) fn is_half_full(&self) -> bool {
+        self.running >= Self::MAX / 2
     }
 
     pub(super) fn is_busy(&self) -> bool {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Lends all that a store has of one inode to a worker, as a store of its own.
 //!
-//! The server's thread thus makes no call on a remote file: one whose file system may hang. It does not even close one.
+//! The server's thread thus need not use or close a remote file: one whose file system may hang.
 
 use crate::protocol::Handle;
 use crate::protocol::Request;
@@ -51,14 +51,18 @@ impl Store {
     pub(crate) fn may_be_locked(&self, session: SessionId, handle: Handle) -> bool {
         match self.files.get(&(session, handle)) {
             Some(own) => self.locks.has_holder(own.inode),
-            None => self.remote_inode(session, handle).is_some(),
+            None => (self.loans.values())
+                .any(|loan| !loan.lockers.is_empty() && loan.handles.contains(&(session, handle))),
         }
     }
 
-    /// Returns whether a session may hold a lock.
-    pub(crate) fn has_locks(&self, session: SessionId) -> io::Result<bool> {
-        let mut loans = self.loans.values();
-        Ok(loans.any(|loan| loan.lockers.contains(&session)) || self.locks.has_locks(session)?)
+    /// Returns whether a session holds a lock, or `None` if only a part that is lent can tell.
+    pub(crate) fn has_locks(&self, session: SessionId) -> io::Result<Option<bool>> {
+        let is_sure = self
+            .loans
+            .values()
+            .all(|loan| !loan.lockers.contains(&session));
+        Ok(Some(self.locks.has_locks(session)?).filter(|has_any| *has_any || is_sure))
     }
 
     /// Returns the part of an inode that is not lent already, or an empty store for new files.
@@ -133,11 +137,7 @@ impl Store {
     fn merge(&mut self, part: Self) {
         self.files.extend(part.files);
         for (key, base) in part.bases {
-            match self.bases.get_mut(&key) {
-                // An open by a path has found an inode that was not lent.
-                Some(own) => own.handles.extend(base.handles),
-                None => drop(self.bases.insert(key, base)),
-            }
+            self.bases.entry(key).or_default().absorb(base);
         }
         self.locks.merge(part.locks);
         self.waiting.extend(part.waiting);

@@ -57,7 +57,7 @@ type Page = [u8; PAGE_SIZE];
 #[derive(Debug, Default)]
 pub(super) struct Base {
     /// Those with `O_RDWR`.
-    pub(super) handles: Vec<Handle>,
+    handles: Vec<Handle>,
     copies: BTreeMap<u64, Box<Page>>,
     digests: BTreeMap<u64, Box<[Option<NonZeroU32>; GROUP as usize]>>,
     /// The pages without a copy that the current request changes in part, if they have matched their digests before it.
@@ -152,6 +152,14 @@ fn store_runs(file: &File, at: u64, new: &[u8], runs: &[Range<usize>]) -> io::Re
 }
 
 impl Base {
+    /// Joins two of one file. One of them was made by an open while the other was lent, and has no pages yet.
+    pub(super) fn absorb(&mut self, mut other: Self) {
+        self.handles.append(&mut other.handles);
+        self.copies.append(&mut other.copies);
+        self.digests.append(&mut other.digests);
+        self.is_incomplete |= other.is_incomplete;
+    }
+
     fn digest(&self, index: u64) -> Option<NonZeroU32> {
         self.digests.get(&(index / GROUP))?[(index % GROUP) as usize]
     }

@@ -71,7 +71,7 @@ pub(crate) fn stat(file: &File) -> io::Result<Attributes> {
     })
 }
 
-/// Asks no file server, which may hang.
+/// It needs no answer of an NFS or FUSE server, and no write-back.
 pub(crate) fn inode(file: &File) -> io::Result<Inode> {
     pmig_sys::file::status_of_cached(file.as_fd()).map(|own| (own.device, own.inode))
 }
@@ -125,15 +125,25 @@ pub(crate) fn resolve(root: &File, path: &[u8]) -> io::Result<File> {
     }
 }
 
-/// Like [`resolve`] for a file that is only compared. It does not ask what kind of mount it has reached.
-pub(crate) fn resolve_any(root: &File, path: &[u8]) -> io::Result<File> {
-    Ok(open_beneath(root, path, ResolveFlag::empty())?)
+/// Like [`resolve`], but it fails with `EXDEV` at a mount point.
+pub(crate) fn resolve_within(root: &File, path: &[u8]) -> io::Result<File> {
+    Ok(open_beneath(root, path, ResolveFlag::RESOLVE_NO_XDEV)?)
 }
 
 /// Returns whether `path` leads into another mount. That one is not asked.
 pub(crate) fn crosses_mount(root: &File, path: &[u8]) -> bool {
-    let find = || open_beneath(root, path, ResolveFlag::RESOLVE_NO_XDEV);
-    !path.is_empty() && matches!(find(), Err(Errno::EXDEV))
+    !path.is_empty()
+        && resolve_within(root, path).is_err_and(|error| error.raw_os_error() == Some(libc::EXDEV))
+}
+
+/// Returns the ID of the mount that `path` leads to, without a call to its file system.
+pub(crate) fn mount_at(root: &File, path: &[u8]) -> io::Result<u64> {
+    let file = open_beneath(root, path, ResolveFlag::empty())?;
+    let text = procfs::read_to_string(procfs::path::fdinfo(std::process::id(), file.as_raw_fd()))?;
+    let id = text
+        .lines()
+        .find_map(|line| line.strip_prefix("mnt_id:")?.trim().parse().ok());
+    id.ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
 /// procfs lets a process do more to itself than its user may.

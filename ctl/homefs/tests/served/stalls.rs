@@ -322,3 +322,28 @@ fn an_append_in_a_worker_is_not_repeated_when_its_client_goes() {
     assert_eq!(remote.with(|state| state.written.clone()), b"line\n");
     unmount(&rig);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn an_append_that_is_sent_with_the_next_outlasts_its_client() {
+    let program = "
+import os
+log = open('remote/mount/file', 'a+b', 0)
+os.fork() or (log.close(), os.read(os.open('remote/mount/data', 0), 4), os._exit(0))
+os.read(3, 1); log.write(b'7' * 4096); log.write(b'8')";
+    let rig = Served::new();
+    let remote = Stalling::mount(&rig);
+    remote.with(|state| state.holds_data = true);
+    let mut writer = rig.spawn(&format!("python3 -I - 3<&0 <<'END'{program}\nEND"));
+    until(|| remote.with(|state| !state.reads.is_empty()));
+    let before = rig.link.with(|link| link.requests);
+    writer.stdin.take();
+    until(|| rig.link.with(|link| link.requests) > before);
+    // Its answer shows that the server has the append.
+    rig.run("mkdir later");
+    order(&rig.client, &Order::Sever);
+    output(writer);
+    remote.recover();
+    until(|| remote.with(|state| state.written.starts_with(&[b'7'; 4096])));
+    unmount(&rig);
+}

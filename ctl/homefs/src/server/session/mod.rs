@@ -62,6 +62,10 @@ pub(super) struct Session {
     retried_at: Instant,
     /// See [`Self::release`].
     has_to_release: bool,
+    /// See [`Self::settle_kill`].
+    is_killed: bool,
+    /// How many requests it has had.
+    submitted: u64,
     /// `None` only with an error.
     workers: Option<Workers<Finished>>,
     /// `None` unless it is of a view.
@@ -70,7 +74,7 @@ pub(super) struct Session {
     pub(super) members: HashSet<u32>,
     pub(super) has_new_members: bool,
     /// Whether the client is gone. What it has written to its connections is still delivered.
-    is_over: bool,
+    pub(super) is_over: bool,
     /// `None` for a client of 0.3.0, which knows only paths and caches nothing.
     tracker: Option<Tracker>,
     /// What each request fails with: why there is no tracker for a client that has asked for one, or that it has lost its locks.
@@ -160,6 +164,8 @@ impl Session {
             started_at: Instant::now(),
             retried_at: Instant::now(),
             has_to_release: false,
+            is_killed: false,
+            submitted: 0,
             workers,
             tracker: None,
             error,
@@ -222,8 +228,8 @@ impl Session {
             all.into_iter().for_each(|one| self.finish(store, one));
         }
         if !self.is_over && !self.serve_client(store, grants, own) {
-            // These have already returned. As with a write-back after `close`, no caller can get their errors.
-            self.lanes.retain(Call::is_delayed);
+            // These may have returned already. As with a write-back after `close`, no caller can get their errors.
+            self.lanes.retain(|call| call.is_delayed);
             (self.is_over, self.tracker, self.stream) = (true, None, Stream::default());
             self.sockets.iter_mut().for_each(Sockets::end);
             (self.members, self.has_new_members) = (HashSet::new(), true);
@@ -232,9 +238,10 @@ impl Session {
         self.release(store);
     }
 
-    pub(super) fn goes_on(&self) -> bool {
+    /// Returns whether the server has to keep running for it. An exit closes the files of one that is over.
+    pub(super) fn is_needed(&self) -> bool {
         let mut sockets = self.sockets.iter();
-        !self.is_over || self.is_busy() || sockets.any(|own| !own.channels.is_flushed())
+        !self.is_over || self.has_to_release || sockets.any(|own| !own.channels.is_flushed())
     }
 
     fn serve_client(
@@ -315,17 +322,31 @@ impl Session {
     }
 
     /// See [`pmig_relay::mailbox::Order::DropLocks`].
-    pub(super) fn drop_locks(&mut self, store: &Store) {
-        match (!self.stream.is_linked()).then(|| store.has_locks(self.id)) {
-            Some(Ok(true)) => {
+    pub(super) fn drop_locks(&mut self) {
+        self.is_killed = true;
+    }
+
+    /// Carries out [`Self::drop_locks`] once it is known whether there are any.
+    fn settle_kill(&mut self, store: &Store) {
+        self.is_killed &= !self.stream.is_linked();
+        let Some(found) = self
+            .is_killed
+            .then(|| store.has_locks(self.id).transpose())
+            .flatten()
+        else {
+            return;
+        };
+        self.is_killed = false;
+        match found {
+            Ok(true) => {
                 // Another process may now use what the locks have guarded.
                 (self.error, self.has_to_release) = (Some(Errno::EIO.into()), true);
                 self.report("file access gives EIO: the process was killed with its locks while its host was unreachable");
             }
-            Some(Err(error)) => self.report(&format!(
+            Ok(false) => {}
+            Err(error) => self.report(&format!(
                 "cannot release the locks of the killed process: {error}"
             )),
-            _ => {}
         }
     }
 

@@ -93,12 +93,15 @@ impl Session {
             }
             _ => false,
         };
-        call.follows = follows_writes.then(|| self.lanes.delayed().max()).flatten();
-        let route =
-            match call.follows.is_some() || follows_writes && self.lanes.contains(&Lane::Barrier) {
-                true => Some((Lane::Barrier, Step::Follow)),
-                false => self.route(store, &mut call, None),
-            };
+        self.submitted += 1;
+        call.number = self.submitted;
+        call.is_delayed = (self.tracker.iter()).any(|own| own.may_be_delayed(&call.request));
+        let must_follow = follows_writes
+            && (self.lanes.contains(&Lane::Barrier) || self.lanes.has_delayed_before(&call));
+        let route = match must_follow {
+            true => Some((Lane::Barrier, Step::Follow)),
+            false => self.route(store, &mut call, None),
+        };
         match route {
             Some((lane, _)) => {
                 call.data = data.to_vec();
@@ -126,7 +129,7 @@ impl Session {
         match (of_places, open) {
             (route @ Some((_, Step::Mount(_))), _) => route,
             (_, Some(inode)) => Some((Lane::Device(inode.0), Step::Run(Some(inode)))),
-            // A local file is never lent. A link to it in another mount fails with `EXDEV`.
+            // A link to a local file in a remote directory only fails.
             (route, None) => route.filter(|_| handle.is_none()),
         }
     }
@@ -138,26 +141,35 @@ impl Session {
         grants: &Arc<Grants>,
         is_ending: bool,
     ) {
-        if !is_ending && self.retried_at.elapsed() >= LOCK_INTERVAL {
-            self.start_retries(store);
-        }
+        self.settle_kill(store);
         self.advance_lanes(store, grants, is_ending);
         if self.release(store) {
             self.advance_lanes(store, grants, is_ending);
+        }
+        // Last, since a lane's worker tries them too.
+        if !is_ending && self.retried_at.elapsed() >= LOCK_INTERVAL {
+            self.start_retries(store);
         }
     }
 
     fn advance_lanes(&mut self, store: &mut Store, grants: &Arc<Grants>, is_ending: bool) {
         let mut lanes = self.lanes.idle();
-        while let Some(lane) = lanes.pop().filter(|_| is_ending || self.has_room()) {
+        // The answers after an error are small.
+        let is_unlimited = is_ending || self.error.is_some();
+        while let Some(lane) = lanes.pop().filter(|_| is_unlimited || self.has_room()) {
+            // Only these can be many. The end of a worker wakes the server.
+            if matches!(lane, Lane::Place(..))
+                && self.workers.as_ref().is_some_and(Workers::is_half_full)
+            {
+                continue;
+            }
             let Some(mut call) = self.lanes.next(&lane) else {
                 continue;
             };
-            if (call.follows).is_some_and(|last| self.lanes.delayed().any(|id| id <= last)) {
+            if lane == Lane::Barrier && self.lanes.has_delayed_before(&call) {
                 self.lanes.put_back(lane, call);
                 continue;
             }
-            call.follows = None;
             match self.route(store, &mut call, Some(&lane)) {
                 Some((next, _)) if next != lane => {
                     self.lanes.push(next.clone(), call);
@@ -259,6 +271,7 @@ impl Session {
             return;
         };
         for inode in store.awaited_remote(self.id) {
+            self.started_at = Instant::now();
             let mut part = store.lend(Some(inode));
             workers.run(move || {
                 part.retry_remote();

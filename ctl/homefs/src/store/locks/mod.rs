@@ -63,7 +63,7 @@ pub(super) struct Locks {
     holders: HashMap<Key, Holder>,
     /// The frozen processes, and those of their open files that no owner has taken over yet.
     frozen: Vec<u32>,
-    borrowed: Vec<Arc<File>>,
+    borrowed: Vec<(Inode, Arc<File>)>,
     /// The owner that has last tested a lock through each handle.
     testers: HashMap<(SessionId, Handle), u64>,
     mapped: HashMap<Inode, Mapped>,
@@ -137,8 +137,10 @@ fn held(file: &File, is_whole: bool) -> io::Result<Vec<LockRange>> {
 impl Locks {
     pub(super) fn borrow(&mut self, pids: Vec<u32>, files: Vec<OwnedFd>) {
         self.frozen.extend(pids);
-        let files = files.into_iter().map(File::from);
-        self.borrowed.extend(files.map(Arc::new));
+        // After an error its restore fails: the frozen process's lock is in the way.
+        let with_inode = |file: File| Some((paths::inode(&file).ok()?, Arc::new(file)));
+        self.borrowed
+            .extend(files.into_iter().map(File::from).filter_map(with_inode));
     }
 
     /// Carries out an operation through the open file `through`. Returns `None` if it has to wait.
@@ -206,15 +208,16 @@ impl Locks {
         is_wanted: impl Fn(Inode) -> bool,
         has: impl Fn(SessionId, Handle) -> bool,
     ) -> Self {
-        // After an error its lock is in the way of the restore.
-        let is_taken = |file: &mut Arc<File>| paths::inode(file).is_ok_and(&is_wanted);
         Self {
             holders: self
                 .holders
                 .extract_if(|key, _| is_wanted(key.inode))
                 .collect(),
             frozen: self.frozen.clone(),
-            borrowed: self.borrowed.extract_if(.., is_taken).collect(),
+            borrowed: self
+                .borrowed
+                .extract_if(.., |own| is_wanted(own.0))
+                .collect(),
             testers: self
                 .testers
                 .extract_if(|key, _| has(key.0, key.1))
@@ -321,11 +324,11 @@ impl Locks {
             }
         }
         let mut borrowed = Vec::new();
-        for (index, file) in self.borrowed.iter().enumerate() {
+        for (index, (_, file)) in self.borrowed.iter().enumerate() {
             borrowed.extend(lock_count(file)?.map(|count| (count, index)));
         }
         if let Some((_, index)) = borrowed.into_iter().min() {
-            return Ok(Some(self.borrowed.remove(index)));
+            return Ok(Some(self.borrowed.remove(index).1));
         }
         let has = |session, file| {
             let mut all = self.holders.iter();
