@@ -172,7 +172,7 @@ def nested_mounts() -> None:
     assert served(job) == ["/disk_at_home", "/disk_there", "/hidden", "/sealed_at_home", "/sealed_there"]
     job.move(1, "parent", "pipe")
     run(1, "mount -t tmpfs local /later/a")
-    run(0, "chmod 755 /hidden/private")
+    run(0, f"chmod 755 {private} && stat --cached=never /hidden/private")
     job("subprocess.getoutput('stat -f -c %T /crossed/a /crossed/b /later/a').split()", ["nfs"] * 3)
     directories = ("crossed/a", "crossed/b", "disk_at_home/a", "disk_there/a", "hidden/private/c", "later/a", "sealed_there/a")
     for directory in directories:
