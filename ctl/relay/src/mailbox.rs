@@ -22,10 +22,12 @@ use nix::sys::socket::AddressFamily;
 use nix::sys::socket::MsgFlags;
 use nix::sys::socket::SockFlag;
 use nix::sys::socket::SockType;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::job;
 use pmig_sys::memory;
 use pmig_sys::net::rights;
 use pmig_sys::process;
+use pmig_sys::procfs::stat::Stat;
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde::Serialize;
@@ -187,6 +189,29 @@ pub fn wait(files: &[BorrowedFd<'_>], limit: Duration) -> io::Result<bool> {
     Ok(entries.first().is_some_and(|first| first.revents != 0))
 }
 
+/// Waits until the relay `pid` has answered on `socket`. It fails once that has not run for a whole `limit`.
+pub fn await_answer(pid: u32, socket: BorrowedFd<'_>, limit: Duration) -> io::Result<()> {
+    /// Its user can keep a relay busy for ever.
+    const MAX_PERIODS: usize = 30;
+    let mut used = None;
+    for _ in 0..MAX_PERIODS {
+        // One that has exited has closed the socket.
+        let now = Stat::read(pid)
+            .unless_gone()?
+            .and_then(|own| own.own_cpu_ticks());
+        if used.replace(now) == Some(now) {
+            break;
+        }
+        if wait(&[socket], limit)? {
+            return Ok(());
+        }
+    }
+    Err(io::Error::new(
+        io::ErrorKind::TimedOut,
+        "it does not answer",
+    ))
+}
+
 /// Returns the next byte that a relay has written to its mailbox, if there is one.
 pub fn next_sign(mailbox: BorrowedFd<'_>) -> Option<u8> {
     let mut sign = [0];
@@ -331,5 +356,32 @@ impl Mailbox {
     /// Writes one of the [`Signs`].
     pub fn sign(&self, byte: u8) {
         sign(&[byte]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::process::Command;
+
+    #[test]
+    fn only_a_relay_that_runs_gets_more_time() -> io::Result<()> {
+        // The first answers after more CPU time than the limit.
+        let busy = "import os, time\nwhile time.process_time() < 2.5: pass\nos.write(0, b'.')";
+        for (program, expected) in [
+            (busy, None),
+            ("import os; os.read(0, 1)", Some(io::ErrorKind::TimedOut)),
+        ] {
+            let (own, theirs) = pair()?;
+            let mut relay = Command::new("python3")
+                .args(["-Ic", program])
+                .stdin(theirs)
+                .spawn()?;
+            let result = await_answer(relay.id(), own.as_fd(), Duration::from_secs(2));
+            assert_eq!(result.err().map(|error| error.kind()), expected);
+            drop(own);
+            assert!(relay.wait()?.success());
+        }
+        Ok(())
     }
 }

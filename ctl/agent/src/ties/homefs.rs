@@ -88,10 +88,8 @@ pub(crate) fn yield_to_homecoming(
     let (own, theirs) = mailbox::pair()?;
     mailbox::send(mailbox.as_fd(), order, &[theirs.as_fd()])?;
     drop(theirs);
-    match mailbox::wait(&[own.as_fd()], ANSWER_LIMIT)? {
-        true => mailbox::receive::<()>(own.as_fd()).map(|_| Some(own)),
-        false => Err(io::ErrorKind::TimedOut.into()),
-    }
+    mailbox::await_answer(record.process.pid, own.as_fd(), ANSWER_LIMIT)?;
+    mailbox::receive::<()>(own.as_fd()).map(|_| Some(own))
 }
 
 /// Records the server `pid`, which `migration` has started for the process `root`.

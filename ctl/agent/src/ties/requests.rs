@@ -194,9 +194,7 @@ pub(crate) fn attach(pid: u32, uid: Option<u32>) -> Result<Attachment, Failure> 
             &[theirs.as_fd()],
         )?;
         drop(theirs);
-        if !mailbox::wait(&[lease.as_fd()], ANSWER_LIMIT)? {
-            return Err(io::ErrorKind::TimedOut.into());
-        }
+        mailbox::await_answer(proxy, lease.as_fd(), ANSWER_LIMIT)?;
         let (answer, mut files) = mailbox::receive::<Result<Vec<u8>, String>>(lease.as_fd())?;
         io::Result::Ok((lease, answer, files.pop()))
     };

@@ -67,9 +67,7 @@ pub(super) fn suspend(table: &TieTable, record: &Record, server: BorrowedFd<'_>)
     let (own, theirs) = mailbox::pair()?;
     mailbox::send(server, &Order::Suspend, &[theirs.as_fd()])?;
     drop(theirs);
-    if !mailbox::wait(&[own.as_fd()], ANSWER_LIMIT)? {
-        return Err(io::ErrorKind::TimedOut.into());
-    }
+    mailbox::await_answer(record.process.pid, own.as_fd(), ANSWER_LIMIT)?;
     let state = mailbox::receive::<Result<Suspended, String>>(own.as_fd())?.0;
     let state = state.map_err(io::Error::other)?;
     let bytes = postcard::to_stdvec(&(&state, trailer)).map_err(io::Error::other)?;

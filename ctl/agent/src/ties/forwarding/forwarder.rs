@@ -113,9 +113,7 @@ impl Forwarder {
             &[theirs.as_fd()],
         )?;
         drop(theirs);
-        if !mailbox::wait(&[own.as_fd()], ANSWER_LIMIT)? {
-            return Err(io::ErrorKind::TimedOut.into());
-        }
+        mailbox::await_answer(self.process.pid, own.as_fd(), ANSWER_LIMIT)?;
         match mailbox::receive(own.as_fd()) {
             Err(_) if self.wait(ANSWER_LIMIT) => Ok(Inventory::default()),
             answer => Ok(answer?.0),

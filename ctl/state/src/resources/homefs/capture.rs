@@ -112,10 +112,8 @@ fn describe(pid: u32) -> std::io::Result<ClientOutline> {
     let order = Order::Describe { pause: false };
     mailbox::send(mailbox::of(pid)?.as_fd(), &order, &[theirs.as_fd()])?;
     drop(theirs);
-    match mailbox::wait(&[socket.as_fd()], ANSWER_LIMIT)? {
-        true => Ok(mailbox::receive(socket.as_fd())?.0),
-        false => Err(std::io::ErrorKind::TimedOut.into()),
-    }
+    mailbox::await_answer(pid, socket.as_fd(), ANSWER_LIMIT)?;
+    Ok(mailbox::receive(socket.as_fd())?.0)
 }
 
 fn outline(pid: u32) -> Result<ClientOutline, CaptureError> {

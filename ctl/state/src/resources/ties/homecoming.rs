@@ -54,7 +54,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How long the deputy may take to answer, and how long a terminal or socket to take the last output.
+/// How long the deputy may be idle before it answers, and how long a terminal or socket to take the last output.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 const FLUSH_LIMIT: Duration = Duration::from_millis(500);
 /// `SO_BUF_LOCK` (include/uapi/asm-generic/socket.h).
@@ -102,7 +102,7 @@ impl Homecoming {
             let pidfd = process::pidfd_open(pid)?;
             job::queue_signal(pidfd.as_fd(), libc::SIGCONT, mailbox::WAKE)?;
         }
-        let (mut state, files) = flush(paused.as_fd(), &image.state.backlog)?;
+        let (mut state, files) = flush(pid, paused.as_fd(), &image.state.backlog)?;
         let mut data = in_transit(&state, &image.state).or_else(because)?;
         let ids = state.setup.channels.iter().map(|spec| spec.id);
         let own: BTreeMap<ChannelId, &OwnedFd> = ids.zip(&files).collect();
@@ -255,7 +255,11 @@ fn check_deputy(tree: &Tree, root: &Image) -> io::Result<()> {
 }
 
 /// Gives the deputy the proxy's last messages, and returns its state once only pipes have output left.
-fn flush(deputy: BorrowedFd<'_>, backlog: &Backlog) -> io::Result<(DeputyState, Vec<OwnedFd>)> {
+fn flush(
+    pid: u32,
+    deputy: BorrowedFd<'_>,
+    backlog: &Backlog,
+) -> io::Result<(DeputyState, Vec<OwnedFd>)> {
     let ask = |backlog: &Backlog| {
         // A deputy that does not know the order closes the socket.
         let old = |error| match is_shortage(&error) {
@@ -263,15 +267,10 @@ fn flush(deputy: BorrowedFd<'_>, backlog: &Backlog) -> io::Result<(DeputyState, 
             false => io::Error::other("the deputy is of an earlier release"),
         };
         mailbox::send(deputy, backlog, &[]).map_err(old)?;
-        if !mailbox::wait(&[deputy], ANSWER_LIMIT)? {
-            return Err(io::Error::new(
-                io::ErrorKind::TimedOut,
-                "it does not answer",
-            ));
-        }
+        mailbox::await_answer(pid, deputy, ANSWER_LIMIT)?;
         let (state, files) =
             mailbox::receive::<Result<DeputyState, String>>(deputy).map_err(old)?;
-        Ok((state.map_err(io::Error::other)?, files))
+        io::Result::Ok((state.map_err(io::Error::other)?, files))
     };
     let (mut state, mut files) = ask(backlog)?;
     let (deadline, mut enlarged) = (Instant::now() + FLUSH_LIMIT, Vec::new());
