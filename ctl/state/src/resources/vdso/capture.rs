@@ -16,6 +16,7 @@ use pmig_wire::mm::Vma;
 use pmig_wire::vdso::VdsoCall;
 use std::collections::BTreeSet;
 use std::fs::File;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 /// How far above the stack pointer signal frames are looked for, in bytes.
@@ -59,14 +60,18 @@ fn pending_calls(tree: &Tree, may_differ: bool) -> Result<Vec<VdsoCall>, Capture
         if !image.threads.is_empty() && (may_differ || has_handlers(image)) {
             let path = procfs::path::mem(image.host_tid());
             let memory = File::open(&path).map_err(io(format!("open {path}")))?;
-            for Context { stack, .. } in image.threads.iter().filter_map(Context::of) {
-                let inner = signal_frames(owner, &memory, stack)?;
+            let contexts = image.threads.iter().filter_map(Context::of);
+            let stacks = BTreeSet::from_iter(contexts.map(|one| one.stack));
+            for &stack in &stacks {
+                // Without guard pages the stacks are one mapping, and the search of the next goes on from there.
+                let end = stacks.range(stack..).nth(1).map_or(u64::MAX, |next| *next);
+                let inner = signal_frames(owner, &memory, stack..end)?;
                 // A handler on the alternate stack may have interrupted one on the thread's own.
                 let outer = inner
                     .iter()
                     .find(|frame| owner.mapping_at(frame.stack) != owner.mapping_at(stack));
                 if let Some(frame) = outer {
-                    all.extend(signal_frames(owner, &memory, frame.stack)?);
+                    all.extend(signal_frames(owner, &memory, frame.stack..u64::MAX)?);
                 }
                 all.extend(inner);
             }
@@ -81,11 +86,15 @@ fn pending_calls(tree: &Tree, may_differ: bool) -> Result<Vec<VdsoCall>, Capture
     Ok(calls.into_iter().map(record).collect())
 }
 
-fn signal_frames(image: &Image, memory: &File, stack: u64) -> Result<Vec<Context>, CaptureError> {
-    let start = stack & !7;
+fn signal_frames(
+    image: &Image,
+    memory: &File,
+    stack: Range<u64>,
+) -> Result<Vec<Context>, CaptureError> {
+    let start = stack.start & !7;
     let length = image
         .mapping_at(start)
-        .map_or(0, |one| one.end.get() - start);
+        .map_or(0, |one| one.end.get().min(stack.end) - start);
     let mut bytes = vec![0; length.min(STACK_DEPTH) as usize];
     // It ends early at a guard region.
     let length = memory.read_at(&mut bytes, start).unless_unreadable();
