@@ -5,6 +5,7 @@
 use crate::api::RecallNotes;
 use crate::api::RelayFailure;
 use pmig_core::obstacle::destination::DATA_OVERWRITTEN;
+use pmig_core::obstacle::destination::SHARE_SERVED;
 use pmig_core::obstacle::source::FILE_NOT_COPIED;
 use pmig_host::found::Found;
 use pmig_proto::printable;
@@ -34,6 +35,17 @@ pub(crate) fn warnings(notes: &[ObstacleReport]) -> Vec<Progress> {
             ))
         })
         .collect()
+}
+
+/// Begins a destination's note that is an object of `share-served`.
+pub(crate) const SERVED: &str = "the home node serves ";
+
+/// Drops those of these `notes` that the admission's `obstacles` have.
+pub(crate) fn drop_served(mut notes: Vec<String>, obstacles: &[ObstacleReport]) -> Vec<String> {
+    for known in obstacles.iter().filter(|one| one.code == SHARE_SERVED.code) {
+        notes.retain(|note| note.strip_prefix(SERVED) != Some(&known.object));
+    }
+    notes
 }
 
 /// Begins a source's note that is an object of `file-not-copied`.

@@ -229,6 +229,8 @@ pub(crate) struct HostDestination {
     pub(crate) scope: Option<PreparedCgroup>,
     /// Why they could not get their service, their cgroup or their deputy's place.
     pub(crate) note: Option<String>,
+    /// The notes of the shares that their home node serves.
+    pub(crate) served: Vec<String>,
     /// Their part in a group.
     participant: Option<Arc<Participant>>,
     /// Keeps this thread in their namespaces until the other fields are dropped.
@@ -245,7 +247,12 @@ impl HostDestination {
             .map(|cause| format!("an error on the destination has lengthened the pause: {cause}"));
         Rebuilt {
             pid: self.pid(),
-            notes: notes.chain(&self.note).cloned().chain(slow).collect(),
+            notes: notes
+                .chain(&self.note)
+                .chain(&self.served)
+                .cloned()
+                .chain(slow)
+                .collect(),
             came_home: self.deputy.is_some(),
         }
     }

@@ -15,6 +15,7 @@ use crate::host::destination::HostDestination;
 use crate::host::destination::VesselSession;
 use crate::host::machine::HostMachine;
 use crate::host::streams::Streams;
+use crate::outcome::SERVED;
 use crate::plan::ArrivalPlan;
 use crate::siblings::group_of;
 use crate::ties::forwarding::takeover;
@@ -64,8 +65,7 @@ impl HostDestination {
         let served = decided
             .iter()
             .filter(|one| one.obstacle.code == SHARE_SERVED.code);
-        let served =
-            Vec::from_iter(served.map(|one| format!("the home node serves {}", one.object)));
+        let served = Vec::from_iter(served.map(|one| format!("{SERVED}{}", one.object)));
         machine.return_listeners(&mut tree)?;
         let takeover = TakeoverGuard::begin(machine.ties.clone(), migration, &tree)
             .map_err(pmig_proto::system_error("the forwarded ports"))?;
@@ -95,8 +95,7 @@ impl HostDestination {
             renumber::rename_bridges(&mut tree, &created.bridges());
         }
         let (group, missed) = cgroups::prepare_group(&tree, allowance)?;
-        let notes = Vec::from_iter(arrival.note.take().or(missed).into_iter().chain(served));
-        let note = (!notes.is_empty()).then(|| notes.join("; "));
+        let note = arrival.note.take().or(missed);
         let own_group = group
             .as_ref()
             .filter(|_| arrival.container.is_none())
@@ -163,6 +162,7 @@ impl HostDestination {
             scope,
             options,
             note,
+            served,
             participant,
             _view: view,
         })

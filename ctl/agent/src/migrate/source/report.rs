@@ -69,7 +69,7 @@ impl SourceRun<'_> {
             streams: self.streams,
             zero_pages: totals.zero_pages,
             strategy_reason: self.reason(resident, &held.captured),
-            notes: ready.describe(),
+            notes: crate::outcome::drop_served(ready.describe(), &obstacles),
             obstacles,
             ..self.report()
         }
