@@ -189,7 +189,7 @@ pub fn wait(files: &[BorrowedFd<'_>], limit: Duration) -> io::Result<bool> {
     Ok(entries.first().is_some_and(|first| first.revents != 0))
 }
 
-/// Waits until the relay `pid` has answered on `socket`. It fails once that has not run for a whole `limit`.
+/// Waits until the relay `pid` has answered on `socket`. It fails once that has not run for a whole `limit`, or after 30 of them.
 pub fn await_answer(pid: u32, socket: BorrowedFd<'_>, limit: Duration) -> io::Result<()> {
     /// Its user can keep a relay busy for ever.
     const MAX_PERIODS: usize = 30;

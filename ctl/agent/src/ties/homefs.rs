@@ -42,7 +42,7 @@ use std::time::Duration;
 
 /// How often a thread checks that it is still needed.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// How long a server may take to answer.
+/// How long a server may be idle before it answers.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 const LOST: &str =
     "the file server has crashed, or its host has: file access waits until `pmigctl sever`";

@@ -27,7 +27,7 @@ use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-/// How long a proxy may take to answer. It does not while its processes are frozen.
+/// How long a proxy may be idle before it answers. It does not while its processes are frozen.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// A terminal that a client may use until it drops `lease`.

@@ -26,7 +26,7 @@ use std::path::Path;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// How long a server may take to describe all its files.
+/// How long a server may take to describe all its files. It is below the agent's `TimeoutStopSec=`.
 const ANSWER_LIMIT: Duration = Duration::from_secs(60);
 
 /// What follows the [`Suspended`] in the file, except in one of 0.4.0. Variants are only ever added.
@@ -67,7 +67,9 @@ pub(super) fn suspend(table: &TieTable, record: &Record, server: BorrowedFd<'_>)
     let (own, theirs) = mailbox::pair()?;
     mailbox::send(server, &Order::Suspend, &[theirs.as_fd()])?;
     drop(theirs);
-    mailbox::await_answer(record.process.pid, own.as_fd(), ANSWER_LIMIT)?;
+    if !mailbox::wait(&[own.as_fd()], ANSWER_LIMIT)? {
+        return Err(io::ErrorKind::TimedOut.into());
+    }
     let state = mailbox::receive::<Result<Suspended, String>>(own.as_fd())?.0;
     let state = state.map_err(io::Error::other)?;
     let bytes = postcard::to_stdvec(&(&state, trailer)).map_err(io::Error::other)?;

@@ -27,7 +27,7 @@ use std::time::Duration;
 
 /// How often a link checks that it is still needed.
 const INTERVAL: Duration = Duration::from_millis(200);
-/// How long a forwarder may take to answer.
+/// How long a forwarder may be idle before it answers, and may take to end.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]

@@ -36,7 +36,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 use zerocopy::FromZeros;
 
-/// How long a client may take to answer.
+/// How long a client may be idle before it answers.
 const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// Returns the PID in the type of a mount. Any user can name one so.

@@ -12,9 +12,6 @@ use crate::resources::ties::capture::relayed;
 use crate::resources::ties::find;
 use crate::resources::ties::find::Connections;
 use crate::resources::ties::find::Tie;
-use nix::sys::socket::setsockopt;
-use nix::sys::socket::sockopt::ReceiveTimeout;
-use nix::sys::time::TimeVal;
 use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::program;
@@ -34,9 +31,10 @@ use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
+use std::time::Duration;
 
-/// How long a proxy may take to answer, in seconds.
-const ANSWER_LIMIT: i64 = 10;
+/// How long a proxy may be idle before it answers.
+const ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// The proxy of the processes that leave. If it is paused, it goes on when this is dropped.
 #[derive(Debug)]
@@ -69,13 +67,13 @@ impl LocalProxy {
         }
         let ask = || {
             let (socket, theirs) = mailbox::pair()?;
-            setsockopt(&socket, ReceiveTimeout, &TimeVal::new(ANSWER_LIMIT, 0))?;
             mailbox::send(
                 mailbox::of(pid)?.as_fd(),
                 &Order::Describe { pause },
                 &[theirs.as_fd()],
             )?;
             drop(theirs);
+            mailbox::await_answer(pid, socket.as_fd(), ANSWER_LIMIT)?;
             let (outline, _) = mailbox::receive(socket.as_fd())?;
             Ok(Some(Self {
                 pid,
@@ -171,6 +169,7 @@ impl LocalProxy {
                 let copies: Vec<_> = copies.iter().map(AsFd::as_fd).collect();
                 let step = Step::Snapshot(ends.keys().copied().collect());
                 mailbox::send(self.socket.as_fd(), &step, &copies)?;
+                mailbox::await_answer(self.pid, self.socket.as_fd(), ANSWER_LIMIT)?;
                 mailbox::receive::<Result<RelayState, String>>(self.socket.as_fd())
             };
             state = ask()
