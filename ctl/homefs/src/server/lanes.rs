@@ -22,7 +22,7 @@ pub(super) enum Lane {
     Device(u64),
     /// That of a path below a node.
     Place(Inode, Vec<u8>),
-    /// For the requests that must follow the [delayed](Call::is_delayed) writes of all lanes, and each other.
+    /// For the requests that must follow the [delayed](Call::is_delayed) writes of all lanes.
     Barrier,
 }
 
@@ -152,10 +152,6 @@ impl Lanes {
             Request::Open { handle, .. } if handle == wanted => Some(lane.clone()),
             _ => None,
         })
-    }
-
-    pub(super) fn contains(&self, lane: &Lane) -> bool {
-        self.all.contains_key(lane)
     }
 
     /// Drops the other waiting requests.

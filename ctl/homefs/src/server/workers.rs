@@ -66,7 +66,7 @@ impl<T: Send + 'static> Workers<T> {
             return Err(io::Error::from_raw_os_error(libc::ENOBUFS));
         }
         let report = self.reporter();
-        // Its requests would wait for ever, and what it has borrowed is gone.
+        // After a panic its requests would wait for ever, and what it has borrowed is gone.
         let work =
             || panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| process::abort());
         thread::Builder::new().spawn(move || report(work()))?;

@@ -47,13 +47,15 @@ impl Store {
         self.loans.contains_key(&inode)
     }
 
-    /// Returns whether the file of a handle may have locks.
-    pub(crate) fn may_be_locked(&self, session: SessionId, handle: Handle) -> bool {
-        match self.files.get(&(session, handle)) {
-            Some(own) => self.locks.has_holder(own.inode),
-            None => (self.loans.values())
-                .any(|loan| !loan.lockers.is_empty() && loan.handles.contains(&(session, handle))),
-        }
+    pub(crate) fn inode_of(&self, session: SessionId, handle: Handle) -> Option<Inode> {
+        let own = self.files.get(&(session, handle)).map(|own| own.inode);
+        own.or_else(|| self.remote_inode(session, handle))
+    }
+
+    /// Returns whether a file has a lock owner.
+    pub(crate) fn may_be_locked(&self, inode: Inode) -> bool {
+        let loan = self.loans.get(&inode);
+        self.locks.has_holder(inode) || loan.is_some_and(|loan| !loan.lockers.is_empty())
     }
 
     /// Returns whether a session holds a lock, or `None` if only a part that is lent can tell.

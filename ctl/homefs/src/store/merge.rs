@@ -152,7 +152,7 @@ fn store_runs(file: &File, at: u64, new: &[u8], runs: &[Range<usize>]) -> io::Re
 }
 
 impl Base {
-    /// Joins two of one file. One of them was made by an open while the other was lent, and has no pages yet.
+    /// Joins two of one file. At most one has pages, since only requests on the whole part of an inode add any.
     pub(super) fn absorb(&mut self, mut other: Self) {
         self.handles.append(&mut other.handles);
         self.copies.append(&mut other.copies);

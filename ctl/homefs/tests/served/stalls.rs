@@ -347,3 +347,30 @@ os.read(3, 1); log.write(b'7' * 4096); log.write(b'8')";
     until(|| remote.with(|state| state.written.starts_with(&[b'7'; 4096])));
     unmount(&rig);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_hung_mount_keeps_no_other_lock_of_a_severed_job() {
+    let program = "
+import fcntl, os
+hung = [open('remote/mount/' + name) for name in ('data', 'file')]
+locks = [open(f'lock{number}', 'w') for number in range(8)]
+for lock in locks: fcntl.flock(lock, fcntl.LOCK_EX)
+os.mkdir('locked'); os.read(3, 1)";
+    let rig = Served::with(|setup| setup.mount = Some(("ramfs", "")));
+    let remote = Stalling::mount(&rig);
+    let mut holder = rig.spawn(&format!("python3 -I - 3<&0 <<'END'{program}\nEND"));
+    until(|| rig.home.join("locked").exists());
+    remote.with(|state| state.is_gated = true);
+    order(&rig.client, &Order::Sever);
+    let try_locks = || {
+        rig.shell(&rig.home, "for lock in lock?; do flock -n $lock true; done")
+            .status()
+    };
+    until(|| remote.with(|state| state.is_at_gate));
+    until(|| try_locks().expect("a status").success());
+    remote.recover();
+    holder.stdin.take();
+    output(holder);
+    unmount(&rig);
+}

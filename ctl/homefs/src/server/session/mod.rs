@@ -238,10 +238,13 @@ impl Session {
         self.release(store);
     }
 
-    /// Returns whether the server has to keep running for it. An exit closes the files of one that is over.
+    /// Returns whether the server has to keep running for it. Once its files are closed, a lookup that hangs is no reason.
     pub(super) fn is_needed(&self) -> bool {
-        let mut sockets = self.sockets.iter();
-        !self.is_over || self.has_to_release || sockets.any(|own| !own.channels.is_flushed())
+        let is_close = |call: &Call| matches!(call.request, Request::Close(_));
+        !self.is_over
+            || self.has_to_release
+            || self.lanes.calls().any(|(_, call)| is_close(call))
+            || (self.sockets.iter()).any(|own| !own.channels.is_flushed())
     }
 
     fn serve_client(

@@ -35,7 +35,7 @@ use std::time::Instant;
 pub(super) enum Work {
     /// The root of the mount, and what is known of it if it is remote.
     Mounted(NodeNumber, io::Result<(File, Option<Remote>)>),
-    Executed(Operation, Executed),
+    Executed(Box<Operation>, Executed),
     /// The request of a client without a tracker.
     Answered(Option<Answer>),
     /// Nothing, because the path leaves the lane's file system.
@@ -80,25 +80,16 @@ impl Session {
             _ => None,
         });
         call.caller = claimed.map(|claimed| grants.rights.bound(claimed));
-        let follows_writes = match call.request {
-            Request::Cancel(waiting) if self.lanes.cancel(waiting) => {
-                return self.answer(waiting, &failed(Errno::EINTR))
+        if let Request::Cancel(waiting) = call.request {
+            if self.lanes.cancel(waiting) {
+                return self.answer(waiting, &failed(Errno::EINTR));
             }
-            _ if self.lanes.is_empty() => false,
-            Request::Socket(SocketRequest::Sync) => true,
-            // A write must not land after the lock that guards it is released.
-            Request::Lock(lock) => store.may_be_locked(self.id, lock.handle),
-            Request::Flush(handle, _) | Request::Close(handle) => {
-                store.may_be_locked(self.id, handle)
-            }
-            _ => false,
-        };
+        }
         self.submitted += 1;
         call.number = self.submitted;
-        call.is_delayed = (self.tracker.iter()).any(|own| own.may_be_delayed(&call.request));
-        let must_follow = follows_writes
-            && (self.lanes.contains(&Lane::Barrier) || self.lanes.has_delayed_before(&call));
-        let route = match must_follow {
+        let tracker = self.tracker.as_ref().filter(|_| self.error.is_none());
+        call.is_delayed = tracker.is_some_and(|own| own.may_be_delayed(&call.request));
+        let route = match !self.lanes.is_empty() && self.needs_barrier(store, &call) {
             true => Some((Lane::Barrier, Step::Follow)),
             false => self.route(store, &mut call, None),
         };
@@ -108,6 +99,22 @@ impl Session {
                 self.lanes.push(lane, call);
             }
             None => self.apply_now((store, grants), call, data),
+        }
+    }
+
+    /// A write must not land after the lock that guards it is released, and the locks of a file stay in order.
+    fn needs_barrier(&self, store: &Store, call: &Call) -> bool {
+        let inode = |call: &Call| store.inode_of(self.id, call.request.handle()?);
+        match call.request {
+            Request::Socket(SocketRequest::Sync) => self.lanes.has_delayed_before(call),
+            Request::Lock(_) | Request::Flush(..) | Request::Close(_) => {
+                inode(call).is_some_and(|own| {
+                    let mut calls = self.lanes.calls();
+                    calls.any(|(lane, other)| *lane == Lane::Barrier && inode(other) == Some(own))
+                        || store.may_be_locked(own) && self.lanes.has_delayed_before(call)
+                })
+            }
+            _ => false,
         }
     }
 
@@ -121,7 +128,7 @@ impl Session {
         if let Some(lane) = opening.filter(|lane| Some(lane) != at) {
             return Some((lane, Step::Follow));
         }
-        if self.error.is_some() && !matches!(call.request, Request::Close(_)) {
+        if self.error.is_some() && !call.is_delayed && !matches!(call.request, Request::Close(_)) {
             return None;
         }
         let of_places = self.tracker.as_mut().and_then(|own| own.route(call));
@@ -255,7 +262,7 @@ impl Session {
                 Some(own) if must_stay && own.crosses_mount() => Work::Crossed,
                 Some(own) => {
                     let executed = own.run_in_worker(&mut part, &grants, &data, device);
-                    Work::Executed(own, executed)
+                    Work::Executed(Box::new(own), executed)
                 }
                 None => Work::Answered(part.apply(&roots, key, request, &data)),
             };
