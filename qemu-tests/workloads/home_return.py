@@ -119,6 +119,8 @@ def place():
         witness = run(0, f"pgrep -P {job.home_pid}")
         ask("kill", 0)
         ask("start", 0, f"--fault destination:{fault}")
+        # This waits for the new agent's link, without which a visitor is refused.
+        job("bool(os.statvfs('/'))", True)
         assert ask("run", 1, f"{TOOL} migrate {job.pid} node1")[0] == 10
         if fault.endswith("kill"):
             ask("await-death", 0)
