@@ -249,7 +249,8 @@ impl Server {
                     session.attach_direct(socket);
                 }
             }
-            Order::Lend(pids) => self.store.borrow(pids, files),
+            // It precedes the first commit. Without one of these files, a lock would be free for a moment.
+            Order::Lend(pids) => self.store.borrow(pids, files)?,
             // After an error the restore fails to open the file.
             Order::Grant(all) => drop(Arc::make_mut(&mut self.grants).add(all, files)),
             Order::Yield | Order::YieldPids => {

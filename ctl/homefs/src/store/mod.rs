@@ -132,9 +132,9 @@ fn transfer(file: &File, request: &Request, data: &[u8]) -> io::Result<Answer> {
 
 impl Store {
     /// Takes the open files through which the frozen processes `pids` hold locks.
-    pub(crate) fn borrow(&mut self, pids: Vec<u32>, files: Vec<OwnedFd>) {
+    pub(crate) fn borrow(&mut self, pids: Vec<u32>, files: Vec<OwnedFd>) -> io::Result<()> {
         self.frozen.clone_from(&pids);
-        self.locks.borrow(pids, files);
+        self.locks.borrow(pids, files)
     }
 
     /// Carries out a request whose places start from `roots`. Returns `None` if it has to wait.

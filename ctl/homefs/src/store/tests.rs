@@ -170,7 +170,8 @@ fn a_restored_reader_takes_over_no_lock_of_another_owner() {
     };
     store
         .0
-        .borrow(Vec::new(), vec![read_locks(&[0, 2]), read_locks(&[0])]);
+        .borrow(Vec::new(), vec![read_locks(&[0, 2]), read_locks(&[0])])
+        .expect("borrowed");
     outcome(&mut store, 1, open("data", libc::O_RDONLY));
     let range = LockRange {
         start: 0,

@@ -135,12 +135,12 @@ fn held(file: &File, is_whole: bool) -> io::Result<Vec<LockRange>> {
 }
 
 impl Locks {
-    pub(super) fn borrow(&mut self, pids: Vec<u32>, files: Vec<OwnedFd>) {
+    pub(super) fn borrow(&mut self, pids: Vec<u32>, files: Vec<OwnedFd>) -> io::Result<()> {
         self.frozen.extend(pids);
-        // After an error its restore fails: the frozen process's lock is in the way.
-        let with_inode = |file: File| Some((paths::inode(&file).ok()?, Arc::new(file)));
-        self.borrowed
-            .extend(files.into_iter().map(File::from).filter_map(with_inode));
+        for file in files.into_iter().map(File::from) {
+            self.borrowed.push((paths::inode(&file)?, Arc::new(file)));
+        }
+        Ok(())
     }
 
     /// Carries out an operation through the open file `through`. Returns `None` if it has to wait.
