@@ -57,6 +57,8 @@ pub const ALONE: u8 = 2;
 const FAILED: u8 = 3;
 /// From a deputy: it ends because its process has.
 pub(crate) const FINISHED: u8 = 4;
+/// From a file server: data is lost, and no client is left to tell. What the user is to be told follows.
+const LOSS: u8 = 5;
 /// The value of a `SIGCONT` that only wakes a deputy, and is not meant for its process.
 pub const WAKE: u64 = u64::from_le_bytes(*b"pmigwake");
 
@@ -245,6 +247,8 @@ pub struct Signs {
     pub is_finished: bool,
     /// Why it relays nothing any more.
     pub failure: Option<String>,
+    /// See [`sign_loss`].
+    pub losses: Vec<String>,
     /// Whether no process has its end any more: neither the relay, nor a witness.
     pub is_closed: bool,
 }
@@ -267,6 +271,7 @@ impl Signs {
                 Ok([FAILED, cause @ ..]) => {
                     self.failure = Some(String::from_utf8_lossy(cause).into_owned());
                 }
+                Ok([LOSS, text @ ..]) => self.losses.push(String::from_utf8_lossy(text).into()),
                 // A relay that ends with an order unread causes `ECONNRESET` first.
                 Ok(_) | Err(nix::errno::Errno::ECONNRESET) => {}
                 Err(_) => return,
@@ -278,6 +283,11 @@ impl Signs {
 /// Tells the agent why this relay has failed.
 pub(crate) fn sign_failure(cause: &str) {
     sign(&[&[FAILED], cause.as_bytes()].concat());
+}
+
+/// Has the agent tell the user of data that this relay has lost.
+pub fn sign_loss(text: &str) {
+    sign(&[&[LOSS], text.as_bytes()].concat());
 }
 
 fn sign(bytes: &[u8]) {

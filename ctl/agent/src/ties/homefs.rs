@@ -261,8 +261,16 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
             None => return,
         };
     let (pidfd, mailbox) = (watch.as_fd(), mailbox.as_fd());
+    let report_losses = || {
+        let mut signs = mailbox::Signs::default();
+        signs.read(mailbox);
+        for text in signs.losses {
+            table.report(record, &text);
+        }
+    };
     thread::scope(|scope| {
         while !agent.is_ended() && !process::pidfd_wait(pidfd, Duration::ZERO) {
+            report_losses();
             let (connection, session) = match callers.recv_timeout(INTERVAL) {
                 Ok(caller) => caller,
                 Err(RecvTimeoutError::Timeout) => continue,
@@ -288,7 +296,9 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
             );
         }
     });
-    if process::pidfd_wait(pidfd, Duration::ZERO) {
+    let has_ended = process::pidfd_wait(pidfd, Duration::ZERO);
+    report_losses();
+    if has_ended {
         let status = liveness::insist(|| watch.status());
         return outlive(agent, table, record, callers, status.ok().flatten());
     }

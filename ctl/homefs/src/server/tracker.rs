@@ -61,7 +61,7 @@ const MAX_PREFETCHED: usize = 1024;
 #[derive(Debug)]
 pub(super) struct Tracker {
     session: SessionId,
-    nodes: Nodes,
+    pub(super) nodes: Nodes,
     opens: Opens,
     watches: Watches,
     pub(super) leases: Leases,
@@ -165,21 +165,6 @@ impl Tracker {
 
     pub(super) fn take_changes(&mut self) -> Vec<Change> {
         std::mem::take(&mut self.watches.changes)
-    }
-
-    /// See [`Nodes::open`].
-    pub(super) fn open(&mut self, number: NodeNumber) -> io::Result<Arc<File>> {
-        self.nodes.open(number)
-    }
-
-    /// See [`Nodes::enter`].
-    pub(super) fn enter(
-        &mut self,
-        number: NodeNumber,
-        root: &File,
-        remote: Option<Remote>,
-    ) -> io::Result<()> {
-        self.nodes.enter(number, root, remote)
     }
 
     /// Returns whether the client may have delayed a write to a remote file: an append through its page cache.
@@ -403,7 +388,7 @@ impl Tracker {
     }
 
     /// Returns the node of the open file that a request is about.
-    fn node_of(&self, request: &Request) -> Option<NodeNumber> {
+    pub(super) fn node_of(&self, request: &Request) -> Option<NodeNumber> {
         self.opens.node_of(request.handle()?)
     }
 

@@ -20,6 +20,8 @@ pub(super) struct Workers<T> {
     running: usize,
     finished: (mpsc::Sender<T>, mpsc::Receiver<T>),
     event: Arc<EventFd>,
+    /// Why [`Self::run`] has had no thread.
+    pub(super) failure: Option<io::Error>,
 }
 
 impl<T: Send + 'static> Workers<T> {
@@ -32,6 +34,7 @@ impl<T: Send + 'static> Workers<T> {
             running: 0,
             finished: mpsc::channel(),
             event: Arc::new(EventFd::from_flags(flags)?),
+            failure: None,
         })
     }
 
@@ -46,7 +49,8 @@ impl<T: Send + 'static> Workers<T> {
             let work = slot.lock().unwrap_or_else(PoisonError::into_inner).take();
             work.map(|work| work())
         };
-        if self.spawn(run.clone()).is_err() {
+        if let Err(error) = self.spawn(run.clone()) {
+            self.failure = Some(error);
             self.running += 1;
             self.reporter()(run());
         }
@@ -100,5 +104,21 @@ impl<T: Send + 'static> Workers<T> {
     pub(super) fn wait(&mut self) -> Option<T> {
         self.running = self.running.checked_sub(1)?;
         self.finished.1.recv().ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn work_without_a_thread_is_done_and_noted() -> io::Result<()> {
+        let mut workers = Workers::new()?;
+        workers.running = Workers::<thread::ThreadId>::MAX;
+        workers.run(|| thread::current().id());
+        assert_eq!(workers.take(), [thread::current().id()]);
+        let errno = workers.failure.and_then(|error| error.raw_os_error());
+        assert_eq!(errno, Some(libc::ENOBUFS));
+        Ok(())
     }
 }

@@ -29,6 +29,8 @@ pub(crate) struct State {
     pub(crate) answered_bytes: usize,
     /// What either end has reported.
     pub(crate) failures: Vec<String>,
+    /// Whether the server has closed a link.
+    pub(crate) is_closed_by_server: bool,
 }
 
 #[derive(Default)]
@@ -86,6 +88,7 @@ impl Link {
                     return;
                 }
             }
+            shared.0.lock().expect("a lock").is_closed_by_server |= !is_request;
         });
         let shared = self.state.clone();
         thread::spawn(move || {

@@ -26,11 +26,13 @@ use fuser::WriteFlags;
 use nix::mount::MntFlags;
 use nix::mount::MsFlags;
 use pmig_relay::mailbox::Order;
+use pmig_relay::mailbox::Signs;
 use std::ffi::OsStr;
 use std::fs;
 use std::fs::File;
 use std::io::Read;
 use std::io::Write;
+use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::fd::OwnedFd;
 use std::process::Child;
@@ -312,6 +314,7 @@ fn an_append_in_a_worker_is_not_repeated_when_its_client_goes() {
     until(|| remote.with(|state| !state.writes.is_empty()));
     order(&rig.client, &Order::Sever);
     output(stalled);
+    until(|| rig.link.with(|link| link.is_closed_by_server));
     let threads = || {
         fs::read_dir(format!("/proc/{}/task", rig.server.pid))
             .expect("listed")
@@ -345,6 +348,69 @@ os.read(3, 1); log.write(b'7' * 4096); log.write(b'8')";
     output(writer);
     remote.recover();
     until(|| remote.with(|state| state.written.starts_with(&[b'7'; 4096])));
+    unmount(&rig);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_agent_hears_of_a_delayed_append_that_fails_after_its_client_is_gone() {
+    // The first append is in a worker when the client goes, and the second in its lane.
+    let program = "
+import os
+log = open('remote/mount/file', 'a+b', 0); log.write(b'7' * 4096); os.mkdir('first'); log.write(b'8' * 4096); os.mkdir('second')
+os.read(3, 1)";
+    let rig = Served::new();
+    let remote = Stalling::mount(&rig);
+    remote.with(|state| state.holds_data = true);
+    let mut writer = rig.spawn(&format!("python3 -I - 3<&0 <<'END'{program}\nEND"));
+    until(|| rig.home.join("second").exists());
+    order(&rig.client, &Order::Sever);
+    until(|| rig.link.with(|link| link.is_closed_by_server));
+    for errno in [fuser::Errno::EDQUOT, fuser::Errno::ENOSPC] {
+        until(|| remote.with(|state| !state.writes.is_empty()));
+        remote.with(|state| state.writes.remove(0).0.error(errno));
+    }
+    let mut signs = Signs::default();
+    until(|| {
+        signs.read(rig.server.mailbox.as_fd());
+        signs.losses.len() == 2
+    });
+    let file = rig.home.join("remote/mount/file");
+    for (text, cause) in signs.losses.iter().zip(["Disk quota", "No space left"]) {
+        let has_name = text.ends_with(&*file.to_string_lossy());
+        assert!(text.contains(cause) && has_name, "{text}");
+    }
+    writer.stdin.take();
+    output(writer);
+    unmount(&rig);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_locks_of_a_killed_job_are_dropped_after_the_request_that_has_their_file() {
+    let program = "
+import fcntl, os
+files = [open('remote/mount/data', 'rb', 0), open('lock', 'w')]
+for file in files: fcntl.flock(file, fcntl.LOCK_EX)
+files[0].read(4)";
+    let rig = Served::new();
+    let remote = Stalling::mount(&rig);
+    remote.with(|state| state.holds_data = true);
+    let holder = rig.spawn(&format!("python3 -I - <<'END'{program}\nEND"));
+    until(|| remote.with(|state| !state.reads.is_empty()));
+    rig.link.cut();
+    let is_free = |name: &str| {
+        // As the agent does. The server ignores it while it has not noticed the cut.
+        order(&rig.server, &Order::DropLocks);
+        let mut flock = rig.shell(&rig.home, &format!("flock -n {name} true"));
+        flock.status().expect("a status").success()
+    };
+    until(|| is_free("lock"));
+    remote.recover();
+    until(|| is_free("remote/mount/data"));
+    rig.connect();
+    rig.wait_for_report("killed with its locks");
+    output(holder);
     unmount(&rig);
 }
 

@@ -1,7 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The stream of one client: the order of its requests and answers, and back-pressure.
 
-mod waiting;
+mod orphans;
+mod routing;
+mod working;
 
 use crate::credentials;
 use crate::protocol;
@@ -17,7 +19,8 @@ use crate::server::grants::Grants;
 use crate::server::lanes::Call;
 use crate::server::lanes::Lanes;
 use crate::server::nodes::SavedNodes;
-use crate::server::session::waiting::Finished;
+use crate::server::session::orphans::Orphans;
+use crate::server::session::working::Finished;
 use crate::server::sockets::SavedListeners;
 use crate::server::sockets::Sockets;
 use crate::server::suspend::Renewed;
@@ -57,6 +60,7 @@ pub(super) struct Session {
     /// A [`Request::As`] applies to the one after it.
     deferred: VecDeque<(u64, Request)>,
     lanes: Lanes,
+    orphans: Orphans,
     /// When a worker has last begun a request of a lane, and when one has last tried a lock that is waited for.
     pub(super) started_at: Instant,
     retried_at: Instant,
@@ -161,6 +165,7 @@ impl Session {
             stream: Stream::default(),
             deferred: VecDeque::new(),
             lanes: Lanes::default(),
+            orphans: Orphans::default(),
             started_at: Instant::now(),
             retried_at: Instant::now(),
             has_to_release: false,
@@ -228,8 +233,10 @@ impl Session {
             all.into_iter().for_each(|one| self.finish(store, one));
         }
         if !self.is_over && !self.serve_client(store, grants, own) {
-            // These may have returned already. As with a write-back after `close`, no caller can get their errors.
             self.lanes.retain(|call| call.is_delayed);
+            if let Some(tracker) = &mut self.tracker {
+                self.orphans = Orphans::of(&self.lanes, tracker);
+            }
             (self.is_over, self.tracker, self.stream) = (true, None, Stream::default());
             self.sockets.iter_mut().for_each(Sockets::end);
             (self.members, self.has_new_members) = (HashSet::new(), true);
@@ -491,7 +498,9 @@ impl Session {
     }
 
     fn answer(&mut self, id: u64, (outcome, data): &Answer) {
-        if id != NO_REPLY && !self.is_over {
+        if self.is_over {
+            self.orphans.settle(id, outcome);
+        } else if id != NO_REPLY {
             protocol::send(&mut self.stream, id, outcome, data);
         }
     }

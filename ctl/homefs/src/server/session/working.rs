@@ -1,29 +1,27 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The requests of a session that a worker carries out: those of the [lanes](crate::server::lanes), and syncs.
+//! Gives the requests of a session to its workers, and takes their results.
 
 use crate::credentials;
-use crate::protocol::failed;
 use crate::protocol::failure;
 use crate::protocol::Answer;
 use crate::protocol::NodeNumber;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
-use crate::protocol::SocketRequest;
-use crate::protocol::NO_REPLY;
 use crate::server::automount;
 use crate::server::grants::Grants;
 use crate::server::lanes::Call;
 use crate::server::lanes::Lane;
 use crate::server::lanes::Step;
 use crate::server::nodes::Remote;
+use crate::server::operation::Effect;
 use crate::server::operation::Executed;
 use crate::server::operation::Operation;
 use crate::server::session::Session;
 use crate::server::workers::Workers;
 use crate::store;
 use crate::store::paths::Inode;
+use crate::store::Done;
 use crate::store::Store;
-use crate::store::LOCK_INTERVAL;
 use nix::errno::Errno;
 use std::fs::File;
 use std::io;
@@ -54,152 +52,14 @@ pub(super) enum Finished {
     Retry(Box<Part>),
 }
 
-/// Returns whether a request changes what a lock may guard.
-fn is_guarded(call: &Call) -> bool {
-    use Request::{Allocate, Change, Create, Open, Remove, Rename, SetXattr, Write};
-    match &call.request {
-        request @ Open { .. } => !request.only_reads(),
-        Write(..) | Allocate(..) | Change(..) | SetXattr(..) => true,
-        Create(..) | Remove { .. } | Rename(..) => true,
-        _ => false,
-    }
-}
-
 impl Session {
-    /// Carries out a request, or queues it in its lane.
-    pub(super) fn submit(
+    pub(super) fn start(
         &mut self,
-        (store, grants): (&mut Store, &Grants),
+        with: (&mut Store, &Arc<Grants>),
+        lane: Lane,
         mut call: Call,
-        data: &[u8],
+        step: Step,
     ) {
-        let claimed = call.caller.take().or_else(|| match &call.request {
-            Request::Socket(
-                SocketRequest::Connect { user, .. } | SocketRequest::Kill { user, .. },
-            ) => Some(user.clone().into()),
-            _ => None,
-        });
-        call.caller = claimed.map(|claimed| grants.rights.bound(claimed));
-        if let Request::Cancel(waiting) = call.request {
-            if self.lanes.cancel(waiting) {
-                return self.answer(waiting, &failed(Errno::EINTR));
-            }
-        }
-        self.submitted += 1;
-        call.number = self.submitted;
-        let tracker = self.tracker.as_ref().filter(|_| self.error.is_none());
-        call.is_delayed = tracker.is_some_and(|own| own.may_be_delayed(&call.request));
-        let route = match !self.lanes.is_empty() && self.needs_barrier(store, &call) {
-            true => Some((Lane::Barrier, Step::Follow)),
-            false => self.route(store, &mut call, None),
-        };
-        match route {
-            Some((lane, _)) => {
-                call.data = data.to_vec();
-                self.lanes.push(lane, call);
-            }
-            None => self.apply_now((store, grants), call, data),
-        }
-    }
-
-    /// A write must not land after the lock that guards it is released, and the locks of a file stay in order.
-    fn needs_barrier(&self, store: &Store, call: &Call) -> bool {
-        let inode = |call: &Call| store.inode_of(self.id, call.request.handle()?);
-        match call.request {
-            Request::Socket(SocketRequest::Sync) => self.lanes.has_delayed_before(call),
-            Request::Lock(_) | Request::Flush(..) | Request::Close(_) => {
-                inode(call).is_some_and(|own| {
-                    let mut calls = self.lanes.calls();
-                    calls.any(|(lane, other)| *lane == Lane::Barrier && inode(other) == Some(own))
-                        || store.may_be_locked(own) && self.lanes.has_delayed_before(call)
-                })
-            }
-            _ => false,
-        }
-    }
-
-    /// Returns where a request has to wait next, and for what. It is the first of the lane `at`, if any.
-    fn route(&mut self, store: &Store, call: &mut Call, at: Option<&Lane>) -> Option<(Lane, Step)> {
-        if let Request::Forget(all) = &mut call.request {
-            self.lanes.postpone(all);
-        }
-        let handle = call.request.handle();
-        let opening = handle.and_then(|handle| self.lanes.opening(handle));
-        if let Some(lane) = opening.filter(|lane| Some(lane) != at) {
-            return Some((lane, Step::Follow));
-        }
-        if self.error.is_some() && !call.is_delayed && !matches!(call.request, Request::Close(_)) {
-            return None;
-        }
-        let of_places = self.tracker.as_mut().and_then(|own| own.route(call));
-        let open = handle.and_then(|handle| store.remote_inode(self.id, handle));
-        match (of_places, open) {
-            (route @ Some((_, Step::Mount(_))), _) => route,
-            (_, Some(inode)) => Some((Lane::Device(inode.0), Step::Run(Some(inode)))),
-            // A link to a local file in a remote directory only fails.
-            (route, None) => route.filter(|_| handle.is_none()),
-        }
-    }
-
-    /// Starts what no longer has to wait. While the window is full, only if the server `is_ending`.
-    pub(in crate::server) fn advance(
-        &mut self,
-        store: &mut Store,
-        grants: &Arc<Grants>,
-        is_ending: bool,
-    ) {
-        self.settle_kill(store);
-        self.advance_lanes(store, grants, is_ending);
-        if self.release(store) {
-            self.advance_lanes(store, grants, is_ending);
-        }
-        // Last, since a lane's worker tries them too.
-        if !is_ending && self.retried_at.elapsed() >= LOCK_INTERVAL {
-            self.start_retries(store);
-        }
-    }
-
-    fn advance_lanes(&mut self, store: &mut Store, grants: &Arc<Grants>, is_ending: bool) {
-        let mut lanes = self.lanes.idle();
-        // The answers after an error are small.
-        let is_unlimited = is_ending || self.error.is_some();
-        while let Some(lane) = lanes.pop().filter(|_| is_unlimited || self.has_room()) {
-            // Only these can be many. The end of a worker wakes the server.
-            if matches!(lane, Lane::Place(..))
-                && self.workers.as_ref().is_some_and(Workers::is_half_full)
-            {
-                continue;
-            }
-            let Some(mut call) = self.lanes.next(&lane) else {
-                continue;
-            };
-            if lane == Lane::Barrier && self.lanes.has_delayed_before(&call) {
-                self.lanes.put_back(lane, call);
-                continue;
-            }
-            match self.route(store, &mut call, Some(&lane)) {
-                Some((next, _)) if next != lane => {
-                    self.lanes.push(next.clone(), call);
-                    lanes.push(next);
-                }
-                // Its return wakes the server.
-                Some((_, Step::Run(Some(inode)))) if store.is_lent(inode) => {
-                    self.lanes.put_back(lane, call);
-                    continue;
-                }
-                Some((_, step)) if !call.request.is_sync() => {
-                    self.start((store, grants), lane.clone(), call, step)
-                }
-                _ => {
-                    let data = std::mem::take(&mut call.data);
-                    self.apply_now((store, grants), call, &data);
-                }
-            }
-            lanes.push(lane);
-        }
-    }
-
-    fn start(&mut self, with: (&mut Store, &Arc<Grants>), lane: Lane, mut call: Call, step: Step) {
         self.started_at = Instant::now();
         let caller = call.caller.clone();
         let start = || match step {
@@ -217,7 +77,7 @@ impl Session {
     fn start_mount(&mut self, lane: &Lane, number: NodeNumber) -> io::Result<ControlFlow<Outcome>> {
         let both = self.tracker.as_mut().zip(self.workers.as_mut());
         let ((tracker, workers), lane) = (both.ok_or(Errno::EIO)?, lane.clone());
-        let trigger = tracker.open(number)?;
+        let trigger = tracker.nodes.open(number)?;
         workers.run(move || {
             let root = automount::mount(&trigger);
             let found = root.and_then(|root| Remote::of(&root, None).map(|own| (root, own)));
@@ -273,7 +133,7 @@ impl Session {
     }
 
     /// Has workers try the locks on remote files that this session waits for.
-    fn start_retries(&mut self, store: &mut Store) {
+    pub(super) fn start_retries(&mut self, store: &mut Store) {
         let Some(workers) = &mut self.workers else {
             return;
         };
@@ -315,13 +175,18 @@ impl Session {
         let (id, caller) = (call.id, call.caller.clone());
         let finish = || match (work, &mut self.tracker) {
             (Work::Answered(answer), _) => answer.iter().for_each(|own| self.answer(id, own)),
+            (Work::Executed(_, executed), None) => match executed.effect {
+                Ok((Effect::Done(Done::Answer(answer)), _)) => self.answer(id, &answer),
+                Ok(_) => {}
+                Err(error) => self.answer(id, &failure(&error)),
+            },
             (_, None) => {}
             (Work::Crossed, _) => {
                 call.crosses_mount = true;
                 self.lanes.put_back(lane, call);
             }
             (Work::Mounted(number, found), Some(tracker)) => {
-                match found.and_then(|(root, remote)| tracker.enter(number, &root, remote)) {
+                match found.and_then(|(root, remote)| tracker.nodes.enter(number, &root, remote)) {
                     Ok(()) => {
                         call.mounted.push(number);
                         self.lanes.put_back(lane, call);
@@ -337,22 +202,6 @@ impl Session {
         if let Err(error) = credentials::with(caller.as_ref(), finish) {
             self.answer(id, &failure(&error));
         }
-    }
-
-    /// Closes the files of a session that has ended or lost its locks, once no change that these may guard is under way.
-    /// Returns whether it has.
-    pub(super) fn release(&mut self, store: &mut Store) -> bool {
-        if !self.has_to_release || self.lanes.calls().any(|(_, call)| is_guarded(call)) {
-            return false;
-        }
-        self.has_to_release = false;
-        for handle in store.end(self.id) {
-            if let Some((device, _)) = store.remote_inode(self.id, handle) {
-                let close = Call::new(NO_REPLY, Request::Close(handle));
-                self.lanes.push(Lane::Device(device), close);
-            }
-        }
-        true
     }
 
     /// Returns whether a request is in a lane or has a worker.
