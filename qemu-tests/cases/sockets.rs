@@ -8,6 +8,7 @@ use std::io::Write;
 use std::net::Shutdown;
 use std::net::SocketAddr;
 use std::net::TcpStream;
+use std::process::Command;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering;
@@ -78,6 +79,10 @@ pub(crate) fn cases() -> Vec<Case> {
             returned,
         )
         .timeout(300).thorough(),
+        Case::new(
+            "f8_forwarded: a request that is sent during the freeze is answered without a retransmission",
+            forwarded,
+        ),
         Case::new(
             "f8_answer: what a program has sent and closed reaches its client after the address has moved",
             answer,
@@ -245,6 +250,43 @@ pub(crate) fn take_address(cluster: &Cluster, index: usize) -> Result<()> {
     let guest = cluster.guest(index);
     guest.run_ok(&format!("ip address del {SERVICE}/24 dev eth0"))?;
     Ok(())
+}
+
+fn forwarded(cluster: &Cluster) -> Result<()> {
+    const SEED: u64 = 7;
+    give_address(cluster)?;
+    let (agents, network) = (agents(cluster)?, cluster.network());
+    with_fault(&agents, 0, "source:transfer:delay=3000")?;
+    let workload = Workload::start(cluster.guest(0), &format!("f8_echo address={SERVICE}"))?;
+    let server: SocketAddr = format!("{SERVICE}:7000").parse()?;
+    let mut stream = network.inside(|| connect(server))??;
+    let blackhole = |verb: &str| {
+        let mut ip = Command::new("ip");
+        let status =
+            network.inside(|| ip.args(["route", verb, "blackhole", SERVICE]).status())??;
+        ensure!(status.success(), "ip route {verb}: {status}");
+        Ok(())
+    };
+    let words = [0, 1].map(|index| word(SEED, index).to_le_bytes());
+    let mut echoed = [[0; 8]; 2];
+    stream.write_all(&[SEED.to_le_bytes(), words[0]].concat())?;
+    stream.read_exact(&mut echoed[0])?;
+    let migration = agents.spawn(0, &format!("migrate {} node2", workload.pid))?;
+    agents.wait_for_log(0, "a fault was asked for here", Duration::from_secs(60))?;
+    stream.set_nodelay(true)?;
+    stream.write_all(&words[1])?;
+    blackhole("add")?;
+    let answered = stream.read_exact(&mut echoed[1]);
+    blackhole("del")?;
+    answered.context("the request has not reached the destination")?;
+    ensure!(echoed == words, "{echoed:?} came back");
+    let output = migration.wait(Duration::from_secs(60))?;
+    ensure!(output.success(), "{output}");
+    stream.shutdown(Shutdown::Write)?;
+    ensure!(stream.read(&mut [0])? == 0, "it has come back twice");
+    workload.finish(cluster.guest(1))?;
+    without_fault(&agents, 0)?;
+    take_address(cluster, 1)
 }
 
 fn answer(cluster: &Cluster) -> Result<()> {

@@ -2,9 +2,9 @@
 
 //! The netfilter hooks with which a [`Hold`](super::Hold) keeps this host from answering for migrating connections.
 //!
-//! They take the packets to and from a set of addresses. Segments of TCP connections are dropped: their senders
-//! retransmit when they hear from the other end again. All other incoming packets are queued, and later reach the host
-//! that has the address then.
+//! They take the packets to and from a set of addresses. Incoming ones are queued, and later reach the host that has the
+//! address then. Segments of TCP connections only ever follow an address that has moved: this host may have no socket
+//! for them, and would answer with a RST.
 
 use crate::kx::base::atomic::Atomic;
 use crate::kx::base::atomic::Relaxed;
@@ -31,6 +31,8 @@ use kernel::types::Opaque;
 
 /// Limit of the queue's `truesize`, in bytes. Senders of more have to notice the loss by themselves.
 const MAX_QUEUED_BYTES: i32 = 8 << 20;
+/// Segments of connections are queued only below this. They are retransmitted, and must not push out datagrams.
+const MAX_SEGMENT_BYTES: i32 = 1 << 20;
 /// How long a packet is queued at most, in nanoseconds. Nobody waits longer for an answer.
 const MAX_QUEUED_NS: i64 = 60_000_000_000;
 
@@ -126,9 +128,11 @@ impl Filter {
             return Verdict::Accept;
         }
         let segment = segment_of(skb, ip);
+        let has_room =
+            segment != Segment::OfConnection || self.queued_bytes.load(Relaxed) < MAX_SEGMENT_BYTES;
         if !self.is_total.load(Relaxed) && segment != Segment::Syn {
             Verdict::Accept
-        } else if is_incoming && segment != Segment::OfConnection && !is_discovery {
+        } else if is_incoming && has_room && !is_discovery {
             Verdict::Queue
         } else {
             Verdict::Discard
@@ -180,10 +184,11 @@ impl Filter {
                 continue;
             }
             // SAFETY: The packet is ours, and was queued by `ip_hook`, behind `ip_rcv_core()` or `ip6_rcv_core()`.
-            let destination = unsafe {
+            let ip = unsafe {
                 net::skb_clear_tstamp(packet.as_ptr());
-                packet.ip_header(packet.is_ipv6()).destination()
+                packet.ip_header(packet.is_ipv6())
             };
+            let destination = ip.destination();
             let follows = moved && self.has(destination);
             let route = follows.then(|| self.route_away(destination.to_canonical()));
             // One that would leave by another device than it came by is for this host's forwarding rules to judge.
@@ -191,6 +196,7 @@ impl Filter {
                 |route: &Route| route.device(&rcu::read_lock()).index() == packet.input_interface();
             match route.flatten().filter(is_way_back) {
                 Some(route) => packet.forward(&self.namespace, route),
+                None if segment_of(&packet, &ip) == Segment::OfConnection => packet.consume(),
                 None => packet.reinject(&self.namespace),
             }
         }
