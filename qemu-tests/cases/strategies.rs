@@ -13,6 +13,8 @@ use qemu_tests::Case;
 use qemu_tests::Cluster;
 use serde_json::Value;
 
+use crate::cases::faults::attempt;
+use crate::cases::faults::without_fault;
 use crate::cases::workload::agents;
 use crate::cases::workload::migrate;
 use crate::cases::workload::travel_with;
@@ -111,6 +113,11 @@ pub(crate) fn cases() -> Vec<Case> {
             streams,
         )
         .timeout(300).thorough(),
+        Case::new(
+            "precopy_begins_before_the_destination_is_prepared: with and without staging, also compressed",
+            head_start,
+        )
+        .timeout(420),
         Case::new(
             "precopy_with_soft_dirty: memory is sent ahead on a host without userfaultfd",
             soft_dirty,
@@ -438,6 +445,46 @@ fn idle_memory(cluster: &Cluster) -> Result<()> {
     );
     workload.finish(cluster.guest(0))?;
     Ok(())
+}
+
+fn head_start(cluster: &Cluster) -> Result<()> {
+    const LEAST: u64 = 4 << 20;
+    let (agents, node1) = (agents(cluster)?.by("pre-copy"), cluster.guest(0));
+    let sent = || -> Result<u64> {
+        let text = node1.run_ok("cat /sys/class/net/eth0/statistics/tx_bytes")?;
+        Ok(text.trim().parse()?)
+    };
+    let workload = Workload::start(node1, "m1_anonymous_memory large=24")?;
+    let command = format!("migrate --strategy pre-copy {} node2", workload.pid);
+    let before = sent()?;
+    let failed = attempt(&agents, "source:precopy:error", &command)?;
+    let early = sent()? - before;
+    ensure!(!failed.success() && early > LEAST, "{early}: {failed}");
+    without_fault(&agents, 0)?;
+    // The destination finds out late that this cgroup has no room for staging vessels, and gets those pages again.
+    for guest in cluster.guests() {
+        guest.run_ok("cd /sys/fs/cgroup; echo +pids >cgroup.subtree_control; mkdir tight; echo 9 >tight/pids.max")?;
+    }
+    let join = format!("echo {} >/sys/fs/cgroup/tight/cgroup.procs", workload.pid);
+    node1.run_ok(&join)?;
+    let report = migrate(cluster, &agents, &workload, 0, 1)?;
+    let told: Value = serde_json::from_str(&report)?;
+    let number = |name: &str| told[name].as_u64().unwrap_or(0);
+    let is_resent = number("bytes") + number("zero_pages") * 4096 > number("pages") * 4096 + LEAST;
+    ensure!(is_resent && number("pages_ahead") > 24 << 8, "{report}");
+    workload.finish(cluster.guest(1))?;
+    for guest in cluster.guests() {
+        guest.wait_until(30, "cd /sys/fs/cgroup; [ ! -d tight ] || rmdir tight")?;
+    }
+    // Compression begins and ends within the head start.
+    let workload = Workload::start(node1, "x2_writes large=8 piece=64 sleep=50")?;
+    cluster.limit_link(0, 10)?;
+    migrate(cluster, &agents, &workload, 0, 1)?;
+    cluster.limit_link(0, 0)?;
+    let log = agents.log(0)?;
+    let is_early = |line: &str| line.contains("was compressed") && line.contains("prepare");
+    ensure!(log.lines().any(is_early), "{log}");
+    workload.finish(cluster.guest(1)).map(drop)
 }
 
 /// Over a slow link it would take seconds.

@@ -78,6 +78,8 @@ pub(crate) trait Machine: Send + Sync + fmt::Debug {
 
     /// Returns the agent's state directory, if it has one.
     fn state_directory(&self) -> Option<&Path>;
+    /// Returns whether the pages that `peer` would pre-copy under `plan` can be sent before [`Self::destination`].
+    fn allows_head_start(&self, plan: &ArrivalPlan<'_>, peer: &str) -> Result<bool, Failure>;
     /// Creates the container, the namespaces and the restore helper for the surveyed processes.
     fn destination(
         &self,
@@ -149,6 +151,14 @@ pub(crate) trait Source: Send + fmt::Debug {
         wanted: &[u8],
         connection: &dyn Connection,
     ) -> Result<u64, Failure>;
+    /// May begin the pre-copy with up to `bytes`, to a destination that still prepares. Calls `progress` as
+    /// [`Self::precopy`] does, whose totals include these.
+    fn head_start(
+        &mut self,
+        streams: &[Box<dyn Connection>],
+        limits: (&Rounds<'_>, u64),
+        progress: &mut dyn FnMut(PageTotals),
+    ) -> Result<(), Failure>;
     /// Opens the `route`, and pre-copies memory if there are `rounds`. Calls `progress` periodically with the totals.
     fn precopy(
         &mut self,

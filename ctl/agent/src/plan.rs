@@ -239,6 +239,8 @@ pub(crate) struct ArrivalPlan<'a> {
     pub(crate) precopy_bytes: u64,
     /// Whether pre-copy is directed by orders.
     pub(crate) is_ordered: bool,
+    /// Whether the source may begin it while this host prepares.
+    pub(crate) has_head_start: bool,
     /// Whether post-copy from the source is likely.
     pub(crate) expects_postcopy: bool,
     /// Whether the processes may resume before their pre-copied pages are installed.
@@ -258,6 +260,7 @@ impl<'a> ArrivalPlan<'a> {
             checkpoint: None,
             precopy_bytes: 0,
             is_ordered: false,
+            has_head_start: false,
             expects_postcopy: false,
             may_defer: false,
         }

@@ -15,6 +15,8 @@ use std::time::Instant;
 
 use crate::siblings;
 use pmig_net::cancel::Cancel;
+use pmig_net::transport::spool;
+use pmig_net::transport::spool::Spool;
 use pmig_net::transport::Connection;
 use pmig_proto::ActiveMigration;
 use pmig_proto::Failure;
@@ -56,6 +58,8 @@ struct Active {
     cancel: Cancel,
     /// See [`ActiveGuard::give_way`].
     gives_way: bool,
+    /// What its page streams may hold.
+    spool: Option<Spool>,
     copies: SyncSender<Box<dyn Connection>>,
     pages: SyncSender<Box<dyn Connection>>,
     stripes: SyncSender<Box<dyn Connection>>,
@@ -182,6 +186,7 @@ impl Registry {
             since: Instant::now(),
             cancel,
             gives_way: false,
+            spool: None,
             copies: copy_sender,
             pages: page_sender,
             stripes: stripe_sender,
@@ -267,6 +272,13 @@ impl Registry {
         }
     }
 
+    /// Gives `spool` to the page streams that an incoming migration has yet to get.
+    pub(crate) fn set_spool(&self, migration: MigrationId, spool: Option<Spool>) {
+        if let Some(active) = self.inner().active.get_mut(&(migration, Role::Destination)) {
+            active.spool = spool;
+        }
+    }
+
     pub(crate) fn is_active(&self, migration: MigrationId, role: Role) -> bool {
         self.inner().active.contains_key(&(migration, role))
     }
@@ -293,6 +305,10 @@ impl Registry {
             let message = "the migration has its page connections already";
             Failure::new(FailureCode::ProtocolError, message)
         };
+        if let (Some(own), Channel::Pages | Channel::Stripes) = (&active.spool, carries) {
+            spool::make_room(connection.socket(), own.bytes())
+                .map_err(pmig_proto::system_error("the page connection"))?;
+        }
         let to = match carries {
             Channel::Copies => &active.copies,
             Channel::Pages => &active.pages,

@@ -61,6 +61,11 @@ pub fn renumbers(version: &str) -> bool {
     replicates_layers(version) && !version.starts_with("0.10.")
 }
 
+/// Returns whether an agent of this `version` has pre-copy begin while the destination prepares.
+pub fn has_head_start(version: &str) -> bool {
+    renumbers(version) && !(11..=16).any(|minor| version.starts_with(&format!("0.{minor}.")))
+}
+
 /// Returns the obstacle to a destination with these `facts`, if its `version` does not make room for the registers of
 /// its CPU.
 pub fn of_cpu(version: &str, facts: &[u8]) -> Option<ObstacleReport> {

@@ -344,6 +344,10 @@ impl Machine for FakeMachine {
             .or_else(|| Some(&self.checkpoints.as_ref()?.directory))
     }
 
+    fn allows_head_start(&self, _: &ArrivalPlan<'_>, _: &str) -> Result<bool, Failure> {
+        Ok(false)
+    }
+
     fn destination(
         &self,
         plan: &ArrivalPlan<'_>,

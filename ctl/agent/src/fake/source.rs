@@ -100,6 +100,15 @@ impl Source for FakeSource {
         Vec::new()
     }
 
+    fn head_start(
+        &mut self,
+        _: &[Box<dyn Connection>],
+        _: (&Rounds<'_>, u64),
+        _: &mut dyn FnMut(PageTotals),
+    ) -> Result<(), Failure> {
+        Ok(())
+    }
+
     fn precopy(
         &mut self,
         route: Route<'_>,

@@ -5,6 +5,7 @@ use crate::host::common::failure;
 use crate::host::common::members;
 use crate::host::common::own_tree;
 use crate::host::common::reports;
+use crate::host::destination::head_start;
 use crate::host::destination::HostDestination;
 use crate::host::machine::HostMachine;
 use crate::host::parked::leftovers;
@@ -142,6 +143,10 @@ impl Machine for HostMachine {
 
     fn receive(&self, survey: &Survey) -> Result<Vec<ObstacleReport>, Failure> {
         self.check_arrival(survey)
+    }
+
+    fn allows_head_start(&self, plan: &ArrivalPlan<'_>, peer: &str) -> Result<bool, Failure> {
+        head_start::is_allowed(self, plan, peer)
     }
 
     fn destination(

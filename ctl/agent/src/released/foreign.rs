@@ -152,6 +152,10 @@ impl Machine for Foreign<Arc<dyn traits::Machine>> {
         Ok(Box::new(Foreign(source)))
     }
 
+    fn allows_head_start(&self, _: &ArrivalPlan<'_>, _: &str) -> Result<bool, Failure> {
+        Ok(false)
+    }
+
     fn destination(
         &self,
         plan: &ArrivalPlan<'_>,
@@ -224,6 +228,15 @@ impl Source for Foreign<Box<dyn traits::Source>> {
     ) -> Result<u64, Failure> {
         self.0
             .send_copies(&types::Survey::from_live(survey), wanted, connection)
+    }
+
+    fn head_start(
+        &mut self,
+        _: &[Box<dyn Connection>],
+        _: (&Rounds<'_>, u64),
+        _: &mut dyn FnMut(PageTotals),
+    ) -> Result<(), Failure> {
+        Ok(())
     }
 
     fn precopy(

@@ -9,6 +9,7 @@ pub mod ktls_keys;
 pub mod listen_gate;
 pub mod memory;
 pub mod rekeying;
+pub mod spool;
 pub mod ssh;
 pub mod tcp;
 pub mod tls;

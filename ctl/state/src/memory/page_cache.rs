@@ -132,6 +132,14 @@ impl PageCache {
         self.all().iter().any(|entry| entry.host == host)
     }
 
+    /// Returns whether it has pages of one of the processes of `tree`, which return from `host`.
+    pub fn has_any_of(&self, host: &str, tree: &Tree) -> bool {
+        let identities = Vec::from_iter(tree.processes.iter().map(ProcessIdentity::of));
+        self.all()
+            .iter()
+            .any(|entry| entry.host == host && identities.contains(&entry.identity))
+    }
+
     /// Allocates entries for processes that migrate to `host`, evicting the oldest. Allocates none if they exceed
     /// `most` bytes or are too small for pre-copy.
     fn reserve(

@@ -207,6 +207,8 @@ pub(crate) struct HostDestination {
     pub(crate) tree: Tree,
     /// Whether pre-copy is directed by orders.
     pub(crate) is_ordered: bool,
+    /// Whether the source may have begun it while this host prepared.
+    has_head_start: bool,
     /// The first error that has left work for the freeze.
     precopy_failure: Option<String>,
     /// Their share of the memory limits of their cgroups.
@@ -270,7 +272,9 @@ impl Destination for HostDestination {
     ) -> Result<Prepared, Failure> {
         self.reach_home()?;
         self.page_store = store;
-        let ahead = plan.precopy_bytes != 0 && self.has_room(plan.precopy_bytes);
+        // The head start has promised it.
+        let ahead =
+            plan.precopy_bytes != 0 && (self.has_room(plan.precopy_bytes) || plan.has_head_start);
         self.preopen(ahead)?;
         if plan.expects_postcopy && !ahead {
             self.prepare_postcopy();
@@ -419,6 +423,7 @@ mod build;
 mod cgroups;
 mod commit;
 mod cpu;
+pub(crate) mod head_start;
 mod home_link;
 mod homecoming;
 mod memory_limits;

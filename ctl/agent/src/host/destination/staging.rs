@@ -17,11 +17,13 @@ use pmig_state::image::file::OpenFile;
 use pmig_state::image::ranges;
 use pmig_state::image::shmem::Inode;
 use pmig_state::image::tree::Tree;
+use pmig_state::memory::page_cache::PageCache;
 use pmig_state::memory::postcopy::receiver::PostcopyReceiver;
 use pmig_state::memory::precopy::failures::ensure_short_pause;
 use pmig_state::memory::precopy::order::Layout;
 use pmig_state::memory::precopy::order::Order;
 use pmig_state::memory::precopy::order::PREPARES;
+use pmig_state::memory::precopy::order::STAGES;
 use pmig_state::memory::precopy::receive::PrecopiedPages;
 use pmig_state::memory::precopy::receive::PrecopyReceiver;
 use pmig_state::memory::staging::vessels::StagingVessels;
@@ -155,8 +157,11 @@ impl HostDestination {
             if vessels.is_none() {
                 self.end_preopen()?;
             }
-            let stages =
-                u8::from(vessels.is_some()) | if self.is_preopening { PREPARES } else { 0 };
+            let stages = match vessels {
+                Some(_) if self.is_preopening => STAGES | PREPARES,
+                Some(_) => STAGES,
+                None => 0,
+            };
             let has_cached = self.machine.page_cache.expects(&connection.identity());
             self.streams
                 .first()?
@@ -165,7 +170,12 @@ impl HostDestination {
             self.vessels.restorer.staged().vessels = vessels;
         }
         let mut known = PrecopiedPages::default();
-        let (page_cache, host) = (&self.machine.page_cache, connection.identity());
+        let (none, host) = (PageCache::default(), connection.identity());
+        // Only the first layout of a process takes cached pages.
+        let page_cache = match self.has_head_start {
+            true => &none,
+            false => &*self.machine.page_cache,
+        };
         page_cache
             .recall(&host, &self.tree, &mut known, &mut *self.streams.first()?)
             .map_err(broken)?;
@@ -200,18 +210,28 @@ impl HostDestination {
         receiver: &Arc<PrecopyReceiver>,
         connection: &dyn Connection,
     ) -> Result<u64, Failure> {
-        let (mut pages, mut buffer) = (0, Vec::new());
+        let (mut pages, mut buffer, mut is_head_start) = (0, Vec::new(), false);
+        let answer = || {
+            let own = connection.try_clone();
+            own.and_then(|mut own| own.write_all(&[0])).map_err(broken)
+        };
         loop {
-            let order = Order::read(&mut *self.streams.first()?).map_err(broken)?;
-            if matches!(order, Order::End | Order::Await | Order::Shmem(..)) {
+            let order = self.next_order()?;
+            if !is_head_start && matches!(order, Order::End | Order::Await | Order::Shmem(..)) {
                 self.end_preopen()?;
             }
             match order {
+                Order::HeadStart if self.vessels.restorer.staged().vessels.is_none() => {
+                    self.skip_head_start()?;
+                    answer()?;
+                }
+                Order::HeadStart => is_head_start = true,
+                Order::End if std::mem::take(&mut is_head_start) => {
+                    self.streams.run(Stream::end_compression)?;
+                    answer()?;
+                }
                 Order::End => break,
-                Order::Await => connection
-                    .try_clone()
-                    .and_then(|mut own| own.write_all(&[0]))
-                    .map_err(broken)?,
+                Order::Await => answer()?,
                 Order::Compress => self.streams.run(Stream::decompress).map(drop)?,
                 Order::Layout(layout) => self.lay_out(receiver, &layout),
                 Order::Shmem(inode, parts) => {
@@ -244,6 +264,27 @@ impl HostDestination {
             Err(error) => self.discard(receiver, error),
         }
         Ok(pages)
+    }
+
+    fn next_order(&self) -> Result<Order, Failure> {
+        Order::read(&mut *self.streams.first()?).map_err(broken)
+    }
+
+    /// Reads what was meant for staging vessels. The source sends those pages again.
+    fn skip_head_start(&mut self) -> Result<(), Failure> {
+        let nowhere = Arc::new(PrecopyReceiver::new(PrecopiedPages::default(), 0));
+        drop(nowhere.finish());
+        loop {
+            match self.next_order()? {
+                Order::End => return self.streams.run(Stream::end_compression).map(drop),
+                Order::Compress => self.streams.run(Stream::decompress).map(drop)?,
+                Order::Pages(_) => self.receive_stored(&nowhere).map(drop)?,
+                Order::Layout(_) => {}
+                Order::Await | Order::HeadStart | Order::Shmem(..) => {
+                    return Err(broken(io::ErrorKind::InvalidData.into()))
+                }
+            }
+        }
     }
 
     /// Fails if an error has left too many of the `pages` so far for the freeze.

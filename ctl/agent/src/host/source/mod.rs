@@ -12,6 +12,7 @@ mod describe;
 mod forwarding;
 pub mod frozen;
 mod group;
+mod head_start;
 mod page_sink;
 mod pages;
 pub mod precopy;
@@ -147,6 +148,8 @@ pub(crate) struct SourceMemory {
     failures: PrecopyFailures,
     /// Whether dirty tracking sees all writes to their memory.
     is_trackable: bool,
+    /// What was sent while the destination prepared.
+    head_start: Option<PageTotals>,
     streams: Streams,
     /// Moves the memory to the page cache, in case the processes return.
     departing: DepartingProcesses,
@@ -188,6 +191,17 @@ impl Source for HostSource {
         known.map_err(failure(FailureCode::SystemError))
     }
 
+    fn head_start(
+        &mut self,
+        streams: &[Box<dyn Connection>],
+        (rounds, bytes): (&Rounds<'_>, u64),
+        progress: &mut dyn FnMut(PageTotals),
+    ) -> Result<(), Failure> {
+        self.open_streams(streams)?;
+        self.memory.head_start = Some(self.send_head_start(rounds, bytes, progress)?);
+        Ok(())
+    }
+
     fn precopy(
         &mut self,
         route: Route<'_>,
@@ -200,7 +214,9 @@ impl Source for HostSource {
             }
             Route::Host { streams, has_store } => {
                 let first = (!has_store).then(|| streams[0].as_ref());
-                self.open_streams(streams)?;
+                if self.memory.head_start.is_none() {
+                    self.open_streams(streams)?;
+                }
                 rounds.map(|rounds| self.send_rounds(first, rounds, progress))
             }
         };

@@ -18,6 +18,7 @@ use pmig_state::memory::digests::skip_unchanged_pages;
 use pmig_state::memory::precopy::failures::limitation;
 use pmig_state::memory::precopy::order::Order;
 use pmig_state::memory::precopy::order::PREPARES;
+use pmig_state::memory::precopy::order::STAGES;
 use pmig_state::memory::precopy::rounds::collapsed_bytes;
 use pmig_state::memory::precopy::rounds::PrecopyProcess;
 use pmig_state::memory::shmem::send::PrecopyShmem;
@@ -38,30 +39,54 @@ const SLOW_BATCH_BYTES: u64 = 1024 * 1024;
 
 /// The state carried from round to round.
 #[derive(Default)]
-struct RoundState {
-    totals: PageTotals,
+pub(super) struct RoundState {
+    pub(super) totals: PageTotals,
     /// The throttle level: the processes are frozen for this many batches, then run for one.
     throttle_level: usize,
     /// The batches of this round so far.
     batches: usize,
     /// Whether the destination stages private memory.
     stages: bool,
+    /// How many bytes the destination takes.
+    limit: Option<u64>,
+}
+
+impl RoundState {
+    pub(super) fn head_start(bytes: u64) -> Self {
+        Self {
+            stages: true,
+            limit: Some(bytes),
+            ..Self::default()
+        }
+    }
+
+    fn has_room(&self, bytes: u64) -> bool {
+        self.limit
+            .is_none_or(|limit| self.totals.bytes + bytes <= limit)
+    }
 }
 
 /// Page ranges by PID, in the order of the dirty trackers.
 type Pages = Vec<(u32, Vec<PageRange>)>;
 
-fn bytes_of(all: &Pages) -> u64 {
+pub(super) fn bytes_of(all: &Pages) -> u64 {
     all.iter().flat_map(|(_, own)| own).map(length).sum()
 }
 
-fn await_preparation(
+/// Waits until the destination is prepared, and has received all pages so far.
+fn await_destination(
     sink: &mut dyn PageSink,
-    mut replies: Box<dyn Connection>,
+    replies: Option<&dyn Connection>,
     totals: &mut PageTotals,
 ) -> Result<(), Failure> {
+    let Some(replies) = replies else {
+        return Ok(());
+    };
     sink.order(&Order::Await, &[], totals)?;
-    replies.read_exact(&mut [0]).map_err(lost)
+    let answer = replies
+        .try_clone()
+        .and_then(|mut own| own.read_exact(&mut [0]));
+    answer.map_err(lost)
 }
 
 impl HostSource {
@@ -96,44 +121,44 @@ impl HostSource {
         sink: &mut dyn PageSink,
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure> {
-        let mut state = RoundState::default();
+        let has_head_start = self.memory.head_start.is_some();
+        let mut state = RoundState {
+            totals: self.memory.head_start.unwrap_or_default(),
+            ..RoundState::default()
+        };
         let mut replies = connection
             .map(|connection| connection.try_clone())
             .transpose()
             .map_err(lost)?;
-        let (mut splits_all, mut preparing) = (self.saver.is_none(), None);
+        let (mut splits_all, mut is_preparing) = (self.saver.is_none(), false);
         if let Some(replies) = replies.as_mut().filter(|_| self.plan.is_ordered) {
             let mut flags = [0; 2];
             replies.read_exact(&mut flags).map_err(lost)?;
+            (state.stages, is_preparing) = (flags[0] & STAGES != 0, flags[0] & PREPARES != 0);
             // With cached pages, one write to a whole huge page would waste 511 of them.
-            [state.stages, splits_all] = flags.map(|flag| flag != 0);
-            if flags[0] & PREPARES != 0 {
-                preparing = Some(replies.try_clone().map_err(lost)?);
-            }
+            splits_all = flags[1] != 0;
             self.memory.shmem = PrecopyShmem::all(&self.survey, self.frozen.kernel.as_mut());
         }
-        // Shared memory comes first, and needs the restore helper.
-        if let Some(stream) = preparing.take_if(|_| !self.memory.shmem.is_empty()) {
-            await_preparation(sink, stream, &mut state.totals)?;
+        if has_head_start && !state.stages {
+            state.totals.pages = 0;
+            let all = self.memory.tracked.iter_mut();
+            all.for_each(PrecopyProcess::start_over);
         }
-        if self.memory.is_trackable {
-            // A thread may be in uninterruptible sleep just then.
-            self.start_tracking(rounds.deadline, splits_all)?
-                .or_else(|_| self.start_tracking(rounds.deadline, splits_all)?)?;
-        } else {
+        if !self.memory.is_trackable {
             self.memory.failures.add_untracked_writes(&self.survey);
+        } else if has_head_start {
+            // What was dirtied while the destination prepared says nothing of convergence.
+            self.checkpoint(rounds.deadline)?;
+        } else {
+            self.start_tracking(rounds.deadline, splits_all)?;
         }
         let (mut last, mut collapsed) = (u64::MAX, 0);
-        for number in 1..=MAX_ROUNDS {
-            if number > 1 && !self.checkpoint(rounds.deadline)? {
+        let first = 1 + u32::from(has_head_start);
+        for number in first..=MAX_ROUNDS {
+            if number > first && !self.checkpoint(rounds.deadline)? {
                 break;
             }
-            let all = self
-                .memory
-                .tracked
-                .iter_mut()
-                .map(|one| (one.pid, one.advance()));
-            let mut all: Pages = all.collect();
+            let mut all = self.advance();
             let (windows, shared): (Vec<_>, Vec<u64>) = self
                 .memory
                 .shmem
@@ -168,6 +193,13 @@ impl HostSource {
                     bytes = known.memory,
                     "found in the destination's page cache"
                 );
+                if has_head_start {
+                    stream.read_exact(&mut [0]).map_err(lost)?;
+                }
+            }
+            // Shared memory comes first, and needs the restore helper.
+            if !self.memory.shmem.is_empty() && std::mem::take(&mut is_preparing) {
+                await_destination(sink, connection, &mut state.totals)?;
             }
             let round_began = Instant::now();
             (rounds.begun)(number, bytes_of(&all) + shared);
@@ -178,14 +210,17 @@ impl HostSource {
                 self.thaw()?;
             }
             sink.end_round()?;
-            if let Some(stream) = preparing.take() {
+            if std::mem::take(&mut is_preparing) {
                 let begin = Instant::now();
-                await_preparation(sink, stream, &mut state.totals)?;
+                await_destination(sink, connection, &mut state.totals)?;
                 // What was dirtied during a long wait says nothing of convergence, and needs another round.
                 is_whole &= begin.elapsed() < round_began.elapsed() / 2;
             }
             if bytes < CONVERGED_BYTES && is_whole {
                 break;
+            }
+            if has_head_start {
+                await_destination(sink, connection, &mut state.totals)?;
             }
             last = if is_whole { bytes } else { u64::MAX };
         }
@@ -194,14 +229,24 @@ impl HostSource {
         Ok(state.totals)
     }
 
-    /// Freezes the processes briefly to start dirty tracking. The inner error is that of the freeze.
-    fn start_tracking(
+    /// Returns the private pages of the next round.
+    pub(super) fn advance(&mut self) -> Pages {
+        let all = self.memory.tracked.iter_mut();
+        all.map(|one| (one.pid, one.advance())).collect()
+    }
+
+    /// Freezes the processes briefly to start dirty tracking.
+    pub(super) fn start_tracking(
         &mut self,
         deadline: Duration,
         splits_all: bool,
-    ) -> Result<Result<(), Failure>, Failure> {
-        let frozen = self.freeze(deadline).map(|()| self.watch(splits_all));
-        self.thaw().map(|()| frozen)
+    ) -> Result<(), Failure> {
+        let mut attempt = || {
+            let frozen = self.freeze(deadline).map(|()| self.watch(splits_all));
+            self.thaw().map(|()| frozen)
+        };
+        // A thread may be in uninterruptible sleep just then.
+        attempt()?.or_else(|_| attempt()?)
     }
 
     /// Starts dirty tracking for the frozen processes.
@@ -283,8 +328,8 @@ impl HostSource {
         Ok(())
     }
 
-    /// Sends the private pages of one round. Returns false if it has ended early, so that huge pages are split.
-    fn send_round(
+    /// Sends the private pages of one round. Returns false if it has ended early: at its limit, or so that huge pages are split.
+    pub(super) fn send_round(
         &mut self,
         rounds: &Rounds<'_>,
         sink: &mut dyn PageSink,
@@ -293,11 +338,19 @@ impl HostSource {
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<bool, Failure> {
         let most = match state.throttle_level {
-            0 => (bytes_of(&all) / 16).clamp(PROBE_BYTES, BATCH_BYTES) / PAGE_SIZE * PAGE_SIZE,
+            0 => (bytes_of(&all) / 16).clamp(PROBE_BYTES, BATCH_BYTES),
             _ => SLOW_BATCH_BYTES,
         };
+        let part = |limit: u64| (limit / 8).max(PROBE_BYTES / 2).min(most);
+        let most = state.limit.map_or(most, part) / PAGE_SIZE * PAGE_SIZE;
         let mut is_whole = true;
         for (index, (_, mut pages)) in all.into_iter().enumerate() {
+            // A child is not laid out before it can inherit all pages of its parent.
+            if !state.has_room(most) {
+                self.memory.tracked[index].forget(&pages);
+                is_whole = false;
+                continue;
+            }
             let (earlier, rest) = self.memory.tracked.split_at_mut(index);
             let (own, later) = rest.split_at_mut(1);
             if let Some(layout) = state
@@ -310,7 +363,7 @@ impl HostSource {
             let batches = batches(&pages, most);
             for (number, batch) in batches.iter().enumerate() {
                 rounds.cancel.check()?;
-                if self.memory.tracked[index].is_too_coarse() {
+                if !state.has_room(most) || self.memory.tracked[index].is_too_coarse() {
                     self.memory.tracked[index].forget(&batches[number..].concat());
                     is_whole = false;
                     break;

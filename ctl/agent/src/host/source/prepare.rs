@@ -91,6 +91,7 @@ impl HostSource {
                 failures: Default::default(),
                 shmem: Vec::new(),
                 is_trackable,
+                head_start: None,
                 scattered_bytes: 0,
                 streams: Streams::default(),
                 departing: DepartingProcesses::new(machine.page_cache.clone()),

@@ -47,6 +47,7 @@ pub(crate) fn receive_migration(
         host: connection.peer(),
         port: hello.port,
     };
+    let identity = connection.identity();
     let span = tracing::info_span!("migration", %migration, role = "destination", peer = %peer);
     let _entered = span.enter();
     let mut phases = Phases::new(agent, Role::Destination, migration, cancel.clone(), &|_| {});
@@ -60,6 +61,7 @@ pub(crate) fn receive_migration(
         link: &link,
         hello,
         peer,
+        identity,
         migration,
         cancel,
         active,
@@ -90,6 +92,8 @@ struct DestinationRun<'a> {
     link: &'a Link,
     hello: &'a Hello,
     peer: PeerAddress,
+    /// See [`Connection::identity`].
+    identity: String,
     migration: MigrationId,
     cancel: Cancel,
     active: &'a ActiveGuard<'a>,

@@ -20,6 +20,7 @@ use crate::policy::Allowance;
 use crate::survey::Survey;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
+use pmig_net::transport::spool::Spool;
 use pmig_net::transport::Connection;
 use pmig_proto::Capture;
 use pmig_proto::Failure;
@@ -35,6 +36,7 @@ use pmig_runtime::container::data::relocate;
 use pmig_runtime::container::transfer::Parts;
 use pmig_runtime::container::transfer::Stream;
 use pmig_state::compat::facts::HostFacts;
+use pmig_state::earlier_peer;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::POSTCOPY_CONNECTIONS;
 use pmig_state::memory::strategy::MAX_STREAMS;
@@ -107,7 +109,7 @@ impl DestinationRun<'_> {
                 found.map_err(no_store(store))
             });
             let page_store = page_store.transpose()?;
-            let plan = ArrivalPlan {
+            let mut plan = ArrivalPlan {
                 clock_offset_ns: prepare.clock_offset_ns,
                 source: Some(self.peer.clone()),
                 source_cpu: HostFacts::from_bytes(&self.hello.facts)
@@ -121,6 +123,17 @@ impl DestinationRun<'_> {
             };
             let has_stream = self.lacks_image
                 || container_image::streams_log(&self.hello.agent, &survey.records);
+            if plan.is_ordered && earlier_peer::has_head_start(&self.hello.agent) {
+                // An image keeps the link busy, and ssh has buffers of its own.
+                let is_wanted = !has_stream
+                    && self.hello.port != 0
+                    && agent.machine.allows_head_start(&plan, &self.identity)?;
+                let spool = is_wanted.then(|| Spool::reserve(prepare.ahead)).flatten();
+                let length = spool.as_ref().map_or(0, Spool::bytes);
+                plan.has_head_start = spool.is_some();
+                agent.registry.set_spool(migration, spool);
+                link.send(&Wanted { length })?;
+            }
             let mut vessel = container_image::fetch(agent, link, has_stream, |stream| {
                 let parts = Parts {
                     archive: &container,

@@ -5,6 +5,7 @@ pub(crate) mod admit;
 pub(crate) mod attempts;
 pub mod decision;
 pub mod hold;
+mod meter;
 pub mod precopy;
 mod prepare;
 mod report;
@@ -20,8 +21,10 @@ use crate::migrate::causes::reason_or;
 use crate::migrate::data::departure::DataDeparture;
 use crate::migrate::driver::Held;
 use crate::migrate::group::Group;
+use crate::migrate::page_link::PageLink;
 use crate::migrate::phases::Observer;
 use crate::migrate::phases::Phases;
+use crate::migrate::source::meter::Meter;
 use crate::outcome::Migrated;
 use crate::outcome::Rebuilt;
 use crate::peer;
@@ -97,6 +100,8 @@ fn migrate_once(
         remains: None,
         server: None,
         first_stream: None,
+        pages: None,
+        meter: Meter::default(),
         has_private_copies: false,
         sends_image: false,
         renumbering: Renumbering::default(),
@@ -140,6 +145,9 @@ struct SourceRun<'a> {
     server: Option<PageServer>,
     /// The first page stream, if it was opened while the destination prepared.
     first_stream: Option<Result<Box<dyn Connection>, Failure>>,
+    /// All of them, if pre-copy began then.
+    pages: Option<PageLink>,
+    meter: Meter,
 }
 
 /// The destination, after the handshake.

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The pre-copy phase on the source, which also measures the link's rate.
+//! The pre-copy phase on the source.
 
+use crate::agent::Agent;
 use crate::machine::Rounds;
 use crate::machine::Route;
 use crate::machine::Source;
@@ -10,37 +11,46 @@ use crate::migrate::phases::Phases;
 use crate::migrate::source::SourceRun;
 use crate::peer::connect_for;
 use pmig_core::phase::Phase;
+use pmig_net::cancel::Cancel;
 use pmig_net::link::Link;
+use pmig_net::transport::address::PeerAddress;
+use pmig_net::transport::Connection;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
 use pmig_proto::PagesSent;
-use pmig_proto::Progress;
 use pmig_proto::Purpose;
 use pmig_state::memory::strategy;
 use pmig_sys::kernel::PageTotals;
-use std::cell::Cell;
-use std::time::Instant;
+use std::time::Duration;
 
-/// The minimum number of bytes for a meaningful rate.
-const MIN_SAMPLE_BYTES: u64 = 4 << 20;
-
-/// Measures the transfer rate from the start of the first round.
-#[derive(Default)]
-struct Meter {
-    since: Cell<Option<Instant>>,
-    bytes: Cell<u64>,
-    /// What will have been sent at the end of this round.
-    total: Cell<u64>,
+/// Opens `count` page streams, of which the `first` may be open already.
+pub(super) fn open_streams(
+    agent: &Agent,
+    (address, migration): (&PeerAddress, MigrationId),
+    first: Option<Result<Box<dyn Connection>, Failure>>,
+    count: u8,
+    cancel: &Cancel,
+) -> Result<PageLink, Failure> {
+    let connect = |purpose| connect_for(agent, address, purpose, cancel);
+    let first = first.unwrap_or_else(|| connect(Purpose::Pages(migration)))?;
+    let others = (1..count).map(|_| connect(Purpose::Stripes(migration)));
+    PageLink::new(first, others, cancel)
 }
 
-impl Meter {
-    /// Returns bytes per second, once enough has been sent.
-    fn rate(&self) -> Option<f64> {
-        let since = self
-            .since
-            .get()
-            .filter(|_| self.bytes.get() >= MIN_SAMPLE_BYTES)?;
-        Some(self.bytes.get() as f64 / since.elapsed().as_secs_f64())
+/// Returns the root cause of a failure of rounds whose freezes had this `deadline`.
+pub(super) fn cause(
+    agent: &Agent,
+    cancel: &Cancel,
+    deadline: Duration,
+    failure: Failure,
+) -> Failure {
+    match failure.code {
+        FailureCode::FreezeFailed if deadline < agent.options.freeze_deadline => Failure {
+            code: FailureCode::DowntimeExceeded,
+            ..failure
+        },
+        _ => reason_or(cancel, failure),
     }
 }
 
@@ -60,24 +70,13 @@ impl SourceRun<'_> {
                 None => strategy::STOP_AND_COPY,
             };
         }
-        let (strategy, streams, meter) = (self.strategy, self.streams, Meter::default());
-        let opened = self.first_stream.take();
+        let (strategy, meter) = (self.strategy, &self.meter);
+        let (opened, first, count) = (self.pages.take(), self.first_stream.take(), self.streams);
         let has_store = strategy.needs_store && self.plan.store.is_some();
         let send = |phases: &Phases<'_>| {
-            let connect = |purpose| connect_for(agent, &address, purpose, cancel);
-            let first = opened.unwrap_or_else(|| connect(Purpose::Pages(migration)))?;
-            let others = (1..streams).map(|_| connect(Purpose::Stripes(migration)));
-            let pages = PageLink::new(first, others, cancel)?;
-            let begun = |number, bytes| {
-                meter.total.set(meter.bytes.get() + bytes);
-                meter.since.set(meter.since.get().or(Some(Instant::now())));
-                let rate = meter.rate().map(|rate| rate as u64);
-                phases.report(Progress::Round {
-                    number,
-                    bytes,
-                    rate,
-                });
-            };
+            let open = || open_streams(agent, (&address, migration), first, count, cancel);
+            let pages = opened.map_or_else(open, Ok)?;
+            let begun = |number, bytes| meter.begin_round(phases, number, bytes);
             let rounds = Rounds {
                 begun: &begun,
                 cancel,
@@ -90,11 +89,8 @@ impl SourceRun<'_> {
                 streams: &pages.all,
                 has_store,
             };
-            let sent = source.precopy(route, rounds, &mut |sent| {
-                meter.bytes.set(sent.bytes);
-                let (done, total) = (sent.bytes, meter.total.get().max(sent.bytes));
-                phases.report(Progress::Bytes { done, total });
-            })?;
+            let sent =
+                source.precopy(route, rounds, &mut |sent| meter.advance(phases, sent.bytes))?;
             // Later pages are not compressed, so the rate is based on the bytes on the wire.
             meter.bytes.set(sent.bytes);
             // Wait before the freeze, so that data in flight and the start of the receiving threads add no downtime.
@@ -109,15 +105,8 @@ impl SourceRun<'_> {
             self.data.before_freeze(phases)?;
             Ok((sent, pages))
         };
-        let is_limited = deadline < agent.options.freeze_deadline;
         let sent = self.phases.run(Phase::Precopy, |phases| {
-            send(phases).map_err(|failure: Failure| match failure.code {
-                FailureCode::FreezeFailed if is_limited => Failure {
-                    code: FailureCode::DowntimeExceeded,
-                    ..failure
-                },
-                _ => reason_or(cancel, failure),
-            })
+            send(phases).map_err(|failure| cause(agent, cancel, deadline, failure))
         })?;
         self.rate = meter.rate();
         if let Some(rate) = self.rate {

@@ -1,12 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The source's `prepare` phase.
 
+use crate::machine::Rounds;
 use crate::machine::Source;
 use crate::migrate::causes::no_store;
 use crate::migrate::causes::reason_or;
 use crate::migrate::container_image;
 use crate::migrate::data::departure::DataDeparture;
 use crate::migrate::private_copies;
+use crate::migrate::source::precopy;
 use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
 use crate::options::for_size;
@@ -18,10 +20,13 @@ use pmig_proto::Failure;
 use pmig_proto::Prepare;
 use pmig_proto::Prepared;
 use pmig_proto::Purpose;
+use pmig_proto::Wanted;
+use pmig_state::earlier_peer;
 use pmig_state::memory::page_store::PageStore;
+use pmig_sys::kernel::PageTotals;
 
 impl SourceRun<'_> {
-    /// Prepares both sides, and sends a first copy of the files that the destination needs. Also returns the bytes
+    /// Prepares both sides, begins the pre-copy meanwhile, and sends a first copy of the files that the destination needs. Also returns the bytes
     /// copied, and whether the destination has room for pre-copy.
     pub(super) fn prepare(
         &mut self,
@@ -39,7 +44,7 @@ impl SourceRun<'_> {
         self.plan.streams_log = container_image::streams_log(&peer.welcome.agent, &survey.records);
         let plan = &self.plan;
         let needs_store = self.strategy.needs_store;
-        let later = self.strategy.may_serve();
+        let (later, deadline) = (self.strategy.may_serve(), self.freeze_deadline());
         self.phases.run(Phase::Prepare, |phases| {
             // First, since it may take hours, in which the supervisor must work as usual.
             self.data = DataDeparture::begin(
@@ -75,8 +80,39 @@ impl SourceRun<'_> {
                 streams: self.streams,
             })?;
             peer.link.send_records(source.container())?;
-            // After a long preparation, a firewall might have forgotten the idle connection.
-            if source.container().is_empty() && copies.is_none() && !self.has_private_copies {
+            let limit = for_size(
+                agent.options.step_limit,
+                survey.memory_bytes,
+                &survey.records,
+            );
+            let head_start =
+                match plan.is_ordered && earlier_peer::has_head_start(&peer.welcome.agent) {
+                    true => peer.link.receive::<Wanted>(limit)?.length,
+                    false => 0,
+                };
+            if head_start != 0 {
+                let rounds = Rounds {
+                    begun: &|number, bytes| self.meter.begin_round(phases, number, bytes),
+                    cancel,
+                    deadline,
+                    slows_down: false,
+                };
+                let sent =
+                    precopy::open_streams(agent, (&address, migration), None, self.streams, cancel)
+                        .and_then(|pages| {
+                            let progress =
+                                &mut |sent: PageTotals| self.meter.advance(phases, sent.bytes);
+                            source.head_start(
+                                &self.pages.insert(pages).all,
+                                (&rounds, head_start),
+                                progress,
+                            )
+                        });
+                sent.map_err(|failure| precopy::cause(agent, cancel, deadline, failure))?;
+                self.meter.pause();
+            } else if source.container().is_empty() && copies.is_none() && !self.has_private_copies
+            {
+                // After a long preparation, a firewall might have forgotten the idle connection.
                 self.first_stream = Some(connect_for(
                     agent,
                     &address,
@@ -89,11 +125,6 @@ impl SourceRun<'_> {
                 copied = container_image::serve(agent, &peer.link, source.as_mut())?;
             }
             source.prepare()?;
-            let limit = for_size(
-                agent.options.step_limit,
-                survey.memory_bytes,
-                &survey.records,
-            );
             let prepared: Prepared = peer.link.receive(limit)?;
             self.group.end_turn();
             if self.has_private_copies {

@@ -33,10 +33,17 @@ pub enum Order {
     /// The bytes of these ranges of a shmem file follow.
     Shmem(Inode, Vec<Range<u64>>),
     /// Comes before any shared memory or the second round if the destination has said [`PREPARES`]. That answers with a byte once it is prepared.
+    /// After a head start it also follows each round but the last, whose pages may still be in the socket buffers.
     Await,
+    /// The orders up to the next [`Self::End`] were sent before the destination's first byte, as if it staged memory. If
+    /// it does not, both hosts forget them. It answers that end with a byte, before which nothing follows: a decompressor
+    /// reads ahead.
+    HeadStart,
 }
 
-/// In the destination's first byte, beside the 1 that says that it stages memory: it prepares during the first round.
+/// In the destination's first byte: it stages memory.
+pub const STAGES: u8 = 1;
+/// Only with [`STAGES`]: it prepares during the first round.
 pub const PREPARES: u8 = 2;
 
 /// The private anonymous memory of a running process. All lists are in ascending order.

@@ -237,6 +237,11 @@ impl PrecopyProcess {
         self.sent = ranges::subtract(&self.sent, &ranges::from_wire(pages));
     }
 
+    /// Marks all pages as unsent, and the address space as not staged.
+    pub fn start_over(&mut self) {
+        (self.sent, self.staged, self.excess) = (Vec::new(), None, 0);
+    }
+
     /// Returns whether it is tracked, and still has the address space in which that began.
     pub fn is_tracked(&self) -> bool {
         self.log
