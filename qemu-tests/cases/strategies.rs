@@ -14,6 +14,7 @@ use qemu_tests::Cluster;
 use serde_json::Value;
 
 use crate::cases::faults::attempt;
+use crate::cases::faults::with_fault;
 use crate::cases::faults::without_fault;
 use crate::cases::workload::agents;
 use crate::cases::workload::migrate;
@@ -118,6 +119,11 @@ pub(crate) fn cases() -> Vec<Case> {
             head_start,
         )
         .timeout(420),
+        Case::new(
+            "precopy_takes_a_late_fork: a child that is forked after the head start is not left for the pause",
+            late_fork,
+        )
+        .timeout(180).thorough(),
         Case::new(
             "precopy_with_soft_dirty: memory is sent ahead on a host without userfaultfd",
             soft_dirty,
@@ -485,6 +491,40 @@ fn head_start(cluster: &Cluster) -> Result<()> {
     let is_early = |line: &str| line.contains("was compressed") && line.contains("prepare");
     ensure!(log.lines().any(is_early), "{log}");
     workload.finish(cluster.guest(1)).map(drop)
+}
+
+fn late_fork(cluster: &Cluster) -> Result<()> {
+    const PROGRAM: &str = "
+import os, signal
+def allocate(*_):
+    if os.fork(): return
+    own = b'1234' * (6 << 20)
+    signal.signal(signal.SIGUSR1, lambda *_: print('WHOLE', own.count(b'1234') >> 20, flush=True))
+    print('CHILD', os.getpid(), flush=True)
+    while True: signal.pause()
+signal.signal(signal.SIGUSR1, allocate)
+print('READY', os.getpid(), flush=True)
+while True: signal.pause()";
+    let (agents, node1) = (agents(cluster)?, cluster.guest(0));
+    with_fault(&agents, 1, "destination:prepare:end:delay=10000")?;
+    let workload = Workload::launch(node1, "late_fork", &format!("python3 -c \"{PROGRAM}\" LOG"))?;
+    let (pid, log) = (workload.pid, &workload.log);
+    let migration = agents.spawn(
+        0,
+        &format!("migrate --json --strategy pre-copy {pid} node2"),
+    )?;
+    agents.wait_for_log(1, "a fault was asked for here", Duration::from_secs(60))?;
+    node1.run_ok(&format!("kill -USR1 {pid}"))?;
+    let output = migration.wait(Duration::from_secs(120))?;
+    let told: Value = serde_json::from_str(&output.text())?;
+    let number = |name: &str| told[name].as_u64().unwrap_or(0);
+    let (ahead, all) = (number("pages_ahead"), number("pages"));
+    ensure!(ahead > 24 << 8 && all - ahead < 8 << 8, "{output}");
+    let node2 = cluster.guest(1);
+    node2.run_ok(&format!("pkill -USR1 --parent {pid}"))?;
+    node2.wait_until(60, &format!("grep -q '^WHOLE 6' {log}"))?;
+    node2.run_ok(&format!("pkill --parent {pid}; kill {pid}"))?;
+    without_fault(&agents, 1)
 }
 
 /// Over a slow link it would take seconds.

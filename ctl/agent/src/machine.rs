@@ -151,7 +151,7 @@ pub(crate) trait Source: Send + fmt::Debug {
         wanted: &[u8],
         connection: &dyn Connection,
     ) -> Result<u64, Failure>;
-    /// May begin the pre-copy with up to `bytes`, to a destination that still prepares. Calls `progress` as
+    /// Begins the pre-copy with up to so many bytes, to a destination that still prepares. Calls `progress` as
     /// [`Self::precopy`] does, whose totals include these.
     fn head_start(
         &mut self,
@@ -218,6 +218,8 @@ pub(crate) trait Destination: fmt::Debug {
         plan: &ArrivalPlan<'_>,
         store: Option<PageStore>,
     ) -> Result<Prepared, Failure>;
+    /// Receives what the source has sent meanwhile, if the plan has a head start.
+    fn receive_head_start(&mut self, streams: &[Box<dyn Connection>]) -> Result<(), Failure>;
     /// Fetches the private copies that the surveyed processes need.
     fn fetch_private_copies(&mut self, ask: Ask<'_>) -> Result<(), Failure>;
     /// Returns the blocks that this host needs of the files offered last: first by the survey, then by the capture.

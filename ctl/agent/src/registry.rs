@@ -15,7 +15,6 @@ use std::time::Instant;
 
 use crate::siblings;
 use pmig_net::cancel::Cancel;
-use pmig_net::transport::spool;
 use pmig_net::transport::spool::Spool;
 use pmig_net::transport::Connection;
 use pmig_proto::ActiveMigration;
@@ -58,8 +57,8 @@ struct Active {
     cancel: Cancel,
     /// See [`ActiveGuard::give_way`].
     gives_way: bool,
-    /// What its page streams may hold.
-    spool: Option<Spool>,
+    /// What its page streams may hold, and their number.
+    spool: Option<(Spool, u8)>,
     copies: SyncSender<Box<dyn Connection>>,
     pages: SyncSender<Box<dyn Connection>>,
     stripes: SyncSender<Box<dyn Connection>>,
@@ -272,8 +271,8 @@ impl Registry {
         }
     }
 
-    /// Gives `spool` to the page streams that an incoming migration has yet to get.
-    pub(crate) fn set_spool(&self, migration: MigrationId, spool: Option<Spool>) {
+    /// Shares a spool among so many page streams, which an incoming migration has yet to get.
+    pub(crate) fn set_spool(&self, migration: MigrationId, spool: Option<(Spool, u8)>) {
         if let Some(active) = self.inner().active.get_mut(&(migration, Role::Destination)) {
             active.spool = spool;
         }
@@ -305,8 +304,10 @@ impl Registry {
             let message = "the migration has its page connections already";
             Failure::new(FailureCode::ProtocolError, message)
         };
-        if let (Some(own), Channel::Pages | Channel::Stripes) = (&active.spool, carries) {
-            spool::make_room(connection.socket(), own.bytes())
+        if let (Some((spool, count)), Channel::Pages | Channel::Stripes) = (&active.spool, carries)
+        {
+            spool
+                .make_room(connection.socket(), *count)
                 .map_err(pmig_proto::system_error("the page connection"))?;
         }
         let to = match carries {

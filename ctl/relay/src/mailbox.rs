@@ -43,6 +43,8 @@ use std::os::fd::BorrowedFd;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The fds at which a relay keeps the pipe of its [`Doorbell`], its own end, and the agent's end.
@@ -61,6 +63,8 @@ pub(crate) const FINISHED: u8 = 4;
 const LOSS: u8 = 5;
 /// The value of a `SIGCONT` that only wakes a deputy, and is not meant for its process.
 pub const WAKE: u64 = u64::from_le_bytes(*b"pmigwake");
+
+static HAS_SIGNED_LOSS: AtomicBool = AtomicBool::new(false);
 
 /// An order of the agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -287,6 +291,7 @@ pub(crate) fn sign_failure(cause: &str) {
 
 /// Has the agent tell the user of data that this relay has lost.
 pub fn sign_loss(text: &str) {
+    HAS_SIGNED_LOSS.store(true, Ordering::Relaxed);
     sign(&[&[LOSS], text.as_bytes()].concat());
 }
 
@@ -361,6 +366,12 @@ impl Mailbox {
             }
         }
         receive(self.own.as_fd()).ok()
+    }
+
+    /// Returns whether the agent has yet to read of a [loss](sign_loss), which would end with this process.
+    pub fn has_unread_loss(&self) -> io::Result<bool> {
+        Ok(HAS_SIGNED_LOSS.load(Ordering::Relaxed)
+            && wait(&[self.agent_end.as_fd()], Duration::ZERO)?)
     }
 
     /// Writes one of the [`Signs`].

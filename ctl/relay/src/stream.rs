@@ -196,8 +196,16 @@ impl Stream {
         self.send_as(Kind::Message, message, &[]);
     }
 
-    pub(crate) fn next_sequence(&self) -> u64 {
+    /// Returns the sequence number of the next message.
+    pub fn next_sequence(&self) -> u64 {
         self.sent
+    }
+
+    /// Returns whether the other end has acknowledged a message that was sent.
+    pub fn is_acknowledged(&self, sequence: u64) -> bool {
+        self.unacked
+            .front()
+            .is_none_or(|oldest| sequence < oldest.sequence())
     }
 
     /// Sends a message with data.
@@ -257,7 +265,8 @@ impl Stream {
         Some(link)
     }
 
-    fn acknowledge(&mut self) {
+    /// Acknowledges all messages so far.
+    pub fn acknowledge(&mut self) {
         let frame = Frame::new(Kind::Ack, self.received, &(), &[]);
         self.unanswered = (0, 0);
         if let Some(link) = self.transmit() {

@@ -135,6 +135,15 @@ pub fn is_open_in(file: (u32, u32), pids: &[u32]) -> io::Result<bool> {
     Ok(false)
 }
 
+/// Returns whether two processes have one address space (`CLONE_VM`).
+pub fn shares_memory(first: u32, second: u32) -> io::Result<bool> {
+    /// `KCMP_VM` of include/uapi/linux/kcmp.h.
+    const KCMP_VM: u32 = 1;
+    // SAFETY: This type takes no pointer.
+    let order = unsafe { libc::syscall(libc::SYS_kcmp, first, second, KCMP_VM, 0, 0) };
+    Ok(nix::errno::Errno::result(order)? == 0)
+}
+
 fn is_same_file(one: (u32, u32), other: (u32, u32)) -> bool {
     /// `KCMP_FILE` of include/uapi/linux/kcmp.h.
     const KCMP_FILE: u32 = 0;

@@ -104,6 +104,13 @@ impl Destination for FakeDestination {
         })
     }
 
+    fn receive_head_start(&mut self, _: &[Box<dyn Connection>]) -> Result<(), Failure> {
+        Err(Failure::new(
+            FailureCode::SystemError,
+            "this machine allows no head start",
+        ))
+    }
+
     fn fetch_private_copies(&mut self, _ask: Ask<'_>) -> Result<(), Failure> {
         Ok(())
     }

@@ -24,6 +24,7 @@ use pmig_checkpoint::format::Description;
 use pmig_checkpoint::writer::Writer;
 use pmig_net::transport::Connection;
 use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_proto::MigrateExtras;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
@@ -36,6 +37,7 @@ use pmig_state::compat::facts::HostFacts;
 use pmig_state::memory::page_store::PageStore;
 use pmig_state::memory::postcopy::receiver::PostcopyTransfer;
 use pmig_state::memory::postcopy::request::ProcessMemory;
+use pmig_state::memory::precopy::order::Order;
 use pmig_state::resources::private_copies::transfer::Ask;
 use pmig_sys::kernel::PageTotals;
 use pmig_sys::kernel::SessionInfo;
@@ -232,11 +234,15 @@ impl Source for Foreign<Box<dyn traits::Source>> {
 
     fn head_start(
         &mut self,
-        _: &[Box<dyn Connection>],
+        streams: &[Box<dyn Connection>],
         _: (&Rounds<'_>, u64),
         _: &mut dyn FnMut(PageTotals),
     ) -> Result<(), Failure> {
-        Ok(())
+        // The released trait has none, so it is empty.
+        let sent = streams[0]
+            .try_clone()
+            .and_then(|mut first| Order::End.write(&mut first));
+        sent.map(drop).map_err(lost)
     }
 
     fn precopy(
@@ -295,6 +301,13 @@ struct ForeignDestination {
 impl Destination for ForeignDestination {
     fn pid(&self) -> u32 {
         self.inner.pid()
+    }
+
+    fn receive_head_start(&mut self, _: &[Box<dyn Connection>]) -> Result<(), Failure> {
+        Err(Failure::new(
+            FailureCode::SystemError,
+            "this machine allows no head start",
+        ))
     }
 
     fn fetch_private_copies(&mut self, ask: Ask<'_>) -> Result<(), Failure> {

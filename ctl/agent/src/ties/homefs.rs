@@ -296,9 +296,8 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
             );
         }
     });
-    let has_ended = process::pidfd_wait(pidfd, Duration::ZERO);
-    report_losses();
-    if has_ended {
+    if process::pidfd_wait(pidfd, Duration::ZERO) {
+        report_losses();
         let status = liveness::insist(|| watch.status());
         return outlive(agent, table, record, callers, status.ok().flatten());
     }
@@ -317,6 +316,7 @@ pub(super) fn serve(agent: &Agent, table: &TieTable, record: &Record, callers: &
             &format!("the file server may not outlive a reboot: {error}"),
         );
     }
+    report_losses();
 }
 
 /// Forgets a server that has ended with its last client, or at a shutdown without systemd. After a crash the client of a

@@ -45,8 +45,6 @@ pub(super) struct Call {
     pub(super) context: Context,
     pub(super) request: Request,
     pub(super) data: Vec<u8>,
-    /// That of the data, also once a worker has it.
-    pub(super) length: usize,
     /// Its place in the session's stream.
     pub(super) number: u64,
     /// Whether it is a write of which some may have returned to its task already.
@@ -65,7 +63,6 @@ impl Call {
             context: Context::default(),
             request,
             data: Vec::new(),
-            length: 0,
             number: 0,
             is_delayed: false,
             mounted: Vec::new(),

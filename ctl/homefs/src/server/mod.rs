@@ -46,9 +46,12 @@ use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Sessions end with their migrations, except on hosts that have crashed and not returned.
 const MAX_SESSIONS: usize = 64;
+/// How often it looks whether the agent has read its last signs.
+const LINGER_INTERVAL: Duration = Duration::from_millis(200);
 
 struct Server {
     roots: Roots,
@@ -59,6 +62,7 @@ struct Server {
     /// Until the first migration is committed.
     lease: Option<OwnedFd>,
     is_view: bool,
+    is_suspended: bool,
     stand_ins: StandIns,
     /// The sockets of agents, each with its [`Order::Yield`] or [`Order::YieldPids`].
     yields: Vec<(Order, OwnedFd)>,
@@ -142,6 +146,7 @@ impl Server {
             sessions: BTreeMap::new(),
             lease: None,
             is_view,
+            is_suspended: false,
             stand_ins: StandIns::new()?,
             yields: Vec::new(),
         })
@@ -154,7 +159,11 @@ impl Server {
 
     fn run(mut self, mailbox: &Mailbox) -> io::Result<()> {
         mailbox.sign(mailbox::STARTED);
-        while self.lease.is_some() || self.sessions.values().any(Session::is_needed) {
+        loop {
+            let is_needed = self.lease.is_some() || self.sessions.values().any(Session::is_needed);
+            if !is_needed && (self.is_suspended || !mailbox.has_unread_loss()?) {
+                break;
+            }
             let is_shared = self.sessions.values().filter(|own| !own.is_over).count() > 1;
             let all = self.sessions.values_mut();
             all.for_each(|session| session.set_shared(is_shared));
@@ -171,6 +180,7 @@ impl Server {
                 &mut entries,
                 timeouts
                     .chain([self.store.timeout(), self.stand_ins.timeout()])
+                    .chain([(!is_needed).then_some(LINGER_INTERVAL)])
                     .flatten()
                     .min(),
             )?;
@@ -233,7 +243,7 @@ impl Server {
                     // The agent takes a closed socket as a failure too.
                     let _ = mailbox::send(agent.as_fd(), &state, &[]);
                 }
-                (self.lease, self.sessions) = (None, BTreeMap::new());
+                (self.lease, self.sessions, self.is_suspended) = (None, BTreeMap::new(), true);
             }
             Order::Session(id) => {
                 let has_room = self.sessions.len() < MAX_SESSIONS;

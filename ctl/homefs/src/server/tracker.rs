@@ -62,7 +62,7 @@ const MAX_PREFETCHED: usize = 1024;
 pub(super) struct Tracker {
     session: SessionId,
     pub(super) nodes: Nodes,
-    opens: Opens,
+    pub(super) opens: Opens,
     watches: Watches,
     pub(super) leases: Leases,
     /// What the user has to be told of a mapped file.
@@ -388,7 +388,7 @@ impl Tracker {
     }
 
     /// Returns the node of the open file that a request is about.
-    pub(super) fn node_of(&self, request: &Request) -> Option<NodeNumber> {
+    fn node_of(&self, request: &Request) -> Option<NodeNumber> {
         self.opens.node_of(request.handle()?)
     }
 

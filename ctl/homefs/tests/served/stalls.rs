@@ -354,29 +354,36 @@ os.read(3, 1); log.write(b'7' * 4096); log.write(b'8')";
 #[test]
 #[ignore = "needs root"]
 fn the_agent_hears_of_a_delayed_append_that_fails_after_its_client_is_gone() {
-    // The first append is in a worker when the client goes, and the second in its lane.
+    // When the client goes, the answer to the first append is on its way, the second is in a worker, and the third in its lane.
     let program = "
 import os
-log = open('remote/mount/file', 'a+b', 0); log.write(b'7' * 4096); os.mkdir('first'); log.write(b'8' * 4096); os.mkdir('second')
+log = open('remote/mount/file', 'a+b', 0)
+for name in 'abc': log.write(b'7' * 4096); os.mkdir(name)
 os.read(3, 1)";
     let rig = Served::new();
     let remote = Stalling::mount(&rig);
     remote.with(|state| state.holds_data = true);
     let mut writer = rig.spawn(&format!("python3 -I - 3<&0 <<'END'{program}\nEND"));
-    until(|| rig.home.join("second").exists());
-    order(&rig.client, &Order::Sever);
-    until(|| rig.link.with(|link| link.is_closed_by_server));
-    for errno in [fuser::Errno::EDQUOT, fuser::Errno::ENOSPC] {
+    let fail = |errno| {
         until(|| remote.with(|state| !state.writes.is_empty()));
         remote.with(|state| state.writes.remove(0).0.error(errno));
-    }
+    };
+    until(|| rig.home.join("c").exists());
+    rig.link.with(|link| link.is_held = true);
+    fail(fuser::Errno::EFBIG);
+    until(|| remote.with(|state| !state.writes.is_empty()));
+    order(&rig.client, &Order::Sever);
+    until(|| rig.link.with(|link| link.is_closed_by_server));
+    fail(fuser::Errno::EDQUOT);
+    fail(fuser::Errno::ENOSPC);
     let mut signs = Signs::default();
     until(|| {
         signs.read(rig.server.mailbox.as_fd());
-        signs.losses.len() == 2
+        signs.losses.len() == 3
     });
     let file = rig.home.join("remote/mount/file");
-    for (text, cause) in signs.losses.iter().zip(["Disk quota", "No space left"]) {
+    let causes = ["File too large", "Disk quota", "No space left"];
+    for (text, cause) in signs.losses.iter().zip(causes) {
         let has_name = text.ends_with(&*file.to_string_lossy());
         assert!(text.contains(cause) && has_name, "{text}");
     }

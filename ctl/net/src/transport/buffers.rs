@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The receive buffer for a near peer: the memory of a small process arrives while it is still being restored.
 pub(super) const NEAR_BYTES: usize = 4 << 20;
 /// The window scale may allow less. It follows from `tcp_rmem` (`tcp_select_initial_window()`).
-pub(super) const MAX_BYTES: usize = 32 << 20;
+const MAX_BYTES: usize = 32 << 20;
 /// Buffers suffice for 10 Gbit/s.
 const BYTES_PER_MICROSECOND: u128 = 1250;
 /// Its pacing timers cost CPU time on a busy virtual machine, whose handshake may take milliseconds on a LAN.

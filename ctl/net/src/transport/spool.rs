@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Lets a peer send before anybody reads. The data waits in the receive buffers of its sockets, and so is not copied twice.
 
+use nix::sys::socket::getsockopt;
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt;
 use pmig_sys::procfs::system::sysctl;
@@ -12,15 +13,15 @@ use std::sync::Mutex;
 
 /// Less is not worth it.
 const MIN_BYTES: u64 = 8 << 20;
-/// Four times this fits `sk_rcvbuf`.
+/// Twice this, and the usual buffer, fit `sk_rcvbuf`.
 const MAX_BYTES: u64 = 500 << 20;
-/// All spools together get this part of `tcp_mem`'s first limit. Its `truesize` can be twice that of the data, and TCP's
+/// All spools together get this part of `tcp_mem`'s first limit. The kernel doubles it for `truesize`, and TCP's
 /// memory pressure would slow down every connection of the host.
 const TCP_MEM_SHARE: u64 = 4;
 
 static RESERVED: Mutex<u64> = Mutex::new(0);
 
-/// A share of this host's TCP memory, until it is dropped.
+/// A share of this host's TCP memory. Keep it as long as its sockets: a window that was advertised cannot be taken back.
 #[derive(Debug)]
 pub struct Spool(u64);
 
@@ -46,6 +47,13 @@ impl Spool {
     pub fn bytes(&self) -> u64 {
         self.0
     }
+
+    /// Adds its part to the receive buffer of one of `count` sockets.
+    pub fn make_room(&self, socket: BorrowedFd<'_>, count: u8) -> io::Result<()> {
+        let part = self.0 / u64::from(count.max(1));
+        let size = getsockopt(&socket, sockopt::RcvBuf)? / 2 + part as usize;
+        Ok(setsockopt(&socket, sockopt::RcvBufForce, &size)?)
+    }
 }
 
 impl Drop for Spool {
@@ -54,17 +62,11 @@ impl Drop for Spool {
     }
 }
 
-/// Lets a socket take all `bytes` of a spool.
-pub fn make_room(socket: BorrowedFd<'_>, bytes: u64) -> io::Result<()> {
-    // The kernel doubles it again. It must not shrink the buffer for a far peer.
-    let size = (2 * bytes as usize).max(super::buffers::MAX_BYTES);
-    Ok(setsockopt(&socket, sockopt::RcvBufForce, &size)?)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::io::Write;
+    use std::mem::ManuallyDrop;
     use std::net::TcpListener;
     use std::net::TcpStream;
     use std::os::fd::AsFd;
@@ -87,7 +89,8 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let mut sender = TcpStream::connect(listener.local_addr()?)?;
         let (mut receiver, _) = listener.accept()?;
-        make_room(receiver.as_fd(), BYTES)?;
+        // It is not counted, since the other test does that.
+        ManuallyDrop::new(Spool(2 * BYTES)).make_room(receiver.as_fd(), 2)?;
         sender.set_write_timeout(Some(Duration::from_secs(30)))?;
         sender.write_all(&vec![7; BYTES as usize])?;
         drop(sender);

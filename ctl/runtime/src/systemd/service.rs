@@ -219,7 +219,7 @@ impl ServiceDeparture {
         Ok(departure)
     }
 
-    /// Like [`Self::begin`], but systemd reloads in the background. [`Self::wait`] must precede the freeze.
+    /// Like [`Self::begin`], but systemd reloads in the background. [`Self::wait`] must precede the final freeze.
     pub fn announce(name: &str, main: u32) -> io::Result<Option<Self>> {
         // Even during a shutdown: `ExecStop=` could reach the migrated service over the network. A reload keeps all jobs.
         let mut departure = Self {

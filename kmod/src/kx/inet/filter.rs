@@ -31,7 +31,7 @@ use kernel::types::Opaque;
 
 /// Limit of the queue's `truesize`, in bytes. Senders of more have to notice the loss by themselves.
 const MAX_QUEUED_BYTES: i32 = 8 << 20;
-/// Segments of connections are queued only below this. They are retransmitted, and must not push out datagrams.
+/// Segments of connections are queued only below this. They are retransmitted, so the rest is left to datagrams.
 const MAX_SEGMENT_BYTES: i32 = 1 << 20;
 /// How long a packet is queued at most, in nanoseconds. Nobody waits longer for an answer.
 const MAX_QUEUED_NS: i64 = 60_000_000_000;
@@ -128,11 +128,11 @@ impl Filter {
             return Verdict::Accept;
         }
         let segment = segment_of(skb, ip);
-        let has_room =
-            segment != Segment::OfConnection || self.queued_bytes.load(Relaxed) < MAX_SEGMENT_BYTES;
+        let may_queue = segment != Segment::OfConnection
+            || (self.queued_bytes.load(Relaxed) < MAX_SEGMENT_BYTES && !skb.is_lro());
         if !self.is_total.load(Relaxed) && segment != Segment::Syn {
             Verdict::Accept
-        } else if is_incoming && has_room && !is_discovery {
+        } else if is_incoming && may_queue && !is_discovery {
             Verdict::Queue
         } else {
             Verdict::Discard

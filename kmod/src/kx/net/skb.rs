@@ -73,6 +73,15 @@ impl SkBuff {
         read_once!(self.raw(), len)
     }
 
+    /// Whether LRO has merged it, so that it cannot be split again (`skb_warn_if_lro()`).
+    pub(crate) fn is_lro(&self) -> bool {
+        // SAFETY: The buffer is borrowed, and `skb_shared_info` follows its linear data (`skb_shinfo()`).
+        unsafe {
+            let shared = net::skb_end_pointer(self.as_ptr()).cast::<net::skb_shared_info>();
+            (*shared).gso_size != 0 && (*shared).gso_type == 0
+        }
+    }
+
     /// The length of each packet in it: less than its own if GRO has merged several.
     pub(crate) fn segment_size(&self) -> u32 {
         // SAFETY: The buffer is borrowed, and `skb_shared_info` follows its linear data (`skb_shinfo()`).

@@ -5,11 +5,17 @@
 //! [spool](pmig_net::transport::spool).
 
 use crate::host::common::peer_tree;
+use crate::host::destination::staging::Arrived;
+use crate::host::destination::HostDestination;
 use crate::host::machine::HostMachine;
+use crate::host::streams::Stream;
 use crate::plan::ArrivalPlan;
+use pmig_net::transport::Connection;
 use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_state::image::data;
 use pmig_state::image::siblings;
+use pmig_state::memory::precopy::order::Order;
 use pmig_state::memory::precopy::receive::PrecopiedPages;
 use pmig_state::memory::staging::vessels::StagingVessels;
 
@@ -29,4 +35,38 @@ pub(crate) fn is_allowed(
         // Also if their cgroup turns out not to suit, and the pages have to be stored.
         && PrecopiedPages::has_room(plan.precopy_bytes)
         && !machine.page_cache.has_any_of(peer, &tree))
+}
+
+impl HostDestination {
+    /// See [`crate::machine::Destination::receive_head_start`]. `connection` is the first page stream.
+    pub(super) fn receive_first_round(
+        &mut self,
+        connection: &dyn Connection,
+    ) -> Result<Arrived, Failure> {
+        self.begin_staging()?;
+        let mut arrived = Arrived::new(PrecopiedPages::default(), self.allowance.memory());
+        match self.vessels.restorer.staged().vessels {
+            Some(_) => self.follow_orders(&mut arrived, connection)?,
+            None => self.skip_first_round()?,
+        }
+        Ok(arrived)
+    }
+
+    /// Reads what was meant for staging vessels. The source sends those pages again when it hears that there are none.
+    fn skip_first_round(&mut self) -> Result<(), Failure> {
+        let nowhere = Arrived::new(PrecopiedPages::default(), 0).receiver;
+        drop(nowhere.finish());
+        loop {
+            match self.next_order()? {
+                Order::End => return self.streams.run(Stream::end_compression).map(drop),
+                Order::Compress => self.streams.run(Stream::decompress).map(drop)?,
+                Order::Pages(_) => self.receive_stored(&nowhere).map(drop)?,
+                Order::Layout(_) => {}
+                Order::Await | Order::Shmem(..) => {
+                    let text = "a head start has only private memory";
+                    return Err(Failure::new(FailureCode::ProtocolError, text));
+                }
+            }
+        }
+    }
 }

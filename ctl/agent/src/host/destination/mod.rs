@@ -5,6 +5,7 @@ use crate::host::common::block_packets;
 use crate::host::common::failure;
 use crate::host::destination::cpu::CpuChange;
 use crate::host::destination::memory_limits::Reservation;
+use crate::host::destination::staging::Arrived;
 use crate::host::machine::HostMachine;
 use crate::host::streams::lost;
 use crate::host::streams::Streams;
@@ -207,8 +208,8 @@ pub(crate) struct HostDestination {
     pub(crate) tree: Tree,
     /// Whether pre-copy is directed by orders.
     pub(crate) is_ordered: bool,
-    /// Whether the source may have begun it while this host prepared.
-    has_head_start: bool,
+    /// What has arrived while this host prepared.
+    head_start: Option<Arrived>,
     /// The first error that has left work for the freeze.
     precopy_failure: Option<String>,
     /// Their share of the memory limits of their cgroups.
@@ -282,6 +283,12 @@ impl Destination for HostDestination {
         Ok(Prepared { ahead })
     }
 
+    fn receive_head_start(&mut self, streams: &[Box<dyn Connection>]) -> Result<(), Failure> {
+        self.open_streams(streams)?;
+        self.head_start = Some(self.receive_first_round(streams[0].as_ref())?);
+        Ok(())
+    }
+
     fn fetch_private_copies(&mut self, ask: Ask<'_>) -> Result<(), Failure> {
         let missing = || {
             Failure::new(
@@ -307,7 +314,9 @@ impl Destination for HostDestination {
         streams: &[Box<dyn Connection>],
         prepared: Prepared,
     ) -> Result<Precopied, Failure> {
-        self.open_streams(streams)?;
+        if self.head_start.is_none() {
+            self.open_streams(streams)?;
+        }
         let precopied = match prepared.ahead {
             true => self.receive_precopy(streams[0].as_ref())?,
             false => {

@@ -152,7 +152,7 @@ impl HostDestination {
             reservation,
             spare: None,
             is_ordered: plan.is_ordered,
-            has_head_start: plan.has_head_start,
+            head_start: None,
             streams: Streams::default(),
             page_store: None,
             postcopy_receiver: None,

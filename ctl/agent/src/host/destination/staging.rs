@@ -47,6 +47,23 @@ fn broken(error: io::Error) -> Failure {
     receive_error(error.raw_os_error(), error)
 }
 
+/// The pre-copied memory so far.
+#[derive(Debug)]
+pub(super) struct Arrived {
+    /// Has what is not staged.
+    pub(super) receiver: Arc<PrecopyReceiver>,
+    pub(super) pages: u64,
+}
+
+impl Arrived {
+    pub(super) fn new(known: PrecopiedPages, most: u64) -> Self {
+        Self {
+            receiver: Arc::new(PrecopyReceiver::new(known, most)),
+            pages: 0,
+        }
+    }
+}
+
 impl HostDestination {
     /// Returns whether there is room for `bytes` of pre-copied memory.
     pub(crate) fn has_room(&self, bytes: u64) -> bool {
@@ -145,47 +162,58 @@ impl HostDestination {
         &mut self,
         connection: &dyn Connection,
     ) -> Result<Option<(u64, PrecopiedPages)>, Failure> {
-        self.reservation.confirm()?;
+        let (head_start, host) = (self.head_start.take(), connection.identity());
+        if head_start.is_none() {
+            self.begin_staging()?;
+        }
         if self.is_ordered {
-            let vessels = match self.can_stage().then(|| self.staging_vessels()).transpose() {
-                Ok(vessels) => vessels.flatten(),
-                Err(error) => {
-                    self.fail_precopy(format!("cannot stage memory: {}", error.message));
-                    None
-                }
-            };
-            if vessels.is_none() {
-                self.end_preopen()?;
-            }
-            let stages = match vessels {
+            let stages = match self.vessels.restorer.staged().vessels {
                 Some(_) if self.is_preopening => STAGES | PREPARES,
                 Some(_) => STAGES,
                 None => 0,
             };
-            let has_cached = self.machine.page_cache.expects(&connection.identity());
+            let has_cached = self.machine.page_cache.expects(&host);
             self.streams
                 .first()?
                 .write_all(&[stages, has_cached.into()])
                 .map_err(broken)?;
-            self.vessels.restorer.staged().vessels = vessels;
         }
-        let mut known = PrecopiedPages::default();
-        let (none, host) = (PageCache::default(), connection.identity());
+        let (mut known, none) = (PrecopiedPages::default(), PageCache::default());
         // Only the first layout of a process takes cached pages.
-        let page_cache = match self.has_head_start {
-            true => &none,
-            false => &*self.machine.page_cache,
-        };
+        let page_cache = head_start
+            .as_ref()
+            .map_or(&*self.machine.page_cache, |_| &none);
         page_cache
             .recall(&host, &self.tree, &mut known, &mut *self.streams.first()?)
             .map_err(broken)?;
-        let receiver = Arc::new(PrecopyReceiver::new(known, self.allowance.memory()));
-        let pages = match self.is_ordered {
-            true => self.follow_orders(&receiver, connection)?,
-            false => self.receive_stored(&receiver)?,
-        };
+        let mut arrived =
+            head_start.unwrap_or_else(|| Arrived::new(known, self.allowance.memory()));
+        if self.is_ordered {
+            self.follow_orders(&mut arrived, connection)?;
+            self.end_orders(&arrived)?;
+        } else {
+            arrived.pages = self.receive_stored(&arrived.receiver)?;
+        }
+        let Arrived { receiver, pages } = arrived;
         self.check_precopy(&receiver, pages)?;
         Ok(receiver.finish().map(|stored| (pages, stored)))
+    }
+
+    /// Reserves the memory, and creates the staging vessels if that is possible.
+    pub(super) fn begin_staging(&mut self) -> Result<(), Failure> {
+        self.reservation.confirm()?;
+        let vessels = match self.can_stage().then(|| self.staging_vessels()).transpose() {
+            Ok(vessels) => vessels.flatten(),
+            Err(error) => {
+                self.fail_precopy(format!("cannot stage memory: {}", error.message));
+                None
+            }
+        };
+        if vessels.is_none() {
+            self.end_preopen()?;
+        }
+        self.vessels.restorer.staged().vessels = vessels;
+        Ok(())
     }
 
     fn staging_vessels(&self) -> Result<Option<StagingVessels>, Failure> {
@@ -205,41 +233,32 @@ impl HostDestination {
             .map_err(failure(FailureCode::RestoreFailed))
     }
 
-    fn follow_orders(
+    /// Carries out the orders up to the next [`Order::End`].
+    pub(super) fn follow_orders(
         &mut self,
-        receiver: &Arc<PrecopyReceiver>,
+        Arrived { receiver, pages }: &mut Arrived,
         connection: &dyn Connection,
-    ) -> Result<u64, Failure> {
-        let (mut pages, mut buffer, mut is_head_start) = (0, Vec::new(), false);
-        let answer = || {
-            let own = connection.try_clone();
-            own.and_then(|mut own| own.write_all(&[0])).map_err(broken)
-        };
+    ) -> Result<(), Failure> {
+        let mut buffer = Vec::new();
         loop {
             let order = self.next_order()?;
-            if !is_head_start && matches!(order, Order::End | Order::Await | Order::Shmem(..)) {
+            if matches!(order, Order::Await | Order::Shmem(..)) {
                 self.end_preopen()?;
             }
             match order {
-                Order::HeadStart if self.vessels.restorer.staged().vessels.is_none() => {
-                    self.skip_head_start()?;
-                    answer()?;
-                }
-                Order::HeadStart => is_head_start = true,
-                Order::End if std::mem::take(&mut is_head_start) => {
-                    self.streams.run(Stream::end_compression)?;
-                    answer()?;
-                }
-                Order::End => break,
-                Order::Await => answer()?,
+                Order::End => return self.streams.run(Stream::end_compression).map(drop),
+                Order::Await => connection
+                    .try_clone()
+                    .and_then(|mut own| own.write_all(&[0]))
+                    .map_err(broken)?,
                 Order::Compress => self.streams.run(Stream::decompress).map(drop)?,
                 Order::Layout(layout) => self.lay_out(receiver, &layout),
                 Order::Shmem(inode, parts) => {
-                    pages += self.receive_shmem(receiver, inode, &parts, &mut buffer)?
+                    *pages += self.receive_shmem(receiver, inode, &parts, &mut buffer)?
                 }
                 Order::Pages(pid) => {
                     let vessels = self.vessels.restorer.staged().vessels.as_ref();
-                    pages += match vessels.and_then(|vessels| vessels.receiver(pid)) {
+                    *pages += match vessels.and_then(|vessels| vessels.receiver(pid)) {
                         Some(whose) => {
                             self.streams
                                 .run(move |stream| stream.receive_batch(whose))?
@@ -252,39 +271,27 @@ impl HostDestination {
             receiver
                 .store()
                 .take_if(|store| !store.fits(self.allowance.memory()));
-            self.check_precopy(receiver, pages)?;
+            self.check_precopy(receiver, *pages)?;
         }
-        self.streams.run(Stream::end_compression)?;
-        match self.prebuild_survey() {
-            Ok(()) => {}
-            // The source starts over.
-            Err(error @ VesselError::PidTaken { .. }) if pages * PAGE_SIZE >= BULK_BYTES => {
-                return Err(build_error(error))
-            }
-            Err(error) => self.discard(receiver, error),
-        }
-        Ok(pages)
     }
 
-    fn next_order(&self) -> Result<Order, Failure> {
+    pub(super) fn next_order(&self) -> Result<Order, Failure> {
         Order::read(&mut *self.streams.first()?).map_err(broken)
     }
 
-    /// Reads what was meant for staging vessels. The source sends those pages again.
-    fn skip_head_start(&mut self) -> Result<(), Failure> {
-        let nowhere = Arc::new(PrecopyReceiver::new(PrecopiedPages::default(), 0));
-        drop(nowhere.finish());
-        loop {
-            match self.next_order()? {
-                Order::End => return self.streams.run(Stream::end_compression).map(drop),
-                Order::Compress => self.streams.run(Stream::decompress).map(drop)?,
-                Order::Pages(_) => self.receive_stored(&nowhere).map(drop)?,
-                Order::Layout(_) => {}
-                Order::Await | Order::HeadStart | Order::Shmem(..) => {
-                    return Err(broken(io::ErrorKind::InvalidData.into()))
-                }
+    fn end_orders(&mut self, arrived: &Arrived) -> Result<(), Failure> {
+        self.end_preopen()?;
+        match self.prebuild_survey() {
+            Ok(()) => {}
+            // The source starts over.
+            Err(error @ VesselError::PidTaken { .. })
+                if arrived.pages * PAGE_SIZE >= BULK_BYTES =>
+            {
+                return Err(build_error(error))
             }
+            Err(error) => self.discard(&arrived.receiver, error),
         }
+        Ok(())
     }
 
     /// Fails if an error has left too many of the `pages` so far for the freeze.
@@ -332,7 +339,10 @@ impl HostDestination {
         }
     }
 
-    fn receive_stored(&mut self, receiver: &Arc<PrecopyReceiver>) -> Result<u64, Failure> {
+    pub(super) fn receive_stored(
+        &mut self,
+        receiver: &Arc<PrecopyReceiver>,
+    ) -> Result<u64, Failure> {
         let receiver = receiver.clone();
         let totals = self.streams.run(move |stream| {
             Ok(PageTotals {

@@ -7,9 +7,12 @@ use crate::host::source::precopy::bytes_of;
 use crate::host::source::precopy::RoundState;
 use crate::host::source::HostSource;
 use crate::machine::Rounds;
+use pmig_host::process_tree;
 use pmig_proto::Failure;
-use pmig_state::memory::precopy::order::Order;
 use pmig_sys::kernel::PageTotals;
+use pmig_sys::process::shares_memory;
+use std::collections::HashSet;
+use std::time::Duration;
 
 impl HostSource {
     /// Sends at most `bytes` of private memory.
@@ -27,10 +30,30 @@ impl HostSource {
         let mut state = RoundState::head_start(bytes);
         let mut streams = std::mem::take(&mut self.memory.streams);
         let mut sink = StreamSink::new(&mut streams, true);
-        sink.order(&Order::HeadStart, &[], &mut state.totals)?;
         self.send_round(rounds, &mut sink, all, &mut state, progress)?;
         sink.finish(&mut state.totals)?;
         self.memory.streams = streams;
         Ok(state.totals)
+    }
+
+    /// Begins the next round, also for the processes that were forked while the destination prepared.
+    pub(super) fn catch_up(&mut self, deadline: Duration) -> Result<(), Failure> {
+        let known: HashSet<u32> = self.memory.tracked.iter().map(|one| one.pid).collect();
+        self.freeze_briefly(deadline, |source| {
+            source.renew_trackers();
+            let mut new = source.frozen.pids.clone();
+            new.retain(|pid| !known.contains(pid));
+            // A second tracker of an address space would end the first.
+            new.retain(|pid| {
+                let parent = process_tree::parent(*pid);
+                let is_clone = parent.map_or(Ok(false), |parent| shares_memory(parent, *pid));
+                let failures = &mut source.memory.failures;
+                matches!(
+                    is_clone.inspect_err(|error| failures.add(*pid, error)),
+                    Ok(false)
+                )
+            });
+            source.watch(&new, false);
+        })
     }
 }

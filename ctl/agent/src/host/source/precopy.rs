@@ -147,8 +147,7 @@ impl HostSource {
         if !self.memory.is_trackable {
             self.memory.failures.add_untracked_writes(&self.survey);
         } else if has_head_start {
-            // What was dirtied while the destination prepared says nothing of convergence.
-            self.checkpoint(rounds.deadline)?;
+            self.catch_up(rounds.deadline)?;
         } else {
             self.start_tracking(rounds.deadline, splits_all)?;
         }
@@ -193,9 +192,6 @@ impl HostSource {
                     bytes = known.memory,
                     "found in the destination's page cache"
                 );
-                if has_head_start {
-                    stream.read_exact(&mut [0]).map_err(lost)?;
-                }
             }
             // Shared memory comes first, and needs the restore helper.
             if !self.memory.shmem.is_empty() && std::mem::take(&mut is_preparing) {
@@ -241,19 +237,29 @@ impl HostSource {
         deadline: Duration,
         splits_all: bool,
     ) -> Result<(), Failure> {
+        self.freeze_briefly(deadline, |source| {
+            source.watch(&source.frozen.pids.clone(), splits_all)
+        })
+    }
+
+    pub(super) fn freeze_briefly(
+        &mut self,
+        deadline: Duration,
+        work: impl Fn(&mut Self),
+    ) -> Result<(), Failure> {
         let mut attempt = || {
-            let frozen = self.freeze(deadline).map(|()| self.watch(splits_all));
+            let frozen = self.freeze(deadline).map(|()| work(self));
             self.thaw().map(|()| frozen)
         };
         // A thread may be in uninterruptible sleep just then.
         attempt()?.or_else(|_| attempt()?)
     }
 
-    /// Starts dirty tracking for the frozen processes.
-    fn watch(&mut self, splits_all: bool) {
-        let frozen = &mut self.frozen;
+    /// Starts dirty tracking for these of the frozen processes.
+    pub(super) fn watch(&mut self, pids: &[u32], splits_all: bool) {
+        let (frozen, first) = (&mut self.frozen, self.memory.tracked.len());
         // Of processes that share memory (`CLONE_VM`) only the last to start keeps a valid log, and pages are sent for the first.
-        for pid in frozen.pids.iter().rev() {
+        for pid in pids.iter().rev() {
             let start = |tracker| PrecopyProcess::start(*pid, tracker, &frozen.pids, splits_all);
             let tracker = frozen.kernel.track(frozen.session, *pid);
             let tracker = tracker.map_err(|error| match error.errno() {
@@ -266,7 +272,16 @@ impl HostSource {
                 Err(error) => self.memory.failures.add(*pid, &error),
             }
         }
-        self.memory.tracked.reverse();
+        self.memory.tracked[first..].reverse();
+    }
+
+    /// Collects the dirty pages of the frozen processes for another round.
+    pub(super) fn renew_trackers(&mut self) {
+        let pids: HashSet<u32> = self.frozen.pids.iter().copied().collect();
+        // A process that has left the tree is not frozen.
+        self.memory.tracked.retain(|one| pids.contains(&one.pid));
+        let all = self.memory.tracked.iter_mut();
+        all.for_each(PrecopyProcess::checkpoint);
     }
 
     /// Freezes the processes briefly to collect the dirty pages for another round. Returns whether that succeeded.
@@ -276,15 +291,7 @@ impl HostSource {
         }
         let frozen = self.freeze(deadline);
         match &frozen {
-            Ok(()) => {
-                let pids: HashSet<u32> = self.frozen.pids.iter().copied().collect();
-                // A process that has left the tree is not frozen.
-                self.memory.tracked.retain(|one| pids.contains(&one.pid));
-                self.memory
-                    .tracked
-                    .iter_mut()
-                    .for_each(PrecopyProcess::checkpoint);
-            }
+            Ok(()) => self.renew_trackers(),
             Err(error) => {
                 let error =
                     std::io::Error::other(format!("cannot freeze for another round: {error}"));

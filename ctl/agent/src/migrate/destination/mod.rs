@@ -10,6 +10,7 @@ use crate::config::PeerPolicy;
 use crate::history::HistoryRecord;
 use crate::migrate::causes::reason_or;
 use crate::migrate::data::arrival::DataArrival;
+use crate::migrate::page_link::PageLink;
 use crate::migrate::phases::Phases;
 use crate::policy::Allowance;
 use crate::registry::ActiveGuard;
@@ -69,6 +70,7 @@ pub(crate) fn receive_migration(
         phases,
         has_private_copies: false,
         lacks_image: false,
+        pages: None,
         data: &mut data,
     }
     .run()
@@ -101,6 +103,8 @@ struct DestinationRun<'a> {
     phases: Phases<'a>,
     has_private_copies: bool,
     lacks_image: bool,
+    /// The page streams, from a head start until the phase `precopy`.
+    pages: Option<PageLink>,
     data: &'a mut DataArrival,
 }
 

@@ -17,6 +17,7 @@ use crate::peer;
 use crate::plan::ArrivalPlan;
 use crate::policy::max_records;
 use crate::policy::Allowance;
+use crate::registry::ActiveGuard;
 use crate::survey::Survey;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
@@ -64,6 +65,16 @@ fn wait_for(
             }
         }
     }
+}
+
+fn accept_streams(
+    active: &ActiveGuard<'_>,
+    count: u8,
+    cancel: &Cancel,
+) -> Result<PageLink, Failure> {
+    let first = wait_for(&active.pages, cancel)?;
+    let others = (1..count.min(MAX_STREAMS)).map(|_| wait_for(&active.stripes, cancel));
+    PageLink::new(first, others, cancel)
 }
 
 impl DestinationRun<'_> {
@@ -131,7 +142,9 @@ impl DestinationRun<'_> {
                 let spool = is_wanted.then(|| Spool::reserve(prepare.ahead)).flatten();
                 let length = spool.as_ref().map_or(0, Spool::bytes);
                 plan.has_head_start = spool.is_some();
-                agent.registry.set_spool(migration, spool);
+                agent
+                    .registry
+                    .set_spool(migration, spool.map(|own| (own, prepare.streams)));
                 link.send(&Wanted { length })?;
             }
             let mut vessel = container_image::fetch(agent, link, has_stream, |stream| {
@@ -143,6 +156,11 @@ impl DestinationRun<'_> {
                 agent.machine.destination(&plan, parts)
             })?;
             let prepared = vessel.prepare(&plan, page_store)?;
+            if plan.has_head_start {
+                let received = accept_streams(active, prepare.streams, cancel)
+                    .and_then(|pages| vessel.receive_head_start(&self.pages.insert(pages).all));
+                received.map_err(|failure| cancel.check().err().unwrap_or(failure))?;
+            }
             link.send(&prepared)?;
             if self.has_private_copies {
                 private_copies::fetch(agent, link, |ask| vessel.fetch_private_copies(ask))?;
@@ -173,9 +191,8 @@ impl DestinationRun<'_> {
     ) -> Result<PageLink, Failure> {
         let (link, active, cancel) = (self.link, self.active, &self.cancel);
         let mut receive = || {
-            let first = wait_for(&active.pages, cancel)?;
-            let others = (1..streams.min(MAX_STREAMS)).map(|_| wait_for(&active.stripes, cancel));
-            let pages = PageLink::new(first, others, cancel)?;
+            let accept = || accept_streams(active, streams, cancel);
+            let pages = self.pages.take().map_or_else(accept, Ok)?;
             link.send(&vessel.precopy(&pages.all, prepared)?.encode())?;
             Ok(pages)
         };

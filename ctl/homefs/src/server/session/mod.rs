@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The stream of one client: the order of its requests and answers, and back-pressure.
 
-mod orphans;
+mod losses;
 mod routing;
 mod working;
 
@@ -19,7 +19,7 @@ use crate::server::grants::Grants;
 use crate::server::lanes::Call;
 use crate::server::lanes::Lanes;
 use crate::server::nodes::SavedNodes;
-use crate::server::session::orphans::Orphans;
+use crate::server::session::losses::Losses;
 use crate::server::session::working::Finished;
 use crate::server::sockets::SavedListeners;
 use crate::server::sockets::Sockets;
@@ -60,7 +60,7 @@ pub(super) struct Session {
     /// A [`Request::As`] applies to the one after it.
     deferred: VecDeque<(u64, Request)>,
     lanes: Lanes,
-    orphans: Orphans,
+    losses: Losses,
     /// When a worker has last begun a request of a lane, and when one has last tried a lock that is waited for.
     pub(super) started_at: Instant,
     retried_at: Instant,
@@ -165,7 +165,7 @@ impl Session {
             stream: Stream::default(),
             deferred: VecDeque::new(),
             lanes: Lanes::default(),
-            orphans: Orphans::default(),
+            losses: Losses::default(),
             started_at: Instant::now(),
             retried_at: Instant::now(),
             has_to_release: false,
@@ -234,9 +234,7 @@ impl Session {
         }
         if !self.is_over && !self.serve_client(store, grants, own) {
             self.lanes.retain(|call| call.is_delayed);
-            if let Some(tracker) = &mut self.tracker {
-                self.orphans = Orphans::of(&self.lanes, tracker);
-            }
+            self.losses.end(&self.stream, self.tracker.as_mut());
             (self.is_over, self.tracker, self.stream) = (true, None, Stream::default());
             self.sockets.iter_mut().for_each(Sockets::end);
             (self.members, self.has_new_members) = (HashSet::new(), true);
@@ -498,9 +496,9 @@ impl Session {
     }
 
     fn answer(&mut self, id: u64, (outcome, data): &Answer) {
-        if self.is_over {
-            self.orphans.settle(id, outcome);
-        } else if id != NO_REPLY {
+        self.losses
+            .note_answer((id, outcome), &self.stream, self.tracker.as_mut());
+        if id != NO_REPLY && !self.is_over {
             protocol::send(&mut self.stream, id, outcome, data);
         }
     }

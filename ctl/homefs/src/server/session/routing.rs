@@ -51,7 +51,9 @@ impl Session {
         call.number = self.submitted;
         let tracker = self.tracker.as_ref().filter(|_| self.error.is_none());
         call.is_delayed = tracker.is_some_and(|own| own.may_be_delayed(&call.request));
-        call.length = data.len();
+        if let Request::Write(handle, _) = call.request {
+            self.losses.note_write(call.id, handle, data.len());
+        }
         let route = match !self.lanes.is_empty() && self.needs_barrier(store, &call) {
             true => Some((Lane::Barrier, Step::Follow)),
             false => self.route(store, &mut call, None),

@@ -35,10 +35,6 @@ pub enum Order {
     /// Comes before any shared memory or the second round if the destination has said [`PREPARES`]. That answers with a byte once it is prepared.
     /// After a head start it also follows each round but the last, whose pages may still be in the socket buffers.
     Await,
-    /// The orders up to the next [`Self::End`] were sent before the destination's first byte, as if it staged memory. If
-    /// it does not, both hosts forget them. It answers that end with a byte, before which nothing follows: a decompressor
-    /// reads ahead.
-    HeadStart,
 }
 
 /// In the destination's first byte: it stages memory.
