@@ -151,7 +151,7 @@ pub(crate) trait Source: Send + fmt::Debug {
         wanted: &[u8],
         connection: &dyn Connection,
     ) -> Result<u64, Failure>;
-    /// Begins the pre-copy with up to so many bytes, to a destination that still prepares. Calls `progress` as
+    /// Begins the pre-copy with up to about so many bytes, to a destination that still prepares. Calls `progress` as
     /// [`Self::precopy`] does, whose totals include these.
     fn head_start(
         &mut self,

@@ -49,6 +49,10 @@ impl HostDestination {
             Some(_) => self.follow_orders(&mut arrived, connection)?,
             None => self.skip_first_round()?,
         }
+        // The source then starts over, also if they were discarded just now.
+        if self.vessels.restorer.staged().vessels.is_none() {
+            arrived.pages = 0;
+        }
         Ok(arrived)
     }
 

@@ -14,14 +14,21 @@ use pmig_sys::process::shares_memory;
 use std::collections::HashSet;
 use std::time::Duration;
 
+/// What was sent while the destination prepared.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct HeadStart {
+    pub(super) totals: PageTotals,
+    pub(super) is_compressed: bool,
+}
+
 impl HostSource {
-    /// Sends at most `bytes` of private memory.
+    /// Sends up to about `bytes` of private memory.
     pub(super) fn send_head_start(
         &mut self,
         rounds: &Rounds<'_>,
         bytes: u64,
         progress: &mut dyn FnMut(PageTotals),
-    ) -> Result<PageTotals, Failure> {
+    ) -> Result<HeadStart, Failure> {
         if self.memory.is_trackable {
             self.start_tracking(rounds.deadline, false)?;
         }
@@ -32,8 +39,12 @@ impl HostSource {
         let mut sink = StreamSink::new(&mut streams, true);
         self.send_round(rounds, &mut sink, all, &mut state, progress)?;
         sink.finish(&mut state.totals)?;
+        let (totals, is_compressed) = (state.totals, sink.is_compressed());
         self.memory.streams = streams;
-        Ok(state.totals)
+        Ok(HeadStart {
+            totals,
+            is_compressed,
+        })
     }
 
     /// Begins the next round, also for the processes that were forked while the destination prepared.

@@ -30,6 +30,7 @@ use crate::host::machine::HostMachine;
 use crate::host::parked::is_gone;
 use crate::host::source::forwarding::SourceForwarding;
 use crate::host::source::frozen::Frozen;
+use crate::host::source::head_start::HeadStart;
 use crate::host::source::ties::SourceTies;
 use crate::host::streams::Streams;
 use crate::machine::Captured;
@@ -148,8 +149,7 @@ pub(crate) struct SourceMemory {
     failures: PrecopyFailures,
     /// Whether dirty tracking sees all writes to their memory.
     is_trackable: bool,
-    /// What was sent while the destination prepared.
-    head_start: Option<PageTotals>,
+    head_start: Option<HeadStart>,
     streams: Streams,
     /// Moves the memory to the page cache, in case the processes return.
     departing: DepartingProcesses,

@@ -72,6 +72,11 @@ pub(super) trait PageSink {
         Err(lost(io::ErrorKind::Unsupported.into()))
     }
 
+    /// Compresses all that follows the `totals` so far.
+    fn compress(&mut self, _totals: &PageTotals) -> Result<(), Failure> {
+        Err(lost(io::ErrorKind::Unsupported.into()))
+    }
+
     /// Makes the pages of this round available to the destination.
     fn end_round(&mut self) -> Result<(), Failure>;
 
@@ -97,6 +102,10 @@ impl<'a> StreamSink<'a> {
             probes: Probes::default(),
             compressed_from: None,
         }
+    }
+
+    pub(super) fn is_compressed(&self) -> bool {
+        self.compressed_from.is_some()
     }
 
     /// Sends `order`, or to an older destination an empty header with `magic` on every stream.
@@ -146,13 +155,17 @@ impl PageSink for StreamSink<'_> {
         if let Some(rate) = rate.filter(|_| self.compressed_from.is_none()) {
             let pays = |memory: ProcessMemory| compression_pays(&memory.sample(pid, &pages), rate);
             if ProcessMemory::open(&[pid]).and_then(pays).unwrap_or(false) {
-                self.compressed_from = Some(totals.bytes);
-                self.announce(&Order::Compress, PACKED_MAGIC)?;
-                self.streams.run(Stream::compress)?;
+                self.compress(totals)?;
             }
         }
         let is_whole = sent.pages * PAGE_SIZE == pages.iter().map(length).sum::<u64>();
         Ok(if is_whole { Vec::new() } else { pages })
+    }
+
+    fn compress(&mut self, totals: &PageTotals) -> Result<(), Failure> {
+        self.compressed_from = Some(totals.bytes);
+        self.announce(&Order::Compress, PACKED_MAGIC)?;
+        self.streams.run(Stream::compress).map(drop)
     }
 
     fn end_round(&mut self) -> Result<(), Failure> {

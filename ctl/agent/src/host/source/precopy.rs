@@ -60,9 +60,10 @@ impl RoundState {
         }
     }
 
+    /// Returns whether a batch of `bytes` brings the total nearer to the limit. The usual socket buffers take the rest.
     fn has_room(&self, bytes: u64) -> bool {
         self.limit
-            .is_none_or(|limit| self.totals.bytes + bytes <= limit)
+            .is_none_or(|limit| self.totals.bytes + bytes / 2 <= limit)
     }
 }
 
@@ -122,8 +123,9 @@ impl HostSource {
         progress: &mut dyn FnMut(PageTotals),
     ) -> Result<PageTotals, Failure> {
         let has_head_start = self.memory.head_start.is_some();
+        let head_start = self.memory.head_start.unwrap_or_default();
         let mut state = RoundState {
-            totals: self.memory.head_start.unwrap_or_default(),
+            totals: head_start.totals,
             ..RoundState::default()
         };
         let mut replies = connection
@@ -138,6 +140,9 @@ impl HostSource {
             // With cached pages, one write to a whole huge page would waste 511 of them.
             splits_all = flags[1] != 0;
             self.memory.shmem = PrecopyShmem::all(&self.survey, self.frozen.kernel.as_mut());
+        }
+        if head_start.is_compressed {
+            sink.compress(&state.totals)?;
         }
         if has_head_start && !state.stages {
             state.totals.pages = 0;
@@ -348,7 +353,7 @@ impl HostSource {
             0 => (bytes_of(&all) / 16).clamp(PROBE_BYTES, BATCH_BYTES),
             _ => SLOW_BATCH_BYTES,
         };
-        let part = |limit: u64| (limit / 8).max(PROBE_BYTES / 2).min(most);
+        let part = |limit: u64| (limit / 8).max(PROBE_BYTES).min(most);
         let most = state.limit.map_or(most, part) / PAGE_SIZE * PAGE_SIZE;
         let mut is_whole = true;
         for (index, (_, mut pages)) in all.into_iter().enumerate() {
