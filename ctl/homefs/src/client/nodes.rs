@@ -399,10 +399,6 @@ impl Nodes {
     pub(super) fn take_released(&mut self) -> Vec<(NodeNumber, u64)> {
         std::mem::take(&mut self.released)
     }
-
-    pub(super) fn has_released(&self) -> bool {
-        !self.released.is_empty()
-    }
 }
 
 #[cfg(test)]

@@ -75,8 +75,6 @@ pub(super) struct Writes {
     quiet_until: Option<Instant>,
     /// The read-only files that the server has yet to close.
     closed: Vec<Handle>,
-    /// When it is told of forgotten nodes, unless a request takes them along.
-    forgets_at: Option<Instant>,
 }
 
 impl Writes {
@@ -191,30 +189,6 @@ impl Client {
                 &[],
             );
         }
-        self.return_nodes();
-    }
-
-    /// Tells the server of the nodes that this end has forgotten.
-    fn return_nodes(&mut self) {
-        /// So many fit a frame.
-        const BATCH: usize = 1 << 16;
-        let all = self.nodes.take_released();
-        for some in all.chunks(BATCH).filter(|_| !self.is_severed) {
-            let forget = Request::Forget(some.to_vec());
-            protocol::send(&mut self.stream, protocol::NO_REPLY, &forget, &[]);
-        }
-    }
-
-    /// Like [`Self::send_due_writes`], for those nodes.
-    pub(super) fn return_due_nodes(&mut self) -> Option<Duration> {
-        let now = Instant::now();
-        if self.writes.forgets_at.take_if(|at| *at <= now).is_some() {
-            self.return_nodes();
-        }
-        if self.nodes.has_released() {
-            self.writes.forgets_at.get_or_insert(now + INTERVAL);
-        }
-        self.writes.forgets_at.map(|at| at - now)
     }
 
     /// Closes a file at home with the next request.
@@ -225,14 +199,14 @@ impl Client {
 
     /// Sends what has nothing to wait for. Returns when to look again, unless an answer comes.
     pub(super) fn send_due_writes(&mut self) -> Option<Duration> {
-        // Also with nothing to send: the next write then need not wake the client's thread to set its timer.
+        let has_any = self.writes.unsent.is_some() || !self.writes.closed.is_empty();
         let held = self
             .writes
             .held_until
             .max(self.writes.quiet_until)
+            .filter(|_| has_any)
             .and_then(|end| end.checked_duration_since(Instant::now()));
-        let has_any = self.writes.unsent.is_some() || !self.writes.closed.is_empty();
-        if has_any && held.is_none() && self.writes.unanswered == 0 {
+        if held.is_none() && self.writes.unanswered == 0 {
             self.send_writes();
         }
         held
