@@ -230,6 +230,15 @@ impl Stream {
         self.transmit();
     }
 
+    /// Sends [`Notice::Done`] behind an acknowledgement of all messages, which a direct link could bring too late.
+    pub fn finish(&mut self) {
+        let frame = Frame::new(Kind::Ack, self.received, &(), &[]);
+        if let Some(link) = self.catch_up() {
+            link.push(frame);
+        }
+        self.notify(&Notice::Done);
+    }
+
     /// Sends a notice, if there is a link.
     pub fn notify(&mut self, notice: &Notice) {
         if let Some(link) = self.catch_up() {
@@ -265,8 +274,7 @@ impl Stream {
         Some(link)
     }
 
-    /// Acknowledges all messages so far.
-    pub fn acknowledge(&mut self) {
+    fn acknowledge(&mut self) {
         let frame = Frame::new(Kind::Ack, self.received, &(), &[]);
         self.unanswered = (0, 0);
         if let Some(link) = self.transmit() {

@@ -22,7 +22,6 @@ use crate::protocol::Target;
 use crate::protocol::NO_REPLY;
 use nix::errno::Errno;
 use pmig_relay::files::Place;
-use pmig_relay::frame::Notice;
 use pmig_sys::procfs;
 use std::io;
 use std::time::Duration;
@@ -227,6 +226,6 @@ impl Client {
             self.finish(id, Side::Local, answer);
         }
         self.stream.abandon();
-        self.stream.notify(&Notice::Done);
+        self.stream.finish();
     }
 }

@@ -246,9 +246,7 @@ pub(crate) fn run(
             client.finish(id, Side::Local, answer);
         }
     }
-    // The server reports the errors of writes that it takes for unheard.
-    guard.stream.acknowledge();
-    guard.stream.notify(&Notice::Done);
+    guard.stream.finish();
     guard.stream.flush_all();
     Ok(())
 }

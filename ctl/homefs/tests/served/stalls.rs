@@ -25,6 +25,7 @@ use fuser::SessionACL;
 use fuser::WriteFlags;
 use nix::mount::MntFlags;
 use nix::mount::MsFlags;
+use pmig_relay::mailbox;
 use pmig_relay::mailbox::Order;
 use pmig_relay::mailbox::Signs;
 use std::ffi::OsStr;
@@ -220,6 +221,11 @@ fn output(child: Child) -> String {
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
+fn threads(rig: &Served) -> usize {
+    let all = fs::read_dir(format!("/proc/{}/task", rig.server.pid));
+    all.expect("listed").count()
+}
+
 fn unmount(rig: &Served) {
     nix::mount::umount2(&rig.home.join("remote/mount"), MntFlags::MNT_DETACH).expect("unmounted");
 }
@@ -315,13 +321,8 @@ fn an_append_in_a_worker_is_not_repeated_when_its_client_goes() {
     order(&rig.client, &Order::Sever);
     output(stalled);
     until(|| rig.link.with(|link| link.is_closed_by_server));
-    let threads = || {
-        fs::read_dir(format!("/proc/{}/task", rig.server.pid))
-            .expect("listed")
-            .count()
-    };
     remote.recover();
-    until(|| threads() == 1);
+    until(|| threads(&rig) == 1);
     assert_eq!(remote.with(|state| state.written.clone()), b"line\n");
     unmount(&rig);
 }
@@ -376,11 +377,18 @@ os.read(3, 1)";
     until(|| rig.link.with(|link| link.is_closed_by_server));
     fail(fuser::Errno::EDQUOT);
     fail(fuser::Errno::ENOSPC);
+    until(|| threads(&rig) == 1);
+    // The agent may be down, so the server waits for it.
+    let (own, theirs) = mailbox::pair().expect("a pair");
+    mailbox::send(rig.server.mailbox.as_fd(), &Order::Yield, &[theirs.as_fd()]).expect("sent");
+    drop(theirs);
+    mailbox::receive::<()>(own.as_fd()).expect("an answer");
     let mut signs = Signs::default();
     until(|| {
         signs.read(rig.server.mailbox.as_fd());
-        signs.losses.len() == 3
+        signs.is_closed
     });
+    assert_eq!(signs.losses.len(), 3, "{:?}", signs.losses);
     let file = rig.home.join("remote/mount/file");
     let causes = ["File too large", "Disk quota", "No space left"];
     for (text, cause) in signs.losses.iter().zip(causes) {
@@ -390,6 +398,21 @@ os.read(3, 1)";
     writer.stdin.take();
     output(writer);
     unmount(&rig);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_agent_is_not_told_of_an_error_that_the_process_has_got() {
+    let rig = Served::with(|setup| setup.mount = Some(("tmpfs", "size=4k")));
+    let text = output(rig.spawn("dd if=/dev/zero of=file bs=4k count=2 oflag=sync"));
+    assert!(text.contains("No space left"), "{text}");
+    order(&rig.client, &Order::Sever);
+    let mut signs = Signs::default();
+    until(|| {
+        signs.read(rig.server.mailbox.as_fd());
+        signs.is_closed
+    });
+    assert_eq!(signs.losses, [""; 0]);
 }
 
 #[test]

@@ -44,16 +44,16 @@ impl HostDestination {
         connection: &dyn Connection,
     ) -> Result<Arrived, Failure> {
         self.begin_staging()?;
-        let mut arrived = Arrived::new(PrecopiedPages::default(), self.allowance.memory());
+        let most = self.allowance.memory();
+        let new = || Arrived::new(PrecopiedPages::default(), most);
+        let mut arrived = new();
         match self.vessels.restorer.staged().vessels {
             Some(_) => self.follow_orders(&mut arrived, connection)?,
             None => self.skip_first_round()?,
         }
-        // The source then starts over, also if they were discarded just now.
-        if self.vessels.restorer.staged().vessels.is_none() {
-            arrived.pages = 0;
-        }
-        Ok(arrived)
+        // Without them the source starts over, also if they were discarded just now.
+        let stages = self.vessels.restorer.staged().vessels.is_some();
+        Ok(if stages { arrived } else { new() })
     }
 
     /// Reads what was meant for staging vessels. The source sends those pages again when it hears that there are none.

@@ -36,7 +36,7 @@ impl HostSource {
         (rounds.begun)(1, bytes_of(&all));
         let mut state = RoundState::head_start(bytes);
         let mut streams = std::mem::take(&mut self.memory.streams);
-        let mut sink = StreamSink::new(&mut streams, true);
+        let mut sink = StreamSink::for_head_start(&mut streams);
         self.send_round(rounds, &mut sink, all, &mut state, progress)?;
         sink.finish(&mut state.totals)?;
         let (totals, is_compressed) = (state.totals, sink.is_compressed());

@@ -34,6 +34,8 @@ const SLOW_RATE: f64 = 12.5e6;
 struct Probes {
     bytes: u64,
     time: Duration,
+    /// Whether later batches may wait for the peer instead of the link.
+    is_single: bool,
 }
 
 impl Probes {
@@ -47,7 +49,7 @@ impl Probes {
         self.bytes += bytes;
         self.time += time;
         let is_slow = (self.bytes as f64) < SLOW_RATE * self.time.as_secs_f64();
-        (is_first || is_slow).then_some((self.bytes, self.time))
+        (is_first || is_slow && !self.is_single).then_some((self.bytes, self.time))
     }
 }
 
@@ -102,6 +104,13 @@ impl<'a> StreamSink<'a> {
             probes: Probes::default(),
             compressed_from: None,
         }
+    }
+
+    /// Like [`Self::new`], for a destination that does not read yet.
+    pub(super) fn for_head_start(streams: &'a mut Streams) -> Self {
+        let mut sink = Self::new(streams, true);
+        sink.probes.is_single = true;
+        sink
     }
 
     pub(super) fn is_compressed(&self) -> bool {

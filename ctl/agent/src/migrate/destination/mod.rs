@@ -136,8 +136,11 @@ impl DestinationRun<'_> {
         first: &Frame,
         allowance: &Allowance,
     ) -> Result<(Doubt, Ready), Failure> {
-        let (vessel, prepare, prepared) = self.prepare(survey, first, allowance)?;
         let mut held = None;
+        let (vessel, prepare, prepared) = match self.prepare(survey, first, allowance, &mut held) {
+            Err(failure) if held.is_some() => return Err(self.abort_first(failure)),
+            prepared => prepared?,
+        };
         let fill = || {
             let vessel = held.insert(vessel).as_mut();
             let pages = self.precopy(vessel, prepare.streams, prepared)?;
@@ -146,12 +149,13 @@ impl DestinationRun<'_> {
             let postcopy = self.transfer(vessel, pages)?;
             self.rebuild(&mut held, postcopy)
         };
-        fill().map_err(|failure| {
-            // Abort before tearing down the vessel, which may take seconds: the processes stay frozen until the source
-            // is told.
-            abort(self.agent, self.link, &failure);
-            // The source answers with its own reason if it had one.
-            reason_or(&self.cancel, failure)
-        })
+        fill().map_err(|failure| self.abort_first(failure))
+    }
+
+    /// Aborts before the vessel is torn down, which may take seconds: the processes stay frozen until the source is told.
+    fn abort_first(&self, failure: Failure) -> Failure {
+        abort(self.agent, self.link, &failure);
+        // The source answers with its own reason if it had one.
+        reason_or(&self.cancel, failure)
     }
 }

@@ -78,11 +78,13 @@ fn accept_streams(
 }
 
 impl DestinationRun<'_> {
+    /// If the head start fails, what was prepared is left in `failed`: its drop would break the page streams.
     pub(super) fn prepare(
         &mut self,
         survey: &Survey,
         first: &Frame,
         allowance: &Allowance,
+        failed: &mut Option<Box<dyn Destination>>,
     ) -> Result<(Box<dyn Destination>, Prepare, Prepared), Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         let (active, cancel) = (self.active, &self.cancel);
@@ -159,7 +161,10 @@ impl DestinationRun<'_> {
             if plan.has_head_start {
                 let received = accept_streams(active, prepare.streams, cancel)
                     .and_then(|pages| vessel.receive_head_start(&self.pages.insert(pages).all));
-                received.map_err(|failure| cancel.check().err().unwrap_or(failure))?;
+                if let Err(failure) = received {
+                    *failed = Some(vessel);
+                    return Err(cancel.check().err().unwrap_or(failure));
+                }
             }
             link.send(&prepared)?;
             if self.has_private_copies {

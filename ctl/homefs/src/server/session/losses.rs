@@ -8,6 +8,7 @@ use crate::store::paths;
 use pmig_relay::mailbox;
 use pmig_relay::stream::Stream;
 use std::collections::HashMap;
+use std::collections::HashSet;
 use std::io;
 
 #[derive(Debug)]
@@ -24,7 +25,8 @@ pub(super) struct Losses {
     unanswered: HashMap<u64, Write>,
     /// Each text, with the sequence number of the last answer that it stands for.
     answered: HashMap<String, u64>,
-    is_over: bool,
+    /// Once the client is gone: the texts so far. Repeats could fill the mailbox.
+    signed: Option<HashSet<String>>,
 }
 
 fn name_of(tracker: Option<&mut Tracker>, handle: Handle) -> Option<String> {
@@ -67,21 +69,27 @@ impl Losses {
         };
         let name = write.name.or_else(|| name_of(tracker, write.handle));
         let name = name.as_deref().unwrap_or("a file");
-        let text = format!("a write has failed, and its process was not told: {cause}: {name}");
-        if self.is_over {
-            return mailbox::sign_loss(&text);
+        let text = format!("a write has failed, and its process may not know: {cause}: {name}");
+        if self.signed.is_some() {
+            return self.sign(text);
         }
         self.answered
             .retain(|_, sequence| !stream.is_acknowledged(*sequence));
         self.answered.insert(text, stream.next_sequence());
     }
 
+    fn sign(&mut self, text: String) {
+        if self.signed.get_or_insert_default().insert(text.clone()) {
+            mailbox::sign_loss(&text);
+        }
+    }
+
     /// When the client is gone.
     pub(super) fn end(&mut self, stream: &Stream, mut tracker: Option<&mut Tracker>) {
-        self.is_over = true;
-        for (text, sequence) in self.answered.drain() {
+        self.signed.get_or_insert_default();
+        for (text, sequence) in std::mem::take(&mut self.answered) {
             if !stream.is_acknowledged(sequence) {
-                mailbox::sign_loss(&text);
+                self.sign(text);
             }
         }
         for write in self.unanswered.values_mut() {
