@@ -101,6 +101,34 @@ def triggers() -> None:
     run(0, "systemctl disable --now activated.socket activated.timer activated.service; rm /etc/systemd/system/activated.* /usr/local/bin/activated")
 
 
+def slow_reload() -> None:
+    """A generator holds up the reload that gives an arrived service its own settings."""
+    server, generator = "/usr/bin/python3 -m http.server 7412", "/run/systemd/system-generators/hold"
+    unit = f"[Service]\nExecStart={server}\nExecStopPost=/usr/bin/true\nWorkingDirectory=/usr/share/common-licenses\n"
+    Path("/etc/systemd/system/held.service").write_text(unit + "[Install]\nWantedBy=multi-user.target\n")
+    run(0, "systemctl enable --now held")
+    request = "curl -sS 127.0.0.1:7412/GPL-2 | cmp - /usr/share/common-licenses/GPL-2"
+    until(0, request)
+    pid, script = main_pid(0, "held"), f'while test -e $0 && pgrep -fx "{server}"; do sleep 0.1; done'
+    run(1, f"mkdir -p $(dirname {generator}) && printf '#!/bin/sh\\n%s\\n' '{script}' >{generator} && chmod +x {generator}")
+    migration = subprocess.Popen(["pmigctl", "migrate", "held.service", "node2"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    try:
+        until(0, f"test ! -e /proc/{pid}")
+        run(0, request)
+        run(1, f"pgrep -fx '/bin/sh {generator} .*'")
+        # It has yet to enable the unit there.
+        assert migration.poll() is None
+    finally:
+        run(1, f"rm {generator}")
+    text = migration.communicate(timeout=PATIENCE)[0]
+    assert migration.returncode == 0 and "not confirmed" not in text, text
+    assert run(1, "systemctl is-enabled held") == "enabled"
+    runs_only_on(1, "held", pid)
+    stop_at_home("held", pid)
+    free_ports(1, "held.service")
+    run(0, "systemctl disable held && rm /etc/systemd/system/held.service")
+
+
 def align_accounts(refusal: str, host: int) -> None:
     """Runs the commands that a refusal has printed."""
     commands = re.findall(r"`(pmig-renumber [^`]+)`", refusal)
@@ -163,4 +191,13 @@ def placement():
 
 
 if __name__ == "__main__":
-    main({"drain": drain_redis, "take_back": drain_and_take_back, "triggers": triggers, "accounts": accounts, "placement": placement})
+    main(
+        {
+            "drain": drain_redis,
+            "take_back": drain_and_take_back,
+            "triggers": triggers,
+            "slow_reload": slow_reload,
+            "accounts": accounts,
+            "placement": placement,
+        }
+    )

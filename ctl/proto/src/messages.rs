@@ -224,7 +224,7 @@ pub struct SuppliedAfter {
 }
 body!(SuppliedAfter, Supplied);
 
-/// The source has killed its frozen copy: the destination may forget the migration.
+/// The source has killed its frozen copy: the destination may forget the migration. From the destination: the arrival is settled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Released;
 body!(Released, Released);

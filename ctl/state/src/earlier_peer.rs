@@ -66,6 +66,11 @@ pub fn has_head_start(version: &str) -> bool {
     renumbers(version) && !(11..=16).any(|minor| version.starts_with(&format!("0.{minor}.")))
 }
 
+/// Returns whether an agent of this `version` has `Running` sent at the thaw, and `Released` once the arrival is settled.
+pub fn confirms_arrival(version: &str) -> bool {
+    has_head_start(version)
+}
+
 /// Returns the obstacle to a destination with these `facts`, if its `version` does not make room for the registers of
 /// its CPU.
 pub fn of_cpu(version: &str, facts: &[u8]) -> Option<ObstacleReport> {

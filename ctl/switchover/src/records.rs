@@ -340,6 +340,17 @@ impl Workloads {
         )
     }
 
+    /// Like [`Self::resident`], also while the switchover of a thawed arrival is being finished.
+    pub fn arrived(&self, name: &str) -> io::Result<Option<Workload>> {
+        // In this order, since a switchover is removed after its result is written.
+        let committed: Vec<Switchover> = self.read_all(&[extension(Some(Outcome::Committed))])?;
+        let is_its = |one: &Switchover| one.role == Role::Destination && one.workload.name == name;
+        match committed.into_iter().find(is_its) {
+            Some(switchover) => Ok(Some(switchover.workload)),
+            None => self.resident(name),
+        }
+    }
+
     pub(crate) fn save_residence(&self, residence: &Residence) -> io::Result<()> {
         write(&self.residence_path(&residence.workload.name), residence)
     }

@@ -33,6 +33,7 @@
 //! Commit ─────────────────────────►             journaled first
 //!                 ◄──────────────── Running     journaled first
 //! Released ───────────────────────►             the source's copy is gone
+//!                 ◄──────────────── Released    the arrival is settled; since 0.17.0, and may cross the other
 //! ```
 //!
 //! Both sides send [`MessageKind::Ping`] once a second and treat a few seconds of silence as a lost peer. Either side
@@ -110,7 +111,7 @@ pub enum MessageKind {
     Commit = 15,
     /// The process runs on the destination.
     Running = 16,
-    /// The frozen copy of the source is gone.
+    /// The frozen copy of the source is gone, or the destination has settled the arrival.
     Released = 17,
     /// Asks for the outcome of a migration.
     Query = 18,

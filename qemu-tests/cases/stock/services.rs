@@ -22,6 +22,10 @@ pub(super) fn cases() -> Vec<Case> {
             "stock_services.py triggers",
         ),
         scenario(
+            "clients_do_not_wait_for_a_reload: they are forwarded while the destination's systemd is busy",
+            "stock_services.py slow_reload",
+        ),
+        scenario(
             "accounts_go_by_name: a service gets the destination's numbers, and nothing runs as a stranger",
             "stock_services.py accounts",
         ).spoils(),

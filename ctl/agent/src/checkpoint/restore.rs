@@ -227,7 +227,7 @@ impl Restore<'_> {
             peer_journal: self.agent.journal.id(),
         };
         let mut doubt = Doubt::new(id, entry.clone(), Some(parked), Duration::ZERO);
-        if doubt.run_here(self.agent, Duration::ZERO)? != Outcome::OnDestination {
+        if doubt.run_here(self.agent)? != Outcome::OnDestination {
             return Err(Failure::new(
                 FailureCode::RestoreFailed,
                 "the restored process could not be thawed and was killed",

@@ -31,9 +31,9 @@ impl Doubt {
     }
 
     /// Thaws the local copy.
-    fn thaw(&mut self) -> Result<(), Failure> {
+    fn thaw(&mut self, runs: &dyn Fn(i64)) -> Result<(), Failure> {
         if let Some(parked) = &mut self.parked {
-            self.thawed_at_ns = parked.thaw()?;
+            self.thawed_at_ns = parked.thaw_and_tell(runs)?;
         }
         Ok(())
     }
@@ -82,14 +82,24 @@ impl Doubt {
             tracing::error!(migration = %self.migration, "the process is lost: neither side has a copy");
             settle_source(agent, self.migration, pmig_switchover::Outcome::Aborted)?;
         }
-        self.thaw()?;
+        self.thaw(&|_| {})?;
         self.parked = None;
         Ok(Outcome::OnSource)
     }
 
+    /// [`Self::run_within`], without a wait.
+    pub(crate) fn run_here(&mut self, agent: &Agent) -> Result<Outcome, Failure> {
+        self.run_within(agent, Duration::ZERO, &|_| {})
+    }
+
     /// On the destination: takes ownership of the process and thaws it. Fails with `InDoubt` if the others of its group
-    /// are not prepared within `limit`.
-    pub(crate) fn run_here(&mut self, agent: &Agent, limit: Duration) -> Result<Outcome, Failure> {
+    /// are not prepared within `limit`. For `runs`, see [`crate::machine::Parked::thaw_and_tell`].
+    pub(crate) fn run_within(
+        &mut self,
+        agent: &Agent,
+        limit: Duration,
+        runs: &dyn Fn(i64),
+    ) -> Result<Outcome, Failure> {
         if self.is_given_up {
             // Its files and addresses have already been removed.
             return self.give_up_here(agent);
@@ -117,7 +127,7 @@ impl Doubt {
             }
         }
         self.note(agent, State::Running)?;
-        if let Err(failure) = self.thaw() {
+        if let Err(failure) = self.thaw(runs) {
             if has_siblings {
                 self.is_stuck = true;
                 // After a reboot `running` would make the source kill the only copy.

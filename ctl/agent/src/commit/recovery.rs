@@ -17,7 +17,6 @@
 
 use std::collections::HashSet;
 use std::path::Path;
-use std::time::Duration;
 
 use pmig_core::commit;
 use pmig_core::commit::Deed;
@@ -142,7 +141,7 @@ fn recover_session(
         (Deed::Run, Some(entry)) => {
             let first = agent.options.doubt_first_delay;
             let mut doubt = Doubt::new(migration, entry, Some(parked), first);
-            if let Err(failure) = doubt.run_here(agent, Duration::ZERO) {
+            if let Err(failure) = doubt.run_here(agent) {
                 // The source must not be told that it runs.
                 doubt.last_error = failure.message;
                 agent.doubts.add(doubt);

@@ -164,7 +164,7 @@ fn apply(agent: &Agent, doubt: &mut Doubt, answer: Answer) -> Result<Outcome, Fa
     match commit::hears(doubt.entry.role.into(), answer) {
         Deed::LetGo => doubt.is_running_there(agent),
         Deed::TakeBack => doubt.never_ran_there(agent),
-        Deed::Run => doubt.run_here(agent, Duration::ZERO),
+        Deed::Run => doubt.run_here(agent),
         Deed::GiveUp => doubt.give_up_here(agent),
         Deed::Supply => {
             doubt.serve(agent)?;
@@ -202,7 +202,7 @@ pub(crate) fn answer(agent: &Agent, query: &Query) -> Result<Answer, Failure> {
             if let Some(doubt) = agent.doubts.get(query.migration, Role::Destination) {
                 let mut doubt = lock(&doubt);
                 if doubt.outcome.is_none() {
-                    match doubt.run_here(agent, Duration::ZERO) {
+                    match doubt.run_here(agent) {
                         // `resolve` takes a peer that fails to answer for unreachable.
                         Err(failure) if failure.code == FailureCode::InDoubt => {
                             doubt.last_error = failure.message;
@@ -330,7 +330,7 @@ fn decide(agent: &Agent, shared: &Mutex<Doubt>, decision: Decision) -> Result<()
     tracing::warn!(%migration, role = %entry.role, ?decision, "an administrator decides");
     let outcome = match (entry.role, decision) {
         (Role::Source, Decision::RunHere) => doubt.never_ran_there(agent)?,
-        (Role::Destination, Decision::RunHere) => doubt.run_here(agent, Duration::ZERO)?,
+        (Role::Destination, Decision::RunHere) => doubt.run_here(agent)?,
         (Role::Destination, Decision::KillHere) => doubt.give_up_here(agent)?,
         (Role::Source, Decision::KillHere) => {
             // The journal stays at `committed`: a destination that waits for the decision must still get it.

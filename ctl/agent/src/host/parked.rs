@@ -233,6 +233,10 @@ impl Parked for HostParked {
     }
 
     fn thaw(&mut self) -> Result<i64, Failure> {
+        self.thaw_and_tell(&|_| {})
+    }
+
+    fn thaw_and_tell(&mut self, runs: &dyn Fn(i64)) -> Result<i64, Failure> {
         // `kill` has begun: its files may be set aside, and its checkpoint restored elsewhere.
         if self.undo_log.container.is_some() && self.undo_log.left_container.is_some() {
             let text = "the container has left and cannot resume here; if its checkpoint was moved away, put that back";
@@ -255,6 +259,9 @@ impl Parked for HostParked {
         }
         let thawed_at = realtime_ns();
         self.ties.after_thaw();
+        if self.postcopy_receiver.is_none() {
+            runs(thawed_at);
+        }
         placement::confirm(&self.undo_log);
         self.spent = None;
         // Before the reload that gives a service its own settings. The processes run, so a failure is only reported.

@@ -23,7 +23,9 @@ use pmig_proto::Role;
 use pmig_proto::Running;
 use pmig_proto::Supplied;
 use pmig_proto::SuppliedAfter;
+use pmig_state::earlier_peer;
 use pmig_wire::message::MessageKind;
+use std::cell::OnceCell;
 use std::thread;
 use std::time::Duration;
 
@@ -139,24 +141,33 @@ impl DestinationRun<'_> {
 
     fn thaw(&mut self, doubt: &mut Doubt) -> Result<(), Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
-        let outcome = self
-            .phases
-            .run(Phase::Thaw, |_| doubt.run_here(agent, DECISION_LIMIT))?;
-        let thawed_at_ns = doubt.thawed_at_ns;
+        // If the connection fails from here on, the source can query the outcome.
+        let told = OnceCell::new();
+        let tell = |thawed_at_ns, is_supplied| {
+            let running = Running {
+                thawed_at_ns,
+                is_supplied,
+            };
+            *told.get_or_init(|| link.send(&running).is_ok())
+        };
+        // Ties and forwarded clients wait for the source's kill, which must not wait for syncs, systemd or an engine.
+        let confirms = earlier_peer::confirms_arrival(&self.hello.agent);
+        let runs = |thawed_at_ns| {
+            if confirms {
+                tell(thawed_at_ns, false);
+            }
+        };
+        let outcome = self.phases.run(Phase::Thaw, |_| {
+            doubt.run_within(agent, DECISION_LIMIT, &runs)
+        })?;
         if outcome != doubt::Outcome::OnDestination {
             let cause = &doubt.last_error;
             let message =
                 format!("the restored process could not be thawed and was killed: {cause}");
             return Err(Failure::new(FailureCode::RestoreFailed, message));
         }
-        // If the connection fails from here on, the source can query the outcome.
         let transfer = agent.postcopy_table.get(migration);
-        let is_supplied = transfer.is_some();
-        let running = Running {
-            thawed_at_ns,
-            is_supplied,
-        };
-        let mut hears = link.send(&running).is_ok();
+        let mut hears = tell(doubt.thawed_at_ns, transfer.is_some());
         self.phases.run(Phase::Postcopy, |_| {
             agent.postcopy_table.wait(agent, migration)?;
             if let Some(transfer) = transfer {
@@ -173,6 +184,10 @@ impl DestinationRun<'_> {
             migration: Some(migration),
             ..HistoryRecord::now(pid, &self.peer.host, Role::Destination)
         });
+        if hears && confirms {
+            // The source reports it if this is lost.
+            let _ = link.send(&Released);
+        }
         self.phases.run(Phase::Release, |_| {
             if hears && link.receive_sealed::<Released>(RELEASED_LIMIT).is_ok() {
                 switchover::release(agent, migration)?;

@@ -24,12 +24,13 @@ use pmig_proto::Role;
 use pmig_proto::Running;
 use pmig_proto::Supplied;
 use pmig_proto::SuppliedAfter;
+use pmig_state::earlier_peer;
 use pmig_state::memory::postcopy::server::PageServer;
 use pmig_sys::sync::lock;
 use std::time::Duration;
 use std::time::Instant;
 
-/// How long the destination may take to answer the commit before the migration is in doubt.
+/// How long the destination may take to answer the commit before the migration is in doubt, and then to settle the arrival.
 const RUNNING_LIMIT: Duration = Duration::from_secs(60);
 
 /// How long the destination may take to report post-copy complete after it has stopped requesting pages.
@@ -142,6 +143,12 @@ impl SourceRun<'_> {
             )?;
             // If this is lost, the destination only keeps its journal entry for longer than necessary.
             let _ = peer.link.send(&Released);
+            if earlier_peer::confirms_arrival(&peer.welcome.agent) {
+                let confirmed = peer.link.receive_sealed::<Released>(RUNNING_LIMIT);
+                self.unconfirmed = confirmed.err().map(|failure| {
+                    format!("it runs on the destination, which has not confirmed that the arrival is settled: {}; see `pmigctl status` there", failure.message)
+                });
+            }
             Ok(running)
         })
     }

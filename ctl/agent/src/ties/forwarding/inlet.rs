@@ -153,8 +153,8 @@ pub(crate) fn connections_of(
 
 /// Returns the answer for the clients of `wanted`, if that is not on this host.
 fn absence(workloads: &Workloads, wanted: &WorkloadId) -> io::Result<Option<Verdict>> {
-    let resident = workloads.resident(&wanted.name)?;
-    if resident.as_ref().map(WorkloadId::from).as_ref() == Some(wanted) {
+    let arrived = workloads.arrived(&wanted.name)?;
+    if arrived.as_ref().map(WorkloadId::from).as_ref() == Some(wanted) {
         return Ok(None);
     }
     // While it arrives, the record is that of its last departure.
