@@ -262,6 +262,7 @@ impl Parked for HostParked {
         if self.postcopy_receiver.is_none() {
             runs(thawed_at);
         }
+        self.ties.resume_client(self.pid);
         placement::confirm(&self.undo_log);
         self.spent = None;
         // Before the reload that gives a service its own settings. The processes run, so a failure is only reported.
