@@ -131,11 +131,6 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(120).thorough(),
         Case::new(
-            "unsettled_arrival_is_noted: the destination's agent dies after the thaw",
-            unsettled,
-        )
-        .timeout(120),
-        Case::new(
             "both agents die while a process is frozen, and come back",
             both_die,
         )
@@ -385,22 +380,6 @@ fn cut(cluster: &Cluster, gone: Duration) -> Result<()> {
         failures.join("\n\n")
     );
     Ok(())
-}
-
-fn unsettled(cluster: &Cluster) -> Result<()> {
-    let agents = agents(cluster)?;
-    let workload = Workload::start(cluster.guest(0), VICTIM)?;
-    with_fault(&agents, 1, "destination:thaw:end:kill")?;
-    let told = agents.pmigctl(0, &format!("migrate {} node2", workload.pid))?;
-    let during = told.to_string();
-    ensure!(
-        told.success() && during.contains("has not confirmed that the arrival is settled"),
-        "{during}"
-    );
-    ensure!(workload.processes(cluster.guest(0))?.is_empty());
-    agents.wait_for_death(1, Duration::from_secs(30))?;
-    agents.start(1)?;
-    recover(cluster, &agents, &workload, &during)
 }
 
 /// The outage is longer than the `TCP_USER_TIMEOUT` of new connections.

@@ -101,7 +101,7 @@ def triggers() -> None:
     run(0, "systemctl disable --now activated.socket activated.timer activated.service; rm /etc/systemd/system/activated.* /usr/local/bin/activated")
 
 
-def slow_reload() -> None:
+def slow_reload(agent_dies: bool) -> None:
     """A generator holds up the reload that gives an arrived service its own settings."""
     server, generator = "/usr/bin/python3 -m http.server 7412", "/run/systemd/system-generators/hold"
     unit = f"[Service]\nExecStart={server}\nExecStopPost=/usr/bin/true\nWorkingDirectory=/usr/share/common-licenses\n"
@@ -118,12 +118,19 @@ def slow_reload() -> None:
         run(1, f"pgrep -fx '/bin/sh {generator} .*'")
         # It has yet to enable the unit there.
         assert migration.poll() is None
+        if agent_dies:
+            run(1, "pkill -KILL --oldest -x pmigctl")
+            migration.wait(PATIENCE)
     finally:
         run(1, f"rm {generator}")
     text = migration.communicate(timeout=PATIENCE)[0]
-    assert migration.returncode == 0 and "not confirmed" not in text, text
+    assert migration.returncode == 0 and ("not confirmed" in text) == agent_dies, text
+    if agent_dies:
+        assert "not confirmed" in run(0, "pmigctl status")
+        until(1, "systemctl is-enabled held && pmigctl status")
     assert run(1, "systemctl is-enabled held") == "enabled"
     runs_only_on(1, "held", pid)
+    run(0, request)
     stop_at_home("held", pid)
     free_ports(1, "held.service")
     run(0, "systemctl disable held && rm /etc/systemd/system/held.service")
@@ -196,7 +203,8 @@ if __name__ == "__main__":
             "drain": drain_redis,
             "take_back": drain_and_take_back,
             "triggers": triggers,
-            "slow_reload": slow_reload,
+            "slow_reload": lambda: slow_reload(agent_dies=False),
+            "unsettled": lambda: slow_reload(agent_dies=True),
             "accounts": accounts,
             "placement": placement,
         }

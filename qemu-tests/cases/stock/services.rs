@@ -26,6 +26,10 @@ pub(super) fn cases() -> Vec<Case> {
             "stock_services.py slow_reload",
         ),
         scenario(
+            "unsettled_arrival_is_finished: the source reports it, and the destination's next agent settles it",
+            "stock_services.py unsettled",
+        ).spoils(),
+        scenario(
             "accounts_go_by_name: a service gets the destination's numbers, and nothing runs as a stranger",
             "stock_services.py accounts",
         ).spoils(),

@@ -8,6 +8,7 @@ use pmig_proto::FailureCode;
 use pmig_proto::Owner;
 use pmig_proto::Purpose;
 use pmig_state::memory::postcopy::server::PageServer;
+use std::sync::Once;
 use std::time::Duration;
 
 use crate::agent::Agent;
@@ -127,7 +128,19 @@ impl Doubt {
             }
         }
         self.note(agent, State::Running)?;
-        if let Err(failure) = self.thaw(runs) {
+        let (migration, entry, registered) = (self.migration, self.entry.clone(), Once::new());
+        let register = || {
+            if entry.peer.host != PEER {
+                let residents = &agent.cluster.residents;
+                registered.call_once(|| residents.arrived(migration, entry.pid, &entry.peer.host));
+            }
+        };
+        // The source may recall the job as soon as it has been told.
+        let thawed = self.thaw(&|thawed_at| {
+            register();
+            runs(thawed_at);
+        });
+        if let Err(failure) = thawed {
             if has_siblings {
                 self.is_stuck = true;
                 // After a reboot `running` would make the source kill the only copy.
@@ -145,12 +158,7 @@ impl Doubt {
         if let Some(supply) = self.parked.take().and_then(|parked| parked.postcopy()) {
             agent.postcopy_table.add(self.migration, supply);
         }
-        if self.entry.peer.host != PEER {
-            agent
-                .cluster
-                .residents
-                .arrived(self.migration, self.entry.pid, &self.entry.peer.host);
-        }
+        register();
         Ok(Outcome::OnDestination)
     }
 

@@ -418,6 +418,10 @@ impl Parked for FakeParked {
         Ok(realtime_ns())
     }
 
+    fn thaw_and_tell(&mut self, runs: &dyn Fn(i64)) -> Result<i64, Failure> {
+        self.thaw().inspect(|thawed_at| runs(*thawed_at))
+    }
+
     fn postcopy(self: Box<Self>) -> Option<Box<dyn PostcopyTransfer>> {
         None
     }

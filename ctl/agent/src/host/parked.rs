@@ -264,9 +264,9 @@ impl Parked for HostParked {
         }
         self.ties.resume_client(self.pid);
         placement::confirm(&self.undo_log);
-        self.spent = None;
         // Before the reload that gives a service its own settings. The processes run, so a failure is only reported.
         let _ = self.switch_over(true);
+        self.spent = None;
         self.undo_log.settle();
         self.ties
             .report(self.pid, &take_failures(&mut self.undo_log));
@@ -335,7 +335,6 @@ impl Parked for HostParked {
                 self.switch_over(false)
             });
         runtime::notify(Event::Killed, &mut self.supervisor);
-        // A recall prints no notes.
         self.supervisor
             .failures
             .extend(cut_off.iter().map(|note| note.message.clone()));

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The commit on the source, and the phases after it.
 
+use crate::agent::Agent;
 use crate::journal::Entry;
 use crate::machine::Parked;
 use crate::machine::Source;
@@ -17,6 +18,7 @@ use pmig_net::link::Link;
 use pmig_proto::Commit;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
 use pmig_proto::Owner;
 use pmig_proto::Progress;
 use pmig_proto::Released;
@@ -63,6 +65,18 @@ fn wait_for_postcopy(
             Ok(frame) if frame.parse::<Supplied>().is_ok() => return Ok(None),
             frame => return Ok(Some(frame?.parse::<SuppliedAfter>()?.page_wait_us)),
         }
+    }
+}
+
+/// Lists in the report and in `pmigctl status` that the destination has fallen silent after the thaw.
+fn report_unsettled(agent: &Agent, migration: MigrationId, entry: &Entry, cause: &Failure) {
+    let text = format!(
+        "{} runs it, but has not confirmed that the arrival is settled: {}; see `pmigctl status` there",
+        entry.peer.host, cause.message
+    );
+    match agent.machine.ties() {
+        Some(table) => table.failures.report(migration, entry.pid, &text),
+        None => tracing::error!("{text}"),
     }
 }
 
@@ -144,10 +158,9 @@ impl SourceRun<'_> {
             // If this is lost, the destination only keeps its journal entry for longer than necessary.
             let _ = peer.link.send(&Released);
             if earlier_peer::confirms_arrival(&peer.welcome.agent) {
-                let confirmed = peer.link.receive_sealed::<Released>(RUNNING_LIMIT);
-                self.unconfirmed = confirmed.err().map(|failure| {
-                    format!("it runs on the destination, which has not confirmed that the arrival is settled: {}; see `pmigctl status` there", failure.message)
-                });
+                if let Err(failure) = peer.link.receive_sealed::<Released>(RUNNING_LIMIT) {
+                    report_unsettled(agent, migration, entry, &failure);
+                }
             }
             Ok(running)
         })

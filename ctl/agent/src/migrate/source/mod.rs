@@ -98,7 +98,6 @@ fn migrate_once(
         rate: None,
         page_wait_us: None,
         remains: None,
-        unconfirmed: None,
         server: None,
         first_stream: None,
         pages: None,
@@ -130,8 +129,6 @@ struct SourceRun<'a> {
     page_wait_us: Option<u64>,
     /// What the release could not remove.
     remains: Option<ObstacleReport>,
-    /// The note on a destination that has fallen silent after the thaw.
-    unconfirmed: Option<String>,
     /// Whether the destination asks for private copies.
     has_private_copies: bool,
     /// Whether it asks for the image of their container.
@@ -257,7 +254,6 @@ impl SourceRun<'_> {
             notes.push("the destination has too little free memory for pre-copy".to_owned());
         }
         let thawed_at = self.decide(source, peer, served)?;
-        notes.extend(self.unconfirmed.take());
         let thawed_at = thawed_at.map_or_else(realtime_ns, |time| {
             time.saturating_sub(peer.clock_offset_ns)
         });

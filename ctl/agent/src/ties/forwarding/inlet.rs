@@ -12,6 +12,7 @@ use crate::ties::forwarding::protocol::Call;
 use crate::ties::forwarding::protocol::Verdict;
 use crate::ties::forwarding::protocol::GROUP_PROBE;
 use crate::workload_call;
+use pmig_host::workload::Workload;
 use pmig_net::transport::Connection;
 use pmig_proto::read_body;
 use pmig_proto::system_error;
@@ -153,8 +154,10 @@ pub(crate) fn connections_of(
 
 /// Returns the answer for the clients of `wanted`, if that is not on this host.
 fn absence(workloads: &Workloads, wanted: &WorkloadId) -> io::Result<Option<Verdict>> {
-    let arrived = workloads.arrived(&wanted.name)?;
-    if arrived.as_ref().map(WorkloadId::from).as_ref() == Some(wanted) {
+    let is_wanted =
+        |found: Option<Workload>| found.is_some_and(|own| WorkloadId::from(&own) == *wanted);
+    // The first is cheaper, and is asked for each client and datagram.
+    if is_wanted(workloads.resident(&wanted.name)?) || is_wanted(workloads.arrived(&wanted.name)?) {
         return Ok(None);
     }
     // While it arrives, the record is that of its last departure.
