@@ -83,7 +83,7 @@ pub enum Order {
         /// Whether the processes are frozen for another migration.
         pause: bool,
     },
-    /// To a proxy that was told to stay paused: the processes stay here after all. To a file client: they are thawed.
+    /// To a proxy that was told to stay paused: the processes stay here after all.
     Resume,
     /// To a proxy: answer on the socket that comes with this, with `Result<scrollback, reason>` and a pty master. Leave
     /// the master alone until that socket is closed.

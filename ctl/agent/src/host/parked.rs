@@ -262,7 +262,6 @@ impl Parked for HostParked {
         if self.postcopy_receiver.is_none() {
             runs(thawed_at);
         }
-        self.ties.resume_client(self.pid);
         placement::confirm(&self.undo_log);
         // Before the reload that gives a service its own settings. The processes run, so a failure is only reported.
         let _ = self.switch_over(true);

@@ -63,15 +63,11 @@ pub(crate) struct Transition {
 }
 
 /// Gives a relay an order, unless it has ended.
-fn try_order(record: &Record, order: &Order) -> io::Result<()> {
-    match liveness::of(&record.process)? {
+fn order(record: &Record, order: &Order) -> io::Result<()> {
+    liveness::insist(|| match liveness::of(&record.process)? {
         Liveness::Alive { mailbox, .. } => mailbox::send(mailbox.as_fd(), order, &[]),
         Liveness::Ended(_) => Ok(()),
-    }
-}
-
-fn order(record: &Record, order: &Order) -> io::Result<()> {
-    liveness::insist(|| try_order(record, order))
+    })
 }
 
 /// Forgets a proxy, so that nobody reports its end, and kills it.
@@ -342,30 +338,13 @@ impl Transition {
         Some(deputy.process.pid)
     }
 
-    /// Returns the records of the homefs clients of an arrival whose first process is `pid`.
-    fn clients(&self, pid: u32) -> impl Iterator<Item = (&TieTable, Record)> {
-        let is_its =
-            move |one: &Record| matches!(one.end, End::FileClient { root, .. } if root == pid);
-        let table = self.table.as_deref();
-        let tables = table.filter(|_| self.key.1 == Role::Destination);
-        tables.into_iter().flat_map(move |table| {
-            let all = table.records().into_iter().filter(is_its);
-            all.map(move |client| (table, client))
-        })
-    }
-
-    /// After an arrival whose first process is `pid` was thawed.
-    pub(crate) fn resume_client(&self, pid: u32) {
-        for (_, client) in self.clients(pid) {
-            if let Err(error) = try_order(&client, &Order::Resume) {
-                tracing::warn!(%error, "a homefs client begins its background work a second late");
-            }
-        }
-    }
-
     /// Before an arrival whose first process is `pid` is given up: no process will have run with its homefs client.
     pub(crate) fn disown_client(&self, pid: u32) {
-        for (table, client) in self.clients(pid) {
+        let (Some(table), Role::Destination) = (&self.table, self.key.1) else {
+            return;
+        };
+        let is_its = |one: &Record| matches!(one.end, End::FileClient { root, .. } if root == pid);
+        for client in table.records().into_iter().filter(is_its) {
             let disown = |record: &mut Record| {
                 if let End::FileClient { root, .. } = &mut record.end {
                     *root = 0;

@@ -68,7 +68,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::thread;
 
-/// Listed after the thaw, so that searching `PATH` and starting a program need no home node.
+/// Listed at the start, so that searching `PATH` and starting a program need no home node.
 const LISTED_AHEAD: [&str; 8] = [
     "etc",
     "usr/bin",

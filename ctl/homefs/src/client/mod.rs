@@ -515,9 +515,9 @@ impl Client {
                 self.ask_for_leases();
                 if let Some(own) = self.interceptor.clone().filter(|_| self.origin.is_some()) {
                     own.commit();
+                    self.list_ahead();
                 }
             }
-            Some((Order::Resume, _)) => self.interceptor.iter().for_each(|own| own.note_thaw()),
             Some((Order::Intercept, Some(listener))) => {
                 if let Some(own) = &self.interceptor {
                     own.listen(listener);

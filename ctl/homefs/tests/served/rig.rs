@@ -264,7 +264,6 @@ impl Rig {
             &rig.client,
             &Order::Keep(setup.twin.is_none().then_some(origin)),
         );
-        order(&rig.client, &Order::Resume);
         // Its answer follows those orders.
         match rig.starter {
             Some(_) => assert!(rig

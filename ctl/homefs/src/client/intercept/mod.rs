@@ -35,7 +35,6 @@ use pmig_sys::process;
 use pmig_sys::seccomp::Listener;
 use pmig_sys::seccomp::Notification;
 use pmig_sys::seccomp::Verdict;
-use pmig_sys::sync::lock;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::atomic::AtomicBool;
@@ -43,7 +42,6 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc;
 use std::sync::Arc;
-use std::sync::Condvar;
 use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
@@ -59,7 +57,6 @@ pub(super) struct Interceptor {
     job: Job,
     is_confined: bool,
     is_committed: AtomicBool,
-    is_thawed: (Mutex<bool>, Condvar),
     overlays: Overlays,
     listeners: Mutex<Listeners>,
     connections: AtomicU32,
@@ -89,7 +86,6 @@ impl Interceptor {
             job: Job::new(view.device),
             is_confined: view.is_confined,
             is_committed: AtomicBool::new(false),
-            is_thawed: Default::default(),
             overlays: Overlays::new(),
             listeners: Mutex::default(),
             connections: AtomicU32::new(0),
@@ -119,35 +115,26 @@ impl Interceptor {
         spawn(move || own.report("connect() and listen() fail", serve()));
     }
 
-    /// After the commit: lists directories ahead, and offers the listeners of the processes at home for as long as they exist.
+    /// After the commit: offers the listeners of the processes at home, for as long as they exist.
+    ///
+    /// The first search cannot wait for the thaw: a socket file refuses its clients until then, and a running job can hide a listener from it.
     pub(super) fn commit(self: &Arc<Self>) {
         if self.is_committed.swap(true, Ordering::AcqRel) {
             return;
         }
         let own = self.clone();
         let mut overlays = self.overlays;
-        spawn(move || {
-            // The work would compete with the commit on both hosts. The agent may die before it tells of the thaw.
-            let (is_thawed, changed) = &own.is_thawed;
-            drop(changed.wait_timeout_while(lock(is_thawed), CHECK_INTERVAL, |is| !*is));
-            own.client.push(Client::list_ahead);
-            loop {
-                own.report(
-                    "changes of /usr and /etc may not be seen",
-                    overlays.refresh(&own.job),
-                );
-                own.report(
-                    "the home node may not reach a listener",
-                    own.check_listeners(),
-                );
-                thread::sleep(CHECK_INTERVAL);
-            }
+        spawn(move || loop {
+            own.report(
+                "changes of /usr and /etc may not be seen",
+                overlays.refresh(&own.job),
+            );
+            own.report(
+                "the home node may not reach a listener",
+                own.check_listeners(),
+            );
+            thread::sleep(CHECK_INTERVAL);
         });
-    }
-
-    pub(super) fn note_thaw(&self) {
-        *lock(&self.is_thawed.0) = true;
-        self.is_thawed.1.notify_all();
     }
 
     fn report(&self, effect: &'static str, result: io::Result<()>) {

@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_secs(60);
 pub(super) struct Overlays(Option<(Instant, SystemTime)>);
 
 impl Overlays {
-    /// Before they are mounted. So the first refresh need not search the host for the processes.
+    /// Before they are mounted. So the first refresh, which is in the pause, need not search the host for the processes.
     pub(super) fn new() -> Self {
         // After an error it does, and reports that.
         let mtime = fs::metadata("/etc").and_then(|own| own.modified());
