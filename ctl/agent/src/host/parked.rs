@@ -263,9 +263,10 @@ impl Parked for HostParked {
             runs(thawed_at);
         }
         placement::confirm(&self.undo_log);
+        // It holds the gate at which `exec` and the health checks of a container wait.
+        self.spent = None;
         // Before the reload that gives a service its own settings. The processes run, so a failure is only reported.
         let _ = self.switch_over(true);
-        self.spent = None;
         self.undo_log.settle();
         self.ties
             .report(self.pid, &take_failures(&mut self.undo_log));
