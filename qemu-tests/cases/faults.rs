@@ -266,7 +266,10 @@ fn each_phase(cluster: &Cluster, index: usize) -> Result<()> {
             }
             let told = moving.wait(2 * PATIENCE)?;
             let during = format!("{fault}: {told}");
-            let is_idle = format!("[[ $({TOOL} status) = *'no active migrations' ]]");
+            // An arrival that was not confirmed is listed after that.
+            let status =
+                format!("{TOOL} status | grep -v -e '^Relay failures:' -e 'not confirmed'");
+            let is_idle = format!("[[ $({status}) = *'no active migrations' ]]");
             cluster
                 .in_each_guest(|_, guest| guest.wait_until(60, &is_idle))
                 .context(during.clone())?;

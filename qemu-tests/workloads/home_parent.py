@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: GPL-2.0
 """Scripts and supervisors whose children are migrated."""
 
+import json
 import os
 import re
 import signal
@@ -156,6 +157,11 @@ def shutdown():
         run(1, f"kill {moved.pid}")
 
 
+def is_idle(host: int) -> bool:
+    status = json.loads(ask("run", host, f"{TOOL} --json status")[1])
+    return not (status["active"] or status["in_doubt"] or status["sessions"])
+
+
 def commit(host, fault):
     """Lets an agent die during a first and a second migration. The process must be on one host, with its ties."""
     os.makedirs("/srv/home-commit", exist_ok=True)
@@ -170,8 +176,7 @@ def commit(host, fault):
         ask("await-death", victim)
         ask("start", victim)
         moved.host = int(re.match(r"got one on node(\d)", answer(child, "one"))[1]) - 1
-        for index in (0, 1):
-            until(index, f'! {TOOL} --json status | grep -q \\"migration\\"')
+        wait_for(lambda: is_idle(0) and is_idle(1), "the end of the migration")
         here = [one["pid"] for one in relays(moved.host) if not one["is_home"]]
         moved.pid = here[0] if here else moved.home_pid
         print(f"{fault} from node{source + 1}: it is on node{moved.host + 1}")
