@@ -101,8 +101,8 @@ def triggers() -> None:
     run(0, "systemctl disable --now activated.socket activated.timer activated.service; rm /etc/systemd/system/activated.* /usr/local/bin/activated")
 
 
-def slow_reload(agent_dies: bool) -> None:
-    """A generator holds up the reload that gives an arrived service its own settings."""
+def slow_reload(victim: str | None) -> None:
+    """A generator holds up the reload that gives an arrived service its own settings. The "agent" or the "host" dies meanwhile."""
     server, generator = "/usr/bin/python3 -m http.server 7412", "/run/systemd/system-generators/hold"
     unit = f"[Service]\nExecStart={server}\nExecStopPost=/usr/bin/true\nWorkingDirectory=/usr/share/common-licenses\n"
     Path("/etc/systemd/system/held.service").write_text(unit + "[Install]\nWantedBy=multi-user.target\n")
@@ -118,17 +118,25 @@ def slow_reload(agent_dies: bool) -> None:
         run(1, f"pgrep -fx '/bin/sh {generator} .*'")
         # It has yet to enable the unit there.
         assert migration.poll() is None
-        if agent_dies:
+        if victim == "agent":
             run(1, "pkill -KILL --oldest -x pmigctl")
+        elif victim == "host":
+            ask("crash", 1)
+        if victim:
             migration.wait(PATIENCE)
     finally:
-        run(1, f"rm {generator}")
+        run(1, f"rm -f {generator}")
     text = migration.communicate(timeout=PATIENCE)[0]
-    assert migration.returncode == 0 and ("not confirmed" in text) == agent_dies, text
-    if agent_dies:
+    assert migration.returncode == 0 and ("not confirmed" in text) == bool(victim), text
+    if victim:
         assert "not confirmed" in run(0, "pmigctl status")
         until(1, "systemctl is-enabled held && pmigctl status")
     assert run(1, "systemctl is-enabled held") == "enabled"
+    if victim == "host":
+        until(1, request)
+        pid = main_pid(1, "held")
+        run(0, "systemctl start held")
+        assert main_pid(0, "held") == 0
     runs_only_on(1, "held", pid)
     run(0, request)
     stop_at_home("held", pid)
@@ -203,8 +211,9 @@ if __name__ == "__main__":
             "drain": drain_redis,
             "take_back": drain_and_take_back,
             "triggers": triggers,
-            "slow_reload": lambda: slow_reload(agent_dies=False),
-            "unsettled": lambda: slow_reload(agent_dies=True),
+            "slow_reload": lambda: slow_reload(None),
+            "unsettled": lambda: slow_reload("agent"),
+            "unsettled_crash": lambda: slow_reload("host"),
             "accounts": accounts,
             "placement": placement,
         }

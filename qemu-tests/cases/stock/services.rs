@@ -30,6 +30,10 @@ pub(super) fn cases() -> Vec<Case> {
             "stock_services.py unsettled",
         ).spoils(),
         scenario(
+            "unsettled_arrival_outlives_a_crash: the destination starts the service again, and the source does not",
+            "stock_services.py unsettled_crash",
+        ).spoils(),
+        scenario(
             "accounts_go_by_name: a service gets the destination's numbers, and nothing runs as a stranger",
             "stock_services.py accounts",
         ).spoils(),
