@@ -124,6 +124,7 @@ def faults():
             assert len(runs) == (job.returncode == 77), (side, phase, told)
             if phase in ("release", "thaw:end"):
                 assert runs == ["node2"], (side, phase, told)
+            assert (b"has not confirmed" in told) == (phase == "thaw:end"), (side, phase, told)
             assert runs == ["node2"] or b"pmigctl: " in told, (side, phase, told)
 
 

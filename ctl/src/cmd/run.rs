@@ -26,6 +26,7 @@ use nix::unistd::getpid;
 use nix::unistd::getsid;
 use nix::unistd::Pid;
 use pmig_agent::api::MigrateRequest;
+use pmig_agent::api::RelayFailure;
 use pmig_agent::client::Client;
 use pmig_agent::cluster::api::Placement;
 use pmig_proto::ExitStatus;
@@ -148,7 +149,16 @@ fn place(context: &Context, arguments: &RunArgs, child: Pid) -> Result<(), Failu
         placement,
         drop,
     )? {
-        Some(report) => tracing::info!("running on {}", report.destination),
+        Some(report) => {
+            tracing::info!("running on {}", report.destination);
+            for note in report
+                .notes
+                .iter()
+                .filter(|note| note.starts_with(RelayFailure::NOTE))
+            {
+                eprintln!("pmigctl: {note}");
+            }
+        }
         None => tracing::info!("running here"),
     }
     Ok(())
