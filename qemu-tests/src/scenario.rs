@@ -19,6 +19,9 @@ use crate::rig;
 /// How long the script may take between two requests.
 pub const PATIENCE: Duration = Duration::from_secs(900);
 
+/// How long a failed script may take to end. A job that it has left behind keeps its output open.
+const FAILURE_PATIENCE: Duration = Duration::from_secs(20);
+
 /// What starts and stops the agents of a cluster: the harness, or systemd.
 pub trait Supervisor: Sync {
     /// The path of `pmigctl` in the guests.
@@ -58,19 +61,23 @@ pub fn play(cluster: &Cluster, agents: &dyn Supervisor, script: &str) -> Result<
     let command = command.env("PMIG_TIMEOUT_SCALE", &rig::scale().to_string());
     let command = command.env("PMIGCTL", agents.tool());
     let mut user = command.piped_input().spawn()?;
+    let mut patience = PATIENCE;
     for number in 1.. {
         let mark = format!("REQUEST {number} ");
         let line = user.wait_for_line(&mark, PATIENCE)?;
         let request = line
             .split_once(&mark)
             .map_or("", |(_, rest)| rest.trim_end());
-        if request == "end" {
+        if request == "fail" {
+            patience = FAILURE_PATIENCE;
+        }
+        if matches!(request, "end" | "fail") {
             break;
         }
         let answer = serve(cluster, agents, request)?;
         user.write(format!("{}\n", answer.replace('\n', "\r")).as_bytes())?;
     }
-    let output = user.wait(PATIENCE)?;
+    let output = user.wait(patience)?;
     let text = output.text();
     for result in text.lines().filter_map(|line| line.strip_prefix("RESULT ")) {
         println!("          {result}");

@@ -195,9 +195,11 @@ def login():
 
 def main(scenarios):
     """Runs the scenario that the command line names. Afterwards no relay may be left."""
+    ending = "fail"
     try:
         scenarios[sys.argv[1]](*map(int, sys.argv[2:]))
         for host in (0, 1):
             until(host, 'test -z "$(ls /var/lib/pmig/ties)" && ! pgrep -ar RSDT "^pmig-(proxy|witness|deputy|export|homefs)"')
+        ending = "end"
     finally:
-        print(f"REQUEST {next(_numbers)} end", flush=True)
+        print(f"REQUEST {next(_numbers)} {ending}", flush=True)
