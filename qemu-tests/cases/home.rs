@@ -162,6 +162,10 @@ case("home_exit_status: a parent gets the real exit status, and a supervisor sta
         )
         .thorough(),
         case(
+            "lost_write_is_reported_at_home: a delayed write fails after its job was severed",
+            "home_files.py lost",
+        ),
+        case(
             "home_shutdown: the signal of a shutdown without systemd does not reach the process, whatever its limits",
             "home_parent.py shutdown",
         ),

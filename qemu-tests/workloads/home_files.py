@@ -312,4 +312,25 @@ def away():
     run(0, "rm -f /dev/shm/home-away")
 
 
-main({"jobs": jobs, "calls": calls, "locks": locks, "wal": wal, "ahead": ahead,  "faults": faults, "away": away})
+def lost() -> None:
+    """A delayed write fails at home after the job was severed from it."""
+    prepare(1)
+    run(0, f"mount -t tmpfs -o size=8k,uid=65534 none {JOB}")
+    job = Evaluator(JOB)
+    job.move(1, *TIES)
+    job("log = open('log', 'ab', 0); log.write(b'7' * 4096); os.fsync(log)")
+    (JOB / "rest").write_bytes(b"7" * 4096)
+    server = int(run(0, "pgrep -x pmig-export"))
+    os.kill(server, signal.SIGSTOP)
+    Moved(server).wait_for_state("T")
+    job("log.write(b'8' * 4096)", 4096)
+    until(0, "ss -xp | awk '/pmig-export/ && $3 > 4096' | grep -q .")
+    run(1, f"{TOOL} sever {job.pid}")
+    os.kill(server, signal.SIGCONT)
+    until(0, f"{TOOL} status | grep -q 'a write has failed.*No space left.*{JOB}/log'")
+    assert (JOB / "log").read_bytes() == b"7" * 4096
+    job.child.wait()
+    run(0, f"umount -l {JOB}")
+
+
+main({"jobs": jobs, "calls": calls, "locks": locks, "wal": wal, "ahead": ahead, "faults": faults, "away": away, "lost": lost})
