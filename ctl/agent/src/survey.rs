@@ -53,6 +53,11 @@ impl Survey {
             || self.has(&[&DIRECTORY_LOST, &VISIT_IMPOSSIBLE])
     }
 
+    /// Returns whether this host will forward new clients to it.
+    pub(crate) fn leaves_a_port(&self) -> bool {
+        self.has(&[&TIE_LISTENER]) && self.has_workload()
+    }
+
     /// Returns the refusal of a container whose records a destination with these `facts` could not parse.
     pub(crate) fn unknown_container(&self, facts: &[u8]) -> Option<ObstacleReport> {
         let own = container::codec::among(&self.records).filter(|own| !own.is_plain_podman())?;

@@ -8,6 +8,7 @@ use crate::api::cluster::Answer;
 use crate::peer;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
+use pmig_net::transport::Transport;
 use pmig_proto::read_body;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
@@ -28,11 +29,11 @@ const fn reserved(number: u128) -> Purpose {
 
 /// Connects to the agent at `address` for one of these purposes.
 pub(crate) fn call(
-    agent: &Agent,
+    transport: &dyn Transport,
     address: &PeerAddress,
     purpose: Purpose,
 ) -> Result<Box<dyn Connection>, Failure> {
-    let mut connection = peer::call(agent.transport.as_ref(), address, purpose)?;
+    let mut connection = peer::call(transport, address, purpose)?;
     match read_body::<Answer<()>>(connection.as_mut())?.0 {
         Ok(()) => Ok(connection),
         Err(failure) if failure.code == FailureCode::NoSuchProcess => Err(Failure::new(

@@ -94,7 +94,8 @@ fn ask_all(agent: &Agent, workloads: &Workloads) -> io::Result<Vec<Conflict>> {
 fn ask(agent: &Agent, workload: &Workload, rival: &Rival) -> Result<Standing, Failure> {
     let address = PeerAddress::parse(&rival.address, agent.port())
         .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
-    let mut connection = workload_call::call(agent, &address, workload_call::OWNERSHIP)?;
+    let mut connection =
+        workload_call::call(agent.transport.as_ref(), &address, workload_call::OWNERSHIP)?;
     let claim = Claim {
         workload: workload.name.clone(),
         asked_lineage: rival.lineage.clone(),

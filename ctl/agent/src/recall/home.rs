@@ -169,7 +169,11 @@ impl Recall<'_> {
     ) -> Result<Vec<Fate>, Failure> {
         self.cancel.check()?;
         let mut connection = loop {
-            match workload_call::call(self.agent, address, workload_call::RECALL) {
+            match workload_call::call(
+                self.agent.transport.as_ref(),
+                address,
+                workload_call::RECALL,
+            ) {
                 Err(failure)
                     if matches!(
                         failure.code,

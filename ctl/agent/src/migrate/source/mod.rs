@@ -229,6 +229,8 @@ impl SourceRun<'_> {
             .or(self.address.is_by_ssh().then_some(1))
             .unwrap_or_else(|| strategy::streams(bytes));
         self.streams = streams.clamp(1, strategy::MAX_STREAMS);
+        let standby = || ties::forwarding::standby::keep(self.agent, &self.address);
+        let _standby = survey.leaves_a_port().then(standby);
         let (mut source, copied, has_room) = self.prepare(peer, &survey)?;
         let was_precopy = self.strategy.sends_ahead && bytes != 0;
         let (ahead, pages) = self.precopy(source.as_mut(), &peer.link, has_room)?;

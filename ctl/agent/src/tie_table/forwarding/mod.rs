@@ -2,11 +2,13 @@
 //! The workloads whose clients this host forwards or gets. Each record is a JSON file in `forwarding/` of the state directory.
 
 pub(crate) mod listener;
+pub(crate) mod standby;
 
 use crate::process::Process;
 use crate::tie_table::failures::Failures;
 use crate::tie_table::forwarding::listener::Listener;
 use crate::tie_table::forwarding::listener::Waiting;
+use crate::tie_table::forwarding::standby::Standbys;
 use crate::tie_table::record::Key;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::MigrationId;
@@ -170,6 +172,7 @@ pub(crate) struct Forwardings {
     directory: PathBuf,
     outlets: Mutex<HashMap<MigrationId, SharedOutlet>>,
     inlets: Mutex<HashMap<MigrationId, Inlet>>,
+    pub(crate) standbys: Standbys,
     /// Whether an outlet may need a thread.
     is_due: (Mutex<bool>, Condvar),
 }
@@ -181,6 +184,7 @@ impl Forwardings {
             directory,
             outlets: Mutex::default(),
             inlets: Mutex::default(),
+            standbys: Standbys::default(),
             is_due: Default::default(),
         };
         let entries = fs::read_dir(&all.directory)

@@ -2,6 +2,7 @@
 //! The agent's handle on a [forwarder](pmig_relay::forwarder) of its host.
 
 use crate::process::Process;
+use crate::tie_table::table::TieTable;
 use crate::ties::carrier::Carrier;
 use crate::ties::liveness;
 use crate::ties::liveness::Liveness;
@@ -38,25 +39,39 @@ pub(super) struct Forwarder {
 }
 
 impl Forwarder {
-    /// Starts one in the host's namespaces.
-    pub(super) fn start(is_home: bool) -> io::Result<Self> {
+    /// Executes one in the host's namespaces. It waits for its setup.
+    pub(super) fn spawn() -> io::Result<Spawned> {
         setns::outside(|| {
             let spawned = Spawned::new(FORWARDER)?;
-            let pid = spawned.pid;
-            let (process, pidfd) = (Process::of(pid)?, process::pidfd_open(pid)?);
-            let exempted = spawned.exempt_from_oom_killer();
+            let (pid, exempted) = (spawned.pid, spawned.exempt_from_oom_killer());
             // No downtime waits for systemd, and it works in the agent's cgroup too.
             thread::Builder::new().name("scope".into()).spawn(move || {
                 if let Err(error) = scope::adopt_relay(pid).and(exempted) {
                     tracing::warn!(pid, %error, "cannot protect a forwarder");
                 }
             })?;
+            Ok(spawned)
+        })
+    }
+
+    /// Starts that of a standby, or else a new one.
+    pub(super) fn start(table: &TieTable, is_home: bool) -> io::Result<Self> {
+        let set_up = |spawned: Spawned| {
+            let (process, pidfd) = (Process::of(spawned.pid)?, process::pidfd_open(spawned.pid)?);
             spawned.set_up(&Setup::Forwarder { is_home }, &[])?;
             Ok(Self {
                 process,
                 pidfd,
                 mailbox: spawned.mailbox,
             })
+        };
+        setns::outside(|| {
+            match table.forwardings.standbys.take_forwarder().map(set_up) {
+                Some(Ok(forwarder)) => return Ok(forwarder),
+                Some(Err(error)) => tracing::warn!(%error, "a standby forwarder is replaced"),
+                None => {}
+            }
+            set_up(Self::spawn()?)
         })
     }
 

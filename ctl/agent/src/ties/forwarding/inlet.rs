@@ -3,6 +3,8 @@
 
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
+use crate::tie_table::forwarding::standby::Standby;
+use crate::tie_table::forwarding::standby::StandbyGuard;
 use crate::tie_table::forwarding::Inlet;
 use crate::tie_table::forwarding::WorkloadId;
 use crate::tie_table::table::TieTable;
@@ -34,7 +36,7 @@ use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 /// How long a connection is kept without a call.
-const IDLE_LIMIT: Duration = Duration::from_secs(300);
+pub(super) const IDLE_LIMIT: Duration = Duration::from_secs(300);
 
 /// Serves a connection of [`workload_call::FORWARDING`].
 pub(crate) fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Result<(), Failure> {
@@ -63,6 +65,7 @@ pub(super) fn serve(
         workloads,
         peer: connection.peer(),
         session: None,
+        standby: None,
     };
     // The caller hangs up when it is done, and repeats a call that is not answered.
     while let Ok(Answer(Ok((id, call)))) = read_body(connection.as_mut()) {
@@ -106,7 +109,7 @@ pub(super) fn start(
     peer: String,
     connections: &[(Forwarded, OwnedFd)],
 ) -> io::Result<()> {
-    let forwarder = Forwarder::start(false)?;
+    let forwarder = Forwarder::start(table, false)?;
     let inlet = Inlet {
         session,
         workload,
@@ -180,11 +183,20 @@ struct Caller<'a> {
     peer: String,
     /// That of its last call.
     session: Option<(Inlet, Forwarder, Delivery)>,
+    /// Until its next call.
+    standby: Option<StandbyGuard>,
 }
 
 impl Caller<'_> {
     fn answer(&mut self, id: MigrationId, call: Call) -> io::Result<Verdict> {
+        let _offered = self.standby.take();
         match (call, self.table.forwardings.inlet(id)) {
+            (Call::Standby, _) => {
+                self.standby = Some(self.table.forwardings.standbys.offer(Standby {
+                    forwarder: Some(Forwarder::spawn()?),
+                    connections: Vec::new(),
+                }))
+            }
             (Call::Start(workload), None) => {
                 start(self.table, id, workload, self.peer.clone(), &[])?
             }

@@ -6,7 +6,8 @@
 //! ```
 //!
 //! The old host's agent has the listeners, and offers each new client to the new host's, which connects it to the workload.
-//! Both then give their end to a [`forwarder`], which outlives them. None runs until there is a connection.
+//! Both then give their end to a [`forwarder`], which outlives them. None runs until there is a connection,
+//! except for a [`standby`] during a migration.
 //! The agents carry [`datagrams`] themselves.
 //!
 //! To a later migration a forwarder is a peer like any other. So a connection passes through each host that it has seen,
@@ -19,6 +20,7 @@ pub(crate) mod outlet;
 mod ports;
 mod protocol;
 pub(crate) mod requests;
+pub(crate) mod standby;
 pub(crate) mod takeover;
 #[cfg(test)]
 mod tests;

@@ -61,6 +61,14 @@ pub(super) struct Host {
     pub(super) is_ended: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
+impl Host {
+    /// Returns a connection for a session: that of a standby, or else a new one.
+    fn call(&self, address: &PeerAddress) -> io::Result<Box<dyn Connection>> {
+        let ready = self.table.forwardings.standbys.take_connection(address);
+        ready.map_or_else(|| (self.connect)(address), Ok)
+    }
+}
+
 /// Serves the outlets until the agent stops.
 pub(crate) fn serve(agent: &Arc<Agent>) {
     let Some((table, workloads)) = agent
@@ -70,11 +78,11 @@ pub(crate) fn serve(agent: &Arc<Agent>) {
     else {
         return;
     };
-    let (caller, agent) = (agent.clone(), agent.clone());
+    let (transport, agent) = (agent.transport.clone(), agent.clone());
     serve_on(&Arc::new(Host {
         table,
         workloads,
-        connect: Box::new(move |address| protocol::connect(&caller, address)),
+        connect: Box::new(move |address| protocol::connect(transport.as_ref(), address)),
         is_ended: Box::new(move || agent.is_ended()),
     }));
 }
@@ -175,7 +183,7 @@ fn keep_linked(host: &Host, outlet: &SharedOutlet, session: MigrationId, forward
     let mut pause = Duration::ZERO;
     while !(host.is_ended)() && !forwarder.wait(pause) {
         let link = || {
-            let mut connection = (host.connect)(&record.destination)?;
+            let mut connection = host.call(&record.destination)?;
             if protocol::ask(connection.as_mut(), session, Call::Link)? == Verdict::Done {
                 lock(outlet).is_unreachable = false;
                 return forwarder.link(connection, || !(host.is_ended)(), report);
@@ -242,7 +250,7 @@ impl Dispatcher {
         let control = self
             .control
             .take()
-            .map_or_else(|| (self.host.connect)(&self.record.destination), Ok);
+            .map_or_else(|| self.host.call(&self.record.destination), Ok);
         lock(&self.outlet).is_unreachable = control.is_err();
         let mut control = control?;
         let verdict = protocol::ask(control.as_mut(), session, call)?;
@@ -304,7 +312,7 @@ impl Dispatcher {
                 forwarder: None,
             });
             self.ask(id, Call::Start(self.record.workload.clone()))?;
-            let forwarder = Some(Forwarder::start(true)?.process);
+            let forwarder = Some(Forwarder::start(&self.host.table, true)?.process);
             self.set_session(Some(Session { id, forwarder }))?;
             self.follow_session()?;
         }

@@ -1,12 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What the old host asks the new one. Variants are only ever added at the end.
 
-use crate::agent::Agent;
 use crate::api::cluster::Answer;
 use crate::tie_table::forwarding::WorkloadId;
 use crate::workload_call;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
+use pmig_net::transport::Transport;
 use pmig_proto::read_body;
 use pmig_proto::write_body;
 use pmig_proto::MigrationId;
@@ -36,6 +36,8 @@ pub(super) enum Call {
     OpenUnix(ChannelId, Client, ClientGroup),
     /// Use this connection for [datagrams](super::datagrams). It needs no session. Releases before 0.9.0 hang up.
     Datagrams(WorkloadId),
+    /// Keep a [standby](super::standby) forwarder until the next call. It needs no session. Releases before 0.17.0 hang up.
+    Standby,
 }
 
 /// The answer, unless the request has failed and may be repeated.
@@ -65,8 +67,11 @@ impl Verdict {
     }
 }
 
-pub(super) fn connect(agent: &Agent, address: &PeerAddress) -> io::Result<Box<dyn Connection>> {
-    workload_call::call(agent, address, workload_call::FORWARDING).map_err(io::Error::other)
+pub(super) fn connect(
+    transport: &dyn Transport,
+    address: &PeerAddress,
+) -> io::Result<Box<dyn Connection>> {
+    workload_call::call(transport, address, workload_call::FORWARDING).map_err(io::Error::other)
 }
 
 pub(super) fn ask(

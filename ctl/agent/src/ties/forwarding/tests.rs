@@ -2,6 +2,7 @@
 //! Two hosts in one process, with real forwarders. A new TCP client needs the module, and is left to the guests.
 
 use crate::api::RelayFailure;
+use crate::process::Process;
 use crate::tie_table::forwarding::listener::Incoming;
 use crate::tie_table::forwarding::listener::Listener;
 use crate::tie_table::forwarding::OutletRecord;
@@ -11,17 +12,22 @@ use crate::ties::forwarding::inlet;
 use crate::ties::forwarding::outlet;
 use crate::ties::forwarding::outlet::Host;
 use crate::ties::forwarding::requests;
+use crate::ties::forwarding::standby;
 use crate::ties::forwarding::takeover;
 use crate::ties::forwarding::takeover::TakeoverGuard;
 use crate::ties::forwarding::transition;
 use nix::sched::unshare;
 use nix::sched::CloneFlags;
+use nix::sys::signal::kill;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
 use pmig_core::obstacle::destination::PORT_TAKEN;
 use pmig_host::found::Found;
 use pmig_host::workload::Trigger;
 use pmig_host::workload::Workload;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::unix::UnixConnection;
+use pmig_net::transport::Connection;
 use pmig_proto::HomeMode;
 use pmig_proto::MigrationId;
 use pmig_proto::Role;
@@ -69,6 +75,7 @@ use std::process::Command;
 use std::process::Stdio;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::Sender;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -107,6 +114,41 @@ fn until<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
     }
 }
 
+fn new_host() -> PeerAddress {
+    PeerAddress {
+        host: "new".into(),
+        port: 1,
+    }
+}
+
+/// Returns what connects to the new host.
+fn connector(
+    root: &Path,
+    table: &Arc<TieTable>,
+    is_ended: &Arc<AtomicBool>,
+) -> impl Fn() -> io::Result<Box<dyn Connection>> {
+    let new = (
+        table.clone(),
+        Workloads::new(&root.join("new")),
+        is_ended.clone(),
+    );
+    move || {
+        let [own, other] = <[_; 2]>::from(UnixStream::pair()?).map(|stream| {
+            Box::new(UnixConnection {
+                stream,
+                peer: "old".into(),
+            })
+        });
+        let (table, workloads, is_ended) = new.clone();
+        thread::spawn(move || {
+            inlet::serve(&table, &workloads, other, || {
+                !is_ended.load(Ordering::Relaxed)
+            })
+        });
+        Ok(own as _)
+    }
+}
+
 /// The agents of the old and the new host.
 struct Agents {
     tables: [Arc<TieTable>; 2],
@@ -130,33 +172,12 @@ impl Agents {
             .iter()
             .try_for_each(|table| transition::recover(table, &[], |_| true))?;
         let is_ended = Arc::new(AtomicBool::new(false));
-        let (flag, new) = (
-            is_ended.clone(),
-            (
-                tables[1].clone(),
-                Workloads::new(&root.join("new")),
-                is_ended.clone(),
-            ),
-        );
+        let (flag, connect) = (is_ended.clone(), connector(root, &tables[1], &is_ended));
         let host = Arc::new(Host {
             table: tables[0].clone(),
             workloads: Workloads::new(&root.join("old")),
             is_ended: Box::new(move || flag.load(Ordering::Relaxed)),
-            connect: Box::new(move |_| {
-                let [own, other] = <[_; 2]>::from(UnixStream::pair()?).map(|stream| {
-                    Box::new(UnixConnection {
-                        stream,
-                        peer: "old".into(),
-                    })
-                });
-                let (table, workloads, is_ended) = new.clone();
-                thread::spawn(move || {
-                    inlet::serve(&table, &workloads, other, || {
-                        !is_ended.load(Ordering::Relaxed)
-                    })
-                });
-                Ok(own)
-            }),
+            connect: Box::new(move |_| connect()),
         });
         Ok(Self {
             tables,
@@ -204,10 +225,7 @@ impl Agents {
             id: MigrationId::random().expect("an ID"),
             workload: (&workload).into(),
             pid: OLD_PID,
-            destination: PeerAddress {
-                host: "new".into(),
-                port: 1,
-            },
+            destination: new_host(),
             ports: Vec::new(),
             plan: None,
             session: None,
@@ -254,6 +272,16 @@ impl Agents {
         )?;
         transition::after_kill(&self.tables[0], (record.id, Role::Source));
         Ok((client, new))
+    }
+
+    /// Keeps a standby. Returns its guard, and its forwarder on each host.
+    fn stand_by(&self, root: &Path) -> (Sender<()>, [Process; 2]) {
+        let connect = connector(root, &self.tables[1], &self.is_ended);
+        let guard = standby::keep_with(self.tables[0].clone(), new_host(), connect);
+        let forwarders = self.tables.each_ref().map(|table| {
+            Process::of(until(|| table.forwardings.standbys.next_pid())).expect("a process")
+        });
+        (guard, forwarders)
     }
 
     /// Returns the failures that the old host has reported.
@@ -317,6 +345,75 @@ fn a_connection_outlives_both_agents_and_leaves_nothing_behind() -> io::Result<(
     Ok(())
 }
 
+fn await_exit(processes: &[Process]) {
+    until(|| {
+        processes
+            .iter()
+            .all(|one| matches!(one.has_ended(), Ok(true)))
+            .then_some(())
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_session_takes_the_forwarders_and_a_connection_of_a_standby() -> io::Result<()> {
+    let root = tempfile::tempdir()?;
+    let agents = Agents::start(root.path())?;
+    let (guard, forwarders) = agents.stand_by(root.path());
+    let (mut client, mut workload) = agents.relay(root.path())?;
+    workload.peek(&mut [0])?;
+    let [old, new] = agents.tables.each_ref().map(|table| &table.forwardings);
+    let session = lock(&old.outlets()[0]).record.session.clone();
+    let used = [
+        session.and_then(|own| own.forwarder),
+        new.inlets().pop().map(|own| own.forwarder),
+    ];
+    assert_eq!(used, forwarders.map(Some));
+    let elsewhere = PeerAddress {
+        port: 2,
+        ..new_host()
+    };
+    let left =
+        [elsewhere, new_host(), new_host()].map(|to| old.standbys.take_connection(&to).is_some());
+    assert_eq!(left, [false, true, false]);
+
+    drop(guard);
+    client.write_all(b"request")?;
+    drop(client);
+    assert_eq!(io::read_to_string(&mut workload)?, "unread request");
+    drop(workload);
+    assert_eq!(agents.await_end(), []);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_killed_standby_costs_no_connection() -> io::Result<()> {
+    let root = tempfile::tempdir()?;
+    let agents = Agents::start(root.path())?;
+    let (_guard, forwarders) = agents.stand_by(root.path());
+    for forwarder in &forwarders {
+        kill(Pid::from_raw(forwarder.pid as i32), Signal::SIGKILL)?;
+    }
+    await_exit(&forwarders);
+    let (_, workload) = agents.relay(root.path())?;
+    assert_eq!(io::read_to_string(workload)?, "unread ");
+    assert_eq!(agents.await_end(), []);
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn an_unused_standby_ends_on_both_hosts() -> io::Result<()> {
+    let root = tempfile::tempdir()?;
+    let agents = Agents::start(root.path())?;
+    let (guard, forwarders) = agents.stand_by(root.path());
+    drop(guard);
+    await_exit(&forwarders);
+    assert_eq!(agents.await_end(), []);
+    Ok(())
+}
+
 #[test]
 #[ignore = "needs root"]
 fn sever_resets_both_ends() -> io::Result<()> {
@@ -348,10 +445,7 @@ fn a_reused_pid_severs_no_forwarding() -> io::Result<()> {
                 lineage: "l".into(),
             },
             pid,
-            destination: PeerAddress {
-                host: "new".into(),
-                port: 1,
-            },
+            destination: new_host(),
             ports: vec![Port::Tcp {
                 address: ([127, 0, 0, 1], 0).into(),
                 is_v6_only: false,

@@ -120,7 +120,7 @@ pub(crate) fn after_kill(table: &TieTable, (migration, role): Key) {
         .take()
         .filter(|plan| !plan.connections.is_empty())
     {
-        if let Err(error) = relay(&mut outlet.record, plan, &sockets) {
+        if let Err(error) = relay(table, &mut outlet.record, plan, &sockets) {
             sockets.iter().for_each(channel::reset);
             outlet.record.report(
                 &table.failures,
@@ -131,7 +131,12 @@ pub(crate) fn after_kill(table: &TieTable, (migration, role): Key) {
     table.forwardings.wake();
 }
 
-fn relay(record: &mut OutletRecord, plan: ForwardingPlan, sockets: &[OwnedFd]) -> io::Result<()> {
+fn relay(
+    table: &TieTable,
+    record: &mut OutletRecord,
+    plan: ForwardingPlan,
+    sockets: &[OwnedFd],
+) -> io::Result<()> {
     if sockets.is_empty() {
         return Err(io::Error::other("the agent has not taken them over"));
     }
@@ -145,7 +150,7 @@ fn relay(record: &mut OutletRecord, plan: ForwardingPlan, sockets: &[OwnedFd]) -
             listener::resume(*socket)?;
         }
     }
-    let forwarder = Forwarder::start(true)?;
+    let forwarder = Forwarder::start(table, true)?;
     forwarder
         .relay(connections)
         .or_else(|error| forwarder.sever().and(Err(error)))?;
