@@ -111,10 +111,18 @@ def slow_reload(victim: str | None) -> None:
     until(0, request)
     pid, script = main_pid(0, "held"), f'while test -e $0 && pgrep -fx "{server}"; do sleep 0.1; done'
     run(1, f"mkdir -p $(dirname {generator}) && printf '#!/bin/sh\\n%s\\n' '{script}' >{generator} && chmod +x {generator}")
+    others = [set(run(host, "pgrep -fx pmig-forward || true").split()) for host in (0, 1)]
+
+    def forwarders() -> list[set[str]]:
+        return [set(run(host, "pgrep -fx pmig-forward || true").split()) - others[host] for host in (0, 1)]
+
     migration = subprocess.Popen(["pmigctl", "migrate", "held.service", "node2"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     try:
         until(0, f"test ! -e /proc/{pid}")
+        # The forwarders do not wait for a client.
+        early = wait_for(lambda: all(now := forwarders()) and now, "the forwarders")
         run(0, request)
+        assert forwarders() == early
         run(1, f"pgrep -fx '/bin/sh {generator} .*'")
         # It has yet to enable the unit there.
         assert migration.poll() is None

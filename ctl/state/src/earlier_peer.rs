@@ -71,6 +71,11 @@ pub fn confirms_arrival(version: &str) -> bool {
     has_head_start(version)
 }
 
+/// Returns whether an agent of this `version` starts a forwarder ahead of its session.
+pub fn keeps_standby(version: &str) -> bool {
+    has_head_start(version)
+}
+
 /// Returns the obstacle to a destination with these `facts`, if its `version` does not make room for the registers of
 /// its CPU.
 pub fn of_cpu(version: &str, facts: &[u8]) -> Option<ObstacleReport> {

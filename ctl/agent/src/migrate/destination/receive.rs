@@ -96,15 +96,14 @@ impl DestinationRun<'_> {
                         relocate(&image, &mut workload)
                             .map_err(pmig_proto::system_error("the container's data"))?;
                     }
+                    // This host's helpers would take the PIDs of the workload, or of its group's next member.
+                    peer_tree(&survey.records).iter().for_each(spare_pids);
                     self.data
                         .begin(agent, (migration, &workload), (link, cancel), || {
                             wait_for(&active.copies, cancel)
                         })?;
-                    self.data.receive(agent, link, |data| {
-                        // The helpers of one member would take the PIDs of the next.
-                        peer_tree(&survey.records).iter().for_each(spare_pids);
-                        data.install().map(drop)
-                    })?
+                    self.data
+                        .receive(agent, link, |data| data.install().map(drop))?
                 }
                 None => first.parse()?,
             };

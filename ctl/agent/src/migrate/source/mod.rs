@@ -31,6 +31,7 @@ use crate::peer;
 use crate::plan::Plan;
 use crate::renumbering::Renumbering;
 use crate::survey::Survey;
+use crate::tie_table::forwarding::standby::StandbyGuard;
 use crate::ties;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
@@ -101,6 +102,7 @@ fn migrate_once(
         server: None,
         first_stream: None,
         pages: None,
+        standby: None,
         meter: Meter::default(),
         has_private_copies: false,
         sends_image: false,
@@ -147,6 +149,8 @@ struct SourceRun<'a> {
     first_stream: Option<Result<Box<dyn Connection>, Failure>>,
     /// All of them, if pre-copy began then.
     pages: Option<PageLink>,
+    /// What the first forwarded client would otherwise wait for.
+    standby: Option<StandbyGuard>,
     meter: Meter,
 }
 
@@ -229,8 +233,6 @@ impl SourceRun<'_> {
             .or(self.address.is_by_ssh().then_some(1))
             .unwrap_or_else(|| strategy::streams(bytes));
         self.streams = streams.clamp(1, strategy::MAX_STREAMS);
-        let standby = || ties::forwarding::standby::keep(self.agent, &self.address);
-        let _standby = survey.leaves_a_port().then(standby);
         let (mut source, copied, has_room) = self.prepare(peer, &survey)?;
         let was_precopy = self.strategy.sends_ahead && bytes != 0;
         let (ahead, pages) = self.precopy(source.as_mut(), &peer.link, has_room)?;

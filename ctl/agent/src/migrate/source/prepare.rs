@@ -15,6 +15,7 @@ use crate::options::for_size;
 use crate::peer;
 use crate::peer::connect_for;
 use crate::survey::Survey;
+use crate::ties::forwarding::standby;
 use pmig_core::phase::Phase;
 use pmig_proto::Failure;
 use pmig_proto::Prepare;
@@ -55,6 +56,10 @@ impl SourceRun<'_> {
                 cancel,
             )?;
             self.data.converge(phases)?;
+            // Not earlier: on the destination it could take the PID of a process that arrives.
+            if survey.leaves_a_port() && earlier_peer::keeps_standby(&peer.welcome.agent) {
+                self.standby = standby::begin(agent, migration, &self.address);
+            }
             if let Some(member) = plan.grouped() {
                 self.group.agree(true, cancel)?;
                 // A member may mount the data of another, and its unit may start that of another unless that is fenced.

@@ -7,6 +7,7 @@ use crate::ties::carrier::Carrier;
 use crate::ties::liveness;
 use crate::ties::liveness::Liveness;
 use pmig_net::transport::Connection;
+use pmig_proto::MigrationId;
 use pmig_relay::forwarder::Inventory;
 use pmig_relay::frame::Notice;
 use pmig_relay::mailbox;
@@ -19,6 +20,7 @@ use pmig_relay::spec::Setup;
 use pmig_runtime::systemd::scope;
 use pmig_sys::process;
 use pmig_sys::setns;
+use pmig_sys::sync::lock;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::BorrowedFd;
@@ -44,18 +46,23 @@ impl Forwarder {
         setns::outside(|| {
             let spawned = Spawned::new(FORWARDER)?;
             let (pid, exempted) = (spawned.pid, spawned.exempt_from_oom_killer());
+            let pidfd = process::pidfd_open(pid)?;
             // No downtime waits for systemd, and it works in the agent's cgroup too.
-            thread::Builder::new().name("scope".into()).spawn(move || {
-                if let Err(error) = scope::adopt_relay(pid).and(exempted) {
-                    tracing::warn!(pid, %error, "cannot protect a forwarder");
-                }
-            })?;
+            thread::Builder::new().name("scope".into()).spawn(
+                move || match scope::adopt_relay(pid).and(exempted) {
+                    Err(error) if !process::pidfd_wait(pidfd.as_fd(), Duration::ZERO) => {
+                        tracing::warn!(pid, %error, "cannot protect a forwarder")
+                    }
+                    _ => {}
+                },
+            )?;
             Ok(spawned)
         })
     }
 
-    /// Starts that of a standby, or else a new one.
-    pub(super) fn start(table: &TieTable, is_home: bool) -> io::Result<Self> {
+    /// Starts that of the standby of `id`, or else a new one.
+    pub(super) fn start(table: &TieTable, id: MigrationId, is_home: bool) -> io::Result<Self> {
+        let standby = lock(&table.forwardings.standbys.of(id)).forwarder.take();
         let set_up = |spawned: Spawned| {
             let (process, pidfd) = (Process::of(spawned.pid)?, process::pidfd_open(spawned.pid)?);
             spawned.set_up(&Setup::Forwarder { is_home }, &[])?;
@@ -66,7 +73,7 @@ impl Forwarder {
             })
         };
         setns::outside(|| {
-            match table.forwardings.standbys.take_forwarder().map(set_up) {
+            match standby.map(set_up) {
                 Some(Ok(forwarder)) => return Ok(forwarder),
                 Some(Err(error)) => tracing::warn!(%error, "a standby forwarder is replaced"),
                 None => {}

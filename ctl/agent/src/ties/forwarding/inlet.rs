@@ -3,7 +3,6 @@
 
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
-use crate::tie_table::forwarding::standby::Standby;
 use crate::tie_table::forwarding::standby::StandbyGuard;
 use crate::tie_table::forwarding::Inlet;
 use crate::tie_table::forwarding::WorkloadId;
@@ -30,13 +29,14 @@ use pmig_state::resources::ties::forwarding::delivery::Client;
 use pmig_state::resources::ties::forwarding::delivery::ClientGroup;
 use pmig_state::resources::ties::forwarding::delivery::Delivery;
 use pmig_switchover::Workloads;
+use pmig_sys::sync::lock;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 /// How long a connection is kept without a call.
-pub(super) const IDLE_LIMIT: Duration = Duration::from_secs(300);
+const IDLE_LIMIT: Duration = Duration::from_secs(300);
 
 /// Serves a connection of [`workload_call::FORWARDING`].
 pub(crate) fn answer(agent: &Agent, mut connection: Box<dyn Connection>) -> Result<(), Failure> {
@@ -78,6 +78,9 @@ pub(super) fn serve(
         }
         let is_link = matches!(call, Call::Link);
         let verdict = caller.answer(id, call).map_err(&failed);
+        // Pre-copy may take hours. TCP keepalive notices a source that has gone.
+        let limit = caller.standby.is_none().then_some(IDLE_LIMIT);
+        connection.set_read_timeout(limit).map_err(&failed)?;
         let is_done = matches!(verdict, Ok(Verdict::Done));
         write_body(connection.as_mut(), &Answer(verdict))?;
         if let Some((inlet, forwarder, _)) = caller.session.as_ref().filter(|_| is_link && is_done)
@@ -109,7 +112,7 @@ pub(super) fn start(
     peer: String,
     connections: &[(Forwarded, OwnedFd)],
 ) -> io::Result<()> {
-    let forwarder = Forwarder::start(table, false)?;
+    let forwarder = Forwarder::start(table, session, false)?;
     let inlet = Inlet {
         session,
         workload,
@@ -189,15 +192,19 @@ struct Caller<'a> {
 
 impl Caller<'_> {
     fn answer(&mut self, id: MigrationId, call: Call) -> io::Result<Verdict> {
-        let _offered = self.standby.take();
+        let (standbys, standby) = (&self.table.forwardings.standbys, self.standby.take());
         match (call, self.table.forwardings.inlet(id)) {
             (Call::Standby, _) => {
-                self.standby = Some(self.table.forwardings.standbys.offer(Standby {
-                    forwarder: Some(Forwarder::spawn()?),
-                    connections: Vec::new(),
-                }))
+                let standby = standbys.of(id);
+                if lock(&standby).forwarder.is_none() {
+                    let forwarder = Forwarder::spawn()?;
+                    lock(&standby).forwarder = Some(forwarder);
+                }
+                standbys.insert(id, self.standby.insert(standby));
             }
             (Call::Start(workload), None) => {
+                // Such a session does not have the ID of its migration.
+                standby.iter().for_each(|own| standbys.insert(id, own));
                 start(self.table, id, workload, self.peer.clone(), &[])?
             }
             (Call::End, None) if id == GROUP_PROBE => {}

@@ -62,10 +62,11 @@ pub(super) struct Host {
 }
 
 impl Host {
-    /// Returns a connection for a session: that of a standby, or else a new one.
-    fn call(&self, address: &PeerAddress) -> io::Result<Box<dyn Connection>> {
-        let ready = self.table.forwardings.standbys.take_connection(address);
-        ready.map_or_else(|| (self.connect)(address), Ok)
+    /// Returns a connection for a session of `outlet`: one of its standby, or else a new one.
+    fn call(&self, outlet: &OutletRecord) -> io::Result<Box<dyn Connection>> {
+        let standby = self.table.forwardings.standbys.of(outlet.id);
+        let ready = lock(&standby).connections.pop();
+        ready.map_or_else(|| (self.connect)(&outlet.destination), Ok)
     }
 }
 
@@ -183,7 +184,7 @@ fn keep_linked(host: &Host, outlet: &SharedOutlet, session: MigrationId, forward
     let mut pause = Duration::ZERO;
     while !(host.is_ended)() && !forwarder.wait(pause) {
         let link = || {
-            let mut connection = host.call(&record.destination)?;
+            let mut connection = host.call(&record)?;
             if protocol::ask(connection.as_mut(), session, Call::Link)? == Verdict::Done {
                 lock(outlet).is_unreachable = false;
                 return forwarder.link(connection, || !(host.is_ended)(), report);
@@ -250,7 +251,7 @@ impl Dispatcher {
         let control = self
             .control
             .take()
-            .map_or_else(|| self.host.call(&self.record.destination), Ok);
+            .map_or_else(|| self.host.call(&self.record), Ok);
         lock(&self.outlet).is_unreachable = control.is_err();
         let mut control = control?;
         let verdict = protocol::ask(control.as_mut(), session, call)?;
@@ -312,7 +313,7 @@ impl Dispatcher {
                 forwarder: None,
             });
             self.ask(id, Call::Start(self.record.workload.clone()))?;
-            let forwarder = Some(Forwarder::start(&self.host.table, true)?.process);
+            let forwarder = Some(Forwarder::start(&self.host.table, self.record.id, true)?.process);
             self.set_session(Some(Session { id, forwarder }))?;
             self.follow_session()?;
         }

@@ -36,7 +36,7 @@ pub(super) enum Call {
     OpenUnix(ChannelId, Client, ClientGroup),
     /// Use this connection for [datagrams](super::datagrams). It needs no session. Releases before 0.9.0 hang up.
     Datagrams(WorkloadId),
-    /// Keep a [standby](super::standby) forwarder until the next call. It needs no session. Releases before 0.17.0 hang up.
+    /// Keep a [standby](super::standby) for the migration of this ID until the next call. Releases before 0.17.0 hang up.
     Standby,
 }
 

@@ -1,62 +1,54 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Keeps a [`Standby`] on both hosts while a workload with clients migrates.
+//! Makes a [standby](crate::tie_table::forwarding::standby) on both hosts while a workload with clients migrates.
 
 use crate::agent::Agent;
-use crate::tie_table::forwarding::standby::Standby;
+use crate::tie_table::forwarding::standby::StandbyGuard;
 use crate::tie_table::table::TieTable;
 use crate::ties::forwarding::forwarder::Forwarder;
-use crate::ties::forwarding::inlet::IDLE_LIMIT;
 use crate::ties::forwarding::protocol;
 use crate::ties::forwarding::protocol::Call;
-use crate::ties::forwarding::protocol::GROUP_PROBE;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Connection;
+use pmig_proto::MigrationId;
+use pmig_sys::sync::lock;
 use std::io;
-use std::sync::mpsc::channel;
-use std::sync::mpsc::RecvTimeoutError;
-use std::sync::mpsc::Sender;
-use std::sync::Arc;
 use std::thread;
 
-/// Keeps one until the result is dropped.
-pub(crate) fn keep(agent: &Agent, destination: &PeerAddress) -> Option<Sender<()>> {
+/// Begins to make one, and does not wait.
+pub(crate) fn begin(
+    agent: &Agent,
+    migration: MigrationId,
+    destination: &PeerAddress,
+) -> Option<StandbyGuard> {
     let table = agent.machine.ties()?;
     let (transport, address) = (agent.transport.clone(), destination.clone());
     let connect = move || protocol::connect(transport.as_ref(), &address);
-    Some(keep_with(table, destination.clone(), connect))
+    Some(begin_with(&table, migration, connect))
 }
 
-pub(super) fn keep_with(
-    table: Arc<TieTable>,
-    destination: PeerAddress,
+pub(super) fn begin_with(
+    table: &TieTable,
+    migration: MigrationId,
     connect: impl Fn() -> io::Result<Box<dyn Connection>> + Send + 'static,
-) -> Sender<()> {
-    let (guard, dropped) = channel();
-    let renew = move || loop {
-        let _offered = match make(&destination, &connect) {
-            Ok(standby) => table.forwardings.standbys.offer(standby),
-            Err(error) => return tracing::info!(%error, "cannot prepare the forwarding"),
-        };
-        // Pre-copy may take hours.
-        if dropped.recv_timeout(IDLE_LIMIT / 2) != Err(RecvTimeoutError::Timeout) {
-            return;
+) -> StandbyGuard {
+    let guard = StandbyGuard::default();
+    table.forwardings.standbys.insert(migration, &guard);
+    let standby = guard.clone();
+    let fill = move || {
+        // One for the calls of the session, and one for its link.
+        for _ in 0..2 {
+            let mut connection = connect()?;
+            protocol::ask(connection.as_mut(), migration, Call::Standby)?;
+            lock(&standby).connections.push(connection);
         }
+        let forwarder = Forwarder::spawn()?;
+        lock(&standby).forwarder = Some(forwarder);
+        Ok(())
     };
-    if let Err(error) = thread::Builder::new().name("standby".into()).spawn(renew) {
-        tracing::warn!(%error, "cannot prepare the forwarding");
+    let warn = |error: io::Error| tracing::warn!(%error, "cannot start the forwarders early, so the first client waits for them");
+    let builder = thread::Builder::new().name("standby".into());
+    if let Err(error) = builder.spawn(move || fill().map_err(warn)) {
+        warn(error);
     }
     guard
-}
-
-fn make(
-    destination: &PeerAddress,
-    connect: impl Fn() -> io::Result<Box<dyn Connection>>,
-) -> io::Result<Standby> {
-    let mut control = connect()?;
-    protocol::ask(control.as_mut(), GROUP_PROBE, Call::Standby)?;
-    let connections = [connect()?, control].map(|one| (destination.clone(), one));
-    Ok(Standby {
-        forwarder: Some(Forwarder::spawn()?),
-        connections: connections.into(),
-    })
 }

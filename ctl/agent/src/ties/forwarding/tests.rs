@@ -5,6 +5,7 @@ use crate::api::RelayFailure;
 use crate::process::Process;
 use crate::tie_table::forwarding::listener::Incoming;
 use crate::tie_table::forwarding::listener::Listener;
+use crate::tie_table::forwarding::standby::StandbyGuard;
 use crate::tie_table::forwarding::OutletRecord;
 use crate::tie_table::forwarding::WorkloadId;
 use crate::tie_table::table::TieTable;
@@ -75,7 +76,6 @@ use std::process::Command;
 use std::process::Stdio;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::Sender;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
@@ -151,6 +151,8 @@ fn connector(
 
 /// The agents of the old and the new host.
 struct Agents {
+    /// That of their next departure.
+    migration: MigrationId,
     tables: [Arc<TieTable>; 2],
     is_ended: Arc<AtomicBool>,
     thread: Option<thread::JoinHandle<()>>,
@@ -180,6 +182,7 @@ impl Agents {
             connect: Box::new(move |_| connect()),
         });
         Ok(Self {
+            migration: MigrationId::random().expect("an ID"),
             tables,
             is_ended,
             thread: Some(thread::spawn(move || outlet::serve_on(&host))),
@@ -222,7 +225,7 @@ impl Agents {
             )?;
         }
         let record = OutletRecord {
-            id: MigrationId::random().expect("an ID"),
+            id: self.migration,
             workload: (&workload).into(),
             pid: OLD_PID,
             destination: new_host(),
@@ -274,14 +277,26 @@ impl Agents {
         Ok((client, new))
     }
 
-    /// Keeps a standby. Returns its guard, and its forwarder on each host.
-    fn stand_by(&self, root: &Path) -> (Sender<()>, [Process; 2]) {
+    /// Makes a standby. Returns its guard, and its forwarder on each host.
+    fn stand_by(&self, root: &Path, migration: MigrationId) -> (StandbyGuard, [Process; 2]) {
         let connect = connector(root, &self.tables[1], &self.is_ended);
-        let guard = standby::keep_with(self.tables[0].clone(), new_host(), connect);
+        let guard = standby::begin_with(&self.tables[0], migration, connect);
         let forwarders = self.tables.each_ref().map(|table| {
-            Process::of(until(|| table.forwardings.standbys.next_pid())).expect("a process")
+            let standby = || table.forwardings.standbys.of(migration);
+            let pid = until(|| Some(lock(&standby()).forwarder.as_ref()?.pid));
+            Process::of(pid).expect("a process")
         });
         (guard, forwarders)
+    }
+
+    /// Returns the forwarder of the only session on each host.
+    fn forwarders(&self) -> [Option<Process>; 2] {
+        let [old, new] = self.tables.each_ref().map(|table| &table.forwardings);
+        let session = lock(&old.outlets()[0]).record.session.clone();
+        [
+            session.and_then(|own| own.forwarder),
+            new.inlets().pop().map(|own| own.forwarder),
+        ]
     }
 
     /// Returns the failures that the old host has reported.
@@ -356,26 +371,17 @@ fn await_exit(processes: &[Process]) {
 
 #[test]
 #[ignore = "needs root"]
-fn a_session_takes_the_forwarders_and_a_connection_of_a_standby() -> io::Result<()> {
+fn a_session_takes_the_standby_of_its_own_migration() -> io::Result<()> {
     let root = tempfile::tempdir()?;
     let agents = Agents::start(root.path())?;
-    let (guard, forwarders) = agents.stand_by(root.path());
+    let other = MigrationId::random().expect("an ID");
+    let (other, _) = agents.stand_by(root.path(), other);
+    let (guard, forwarders) = agents.stand_by(root.path(), agents.migration);
     let (mut client, mut workload) = agents.relay(root.path())?;
     workload.peek(&mut [0])?;
-    let [old, new] = agents.tables.each_ref().map(|table| &table.forwardings);
-    let session = lock(&old.outlets()[0]).record.session.clone();
-    let used = [
-        session.and_then(|own| own.forwarder),
-        new.inlets().pop().map(|own| own.forwarder),
-    ];
-    assert_eq!(used, forwarders.map(Some));
-    let elsewhere = PeerAddress {
-        port: 2,
-        ..new_host()
-    };
-    let left =
-        [elsewhere, new_host(), new_host()].map(|to| old.standbys.take_connection(&to).is_some());
-    assert_eq!(left, [false, true, false]);
+    assert_eq!(agents.forwarders(), forwarders.map(Some));
+    let left = [&guard, &other].map(|standby| lock(standby).connections.len());
+    assert_eq!(left, [1, 2]);
 
     drop(guard);
     client.write_all(b"request")?;
@@ -391,7 +397,7 @@ fn a_session_takes_the_forwarders_and_a_connection_of_a_standby() -> io::Result<
 fn a_killed_standby_costs_no_connection() -> io::Result<()> {
     let root = tempfile::tempdir()?;
     let agents = Agents::start(root.path())?;
-    let (_guard, forwarders) = agents.stand_by(root.path());
+    let (_guard, forwarders) = agents.stand_by(root.path(), agents.migration);
     for forwarder in &forwarders {
         kill(Pid::from_raw(forwarder.pid as i32), Signal::SIGKILL)?;
     }
@@ -407,7 +413,7 @@ fn a_killed_standby_costs_no_connection() -> io::Result<()> {
 fn an_unused_standby_ends_on_both_hosts() -> io::Result<()> {
     let root = tempfile::tempdir()?;
     let agents = Agents::start(root.path())?;
-    let (guard, forwarders) = agents.stand_by(root.path());
+    let (guard, forwarders) = agents.stand_by(root.path(), agents.migration);
     drop(guard);
     await_exit(&forwarders);
     assert_eq!(agents.await_end(), []);
@@ -493,6 +499,7 @@ fn a_socket_file_passes_on_credentials_until_the_workload_is_taken_back() -> io:
         ports: vec![port.clone()],
         ..ForwardingPlan::default()
     };
+    let (standby, forwarders) = agents.stand_by(root.path(), agents.migration);
     let record = agents.depart(root.path(), server.id().to_string(), plan)?;
     transition::after_kill(&agents.tables[0], (record.id, Role::Source));
     let ask = || {
@@ -506,6 +513,8 @@ fn a_socket_file_passes_on_credentials_until_the_workload_is_taken_back() -> io:
         io::read_to_string(client)
     };
     assert_eq!(ask()?, "who 4321:4322");
+    assert_eq!(agents.forwarders(), forwarders.map(Some));
+    assert!(lock(&standby).connections.is_empty());
 
     // As systemd removes a runtime directory.
     fs::rename(&directory, run.path().join("removed"))?;

@@ -150,7 +150,7 @@ fn relay(
             listener::resume(*socket)?;
         }
     }
-    let forwarder = Forwarder::start(table, true)?;
+    let forwarder = Forwarder::start(table, record.id, true)?;
     forwarder
         .relay(connections)
         .or_else(|error| forwarder.sever().and(Err(error)))?;
