@@ -329,6 +329,8 @@ def lost() -> None:
     os.kill(server, signal.SIGCONT)
     until(0, f"{TOOL} status | grep -q 'a write has failed.*No space left.*{JOB}/log'")
     assert (JOB / "log").read_bytes() == b"7" * 4096
+    # The deputy of a severed job stays.
+    job.child.kill()
     job.child.wait()
     run(0, f"umount -l {JOB}")
 
