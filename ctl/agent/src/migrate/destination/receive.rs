@@ -97,13 +97,17 @@ impl DestinationRun<'_> {
                             .map_err(pmig_proto::system_error("the container's data"))?;
                     }
                     // This host's helpers would take the PIDs of the workload, or of its group's next member.
-                    peer_tree(&survey.records).iter().for_each(spare_pids);
+                    let spare = || peer_tree(&survey.records).iter().for_each(spare_pids);
+                    spare();
                     self.data
                         .begin(agent, (migration, &workload), (link, cancel), || {
                             wait_for(&active.copies, cancel)
                         })?;
-                    self.data
-                        .receive(agent, link, |data| data.install().map(drop))?
+                    self.data.receive(agent, link, |data| {
+                        // The first copy may have taken hours.
+                        spare();
+                        data.install().map(drop)
+                    })?
                 }
                 None => first.parse()?,
             };
