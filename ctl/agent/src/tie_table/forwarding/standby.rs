@@ -5,12 +5,15 @@
 
 use pmig_net::transport::Connection;
 use pmig_proto::MigrationId;
+use pmig_relay::mailbox;
 use pmig_relay::program::Spawned;
+use pmig_sys::job;
 use pmig_sys::sync::lock;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::Weak;
+use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(crate) struct Standby {
@@ -18,6 +21,17 @@ pub(crate) struct Standby {
     pub(crate) forwarder: Option<Spawned>,
     /// On the source: connections to the destination's standby.
     pub(crate) connections: Vec<Box<dyn Connection>>,
+}
+
+impl Standby {
+    /// Returns one that no outage has broken meanwhile.
+    pub(crate) fn take_connection(&mut self) -> Option<Box<dyn Connection>> {
+        self.connections.retain(|own| {
+            let mut entry = [mailbox::entry(own.socket(), libc::POLLRDHUP)];
+            job::poll(&mut entry, Some(Duration::ZERO)).is_ok() && entry[0].revents == 0
+        });
+        self.connections.pop()
+    }
 }
 
 /// Keeps a standby.
@@ -32,6 +46,11 @@ impl Standbys {
     pub(crate) fn of(&self, id: MigrationId) -> StandbyGuard {
         let found = lock(&self.0).get(&id).and_then(Weak::upgrade);
         found.unwrap_or_default()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        let all = lock(&self.0);
+        all.values().filter(|own| own.strong_count() != 0).count()
     }
 
     pub(crate) fn insert(&self, id: MigrationId, standby: &StandbyGuard) {

@@ -65,7 +65,7 @@ impl Host {
     /// Returns a connection for a session of `outlet`: one of its standby, or else a new one.
     fn call(&self, outlet: &OutletRecord) -> io::Result<Box<dyn Connection>> {
         let standby = self.table.forwardings.standbys.of(outlet.id);
-        let ready = lock(&standby).connections.pop();
+        let ready = lock(&standby).take_connection();
         ready.map_or_else(|| (self.connect)(&outlet.destination), Ok)
     }
 }

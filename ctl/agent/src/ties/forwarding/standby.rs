@@ -14,6 +14,9 @@ use pmig_sys::sync::lock;
 use std::io;
 use std::thread;
 
+/// The destination limits its connections, and a large group needs them for its pages and data.
+const MAX_STANDBYS: usize = 8;
+
 /// Begins to make one, and does not wait.
 pub(crate) fn begin(
     agent: &Agent,
@@ -21,6 +24,12 @@ pub(crate) fn begin(
     destination: &PeerAddress,
 ) -> Option<StandbyGuard> {
     let table = agent.machine.ties()?;
+    if table.forwardings.standbys.count() >= MAX_STANDBYS {
+        tracing::info!(
+            "{MAX_STANDBYS} migrations have a standby, so this one's first client waits for the forwarders"
+        );
+        return None;
+    }
     let (transport, address) = (agent.transport.clone(), destination.clone());
     let connect = move || protocol::connect(transport.as_ref(), &address);
     Some(begin_with(&table, migration, connect))

@@ -397,7 +397,12 @@ fn a_session_takes_the_standby_of_its_own_migration() -> io::Result<()> {
 fn a_killed_standby_costs_no_connection() -> io::Result<()> {
     let root = tempfile::tempdir()?;
     let agents = Agents::start(root.path())?;
-    let (_guard, forwarders) = agents.stand_by(root.path(), agents.migration);
+    let (guard, forwarders) = agents.stand_by(root.path(), agents.migration);
+    lock(&guard).connections[1].shutdown();
+    let whole = lock(&guard).take_connection();
+    assert!(lock(&guard).connections.is_empty());
+    lock(&guard).connections.extend(whole);
+    assert_eq!(lock(&guard).connections.len(), 1);
     for forwarder in &forwarders {
         kill(Pid::from_raw(forwarder.pid as i32), Signal::SIGKILL)?;
     }
