@@ -189,7 +189,7 @@ fn hide_drivers(guest: &Guest) -> Result<()> {
     guest.run_ok(hide).map(drop)
 }
 
-/// Installs the packages, with these settings.
+/// Installs the packages, with these settings. Its case [spoils](Case::spoils) the guests, which cannot load a driver afterwards.
 pub(crate) fn install(guest: &Guest, defaults: &str) -> Result<()> {
     hide_drivers(guest)?;
     guest.put("/etc/default/pmig", defaults.as_bytes(), 0o644)?;

@@ -31,12 +31,14 @@ pub(crate) fn cases() -> Vec<Case> {
             whatever_fails,
         )
         .systemd()
+        .spoils()
         .timeout(600).thorough(),
         Case::new(
             "t20_service: the same where its PID is taken, with PIDs of its own, and where it runs already",
             whatever_is_there,
         )
         .systemd()
+        .spoils()
         .timeout(600)
         .thorough(),
         Case::new(
@@ -44,12 +46,14 @@ pub(crate) fn cases() -> Vec<Case> {
             groups,
         )
         .systemd()
+        .spoils()
         .timeout(300).thorough(),
         Case::new(
             "t20_limits: a control group made by hand, and a scope, with their limits, there and back",
             limits,
         )
         .systemd()
+        .spoils()
         .timeout(300).thorough(),
         home::case(
             "arrivals_outlive_the_agents_unit: jobs, their relays and restored checkpoints have scopes, which go away with them",
