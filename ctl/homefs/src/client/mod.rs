@@ -32,6 +32,7 @@ use crate::client::nodes::Nodes;
 use crate::client::nodes::Side;
 use crate::client::notifier::Notifier;
 use crate::client::opens::OpenFile;
+use crate::client::pins::Renewal;
 use crate::client::read_ahead::ReadAhead;
 use crate::client::retries::Retries;
 use crate::client::writes::Writes;
@@ -129,6 +130,7 @@ struct Client {
     impatient: Vec<u64>,
     /// Whether one of those has ended so, and the server has been silent since.
     is_overdue: bool,
+    renewal: Renewal,
     /// The number of requests so far that are not the kernel's.
     own_requests: u64,
     retries: Retries,
@@ -191,6 +193,7 @@ pub(crate) fn run(
         pending: BTreeMap::new(),
         impatient: Vec::new(),
         is_overdue: false,
+        renewal: Renewal::default(),
         own_requests: 0,
         retries: Retries::default(),
         pruned_at: Instant::now(),
@@ -257,6 +260,7 @@ impl Client {
         let timeouts = [
             self.watch_link(),
             self.expire_pinned(),
+            self.renew_pinned(),
             self.send_due_writes(),
             self.local.timeout(),
         ];

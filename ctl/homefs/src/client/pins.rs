@@ -19,9 +19,18 @@ use crate::protocol::CACHE_TIME;
 use pmig_relay::files::MountPoint;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
+use std::time::Instant;
 
 /// With `default_permissions` each path walk needs their attributes. It gets the last known ones after this long.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
+
+/// The renewal of the directories' attributes before the freeze.
+#[derive(Debug, Default)]
+pub(super) struct Renewal {
+    directories: Vec<NodeId>,
+    asked_at: Option<Instant>,
+    unanswered: usize,
+}
 
 impl Client {
     pub(super) fn pin(&mut self, points: &[MountPoint]) {
@@ -43,9 +52,30 @@ impl Client {
             }
         }
         // Their children are cached only once they have numbers. A directory that the home node lacks stays empty.
-        for id in directories {
-            self.stat_pinned(id, Box::new(|_| {}));
+        self.renewal.directories = directories;
+        self.stat_directories();
+    }
+
+    fn stat_directories(&mut self) {
+        let all = self.renewal.directories.clone();
+        (self.renewal.asked_at, self.renewal.unanswered) = (Some(Instant::now()), all.len());
+        for id in all {
+            self.stat_pinned(id, Box::new(|client| client.renewal.unanswered -= 1));
         }
+    }
+
+    /// Keeps the attributes cached through a long pre-copy, or each directory would cost the freeze a round trip. Returns
+    /// when to look again.
+    pub(super) fn renew_pinned(&mut self) -> Option<Duration> {
+        let is_early = self.frozen_at.is_none() && self.origin.is_none();
+        if !is_early || !self.has_nodes() || self.renewal.unanswered != 0 {
+            return None;
+        }
+        let left = (CACHE_TIME / 2).checked_sub(self.renewal.asked_at?.elapsed());
+        if left.is_none() {
+            self.stat_directories();
+        }
+        left
     }
 
     /// Returns whether an entry is the old mount point of selinuxfs. Every program with libselinux looks for it, as `ls` does.

@@ -33,27 +33,48 @@ fn small_files_cost_one_open_each_and_no_data_the_second_time() {
     assert!(warm.0 < 2 * 50 + 15 && warm.1 < 50 * 512, "{warm:?}");
 }
 
+/// Returns once the client has carried out an order.
+fn tell(rig: &Served, what: &Order) {
+    order(&rig.client, what);
+    // Its answer follows that order.
+    let (own, theirs) = mailbox::pair().expect("sockets");
+    let describe = Order::Describe { pause: false };
+    mailbox::send(rig.client.mailbox.as_fd(), &describe, &[theirs.as_fd()]).expect("sent");
+    mailbox::receive::<ClientOutline>(own.as_fd()).expect("an answer");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn the_root_of_a_view_stays_cached_through_a_long_precopy() {
+    let rig = Served::view();
+    let mut job = rig.spawn("read line");
+    let root = File::open(format!("/proc/{}/root", job.id())).expect("opened");
+    tell(&rig, &Order::Keep(None));
+    // Longer than attributes are cached.
+    std::thread::sleep(Duration::from_secs(11));
+    tell(&rig, &Order::Frozen);
+    // Its answer follows all earlier requests.
+    nix::sys::statvfs::fstatvfs(&root).expect("an answer");
+    let inode = fs::metadata(&rig.home).expect("found").ino();
+    let stat = || assert_eq!(root.metadata().expect("found").ino(), inode);
+    assert_eq!(rig.traffic(stat).0, 0);
+    job.kill().expect("killed");
+    job.wait().expect("reaped");
+}
+
 #[test]
 #[ignore = "needs root"]
 fn a_restore_caches_only_after_the_freeze() {
     let rig = Served::new();
     rig.run("mkdir -p $H/a/b; echo one >$H/a/b/f");
-    let tell = |what: &Order| {
-        order(&rig.client, what);
-        // Its answer follows that order.
-        let (own, theirs) = mailbox::pair().expect("sockets");
-        let describe = Order::Describe { pause: false };
-        mailbox::send(rig.client.mailbox.as_fd(), &describe, &[theirs.as_fd()]).expect("sent");
-        mailbox::receive::<ClientOutline>(own.as_fd()).expect("an answer");
-    };
     let size = || fs::metadata(rig.away.join("a/b/f")).expect("found").len();
-    tell(&Order::Keep(None));
+    tell(&rig, &Order::Keep(None));
     assert_eq!(size(), 4);
     assert!(rig.traffic(|| assert_eq!(size(), 4)).0 >= 3);
     // The job's last change, whose invalidation the restore would overtake.
     rig.link.with(|link| link.latency = crate::SLOW);
     fs::write(rig.home.join("a/b/f"), "one two").expect("written");
-    tell(&Order::Frozen);
+    tell(&rig, &Order::Frozen);
     assert_eq!(size(), 7);
     until(|| rig.traffic(|| assert_eq!(size(), 7)).0 == 0);
 }
