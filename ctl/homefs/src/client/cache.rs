@@ -122,7 +122,7 @@ impl Client {
         let Some(node) = self.nodes.get_mut(id) else {
             return;
         };
-        // Each path of the restore would take more round trips.
+        // Pinned directories are the exception: each path of the restore would take more round trips.
         let end = end.or(node.pin.map(|_| answer.asked_at + CACHE_TIME));
         // A later write would have changed them.
         let until = end.filter(|_| status.is_watched && node.cached.writes == 0);

@@ -24,12 +24,14 @@ use std::time::Instant;
 /// With `default_permissions` each path walk needs their attributes. It gets the last known ones after this long.
 pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(CACHE_TIME.as_secs() / 2);
+
 /// The renewal of the directories' attributes before the freeze.
 #[derive(Debug, Default)]
 pub(super) struct Renewal {
-    directories: Vec<NodeId>,
+    /// Those without a pending request, so that a hung mount holds up no other.
+    idle: Vec<NodeId>,
     asked_at: Option<Instant>,
-    unanswered: usize,
 }
 
 impl Client {
@@ -52,15 +54,14 @@ impl Client {
             }
         }
         // Their children are cached only once they have numbers. A directory that the home node lacks stays empty.
-        self.renewal.directories = directories;
+        self.renewal.idle = directories;
         self.stat_directories();
     }
 
     fn stat_directories(&mut self) {
-        let all = self.renewal.directories.clone();
-        (self.renewal.asked_at, self.renewal.unanswered) = (Some(Instant::now()), all.len());
-        for id in all {
-            self.stat_pinned(id, Box::new(|client| client.renewal.unanswered -= 1));
+        self.renewal.asked_at = Some(Instant::now());
+        for id in std::mem::take(&mut self.renewal.idle) {
+            self.stat_pinned(id, Box::new(move |client| client.renewal.idle.push(id)));
         }
     }
 
@@ -68,14 +69,13 @@ impl Client {
     /// when to look again.
     pub(super) fn renew_pinned(&mut self) -> Option<Duration> {
         let is_early = self.frozen_at.is_none() && self.origin.is_none();
-        if !is_early || !self.has_nodes() || self.renewal.unanswered != 0 {
+        if !is_early || !self.has_nodes() {
             return None;
         }
-        let left = (CACHE_TIME / 2).checked_sub(self.renewal.asked_at?.elapsed());
-        if left.is_none() {
+        if self.renewal.asked_at?.elapsed() >= RENEWAL_INTERVAL {
             self.stat_directories();
         }
-        left
+        Some(RENEWAL_INTERVAL.saturating_sub(self.renewal.asked_at?.elapsed()))
     }
 
     /// Returns whether an entry is the old mount point of selinuxfs. Every program with libselinux looks for it, as `ls` does.

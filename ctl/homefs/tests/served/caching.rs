@@ -50,8 +50,8 @@ fn the_root_of_a_view_stays_cached_through_a_long_precopy() {
     let mut job = rig.spawn("read line");
     let root = File::open(format!("/proc/{}/root", job.id())).expect("opened");
     tell(&rig, &Order::Keep(None));
-    // Longer than attributes are cached.
-    std::thread::sleep(Duration::from_secs(11));
+    // Until those of the first renewal have expired.
+    std::thread::sleep(Duration::from_secs(16));
     tell(&rig, &Order::Frozen);
     // Its answer follows all earlier requests.
     nix::sys::statvfs::fstatvfs(&root).expect("an answer");
