@@ -98,7 +98,8 @@ fn a_large_file_is_read_ahead_and_stays_cached() {
         }
     };
     let (cold, warm) = (rig.traffic(read), rig.traffic(read));
-    assert!(cold.0 < 64 && warm.1 < 4096, "{cold:?} {warm:?}");
+    // Proactive reclaim may take a few pages at any time. An invalidation would take all.
+    assert!(cold.0 < 64 && warm.1 < cold.1 / 16, "{cold:?} {warm:?}");
 }
 
 #[test]
