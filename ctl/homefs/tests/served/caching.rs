@@ -79,6 +79,16 @@ fn a_restore_caches_only_after_the_freeze() {
     until(|| rig.traffic(|| assert_eq!(size(), 7)).0 == 0);
 }
 
+/// Returns how many reclaimed file pages this host has read again.
+fn refaults() -> usize {
+    fs::write("/proc/sys/vm/stat_refresh", "1").expect("refreshed");
+    let all = fs::read_to_string("/proc/vmstat").expect("read");
+    let count = all
+        .lines()
+        .find_map(|line| line.strip_prefix("workingset_refault_file "));
+    count.expect("a counter").parse().expect("a number")
+}
+
 #[test]
 #[ignore = "needs root"]
 fn a_large_file_is_read_ahead_and_stays_cached() {
@@ -97,9 +107,14 @@ fn a_large_file_is_read_ahead_and_stays_cached() {
             assert!(part == expected);
         }
     };
-    let (cold, warm) = (rig.traffic(read), rig.traffic(read));
-    // Proactive reclaim may take a few pages at any time. An invalidation would take all.
-    assert!(cold.0 < 64 && warm.1 < cold.1 / 16, "{cold:?} {warm:?}");
+    let (cold, before) = (rig.traffic(read), refaults());
+    let warm = rig.traffic(read);
+    // Reclaim may take a page at any time. An invalidation causes no refault.
+    let reclaimed = refaults() - before;
+    assert!(
+        cold.0 < 64 && warm.1 < 4096 * (1 + 2 * reclaimed),
+        "{cold:?} {warm:?} {reclaimed}"
+    );
 }
 
 #[test]
