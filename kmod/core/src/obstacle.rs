@@ -6,9 +6,12 @@
 
 use core::fmt;
 
+pub mod data;
 pub mod destination;
 pub mod selection;
 pub mod source;
+pub mod surroundings;
+pub mod unit;
 
 /// The severity of an obstacle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -176,12 +179,15 @@ impl fmt::Display for Object {
     }
 }
 
-/// Returns all obstacles: those of process selection, of the source, and of the destination.
+/// Returns the obstacles of all tables.
 pub fn all() -> impl Iterator<Item = &'static Obstacle> {
     selection::TABLE
         .iter()
         .chain(source::TABLE)
         .chain(destination::TABLE)
+        .chain(unit::TABLE)
+        .chain(surroundings::TABLE)
+        .chain(data::TABLE)
         .copied()
 }
 

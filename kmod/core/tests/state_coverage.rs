@@ -3,9 +3,12 @@
 
 use pmig_core::feature;
 use pmig_core::feature::Feature;
+use pmig_core::obstacle::data;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::selection;
 use pmig_core::obstacle::source;
+use pmig_core::obstacle::surroundings;
+use pmig_core::obstacle::unit;
 use pmig_core::obstacle::Obstacle;
 use std::fmt::Write;
 use std::fs;
@@ -195,6 +198,13 @@ fn the_page_says_what_the_tables_say() {
         "Obstacles on the destination and between the hosts",
         destination::TABLE,
     );
+    obstacles(&mut page, "Obstacles in a unit", unit::TABLE);
+    obstacles(
+        &mut page,
+        "Obstacles in the surroundings",
+        surroundings::TABLE,
+    );
+    obstacles(&mut page, "Obstacles to a recall", data::TABLE);
     let page = format!("{}\n", page.trim_end());
 
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/state-coverage.md");
