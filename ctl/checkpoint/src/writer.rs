@@ -27,6 +27,9 @@ use zstd::bulk::Compressor;
 const LEVEL: i32 = 1;
 const ZEROS: [u8; PAGE as usize] = [0; PAGE as usize];
 
+/// Fails if data that was put must not be used.
+pub type Condition = Box<dyn FnOnce() -> io::Result<()> + Send>;
+
 /// A checkpoint that is being written.
 pub struct Writer {
     to: Box<dyn Write + Send>,
@@ -43,6 +46,7 @@ pub struct Writer {
     cached_bytes: u64,
     capacity: u64,
     is_urgent: bool,
+    conditions: Vec<Condition>,
 }
 
 impl fmt::Debug for Writer {
@@ -81,12 +85,18 @@ impl Writer {
             cached_bytes: 0,
             capacity,
             is_urgent: false,
+            conditions: Vec::new(),
         })
     }
 
     /// From here on pages are only copied, into the half of the cache that was kept free for the freeze.
     pub fn hurry(&mut self) {
         self.is_urgent = true;
+    }
+
+    /// Makes [`Self::finish`], which follows the thaw, fail unless `condition` holds then.
+    pub fn require(&mut self, condition: Condition) {
+        self.conditions.push(condition);
     }
 
     /// Adds or replaces pages. `start` must be aligned, and a short last page is padded with zeros.
@@ -183,6 +193,7 @@ impl Writer {
             container,
             extents,
         } = description;
+        self.conditions.drain(..).try_for_each(|holds| holds())?;
         let is_needed = |object, offset| {
             let all = extents.get(&object).map_or(&[][..], Vec::as_slice);
             let next = all.get(all.partition_point(|one| one.end <= offset));

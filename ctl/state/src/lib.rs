@@ -39,6 +39,8 @@ pub mod earlier_peer;
 pub mod restorer;
 
 #[cfg(test)]
+mod copier_tests;
+#[cfg(test)]
 mod floors;
 #[cfg(test)]
 mod golden;

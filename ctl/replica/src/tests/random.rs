@@ -124,6 +124,11 @@ impl Writer {
             2 if length < 1000 => allocate(FallocateFlags::COLLAPSE_RANGE, page, 4096),
             2 if length < 2000 => allocate(FallocateFlags::INSERT_RANGE, page, 4096),
             2 if length < 5000 => allocate(FallocateFlags::ZERO_RANGE, offset, length * 4),
+            2 if length < 12_000 => allocate(FallocateFlags::empty(), offset, length * 8),
+            3 => match rustix::fs::seek(file, rustix::fs::SeekFrom::Hole(offset))? {
+                hole if hole < MIB => file.write_all_at(&noise(seed, 4096), hole),
+                _ => Ok(()),
+            },
             2..=5 => file.write_all_at(&noise(seed, length), offset),
             6 | 7 => write_by_aio(&mut self.aio, file, seed, page),
             8 | 9 => write_by_aio(

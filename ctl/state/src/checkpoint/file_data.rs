@@ -3,10 +3,10 @@
 
 use crate::files::blocks;
 use crate::files::deltas::huge_pages;
-use crate::files::deltas::Stamp;
 use crate::files::held;
 use crate::files::held::open_again;
 use crate::files::held::HeldFile;
+use crate::files::stamp::Stamp;
 use crate::image::file::OpenFile;
 use crate::image::filesync::ManifestEntry;
 use crate::image::ranges;
@@ -29,19 +29,15 @@ use std::fs::File;
 use std::io;
 use std::ops::Range;
 use std::os::fd::AsFd;
-use std::time::UNIX_EPOCH;
-
-/// A change within this many seconds of the last may leave the timestamps as they are.
-const GRANULARITY: i64 = 2;
 
 /// A file as it was read before the freeze.
 #[derive(Debug)]
 struct FirstCopy {
     status: Status,
-    /// Whether any later change shows in its timestamps.
-    is_traced: bool,
-    /// Its last bytes, if it was only appended to.
-    tail: Option<Vec<u8>>,
+    /// `None` if it may not show a later change.
+    stamp: Option<Stamp>,
+    /// Its last bytes and the digest of all that was saved, if the processes only append to it.
+    log: Option<(Vec<u8>, blake3::Hash)>,
     extents: Vec<Range<u64>>,
 }
 
@@ -53,21 +49,54 @@ pub struct FileSaver {
     first: HashMap<Vec<u8>, FirstCopy>,
 }
 
-/// Stores the pages that `parts` touch.
-fn copy(file: &File, parts: &[Range<u64>], object: Object, writer: &mut Writer) -> io::Result<()> {
+/// Reads the pages that `parts` touch.
+fn read_pages(
+    file: &File,
+    parts: &[Range<u64>],
+    mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>,
+) -> io::Result<()> {
     let pages = parts
         .iter()
         .map(|part| part.start / PAGE * PAGE..part.end.next_multiple_of(PAGE));
     let pages = ranges::join(pages.collect());
     let mut buffer = vec![0; ranges::bytes(&pages).min(WINDOW) as usize];
     for piece in ranges::pieces(&pages, WINDOW) {
-        writer.put(
-            object,
-            piece.start,
-            blocks::read(file, &piece, &mut buffer)?,
-        )?;
+        visit(piece.start, blocks::read(file, &piece, &mut buffer)?)?;
     }
     Ok(())
+}
+
+/// Stores the pages that `parts` touch.
+fn copy(file: &File, parts: &[Range<u64>], object: Object, writer: &mut Writer) -> io::Result<()> {
+    read_pages(file, parts, |start, bytes| writer.put(object, start, bytes))
+}
+
+/// Hashes those of the `bytes` at `start` that are before `end`.
+fn hash_below(hasher: &mut blake3::Hasher, start: u64, bytes: &[u8], end: u64) {
+    hasher.update(&bytes[..bytes.len().min((end - start) as usize)]);
+}
+
+/// Fails unless a log still has what was saved of it before the freeze. Another descriptor may have overwritten that.
+fn confirm_log(
+    name: &str,
+    file: &File,
+    saved: &[Range<u64>],
+    digest: blake3::Hash,
+) -> io::Result<()> {
+    let (mut hasher, end) = (
+        blake3::Hasher::new(),
+        saved.last().map_or(0, |last| last.end),
+    );
+    read_pages(file, saved, |start, bytes| {
+        hash_below(&mut hasher, start, bytes, end);
+        Ok(())
+    })?;
+    match hasher.finalize() == digest {
+        true => Ok(()),
+        false => Err(io::Error::other(format!(
+            "{name} was rewritten while it was saved; try again"
+        ))),
+    }
 }
 
 fn is_mapped(uses: &Uses<'_>, offer: &ManifestEntry<'_>) -> bool {
@@ -144,14 +173,26 @@ impl FileSaver {
             else {
                 continue;
             };
-            let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() as i64;
+            let stamp = Stamp::before_reading(&file)?
+                .filter(|stamp| *stamp == Stamp::from(&status) && !is_mapped(&uses, &offer));
+            let tail = tail(&uses, &offer, &file, status.size);
+            let extents = blocks::parts(&file, status.size)?;
+            let (mut hasher, end) = (
+                blake3::Hasher::new(),
+                extents.last().map_or(0, |last| last.end),
+            );
+            read_pages(&file, &extents, |start, bytes| {
+                if tail.is_some() {
+                    hash_below(&mut hasher, start, bytes, end);
+                }
+                writer.put(Object::file(&of.path), start, bytes)
+            })?;
             let first = FirstCopy {
                 status,
-                is_traced: status.ctime_seconds < now - GRANULARITY && !is_mapped(&uses, &offer),
-                tail: tail(&uses, &offer, &file, status.size),
-                extents: blocks::parts(&file, status.size)?,
+                stamp,
+                log: tail.map(|tail| (tail, hasher.finalize())),
+                extents,
             };
-            copy(&file, &first.extents, Object::file(&of.path), writer)?;
             self.first.insert(of.path.clone(), first);
         }
         Ok(())
@@ -172,23 +213,31 @@ impl FileSaver {
             let link = held::link(tree, &uses, &places, of).ok_or(io::ErrorKind::NotFound)?;
             let file = open_again(of, &link).map_err(io::Error::other)?;
             let now = self.check(tree, of, &file)?;
-            let is_valid = |first: &&FirstCopy| {
-                let then = &first.status;
-                let is_same = first.is_traced
-                    && !is_mapped(&uses, &offer)
-                    && Stamp::from(then) == Stamp::from(&now);
-                let has_grown = || {
-                    first.tail.is_some()
-                        && then.size <= size
-                        && first.tail == tail(&uses, &offer, &file, then.size)
-                };
-                (then.device, then.inode) == (now.device, now.inode) && (is_same || has_grown())
+            let first = self.first.get(&of.path).filter(|first| {
+                (first.status.device, first.status.inode) == (now.device, now.inode)
+            });
+            let saved = match first {
+                Some(first)
+                    if first.stamp == Some(Stamp::from(&now)) && !is_mapped(&uses, &offer) =>
+                {
+                    &first.extents[..]
+                }
+                Some(FirstCopy {
+                    status,
+                    log: Some((end, digest)),
+                    extents,
+                    ..
+                }) if status.size <= size
+                    && tail(&uses, &offer, &file, status.size).as_ref() == Some(end) =>
+                {
+                    // Reading all of a large log would prolong the freeze.
+                    let (name, file, saved, digest) =
+                        (of.display(), file.try_clone()?, extents.clone(), *digest);
+                    writer.require(Box::new(move || confirm_log(&name, &file, &saved, digest)));
+                    &extents[..]
+                }
+                _ => &[],
             };
-            let saved = self
-                .first
-                .get(&of.path)
-                .filter(is_valid)
-                .map_or(&[][..], |first| &first.extents);
             let extents = huge_pages(tree, of).map_or_else(|| blocks::parts(&file, size), Ok)?;
             copy(
                 &file,

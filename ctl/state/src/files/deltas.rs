@@ -11,6 +11,7 @@ use crate::files::held;
 use crate::files::held::open_again;
 use crate::files::shmem_log;
 use crate::files::shmem_log::ShmemLog;
+use crate::files::stamp::Stamp;
 use crate::files::stream::header;
 use crate::image::file::OpenFile;
 use crate::image::ranges;
@@ -18,7 +19,6 @@ use crate::image::tree::Tree;
 use crate::image::tree::Uses;
 use pmig_host::paths::path_of;
 use pmig_sys::file;
-use pmig_sys::file::Status;
 use pmig_sys::kernel::Kernel;
 use pmig_wire::file::open;
 use pmig_wire::file::FileKind;
@@ -45,29 +45,10 @@ type Object = (FileKind, u64, u64, bool);
 #[derive(Debug)]
 struct SentFile {
     object: Object,
-    /// `None` if the file's size differed from the size that was sent.
+    /// `None` if it may not show a later change, or the file's size differed from the size that was sent.
     stamp: Option<Stamp>,
-    /// It was mapped for writing at that time: on tmpfs only the first write to a mapped page updates the timestamps.
-    is_untraced: bool,
+    /// Of the blocks as the destination has them.
     digests: Digests,
-}
-
-/// Size and timestamps, which reveal whether a file has changed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Stamp {
-    size: u64,
-    mtime: (i64, u32),
-    ctime: (i64, u32),
-}
-
-impl From<&Status> for Stamp {
-    fn from(status: &Status) -> Self {
-        Self {
-            size: status.size,
-            mtime: (status.mtime_seconds, status.mtime_nanoseconds),
-            ctime: (status.ctime_seconds, status.ctime_nanoseconds),
-        }
-    }
 }
 
 /// The state of the file copies of one migration.
@@ -149,10 +130,8 @@ impl Deltas {
             let file =
                 held::link(tree, &uses, &places, of).and_then(|link| open_again(of, &link).ok());
             let Some(file) = file else { continue };
-            // After writeback, dirtying a page again updates the file's timestamps.
-            let status = match file::sync(file.as_fd()).and_then(|()| file::status_of(file.as_fd()))
-            {
-                Ok(status) => status,
+            let stamp = match Stamp::before_reading(&file) {
+                Ok(stamp) => stamp.filter(|_| !untraced.contains(&of.object())),
                 Err(error) => {
                     self.unsent.insert(of.path.clone(), error.to_string());
                     continue;
@@ -173,14 +152,13 @@ impl Deltas {
                 file,
                 size: of.file.size.get(),
                 pages: huge_pages(tree, of),
-                known: Some(want.blocks),
+                known: (!want.has_first_copy).then_some(want.blocks),
             };
             let (bytes, digests) = delta.send(to)?;
             total = total.saturating_add(bytes);
             let remembered = SentFile {
                 object: of.object(),
-                stamp: (status.size == of.file.size.get()).then(|| Stamp::from(&status)),
-                is_untraced: untraced.contains(&of.object()),
+                stamp: stamp.filter(|stamp| stamp.size == of.file.size.get()),
                 digests,
             };
             self.remembered.insert(of.path.clone(), remembered);
@@ -211,7 +189,7 @@ impl Deltas {
             let mut clean = Vec::new();
             let known = match (want.has_first_copy, remembered) {
                 (true, Some(one)) => {
-                    let may_have_changed = one.is_untraced || untraced.contains(&of.object());
+                    let may_have_changed = untraced.contains(&of.object());
                     if one.stamp == Some(Stamp::from(&status)) && !may_have_changed {
                         continue;
                     }
@@ -241,7 +219,8 @@ impl Deltas {
 }
 
 impl Delta {
-    /// Sends the blocks that the destination lacks. Returns the number of bytes sent, and the digests of all blocks.
+    /// Sends the blocks that the destination lacks. Returns the number of bytes sent, and the digests of all blocks as it
+    /// has them then.
     pub fn send(&self, to: &mut dyn Write) -> io::Result<(u64, Digests)> {
         let mut buffer = vec![0; BLOCK as usize];
         let (mut own, mut total) = (Digests::new(), 0u64);
@@ -249,7 +228,6 @@ impl Delta {
             Some(pages) => pages.clone(),
             None => blocks::parts(&self.file, self.size)?,
         };
-        let mut rest = parts.as_slice();
         let end = self.size.div_ceil(BLOCK);
         let mut next = 0;
         for range in blocks::numbers(&parts) {
@@ -257,9 +235,6 @@ impl Delta {
             next = range.end;
             for number in range {
                 let span = blocks::span(number, self.size);
-                while rest.first().is_some_and(|part| part.end <= span.start) {
-                    rest = rest.get(1..).unwrap_or_default();
-                }
                 let is_clean =
                     ranges::clip(&self.clean, &span).any(|part| part.end - part.start == BLOCK);
                 let known = self.known.as_ref().and_then(|known| known.get(&number));
@@ -267,13 +242,20 @@ impl Delta {
                     own.insert(number, *digest);
                     continue;
                 }
-                let block = blocks::read(&self.file, &span, &mut buffer)?;
+                // Only `parts` are sent, so what has filled a hole since they were listed must not be in the digest.
+                let at = |offset: u64| (offset - span.start) as usize;
+                let block = &mut buffer[..at(span.end)];
+                block.fill(0);
+                let data: Vec<_> = ranges::clip(&parts, &span).collect();
+                for part in &data {
+                    blocks::read(&self.file, part, &mut block[at(part.start)..])?;
+                }
                 let digest = blocks::digest(block);
                 own.insert(number, digest);
                 if known == Some(&digest) {
                     continue;
                 }
-                total = total.saturating_add(self.send_block(number, &span, rest, block, to)?);
+                total = total.saturating_add(self.send_block(number, &span, &data, block, to)?);
             }
         }
         self.send_holes(next..end, to)?;
@@ -285,16 +267,10 @@ impl Delta {
         &self,
         number: u64,
         span: &Range<u64>,
-        parts: &[Range<u64>],
+        data: &[Range<u64>],
         block: &[u8],
         to: &mut dyn Write,
     ) -> io::Result<u64> {
-        let inside = |part: &Range<u64>| part.start.max(span.start)..part.end.min(span.end);
-        let data: Vec<Range<u64>> = parts
-            .iter()
-            .take_while(|part| part.start < span.end)
-            .map(inside)
-            .collect();
         let is_whole = data.first() == Some(span);
         let is_there = self
             .known

@@ -20,6 +20,7 @@ pub mod plan;
 pub mod shmem_log;
 pub mod staging;
 pub mod stale_copies;
+pub(crate) mod stamp;
 pub mod stream;
 mod temporary_directories;
 pub mod temporary_files;

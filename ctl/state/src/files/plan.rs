@@ -4,6 +4,7 @@
 
 use crate::files::identity;
 use crate::files::identity::Difference;
+use crate::files::manifest::is_on_tmpfs;
 use crate::files::stale_copies::restore::is_unchanged;
 use crate::files::trees::restore::TreePlan;
 use crate::image::capture_mode::CaptureMode;
@@ -111,6 +112,13 @@ fn compare(tree: &Tree, offer: &ManifestEntry<'_>) -> Verdict {
             true => refused(&destination::FILE_DIFFERS, UNTRACED),
             false => Verdict::Replaces(status, UNTRACED.to_owned()),
         },
+        // A mapping that is gone again may have changed it since it was here.
+        None if is_left()
+            && is_on_tmpfs(&of.path)
+            && offer.group.iter().any(|of| of.is_writable()) =>
+        {
+            Verdict::Replaces(status, UNTRACED.to_owned())
+        }
         None => Verdict::Same(status),
         Some(Difference::Kind(text)) => refused(&destination::FILE_KIND_DIFFERS, &text),
         Some(Difference::Build(text)) => refused(&destination::BUILD_DIFFERS, &text),

@@ -631,6 +631,24 @@ mod tests {
     }
 
     #[test]
+    fn a_stale_copy_on_tmpfs_is_replaced_although_its_mtime_is_the_same() -> io::Result<()> {
+        let root = tempfile::tempdir_in("/dev/shm")?;
+        let path = root.path().join("left");
+        fs::write(&path, "theirs")?;
+        File::open(&path)?.set_modified(std::time::UNIX_EPOCH)?;
+        let (mut tree, status) = (
+            offered(&path, 6, 0),
+            file::status_of(File::open(&path)?.as_fd())?,
+        );
+        let stale = image::filesync::StaleCopy::of(&tree.files[0].path, &status);
+        tree.remnants.push(stale);
+        let mut copies = StagedFiles::new(Some(root.path()), MigrationId::from_bytes([9; 16]));
+        copies.prepare(&tree, CaptureMode::Frozen).expect("begun");
+        assert!(copies.copy_of(1).is_some());
+        Ok(())
+    }
+
+    #[test]
     fn unneeded_copies_are_removed() {
         let root = tempfile::tempdir().expect("a directory");
         let state = tempfile::tempdir().expect("a directory");
