@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Incoming connections from other agents: authenticates the caller and dispatches by purpose.
 
+use crate::commit::custody;
 use crate::commit::switchover;
 use crate::way_back;
 use pmig_net::transport::buffers;
@@ -174,6 +175,10 @@ pub(crate) fn answer(
         crate::workload_call::OWNERSHIP => {
             welcome(agent, connection.as_mut())?;
             ownership::answer(agent, connection.as_mut())
+        }
+        crate::workload_call::CUSTODY => {
+            welcome(agent, connection.as_mut())?;
+            custody::answer(agent, connection.as_mut())
         }
         Purpose::Query(migration) => settle(agent, connection, migration),
         Purpose::Status => {

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The agent's entry points: it recovers, serves peers and `pmigctl`, and runs migrations.
 
+use crate::commit::custody;
+use crate::commit::switchover;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
@@ -42,6 +44,8 @@ impl Agent {
     pub fn serve(self: &Arc<Self>, listener: &dyn Listener) -> io::Result<()> {
         self.port.store(listener.port(), Ordering::Relaxed);
         ownership::watch(self)?;
+        custody::watch(self)?;
+        switchover::retry(self)?;
         let agent = self.clone();
         let settling = std::thread::Builder::new()
             .name("doubts".into())

@@ -22,6 +22,8 @@ pub(crate) const OWNERSHIP: Purpose = reserved(1);
 pub(crate) const RECALL: Purpose = reserved(2);
 /// Forwards the clients of a workload.
 pub(crate) const FORWARDING: Purpose = reserved(3);
+/// Asks whether the callee has the data of a workload.
+pub(crate) const CUSTODY: Purpose = reserved(4);
 
 const fn reserved(number: u128) -> Purpose {
     Purpose::Recall(MigrationId::from_bytes(number.to_be_bytes()))

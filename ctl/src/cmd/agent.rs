@@ -84,7 +84,6 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
     machine.discard_orphans(|migration| {
         entry(migration).is_some_and(|of| of.state == State::Running)
     })?;
-    machine.start_expiry()?;
     // Recovery runs before the listener opens, so that peers never query an agent that does not know its own decisions
     // yet.
     let options = Options {

@@ -193,10 +193,18 @@ fn date(seconds: u64) -> String {
 fn list(context: &Context, workloads: &Workloads, entries: &[Entry]) -> anyhow::Result<()> {
     let retention = context.config.read()?.retention();
     let fenced = workloads.fenced()?;
+    let mut awaited = Vec::new();
+    for entry in entries {
+        awaited.extend(workloads.is_kept_for_return(entry)?.then_some(&entry.id));
+    }
+    let expiry = |entry: &Entry| match awaited.contains(&&entry.id) {
+        true => u64::MAX,
+        false => entry.expiry(retention),
+    };
     if context.json {
         let describe = |entry: &Entry| {
             let mut object = json!(entry);
-            object["expires"] = entry.expiry(retention).into();
+            object["expires"] = expiry(entry).into();
             object
         };
         let fenced: Vec<_> = fenced.iter().map(|(unit, absence)| json!({ "unit": unit, "host": absence.host, "time": absence.time })).collect();
@@ -207,7 +215,7 @@ fn list(context: &Context, workloads: &Workloads, entries: &[Entry]) -> anyhow::
         )?);
     }
     let row = |entry: &Entry| {
-        let [since, until] = [entry.time, entry.expiry(retention)].map(date);
+        let [since, until] = [entry.time, expiry(entry)].map(date);
         let path = entry.path.display().to_string();
         let role = match entry.is_partial {
             true => format!("incomplete copy of {}", entry.origin.display()),

@@ -13,7 +13,6 @@ use nix::sys::statvfs::FsFlags;
 use pmig_core::obstacle::destination::DATA_DISPLACED;
 use pmig_core::obstacle::destination::DATA_IN_DOUBT;
 use pmig_core::obstacle::destination::DATA_IN_USE;
-use pmig_core::obstacle::destination::DATA_OVERWRITTEN;
 use pmig_core::obstacle::destination::DATA_SHARED;
 use pmig_core::obstacle::destination::DATA_UNPLACEABLE;
 use pmig_core::obstacle::Obstacle;
@@ -23,9 +22,11 @@ use pmig_host::paths;
 use pmig_host::paths::path_of;
 use pmig_host::set_aside::Entry;
 use pmig_host::set_aside::HOLDER;
+use pmig_host::set_aside::SPARE_PERCENT;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
+use pmig_proto::Role;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::manager::properties;
 use pmig_runtime::systemd::manager::word;
@@ -55,10 +56,8 @@ const SKELETON: &str =
 pub(crate) struct Accepted<'a> {
     pub(crate) item: &'a DataItem,
     pub(crate) holder: PathBuf,
-    /// An earlier copy, to which only the differences are sent.
+    /// An earlier copy, to which only the differences are sent. A whole one is duplicated first, for [`Workloads::take_back`].
     pub(crate) basis: Option<Entry>,
-    /// Whether a copy of that is kept until the commit, for [`Workloads::take_back`].
-    pub(crate) keeps_spare: bool,
 }
 
 /// Returns whether `entry` is an earlier copy of `item`, which its arrival supersedes.
@@ -120,8 +119,19 @@ fn has_equal_copy(item: &DataItem) -> io::Result<bool> {
 }
 
 impl Workloads {
-    /// Returns the destination's obstacles, and changes nothing.
+    /// Returns the destination's obstacles. It changes nothing, but finishes an earlier departure of the workload or its group.
     pub fn check(&self, workload: &Workload) -> io::Result<Vec<Found>> {
+        for earlier in self.switchovers()? {
+            let name = &earlier.workload.name;
+            let is_related =
+                *name == workload.name || workload.group.iter().any(|member| member.name == *name);
+            if is_related && earlier.role == Role::Source {
+                if let Err(error) = self.recover(earlier.migration, earlier.role) {
+                    let object = format!("its paths (an earlier move is not finished: {error})");
+                    return Ok(vec![Found::new(&DATA_UNPLACEABLE, object)]);
+                }
+            }
+        }
         setns::outside(|| Ok(self.admit(workload)?.1))
     }
 
@@ -280,12 +290,10 @@ impl Workloads {
                     item,
                     holder,
                     basis,
-                    keeps_spare: false,
                 });
             }
         }
         found.extend(lack_of_space(&accepted)?);
-        found.extend(plan_spares(&mut accepted)?);
         found.extend(self.displacements(workload, accepted.iter().map(|accepted| accepted.item))?);
         Ok((accepted, found))
     }
@@ -330,51 +338,39 @@ impl Workloads {
     }
 }
 
-/// Keeps a spare of each whole basis while half of the free space remains. Returns a note for each of the others.
-fn plan_spares(accepted: &mut [Accepted<'_>]) -> io::Result<Vec<Found>> {
-    let (mut totals, mut notes) = (HashMap::<PathBuf, u64>::new(), Vec::new());
-    for new in accepted.iter().filter(|accepted| accepted.basis.is_none()) {
-        let total = totals.entry(new.holder.clone()).or_default();
-        *total = total.saturating_add(new.item.bytes);
-    }
-    for accepted in accepted {
-        if accepted.basis.as_ref().is_none_or(|basis| basis.is_partial) {
-            continue;
-        }
-        let space = statvfs(&accepted.holder)?;
-        let total = totals.entry(accepted.holder.clone()).or_default();
-        let needed = total.saturating_add(accepted.item.bytes);
-        accepted.keeps_spare = needed
-            <= space
-                .blocks_available()
-                .saturating_mul(space.fragment_size())
-                / 2;
-        match accepted.keeps_spare {
-            true => *total = needed,
-            false => notes.push(Found::new(&DATA_OVERWRITTEN, accepted.item.path.display())),
-        }
-    }
-    Ok(notes)
-}
-
-/// Only the first round can tell what an item with a basis needs, and checks that itself.
+/// Only the first round can tell what an incomplete copy still needs, and checks that itself.
 fn lack_of_space(accepted: &[Accepted<'_>]) -> io::Result<Option<Found>> {
     let mut totals: HashMap<&Path, u64> = HashMap::new();
-    for Accepted { item, holder, .. } in accepted.iter().filter(|accepted| accepted.basis.is_none())
+    for Accepted {
+        item,
+        holder,
+        basis,
+    } in accepted
     {
+        let bytes = match basis {
+            None => item.bytes,
+            Some(basis) if basis.is_partial => continue,
+            Some(_) => (item.bytes / SPARE_PERCENT).saturating_mul(100),
+        };
         let total = totals.entry(holder).or_default();
-        *total = total.saturating_add(item.bytes);
+        *total = total.saturating_add(bytes);
         let space = statvfs(&nearest_ancestor(holder)?)?;
         let free = space
             .blocks_available()
             .saturating_mul(space.fragment_size());
         // ramfs has no size.
         if space.blocks() != 0 && *total > free {
-            let cause = format!(
+            let mut cause = format!(
                 "{} MiB are needed, and {} MiB are free",
                 total.div_ceil(1 << 20),
                 free >> 20
             );
+            if let Some(basis) = basis {
+                cause += &format!(
+                    "; it keeps its earlier copy in case the move breaks off, and `pmigctl set-aside --remove {}` there gives that up",
+                    basis.id
+                );
+            }
             return Ok(Some(finding(&DATA_UNPLACEABLE, item, cause)));
         }
     }

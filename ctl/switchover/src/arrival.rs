@@ -43,7 +43,6 @@ impl Workloads {
                 item,
                 holder,
                 basis,
-                keeps_spare,
             } in accepted
             {
                 let mut copy = Entry {
@@ -58,7 +57,7 @@ impl Workloads {
                     )?
                 };
                 match basis {
-                    Some(basis) if keeps_spare => spares.push((basis, copy.clone())),
+                    Some(basis) if !basis.is_partial => spares.push((basis, copy.clone())),
                     Some(basis) => (copy.id, copy.path) = (basis.id, basis.path),
                     None => {}
                 }

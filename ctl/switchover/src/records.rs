@@ -183,6 +183,29 @@ pub(crate) struct Residence {
     pub(crate) arrival: Option<(MigrationId, String)>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) rival: Option<Rival>,
+    /// The node whose temporary drain had brought the workload, once that has left again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) visitor_of: Option<String>,
+}
+
+impl Residence {
+    /// Returns the address of the agent to which `lineage` has gone from this host.
+    pub(crate) fn next_address(&self, lineage: &str) -> Option<&str> {
+        let absence = self.absence.as_ref();
+        absence
+            .filter(|_| self.workload.lineage == lineage)
+            .map(Absence::address)
+    }
+
+    /// Returns the node for which this host has `workload`, or had it until its departure.
+    pub(crate) fn home_of(&self, workload: &Workload) -> Option<&String> {
+        let home = match self.absence {
+            Some(_) => &self.visitor_of,
+            None => &self.workload.returns_to,
+        };
+        home.as_ref()
+            .filter(|_| self.workload.lineage == workload.lineage)
+    }
 }
 
 /// The workloads of this host. All methods, and those of its guards, work from any mount namespace.

@@ -104,6 +104,17 @@ impl Workloads {
         fence::refresh(unit)
     }
 
+    /// Returns the switchovers that have an outcome, and are not finished.
+    pub fn unfinished(&self) -> io::Result<Vec<(MigrationId, Role)>> {
+        let mut unfinished = Vec::new();
+        for (migration, role) in self.unsettled()? {
+            if matches!(self.switchover(migration, role)?, Some((_, Some(_)))) {
+                unfinished.push((migration, role));
+            }
+        }
+        Ok(unfinished)
+    }
+
     /// Ends a migration that its source has not released. Starts the service that it has brought if the host has rebooted
     /// since, and leaves all later boots to systemd.
     pub fn end_arrival(&self, migration: MigrationId) -> io::Result<()> {
@@ -339,6 +350,7 @@ impl Workloads {
             }
         }
         let managed = self.claim_managed(switchover)?;
+        let visitor_of = known.home_of(workload).cloned();
         let mut brought = known.brought;
         brought.retain(|earlier| {
             left.iter()
@@ -350,6 +362,7 @@ impl Workloads {
             brought,
             left,
             managed,
+            visitor_of,
             // A host that is still lost has yet to be told.
             rival: known
                 .rival

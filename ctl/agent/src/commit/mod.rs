@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Resolves migrations whose outcome is unknown, after a lost link or an agent restart.
 
+pub(crate) mod custody;
 mod outcome;
 pub(crate) mod ownership;
 pub mod recovery;

@@ -3,6 +3,7 @@
 
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
+use crate::commit::switchover::repeat;
 use crate::commit::switchover::workloads;
 use crate::workload_call;
 use pmig_host::workload::Workload;
@@ -23,7 +24,6 @@ use serde::Deserialize;
 use serde::Serialize;
 use std::io;
 use std::sync::Arc;
-use std::thread;
 use std::time::Duration;
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -44,32 +44,18 @@ impl Body for Claim {
 
 /// Starts the thread that asks all rivals, and logs each conflict once. `pmigctl set-aside` adds rivals without the agent.
 pub(crate) fn watch(agent: &Arc<Agent>) -> io::Result<()> {
-    let Some(workloads) = workloads(agent) else {
-        return Ok(());
-    };
-    let (agent, mut logged) = (Arc::downgrade(agent), Vec::new());
-    let work = move || {
-        while let Some(agent) = agent.upgrade().filter(|agent| !agent.is_ended()) {
-            match ask_all(&agent, &workloads) {
-                Ok(conflicts) => {
-                    for conflict in conflicts
-                        .iter()
-                        .filter(|conflict| !logged.contains(*conflict))
-                    {
-                        tracing::error!("{conflict}: {}", conflict.remedy());
-                    }
-                    logged = conflicts;
-                }
-                Err(error) => tracing::error!(%error, "cannot check who owns the workloads"),
-            }
-            drop(agent);
-            thread::sleep(INTERVAL);
+    let mut logged = Vec::new();
+    repeat(agent, ("ownership", INTERVAL), move |agent, workloads| {
+        let conflicts = ask_all(agent, workloads)?;
+        for conflict in conflicts
+            .iter()
+            .filter(|conflict| !logged.contains(*conflict))
+        {
+            tracing::error!("{conflict}: {}", conflict.remedy());
         }
-    };
-    thread::Builder::new()
-        .name("ownership".into())
-        .spawn(work)
-        .map(drop)
+        logged = conflicts;
+        Ok(())
+    })
 }
 
 fn ask_all(agent: &Agent, workloads: &Workloads) -> io::Result<Vec<Conflict>> {

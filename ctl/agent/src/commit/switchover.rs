@@ -13,6 +13,11 @@ use pmig_switchover::Outcome;
 use pmig_switchover::Workloads;
 use std::collections::HashSet;
 use std::io;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) fn workloads(agent: &Agent) -> Option<Workloads> {
     agent.machine.state_directory().map(Workloads::new)
@@ -108,4 +113,57 @@ pub(super) fn recover(agent: &Agent, parked: &HashSet<(MigrationId, Role)>) -> i
         }
     }
     Ok(())
+}
+
+/// Starts a thread that calls `work` at once, and then at each `interval`. A failure that lasts is logged once.
+pub(super) fn repeat(
+    agent: &Arc<Agent>,
+    (name, interval): (&'static str, Duration),
+    mut work: impl FnMut(&Agent, &Workloads) -> io::Result<()> + Send + 'static,
+) -> io::Result<()> {
+    let Some(workloads) = workloads(agent) else {
+        return Ok(());
+    };
+    let (agent, mut logged) = (Arc::downgrade(agent), None);
+    let run = move || {
+        while let Some(agent) = agent.upgrade().filter(|agent| !agent.is_ended()) {
+            let failure = work(&agent, &workloads)
+                .err()
+                .map(|error| error.to_string());
+            if let Some(error) = failure.as_ref().filter(|_| failure != logged) {
+                tracing::error!(
+                    error,
+                    task = name,
+                    "a periodic task has failed, and is retried"
+                );
+            }
+            logged = failure;
+            drop(agent);
+            thread::sleep(interval);
+        }
+    };
+    thread::Builder::new()
+        .name(name.into())
+        .spawn(run)
+        .map(drop)
+}
+
+/// Starts the thread that finishes the switchovers which have failed, as on a full disk.
+pub(crate) fn retry(agent: &Arc<Agent>) -> io::Result<()> {
+    let mut earlier = Vec::new();
+    repeat(
+        agent,
+        ("switchovers", RETRY_INTERVAL),
+        move |agent, workloads| {
+            let mut unfinished = workloads.unfinished()?;
+            unfinished.retain(|(migration, role)| !agent.registry.is_active(*migration, *role));
+            // Whoever has just decided one is about to finish it.
+            let mut due = std::mem::replace(&mut earlier, unfinished);
+            due.retain(|key| earlier.contains(key));
+            let recover = |(migration, role)| workloads.recover(migration, role);
+            Vec::from_iter(due.into_iter().map(recover))
+                .into_iter()
+                .collect()
+        },
+    )
 }

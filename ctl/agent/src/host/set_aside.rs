@@ -16,11 +16,6 @@ use pmig_runtime::container::removal::Removal;
 use pmig_runtime::runtime::Entries;
 use pmig_switchover::Workloads;
 use std::io;
-use std::thread;
-use std::time::Duration;
-
-/// How often expired directories are deleted.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 
 impl HostMachine {
     /// Returns the store, unless the configuration can be read and says to keep nothing.
@@ -69,33 +64,6 @@ impl HostMachine {
             self.transition(migration, Role::Destination)
                 .report(0, &[format!("it has arrived, but may not start: {error}")]);
         }
-    }
-
-    /// Starts the thread that deletes expired directories, and retries switchovers that could not be finished.
-    pub fn start_expiry(&self) -> io::Result<()> {
-        let (config, Some(state)) = (self.config.clone(), self.state_directory()) else {
-            return Ok(());
-        };
-        let (store, workloads) = (Store::new(state), Workloads::new(state));
-        let expire = move || loop {
-            let config = config.read().map_err(io::Error::other);
-            if let Err(error) = config.and_then(|config| store.expire(config.retention())) {
-                tracing::error!(%error, "cannot delete expired directories that were set aside");
-            }
-            thread::sleep(EXPIRY_INTERVAL);
-            let retry = |(migration, role)| workloads.recover(migration, role).err();
-            let errors: Vec<_> = match workloads.unsettled() {
-                Ok(unsettled) => unsettled.into_iter().filter_map(retry).collect(),
-                Err(error) => vec![error],
-            };
-            for error in errors {
-                tracing::error!(%error, "cannot finish a switchover");
-            }
-        };
-        thread::Builder::new()
-            .name("expiry".into())
-            .spawn(expire)
-            .map(drop)
     }
 }
 

@@ -167,8 +167,8 @@ impl Directory {
         })
     }
 
-    /// Copies it to `to`, which is missing or empty, whole or not at all. The copy may take half of the free space.
-    pub(super) fn copy(&self, to: &Self) -> io::Result<()> {
+    /// Copies it to `to`, which is missing or empty, whole or not at all. The copy may take `percent` of the free space.
+    pub(super) fn copy(&self, to: &Self, percent: u64) -> io::Result<()> {
         // No time limit fits every size.
         let run = |command: &mut Command, name| command::printed(&command.output()?, name);
         let from = self.beside(self.name());
@@ -189,10 +189,11 @@ impl Directory {
             > space
                 .blocks_available()
                 .saturating_mul(space.fragment_size())
-                / 2
+                / 100
+                * percent
         {
             return Err(io::Error::other(format!(
-                "its {bytes} bytes are more than half of the free space at {}",
+                "its {bytes} bytes are more than {percent} % of the free space at {}",
                 to.path.display()
             )));
         }

@@ -34,6 +34,10 @@ use std::time::SystemTime;
 const SCHEMA: Schema = Schema(1);
 /// The name of the private directory on a file system other than that of the store.
 pub const HOLDER: &str = ".pmig-set-aside";
+/// How much of the free space a directory may take that is copied to another file system.
+const COPY_PERCENT: u64 = 50;
+/// How much [`Store::duplicate`] may take, since that copy lasts only for a migration.
+pub const SPARE_PERCENT: u64 = 90;
 
 /// A directory to set aside.
 #[derive(Debug)]
@@ -195,7 +199,7 @@ impl Store {
             if !candidate.may_copy {
                 return Err(io::ErrorKind::CrossesDevices.into());
             }
-            from.copy(&self.announce(&mut entry, &central)?)
+            from.copy(&self.announce(&mut entry, &central)?, COPY_PERCENT)
         };
         let moved = transfer();
         if moved.is_err() && !entry.path.try_exists()? {
@@ -237,7 +241,7 @@ impl Store {
                     "it would have to be copied into another user's directory",
                 ));
             }
-            from.copy(&to)?;
+            from.copy(&to, COPY_PERCENT)?;
         }
         self.remove(entry)
     }
@@ -246,7 +250,7 @@ impl Store {
     /// at all times.
     pub fn duplicate(&self, from: &Entry, to: &Entry) -> io::Result<()> {
         let (from, to) = (from.directory()?, to.directory()?);
-        from.copy(&to)?;
+        from.copy(&to, SPARE_PERCENT)?;
         from.exchange(&to)
     }
 
@@ -258,12 +262,12 @@ impl Store {
         fs::remove_file(self.record(entry)).unless_gone().map(drop)
     }
 
-    /// Deletes what has been kept for `retention`. One failure does not keep the others.
-    pub fn expire(&self, retention: Duration) -> io::Result<()> {
+    /// Deletes what has been kept for `retention` and `is_spare`. One failure does not keep the others.
+    pub fn expire(&self, retention: Duration, is_spare: impl Fn(&Entry) -> bool) -> io::Result<()> {
         let _lock = self.lock().unless_gone()?;
         let (now, mut result) = (now()?, Ok(()));
         for entry in self.entries()? {
-            if entry.expiry(retention) <= now {
+            if entry.expiry(retention) <= now && is_spare(&entry) {
                 result = result.and(self.remove(&entry));
             }
         }

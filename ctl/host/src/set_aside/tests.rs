@@ -100,10 +100,11 @@ fn a_directory_is_deleted_only_when_its_time_is_over() -> io::Result<()> {
         // The second is that of an agent which recovers.
         store.add(volume, "web", "test")?;
         store.add(volume, "web", "test")?;
-        store.expire(Duration::from_secs(1000))?;
+        store.expire(Duration::from_secs(1000), |_| true)?;
+        store.expire(Duration::ZERO, |_| false)?;
         assert_eq!(store.entries()?.len(), 1);
         assert_eq!(shell("cat state/set-aside/*/file")?, "kept\n");
-        store.expire(Duration::ZERO)?;
+        store.expire(Duration::ZERO, |_| true)?;
         assert_eq!(shell("ls -A state/set-aside")?, "");
         Ok(())
     })

@@ -2,6 +2,7 @@
 //! Switchovers in a temporary directory, with a crash at every step.
 
 mod ownership;
+mod retention;
 
 use crate::records::random_id;
 use crate::records::Residence;
@@ -241,12 +242,19 @@ impl Host {
 
     /// Asserts the settled state, and how many entries never expire.
     fn assert_settled(&self, data: &str, fence: Option<Fenced>, held: usize) -> io::Result<()> {
-        self.workloads.store().expire(Duration::ZERO)?;
+        self.workloads.store().expire(Duration::ZERO, |_| true)?;
         assert_eq!((files(&self.data)?.as_str(), self.fence()?), (data, fence));
         assert_eq!(self.workloads.store().entries()?.len(), held);
         assert_eq!(self.workloads.unsettled()?, []);
         Ok(())
     }
+}
+
+/// Returns a host whose own data is that of the workload.
+fn home() -> io::Result<Host> {
+    let mut host = Host::new()?;
+    host.workload.items.truncate(2);
+    Ok(host)
 }
 
 /// Runs `case` with a new host and ever more steps, until it no longer crashes.
@@ -272,7 +280,7 @@ fn an_aborted_arrival_leaves_the_hosts_own_data_after_any_crash() -> io::Result<
                 .and_then(|()| abort())
         });
         assert!(host.fence()?.is_some() || files(&host.data)? == OWN);
-        host.workloads.store().expire(Duration::ZERO)?;
+        host.workloads.store().expire(Duration::ZERO, |_| true)?;
         abort()?;
         host.assert_settled(OWN, None, 0).map(|()| has_crashed)
     })

@@ -9,13 +9,6 @@ use pmig_host::workload::Trigger;
 
 const LEFT: &str = "conf=own db/a/log=own";
 
-/// Returns a host whose own data is that of the workload.
-fn home() -> io::Result<Host> {
-    let mut host = Host::new()?;
-    host.workload.items.truncate(2);
-    Ok(host)
-}
-
 #[test]
 #[ignore = "needs root"]
 fn a_broken_return_can_be_taken_back_after_any_crash() -> io::Result<()> {
@@ -36,18 +29,21 @@ fn a_broken_return_can_be_taken_back_after_any_crash() -> io::Result<()> {
 
 #[test]
 #[ignore = "needs root"]
-fn a_return_without_room_for_a_spare_says_so() -> io::Result<()> {
+fn a_return_without_room_is_refused_and_leaves_the_earlier_copy_whole() -> io::Result<()> {
     let mut host = home()?;
     host.leave()?;
     host.workload.items[0].bytes = u64::MAX;
-    let found = host.workloads.check(&host.workload)?;
-    assert!(found
-        .iter()
-        .any(|found| found.obstacle.code == "data-overwritten"));
-    assert_eq!(host.basis()?, "table=own");
-    let refused = host.workloads.take_back(UNIT).expect_err("half a copy");
-    assert!(refused.to_string().contains("no whole copy"));
-    host.assert_settled(LEFT, Some(Fenced::Away), 0)
+    let refusal = host.workloads.check(&host.workload)?.remove(0);
+    assert_eq!(refusal.obstacle.code, "data-unplaceable");
+    let mut copies = host.workloads.store().entries()?.into_iter();
+    let copy = copies.find(|entry| entry.origin == host.workload.items[0].path);
+    assert!(refusal
+        .object
+        .contains(&format!("--remove {}`", copy.expect("a copy").id)));
+    let refused = host.basis().expect_err("no room");
+    assert!(refused.to_string().contains("MiB are needed"), "{refused}");
+    host.workloads.take_back(UNIT)?;
+    host.assert_settled(OWN, None, 1)
 }
 
 #[test]
