@@ -16,8 +16,6 @@ use crate::cases::copies::number;
 use crate::cases::faults::attempt;
 use crate::cases::faults::without_fault;
 use crate::cases::refusals::exit;
-use crate::cases::releases::with_first;
-use crate::cases::releases::with_previous;
 use crate::cases::same;
 use crate::cases::workload::agents;
 use crate::cases::workload::Workload;
@@ -73,16 +71,6 @@ pub(crate) fn cases() -> Vec<Case> {
         )
         .timeout(300)
         .shares_agents()
-        .thorough(),
-        with_previous(
-            "previous_release_copies_trees: a directory is copied to a host with the previous release, and back",
-            &[1],
-            previous,
-        ),
-        with_first(
-            "first_release_gets_open_files: a host with release 0.2.0 gets the open files alone",
-            first_release,
-        )
         .thorough(),
     ]
 }
@@ -327,32 +315,5 @@ fn many(cluster: &Cluster) -> Result<()> {
         same(&listing(node1)?, &listing(node2)?)?;
     }
     workload.finish(node1)?;
-    clear(cluster)
-}
-
-fn previous(cluster: &Cluster) -> Result<()> {
-    let agents = agents(cluster)?;
-    let workload = start(cluster, "echo 1 >closed", "job=sqlite journal=wal")?;
-    copy(cluster, &agents, &workload, (0, 1), "--copy-files")?;
-    in_job(cluster.guest(1), "grep -qx 1 closed; echo 2 >later")?;
-    copy(cluster, &agents, &workload, (1, 0), "--copy-files")?;
-    in_job(cluster.guest(0), "grep -qx 2 later")?;
-    workload.finish(cluster.guest(0))?;
-    clear(cluster)
-}
-
-fn first_release(cluster: &Cluster) -> Result<()> {
-    let node2 = cluster.guest(1);
-    let agents = agents(cluster)?;
-    let workload = start(cluster, "touch closed", "job=sqlite journal=wal")?;
-    let pid = workload.pid;
-    let command = format!("explain --to node2 --copy-files {pid}");
-    told(&agents, &command, 0, "directory-not-copied")?;
-    let command = format!("migrate --copy-dir {JOB} {pid} node2");
-    told(&agents, &command, exit::NOT_MOVABLE, "copy-dir-refused")?;
-    let report = copy(cluster, &agents, &workload, (0, 1), "--copy-files")?;
-    is_named(&report, "directory-not-copied")?;
-    in_job(node2, "test -e database; test ! -e closed")?;
-    workload.finish(node2)?;
     clear(cluster)
 }

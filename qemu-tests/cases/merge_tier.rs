@@ -36,8 +36,8 @@ const CASES: &[&str] = &[
     // Refusals, and exactly one copy.
     "explain names all obstacles",
     "one_copy_after_a_fault: one fault in each phase of the destination",
-    // The previous release, with a terminal and sockets.
-    "previous_release_takes_ties:",
+    // An upgrade from the previous release, while a job with a terminal and sockets is away.
+    "upgrade_keeps_ties_home_first:",
     // From Debian 13's own kernel to the newest, and back.
     "oldest_series_round_trip:",
     // Stock servers: a drain of a real server, and a container.

@@ -407,7 +407,7 @@ fn leases(cluster: &Cluster) -> Result<()> {
 }
 
 /// The module receives the pages of a frozen process, the agent those of a pre-copy. kTLS of 6.12 cannot rekey.
-pub(crate) fn rekey(cluster: &Cluster) -> Result<()> {
+fn rekey(cluster: &Cluster) -> Result<()> {
     let agents = agents(cluster)?;
     let renewed = |index: usize, direction: &str| -> Result<u64> {
         let script = format!(

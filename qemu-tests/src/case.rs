@@ -37,8 +37,6 @@ pub enum Need {
     Packages,
     /// The programs and the module of the previous release, in /pmig/previous.
     PreviousRelease,
-    /// Those of 0.2.0, in /pmig/0.2.0.
-    FirstRelease,
     /// The module as DKMS builds it, and firmware for Secure Boot, in /pmig/dkms.
     Dkms,
     /// The root file system of `scripts/lib/census.sh`.
@@ -57,7 +55,6 @@ impl fmt::Display for Need {
             Self::Optimized => f.write_str("optimized"),
             Self::Packages => f.write_str("packages"),
             Self::PreviousRelease => f.write_str("previous-release"),
-            Self::FirstRelease => f.write_str("first-release"),
             Self::Dkms => f.write_str("dkms"),
             Self::CensusGuest => f.write_str("census-guest"),
             Self::SiteGuest => f.write_str("site-guest"),

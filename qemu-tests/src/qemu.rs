@@ -47,7 +47,6 @@ const PRODUCTS: &[&str] = &[
     "workloads",
     "ynl",
     "previous",
-    "0.2.0",
     "builds",
     "dkms",
     "extras",

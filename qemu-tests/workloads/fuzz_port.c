@@ -13,7 +13,7 @@
 #include <poll.h>
 #include <sys/socket.h>
 
-enum { MAGIC = 0x67696d70, WELCOME = 2, MOST = 1 << 16 };
+enum { MAGIC = 0x67696d70, PROTOCOL = 2, WELCOME = 2, MOST = 1 << 16 };
 enum { INSPECT = 3 };
 
 struct header {
@@ -128,7 +128,7 @@ static int dial(int seconds)
 static bool submit(int fd, int kind, const uint8_t *body, size_t length, bool honest)
 {
 	uint8_t bytes[MOST + sizeof(struct header)];
-	struct header header = { MAGIC, 1, kind, length, crc32c(body, length) };
+	struct header header = { MAGIC, PROTOCOL, kind, length, crc32c(body, length) };
 	size_t total = sizeof(header) + length;
 
 	if (!honest)

@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: GPL-2.0
-"""Jobs with ties, and checkpoints, on hosts that have the previous release or are upgraded from it."""
+"""Jobs with ties, and checkpoints, on hosts that are upgraded from the previous release."""
 
 import ast
 import fcntl
@@ -177,11 +177,18 @@ def away(first):
     def listed(host):
         return sorted((one["pid"], one["ties"]) for one in relays(host))
 
-    for host in (first, 1 - first):
-        before = listed(host)
-        upgrade(host, job.send)
-        job.check()
-        assert listed(host) == before
+    before = [listed(host) for host in (0, 1)]
+    upgrade(first, job.send)
+    # The relays wait while the hosts speak different protocols, and nothing moves in either direction.
+    for host in (0, 1):
+        sleeper = int(run(host, "cd /; setsid sleep 7004 </dev/null >/dev/null 2>&1 & echo $!"))
+        code, text = ask("run", host, f"{TOOL} migrate {sleeper} node{2 - host}")
+        assert code == 7 and "[peer-version]" in text and "source-running" in text, text
+        assert host != first or "install the same release of pmig on both hosts" in text, text
+        run(host, f"kill {sleeper}")
+    upgrade(1 - first, job.send)
+    job.check()
+    assert [listed(host) for host in (0, 1)] == before
     assert filecmp.cmp(f"/proc/{job.home_pid}/exe", f"{PREVIOUS}/pmig-relay", shallow=False)
     if first == 0:
         small.come_home()
@@ -192,20 +199,8 @@ def away(first):
     job.end()
 
 
-def mixed():
-    """One host has the previous release. A job leaves, comes home, leaves again with locks, and ends there."""
-    assert version(0) != version(1)
-    job = TiedJob()
-    job.migrate(1)
-    job.come_home().send()
-    job.check()
-    job.lock()
-    job.migrate(1)
-    job.end()
-
-
 def checkpoints():
-    """Both hosts have the previous release, and the first is upgraded between the checkpoints and their restores."""
+    """Both hosts have the previous release, and are upgraded between the checkpoints and their restores."""
     prepare()
     series, schedule = "/shared/series", "/shared/schedule"
     job = Evaluator(JOB)
@@ -232,13 +227,14 @@ def checkpoints():
     code, text = ask("run", 0, f"{TOOL} restore --detach {series}")
     assert code != 0 and "[checkpoint-claimed]" in text, text
 
-    # The new agent has taken over the schedule, and adds a checkpoint to its series that the previous release can restore.
+    # The new agent has taken over the schedule, and adds a checkpoint to its series.
     schedules = json.loads(run(0, f"{TOOL} --json schedules"))["schedules"]
     assert [(one["pid"], one["directory"], one["every_ms"]) for one in schedules] == [(sleeper, schedule, 3_600_000)], schedules
     run(0, f"{TOOL} checkpoint --stop {sleeper} {schedule}")
+    upgrade(1)
     pid = json.loads(run(1, f"{TOOL} --json restore {schedule}"))["pid"]
     assert run(1, f"xargs -0 </proc/{pid}/cmdline && kill {pid}") == "sleep 7003"
 
 
 if __name__ == "__main__":
-    main({"away": away, "mixed": mixed, "checkpoints": checkpoints})
+    main({"away": away, "checkpoints": checkpoints})

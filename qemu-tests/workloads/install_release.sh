@@ -10,8 +10,6 @@ from=$1 to=/tmp/installed
 
 if [ -d $to ]; then umount --lazy /pmig/pmigctl; else mkdir $to; fi
 for name in pmigctl pmig-relay; do
-	# Release 0.2.0 has no pmig-relay.
-	[ -e "$from/$name" ] || continue
 	cp "$from/$name" $to/$name.dpkg-new
 	mv $to/$name.dpkg-new $to/$name
 done

@@ -4,12 +4,10 @@
 # Other builds of pmig that guest tests try. Source common.sh, chroot.sh, kernel.sh, guest.sh and libraries.sh first.
 #
 #   target/pmig/kernels/NAME/previous/   the programs of the previous release, and its module for that kernel
-#   target/pmig/0.2.0/                   those of the first release
 #   target/pmig/dkms/                    the module as DKMS builds it from the package, its key, and what Secure Boot needs
 
-# The release that processes have to move to and from, and the first one, whose peers lack most features.
-PREVIOUS_RELEASE=f51e775b288b508f4b31cbc675aadc750ed8447f
-FIRST_RELEASE=ffbccd01e965db16a3b8ddb3f07e99667d986d6a
+# The release that hosts are upgraded from.
+PREVIOUS_RELEASE=0d72eeecc1bd6b70979ae2823e0d11ba049b9e6f
 
 # previous_build KERNEL
 previous_build() {
@@ -17,8 +15,6 @@ previous_build() {
 	[ "$1" = newest ] || cache=$(readlink "$to/boot")
 	release_build "$PREVIOUS_RELEASE" "$cache" "$to/previous"
 }
-
-first_build() { release_build "$FIRST_RELEASE" "$PMIG_CACHE" "$PMIG_REPO/target/pmig/0.2.0"; }
 
 # release_build COMMIT CACHE TO puts the programs of that commit, and its module for the kernel of CACHE, into TO. Each is built once.
 release_build() {
@@ -33,20 +29,17 @@ release_build() {
 	fi
 	if [ ! -d "$built/programs" ]; then
 		# With this tree's profiles, versions and features, the compiled libraries fit.
-		[ -d "$tree/scripts/features" ] || sed -i 's|^members = \[|&"scripts/features", |' "$tree/Cargo.toml"
 		(cd "$PMIG_REPO" && cp -a --parents .cargo Cargo.lock scripts/features "$tree/")
 		sed -i '/^\[profile\./,$d' "$tree/Cargo.toml"
 		sed -n '/^\[profile\./,$p' "$PMIG_REPO/Cargo.toml" >>"$tree/Cargo.toml"
 		libraries_pack - debug | tar -x -C "$tree/target"
 		(cd "$tree" && CARGO_TARGET_DIR=target CARGO_INCREMENTAL=0 cargo build -p pmig-ctl -p pmig-features --bins) >&2
 		for program in "$tree"/target/debug/{pmigctl,pmig-relay}; do
-			[ ! -f "$program" ] || strip -o "$tree/programs/${program##*/}" "$program"
+			strip -o "$tree/programs/${program##*/}" "$program"
 		done
 		mv "$tree/programs" "$built/"
 	fi
 	if [ ! -f "$module" ]; then
-		# The prepared kernel tree has no tools for the BTF of a module.
-		sed -i 's|M=/pmig/repo |&CONFIG_DEBUG_INFO_BTF_MODULES= |' "$tree/scripts/lib/kernel.sh"
 		PMIG_CACHE=$2 "$tree/scripts/build" module
 		mkdir -p "${module%/*}"
 		mv "$tree/target/pmig/pmig.ko" "$module"

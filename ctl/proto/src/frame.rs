@@ -7,7 +7,6 @@ use pmig_wire::message::MessageHeader;
 use pmig_wire::message::MessageKind;
 use pmig_wire::message::MAX_BODY;
 use pmig_wire::message::MESSAGE_MAGIC;
-use pmig_wire::ABI_VERSION;
 use serde::de::DeserializeOwned;
 use serde::Deserialize;
 use serde::Serialize;
@@ -17,8 +16,8 @@ use std::io::Write;
 use zerocopy::FromBytes;
 use zerocopy::IntoBytes;
 
-/// The protocol version of this agent, as the header carries it.
-pub const VERSION: u16 = ABI_VERSION as u16;
+/// The protocol version, as the header carries it. Agents refuse any other, so a message changes without a gate if this is raised.
+pub const VERSION: u16 = 2;
 
 /// A structure that is the body of one kind of message.
 pub trait Body: Serialize + DeserializeOwned {
@@ -59,7 +58,10 @@ pub enum FrameError {
     #[error("the peer sent something that is not pmig's protocol: {0}")]
     Garbage(&'static str),
     /// The peer speaks another version.
-    #[error("the peer speaks version {0} of the protocol, this host version {VERSION}")]
+    #[error(
+        "the peer speaks version {0} of the protocol, this host version {VERSION}: \
+         install the same release of pmig on both hosts, which restarts their agents and disturbs no process"
+    )]
     Version(u16),
     /// The message kind is not valid at this point.
     #[error("the peer sent {found:?} where {expected:?} was expected")]

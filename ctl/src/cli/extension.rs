@@ -79,7 +79,7 @@ fn values<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, flag: &str) ->
 }
 
 /// Returns the whole definition of the command line.
-pub(crate) fn command() -> Command {
+pub fn command() -> Command {
     Cli::command().mut_subcommands(|verb| {
         let flags = flags(verb.get_name());
         companions::allow(verb).args(flags)

@@ -21,6 +21,7 @@ pub use checkpoint::InputArgs;
 pub use checkpoint::RestoreArgs;
 pub use checkpoint::SlurmArgs;
 pub use cluster::RunArgs;
+pub use extension::command;
 pub use cluster::WhereArgs;
 pub use duration::parse_duration;
 pub use output::print_failure;

@@ -6,7 +6,6 @@ mod common;
 mod groups;
 mod pods;
 mod recall;
-mod released_traits;
 
 use common::*;
 use pmig_agent::agent;

@@ -1,19 +1,17 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Compatibility with earlier releases: their files, messages, JSON output and public Rust paths.
+//! What earlier releases have stored and promised: their files, names and JSON output.
 //!
 //! Release 0.2.0 wrote everything in `golden/`, and each later one its `golden-VERSION/`, which [`v0_3`] and [`v0_4`] test; see the
 //! READMEs there. If a test here fails, fix the code, not the file.
 #![allow(deprecated)]
 
-mod behaviour;
 mod config;
 mod covers;
+mod facts;
 mod golden;
 mod history;
 mod journal;
-mod messages;
-#[macro_use]
-mod paths;
+mod names;
 mod samples;
 mod trust;
 mod undo_log;

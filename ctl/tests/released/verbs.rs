@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The exit code and `--json` output of every verb that has one, against mock agents.
 
+use crate::facts;
 use crate::golden;
-use crate::messages;
 use crate::samples;
 use crate::samples::id;
 use pmig_ctl::drain::Outcome;
@@ -110,7 +110,7 @@ fn peer(serve: impl FnOnce(&mut TcpStream) + Send + 'static) -> String {
         let welcome = Welcome {
             agent: "0.2.0".into(),
             journal: JournalId(1),
-            facts: messages::facts().to_bytes().expect("encoded"),
+            facts: facts::sample().to_bytes().expect("encoded"),
             revoked: Vec::new(),
         };
         write_body(&mut stream, &welcome).expect("sent");

@@ -3,9 +3,6 @@
 
 mod checkpoints;
 mod gossip;
-pub(crate) mod messages;
-pub(crate) mod names;
-mod paths;
 pub(crate) mod relay;
 pub(crate) mod samples;
 pub(crate) mod stored;

@@ -1,8 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What release 0.4.0 added to 0.3.0.
 
-mod messages;
-mod paths;
 mod relay;
 mod stored;
 mod verbs;

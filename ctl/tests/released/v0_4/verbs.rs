@@ -1,19 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The names that scripts use, and the requests, exit codes and `--json` output of verbs, against a mock agent.
+//! The requests, exit codes and `--json` output of verbs, against a mock agent.
 
 use super::file;
-use super::messages;
-use super::messages::relay_failure;
 use crate::golden;
 use crate::samples;
 use crate::v0_3;
 use crate::v0_3::verbs::check_file;
 use crate::v0_3::verbs::frame;
 use crate::verbs::Host;
-use clap::CommandFactory;
 use pmig_agent::api::*;
-use pmig_core::obstacle;
-use pmig_ctl::cli::Cli;
 use pmig_proto::HomeMode;
 
 /// Compares the output of `command` with the file of its verb, and its requests with those of `exchanges`.
@@ -26,13 +21,26 @@ fn check<const N: usize>(command: &str, exchanges: [(Request, Reply); N], variab
     assert_eq!(requests, expected, "{command}");
 }
 
-#[test]
-fn no_verb_flag_or_obstacle_code_is_lost() {
-    let mut lines = Vec::new();
-    v0_3::names::list("pmigctl", &Cli::command(), &mut lines);
-    golden::assert_includes(&file("names/command-line.txt"), &lines);
-    let codes: Vec<_> = obstacle::all().map(|kind| kind.code.to_owned()).collect();
-    golden::assert_includes(&file("names/obstacles.txt"), &codes);
+fn relay_failure() -> RelayFailure {
+    RelayFailure {
+        time: 1_700_000_000,
+        migration: samples::id(1),
+        pid: 1101,
+        message: "message".into(),
+    }
+}
+
+fn recalled() -> Reply {
+    let job = |pid, result| Recalled {
+        pid,
+        host: "node2".into(),
+        result,
+    };
+    Reply::Recalled(vec![job(1201, Ok(1202)), job(1203, Err(samples::failure()))])
+}
+
+fn migrate(home: HomeMode) -> Request {
+    Request::MigrateWith(v0_3::samples::migrate("node2"), v0_3::samples::options(home, &[]))
 }
 
 #[test]
@@ -45,7 +53,7 @@ fn relay_failures_keep_their_keys() {
 
     let mut report = samples::report();
     report.notes.push("relay failure: message".into());
-    let migrate = (messages::migrate(HomeMode::Always), Reply::Migrated(report));
+    let migrate = (migrate(HomeMode::Always), Reply::Migrated(report));
     check("migrate --home=always container:web node2", [migrate], &[]);
 
     let host = Host::new().with_agent([Reply::Event(Event::RelayFailure(relay_failure()))]);
@@ -54,7 +62,7 @@ fn relay_failures_keep_their_keys() {
 
 #[test]
 fn a_recall_keeps_its_keys() {
-    let recall = (Request::Recall, messages::recalled());
+    let recall = (Request::Recall, recalled());
     check("undrain --recall", [recall], &[]);
 }
 

@@ -1,14 +1,14 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The names that scripts use: verbs, flags, their values, and obstacle codes. Later releases may add more.
+//! The names that scripts use: verbs, flags, their values, and error and obstacle codes. Later releases may add more.
 
-use super::file;
 use crate::golden;
 use clap::Command;
-use clap::CommandFactory;
 use pmig_core::obstacle;
-use pmig_ctl::cli::Cli;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
+use serde_json::json;
 
-pub(crate) fn list(verb: &str, command: &Command, lines: &mut Vec<String>) {
+fn list(verb: &str, command: &Command, lines: &mut Vec<String>) {
     lines.push(verb.to_owned());
     for argument in command.get_arguments() {
         lines.extend(argument.get_short().map(|short| format!("{verb} -{short}")));
@@ -30,12 +30,22 @@ pub(crate) fn list(verb: &str, command: &Command, lines: &mut Vec<String>) {
 #[test]
 fn no_verb_or_flag_is_lost() {
     let mut lines = Vec::new();
-    list("pmigctl", &Cli::command(), &mut lines);
-    golden::assert_includes(&file("names/command-line.txt"), &lines);
+    list("pmigctl", &pmig_ctl::cli::command(), &mut lines);
+    golden::assert_includes("../golden-0.17.0/names/command-line.txt", &lines);
 }
 
 #[test]
 fn no_obstacle_code_is_lost() {
-    let codes: Vec<String> = obstacle::all().map(|one| one.code.to_owned()).collect();
-    golden::assert_includes(&file("names/obstacles.txt"), &codes);
+    let codes = Vec::from_iter(obstacle::all().map(|kind| kind.code.to_owned()));
+    golden::assert_includes("../golden-0.17.0/names/obstacles.txt", &codes);
+}
+
+#[test]
+fn errors_keep_their_names_and_exit_codes() {
+    let line = |code: &FailureCode| {
+        assert_eq!(json!(code), code.name());
+        format!("{code} {}", Failure::new(*code, "").exit_status().number())
+    };
+    let lines = Vec::from_iter(FailureCode::ALL.iter().map(line));
+    golden::assert_includes("../golden-0.17.0/names/errors.txt", &lines);
 }
