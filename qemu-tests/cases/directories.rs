@@ -172,7 +172,10 @@ fn inputs(cluster: &Cluster) -> Result<()> {
     let text = told(&agents, &command, exit::NOT_MOVABLE, "file-newer")?;
     is_named(&text, "file-busy")?;
     is_named(&text, "file-kind-differs")?;
-    let report = copy(cluster, &agents, &workload, (0, 1), "--copy-files");
+    let command = format!("migrate --copy-files {pid} node2");
+    told(&agents, &command, exit::NOT_MOVABLE, "file-kept")?;
+    let options = "--copy-files --accept file-kept";
+    let report = copy(cluster, &agents, &workload, (0, 1), options);
     in_job(node1, "umount mount")?;
     drop(writer);
     let report = report?;

@@ -484,8 +484,8 @@ fn confined(cluster: &Cluster) -> Result<()> {
         &format!("migrate --json --dry-run {} node2", workload.pid),
     )?;
     ensure!(
-        noted.success() && noted.text().contains("\"apparmor-differs\""),
-        "other rules are not noted\n{noted}"
+        !noted.success() && noted.text().contains("\"apparmor-differs\""),
+        "other rules are not refused\n{noted}"
     );
     node2.run_ok(POLICY)?;
     for (from, to) in [(0, 1), (1, 0)] {

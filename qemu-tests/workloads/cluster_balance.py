@@ -142,7 +142,7 @@ def settings():
 
     # A watch that is added after the admission would be lost as well.
     poll(lambda: "prepare" in str(ctl(0, "status")), "the admission")
-    job("libc.inotify_add_watch(watch := libc.inotify_init(), b'/usr', 0x100)", 1)
+    job("libc.inotify_add_watch(watch := libc.inotify_init(), b'/srv', 0x100)", 1)
     assert "[inotify-leaves]" in poll(lambda: decisions(0), "the refusal")[0]["reason"], decisions(0)
     job("os.close(watch)")
     assert [(one["pid"], one["peer"]) for one in poll(lambda: moved(0, "load: "), "the move")] == [(job.pid, "node3")]

@@ -11,6 +11,7 @@ use crate::peer;
 use crate::plan::Plan;
 use crate::remedies;
 use crate::renumbering::Renumbering;
+use crate::risks;
 use crate::survey::Survey;
 use pmig_net::transport::address::PeerAddress;
 use pmig_net::transport::Transport;
@@ -136,6 +137,10 @@ impl Explainer {
     fn finish(&self, mut survey: Survey) -> Result<Vec<ObstacleReport>, Failure> {
         survey.ensure_flags_apply(&self.plan)?;
         remedies::spell_out(&mut survey.obstacles, &self.plan, &survey.records);
+        // A checkpoint has risks of its own, most of them at its restore.
+        if !self.plan.options.is_checkpoint {
+            risks::enforce_plan(&mut survey.obstacles, &self.plan);
+        }
         survey.obstacles.sort_by_key(|obstacle| !obstacle.refuses());
         Ok(survey.obstacles)
     }

@@ -13,6 +13,7 @@ pub mod history;
 mod host_role;
 mod process;
 mod retry;
+mod risks;
 mod shares;
 mod siblings;
 mod survey;

@@ -114,6 +114,8 @@ pub(crate) struct Plan {
     pub(crate) options: MigrateOptions,
     /// What stays of a workload's data. `options.copy_dirs` adds to it.
     pub(crate) left_dirs: Vec<PathBuf>,
+    /// The codes of the risks that the user has accepted.
+    pub(crate) accepted: Vec<String>,
     /// The limit for the rounds of its data, in bytes per second.
     pub(crate) bandwidth: Option<NonZeroU64>,
     /// Whether the destination replicates data.
@@ -175,6 +177,7 @@ impl Plan {
             companions: extension.companions.clone(),
             is_final: extension.is_final,
             left_dirs: extension.left_dirs.clone(),
+            accepted: extension.accepted.clone(),
             bandwidth: extension.bandwidth,
             is_recallable: extension.recallable,
             ..self
@@ -197,6 +200,7 @@ impl Plan {
             addresses: request.luggage.addresses,
             options,
             left_dirs: Vec::new(),
+            accepted: Vec::new(),
             bandwidth: None,
             replicates: true,
             has_maintenance: true,

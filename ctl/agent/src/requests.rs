@@ -173,7 +173,7 @@ fn answer(
             Err(failure) => Err(failure),
         },
         (Request::Checkpoint(request), uid) => checkpoint::requests::checkpoint(agent, uid, request, &extension, &stream),
-        (Request::Restore(request), uid) => match checkpoint::requests::restore(agent, uid, &request, &stream) {
+        (Request::Restore(request), uid) => match checkpoint::requests::restore(agent, uid, &request, &extension, &stream) {
             Ok(()) => return Ok(()),
             Err(failure) => Err(failure.sanitized()),
         },

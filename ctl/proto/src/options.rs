@@ -66,7 +66,7 @@ pub struct MigrateOptions {
     /// An unprivileged user has asked for that checkpoint.
     #[serde(skip)]
     pub is_unprivileged: bool,
-    /// The migration is by `run` or by the balancer, for which some notes are refusals.
+    /// The migration is by `run` or by the balancer, which take no flags and move no companions.
     #[serde(skip)]
     pub is_unattended: bool,
     /// The container moves together with another of its pod, which brings what they share.

@@ -104,7 +104,7 @@ fn files(container: &Value) -> io::Result<BTreeSet<PathBuf>> {
     Ok(found)
 }
 
-/// Returns the files of the project of an inspected container, and an obstacle for each container that stays. The first
+/// Returns the files of the project of an inspected container, and an obstacle for each container that stays with data. The first
 /// running member has them for all.
 pub(crate) fn belongings(
     kind: EngineKind,
@@ -160,7 +160,7 @@ fn belongings_among(container: &Value, all: &[Value]) -> io::Result<(Vec<DataIte
         let name = text(member, "/Name").trim_start_matches('/');
         if let Some(volume) = json::mounts(member, "volume").find(is_stranded) {
             let volume = text(volume, "/Name");
-            return Found::new(&CONTAINER_KIND, format!("{name} (stopped, so its volume {volume} would stay: start or remove the container)"));
+            return Some(Found::new(&CONTAINER_KIND, format!("{name} (stopped, so its volume {volume} would stay: start or remove the container)")));
         }
         let volumes = json::mounts(member, "volume").map(|mount| text(mount, "/Name"));
         let binds = json::mounts(member, "bind").map(|mount| text(mount, "/Source"));
@@ -169,12 +169,10 @@ fn belongings_among(container: &Value, all: &[Value]) -> io::Result<(Vec<DataIte
                 .iter()
                 .any(|source| Path::new(path).starts_with(source))
         });
-        match Vec::from_iter(volumes.chain(binds)).join(", ").as_str() {
-            "" => Found::new(&CONTAINER_STAYS, name),
-            data => Found::new(&CONTAINER_STAYS, format!("{name} (with {data})")),
-        }
+        let data = Vec::from_iter(volumes.chain(binds)).join(", ");
+        (!data.is_empty()).then(|| Found::new(&CONTAINER_STAYS, format!("{name} (with {data})")))
     };
-    Ok((items, stopped.into_iter().map(obstacle).collect()))
+    Ok((items, stopped.into_iter().filter_map(obstacle).collect()))
 }
 
 #[cfg(test)]

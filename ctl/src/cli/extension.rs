@@ -13,6 +13,7 @@ use clap::Command;
 use clap::CommandFactory;
 use clap::FromArgMatches;
 use pmig_agent::api::extension::Extension;
+use pmig_core::obstacle;
 use std::num::NonZeroU64;
 
 /// A lower rate is taken for a forgotten unit.
@@ -49,10 +50,20 @@ fn flags(verb: &str) -> Vec<Arg> {
         "Do not add the services and containers that belong to the targets",
     )
     .action(ArgAction::SetTrue);
+    let accept = flag(
+        "accept",
+        "Go on in spite of the risk with this obstacle code (repeatable)",
+    )
+    .value_name("CODE")
+    .env("PMIG_ACCEPT")
+    .value_delimiter(',')
+    .value_parser(parse_risk)
+    .action(ArgAction::Append);
     match verb {
-        "migrate" | "explain" => vec![only, leave_dir, bandwidth],
-        "drain" => vec![bandwidth, recallable],
-        "checkpoint" => vec![with_data],
+        "migrate" | "explain" => vec![only, leave_dir, bandwidth, accept],
+        "drain" => vec![bandwidth, recallable, accept],
+        "checkpoint" => vec![with_data, accept],
+        "restore" => vec![accept],
         _ => Vec::new(),
     }
 }
@@ -62,6 +73,7 @@ fn extension(matches: &ArgMatches) -> Extension {
         companions: Vec::new(),
         is_final: values(matches, "only").contains(&true),
         left_dirs: values(matches, "leave-dir"),
+        accepted: values(matches, "accept"),
         bandwidth: values(matches, "bandwidth").pop(),
         recallable: values(matches, "recallable").contains(&true),
         with_data: values(matches, "with-data").contains(&true),
@@ -97,6 +109,15 @@ pub(crate) fn parse() -> Result<(Cli, Extension), clap::Error> {
             .map_err(|text| command().error(ErrorKind::InvalidValue, text))?;
     }
     Ok((cli.checked()?, options))
+}
+
+fn parse_risk(code: &str) -> Result<String, &'static str> {
+    match obstacle::find(code) {
+        None => Err("no obstacle has this code, which a refusal shows in brackets"),
+        Some(kind) if kind.refuses() => Err("this refusal cannot be overridden"),
+        Some(kind) if !kind.is_risk() => Err("this is a note, which stops nothing"),
+        Some(_) => Ok(code.to_owned()),
+    }
 }
 
 fn parse_rate(text: &str) -> Result<NonZeroU64, &'static str> {

@@ -99,7 +99,10 @@ pub fn main() -> ExitCode {
             "checkpoint",
             checkpoint::run(&context, &arguments, &extension, verbose),
         ),
-        Command::Restore(arguments) => ("restore", restore::run(&context, &arguments, verbose)),
+        Command::Restore(arguments) => (
+            "restore",
+            restore::run(&context, &arguments, &extension, verbose),
+        ),
         Command::Inspect(arguments) => ("inspect", inspect::run(&context, &arguments, verbose)),
         Command::Extract { input, directory } => {
             ("extract", extract::run(&context, &input, &directory))

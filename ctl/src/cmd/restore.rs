@@ -13,9 +13,11 @@ use crate::cmd::input::Input;
 use crate::cmd::migrate::milliseconds;
 use crate::cmd::migrate::write_phases;
 use anyhow::Context as _;
+use pmig_agent::api::extension::Extension;
 use pmig_agent::checkpoint::api::claim_file;
 use pmig_agent::checkpoint::api::RestoreReport;
 use pmig_agent::checkpoint::api::RestoreRequest;
+use pmig_agent::client;
 use pmig_agent::client::Client;
 use pmig_checkpoint::series;
 use pmig_checkpoint::series::Member;
@@ -45,12 +47,21 @@ const TOO_LATE: &str = "the restored job has ended before its exit status could 
 pub(super) fn run(
     context: &Context,
     arguments: &RestoreArgs,
+    extension: &Extension,
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
     if arguments.all {
-        return run_all(context, arguments, verbose);
+        return run_all(context, arguments, extension, verbose);
     }
-    let attempt = || restore(context, arguments, &arguments.input.path, verbose);
+    let attempt = || {
+        restore(
+            context,
+            arguments,
+            extension,
+            &arguments.input.path,
+            verbose,
+        )
+    };
     let (client, mut report, setup) = if arguments.requeued {
         patiently(attempt)
     } else {
@@ -99,6 +110,7 @@ fn await_detached(job: &ExitWatch) -> anyhow::Result<ExitStatus> {
 fn restore(
     context: &Context,
     arguments: &RestoreArgs,
+    extension: &Extension,
     path: &Path,
     verbose: bool,
 ) -> Result<(Client, RestoreReport, Option<CallerSetup>), Failure> {
@@ -120,7 +132,7 @@ fn restore(
         .chain(&input.directory)
         .map(AsFd::as_fd)
         .collect();
-    let mut client = Client::connect(&context.socket)?;
+    let mut client = client::connect_with(&context.socket, extension)?;
     let progress = Progress::new(&path.display().to_string(), context.json);
     let result = client.restore(&request, &files, |event| progress.show(event));
     progress.finish();
@@ -134,6 +146,7 @@ fn restore(
 fn run_all(
     context: &Context,
     arguments: &RestoreArgs,
+    extension: &Extension,
     verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
     let directory = &arguments.input.path;
@@ -148,7 +161,7 @@ fn run_all(
     names.sort();
     let (mut restored, mut failed) = (Vec::new(), Vec::new());
     for path in names.iter().map(|name| directory.join(name)) {
-        match restore(context, arguments, &path, verbose) {
+        match restore(context, arguments, extension, &path, verbose) {
             Ok((_, report, _)) => {
                 // If the file stays, so does its claim.
                 let _ = fs::remove_file(&path)

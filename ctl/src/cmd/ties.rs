@@ -6,6 +6,7 @@ use crate::cmd::context::Context;
 use crate::cmd::table;
 use pmig_agent::api::RelayFailure;
 use pmig_agent::client::Client;
+use pmig_core::obstacle::destination::DATA_SHARED;
 use pmig_core::obstacle::destination::DIRECTORY_LOCAL;
 use pmig_core::obstacle::source::TIE_FILES;
 use pmig_proto::ExitStatus;
@@ -42,7 +43,7 @@ pub(super) fn among(obstacles: &[ObstacleReport]) -> Vec<Tie> {
     let is_declined = |note: &ObstacleReport| {
         let mut local = obstacles
             .iter()
-            .filter(|one| one.code == DIRECTORY_LOCAL.code);
+            .filter(|one| [DIRECTORY_LOCAL.code, DATA_SHARED.code].contains(&one.code.as_str()));
         note.code == TIE_FILES.code
             && local.any(|one| one.object.starts_with(&format!("{} (", note.object)))
     };

@@ -8,6 +8,15 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use serde_json::json;
 
+/// Notes that are no longer reported. Their codes are not reused.
+const RETIRED: [&str; 5] = [
+    "file-description-parted",
+    "log-changes",
+    "netlink-leaves",
+    "tun-leaves",
+    "unix-maker-gone",
+];
+
 fn list(verb: &str, command: &Command, lines: &mut Vec<String>) {
     lines.push(verb.to_owned());
     for argument in command.get_arguments() {
@@ -36,7 +45,9 @@ fn no_verb_or_flag_is_lost() {
 
 #[test]
 fn no_obstacle_code_is_lost() {
-    let codes = Vec::from_iter(obstacle::all().map(|kind| kind.code.to_owned()));
+    assert!(RETIRED.iter().all(|code| obstacle::find(code).is_none()));
+    let codes = obstacle::all().map(|kind| kind.code).chain(RETIRED);
+    let codes = Vec::from_iter(codes.map(str::to_owned));
     golden::assert_includes("../golden-0.17.0/names/obstacles.txt", &codes);
 }
 

@@ -415,9 +415,7 @@ pub fn file(
         | FileKind::Kernel
         | FileKind::Directory
         | FileKind::Pidfd
-        | FileKind::Path => {
-            report(&found::DESCRIPTION_PARTED, object);
-        }
+        | FileKind::Path => {}
         FileKind::Epoll
         | FileKind::Eventfd
         | FileKind::Signalfd

@@ -16,17 +16,21 @@ pub mod unit;
 /// The severity of an obstacle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// The process is migrated, but could notice a difference.
+    /// The process is migrated. A note never predicts harm.
     Note,
+    /// The process could be restored, but that might lose data, change a result or expose something. The checks go on as
+    /// after a note, and in the end it is refused unless the user has accepted the risk.
+    Risk,
     /// The process is not migrated.
     Refusal,
 }
 
 impl Severity {
-    /// `note` or `refusal`.
+    /// `note`, `risk` or `refusal`.
     pub const fn name(self) -> &'static str {
         match self {
             Severity::Note => "note",
+            Severity::Risk => "risk",
             Severity::Refusal => "refusal",
         }
     }
@@ -81,9 +85,14 @@ impl PartialEq for Obstacle {
 impl Eq for Obstacle {}
 
 impl Obstacle {
-    /// Whether this stops the migration.
+    /// Whether this stops the migration in any case.
     pub const fn refuses(&self) -> bool {
         matches!(self.severity, Severity::Refusal)
+    }
+
+    /// Whether this stops the migration unless it is accepted.
+    pub const fn is_risk(&self) -> bool {
+        matches!(self.severity, Severity::Risk)
     }
 
     /// Returns the message about `object`.

@@ -233,7 +233,7 @@ fn locks_migrate_unless_shared_or_of_an_unknown_kind() {
     let object = Object::Descriptor { fd: 4, file: 1 };
     use LockKind::{Lease, OpenFile, Process, Whole};
     for kind in [Process, Whole, OpenFile, Lease] {
-        assert_eq!(found(kind as u32), [("file-lock-leaves", object)]);
+        assert_eq!(found(kind as u32), []);
     }
     assert_eq!(found(LockKind::Other as u32), [("file-lock", object)]);
     assert_eq!(found(77), [("file-lock", object)]);
@@ -243,10 +243,7 @@ fn locks_migrate_unless_shared_or_of_an_unknown_kind() {
     // Nobody can read a file without a name and leave its lease alone.
     assert_eq!(held(open::WRITE_LEASE, 0), [""; 0]);
     assert_eq!(held(open::WRITE_LEASE | open::UNLINKED, 0), ["file-lock"]);
-    assert_eq!(
-        held(open::APPEND | open::WRITE, 1),
-        ["file-lock", "file-description-parted"]
-    );
+    assert_eq!(held(open::APPEND | open::WRITE, 1), ["file-lock"]);
 }
 
 #[test]
@@ -483,10 +480,7 @@ fn a_pidfd_is_of_a_task_that_moves_or_is_gone() {
         found(Target::Task as u32, PIDFD_AUTOKILL | PIDFD_CORE_DUMP),
         [("pidfd-kills", object), ("pidfd-core-dump", object)]
     );
-    assert_eq!(
-        of_file(&file(FileKind::Pidfd, 0, 2)),
-        ["file-description-parted"]
-    );
+    assert_eq!(of_file(&file(FileKind::Pidfd, 0, 2)), [""; 0]);
 }
 
 #[test]
@@ -519,7 +513,7 @@ fn a_procfs_file_describes_the_tree_or_the_host() {
     );
     let state = |flags, outside| of_file(&file(FileKind::Kernel, flags, outside));
     assert_eq!(state(open::READ, 1), ["file-position-shared"]);
-    assert_eq!(state(open::PATH, 1), ["file-description-parted"]);
+    assert_eq!(state(open::PATH, 1), [""; 0]);
     assert_eq!(state(open::NOT_A_DESCRIPTOR, 0), ["kernel-file"]);
     assert_eq!(
         state(open::OTHER_PRIVILEGES | open::WRITE, 0),
@@ -630,14 +624,8 @@ fn a_shared_position_is_refused_where_it_matters() {
         shared(regular, open::READ | open::WRITE | open::APPEND),
         ["file-position-shared"]
     );
-    assert_eq!(
-        shared(regular, open::WRITE | open::APPEND),
-        ["file-description-parted"]
-    );
-    assert_eq!(
-        shared(FileKind::Directory, open::READ),
-        ["file-description-parted"]
-    );
+    assert_eq!(shared(regular, open::WRITE | open::APPEND), [""; 0]);
+    assert_eq!(shared(FileKind::Directory, open::READ), [""; 0]);
     assert_eq!(
         shared(FileKind::MemoryDevice, open::READ | open::WRITE),
         [""; 0]
@@ -1183,6 +1171,7 @@ fn unix_sockets_are_moved_if_their_peers_are() {
         codes_of(&bytes)
     };
     assert_eq!(found(unix_socket(property::LISTENING), 0), [""; 0]);
+    assert_eq!(found(unix_socket(property::PEER_CREDENTIALS), 0), [""; 0]);
     assert_eq!(found(unix_socket(0), 1), ["unix-peer-outside"]);
     for (flag, code) in [
         (property::PEER_OUTSIDE, "unix-peer-outside"),
@@ -1191,7 +1180,6 @@ fn unix_sockets_are_moved_if_their_peers_are() {
         (property::PATH | property::ODD_PATH, "unix-path"),
         (property::URGENT, "unix-state"),
         (property::SPECIAL, "unix-state"),
-        (property::PEER_CREDENTIALS, "unix-maker-gone"),
         (1 << 30, "unknown-file-flag"),
     ] {
         assert_eq!(found(unix_socket(flag), 0), [code]);

@@ -139,7 +139,7 @@ fn every_refusal_is_expected_by_a_test() {
     }
     let expected: BTreeSet<&str> = text.split(['"', '\\', '|']).collect();
     let codes = obstacle::all()
-        .filter(|one| one.refuses())
+        .filter(|one| one.refuses() || one.is_risk())
         .map(|one| one.code);
     let missing: Vec<&str> = codes
         .filter(|code| !expected.contains(code) && *code != UNKNOWN_ELSEWHERE)

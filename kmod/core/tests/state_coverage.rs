@@ -24,7 +24,8 @@ Which process state pmig migrates, which it refuses, and what a migrated process
 pmig looks for what it cannot migrate while the process runs, and lists all of it at once. It checks again during the freeze;
 after a refusal there, the process resumes.
 `pmigctl explain PID` prints that list and changes nothing; the same check precedes every migration. Each entry is an
-*obstacle*: a *refusal* stops the migration, a *note* does not. The codes are stable, so scripts may rely on them.
+*obstacle*: a *refusal* stops the migration, a *note* does not, and a *risk* is a refusal that
+[`--accept`](migrate.md#accepting-a-risk) overrides. The codes are stable, so scripts may rely on them.
 
 ";
 
@@ -85,7 +86,9 @@ these differences:
 | in the audit log, the ID and the creator of a Landlock domain | the agent recreates the domain; processes that share one and are migrated separately get one each |
 | the local address of UDP sockets that are not bound to one | the kernel chose it, and chooses again on the destination (note `address-changes`) |
 | packets queued in raw and ping sockets | they are dropped, as any packet may be |
-| what netlink sockets report | they describe the destination's network (note `netlink-leaves`) |
+| what netlink sockets report | they describe the destination's network |
+| `SO_PEERCRED` of a unix socket whose peer was created by a process that has exited or stays | it shows no PID |
+| packets queued in a TUN or TAP device | they are dropped, as any packet may be |
 | `TCP_INFO` statistics | they restart on each host |
 | file handles of pidfds (`name_to_handle_at`); their inode numbers are preserved, but may collide with those of processes started on the destination | each kernel numbers its own processes (`fs/pidfs.c`) |
 | `SO_TIMESTAMP` of messages that were queued in a unix socket | it is the time at which the program reads the message |

@@ -33,7 +33,7 @@
 //! Commit ─────────────────────────►             journaled first
 //!                 ◄──────────────── Running     journaled first
 //! Released ───────────────────────►             the source's copy is gone
-//!                 ◄──────────────── Released    the arrival is settled; since 0.17.0, and may cross the other
+//!                 ◄──────────────── Released    the arrival is settled; it may cross the other
 //! ```
 //!
 //! Both sides send [`MessageKind::Ping`] once a second and treat a few seconds of silence as a lost peer. Either side
@@ -64,7 +64,7 @@ pub const MAX_BODY: u32 = 1024 * 1024;
 pub struct MessageHeader {
     /// [`MESSAGE_MAGIC`].
     pub magic: U32,
-    /// [`crate::ABI_VERSION`] of the sender.
+    /// The sender's version of the protocol.
     pub version: U16,
     /// A [`MessageKind`].
     pub kind: U16,

@@ -15,9 +15,11 @@ mod memory;
 mod programs;
 mod resets;
 mod rings;
+mod risks;
 mod services;
 mod sites;
 mod tutorial;
+mod upgrade;
 mod visitors;
 mod volumes;
 
@@ -35,6 +37,7 @@ pub(crate) fn cases() -> Vec<Case> {
         visitors::cases(),
         memory::cases(),
         rings::cases(),
+        risks::cases(),
         services::cases(),
         data::cases(),
         census::cases(),
@@ -44,6 +47,7 @@ pub(crate) fn cases() -> Vec<Case> {
         containers::cases(),
         sites::cases(),
         tutorial::cases(),
+        upgrade::cases(),
     ];
     subjects.into_iter().flatten().collect()
 }

@@ -38,6 +38,9 @@ pub struct Extension {
     /// `--leave-dir`
     #[serde(skip_serializing_if = "is_default")]
     pub left_dirs: Vec<PathBuf>,
+    /// `--accept`
+    #[serde(skip_serializing_if = "is_default")]
+    pub accepted: Vec<String>,
     /// `--bandwidth`, in bytes per second.
     #[serde(skip_serializing_if = "is_default")]
     pub bandwidth: Option<NonZeroU64>,
@@ -102,6 +105,7 @@ mod tests {
     #[test]
     fn options_arrive_with_their_request() {
         let all = Extension {
+            accepted: Vec::new(),
             companions: vec![Target::Process(7)],
             is_final: true,
             left_dirs: vec!["/a".into()],

@@ -12,6 +12,7 @@ use crate::host::common::found;
 use crate::host::common::reports;
 use crate::machine::Captured;
 use crate::policy::Allowance;
+use crate::risks;
 use crate::shared::folder::act;
 use crate::survey::Survey;
 use pmig_core::obstacle::destination;
@@ -191,6 +192,7 @@ pub(super) fn prepare(
     let _view = enter(restore.mounts.as_ref().map(|own| own.view.as_ref()))?;
     let here = agent.machine.saved_facts()?;
     let mut found = compare::compare(&saved.summary.host, &here);
+    let mut implied = Vec::from_iter(risks::of_kernels(&reports(&found)));
     found.retain(|one| !EXPECTED.contains(&one.obstacle));
     let rewinds = plan_files(restore, saved, was_restored, &mut found)?;
     let memory_bytes = saved
@@ -216,7 +218,12 @@ pub(super) fn prepare(
     allowance.cgroup = cgroup.map_err(failure(FailureCode::SystemError))?;
     allowance.mounts.clone_from(&restore.mounts);
     all.extend(reports(&found));
-    let all: Vec<_> = all.into_iter().map(with_own_remedy).collect();
+    let mut all: Vec<_> = all.into_iter().map(with_own_remedy).collect();
+    // A clone shares its directory with the original, and a requeued job with the other jobs of its batch.
+    if request.clones || request.is_requeued {
+        implied.extend([&destination::FILE_UNSAVED, &destination::FILE_KEPT]);
+    }
+    risks::enforce(&mut all, Some(restore.accepted), &implied);
     if all.iter().any(ObstacleReport::refuses) {
         return Err(Failure::not_movable(all).in_other_words("restored"));
     }

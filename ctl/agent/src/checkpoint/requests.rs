@@ -124,6 +124,7 @@ pub(crate) fn checkpoint(
             agent,
             request: &request,
             with_data,
+            accepted: &extension.accepted,
             job: &job,
             user,
             cancel,
@@ -150,6 +151,7 @@ pub(crate) fn restore(
     agent: &Arc<Agent>,
     uid: Option<u32>,
     request: &RestoreRequest,
+    extension: &Extension,
     mut stream: &UnixStream,
 ) -> Result<(), Failure> {
     let mut files = passed(stream)?;
@@ -186,6 +188,7 @@ pub(crate) fn restore(
         Restore {
             agent,
             request,
+            accepted: &extension.accepted,
             folder: folder.as_ref(),
             user,
             caller: &caller,

@@ -34,6 +34,7 @@ use crate::plan::CheckpointData;
 use crate::plan::Goal;
 use crate::plan::Plan;
 use crate::process::Process;
+use crate::risks;
 use crate::survey::Survey;
 use crate::users;
 use nix::unistd::geteuid;
@@ -104,6 +105,8 @@ pub(super) struct Save<'a> {
     pub(super) agent: &'a Agent,
     pub(super) request: &'a CheckpointRequest,
     pub(super) with_data: bool,
+    /// The codes of the risks that the user has accepted.
+    pub(super) accepted: &'a [String],
     /// The first process.
     pub(super) job: &'a Process,
     pub(super) user: Option<&'a User>,
@@ -238,6 +241,15 @@ impl Save<'_> {
                 rewind::plan_unchanged(&mut tree);
                 all.extend(user.judge(&tree.to_records())?);
             }
+        }
+        // A job that goes on loses nothing by its checkpoint.
+        if self.request.stops {
+            let severed = self
+                .request
+                .settings
+                .severs
+                .then_some(&source::INPUT_UNSAVED);
+            risks::enforce(&mut all, Some(self.accepted), severed.as_slice());
         }
         match all.iter().any(ObstacleReport::refuses) {
             true => Err(refusal(all).in_other_words("saved")),

@@ -322,6 +322,7 @@ impl Schedule {
             agent,
             request: &request,
             with_data: self.with_data,
+            accepted: &[],
             job: &self.job,
             user,
             cancel: &cancel,

@@ -24,6 +24,7 @@ use pmig_agent::checkpoint::api::CheckpointRequest;
 use pmig_agent::checkpoint::api::Place;
 use pmig_agent::checkpoint::api::Settings;
 use pmig_agent::client::Client;
+use pmig_core::obstacle::source::INPUT_UNSAVED;
 use pmig_proto::ExitStatus;
 use pmig_proto::Target;
 use pmig_sys::gone::UnlessGone;
@@ -255,7 +256,11 @@ impl Batch<'_> {
             checkpoint::save(
                 &self.context.socket,
                 &request,
-                &Extension::default(),
+                // `srun` gives each task a pipe, and a requeued job gets a new one.
+                &Extension {
+                    accepted: vec![INPUT_UNSAVED.code.to_owned()],
+                    ..Extension::default()
+                },
                 &self.allocation.directory,
                 &Progress::new("", true),
             )

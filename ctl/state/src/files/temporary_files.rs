@@ -94,14 +94,10 @@ pub(crate) fn left_in_shm(tree: &Tree) -> Vec<Found> {
         unused_entries(tree, Path::new(SHM), first.file_user().0, since)
     });
     let note = |path: &PathBuf| {
-        let object = pmig_proto::printable(&path.to_string_lossy());
-        Found {
-            obstacle: &source::DIRECTORY_STAYS,
-            message: format!(
-                "closed files at {object} stay on this host: copy them if the job needs them"
-            ),
-            object,
-        }
+        Found::new(
+            &source::DIRECTORY_STAYS,
+            pmig_proto::printable(&path.to_string_lossy()),
+        )
     };
     let left = left.unwrap_or_else(|_| vec![SHM.into()]);
     left.iter().take(MAX_NOTES).map(note).collect()

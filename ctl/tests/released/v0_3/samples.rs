@@ -15,7 +15,6 @@ use pmig_cluster::offer::Offer;
 use pmig_cluster::offer::Pressure;
 use pmig_cluster::offer::State;
 use pmig_cluster::packet::Bid;
-use pmig_cluster::placement::Cost;
 use pmig_cluster::placement::Demand;
 use pmig_proto::Body;
 use pmig_proto::CopyMode;
@@ -205,23 +204,6 @@ pub(super) fn nodes() -> Vec<Node> {
     use State::*;
     let all = [Ready, Drained, Stopping, InUse, BadConfig, Down, Unknown];
     all.map(node).into()
-}
-
-pub(super) fn quotes() -> Vec<Quote> {
-    let cost = Cost {
-        total: 1.875,
-        cpu: 1.5,
-        memory: 0.25,
-        ties: 0.125,
-    };
-    let quote = |state, cost| Quote {
-        node: node(state),
-        cost,
-    };
-    vec![
-        quote(State::Ready, Ok(cost)),
-        quote(State::Drained, Err("reason".into())),
-    ]
 }
 
 pub(super) fn processes() -> Processes {

@@ -2,7 +2,6 @@
 //! The requests, exit codes and `--json` output of verbs, against a mock agent.
 
 use super::file;
-use crate::golden;
 use crate::samples;
 use crate::v0_3;
 use crate::v0_3::verbs::check_file;
@@ -36,11 +35,17 @@ fn recalled() -> Reply {
         host: "node2".into(),
         result,
     };
-    Reply::Recalled(vec![job(1201, Ok(1202)), job(1203, Err(samples::failure()))])
+    Reply::Recalled(vec![
+        job(1201, Ok(1202)),
+        job(1203, Err(samples::failure())),
+    ])
 }
 
 fn migrate(home: HomeMode) -> Request {
-    Request::MigrateWith(v0_3::samples::migrate("node2"), v0_3::samples::options(home, &[]))
+    Request::MigrateWith(
+        v0_3::samples::migrate("node2"),
+        v0_3::samples::options(home, &[]),
+    )
 }
 
 #[test]

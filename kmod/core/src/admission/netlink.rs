@@ -8,7 +8,6 @@ use pmig_wire::netlink_socket::UNREAD;
 
 /// Reports the obstacles in one `NetlinkSocket` record.
 pub(super) fn netlink_socket(socket: &NetlinkSocket, report: &mut impl FnMut(&'static Obstacle)) {
-    report(&found::NETLINK_LEAVES);
     if socket.flags.get() & UNREAD != 0 {
         report(&found::NETLINK_UNREAD);
     }

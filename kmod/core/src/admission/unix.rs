@@ -19,11 +19,7 @@ use pmig_wire::unix::PACKETS;
 use pmig_wire::unix::STREAM;
 
 /// Reports the obstacles in one `UnixSocket` record.
-pub(super) fn unix_socket(
-    socket: &UnixSocket,
-    context: &Context<'_>,
-    report: &mut impl FnMut(&'static Obstacle),
-) {
+pub(super) fn unix_socket(socket: &UnixSocket, report: &mut impl FnMut(&'static Obstacle)) {
     let flags = socket.flags.get();
     for (bits, obstacle) in [
         (property::PEER_OUTSIDE, &found::UNIX_PEER_OUTSIDE),
@@ -43,10 +39,6 @@ pub(super) fn unix_socket(
     let loses_error = socket.error.get() != 0 && flags & property::RESET == 0;
     if loses_error || !is_known {
         report(&found::UNIX_STATE);
-    }
-    let shows = flags & property::PEER_CREDENTIALS != 0;
-    if shows && !is_member(socket.peer_pid.get(), context) {
-        report(&found::UNIX_MAKER_GONE);
     }
 }
 

@@ -49,8 +49,8 @@ obstacles! {
         "the destination's kernel lacks {object}",
         "nothing to do unless the program calls for that later; a process with such state is refused";
     RING_TIMEOUTS, Note, Destination, "O21", "ring-timeouts",
-        "if the program begins to use io_uring there, absolute timeouts will be off by the difference of the uptimes",
-        "nothing to do unless it will; Linux 7.1 and later are not affected";
+        "absolute timeouts that the program submits to io_uring there will be off by the difference of the uptimes",
+        "nothing to do unless it submits any; Linux 7.1 and later are not affected";
     KERNEL_FEATURE, Refusal, Destination, "O21", "kernel-feature",
         "the destination's kernel lacks a feature that the process uses: {object}",
         "choose a host with the same or a newer kernel";
@@ -131,9 +131,9 @@ obstacles! {
     SHARE_UNPROVEN, Refusal, Destination, "F2", "share-unproven",
         "the hosts cannot be shown to share {object}: the user may not touch what the process writes there",
         "give the user write permission for a directory or a file that the process has open there";
-    SHARE_ASSUMED, Note, Destination, "F2", "share-assumed",
+    SHARE_ASSUMED, Risk, Destination, "F2", "share-assumed",
         "{object} looks the same on both hosts, but no touch of a directory there could rule out a clone",
-        "nothing to do if both hosts mount it from one server";
+        "give the user write permission for a directory that the process works in there";
     SHARE_SERVED, Note, Destination, "F2", "share-served",
         "the home node serves a network file system that the destination mounts too: {object}",
         "if that is too slow, mount it from one server, read-only or with a top directory that the user may write to";
@@ -211,9 +211,9 @@ obstacles! {
     PACKAGE_MISSING, Refusal, Destination, "T20", "package-missing",
         "the destination lacks packages of the service: {object}",
         "install them there, and stop their services";
-    FILE_KEPT, Note, Destination, "F2", "file-kept",
-        "{object} is not copied: the program will find what the destination has there",
-        "compare the two; --copy-files=replace or restore --overwrite replaces it, and --copy-dir refuses conflicts";
+    FILE_KEPT, Risk, Destination, "F2", "file-kept",
+        "{object} cannot be copied, so the program would find the destination's",
+        "compare the two; --copy-files=replace or restore --overwrite replaces it";
     SQLITE_INODE, Refusal, Destination, "F2", "sqlite-inode",
         "{object} is an SQLite database without WAL, which becomes read-only when a copy changes its inode number",
         "use PRAGMA journal_mode=WAL, keep it on a shared file system, or migrate while it is closed";
@@ -226,9 +226,9 @@ obstacles! {
     FILE_APPENDED, Note, Destination, "O5", "file-appended",
         "{object} has grown, perhaps by others: the job appends to it, and may repeat its last lines",
         "if only the job writes it, restore with --overwrite";
-    FILE_UNSAVED, Note, Destination, "O5", "file-unsaved",
+    FILE_UNSAVED, Risk, Destination, "O5", "file-unsaved",
         "{object} has changed since the checkpoint, which does not contain it",
-        "if the job writes it, checkpoint with --copy-files, and remove newer files before a restore";
+        "if the job has written it, remove it or put it back; checkpoint with --copy-files to save such files";
     FILE_NEWER, Refusal, Destination, "F2", "file-newer",
         "{object} is newer on the destination, or differs with the same mtime",
         "compare the two; to overwrite the destination's file, migrate with --copy-files=replace";
@@ -310,9 +310,9 @@ obstacles! {
     HOME_UNREACHABLE, Refusal, Destination, "F5", "home-unreachable",
         "the destination cannot reach the agent of the home node, which relays the ties: {object}",
         "let the destination connect to that port, or use --home=never";
-    DIRECTORY_LOCAL, Note, Destination, "P6", "directory-local",
-        "the destination uses its own directory, and not the home node's: {object}",
-        "nothing to do unless the program opens files there that only the home node has";
+    DIRECTORY_LOCAL, Risk, Destination, "P6", "directory-local",
+        "the process would find the destination's own directory, and not the home node's: {object}",
+        "choose another destination";
     DIRECTORY_UNMOUNTABLE, Refusal, Destination, "P6", "directory-unmountable",
         "the destination cannot mount a directory of the home node: {object}",
         "correct that, or choose another destination";
@@ -380,9 +380,9 @@ obstacles! {
     APPARMOR_MODE, Refusal, Destination, "T17", "apparmor-mode",
         "an AppArmor profile is in a different mode on the destination: {object}",
         "set the same mode on both hosts (aa-enforce, aa-complain)";
-    APPARMOR_DIFFERS, Note, Destination, "T17", "apparmor-differs",
-        "the AppArmor profile {object} has different rules on the destination, and those will apply to the process",
-        "nothing to do if that is intended; otherwise install the same profile on both hosts and reload it";
+    APPARMOR_DIFFERS, Risk, Destination, "T17", "apparmor-differs",
+        "the AppArmor profile {object} has different rules on the destination",
+        "install the same profile on both hosts, and reload it";
 
     // Landlock and cgroup v1 on the destination.
     LANDLOCK_MISSING, Refusal, Destination, "T17", "landlock-missing",

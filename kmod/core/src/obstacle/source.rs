@@ -50,9 +50,9 @@ obstacles! {
     SESSION_CHANGES, Note, Source, "T2", "session-changes",
         "{object} leaves its session, whose leader stays behind",
         "nothing to do unless it relies on getsid()";
-    DIRECTORY_STAYS, Note, Source, "F2", "directory-stays",
-        "files opened later in {object} will be the destination's; --copy-files copies the working directory",
-        "nothing to do unless the program opens files there by name";
+    DIRECTORY_STAYS, Risk, Source, "F2", "directory-stays",
+        "the closed files in {object} would stay on this host",
+        "copy that directory with --copy-dir";
     DIRECTORY_COPIED, Note, Source, "F2", "directory-copied",
         "the directory {object} is copied; only what the destination lacks is sent",
         "nothing to do unless processes that stay behind also use it: the two copies will diverge";
@@ -106,7 +106,7 @@ obstacles! {
         "keep all threads of each process in one cgroup";
     SERVICE_MOVES, Note, Source, "T20", "service-moves",
         "{object} is migrated: systemd will show it as stopped here, and as running on the destination",
-        "unless `pmigctl set-aside` lists it as moved, disable it here, or it starts at the next boot";
+        "nothing to do";
     SERVICE_PARTED, Refusal, Source, "T20", "service-parted",
         "{object} is a systemd service that would be migrated only in part, or together with other services",
         "migrate it by name: pmigctl migrate NAME.service HOST";
@@ -125,12 +125,12 @@ obstacles! {
     CONTAINER_REMAINS, Note, Source, "O19", "container-remains",
         "this host still has the stopped container or its volumes: {object}",
         "do not start it; remove it with its engine when you no longer need its files";
-    CONTAINER_STAYS, Note, Source, "O19", "container-stays",
-        "the stopped container {object} stays here, and `compose up` on the destination would create it afresh",
-        "start it before the migration, if it or its data is needed there";
-    MOUNT_REPLACED, Note, Source, "O19", "mount-replaced",
-        "{object} was renamed or replaced since the container mounted it, and is not copied",
-        "restart the container first, or copy what it sees there to that path on the destination";
+    CONTAINER_STAYS, Risk, Source, "O19", "container-stays",
+        "the stopped container {object} would stay here, and be created without its data there",
+        "start or remove that container";
+    MOUNT_REPLACED, Risk, Source, "O19", "mount-replaced",
+        "{object} was renamed or replaced since the container mounted it, and cannot be copied",
+        "restart the container, so that it mounts what is there now";
     VOLUME_NOT_COPIED, Refusal, Source, "O19", "volume-not-copied",
         "{object} is in a volume or the writable layer of the container, and cannot be copied",
         "release its write lease, or move the engine's storage to a local file system";
@@ -175,9 +175,9 @@ obstacles! {
     TIE_FILES, Note, Source, "P6", "tie-files",
         "{object} is served from the home node, and its open files fail if that host goes away",
         "keep the home node running, or copy the files instead (--copy-files)";
-    DIRECTORY_NOT_SERVED, Note, Source, "P6", "directory-not-served",
-        "the destination's own directory will be used for {object}",
-        "nothing to do if the destination has the files; otherwise use --copy-files";
+    DIRECTORY_NOT_SERVED, Risk, Source, "P6", "directory-not-served",
+        "the process would find the destination's own directory at {object}",
+        "copy its files with --copy-files";
     VISIT_IMPOSSIBLE, Refusal, Source, "P6", "visit-impossible",
         "the home node cannot serve {object}",
         "let the process emigrate instead, with --copy-files or --home=never";
@@ -190,12 +190,12 @@ obstacles! {
     SERVED_UNREACHABLE, Refusal, Source, "P6", "served-unreachable",
         "{object} is served from the home node, which cannot be reached",
         "try again when it is back, or give up those files with `pmigctl sever`";
-    LOCAL_SERVICES, Note, Source, "F5", "new-connections-local",
-        "{object} uses services of the home node, but its new connections will start from the destination",
-        "nothing to do unless it reconnects to localhost or to a socket file";
-    LISTENER_LEAVES, Note, Source, "F7", "listener-leaves",
+    LOCAL_SERVICES, Risk, Source, "F5", "new-connections-local",
+        "{object} uses services of this host, but its new connections would lead to the destination's",
+        "migrate it together with those services";
+    LISTENER_LEAVES, Risk, Source, "F7", "listener-leaves",
         "{object} will accept new clients on the destination, and no longer on this host",
-        "point new clients at the destination";
+        "migrate it by hand, and point new clients at the destination";
     TIE_UNSAVED, Refusal, Source, "O5", "tie-unsaved",
         "{object} cannot be saved: its other end is outside the checkpointed processes",
         "checkpoint both ends together, or use --sever if the restored job may find it closed";
@@ -220,7 +220,7 @@ obstacles! {
     FILE_UNRESTORABLE, Refusal, Source, "O5", "file-unrestorable",
         "{object} is removed with its container or mount, and a restore could not create it again",
         "checkpoint while the file is not used in that way; chattr -ia clears those attributes";
-    INPUT_UNSAVED, Note, Source, "O5", "input-unsaved",
+    INPUT_UNSAVED, Risk, Source, "O5", "input-unsaved",
         "further input to {object} is not saved: once restored, it reads the stdin of `pmigctl restore`",
         "checkpoint the whole pipeline, or read the input from a file";
     PARENT_WAITS, Refusal, Source, "P2", "parent-waits",
@@ -408,24 +408,18 @@ obstacles! {
     NETLINK_UNREAD, Refusal, Source, "F12", "netlink-unread",
         "{object} is a netlink socket with unread replies or notifications",
         "try again when the program has read them";
-    NETLINK_LEAVES, Note, Source, "F12", "netlink-leaves",
-        "{object} is a netlink socket and will report the destination's devices and addresses",
-        "nothing to do unless the program relies on the devices of this host";
     PACKET_KIND, Refusal, Source, "F12", "packet-kind",
         "{object} is a packet socket with a memory-mapped ring or an eBPF program",
         "the program must close the socket first; restart tools such as tcpdump on the destination instead";
-    PACKET_LEAVES, Note, Source, "F12", "packet-leaves",
-        "{object} is a packet socket and will receive the destination's traffic; unread packets are dropped",
-        "nothing to do unless the program is meant to monitor this host";
+    PACKET_LEAVES, Risk, Source, "F12", "packet-leaves",
+        "{object} is a packet socket, and would capture the destination's traffic",
+        "have the program close it";
     TUN_DEVICE, Refusal, Source, "F12", "tun-device",
         "{object} is a TUN/TAP device that is shared or bridged, or has vnet headers, multiqueue, a qdisc or a filter",
         "use a plain device: no IFF_VNET_HDR or IFF_MULTI_QUEUE, and open only in this program";
     TUN_ROUTE, Refusal, Source, "F12", "tun-route",
         "{object} is the TUN/TAP device of this host's default route, and would take over the destination's too",
         "remove the route to 0.0.0.0 or ::, and add it again on the destination if you want it there";
-    TUN_LEAVES, Note, Source, "F12", "tun-leaves",
-        "the TUN/TAP device of {object} is migrated with its addresses and routes; queued packets are dropped",
-        "nothing to do: lost packets are retransmitted as usual";
     SOCKET_STATE, Refusal, Source, "F10", "socket-state",
         "{object} is a socket with an eBPF filter, kTLS, urgent or corked data, queued errors, or a reset before accept",
         "try again when the program has handled what is queued, or disable that feature in the program";
@@ -438,9 +432,9 @@ obstacles! {
     ADDRESS_STAYS, Refusal, Source, "F9", "address-stays",
         "{object} uses an IP address that stays on this host",
         "migrate the address too (--address), or have the program close the socket";
-    ADDRESS_CHANGES, Note, Source, "F10", "address-changes",
+    ADDRESS_CHANGES, Risk, Source, "F10", "address-changes",
         "{object} will send from an IP address of the destination",
-        "nothing to do unless its peer relies on the source address; then migrate the address too (--address)";
+        "if its peer relies on the source address, migrate that too (--address)";
     ADDRESS_MOVES, Note, Source, "F8", "address-moves",
         "the address {object} is migrated too, and removed from this host",
         "nothing to do unless other programs on this host need it";
@@ -453,9 +447,6 @@ obstacles! {
     UNIX_PEER_OUTSIDE, Refusal, Source, "F6", "unix-peer-outside",
         "{object} is a unix socket that is shared with, or connected to, a process that is not being migrated",
         "migrate both together (select a common ancestor or their cgroup), or have the program close the connection";
-    LOG_CHANGES, Note, Source, "F5", "log-changes",
-        "{object} is connected to this host's syslog or journal, and will be reconnected to the destination's",
-        "nothing to do: later messages are in the destination's log";
     UNIX_PENDING, Refusal, Source, "F6", "unix-pending",
         "{object} is a unix socket with an unaccepted connection whose other side is not being migrated",
         "try again in a moment";
@@ -471,9 +462,6 @@ obstacles! {
     UNIX_SENDER, Refusal, Source, "F6", "unix-sender-gone",
         "{object} is a unix socket with a queued message whose sender is gone or is not being migrated",
         "try again when the program has read the message";
-    UNIX_MAKER_GONE, Note, Source, "F6", "unix-maker-gone",
-        "SO_PEERCRED of {object} will show no PID: the process that connected has exited or is not being migrated",
-        "nothing to do unless the program checks that PID";
     EVENTS_SHARED, Refusal, Source, "F13", "event-descriptor-shared",
         "{object} is an epoll, eventfd, signalfd, timerfd, inotify or fanotify fd that another process also holds",
         "have one of the two close it; programs that start others should open such descriptors with CLOEXEC";
@@ -486,9 +474,9 @@ obstacles! {
     INOTIFY_WAITING, Refusal, Source, "F13", "inotify-events-waiting",
         "{object} has unread inotify or fanotify events",
         "try again when the program has read them";
-    INOTIFY_LEAVES, Note, Source, "F13", "inotify-leaves",
-        "the inotify or fanotify watches of {object} will report only changes made on the destination",
-        "nothing to do unless processes that stay behind change these files: events do not cross hosts";
+    INOTIFY_LEAVES, Risk, Source, "F13", "inotify-leaves",
+        "the inotify or fanotify watches of {object} would miss what processes on this host change",
+        "migrate it together with the processes that change those files";
     FANOTIFY, Refusal, Source, "F15", "fanotify",
         "{object} is a fanotify group with permission events, file handles, or mount, file system or pathless marks",
         "the program must close it, or mark only files and directories and receive events with file descriptors";
@@ -584,9 +572,9 @@ obstacles! {
     FILE_LOCK, Refusal, Source, "F17", "file-lock",
         "{object} has a lease that is being broken or cannot be kept, or a lock shared with another process",
         "try again when the program has released it";
-    FILE_LOCK_LEAVES, Note, Source, "F17", "file-lock-leaves",
-        "the file locks of {object} will be held on the destination instead of this host",
-        "nothing to do unless processes that stay behind rely on them: only some network file systems share locks";
+    FILE_LOCK_LEAVES, Risk, Source, "F17", "file-lock-leaves",
+        "a lock would no longer keep out the processes on this host: {object}",
+        "keep the file on a file system that shares locks between hosts, such as NFS without nolock";
     NO_PATH, Refusal, Source, "F1", "path-too-long",
         "the path of {object} is longer than PATH_MAX",
         "use shorter directory names";
@@ -596,9 +584,6 @@ obstacles! {
     DESCRIPTION_SHARED, Refusal, Source, "F1", "file-position-shared",
         "{object} shares its file position with another process",
         "have each program open the file itself, or redirect with >> (O_APPEND)";
-    DESCRIPTION_PARTED, Note, Source, "F1", "file-description-parted",
-        "{object} is shared with another process, and will be a separate open file after the migration",
-        "nothing to do: neither process depends on its file position";
 
     // Namespaces.
     MOUNT_NAMESPACE, Refusal, Source, "T19", "mount-namespace",
@@ -607,9 +592,9 @@ obstacles! {
     MOUNT_KIND, Refusal, Source, "T19", "mount-kind",
         "the mount {object} cannot be recreated on another host",
         "remove what the parentheses name, or unmount it; bind mounts, tmpfs, proc, sysfs, devpts and mqueue migrate";
-    OVERLAY_MOVES, Note, Source, "T19", "overlay-moves",
-        "the upper layer of the overlayfs at {object} is migrated, and kept in memory on the destination",
-        "nothing to do unless it must outlive the processes; the upper directory on this host stays as it is now";
+    OVERLAY_MOVES, Risk, Source, "T19", "overlay-moves",
+        "the upper layer of the overlayfs at {object} would be kept in memory, and lost when the processes exit",
+        "unmount it, or run the program in a container";
     DEVICE_FILTER, Refusal, Source, "T19", "device-filter",
         "{object} has CAP_MKNOD, and its container's cgroup device filter cannot be migrated",
         "start the container without CAP_MKNOD";

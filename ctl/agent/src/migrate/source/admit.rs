@@ -4,7 +4,6 @@
 use crate::agent::Agent;
 use crate::migrate::container_image;
 use crate::migrate::private_copies;
-use crate::migrate::source::unattended;
 use crate::migrate::source::Peer;
 use crate::migrate::source::SourceRun;
 use crate::options::for_size;
@@ -14,6 +13,7 @@ use crate::remedies;
 use crate::renumbering::Renumbering;
 use crate::retry::Retries;
 use crate::retry::Step;
+use crate::risks;
 use crate::survey::Survey;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::selection;
@@ -174,9 +174,7 @@ impl SourceRun<'_> {
                 let mut all = both_sides(own, theirs);
                 self.renumbering.explain(&mut all);
                 remedies::spell_out(&mut all, plan, &survey.records);
-                if plan.options.is_unattended {
-                    unattended::tighten(&mut all);
-                }
+                risks::enforce_plan(&mut all, plan);
                 if !all.iter().any(ObstacleReport::refuses) {
                     return Ok((listed(all), survey));
                 }

@@ -7,8 +7,8 @@ use crate::machine::Source;
 use crate::migrate::driver::Freeze;
 use crate::migrate::driver::Held;
 use crate::migrate::source::admit::refusal;
-use crate::migrate::source::unattended;
 use crate::migrate::source::SourceRun;
+use crate::risks;
 use indicatif::HumanBytes;
 use pmig_core::phase::Phase;
 use pmig_net::cancel::Cancel;
@@ -84,12 +84,11 @@ impl SourceRun<'_> {
         wanted.map_or(usual, |wanted| usual.min(wanted))
     }
 
-    /// Freezes and captures the processes, and checks them against the destination's `facts`. `notes` are those of admission.
+    /// Freezes and captures the processes, and checks them against the destination's `facts`.
     pub(crate) fn hold(
         &mut self,
         source: &mut dyn Source,
         facts: &[u8],
-        notes: &[ObstacleReport],
     ) -> Result<Held<Option<Limit>>, Failure> {
         let (machine, user) = (&self.agent.machine, self.plan.user.as_ref());
         let judge = |records: &[u8]| {
@@ -98,11 +97,7 @@ impl SourceRun<'_> {
             if let Some(user) = user {
                 obstacles.extend(user.judge(records)?);
             }
-            if self.plan.options.is_unattended {
-                // They say what is served from the home node.
-                obstacles.extend_from_slice(notes);
-                unattended::tighten(&mut obstacles);
-            }
+            risks::enforce_plan(&mut obstacles, &self.plan);
             match obstacles.iter().any(ObstacleReport::refuses) {
                 true => Err(refusal(obstacles)),
                 false => Ok(()),

@@ -11,7 +11,6 @@ mod prepare;
 mod report;
 mod request;
 mod transfer;
-mod unattended;
 
 use crate::agent::Agent;
 use crate::clock::realtime_ns;
@@ -239,14 +238,13 @@ impl SourceRun<'_> {
         if self.strategy.may_serve() {
             self.server = Some(self.make_server(&peer.link)?);
         }
-        let transferred =
-            match self.stop_and_copy(source.as_mut(), peer, pages.first(), &survey, &obstacles) {
-                Ok(transferred) => transferred,
-                Err(failure) if failure.phase == Phase::Transfer.name() => {
-                    return Err(self.cause_of(roll_back(source, failure)))
-                }
-                Err(failure) => return Err(roll_back(source, failure)),
-            };
+        let transferred = match self.stop_and_copy(source.as_mut(), peer, pages.first(), &survey) {
+            Ok(transferred) => transferred,
+            Err(failure) if failure.phase == Phase::Transfer.name() => {
+                return Err(self.cause_of(roll_back(source, failure)))
+            }
+            Err(failure) => return Err(roll_back(source, failure)),
+        };
         // Not earlier: the kernel gives up on an orphaned socket sooner, even with data still in flight.
         drop(pages);
         let served = transferred

@@ -18,7 +18,6 @@ use pmig_net::link::Link;
 use pmig_net::transport::Connection;
 use pmig_proto::Capture;
 use pmig_proto::Failure;
-use pmig_proto::ObstacleReport;
 use pmig_proto::PagesSent;
 use pmig_proto::Progress;
 use pmig_proto::Purpose;
@@ -34,10 +33,9 @@ impl SourceRun<'_> {
         peer: &Peer,
         pages: &dyn Connection,
         survey: &Survey,
-        obstacles: &[ObstacleReport],
     ) -> Result<Transferred, Failure> {
         self.wait_for_group()?;
-        let held = self.hold(source, &peer.welcome.facts, obstacles)?;
+        let held = self.hold(source, &peer.welcome.facts)?;
 
         self.ensure_within_limit(held.frozen_at, &held.captured)?;
         let totals = self.transfer(

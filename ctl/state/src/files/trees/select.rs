@@ -158,9 +158,6 @@ pub fn select(tree: &mut Tree, copies_files: bool, options: &MigrateOptions) -> 
         };
         if copies_files || goes_along() {
             selection.consider(path, Origin::Working);
-        } else if path != b"/" && selection.is_left_behind(path) {
-            let note = Found::new(&source::DIRECTORY_STAYS, path_of(path).display());
-            selection.found.push(note);
         }
     }
     if tree.copied.is_checkpoint {

@@ -1,9 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for inotify and fanotify.
 
+use crate::engine::obstacles::withdraw;
 use crate::engine::prelude::*;
+use crate::image::fsnotify::deleted_file;
 use crate::image::fsnotify::Mark;
 use crate::image::fsnotify::Watch;
+use crate::image::homefs::is_system;
 use crate::image::limits::MAX_FILES;
 use crate::image::limits::MAX_WATCHES;
 use crate::image::records::parse;
@@ -14,6 +17,7 @@ use crate::resources::events;
 use crate::resources::fsnotify;
 use crate::resources::fsnotify::fanotify;
 use crate::resources::fsnotify::inotify;
+use pmig_core::obstacle::source;
 use pmig_wire::event::FanotifyMark;
 use pmig_wire::event::InotifyWatch;
 
@@ -50,6 +54,11 @@ impl Resource for FsnotifyResource {
                 inotify::describe(tree, &mut capture.states.get_mut(), capture.mode)?;
                 fanotify::describe(tree, &mut capture.states.get_mut(), capture.mode)
             }),
+            AdmitTree(|tree, _, found| {
+                if !watches_shared_files(tree) {
+                    withdraw(found, &[&source::INOTIFY_LEAVES]);
+                }
+            }),
             CheckHost(|tree, check| {
                 fsnotify::restore::check(tree, &mut check.report);
                 fsnotify::restore::check_copies(tree, &check.plan, &mut check.report);
@@ -60,6 +69,20 @@ impl Resource for FsnotifyResource {
             }),
         ]
     }
+}
+
+/// Returns whether processes that stay could go on changing a watched file. The operating system becomes the destination's,
+/// and copies are the processes' own.
+fn watches_shared_files(tree: &Tree) -> bool {
+    let watches = tree.watches.iter().map(|watch| &watch.path);
+    let mut paths = watches.chain(tree.marks.iter().map(|mark| &mark.path));
+    let is_own = |path: &[u8]| {
+        is_system(path)
+            || tree.is_private(path)
+            || tree.copied.contains(path)
+            || deleted_file(path).is_some()
+    };
+    !tree.is_managed() && paths.any(|path| !is_own(path))
 }
 
 fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {

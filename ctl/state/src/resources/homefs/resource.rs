@@ -1,7 +1,6 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for served directories.
 
-use crate::engine::obstacles::withdraw;
 use crate::engine::prelude::*;
 use crate::files::temporary_files;
 use crate::files::trees::select::is_system;
@@ -9,7 +8,6 @@ use crate::files::trees::select::Origin;
 use crate::image::homefs::HomefsImage;
 use crate::image::homefs::ServedDirectory;
 use crate::image::homefs::MAX_DIRECTORIES;
-use crate::image::process::Image;
 use crate::image::records::once;
 use crate::image::records::parse;
 use crate::image::references::invalid;
@@ -17,7 +15,6 @@ use crate::resources::homefs::capture;
 use crate::resources::homefs::deleted;
 use crate::resources::homefs::intercept;
 use crate::resources::homefs::locks::shared;
-use pmig_core::obstacle::source;
 use pmig_host::paths::ancestor_directories;
 use pmig_host::paths::is_below;
 use pmig_host::paths::is_plain;
@@ -63,27 +60,12 @@ impl Resource for HomefsResource {
                 }
                 found.extend(deleted::refusals(tree));
                 found.extend(shared::refusals(tree));
-                if has_only_served_locks(tree) {
-                    withdraw(found, &[&source::FILE_LOCK_LEAVES]);
-                }
             }),
             RestoreSpawned(|tree, restore, options, _| {
                 intercept::install(restore.helper, tree, options)
             }),
         ]
     }
-}
-
-/// Returns whether all file locks of the processes stay on their home node.
-fn has_only_served_locks(tree: &Tree) -> bool {
-    let tables = tree.processes.iter().flat_map(Image::tables);
-    let mut locks = tables
-        .flat_map(|table| table.locks)
-        .chain(&tree.detached_locks);
-    locks.all(|lock| {
-        tree.file(lock.file.get())
-            .is_some_and(|of| tree.homefs.serves(&of.path))
-    })
 }
 
 fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {

@@ -53,9 +53,6 @@ const IS_SHARED: &str = "it is on a network file system here";
 const LACKS_FUSE: &str = "this host lacks pmig-relay or /dev/fuse";
 const IS_HOME: &str = "this is the home node";
 
-/// The reasons for `directory-local` with which the processes still see the same files.
-pub const SAME_DIRECTORY: [&str; 2] = [IS_SHARED, IS_HOME];
-
 /// Returns whether this host has the same file at its path.
 fn is_here(tree: &Tree, of: &OpenFile) -> bool {
     let path = CString::new(of.path.as_slice()).unwrap_or_default();
@@ -172,7 +169,13 @@ pub fn decide(tree: &mut Tree, is_home: bool, is_confined: bool) -> Vec<Found> {
             () if is_back => Some(IS_HOME),
             () => None,
         };
-        let own = |reason| Found::new(&destination::DIRECTORY_LOCAL, format!("{name} ({reason})"));
+        let own = |reason| {
+            let obstacle = match reason {
+                IS_SHARED | IS_HOME => &destination::DATA_SHARED,
+                _ => &destination::DIRECTORY_LOCAL,
+            };
+            Found::new(obstacle, format!("{name} ({reason})"))
+        };
         found.extend(reason.map(own));
         let odd = |flaw| {
             Found::new(

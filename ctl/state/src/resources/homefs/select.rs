@@ -82,22 +82,27 @@ pub fn select(
     }
 }
 
-/// Returns a refusal for each working directory that processes would lose because they were told to emigrate. The trees
-/// that are copied must be known. systemd and podman make the directories of their own.
+/// Returns an obstacle for each working directory that processes would lose: a refusal if they were told to emigrate, and
+/// otherwise a risk. The trees that are copied must be known. systemd and podman make the directories of their own.
 pub fn lost_directories(tree: &Tree, copies_files: bool, options: &MigrateOptions) -> Vec<Found> {
+    if tree.is_managed() || tree.has_other_root() {
+        return Vec::new();
+    }
     let is_told = match options.home {
         HomeMode::Never | HomeMode::Drain => true,
         HomeMode::Auto => copies_files,
         _ => false,
     };
-    let is_managed = !tree.services.is_empty() || tree.container.is_some() || tree.has_other_root();
-    if !is_told || is_managed || options.without_view || tree.homefs.image.is_some() {
-        return Vec::new();
-    }
-    let is_lost =
-        |path: &&[u8]| is_local(path) && !tree.is_private(path) && !tree.copied.contains(path);
-    let lost = working_directories(tree).into_iter().filter(is_lost);
-    lost.map(|path| Found::new(&source::DIRECTORY_LOST, path_of(path).display()))
+    let obstacle = match is_told && !options.without_view && tree.homefs.image.is_none() {
+        true => &source::DIRECTORY_LOST,
+        false => &source::DIRECTORY_STAYS,
+    };
+    let is_kept = |path: &[u8]| {
+        tree.is_private(path) || tree.copied.contains(path) || tree.homefs.serves(path)
+    };
+    let lost = working_directories(tree).into_iter();
+    lost.filter(|path| !is_kept(path) && is_local(path))
+        .map(|path| Found::new(obstacle, path_of(path).display()))
         .collect()
 }
 

@@ -6,7 +6,6 @@ use crate::compat::kernel_features::is_supported;
 use crate::image::io_uring::RingImage;
 use crate::image::tree::Tree;
 use pmig_core::obstacle::destination::KERNEL_FEATURE;
-use pmig_core::obstacle::destination::KERNEL_OLDER;
 use pmig_core::obstacle::destination::RING_TIMEOUTS;
 use pmig_host::report::Report;
 use pmig_wire::io_uring::setup;
@@ -32,15 +31,6 @@ fn has_absolute_timeout(sqes: &[u8]) -> bool {
             .map(|flags| flags & (IORING_TIMEOUT_ABS | IORING_TIMEOUT_REALTIME));
         TIMEOUT_OPCODES.contains(&sqe[0]) && flags == Some(IORING_TIMEOUT_ABS)
     })
-}
-
-/// Returns whether the tree has a ring, or has loaded the library that creates them.
-fn may_use_rings(tree: &Tree) -> bool {
-    let mut names = tree
-        .files
-        .iter()
-        .filter_map(|file| file.path.rsplit(|byte| *byte == b'/').next());
-    !tree.rings.is_empty() || names.any(|name| name.starts_with(b"liburing"))
 }
 
 /// Reports each such feature that the tree uses and this kernel lacks.
@@ -73,11 +63,7 @@ fn check_against(
     if !has_absolute_timeouts
         && report.checked("io_uring", is_supported("RING_TIMENS")) == Some(false)
     {
-        let text = "time namespaces in io_uring, so an absolute timeout would be off by the difference of the uptimes";
-        match may_use_rings(tree) {
-            true => report.add(&KERNEL_OLDER, text.to_owned()),
-            false => report.add(&RING_TIMEOUTS, String::new()),
-        }
+        report.add(&RING_TIMEOUTS, String::new());
     }
     let restricts_in_part = |image: &RingImage| {
         let has = |flag: u32| image.ring.state.get() & flag != 0;
@@ -150,7 +136,7 @@ mod tests {
     fn a_ring_gets_a_note_where_it_ignores_time_namespaces() {
         let ring: pmig_wire::io_uring::Ring = zerocopy::FromZeros::new_zeroed();
         for (rings, is_supported, expected) in [
-            (1, false, "kernel-older"),
+            (1, false, "ring-timeouts"),
             (1, true, ""),
             (0, false, "ring-timeouts"),
             (0, true, ""),
@@ -161,33 +147,6 @@ mod tests {
             };
             let mut report = Report::default();
             check_against(&tree, &mut report, |_| Ok(is_supported));
-            assert_eq!(
-                report
-                    .0
-                    .iter()
-                    .map(|finding| finding.code)
-                    .collect::<String>(),
-                expected
-            );
-        }
-    }
-
-    #[test]
-    fn liburing_gets_the_note_before_its_first_ring() {
-        for (path, expected) in [
-            ("/lib/liburing.so.2.9", "kernel-older"),
-            ("/liburing/libc.so.6", "ring-timeouts"),
-        ] {
-            let file = crate::image::file::OpenFile {
-                file: zerocopy::FromZeros::new_zeroed(),
-                path: path.into(),
-            };
-            let tree = Tree {
-                files: vec![file],
-                ..Tree::default()
-            };
-            let mut report = Report::default();
-            check_against(&tree, &mut report, |_| Ok(false));
             assert_eq!(
                 report
                     .0

@@ -7,4 +7,5 @@
 pub mod capture;
 pub mod resource;
 pub mod restore;
+mod scope;
 pub mod validate;

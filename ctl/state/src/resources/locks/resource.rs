@@ -23,9 +23,10 @@ impl Resource for LocksResource {
     }
 
     fn stages(&self) -> &'static [Stage] {
-        &[CaptureEnvironment(|tree, capture| {
-            locks::capture::describe(tree, capture.mode)
-        })]
+        &[
+            CaptureEnvironment(|tree, capture| locks::capture::describe(tree, capture.mode)),
+            AdmitTree(|tree, _, found| found.extend(locks::scope::obstacles(tree))),
+        ]
     }
 }
 

@@ -113,6 +113,11 @@ impl Tree {
         self.source_at(path).is_some_and(MountSource::has_own_files)
     }
 
+    /// Returns whether the processes are a service or a container, whose files move with them.
+    pub(crate) fn is_managed(&self) -> bool {
+        !self.services.is_empty() || self.container.is_some()
+    }
+
     /// Returns whether `path` is in a private mount that overlays files of the destination: lower layers, or a
     /// container image.
     pub fn is_layered(&self, path: &[u8]) -> bool {

@@ -1,9 +1,11 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The [`Resource`] implementation for packet sockets.
 
+use crate::engine::obstacles::withdraw;
 use crate::engine::prelude::*;
 use crate::image::packet::PacketSocketImage;
 use crate::resources::packet;
+use pmig_core::obstacle::source;
 
 pub(crate) struct PacketResource;
 
@@ -33,6 +35,12 @@ impl Resource for PacketResource {
     fn stages(&self) -> &'static [Stage] {
         &[
             CaptureOpenFiles(|tree, capture| packet::capture::describe(tree, capture.mode)),
+            AdmitTree(|tree, _, found| {
+                // The devices of its own network namespace move along.
+                if tree.network.is_some() || tree.container.is_some() {
+                    withdraw(found, &[&source::PACKET_LEAVES]);
+                }
+            }),
             CheckHost(|tree, check| packet::restore::check(tree, &mut check.report)),
             OpenChannels(packet::restore::make),
         ]

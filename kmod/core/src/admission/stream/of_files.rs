@@ -21,7 +21,6 @@ use crate::obstacle::source as found;
 use crate::obstacle::Object;
 use crate::obstacle::Obstacle;
 use core::ptr;
-use pmig_wire::file::DetachedLock;
 use pmig_wire::file::File;
 use pmig_wire::file::FileKind;
 use pmig_wire::file::FileLock;
@@ -104,19 +103,13 @@ pub(super) fn of_file_state(
     match item.kind {
         Kind::FileLock => {
             let (lock, _) = item.parse::<FileLock>()?;
-            let obstacle = match LockKind::from_wire(lock.kind.get()) {
-                Some(
-                    LockKind::Process | LockKind::Whole | LockKind::OpenFile | LockKind::Lease,
-                ) => &found::FILE_LOCK_LEAVES,
-                None | Some(LockKind::Other) => &found::FILE_LOCK,
-            };
-            let (pid, object) = named(records, lock.file.get());
-            all(pid, obstacle, object);
-        }
-        Kind::DetachedLock => {
-            let (one, _) = item.parse::<DetachedLock>()?;
-            let (pid, object) = named(records, one.lock.file.get());
-            all(pid, &found::FILE_LOCK_LEAVES, object);
+            if matches!(
+                LockKind::from_wire(lock.kind.get()),
+                None | Some(LockKind::Other)
+            ) {
+                let (pid, object) = named(records, lock.file.get());
+                all(pid, &found::FILE_LOCK, object);
+            }
         }
         Kind::Terminal => {
             let (own, _) = item.parse::<Terminal>()?;

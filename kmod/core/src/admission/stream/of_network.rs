@@ -21,8 +21,6 @@ use pmig_wire::record::DecodeError;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 use pmig_wire::record::Record;
-use pmig_wire::syslog::LogSocket;
-use pmig_wire::syslog::SERVICE_MANAGER;
 use pmig_wire::tun::Tun;
 use pmig_wire::tun::TUN_EVERYWHERE;
 use pmig_wire::tun::TUN_INSIDE;
@@ -41,20 +39,13 @@ pub(super) fn of_socket(
     match item.kind {
         Kind::UnixSocket => {
             let (socket, _) = item.parse::<UnixSocket>()?;
-            unix_socket(socket, context, &mut |obstacle| {
+            unix_socket(socket, &mut |obstacle| {
                 let id = socket.file.get();
                 if !ptr::eq(obstacle, &found::UNIX_PEER_OUTSIDE) || !is_log(records, id) {
                     let (pid, object) = named(records, id);
                     all(pid, obstacle, object);
                 }
             });
-        }
-        Kind::LogSocket => {
-            let (own, _) = item.parse::<LogSocket>()?;
-            if own.service.get() != SERVICE_MANAGER {
-                let (pid, object) = named(records, own.file.get());
-                all(pid, &found::LOG_CHANGES, object);
-            }
         }
         Kind::InetSocket => {
             let (socket, _) = item.parse::<InetSocket>()?;
@@ -82,8 +73,6 @@ pub(super) fn of_socket(
             }
             if one.flags.get() & !(TUN_STAYS | TUN_EVERYWHERE | TUN_INSIDE) != 0 {
                 all(pid, &found::TUN_DEVICE, object);
-            } else if one.mode.get() != 0 && one.flags.get() & TUN_STAYS == 0 {
-                all(pid, &found::TUN_LEAVES, object);
             }
         }
         Kind::PacketSocket => {

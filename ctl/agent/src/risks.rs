@@ -1,0 +1,140 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Refuses the [risks](pmig_core::obstacle::Severity::Risk) that the user has not accepted.
+//!
+//! Both hosts report a risk as a note. Each decision to go on passes through [`enforce`] first.
+
+use crate::plan::Plan;
+use pmig_core::obstacle;
+use pmig_core::obstacle::destination;
+use pmig_core::obstacle::source;
+use pmig_core::obstacle::Obstacle;
+use pmig_proto::HomeMode;
+use pmig_proto::ObstacleReport;
+use pmig_proto::Severity;
+
+/// Turns the risks among `all` into refusals, but for those that are `accepted`, and those that another flag has `implied`.
+/// `accepted` is `None` if the request has no way to name any.
+pub(crate) fn enforce(
+    all: &mut [ObstacleReport],
+    accepted: Option<&[String]>,
+    implied: &[&Obstacle],
+) {
+    for report in all.iter_mut().filter(|report| !report.refuses()) {
+        let Some(risk) = obstacle::find(&report.code).filter(|kind| kind.is_risk()) else {
+            continue;
+        };
+        if implied.contains(&risk) || accepted.is_some_and(|codes| codes.contains(&report.code)) {
+            continue;
+        }
+        report.severity = Severity::Refusal;
+        if accepted.is_some() {
+            report.hint += &format!("; or add --accept {}", risk.code);
+        }
+    }
+}
+
+/// Does that for a migration.
+pub(crate) fn enforce_plan(all: &mut [ObstacleReport], plan: &Plan) {
+    let mut implied = Vec::new();
+    // Nothing stays on a drained host that could change a file.
+    implied.extend(
+        plan.options
+            .home
+            .is_drain()
+            .then_some(&source::INOTIFY_LEAVES),
+    );
+    if plan.options.home == HomeMode::Sever {
+        implied.extend([&source::DIRECTORY_STAYS, &source::LOCAL_SERVICES]);
+    }
+    // To name a host is to ask that the sockets be there, and peers that do not follow get an error.
+    if !plan.options.is_unattended || has(all, &source::ADDRESS_MOVES) {
+        implied.extend([&source::LISTENER_LEAVES, &source::ADDRESS_CHANGES]);
+    }
+    let accepted = (!plan.options.is_unattended).then_some(plan.accepted.as_slice());
+    implied.extend(of_kernels(all));
+    enforce(all, accepted, &implied);
+}
+
+/// Returns the risk that cannot be judged between different kernels: each gets its own compilation of one AppArmor profile.
+pub(crate) fn of_kernels(all: &[ObstacleReport]) -> Option<&'static Obstacle> {
+    has(all, &destination::KERNEL_BUILD).then_some(&destination::APPARMOR_DIFFERS)
+}
+
+fn has(all: &[ObstacleReport], kind: &Obstacle) -> bool {
+    all.iter().any(|report| report.code == kind.code)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pmig_host::found::Found;
+    use pmig_proto::Target;
+
+    const OF_PEERS: [&str; 2] = ["listener-leaves", "address-changes"];
+
+    fn judged(kinds: &[&'static Obstacle], change: impl FnOnce(&mut Plan)) -> ObstacleReport {
+        let mut plan = Plan::of(Target::Process(1));
+        change(&mut plan);
+        let mut all = Vec::from_iter(kinds.iter().map(|kind| Found::new(kind, "x").report()));
+        enforce_plan(&mut all, &plan);
+        all.remove(0)
+    }
+
+    #[test]
+    fn each_risk_refuses_until_its_own_code_is_accepted() {
+        let risks = Vec::from_iter(
+            obstacle::all().filter(|kind| kind.is_risk() && !OF_PEERS.contains(&kind.code)),
+        );
+        for code in [
+            "directory-stays",
+            "directory-not-served",
+            "directory-local",
+            "new-connections-local",
+            "share-assumed",
+        ] {
+            assert!(risks.iter().any(|risk| risk.code == code), "{code}");
+        }
+        for risk in &risks {
+            let others = risks.iter().filter(|other| *other != risk);
+            let refused = judged(&[risk], |plan| {
+                plan.accepted = others.map(|other| other.code.into()).collect()
+            });
+            assert!(refused.refuses(), "{refused:?}");
+            assert!(
+                refused.hint.ends_with(&format!("--accept {}", risk.code)),
+                "{refused:?}"
+            );
+            assert!(!judged(&[risk], |plan| plan.accepted = vec![risk.code.into()]).refuses());
+            let unattended = judged(&[risk], |plan| plan.options.is_unattended = true);
+            assert!(
+                unattended.refuses() && unattended.hint == risk.hint,
+                "{unattended:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_a_user_takes_a_socket_away_from_its_peers() {
+        for risk in OF_PEERS.map(|code| obstacle::find(code).expect("a code")) {
+            let unattended = |plan: &mut Plan| plan.options.is_unattended = true;
+            assert!(!judged(&[risk], |_| {}).refuses());
+            assert!(judged(&[risk], unattended).refuses());
+            assert!(!judged(&[risk, &source::ADDRESS_MOVES], unattended).refuses());
+        }
+    }
+
+    #[test]
+    fn other_obstacles_keep_their_severity() {
+        assert!(judged(&[&source::SOCKET], |plan| plan.accepted =
+            vec!["socket".into()])
+        .refuses());
+        assert!(!judged(&[&source::TIE_PIPE], |_| {}).refuses());
+    }
+
+    #[test]
+    fn severing_accepts_only_what_it_asks_for() {
+        let severs = |plan: &mut Plan| plan.options.home = HomeMode::Sever;
+        assert!(!judged(&[&source::DIRECTORY_STAYS], severs).refuses());
+        assert!(judged(&[&source::OVERLAY_MOVES], severs).refuses());
+    }
+}
