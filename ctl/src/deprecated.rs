@@ -277,13 +277,8 @@ pub mod host {
         pub use pmig_runtime::systemd::manager::Properties;
         pub use pmig_runtime::systemd::service::among;
         pub use pmig_runtime::systemd::service::is_managed;
-        pub use pmig_runtime::systemd::service::left;
         pub use pmig_runtime::systemd::service::main_process;
-        pub use pmig_runtime::systemd::service::notify;
-        pub use pmig_runtime::systemd::service::stay;
-        pub use pmig_runtime::systemd::service::watch;
         pub use pmig_runtime::systemd::service::Service;
-        pub use pmig_runtime::systemd::service::ServiceDeparture as Departure;
         pub use pmig_sys::command::run as tool;
     }
 

@@ -35,7 +35,7 @@ pub(crate) fn cases() -> Vec<Case> {
         .systemd()
         .timeout(600),
         Case::new(
-            "exec_stop_post_is_switched: it is wrapped before the freeze, and runs once",
+            "exec_stop_post_runs_once: on the host where the service ends",
             |cluster| hooks(cluster, false),
         )
         .systemd()
@@ -242,12 +242,6 @@ fn hooks(cluster: &Cluster, starts_units: bool) -> Result<()> {
     restart(0, &["--fault", "source:freeze:delay=15000"])?;
     let migration = agents.spawn(0, MIGRATE)?;
     node2.wait_until(60, "systemctl --quiet is-active job.service")?;
-    for guest in [node1, node2].into_iter().filter(|_| !starts_units) {
-        guest.wait_until(
-            60,
-            "systemctl show -p ExecStopPost job.service | grep -q PMIG_SKIP_HOOK",
-        )?;
-    }
     signal_job(node1, "USR1")?;
     let output = migration.wait(Duration::from_secs(120))?;
     ensure!(!output.success(), "{output}");

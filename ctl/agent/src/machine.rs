@@ -247,6 +247,8 @@ pub(crate) trait Destination: fmt::Debug {
 pub(crate) trait Parked: Send + fmt::Debug {
     /// Returns its PID on this host.
     fn pid(&self) -> u32;
+    /// On the source: tells its supervisor that the commit is recorded.
+    fn confirm(&mut self) {}
     /// Takes the steps of [`Self::thaw`] that can fail, but for the last. It can still be killed.
     fn prepare_thaw(&mut self) -> Result<(), Failure>;
     /// Thaws it. Returns the time of the thaw, in nanoseconds of `CLOCK_REALTIME`. On failure none of its threads runs.

@@ -10,6 +10,7 @@ use crate::container::transfer::Sender;
 use crate::container::workspace;
 use crate::docker::log_stream::LogSender;
 use crate::systemd::adapter::Systemd;
+use crate::systemd::adapter::UnitChanges;
 use crate::systemd::image::ServiceImage;
 use crate::systemd::service::Service;
 use pmig_host::found::Found;
@@ -131,6 +132,11 @@ pub trait Guard: Debug + Send {
         Ok(())
     }
 
+    /// Immediately precedes each freeze on the source.
+    fn before_freeze(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Enters the change into the undo log, which takes it over. The processes are frozen.
     fn commit(&mut self, job: &Job<'_>, entries: &mut Entries) -> io::Result<()>;
 }
@@ -215,8 +221,8 @@ pub struct Entries {
     pub attached_to: Option<String>,
     /// The container that leaves this host, and the PID of its monitor.
     pub left_container: Option<(String, u32)>,
-    /// The service whose hooks [`Event::Thawing`] has enabled. It is not stored.
-    pub hooked: Option<(String, u32)>,
+    /// Whether systemd knows of their drop-ins. It is not stored.
+    pub units: UnitChanges,
     /// What an [`Event`] has left for the administrator to repair. It is not stored.
     pub failures: Vec<String>,
 }
@@ -234,10 +240,12 @@ impl Entries {
 pub enum Event {
     /// The source is about to commit.
     Committing,
+    /// It has recorded its decision, or may have, and is about to tell the destination.
+    Committed,
+    /// They are to run here. In a group, all members get this before any is thawed.
+    Preparing,
     /// They are about to run here, and may exit at once.
     Thawing,
-    /// That has failed. They will be killed, like a copy that has left.
-    ThawFailed,
     /// They run here.
     Thawed,
     /// They are about to be killed.

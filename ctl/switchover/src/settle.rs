@@ -490,7 +490,12 @@ impl Drop for RollbackGuard {
             .map(str::to_owned)
         {
             // The processes may still be frozen. Without the reload, systemctl only warns of a changed unit.
-            let _ = thread::Builder::new().spawn(move || fence::refresh(&unit));
+            let _ = match role {
+                Role::Source => thread::Builder::new().spawn(move || fence::lifted(&unit)),
+                Role::Destination => {
+                    thread::Builder::new().spawn(move || drop(fence::refresh(&unit)))
+                }
+            };
         }
     }
 }

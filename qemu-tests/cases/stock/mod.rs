@@ -10,6 +10,7 @@ mod census;
 mod containers;
 mod data;
 mod jobs;
+mod lifecycle;
 mod maintenance;
 mod memory;
 mod programs;
@@ -39,6 +40,7 @@ pub(crate) fn cases() -> Vec<Case> {
         rings::cases(),
         risks::cases(),
         services::cases(),
+        lifecycle::cases(),
         data::cases(),
         census::cases(),
         maintenance::cases(),

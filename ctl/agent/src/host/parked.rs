@@ -22,7 +22,7 @@ use pmig_runtime::container::supervisor::LateClients;
 use pmig_runtime::runtime;
 use pmig_runtime::runtime::Entries;
 use pmig_runtime::runtime::Event;
-use pmig_runtime::systemd::service;
+use pmig_runtime::systemd::departure;
 use pmig_state::capture::leftovers::Leftovers;
 use pmig_state::files::stale_copies;
 use pmig_state::image::data;
@@ -129,7 +129,7 @@ pub(crate) struct HostParked {
 }
 
 impl HostParked {
-    /// Gives the processes their addresses, files and relay. The calling thread must be in their view.
+    /// Gives the processes their addresses, files, relay and supervisor. The calling thread must be in their view.
     fn put_in_place(&mut self) -> Result<(), Failure> {
         // First, while nothing else has changed: without its addresses the process would be unreachable.
         let received = self.undo_log.receive_addresses();
@@ -146,7 +146,9 @@ impl HostParked {
             }
         }
         let activated = self.ties.before_thaw();
-        activated.map_err(pmig_proto::system_error("the record of the relay"))
+        activated.map_err(pmig_proto::system_error("the record of the relay"))?;
+        runtime::notify(Event::Preparing, &mut self.supervisor);
+        Ok(())
     }
 
     /// Settles the workload's data and fence, if it has any. Fails if the outcome cannot be recorded, so that the journal
@@ -225,6 +227,10 @@ impl Parked for HostParked {
         self.pid
     }
 
+    fn confirm(&mut self) {
+        runtime::notify(Event::Committed, &mut self.supervisor);
+    }
+
     fn prepare_thaw(&mut self) -> Result<(), Failure> {
         let _view = enter(self.view.as_deref())?;
         self.put_in_place()?;
@@ -250,13 +256,7 @@ impl Parked for HostParked {
         placement::hide_backups(&self.undo_log);
         // Announce before packets are unblocked, so that the replies to the first ones come to this host.
         self.undo_log.announce(self.kernel.as_mut());
-        if let Err(error) = self.kernel.thaw(self.session) {
-            if self.supervisor.hooked.is_some() {
-                runtime::notify(Event::ThawFailed, &mut self.supervisor);
-                self.undo_log.set_runtime_entries(self.supervisor.clone());
-            }
-            return Err(error.into());
-        }
+        self.kernel.thaw(self.session)?;
         let thawed_at = realtime_ns();
         self.ties.after_thaw();
         if self.postcopy_receiver.is_none() {
@@ -265,7 +265,7 @@ impl Parked for HostParked {
         placement::confirm(&self.undo_log);
         // It holds the gate at which `exec` and the health checks of a container wait.
         self.spent = None;
-        // Before the reload that gives a service its own settings. The processes run, so a failure is only reported.
+        // The processes run, so a failure is only reported.
         let _ = self.switch_over(true);
         self.undo_log.settle();
         self.ties
@@ -290,6 +290,10 @@ impl Parked for HostParked {
         let removal = self.machine.begin_removal(&self.supervisor)?;
         let cut_off = self.late_clients.as_ref().and_then(LateClients::note);
         runtime::notify(Event::Killing, &mut self.supervisor);
+        if self.arrives && self.supervisor.departs.is_some() {
+            // Their service no longer awaits them, and ends like one that has left.
+            self.undo_log.set_runtime_entries(self.supervisor.clone());
+        }
         match enter(self.view.as_deref()) {
             // Only on the destination: the source's undo log is discarded after the kill.
             Ok(_view) if self.arrives => {
@@ -331,7 +335,7 @@ impl Parked for HostParked {
         let early = departs
             .filter(|_| self.supervisor.left_container.is_none())
             .map(|(name, _)| {
-                service::wait_for_hook(&name);
+                departure::wait_until_stopped(&name);
                 self.switch_over(false)
             });
         runtime::notify(Event::Killed, &mut self.supervisor);

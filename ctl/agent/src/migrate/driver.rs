@@ -95,12 +95,18 @@ pub(crate) fn commit(
     record: impl FnOnce() -> Result<(), Unrecorded>,
 ) -> Result<(), Failure> {
     let copy = parked.insert(source.commit()?);
-    let Err(Unrecorded { failure, may_exist }) = record() else {
-        return Ok(());
-    };
-    if !may_exist {
+    let recorded = record();
+    if matches!(
+        recorded,
+        Err(Unrecorded {
+            may_exist: false,
+            ..
+        })
+    ) {
         copy.thaw()?;
         *parked = None;
+    } else {
+        copy.confirm();
     }
-    Err(failure)
+    recorded.map_err(|unrecorded| unrecorded.failure)
 }

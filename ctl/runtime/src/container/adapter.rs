@@ -24,9 +24,9 @@ use crate::runtime::Job;
 use crate::runtime::Runtime;
 use crate::runtime::Supervised;
 use crate::systemd::adapter::container_unit;
+use crate::systemd::departure::ServiceDeparture;
 use crate::systemd::restore;
 use crate::systemd::restore::StandbyService;
-use crate::systemd::service::ServiceDeparture;
 use pmig_core::obstacle::destination;
 use pmig_host::found::Found;
 use pmig_host::process_tree;
@@ -147,7 +147,7 @@ impl Runtime for Containers {
             if let Some(name) = own.image.unit.as_ref().filter(|_| is_leaving) {
                 departure
                     .guards
-                    .push(Box::new(ServiceDeparture::announce(name, own.monitor)?));
+                    .push(Box::new(Some(ServiceDeparture::new(name, own.monitor)?)));
             }
             departure.has_replica = job
                 .workload

@@ -10,9 +10,10 @@ use crate::runtime::Guard;
 use crate::runtime::Job;
 use crate::runtime::Runtime;
 use crate::runtime::Supervised;
+use crate::systemd::departure;
+use crate::systemd::departure::ServiceDeparture;
+use crate::systemd::drop_in::DropIn;
 use crate::systemd::fence;
-use crate::systemd::hooks;
-use crate::systemd::hooks::hides_hooks;
 use crate::systemd::image::ServiceImage;
 use crate::systemd::launcher;
 use crate::systemd::launcher::LauncherGuard;
@@ -24,7 +25,6 @@ use crate::systemd::obstacles;
 use crate::systemd::restore;
 use crate::systemd::restore::StandbyService;
 use crate::systemd::service;
-use crate::systemd::service::ServiceDeparture;
 use crate::systemd::service::LAUNCHER;
 use crate::systemd::triggers;
 use pmig_core::obstacle::destination::SERVICE_MISSING;
@@ -35,6 +35,7 @@ use pmig_proto::FailureCode;
 use std::io;
 use std::path::PathBuf;
 use std::thread;
+use std::time::Instant;
 
 pub(crate) struct Systemd;
 
@@ -144,13 +145,11 @@ impl Runtime for Systemd {
                 .is_some_and(|workload| workload.launcher.is_some())
         });
         let service = job.service.map(|service| (service.name.as_str(), job.main));
-        if let Some((name, main)) = service
-            .or(launcher.zip(Some(LAUNCHER)))
-            .filter(|_| is_leaving)
+        // The processes of a checkpoint that go on here are frozen too.
+        if let Some((name, main)) = service.or(launcher.filter(|_| is_leaving).zip(Some(LAUNCHER)))
         {
-            let guard =
-                with_one_connection(|| ServiceDeparture::announce(name, main)).map_err(failed)?;
-            departure.guards.push(Box::new(guard));
+            let guard = ServiceDeparture::new(name, main).map_err(failed)?;
+            departure.guards.push(Box::new(Some(guard)));
         }
         Ok(())
     }
@@ -200,30 +199,27 @@ impl Runtime for Systemd {
 
     fn notify(&self, event: Event, entries: &mut Entries) {
         with_one_connection(|| match (event, &entries.service) {
-            (Event::Thawing, _) => entries.hooked = enable_hooks(entries),
-            (Event::ThawFailed, _) => disable_hooks(entries),
+            (Event::Committed, _) if entries.departs.is_some() => entries.units.apply(),
+            (Event::Preparing, _) => restore_own_settings(entries),
+            (Event::Thawing, _) if service_of(entries).is_some() => entries.units.apply(),
             (Event::Thawed, _) => {
-                if let Some((name, main)) = entries.departs.take() {
-                    service::stay(&name, main);
+                let service = service_of(entries).map(str::to_owned);
+                if let Some((name, _)) = entries.departs.take() {
+                    departure::stay(&name);
                 }
-                // Its last reload has preceded the removal of its fence, which `systemctl status` would still show.
-                if let Some((name, _)) = entries.hooked.clone() {
-                    let _ = thread::Builder::new().spawn(move || fence::refresh(&name));
-                }
+                // Its last reload has preceded the removal of its fence. The thread only waits for another.
+                let _ =
+                    service.map(|name| thread::Builder::new().spawn(move || fence::lifted(&name)));
             }
             (Event::Killing, _) => {
-                if let Some(Err(error)) = entries
-                    .departs
-                    .as_ref()
-                    .map(|(name, _)| triggers::stop(name))
-                {
-                    tracing::error!(%error, "cannot stop the triggers of a migrated service");
+                if let Err(error) = before_kill(entries) {
+                    tracing::error!(%error, "systemd may start a migrated service again");
                 }
             }
             (Event::Killed, _) => {
                 if let Some((name, main)) = entries.departs.take() {
                     stop_launcher(&name, main);
-                    service::left(&name);
+                    departure::left(&name);
                 }
             }
             // The agent has died between the kill and the stop.
@@ -246,6 +242,10 @@ impl Runtime for Systemd {
 
     fn recover(&self, logs: &[(Entries, bool)]) {
         let parked = logs.iter().filter(|(_, is_parked)| *is_parked);
+        // The last agent may have died between the commit and its reload.
+        if parked.clone().any(|(log, _)| log.departs.is_some()) {
+            UnitChanges::default().apply();
+        }
         let services = parked.flat_map(|(log, _)| log.service.iter().chain(&log.departs));
         restore::clean_up(&services.map(|(name, _)| name.clone()).collect::<Vec<_>>());
     }
@@ -258,47 +258,106 @@ fn stop_launcher(name: &str, main: u32) {
     }
 }
 
-/// Enables a service's hooks while its processes are still frozen. Returns that service and its main PID.
-fn enable_hooks(entries: &mut Entries) -> Option<(String, u32)> {
-    let are_off = |name: &str| hides_hooks(name) || hooks::is_switched_off(name);
-    let switch_on = |name: &str| {
-        if let Err(error) = hooks::switch(name, true) {
-            tracing::error!(%error, service = name, "its hooks are off until systemd has reloaded");
-        }
-    };
-    if let Some((name, main)) = entries.service.clone().filter(|(name, _)| are_off(name)) {
-        restore::take_over_frozen(&name, main);
-        switch_on(&name);
-        return Some((name, main));
-    }
-    let departs = entries.departs.clone();
-    if let Some((name, main)) = departs.filter(|(name, _)| hooks::is_switched_off(name)) {
-        switch_on(&name);
-        return Some((name, main));
-    }
-    let (name, main) = entries.departs.take_if(|(name, _)| hides_hooks(name))?;
-    service::stay(&name, main);
-    Some((name, main))
+/// What systemd has been told about the drop-ins of a migration. The default knows nothing, as after the crash of an agent.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct UnitChanges {
+    changed_at: Option<Instant>,
+    is_applied: bool,
+    /// Spares the kill a query, which would wait for the end of the reload.
+    lacks_triggers: bool,
 }
 
-fn disable_hooks(entries: &mut Entries) {
-    let Some((name, main)) = entries.hooked.take() else {
-        return;
-    };
-    if let Err(error) = service::hide_hooks(&name, main) {
-        tracing::error!(%error, service = name, "its hooks will run although its job has not ended");
+impl UnitChanges {
+    fn note(&mut self) {
+        (self.changed_at, self.is_applied) = (Some(Instant::now()), false);
     }
-    (entries.service, entries.departs) = (None, Some((name, main)));
+
+    /// Returns when the changes decide what an exit causes. After a failure, the next call tries again.
+    fn apply(&mut self) {
+        if self.is_applied {
+            return;
+        }
+        let reload = Manager::System.reload_after(self.changed_at.unwrap_or_else(Instant::now));
+        match reload.and_then(|reload| reload.wait_for_start().map(|()| reload)) {
+            Ok(reload) => {
+                self.is_applied = true;
+                // The others of a group share it for as long as it is held. Without the thread, they send their own.
+                let _ = thread::Builder::new().spawn(move || {
+                    reload
+                        .wait()
+                        .inspect_err(|error| tracing::error!(%error, "systemd has not reloaded"))
+                });
+            }
+            Err(error) => {
+                self.changed_at = None;
+                tracing::error!(%error, "a service has the wrong settings until `systemctl daemon-reload`");
+            }
+        }
+    }
+}
+
+/// Returns the service that the parked processes would run in. A launcher that arrives is started only after the thaw.
+fn service_of(entries: &Entries) -> Option<&str> {
+    let arriving = entries
+        .service
+        .as_ref()
+        .filter(|(_, main)| *main != LAUNCHER);
+    Some(&arriving.or(entries.departs.as_ref())?.0)
+}
+
+/// Removes the drop-in of processes that are about to run here.
+fn restore_own_settings(entries: &mut Entries) {
+    let restored = match (&entries.service, &entries.departs) {
+        (Some((_, LAUNCHER)), _) | (None, None) => return,
+        (Some((name, main)), _) => restore::take_over_frozen(name, *main),
+        (None, Some((name, _))) => DropIn::of(name).withdraw(),
+    };
+    if let Err(error) = restored {
+        tracing::error!(%error, "a service gets its own settings only after its thaw");
+    }
+    entries.units.note();
+}
+
+/// Makes sure that the death of the parked processes causes nothing.
+fn before_kill(entries: &mut Entries) -> io::Result<()> {
+    // Their thaw has failed, or was called off, when the service had its own settings.
+    let was_taken_over =
+        |(name, main): &mut (String, u32)| *main != LAUNCHER && DropIn::of(name).is_absent();
+    let arrived = entries.service.take_if(was_taken_over);
+    let has_arrived = arrived.is_some();
+    entries.departs = arrived.or(entries.departs.take());
+    let Some((name, main)) = &entries.departs else {
+        return Ok(());
+    };
+    if DropIn::of(name).is_absent() {
+        DropIn::of(name).store(&departure::settings(name, *main)?)?;
+        entries.units.note();
+    }
+    entries.units.apply();
+    if has_arrived {
+        // systemd may have restarted it, if the thaw has failed because it was killed.
+        Manager::System.queue_stop(name)?;
+    }
+    match entries.units.lacks_triggers {
+        true => Ok(()),
+        false => triggers::stop(name),
+    }
 }
 
 impl Guard for Option<ServiceDeparture> {
-    fn wait(&mut self) -> io::Result<()> {
-        self.iter_mut().try_for_each(ServiceDeparture::wait)
+    fn before_freeze(&mut self) -> io::Result<()> {
+        with_one_connection(|| self.iter().try_for_each(ServiceDeparture::pause_watchdog))
     }
 
     fn commit(&mut self, _: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
-        self.iter().try_for_each(ServiceDeparture::commit)?;
-        entries.departs = self.take().map(ServiceDeparture::release);
+        if let Some(departure) = self {
+            entries.units.lacks_triggers = !with_one_connection(|| {
+                departure.require_undisturbed()?;
+                departure.has_triggers()
+            })?;
+        }
+        entries.departs = self.take().map(ServiceDeparture::release).transpose()?;
+        entries.units.note();
         Ok(())
     }
 }

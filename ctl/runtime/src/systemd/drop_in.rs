@@ -21,8 +21,8 @@ pub const MANAGED: &str = "/run/systemd/system";
 /// Name of our drop-in. Drop-ins apply in lexical order, and the last one wins.
 pub const DROP_IN: &str = "zz-pmig.conf";
 
-/// See [`DropIn::switch`]. systemd takes only `*.conf` for a drop-in.
-pub(super) const SWITCH: &str = "pmig-hooks.env";
+/// The timeout of a paused watchdog. systemd takes only `*.conf` for a drop-in.
+pub(super) const WATCHDOG: &str = "pmig-watchdog";
 
 /// Begins a comment in the drop-in of a service, which names a trigger that pmig starts. The next agent finds it there.
 pub(super) const STARTS: &str = "# Starts ";
@@ -53,11 +53,6 @@ impl DropIn {
         }
     }
 
-    /// Refers to the environment file that switches its [hooks](super::hooks::Hooks::Switched) off.
-    pub(super) fn switch(name: &str) -> Self {
-        Self::named(name, SWITCH)
-    }
-
     /// Returns the content of the drop-in, or `None` if it does not exist.
     pub fn text(&self) -> Option<String> {
         fs::read_to_string(&self.file).ok()
@@ -68,11 +63,15 @@ impl DropIn {
         matches!(self.file.try_exists(), Ok(false))
     }
 
-    /// Returns the services that have such a drop-in.
+    /// Returns the services that have such a drop-in, or a paused watchdog.
     pub fn all() -> Vec<String> {
         let entries = fs::read_dir(view::on_host(Path::new(MANAGED)));
         let entries = entries.into_iter().flatten().flatten();
-        let settled = entries.filter(|entry| entry.path().join(DROP_IN).exists());
+        let settled = entries.filter(|entry| {
+            [DROP_IN, WATCHDOG]
+                .iter()
+                .any(|file| entry.path().join(file).exists())
+        });
         let name = |entry: fs::DirEntry| {
             let name = entry.file_name().into_string().ok()?;
             name.strip_suffix(".d")
@@ -98,7 +97,7 @@ impl DropIn {
 
     /// Writes the drop-in. Returns the reload that puts it in force, unless systemd has read it anyway: an inactive unit
     /// that nothing refers to is loaded anew for each use.
-    pub fn write(&self, text: &str) -> io::Result<Option<Reload>> {
+    fn write(&self, text: &str) -> io::Result<Option<Reload>> {
         let had_another = self.is_loaded()?;
         self.unlink_triggers()?;
         self.store(text)?;
@@ -166,30 +165,18 @@ impl DropIn {
     /// Removes the drop-in without waiting for the reload.
     pub fn forget_in_background(self) {
         let reload = self.remove();
-        self.watch_removal(reload);
-    }
-
-    /// Removes the drop-in, and waits only for the [start](Reload::wait_for_start) of the reload.
-    pub(super) fn forget_before_exit(self) {
-        let started = |reload: Option<Reload>| {
-            reload
-                .iter()
-                .try_for_each(Reload::wait_for_start)
-                .map(|()| reload)
-        };
-        let reload = self.remove().and_then(started);
-        self.watch_removal(reload);
-    }
-
-    fn watch_removal(self, reload: io::Result<Option<Reload>>) {
         // Without the thread, only a failure goes unreported.
         let _ = thread::Builder::new().spawn(move || self.await_removal(reload));
     }
 
-    fn remove(&self) -> io::Result<Option<Reload>> {
+    /// Removes the drop-in and those of its triggers, without a reload.
+    pub(super) fn withdraw(&self) -> io::Result<()> {
         self.unlink_triggers()?;
-        Self::switch(&self.name).unlink()?;
-        self.unlink()?;
+        self.unlink()
+    }
+
+    fn remove(&self) -> io::Result<Option<Reload>> {
+        self.withdraw()?;
         self.is_loaded()
             .unwrap_or(true)
             .then(|| Manager::System.reload())

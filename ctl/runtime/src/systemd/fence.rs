@@ -210,6 +210,13 @@ pub fn repeat_skipped_start(unit: &str) -> io::Result<()> {
     Ok(())
 }
 
+/// Makes up for a start that the fence of a running service has prevented, and lets systemd forget that fence.
+pub fn lifted(unit: &str) {
+    if let Err(error) = repeat_skipped_start(unit).and_then(|()| refresh(unit)) {
+        tracing::error!(%error, unit, "cannot tell whether its fence has prevented a restart");
+    }
+}
+
 /// Returns whether `unit` is enabled, or something has started it, perhaps in vain.
 pub fn is_wanted(unit: &str) -> io::Result<bool> {
     Ok(

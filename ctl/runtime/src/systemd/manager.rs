@@ -83,6 +83,11 @@ impl Manager {
 
     /// Begins to reload the unit files, like `systemctl daemon-reload`. systemd serves no later client until it has finished.
     pub fn reload(self) -> io::Result<Reload> {
+        self.reload_after(Instant::now())
+    }
+
+    /// Like [`Self::reload`], for files that were last `changed` then. A reload that has begun since will do.
+    pub(super) fn reload_after(self, changed: Instant) -> io::Result<Reload> {
         static LATEST: LatestReload = Mutex::new(None);
         let send = || {
             let mut connection = self.connect()?;
@@ -92,9 +97,18 @@ impl Manager {
             Ok(Reload::from(ReloadState::Sent(connection, serial)))
         };
         match self {
-            Self::System => Reload::coalesce(&LATEST, Instant::now(), send),
+            Self::System => Reload::coalesce(&LATEST, changed, send),
             Self::User(_) => send(),
         }
+    }
+
+    /// Returns one property of a unit, from an `interface` such as `Service`.
+    pub(super) fn value<T>(self, name: &str, interface: &str, property: &str) -> io::Result<T>
+    where
+        T: TryFrom<Value<'static>, Error = zbus::zvariant::Error>,
+    {
+        let value = self.talk(|own| own.property(&unit_path(name), interface, property));
+        T::try_from(value.map_err(failed(name))?.into()).map_err(io::Error::other)
     }
 
     /// Starts a unit without those that it requires or wants, and waits for the job.
@@ -301,7 +315,14 @@ impl ExecCommand {
 /// A reload that systemd has been asked for.
 #[derive(Debug)]
 #[must_use]
-pub struct Reload(Arc<Mutex<ReloadState>>);
+pub struct Reload(Arc<SharedReload>);
+
+/// Lock order: `has_started`, then `state`, which is held while waiting for systemd.
+#[derive(Debug)]
+struct SharedReload {
+    has_started: Mutex<bool>,
+    state: Mutex<ReloadState>,
+}
 
 #[derive(Debug)]
 enum ReloadState {
@@ -311,11 +332,14 @@ enum ReloadState {
 }
 
 /// With a time before it was sent.
-type LatestReload = Mutex<Option<(Instant, Weak<Mutex<ReloadState>>)>>;
+type LatestReload = Mutex<Option<(Instant, Weak<SharedReload>)>>;
 
 impl From<ReloadState> for Reload {
     fn from(state: ReloadState) -> Self {
-        Self(Arc::new(Mutex::new(state)))
+        Self(Arc::new(SharedReload {
+            has_started: Mutex::new(false),
+            state: Mutex::new(state),
+        }))
     }
 }
 
@@ -344,10 +368,17 @@ impl Reload {
     /// Waits until the manager is reloading. It handles no exit of a process until it has finished (`manager_reload()`,
     /// src/core/manager.c), so from here on the new settings decide what an exit causes.
     pub(super) fn wait_for_start(&self) -> io::Result<()> {
-        let mut state = lock(&self.0);
+        let mut has_started = lock(&self.0.has_started);
+        if *has_started {
+            return Ok(());
+        }
+        let mut state = lock(&self.0.state);
         if let ReloadState::Sent(connection, serial) = &mut *state {
             match connection.await_reloading(*serial) {
-                Ok(true) => return Ok(()),
+                Ok(true) => {
+                    *has_started = true;
+                    return Ok(());
+                }
                 ended => {
                     let result = ended.map(drop);
                     *state = ReloadState::Finished(
@@ -362,7 +393,7 @@ impl Reload {
 
     /// Waits until the manager has reloaded.
     pub fn wait(self) -> io::Result<()> {
-        let mut state = lock(&self.0);
+        let mut state = lock(&self.0.state);
         let result = match &mut *state {
             ReloadState::Sent(connection, serial) => connection
                 .reply(*serial)

@@ -1,21 +1,22 @@
 // SPDX-License-Identifier: GPL-2.0
 //! systemd services.
 //!
-//! On the destination the service starts before the freeze, so its directories and cgroup exist, and its limits and
-//! memory accounting apply from the start. On the source, systemd is told not to restart it before the frozen copy
-//! dies. Both use drop-ins below `/run/systemd/system`, which the next agent removes after a crash. The undo log
-//! records which service still waits for its main process.
+//! On the destination the service starts before the freeze, with a placeholder, so its directories and cgroup exist, and its limits
+//! and memory accounting apply from the start. On the source, the death of the frozen copy must cause nothing. Both use
+//! drop-ins below `/run/systemd/system`, which the next agent removes after a crash. The undo log records which service still
+//! waits for its main process.
+//!
+//! **Processes that run have their unit's own settings.** The source's drop-in comes into force at the commit, and the
+//! destination's is removed before the thaw. So systemd itself handles every crash, stop and restart.
 //!
 //! A drop-in of a loaded unit needs a reload of the manager, which no D-Bus call replaces: `Restart=` and `ExecStop=` can be
-//! set only while a transient unit is created. Both hosts reload at the same time, and the final reloads are asynchronous.
-//!
-//! Exit hooks ([`hooks`]) are turned off and on only while the processes are frozen: on the source at the commit, and on the
-//! destination before the thaw. So the service cannot exit while they are off. For one `ExecStopPost=` that takes no reload, and
-//! otherwise the pause waits only until a reload has started.
+//! set only while a transient unit is created. The pause waits only until that reload has started. The members of a group share it,
+//! so nothing may query systemd between their last barrier and their thaw.
 
 pub mod accounting;
-pub(crate) mod adapter;
+pub mod adapter;
 mod dbus;
+pub mod departure;
 mod dependencies;
 pub mod drop_in;
 pub mod dynamic_user;
@@ -32,3 +33,4 @@ mod runtime_directory;
 pub mod scope;
 pub mod service;
 pub mod triggers;
+mod watchdog;

@@ -7,8 +7,10 @@ use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Properties;
 use crate::systemd::service::is_managed;
+use crate::systemd::service::transition;
 use pmig_core::obstacle::destination;
 use pmig_core::obstacle::source;
+use pmig_core::obstacle::unit::SERVICE_BUSY;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_of;
 use pmig_proto::ObstacleReport;
@@ -27,6 +29,10 @@ pub fn obstacles(services: &[&str], pids: &[u32]) -> io::Result<Vec<Found>> {
     for name in services {
         let unit = Manager::System.properties(Some(name), &format!("{STARTERS},{HOOKS}"))?;
         all.extend(triggers(Manager::System, &unit)?);
+        // A reload is over soon. The commit tests for it.
+        if transition(name)?.is_some_and(|doing| doing != "reloading") {
+            all.push(Found::new(&SERVICE_BUSY, name));
+        }
         if !hooks::among(&unit).is_empty() {
             all.push(Found::new(&source::SERVICE_HOOKS, name));
         }

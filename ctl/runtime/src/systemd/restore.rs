@@ -2,17 +2,14 @@
 //! Restores migrated processes into the systemd service that they belonged to.
 //!
 //! The service is started with a placeholder, which has its limits but none of its commands, while the processes are
-//! created in its cgroup. Once they run, systemd is told which is the main process.
+//! created in its cgroup. Before they run, systemd is told which is the main process.
 
 use crate::systemd::dependencies;
 use crate::systemd::drop_in::DropIn;
 use crate::systemd::dynamic_user::UidHint;
 use crate::systemd::fence;
 use crate::systemd::fence::Fenced;
-use crate::systemd::hooks;
-use crate::systemd::hooks::hides_hooks;
-use crate::systemd::hooks::Hooks;
-use crate::systemd::hooks::NO_HOOKS;
+use crate::systemd::hooks::INERT;
 use crate::systemd::manager::is_inactive;
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
@@ -23,9 +20,8 @@ use crate::systemd::runtime_directory;
 use crate::systemd::service::is_managed;
 use crate::systemd::service::main_process;
 use crate::systemd::service::notify;
-use crate::systemd::service::watch;
-use crate::systemd::service::watchdog;
 use crate::systemd::triggers;
+use crate::systemd::watchdog;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
 use nix::unistd::Pid;
@@ -54,7 +50,7 @@ use std::time::Instant;
 
 /// `argv[0]` of the placeholder.
 const PLACEHOLDER: &str = "pmig-placeholder";
-/// Unit overrides that apply until the processes run. `NotifyAccess=all` lets any process in the service set `MAINPID`.
+/// Unit overrides that apply until the thaw, with [`INERT`]. `NotifyAccess=all` lets any process in the service set `MAINPID`.
 const SETTINGS: &str = "[Service]
 Type=exec
 NotifyAccess=all
@@ -63,14 +59,8 @@ ExecStartPre=
 ExecStart=
 ExecStart=+@/usr/bin/sleep pmig-placeholder infinity
 ExecStartPost=
-ExecStop=
-ExecStopPost=
-Restart=no
-RestartForceExitStatus=
 KillMode=control-group
 KillSignal=SIGKILL
-SuccessExitStatus=SIGKILL
-WatchdogSec=0
 ";
 /// How long systemd may take to reach a requested state.
 const SYSTEMD_TIMEOUT: Duration = Duration::from_secs(5);
@@ -245,12 +235,8 @@ pub struct StandbyService {
 }
 
 impl StandbyService {
-    /// Starts the service `name` with the placeholder. Fails if it is already running.
-    pub fn start(name: &str) -> io::Result<Self> {
-        Self::start_as(name, None, None)
-    }
-
-    /// Like [`Self::start`]. A dynamic user gets `uid`, and the triggers of the `workload` start too.
+    /// Starts the service `name` with the placeholder, and the triggers of the `workload`. A dynamic user gets `uid`. Fails if it is
+    /// already running.
     pub(crate) fn start_as(
         name: &str,
         uid: Option<u32>,
@@ -272,12 +258,6 @@ impl StandbyService {
             false => None,
         };
         let start = || {
-            // The placeholder's exit must not trigger the unit's hooks.
-            let hooks = match Hooks::of(name)? {
-                Hooks::None => String::new(),
-                Hooks::Switched(wrappers) => hooks::switch(name, false).map(|()| wrappers)?,
-                Hooks::Reloaded => NO_HOOKS.to_owned(),
-            };
             let hint = UidHint::create(name, uid)?;
             let directory = hint.as_ref().map(UidHint::setting).unwrap_or_default();
             let conditions = match fence::state_of(name)? {
@@ -290,13 +270,16 @@ impl StandbyService {
             let shared = runtime_directory::settings(name)?;
             let triggers = triggers::to_start(workload)?;
             let settings = DropIn::of(name)
-                .set(&[SETTINGS, &directory, shared, &hooks, conditions, &triggers].concat())?;
+                .set(&[INERT, SETTINGS, &directory, shared, conditions, &triggers].concat())?;
             let (sockets, others): (Vec<_>, Vec<_>) = settings
                 .triggers()?
                 .into_iter()
                 .partition(|trigger| trigger.ends_with(".socket"));
             for unit in [sockets, vec![name.to_owned()], others].concat() {
                 dependencies::start(&unit, workload)?;
+                if unit == name {
+                    watchdog::pause(name, None)?;
+                }
             }
             let main = main_process(name)?;
             if main == 0 {
@@ -323,11 +306,6 @@ impl StandbyService {
                 Err(error)
             }
         }
-    }
-
-    /// Makes `main` the main process of a released service, and restores the unit's own settings.
-    pub fn hand_over(name: &str, main: u32) {
-        take_over(name, main);
     }
 
     /// Adapts the unit's commands to the PID namespace of `main`, if it has one.
@@ -381,54 +359,28 @@ fn end(name: &str) {
         tracing::error!(%error, service = name, "cannot stop the placeholder of a service");
         return;
     }
+    watchdog::resume(name);
     DropIn::of(name).forget();
 }
 
-/// Makes `main`, which runs in the service, its main process. If it has already exited, that counts as the exit of the
-/// main process.
-pub fn take_over(name: &str, main: u32) {
+/// Makes the frozen `main` the main process, and removes the placeholder and its drop-in. The caller reloads systemd.
+pub(super) fn take_over_frozen(name: &str, main: u32) -> io::Result<()> {
     let _guard = ServiceLock::new(name);
-    let is_watched = !matches!(watchdog(main), Ok(None));
-    if DropIn::of(name).is_absent() {
-        // It was taken over before the thaw. The query waits for that reload, in which systemd takes no keep-alives.
-        let is_main = || {
-            let found = main_process(name).inspect_err(|error| {
-                tracing::warn!(%error, service = name, "cannot query the main process");
-            });
-            found.ok().is_none_or(|found| found == main)
-        };
-        if is_watched && is_main() {
-            watch(main, true);
-        }
-        return;
+    // The thaw of a dead process fails, and then the source goes on. So nothing may restart it here.
+    if DropIn::of(name).is_absent() || !set_main(name, main) || is_ending(main) {
+        return Ok(());
     }
-    if !set_main(name, main) {
-        return;
-    }
-    // The unit's own settings must be in force before it loses its main process.
-    if hides_hooks(name) || is_ending(main) || is_watched {
-        settle(name);
-        watch(main, true);
-    } else {
-        kill_placeholder(name);
-        DropIn::of(name).forget_in_background();
-    }
+    kill_placeholder(name);
+    DropIn::of(name).withdraw()
 }
 
-/// Like [`take_over`] for a service with hooks, which must be in force before its thaw. [`take_over`] must follow that.
-pub(super) fn take_over_frozen(name: &str, main: u32) {
+/// Finishes [`take_over_frozen`] after the thaw, or makes up for it. If `main` has already exited, the placeholder dies in its stead.
+pub(super) fn take_over(name: &str, main: u32) {
     let _guard = ServiceLock::new(name);
-    if DropIn::of(name).is_absent() || !set_main(name, main) {
-        return;
-    }
-    if is_ending(main) {
-        return settle(name);
-    }
-    let are_hidden = hides_hooks(name);
-    kill_placeholder(name);
-    match are_hidden {
-        true => DropIn::of(name).forget_before_exit(),
-        false => DropIn::of(name).forget_in_background(),
+    if DropIn::of(name).is_absent() {
+        watchdog::resume(name);
+    } else if set_main(name, main) {
+        settle(name);
     }
 }
 
@@ -437,15 +389,16 @@ fn set_main(name: &str, main: u32) -> bool {
     let is_alive = || !is_ending(main);
     let is_known = || main_process(name).is_ok_and(|found| found == main);
     let end = Instant::now() + SYSTEMD_TIMEOUT;
-    let mut told = notify(main, &[]);
-    while !is_known() && is_alive() && Instant::now() < end {
+    let tell = || notify(main, &format!("MAINPID={main}"));
+    let mut told = tell();
+    while is_alive() && !is_known() {
+        if Instant::now() >= end {
+            tracing::error!(service = name, main, ?told,
+                "systemd did not accept the main process of a service; the process runs in it regardless");
+            return false;
+        }
         thread::sleep(Duration::from_millis(100));
-        told = notify(main, &[]);
-    }
-    if !is_known() && is_alive() {
-        tracing::error!(service = name, main, ?told,
-            "systemd did not accept the main process of a service; the process runs in it regardless");
-        return false;
+        told = tell();
     }
     if is_alive() {
         if let Err(error) = write_pid_file(name, main) {
@@ -459,6 +412,7 @@ fn set_main(name: &str, main: u32) -> bool {
 fn settle(name: &str) {
     DropIn::of(name).forget();
     kill_placeholder(name);
+    watchdog::resume(name);
 }
 
 fn kill_placeholder(name: &str) {

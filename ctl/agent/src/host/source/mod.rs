@@ -239,7 +239,10 @@ impl Source for HostSource {
             .first()
             .map_or(Ok(None), |first| exec::wait(first.host_pid()))
             .map_err(pmig_proto::system_error("the container"))?;
-        Ok(())
+        let mut guards = self.departure.guards.iter_mut();
+        guards
+            .try_for_each(|guard| guard.before_freeze())
+            .map_err(failure(FailureCode::SystemError))
     }
 
     fn freeze(&mut self, deadline: Duration) -> Result<(), Failure> {

@@ -33,6 +33,8 @@ use crate::survey::Survey;
 use crate::tie_table::forwarding::standby::StandbyGuard;
 use crate::ties;
 use pmig_core::phase::Phase;
+use pmig_host::process;
+use pmig_host::process_tree;
 use pmig_net::cancel::Cancel;
 use pmig_net::link::Link;
 use pmig_net::transport::address::PeerAddress;
@@ -48,6 +50,7 @@ use pmig_proto::Progress;
 use pmig_proto::Role;
 use pmig_proto::Side;
 use pmig_proto::Welcome;
+use pmig_runtime::systemd::service;
 use pmig_state::memory::postcopy::server::PageServer;
 use pmig_state::memory::strategy;
 use pmig_state::memory::strategy::Strategy;
@@ -171,6 +174,10 @@ struct Transferred {
 impl SourceRun<'_> {
     fn run(mut self) -> Result<Migrated, Failure> {
         let (survey, own, peer) = self.negotiate()?;
+        let cgroup =
+            process::cgroup_of(self.pid).map_err(pmig_proto::system_error("its cgroup"))?;
+        let service =
+            service::name_of(&cgroup).filter(|_| process_tree::parent(self.pid) == Some(1));
         match self.move_to(&peer, survey, own) {
             Ok(mut report) => {
                 report.phases = self.phases.into_times();
@@ -189,15 +196,29 @@ impl SourceRun<'_> {
                 if failure.owner == Owner::SourceRunning && !self.agent.is_ended() {
                     let _ = peer.link.send(&Abort(failure.clone()));
                     if failure.code == FailureCode::LinkLost {
-                        return Err(self.cause_of(failure));
+                        return Err(self.or_ended(service, self.cause_of(failure)));
                     }
                     // Wait for its cleanup: what it has restored would conflict with the next attempt.
                     if failure.side == Some(Side::Destination) || self.plan.member.is_some() {
                         peer.link.wait_for_end(peer::REPLY_LIMIT);
                     }
+                    return Err(self.or_ended(service, failure));
                 }
                 Err(failure)
             }
+        }
+    }
+
+    /// Says so if the service has ended, which is then the cause. It may run again, so a drain must not take it for gone.
+    fn or_ended(&self, service: Option<&str>, failure: Failure) -> Failure {
+        match service {
+            Some(unit) if process_tree::is_ending(self.pid) => Failure {
+                code: FailureCode::CaptureFailed,
+                message: format!("{unit} has ended meanwhile, and has not moved: `systemctl status {unit}` shows whether systemd has restarted it"),
+                obstacles: Vec::new(),
+                ..failure
+            },
+            _ => failure,
         }
     }
 

@@ -5,6 +5,7 @@ use crate::engine::obstacles::withdraw;
 use crate::engine::prelude::*;
 use crate::resources::service;
 use pmig_core::obstacle::source;
+use pmig_core::obstacle::unit::SERVICE_BUSY;
 
 pub(crate) struct ServiceResource;
 
@@ -28,6 +29,8 @@ impl Resource for ServiceResource {
             for one in &tree.services {
                 withdraw(found, &[&source::CGROUP_CHANGES]);
                 let what = match one.is_parted {
+                    // That is the cause.
+                    true if found.iter().any(|other| other.obstacle == &SERVICE_BUSY) => continue,
                     true => &source::SERVICE_PARTED,
                     false => &source::SERVICE_MOVES,
                 };

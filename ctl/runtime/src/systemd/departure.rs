@@ -1,0 +1,132 @@
+// SPDX-License-Identifier: GPL-2.0
+//! A service whose processes leave this host. It keeps its own settings until the commit.
+
+use crate::systemd::drop_in::DropIn;
+use crate::systemd::hooks::INERT;
+use crate::systemd::manager::is_inactive;
+use crate::systemd::manager::properties;
+use crate::systemd::manager::with_one_connection;
+use crate::systemd::manager::word;
+use crate::systemd::manager::Manager;
+use crate::systemd::pid_namespace;
+use crate::systemd::runtime_directory;
+use crate::systemd::service::transition;
+use crate::systemd::service::LAUNCHER;
+use crate::systemd::watchdog;
+use std::io;
+use std::thread;
+use std::time::Duration;
+use std::time::Instant;
+
+/// How long to wait for a service to become inactive after its processes have died.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// An automatic restart that is already due does not test the fence's condition (`unit_start()`, src/core/unit.c), and a
+/// transient unit has no fence.
+const NO_START: &str = "ExecCondition=\nExecCondition=+/usr/bin/false\n";
+
+/// Returns the drop-in for a service whose processes continue elsewhere.
+pub(super) fn settings(name: &str, main: u32) -> io::Result<String> {
+    let ending = match main {
+        // A client would pass SIGTERM on to its containers.
+        LAUNCHER => "KillMode=control-group\nKillSignal=SIGKILL\nSuccessExitStatus=137\n",
+        _ => "RemainAfterExit=no\n",
+    };
+    Ok([INERT, NO_START, ending, runtime_directory::settings(name)?].concat())
+}
+
+/// Guard for a service that is about to be frozen. Dropping it resumes its watchdog.
+#[derive(Debug)]
+#[must_use]
+pub(crate) struct ServiceDeparture {
+    name: String,
+    main: u32,
+    /// Its [`settings`], which take too many queries for the pause.
+    settings: String,
+}
+
+impl ServiceDeparture {
+    /// Changes nothing yet.
+    pub(crate) fn new(name: &str, main: u32) -> io::Result<Self> {
+        Ok(Self {
+            name: name.to_owned(),
+            main,
+            settings: with_one_connection(|| settings(name, main))?,
+        })
+    }
+
+    /// Precedes the freeze.
+    pub(super) fn pause_watchdog(&self) -> io::Result<()> {
+        match self.main {
+            LAUNCHER => Ok(()),
+            _ => watchdog::pause(&self.name, None),
+        }
+    }
+
+    /// Fails if systemd has begun to stop or reload the frozen service, which the destination would not finish. The module
+    /// notices only a signal, and not one that was handled before the freeze.
+    pub(super) fn require_undisturbed(&self) -> io::Result<()> {
+        match transition(&self.name)? {
+            // The service of a container may be starting for as long as that runs. Any other has then lost its processes.
+            None | Some("starting") => Ok(()),
+            Some(doing) => Err(io::Error::other(format!(
+                "systemd is {doing} {}, so it stays on this host",
+                self.name
+            ))),
+        }
+    }
+
+    /// Returns whether a socket, timer or path unit starts the service.
+    pub(super) fn has_triggers(&self) -> io::Result<bool> {
+        let unit = properties(Some(&self.name), "TriggeredBy")?;
+        Ok(!word(&unit, "TriggeredBy").is_empty())
+    }
+
+    /// Writes the drop-in, without a reload, and returns the unit name and main PID. The caller must finish or cancel the departure.
+    pub(super) fn release(mut self) -> io::Result<(String, u32)> {
+        DropIn::of(&self.name).store(&self.settings)?;
+        Ok((std::mem::take(&mut self.name), self.main))
+    }
+}
+
+impl Drop for ServiceDeparture {
+    fn drop(&mut self) {
+        if !self.name.is_empty() {
+            watchdog::resume(&self.name);
+        }
+    }
+}
+
+/// Cancels the departure of a service: restores its settings and watchdog.
+pub(super) fn stay(name: &str) {
+    DropIn::of(name).forget();
+    watchdog::resume(name);
+}
+
+/// After the kill: waits until systemd has noticed, and has removed the service's runtime files.
+pub fn wait_until_stopped(name: &str) {
+    let end = Instant::now() + STOP_TIMEOUT;
+    with_one_connection(|| {
+        while !is_inactive(name).unwrap_or(false) {
+            if Instant::now() < end {
+                thread::sleep(Duration::from_millis(20));
+                continue;
+            }
+
+            // Freeing a lot of memory takes long. A unit with a stop job is not restarted.
+            if let Err(error) = Manager::System.queue_stop(name) {
+                tracing::warn!(%error, service = name, "cannot stop a migrated service; systemd may restart it here");
+            }
+            break;
+        }
+    });
+}
+
+/// Finishes the departure of a service whose processes have been killed here.
+pub(super) fn left(name: &str) {
+    wait_until_stopped(name);
+    watchdog::resume(name);
+    if let Err(error) = pid_namespace::remove(name) {
+        tracing::warn!(%error, service = name, "cannot remove a drop-in");
+    }
+    DropIn::of(name).forget_in_background();
+}
