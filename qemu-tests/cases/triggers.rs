@@ -201,6 +201,8 @@ fn triggers(cluster: &Cluster) -> Result<()> {
     ensure_hooks(node2, "active", "")?;
     node1.run_ok("! systemctl is-active job.path job.timer")?;
     node2.run_ok("systemctl is-active job.path && systemctl is-active job.timer && systemctl stop job.path job.timer")?;
+    // The unit has come with its hooks.
+    node2.run_ok("systemctl show -p SuccessAction job | grep poweroff && sed -i /SuccessAction/d /run/systemd/system/job.service && systemctl daemon-reload")?;
     signal_job(node2, "USR1")?;
     ensure_hooks(node2, "inactive", "post success\nsuccess")?;
     ensure_hooks(node1, "inactive", "")?;
@@ -270,7 +272,7 @@ fn hooks(cluster: &Cluster, starts_units: bool) -> Result<()> {
     for guest in [node1, node2] {
         start_job(guest, "job.service")?;
     }
-    refuses_to(&agents, MIGRATE, "service-hooks-missing")?;
+    refuses_to(&agents, MIGRATE, "service-unavailable")?;
     let last = if starts_units {
         "success"
     } else {

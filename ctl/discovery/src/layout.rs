@@ -19,7 +19,7 @@ pub(crate) enum Class {
 
 #[rustfmt::skip]
 const PARENTS: &[&str] = &[
-    "/", "/etc", "/etc/default", "/etc/init.d", "/etc/opt", "/etc/pam.d", "/etc/pki", "/etc/ssh", "/etc/ssl",
+    "/", "/etc", "/etc/credstore", "/etc/default", "/etc/init.d", "/etc/opt", "/etc/pam.d", "/etc/pki", "/etc/ssh", "/etc/ssl",
     "/etc/ssl/certs", "/etc/ssl/private", "/etc/sysconfig", "/etc/systemd/system", "/tmp", "/usr/local",
     "/usr/local/bin", "/usr/local/etc", "/usr/local/games", "/usr/local/lib", "/usr/local/libexec", "/usr/local/sbin",
     "/usr/local/share", "/usr/local/var", "/var", "/var/cache", "/var/cache/private", "/var/db",
@@ -59,7 +59,11 @@ const HOST: &[(&str, &[&str])] = &[
     ]),
 ];
 /// What the administrator fills, within the host's directories.
-const LOCAL: &[&str] = &["/usr/local/", "/etc/systemd/system/"];
+const LOCAL: &[&str] = &[
+    "/usr/local/",
+    "/etc/systemd/system/",
+    "/etc/systemd/system.control/",
+];
 
 /// Classifies an absolute, normalized path.
 pub(crate) fn classify(path: &Path) -> Class {

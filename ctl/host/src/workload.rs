@@ -20,6 +20,9 @@ pub struct Workload {
     /// Whether that is enabled, unless it is static, generated or the like.
     #[serde(default)]
     pub is_enabled: Option<bool>,
+    /// Whether that starts at boot, because it is enabled or something pulls it in.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub starts_at_boot: bool,
     /// The units that start that service. Its fence covers them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub triggers: Vec<Trigger>,

@@ -9,8 +9,13 @@ use crate::podman::rootless;
 use crate::podman::unit;
 use crate::systemd::service;
 use nix::unistd::geteuid;
+use pmig_core::obstacle::unit::NO_SUCH_UNIT;
+use pmig_host::found::Found;
 use pmig_host::process;
+use pmig_proto::Failure;
+use pmig_proto::FailureCode;
 use pmig_proto::Target;
+use pmig_sys::command;
 use std::io;
 
 /// Resolves the name of a container, or of the service that it is, or the monitor of a sandbox, to the PID of its init process, so that its engine need not be queried again. Other targets
@@ -34,6 +39,36 @@ pub fn roots(target: &Target) -> io::Result<Vec<u32>> {
         Target::Process(pid) => Ok(vec![*pid]),
         Target::Container(name) => Ok(find_init(name)?.into_iter().collect()),
         _ => process::selected(target),
+    }
+}
+
+/// Returns the failure for a `target` that selects no process.
+pub fn no_processes(target: &Target) -> Failure {
+    let failure = |text| Failure::new(FailureCode::NoSuchProcess, text);
+    let state = match target {
+        // Unlike the manager's private socket, it serves every user.
+        Target::Unit(name) if service::is_managed() => command::run(&[
+            "systemctl",
+            "show",
+            "--value",
+            "--property=LoadState",
+            "--",
+            name,
+        ])
+        .map(|state| (name, state)),
+        Target::Process(pid) => return failure(format!("there is no process {pid}")),
+        _ => return failure(format!("{target} has no processes")),
+    };
+    match state {
+        Ok((name, state)) if state.trim() == "not-found" => {
+            let obstacle = Found::new(&NO_SUCH_UNIT, name).report();
+            Failure {
+                obstacles: vec![obstacle.clone()],
+                ..failure(obstacle.message)
+            }
+        }
+        Ok(_) => failure(format!("{target} has no processes")),
+        Err(error) => failure(format!("{target} has no processes ({error})")),
     }
 }
 

@@ -59,13 +59,7 @@ pub(super) fn run(
         .first()
         .copied();
     let first = first.unwrap_or(target.pid());
-    let process = ProcessFacts::read(first)?.ok_or_else(|| {
-        let text = match target {
-            Target::Process(pid) => format!("there is no process {pid}"),
-            _ => format!("{target} has no processes"),
-        };
-        Failure::new(FailureCode::NoSuchProcess, text)
-    })?;
+    let process = ProcessFacts::read(first)?.ok_or_else(|| targets::no_processes(target))?;
     let protected = process.protected(&OwnProcess::read()?);
     let is_protected = protected.is_some();
     let mut obstacles = match protected {

@@ -253,6 +253,7 @@ mod tests {
             name: "db.service".into(),
             main: 5,
             is_parted: false,
+            unit: None,
         });
         let code = |role| of_service(&tree, role).map(|found| found.obstacle.code);
         assert_eq!(code(Role::Destination), Some("peer-outdated"));

@@ -23,10 +23,12 @@ use pmig_proto::MigrationId;
 use pmig_proto::Role;
 use pmig_runtime::container::layer::is_layer;
 use pmig_runtime::container::ownership;
+use pmig_runtime::systemd::boot;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
 use pmig_runtime::systemd::manager::properties;
+use pmig_runtime::systemd::manager::with_one_connection;
 use pmig_runtime::systemd::manager::word;
 use pmig_sys::procfs::mountinfo;
 use pmig_sys::setns;
@@ -54,6 +56,21 @@ impl Workloads {
             .map(fence::is_enabled)
             .transpose()?
             .flatten();
+        if let Some(unit) = self.live_unit(workload) {
+            let (starts, arrived) = (
+                with_one_connection(|| boot::starts(unit))?,
+                self.residence(&workload.name)?,
+            );
+            // The link that stands in for what pulls it in at home must not enable it there.
+            if starts
+                && arrived.workload.starts_at_boot
+                && arrived.workload.is_enabled != Some(true)
+                && arrived.toggled.contains(&(unit.to_owned(), false))
+            {
+                workload.is_enabled = arrived.workload.is_enabled;
+            }
+            workload.starts_at_boot = starts;
+        }
         if workload.lineage.is_empty() {
             workload.lineage = self.lineage(workload)?;
         }

@@ -11,6 +11,7 @@ use crate::records::Residence;
 use crate::records::Rival;
 use crate::records::Switchover;
 use crate::records::Workloads;
+use crate::units::set_enabled;
 use crate::units::units;
 use crate::usage;
 use pmig_host::set_aside::now;
@@ -185,7 +186,7 @@ impl Workloads {
         let (workload, mut result) = (&switchover.workload, Ok(()));
         if switchover.role == Role::Destination {
             for (unit, was_enabled) in self.residence(&workload.name)?.toggled {
-                result = result.and(fence::set_enabled(&unit, !was_enabled));
+                result = result.and(set_enabled(workload, &unit, !was_enabled));
             }
         }
         if switchover.has_rebooted()? || switchover.is_take_back() {
@@ -325,7 +326,7 @@ impl Workloads {
         let known = self.residence(&workload.name)?;
         // While the unit files that it has brought are in place.
         for (unit, was_enabled) in &known.toggled {
-            if let Err(error) = fence::set_enabled(unit, *was_enabled) {
+            if let Err(error) = set_enabled(&known.workload, unit, *was_enabled) {
                 tracing::warn!(%error, unit, "cannot restore whether a fenced unit is enabled");
             }
         }

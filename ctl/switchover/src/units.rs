@@ -7,6 +7,7 @@ use crate::records::Switchover;
 use crate::records::Workloads;
 use pmig_host::workload::Workload;
 use pmig_proto::Role;
+use pmig_runtime::systemd::boot;
 use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
@@ -26,6 +27,25 @@ pub(crate) fn units(workload: &Workload) -> impl Iterator<Item = (&str, Option<b
             .into_iter()
             .chain(triggers)
     })
+}
+
+/// Returns whether `unit` is the service of `workload`, and started at boot on its source.
+fn must_start(workload: &Workload, unit: &str) -> bool {
+    workload.starts_at_boot && workload.unit.as_deref() == Some(unit)
+}
+
+/// Enables or disables a `unit` of the `workload` that has arrived.
+pub(crate) fn set_enabled(workload: &Workload, unit: &str, wanted: bool) -> io::Result<()> {
+    if !must_start(workload, unit) {
+        return fence::set_enabled(unit, wanted);
+    }
+    if workload.is_enabled == Some(true) {
+        fence::set_enabled(unit, wanted)?;
+    }
+    match wanted {
+        true => boot::add(unit),
+        false => boot::remove(unit),
+    }
 }
 
 fn has_unit(workload: &Workload, unit: &str) -> bool {
@@ -104,6 +124,14 @@ impl Workloads {
     pub(crate) fn toggles(&self, workload: &Workload) -> io::Result<Vec<(String, bool)>> {
         let mut toggles = Vec::new();
         for (unit, wanted) in units(workload).filter(|_| self.live_unit(workload).is_some()) {
+            if must_start(workload, unit) {
+                if !boot::starts(unit)?
+                    || wanted == Some(true) && fence::is_enabled(unit)? == Some(false)
+                {
+                    toggles.push((unit.to_owned(), false));
+                }
+                continue;
+            }
             let Some(wanted) = wanted else { continue };
             if fence::is_enabled(unit)?.unwrap_or(false) != wanted {
                 toggles.push((unit.to_owned(), !wanted));

@@ -20,6 +20,7 @@ mod risks;
 mod services;
 mod sites;
 mod tutorial;
+mod units;
 mod upgrade;
 mod visitors;
 mod volumes;
@@ -41,6 +42,7 @@ pub(crate) fn cases() -> Vec<Case> {
         risks::cases(),
         services::cases(),
         lifecycle::cases(),
+        units::cases(),
         data::cases(),
         census::cases(),
         maintenance::cases(),

@@ -74,7 +74,7 @@ pub(super) struct Prepared {
 }
 
 /// What stands in the way of a restore only until the job has ended.
-static OF_THE_JOB: [&Obstacle; 17] = [
+static OF_THE_JOB: [&Obstacle; 18] = [
     &destination::ADDRESS_TAKEN,
     &destination::AIO_LIMIT,
     &destination::CONTAINER_TAKEN,
@@ -86,6 +86,7 @@ static OF_THE_JOB: [&Obstacle; 17] = [
     &destination::NOT_ENOUGH_DISK,
     &destination::NOT_ENOUGH_MEMORY,
     &destination::PORT_TAKEN,
+    &destination::SERVICE_UNAVAILABLE,
     &destination::SYSV_LIMIT,
     &destination::SYSV_TAKEN,
     &destination::TASK_LIMIT,

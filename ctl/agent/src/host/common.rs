@@ -123,10 +123,7 @@ pub(crate) fn members_with(target: &Target, helpers: &[u32]) -> Result<Vec<u32>,
         (false, _) => Ok(found),
         // Keep the PID, so that the survey reports why it cannot be migrated.
         (true, Target::Process(pid)) => Ok(vec![*pid]),
-        (true, _) => Err(Failure::new(
-            FailureCode::NoSuchProcess,
-            format!("{target} has no processes"),
-        )),
+        (true, _) => Err(targets::no_processes(target)),
     }
 }
 

@@ -34,7 +34,7 @@ use std::path::PathBuf;
 pub(crate) const PROPERTIES: &str = "FragmentPath,SourcePath,DropInPaths,MainPID,StateDirectory,CacheDirectory,\
     ConfigurationDirectory,ReadWritePaths,WorkingDirectory,RootDirectory,BindPaths,BindReadOnlyPaths,EnvironmentFiles,\
     Environment,LoadCredential,ExecStart,ExecStartPre,ExecStartPost,ExecReload,ExecStop,ExecStopPost,TriggeredBy,\
-    Conditions,Asserts";
+    Conditions,Asserts,ImportCredential";
 const NOBODY: u32 = 65534;
 /// Where accounts own directories, and how deep to look for them.
 #[rustfmt::skip]
@@ -364,6 +364,26 @@ impl<'a> Search<'a> {
             }
             for path in &declaration.configuration {
                 self.claim_common(path, Sign::Read, "its configuration")?;
+            }
+        }
+        // Each entry of `LoadCredential` reads `("ID", "source")`.
+        let loaded = service
+            .setting("LoadCredential")
+            .split('"')
+            .skip(3)
+            .step_by(4);
+        let patterns = Vec::from_iter(loaded.chain(words("ImportCredential")));
+        if !patterns.is_empty() {
+            for path in self.host.children(Path::new("/etc/credstore"))? {
+                let name = name_of(&path);
+                let matches = |pattern: &&str| {
+                    pattern
+                        .strip_suffix('*')
+                        .map_or(name == *pattern, |start| name.starts_with(start))
+                };
+                if patterns.iter().any(matches) {
+                    self.claim(&path, Sign::Read, "its credential")?;
+                }
             }
         }
         // A daemon that is packaged without its configuration starts only once that exists.

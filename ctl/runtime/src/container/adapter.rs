@@ -174,7 +174,7 @@ impl Runtime for Containers {
         let standby = image
             .unit
             .as_deref()
-            .map(|name| StandbyService::start_as(name, None, job.workload))
+            .map(|name| StandbyService::start_as(name, None, job.workload, None))
             .transpose()
             .map_err(&failed)?;
         let created = Arc::new(

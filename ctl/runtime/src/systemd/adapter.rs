@@ -15,6 +15,8 @@ use crate::systemd::departure::ServiceDeparture;
 use crate::systemd::drop_in::DropIn;
 use crate::systemd::fence;
 use crate::systemd::image::ServiceImage;
+use crate::systemd::image::UnitFiles;
+use crate::systemd::image::UnitImage;
 use crate::systemd::launcher;
 use crate::systemd::launcher::LauncherGuard;
 use crate::systemd::manager::properties;
@@ -94,11 +96,6 @@ fn unavailable<'a>(job: &Job<'a>) -> io::Result<Option<&'a str>> {
     Ok(None)
 }
 
-/// Returns whether the job must not run outside its unit, which could then be started on the same data.
-fn needs_unit(job: &Job<'_>) -> bool {
-    job.container.is_none() && job.workload.is_some_and(|workload| workload.unit.is_some())
-}
-
 impl Runtime for Systemd {
     fn survey(&self, pids: &[u32], found: &mut Supervised) -> Result<(), Failure> {
         found.services = service::among(pids).map_err(failed)?;
@@ -106,8 +103,7 @@ impl Runtime for Systemd {
     }
 
     fn obstacles(&self, services: &[ServiceImage], pids: &[u32]) -> Result<Vec<Found>, Failure> {
-        let names: Vec<&str> = services.iter().map(|one| one.name.as_str()).collect();
-        with_one_connection(|| obstacles::obstacles(&names, pids)).map_err(failed)
+        with_one_connection(|| obstacles::obstacles(services, pids)).map_err(failed)
     }
 
     fn check(
@@ -121,17 +117,18 @@ impl Runtime for Systemd {
         let Some(own) = job.service.filter(|_| job.container.is_none()) else {
             return Ok(None);
         };
-        *directories = with_one_connection(|| restore::directories(&own.name)).map_err(failed)?;
-        if directories.is_none() && brings_unit(job, &own.name) {
-            *directories = restore::directories_of_unknown(&own.name).map_err(failed)?;
+        let (name, unit) = (&own.name, own.unit.as_ref());
+        let find = || restore::future_directories(name, unit, brings_unit(job, name));
+        *directories = with_one_connection(find).map_err(failed)?;
+        match (&directories, unit, job.workload) {
+            // Only a checkpoint of 0.17.0 does not have the files of a transient unit.
+            (None, None, _) => Ok(Some(Found::new(&SERVICE_MISSING, name))),
+            (None, ..) => Ok(Some(Found::new(&SERVICE_UNAVAILABLE, name))),
+            (_, Some(unit), Some(workload)) => {
+                obstacles::difference(name, unit, workload).map_err(failed)
+            }
+            _ => Ok(None),
         }
-        let obstacle = match needs_unit(job) {
-            true => &SERVICE_UNAVAILABLE,
-            false => &SERVICE_MISSING,
-        };
-        Ok(directories
-            .is_none()
-            .then(|| Found::new(obstacle, &own.name)))
     }
 
     fn depart(
@@ -176,7 +173,7 @@ impl Runtime for Systemd {
             if unit_files(job).next().is_some() {
                 restore::load(&own.name)?;
             }
-            StandbyService::start_as(&own.name, job.uid, job.workload)
+            StandbyService::start_as(&own.name, job.uid, job.workload, own.unit.as_ref())
         };
         match with_one_connection(start) {
             Ok(standby) => {
@@ -185,7 +182,7 @@ impl Runtime for Systemd {
             }
             // Outside its unit, it would have no owner or no data.
             Err(error)
-                if needs_unit(job) || fence::state_of(&own.name).map_err(failed)?.is_some() =>
+                if own.unit.is_some() || fence::state_of(&own.name).map_err(failed)?.is_some() =>
             {
                 let message = format!("cannot start {} on the destination: {error}", own.name);
                 return Err(Failure::new(FailureCode::RestoreFailed, message));
@@ -349,7 +346,15 @@ impl Guard for Option<ServiceDeparture> {
         with_one_connection(|| self.iter().try_for_each(ServiceDeparture::pause_watchdog))
     }
 
-    fn commit(&mut self, _: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
+    fn commit(&mut self, job: &Job<'_>, entries: &mut Entries) -> io::Result<()> {
+        if let Some(UnitImage { own, .. }) = job.service.and_then(|service| service.unit.as_ref()) {
+            if UnitFiles::read(&own.name, &own.aliases)? != *own {
+                return Err(io::Error::other(format!(
+                    "the settings of {} have changed meanwhile: try again",
+                    own.name
+                )));
+            }
+        }
         if let Some(departure) = self {
             entries.units.lacks_triggers = !with_one_connection(|| {
                 departure.require_undisturbed()?;

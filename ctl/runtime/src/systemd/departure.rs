@@ -12,6 +12,7 @@ use crate::systemd::pid_namespace;
 use crate::systemd::runtime_directory;
 use crate::systemd::service::transition;
 use crate::systemd::service::LAUNCHER;
+use crate::systemd::volatile;
 use crate::systemd::watchdog;
 use std::io;
 use std::thread;
@@ -125,7 +126,7 @@ pub fn wait_until_stopped(name: &str) {
 pub(super) fn left(name: &str) {
     wait_until_stopped(name);
     watchdog::resume(name);
-    if let Err(error) = pid_namespace::remove(name) {
+    if let Err(error) = pid_namespace::remove(name).and(volatile::remove(name)) {
         tracing::warn!(%error, service = name, "cannot remove a drop-in");
     }
     DropIn::of(name).forget_in_background();

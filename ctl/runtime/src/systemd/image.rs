@@ -1,6 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Image records of the systemd service that a tree runs as.
 
+use serde::Deserialize;
+use serde::Serialize;
+use std::path::PathBuf;
+
 /// A systemd service whose main process is in the tree.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceImage {
@@ -10,4 +14,53 @@ pub struct ServiceImage {
     pub main: u32,
     /// The tree lacks some processes of the service, or contains others too.
     pub is_parted: bool,
+    /// Its unit. Parts of services, and checkpoints of 0.17.0, have none.
+    pub unit: Option<UnitImage>,
+}
+
+/// What a service's unit is like on the source. Checkpoints store it as JSON, so a new field needs a default.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnitImage {
+    pub(super) own: UnitFiles,
+    /// Its slice, and the units that its hooks start.
+    pub(super) related: Vec<UnitFiles>,
+    pub(super) triggers: Vec<UnitFiles>,
+    pub(super) conditions: Vec<Condition>,
+    /// The names in its `$CREDENTIALS_DIRECTORY`.
+    pub(super) credentials: Vec<String>,
+    pub(super) watchdog_us: Option<u64>,
+}
+
+impl UnitImage {
+    /// Returns the name of the service.
+    pub fn name(&self) -> &str {
+        &self.own.name
+    }
+}
+
+/// The files that define a unit.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct UnitFiles {
+    pub(super) name: String,
+    pub(super) aliases: Vec<String>,
+    /// In the order in which systemd applies them.
+    pub(super) files: Vec<UnitFile>,
+}
+
+/// A unit file or drop-in.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct UnitFile {
+    pub(super) path: PathBuf,
+    pub(super) text: String,
+}
+
+/// A condition or assertion, with its specifiers expanded.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Condition {
+    /// Such as `ConditionPathExists`.
+    pub(super) setting: String,
+    /// Whether one of those with this prefix, `|`, suffices.
+    pub(super) is_triggering: bool,
+    pub(super) is_negated: bool,
+    pub(super) parameter: String,
 }

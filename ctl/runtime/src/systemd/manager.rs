@@ -166,6 +166,11 @@ impl Manager {
         self.run_job("StartUnit", name, &(name, "replace"))
     }
 
+    /// Restarts a unit and waits for the job.
+    pub(super) fn restart(self, name: &str) -> io::Result<()> {
+        self.run_job("RestartUnit", name, &(name, "replace"))
+    }
+
     /// Stops a unit and waits for the job.
     pub fn stop(self, name: &str) -> io::Result<()> {
         self.run_job("StopUnit", name, &(name, "replace"))

@@ -15,6 +15,9 @@
 
 pub mod accounting;
 pub mod adapter;
+pub mod boot;
+mod conditions;
+mod credentials;
 mod dbus;
 pub mod departure;
 mod dependencies;
@@ -33,4 +36,6 @@ mod runtime_directory;
 pub mod scope;
 pub mod service;
 pub mod triggers;
+mod unit_files;
+mod volatile;
 mod watchdog;

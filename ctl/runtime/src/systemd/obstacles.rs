@@ -1,48 +1,64 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds actions that systemd would take on the source after a service has migrated, and that pmig cannot prevent.
+//! Finds what systemd would still do on the source after a service has migrated, or would do otherwise on the destination.
 
+use crate::systemd::conditions;
+use crate::systemd::credentials;
+use crate::systemd::drop_in::DROP_IN;
 use crate::systemd::hooks;
 use crate::systemd::hooks::HOOKS;
+use crate::systemd::hooks::INERT;
+use crate::systemd::image::ServiceImage;
+use crate::systemd::image::UnitFiles;
+use crate::systemd::image::UnitImage;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
 use crate::systemd::manager::Properties;
+use crate::systemd::restore::STANDBY;
 use crate::systemd::service::is_managed;
 use crate::systemd::service::transition;
-use pmig_core::obstacle::destination;
+use crate::systemd::volatile;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::unit::SERVICE_BUSY;
+use pmig_core::obstacle::unit::SERVICE_CONDITION;
+use pmig_core::obstacle::unit::SERVICE_DIFFERS;
+use pmig_core::obstacle::unit::SERVICE_STATE;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_of;
-use pmig_proto::ObstacleReport;
+use pmig_host::view;
+use pmig_host::workload::Workload;
 use std::collections::BTreeSet;
 use std::io;
+use std::path::Path;
 
 /// The properties that name units which start a service when it is inactive.
 const STARTERS: &str = "TriggeredBy,UpheldBy";
 
 /// Returns the obstacles of these system services, and of the user services whose main processes are among `pids`.
-pub fn obstacles(services: &[&str], pids: &[u32]) -> io::Result<Vec<Found>> {
+pub fn obstacles(services: &[ServiceImage], pids: &[u32]) -> io::Result<Vec<Found>> {
     let mut all = Vec::new();
     if !is_managed() {
         return Ok(all);
     }
-    for name in services {
-        let unit = Manager::System.properties(Some(name), &format!("{STARTERS},{HOOKS}"))?;
+    for service in services {
+        let name = &service.name;
+        let unit = Manager::System.properties(
+            Some(name),
+            &format!("{STARTERS},NFileDescriptorStore,Transient,Refs"),
+        )?;
         all.extend(triggers(Manager::System, &unit)?);
         // A reload is over soon. The commit tests for it.
         if transition(name)?.is_some_and(|doing| doing != "reloading") {
             all.push(Found::new(&SERVICE_BUSY, name));
         }
-        if !hooks::among(&unit).is_empty() {
-            all.push(Found::new(&source::SERVICE_HOOKS, name));
-        }
+        let states = immovable_state(service, &unit)?.into_iter();
+        all.extend(states.map(|state| Found::new(&SERVICE_STATE, format!("{name} ({state})"))));
     }
     let mut of_users = BTreeSet::new();
     for pid in pids {
         of_users.extend(user_service(&cgroup_of(*pid)?));
     }
     for (manager, name) in of_users {
-        let wanted = format!("MainPID,Restart,{STARTERS},{HOOKS}");
+        let wanted = format!("MainPID,Restart,WantedBy,RequiredBy,BoundBy,{STARTERS},{HOOKS}");
         let unit = manager.properties(Some(&name), &wanted)?;
         if word(&unit, "MainPID")
             .parse()
@@ -50,22 +66,72 @@ pub fn obstacles(services: &[&str], pids: &[u32]) -> io::Result<Vec<Found>> {
         {
             all.extend(triggers(manager, &unit)?);
             all.extend(
-                reacts_to_kill(&unit).map(|setting| {
-                    Found::new(&source::USER_SERVICE, format!("{name} ({setting}=)"))
-                }),
+                reacts_to_kill(&unit)
+                    .or(starts_at_login(&unit))
+                    .map(|setting| {
+                        Found::new(&source::USER_SERVICE, format!("{name} ({setting}=)"))
+                    }),
             );
         }
     }
     Ok(all)
 }
 
-/// Derives a refusal from the notes of both hosts if a service with hooks would arrive without its unit.
-pub fn hooks_missing(all: &[ObstacleReport]) -> Option<ObstacleReport> {
-    let find = |code: &str| all.iter().find(|one| one.code == code);
-    let service = find(destination::SERVICE_MISSING.code)
-        .or(find(destination::SERVICE_UNAVAILABLE.code))
-        .and(find(source::SERVICE_HOOKS.code))?;
-    Some(Found::new(&destination::HOOKS_MISSING, &service.object).report())
+/// Returns what the destination's systemd could not take over.
+fn immovable_state(service: &ServiceImage, unit: &Properties) -> io::Result<Vec<String>> {
+    let mut all = Vec::new();
+    if word(unit, "NFileDescriptorStore") != "0" {
+        all.push("its file descriptor store".to_owned());
+    }
+    if word(unit, "Transient") == "yes" && !word(unit, "Refs").is_empty() {
+        all.push(
+            "a client such as `systemd-run --wait`, which would take the move for its end"
+                .to_owned(),
+        );
+    }
+    all.extend(credentials::immovable(&service.name)?.map(|id| {
+        format!("its credential {id}, which has no unencrypted file in /etc/credstore or at a path in LoadCredential=")
+    }));
+    let ours = [INERT, STANDBY].concat();
+    let overriding = service
+        .unit
+        .as_ref()
+        .and_then(|unit| unit.own.overriding(DROP_IN, &ours));
+    all.extend(overriding.map(|path| {
+        format!(
+            "{} overrides pmig's drop-in, unless its name sorts before {DROP_IN}",
+            path.display()
+        )
+    }));
+    Ok(all)
+}
+
+/// On the destination: returns how the unit of a service would differ from the source's.
+pub(super) fn difference(
+    name: &str,
+    unit: &UnitImage,
+    workload: &Workload,
+) -> io::Result<Option<Found>> {
+    let arrives = |path: &Path| {
+        volatile::is_brought(name, path) || workload.items.iter().any(|item| item.covers(path))
+    };
+    let moves = |trigger: &&UnitFiles| {
+        workload
+            .triggers
+            .iter()
+            .any(|moving| moving.name == trigger.name)
+    };
+    for files in [&unit.own]
+        .into_iter()
+        .chain(&unit.related)
+        .chain(unit.triggers.iter().filter(moves))
+    {
+        if let Some(difference) = files.difference(&view::on_host(Path::new("/")), &arrives)? {
+            return Ok(Some(Found::new(&SERVICE_DIFFERS, difference)));
+        }
+    }
+    let unmet = conditions::unmet(&unit.conditions, &workload.items)?;
+    Ok(unmet.map(|unmet| Found::new(&SERVICE_CONDITION, format!("{name} ({unmet})"))))
 }
 
 /// Returns the user manager and the user service that a cgroup belongs to.
@@ -86,6 +152,13 @@ fn reacts_to_kill(unit: &Properties) -> Option<&'static str> {
         "always" | "on-failure" | "on-abnormal" | "on-abort" => Some("Restart"),
         _ => hooks::among(unit).first().copied(),
     }
+}
+
+/// Returns a setting by which a user's manager would start a second copy at its next start. Such a unit gets no fence.
+fn starts_at_login(unit: &Properties) -> Option<&'static str> {
+    ["WantedBy", "RequiredBy", "BoundBy"]
+        .into_iter()
+        .find(|setting| !word(unit, setting).is_empty())
 }
 
 /// Returns an obstacle for each unit that would start a second copy of the service.
@@ -134,6 +207,15 @@ mod tests {
         assert_eq!(user_service(&format!("{manager}/app.slice/a.scope")), None);
         let contained = format!("/machine.slice/libpod-1.scope{manager}/job.service");
         assert_eq!(user_service(&contained), None);
+    }
+
+    #[test]
+    fn a_user_service_that_another_unit_pulls_in_would_start_again() {
+        assert_eq!(
+            starts_at_login(&parse("WantedBy=default.target\nRequiredBy=")),
+            Some("WantedBy")
+        );
+        assert_eq!(starts_at_login(&parse("WantedBy=\nRequiredBy=")), None);
     }
 
     #[test]

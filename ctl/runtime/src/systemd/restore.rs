@@ -4,12 +4,14 @@
 //! The service is started with a placeholder, which has its limits but none of its commands, while the processes are
 //! created in its cgroup. Before they run, systemd is told which is the main process.
 
+use crate::systemd::credentials;
 use crate::systemd::dependencies;
 use crate::systemd::drop_in::DropIn;
 use crate::systemd::dynamic_user::UidHint;
 use crate::systemd::fence;
 use crate::systemd::fence::Fenced;
 use crate::systemd::hooks::INERT;
+use crate::systemd::image::UnitImage;
 use crate::systemd::manager::is_inactive;
 use crate::systemd::manager::properties;
 use crate::systemd::manager::word;
@@ -21,6 +23,7 @@ use crate::systemd::service::is_managed;
 use crate::systemd::service::main_process;
 use crate::systemd::service::notify;
 use crate::systemd::triggers;
+use crate::systemd::volatile;
 use crate::systemd::watchdog;
 use nix::sys::signal::kill;
 use nix::sys::signal::Signal;
@@ -51,7 +54,7 @@ use std::time::Instant;
 /// `argv[0]` of the placeholder.
 const PLACEHOLDER: &str = "pmig-placeholder";
 /// Unit overrides that apply until the thaw, with [`INERT`]. `NotifyAccess=all` lets any process in the service set `MAINPID`.
-const SETTINGS: &str = "[Service]
+pub(super) const STANDBY: &str = "[Service]
 Type=exec
 NotifyAccess=all
 ExecCondition=
@@ -100,11 +103,28 @@ pub fn runtime_directories(name: &str) -> io::Result<Vec<PathBuf>> {
     Ok(directories_of(&properties(Some(name), "RuntimeDirectory")?))
 }
 
-/// Returns where systemd may create directories for the service `name`, if it has yet to get that unit.
-pub(super) fn directories_of_unknown(name: &str) -> io::Result<Option<Vec<PathBuf>>> {
-    let is_unknown =
-        is_managed() && word(&properties(Some(name), "LoadState")?, "LoadState") == "not-found";
-    Ok(is_unknown.then(|| DIRECTORIES.iter().map(|(_, root)| root.into()).collect()))
+/// Like [`directories`], for a service whose unit file may be yet to arrive: with its data if that `has_unit_file`, or as `unit`.
+pub(super) fn future_directories(
+    name: &str,
+    unit: Option<&UnitImage>,
+    has_unit_file: bool,
+) -> io::Result<Option<Vec<PathBuf>>> {
+    let known = directories(name)?;
+    let is_unknown = known.is_none()
+        && is_managed()
+        && word(&properties(Some(name), "LoadState")?, "LoadState") == "not-found";
+    let fragment = unit
+        .and_then(|unit| unit.own.files.first())
+        .filter(|file| file.path.ends_with(name));
+    if is_unknown
+        && (has_unit_file || fragment.is_some_and(|file| volatile::is_brought(name, &file.path)))
+    {
+        return Ok(Some(
+            DIRECTORIES.iter().map(|(_, root)| root.into()).collect(),
+        ));
+    }
+    // A transient unit needs a name that is free.
+    Ok(known.filter(|_| !unit.is_some_and(|unit| volatile::is_transient(&unit.own))))
 }
 
 /// Makes systemd read the unit files that have arrived for the service `name`.
@@ -241,9 +261,10 @@ impl StandbyService {
         name: &str,
         uid: Option<u32>,
         workload: Option<&Workload>,
+        unit: Option<&UnitImage>,
     ) -> io::Result<Self> {
         let _guard = ServiceLock::new(name);
-        if directories(name)?.is_none() {
+        if future_directories(name, unit, false)?.is_none() {
             return Err(io::Error::other(format!(
                 "{name} is missing, masked or already running there"
             )));
@@ -253,11 +274,14 @@ impl StandbyService {
         if pid_namespace::remove(name)? {
             load(name)?;
         }
-        let pid_namespace = match workload.name == name {
-            true => pid_namespace::settings(name, workload)?,
-            false => None,
-        };
-        let start = || {
+        let is_transient = unit.is_some_and(|unit| volatile::is_transient(&unit.own));
+        let mut pid_namespace = None;
+        let mut start = || {
+            unit.iter()
+                .try_for_each(|unit| volatile::install(&unit.own))?;
+            if workload.name == name {
+                pid_namespace = pid_namespace::settings(name, workload)?;
+            }
             let hint = UidHint::create(name, uid)?;
             let directory = hint.as_ref().map(UidHint::setting).unwrap_or_default();
             let conditions = match fence::state_of(name)? {
@@ -267,20 +291,26 @@ impl StandbyService {
                 ))),
                 None => "",
             };
-            let shared = runtime_directory::settings(name)?;
+            let shared = match runtime_directory::settings(name)? {
+                "" if is_transient => "[Service]\nRuntimeDirectoryPreserve=restart\n",
+                shared => shared,
+            };
             let triggers = triggers::to_start(workload)?;
             let settings = DropIn::of(name)
-                .set(&[INERT, SETTINGS, &directory, shared, conditions, &triggers].concat())?;
+                .set(&[INERT, STANDBY, &directory, shared, conditions, &triggers].concat())?;
             let (sockets, others): (Vec<_>, Vec<_>) = settings
                 .triggers()?
                 .into_iter()
                 .partition(|trigger| trigger.ends_with(".socket"));
-            for unit in [sockets, vec![name.to_owned()], others].concat() {
-                dependencies::start(&unit, workload)?;
-                if unit == name {
-                    watchdog::pause(name, None)?;
-                }
+            let start = |unit: &String| dependencies::start(unit, workload);
+            sockets.iter().try_for_each(start)?;
+            match is_transient {
+                // A stop would delete it.
+                true => Manager::System.restart(name)?,
+                false => dependencies::start(name, workload)?,
             }
+            watchdog::pause(name, unit.and_then(|unit| unit.watchdog_us))?;
+            others.iter().try_for_each(start)?;
             let main = main_process(name)?;
             if main == 0 {
                 return Err(io::Error::other(format!(
@@ -288,6 +318,8 @@ impl StandbyService {
                 )));
             }
             hint.iter().try_for_each(|hint| hint.verify(name))?;
+            unit.iter()
+                .try_for_each(|unit| credentials::require(name, &unit.credentials))?;
             match is_placeholder(main)? {
                 true => {
                     cgroup(name)?.ok_or_else(|| io::Error::other(format!("{name} has no cgroup")))
@@ -351,7 +383,8 @@ fn end(name: &str) {
                 }
             }
             pid_namespace::remove(name)?;
-            Manager::System.stop_alone(name)
+            Manager::System.stop_alone(name)?;
+            volatile::remove(name)
         }
     });
     if let Err(error) = stopped {
@@ -497,6 +530,6 @@ mod tests {
 
     #[test]
     fn the_placeholder_is_found_by_its_name() {
-        assert!(SETTINGS.contains(&format!("sleep {PLACEHOLDER} ")));
+        assert!(STANDBY.contains(&format!("sleep {PLACEHOLDER} ")));
     }
 }

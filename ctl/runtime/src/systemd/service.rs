@@ -1,10 +1,16 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Queries and controls systemd services. A host without systemd has no services.
 
+use crate::systemd::conditions;
+use crate::systemd::credentials;
 use crate::systemd::drop_in::MANAGED;
+use crate::systemd::image::UnitFiles;
+use crate::systemd::image::UnitImage;
 use crate::systemd::manager::properties;
+use crate::systemd::manager::with_one_connection;
 use crate::systemd::manager::word;
 use crate::systemd::manager::Manager;
+use crate::systemd::watchdog;
 use nix::sys::socket::sendmsg;
 use nix::sys::socket::ControlMessage;
 use nix::sys::socket::MsgFlags;
@@ -16,6 +22,7 @@ use pmig_host::view;
 use pmig_proto::Target;
 use pmig_sys::setns;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io;
 use std::io::IoSlice;
 use std::os::fd::AsRawFd;
@@ -28,6 +35,9 @@ use zbus::zvariant::OwnedObjectPath;
 const NOTIFY_SOCKET: &str = "/run/systemd/notify";
 /// How long to wait for room in its queue.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// What fits into a record beside the name of the service.
+const MAX_UNIT_BYTES: usize = 47 << 10;
 
 /// Stands for the main PID of a service that only runs a container's client. No process of it migrates.
 pub(super) const LAUNCHER: u32 = 0;
@@ -76,6 +86,42 @@ pub(super) fn transition(name: &str) -> io::Result<Option<&'static str>> {
         "activating" => Some("starting"),
         "reloading" | "refreshing" => Some("reloading"),
         _ => Some("stopping"),
+    })
+}
+
+/// Describes the unit of the running service `name`.
+pub fn describe(name: &str) -> io::Result<UnitImage> {
+    with_one_connection(|| {
+        let unit = properties(Some(name), "Names,Slice,OnSuccess,OnFailure,TriggeredBy")?;
+        let listed = |wanted: &[&str]| {
+            let names = wanted
+                .iter()
+                .flat_map(|property| word(&unit, property).split_whitespace());
+            // That slice has all services of its host.
+            BTreeSet::from_iter(
+                names
+                    .filter(|other| ![name, "system.slice"].contains(other))
+                    .map(str::to_owned),
+            )
+        };
+        let read = |wanted: &[&str]| -> io::Result<Vec<_>> {
+            listed(wanted)
+                .iter()
+                .map(|other| UnitFiles::read(other, &[]))
+                .collect()
+        };
+        let image = UnitImage {
+            own: UnitFiles::read(name, &Vec::from_iter(listed(&["Names"])))?,
+            related: read(&["Slice", "OnSuccess", "OnFailure"])?,
+            triggers: read(&["TriggeredBy"])?,
+            conditions: conditions::of(name)?,
+            credentials: credentials::names(name)?,
+            watchdog_us: watchdog::timeout_us(name)?,
+        };
+        match serde_json::to_vec(&image)?.len() <= MAX_UNIT_BYTES {
+            true => Ok(image),
+            false => Err(io::Error::other(format!("the files that `systemctl cat {name}` shows are too large: move settings into an EnvironmentFile="))),
+        }
     })
 }
 

@@ -25,6 +25,7 @@ use pmig_runtime::docker::shared_volumes;
 use pmig_runtime::runtime::Supervised;
 use pmig_runtime::runtime::RUNTIMES;
 use pmig_runtime::systemd::image::ServiceImage;
+use pmig_runtime::systemd::service;
 use pmig_runtime::systemd::triggers;
 use pmig_state::admission::causes::NamespaceCauses;
 use pmig_state::error::CaptureError;
@@ -313,8 +314,17 @@ fn find_supervisors(tree: &mut Tree, pids: &[u32]) -> Result<Option<Container>, 
             name: one.name,
             main: main.pid(),
             is_parted: one.is_parted,
+            unit: None,
         })
     });
     tree.services = services.collect();
+    for whole in tree
+        .services
+        .iter_mut()
+        .filter(|service| !service.is_parted)
+    {
+        whole.unit =
+            Some(service::describe(&whole.name).map_err(pmig_proto::system_error("its unit"))?);
+    }
     Ok(found.container)
 }

@@ -30,7 +30,6 @@ use pmig_proto::Obstacles;
 use pmig_proto::Purpose;
 use pmig_proto::Role;
 use pmig_proto::Side;
-use pmig_runtime::systemd::obstacles;
 use pmig_state::earlier_peer;
 use pmig_state::files::digests;
 use std::net::IpAddr;
@@ -229,7 +228,6 @@ pub(crate) fn both_sides(
             all.push(obstacle);
         }
     }
-    all.extend(obstacles::hooks_missing(&all));
     all
 }
 

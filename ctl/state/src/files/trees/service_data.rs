@@ -163,6 +163,7 @@ mod tests {
             name: "db.service".into(),
             main: 5,
             is_parted: false,
+            unit: None,
         });
         let items = vec![DataItem {
             path: data.path().into(),

@@ -6,6 +6,7 @@ use crate::image::records::Buffer;
 use crate::image::references::invalid;
 use crate::image::tree::Tree;
 use pmig_runtime::systemd::image::ServiceImage;
+use pmig_runtime::systemd::image::UnitImage;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Record;
 use pmig_wire::service::Service;
@@ -23,13 +24,24 @@ fn is_name(name: &str) -> bool {
     !stem.is_empty() && name.len() <= MAX_NAME && name.chars().all(is_good)
 }
 
-/// Decodes a `Service` record.
+/// Decodes a `Service` record. A NUL and the unit, as JSON, may follow its name.
 pub(crate) fn take(tree: &mut Tree, record: &Record<'_>) -> Result<(), ImageError> {
-    let (own, name) = record.parse::<Service>().map_err(ImageError::Decode)?;
+    let (own, tail) = record.parse::<Service>().map_err(ImageError::Decode)?;
+    let mut parts = tail.splitn(2, |byte| *byte == 0);
+    let name = parts.next().unwrap_or_default();
+    let unit = parts
+        .next()
+        .map(serde_json::from_slice::<UnitImage>)
+        .transpose();
+    let unit = match unit {
+        Ok(unit) => unit,
+        Err(_) => return invalid(Kind::Service, own.main.get().into(), "invalid unit"),
+    };
     tree.services.push(ServiceImage {
         name: String::from_utf8_lossy(name).into_owned(),
         main: own.main.get(),
         is_parted: own.flags.get() & PARTED != 0,
+        unit,
     });
     match tree.services.len() > MAX_SERVICES {
         true => Err(ImageError::TooMany(record.kind)),
@@ -43,7 +55,13 @@ pub(crate) fn encode(tree: &Tree, buffer: &mut Buffer) {
             main: one.main.into(),
             flags: if one.is_parted { PARTED } else { 0 }.into(),
         };
-        buffer.record(&own, one.name.as_bytes());
+        let mut tail = one.name.clone().into_bytes();
+        if let Some(unit) = &one.unit {
+            tail.push(0);
+            // A failure leaves JSON that is refused.
+            let _ = serde_json::to_writer(&mut tail, unit);
+        }
+        buffer.record(&own, &tail);
     }
 }
 
@@ -53,6 +71,13 @@ pub(crate) fn validate(tree: &Tree) -> Result<(), ImageError> {
         let wrong = |reason| invalid(Kind::Service, one.main.into(), reason);
         if !is_name(&one.name) {
             return wrong("invalid service name");
+        }
+        if one
+            .unit
+            .as_ref()
+            .is_some_and(|unit| unit.name() != one.name)
+        {
+            return wrong("it has the unit of another service");
         }
         if tree.place_of(one.main).is_none() {
             return wrong("its main process is missing");
@@ -93,6 +118,7 @@ mod tests {
             name: name.to_owned(),
             main,
             is_parted,
+            unit: None,
         };
         let tree = |services: &[ServiceImage]| Tree {
             services: services.to_vec(),

@@ -1,0 +1,64 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The credentials of a service (systemd.exec(5)). The destination's systemd loads them anew, from files that come with its data.
+
+use crate::systemd::manager::Manager;
+use pmig_host::view;
+use pmig_sys::gone::UnlessGone;
+use std::fs;
+use std::io;
+use std::os::unix::fs::FileTypeExt;
+use std::path::Path;
+
+/// The stores that the destination has too: the first is searched for the service's data, the second is its package's.
+const STORES: [&str; 2] = ["/etc/credstore", "/usr/lib/credstore"];
+
+/// Returns the names of the credentials that the running service `name` has.
+pub(super) fn names(name: &str) -> io::Result<Vec<String>> {
+    let directory = view::on_host(&Path::new("/run/credentials").join(name));
+    let entries = fs::read_dir(directory).unless_gone()?.into_iter().flatten();
+    entries
+        .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+        .collect()
+}
+
+/// Returns a credential that another host could not load: one that is encrypted for this host, was passed to it at boot, was read from a
+/// socket, or whose file is gone.
+pub(super) fn immovable(name: &str) -> io::Result<Option<String>> {
+    let held = names(name)?;
+    if held.is_empty() {
+        return Ok(None);
+    }
+    let literal: Vec<(String, Vec<u8>)> =
+        Manager::System.value(name, "Service", "SetCredential")?;
+    let loaded: Vec<(String, String)> = Manager::System.value(name, "Service", "LoadCredential")?;
+    for id in held {
+        // The files of a directory are named `ID_FILE`.
+        let is_origin = |(prefix, _): &&(String, String)| id.starts_with(&format!("{prefix}_"));
+        let origin = loaded
+            .iter()
+            .find(|(own, _)| *own == id)
+            .or(loaded.iter().find(is_origin));
+        let source = origin.map_or(&id, |(_, source)| source);
+        let mut can_load = literal.iter().any(|(own, _)| *own == id);
+        for store in STORES {
+            let found =
+                fs::metadata(view::on_host(&Path::new(store).join(source))).unless_gone()?;
+            can_load |= found.is_some_and(|found| !found.file_type().is_socket());
+        }
+        if !can_load {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
+}
+
+/// Fails unless the standby of the service `name` has all that were `held` on the source. systemd skips some that are missing.
+pub(super) fn require(name: &str, held: &[String]) -> io::Result<()> {
+    let loaded = names(name)?;
+    match held.iter().find(|id| !loaded.contains(id)) {
+        Some(id) => Err(io::Error::other(format!(
+            "systemd finds no credential {id} there: copy its file"
+        ))),
+        None => Ok(()),
+    }
+}
