@@ -458,7 +458,7 @@ def refusals() -> None:
         is_refused(f"{unit}.service", "sqlite-inode", data)
     run(0, f"rm -r {data} && systemctl start memcached")
     run(1, "sed -i.own '/^Package: memcached$/,/^$/d' /var/lib/dpkg/status")
-    is_refused("memcached.service", "package-missing", "memcached")
+    is_refused("memcached.service", "package-missing", "`apt install memcached`")
     run(1, "mv /var/lib/dpkg/status.own /var/lib/dpkg/status")
     run(0, "systemctl stop memcached")
 

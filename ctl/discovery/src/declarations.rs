@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Declarations of the data that no general rule finds.
+//! Declarations of what no general rule finds.
 
 use crate::host::Host;
 use serde::Deserialize;
@@ -25,6 +25,16 @@ pub(crate) struct Declaration {
     pub(crate) data: Vec<PathBuf>,
     #[serde(default)]
     pub(crate) configuration: Vec<PathBuf>,
+    /// The TCP port to which its `clients` connect by default.
+    pub(crate) port: Option<u16>,
+    #[serde(default)]
+    pub(crate) clients: Vec<String>,
+    /// The commands that work only on the host where it runs.
+    #[serde(default)]
+    pub(crate) commands: Vec<String>,
+    /// The services that run those.
+    #[serde(default)]
+    pub(crate) callers: Vec<String>,
 }
 
 impl Declaration {

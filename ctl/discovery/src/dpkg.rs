@@ -43,6 +43,24 @@ impl Status {
         })
     }
 
+    pub(crate) fn version(&self, package: &str) -> Option<&str> {
+        Some(field(self.installed(package)?, "Version:").trim())
+    }
+
+    /// Returns the packages that `package` recommends without an alternative.
+    pub(crate) fn recommended(&self, package: &str) -> impl Iterator<Item = &str> {
+        let entries = field(self.installed(package).unwrap_or_default(), "Recommends:").split(',');
+        entries
+            .filter(|entry| !entry.contains('|'))
+            .filter_map(|entry| entry.trim().split([' ', ':']).next())
+    }
+
+    /// Returns whether `path` is a configuration file of a package.
+    pub(crate) fn is_conffile(&self, path: &Path) -> bool {
+        let line = format!("\n {} ", path.display());
+        memmem::find(self.0.as_bytes(), line.as_bytes()).is_some()
+    }
+
     /// Returns the source package of an installed package.
     pub(crate) fn source<'a>(&'a self, package: &'a str) -> Option<&'a str> {
         Some(
@@ -83,6 +101,33 @@ fn field<'a>(stanza: &'a str, key: &str) -> &'a str {
         .lines()
         .find_map(|line| line.strip_prefix(key))
         .unwrap_or_default()
+}
+
+/// Compares two versions as deb-version(7) says.
+pub(crate) fn is_older(version: &str, other: &str) -> bool {
+    /// Returns the weight of each character, and each number after a zero. That is also the weight of the end.
+    fn key(mut rest: &str, length: usize) -> Vec<(i32, u128)> {
+        let mut key = Vec::new();
+        while let Some(letter) = rest.chars().next() {
+            let tail = rest.trim_start_matches(|digit: char| digit.is_ascii_digit());
+            let digits = &rest[..rest.len() - tail.len()];
+            key.push(match letter {
+                '0'..='9' => (0, digits.parse().unwrap_or(u128::MAX)),
+                '~' => (-1, 0),
+                _ if letter.is_ascii_alphabetic() => (letter as i32, 0),
+                _ => (letter as i32 + 256, 0),
+            });
+            rest = &rest[digits.len().max(letter.len_utf8())..];
+        }
+        key.resize(length, (0, 0));
+        key
+    }
+    let parts = |version_text: &str| {
+        let (epoch, rest) = version_text.split_once(':').unwrap_or(("0", version_text));
+        let (upstream, revision) = rest.rsplit_once('-').unwrap_or((rest, "0"));
+        [epoch, upstream, revision].map(|part| key(part, version.len() + other.len()))
+    };
+    parts(version) < parts(other)
 }
 
 /// The file lists of all packages.

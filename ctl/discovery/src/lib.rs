@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds the data of a service or container.
+//! Finds the data of a service or container, and its [`surroundings`].
 //!
 //! Facts are gathered first: processes, mounts and the unit's properties. The rules are functions of those and of a root
 //! directory. They make claims on paths, which are then merged into items, measured, and checked for doubt.
@@ -9,6 +9,7 @@ mod claim;
 mod declarations;
 mod doubt;
 mod dpkg;
+mod firewall;
 mod host;
 mod items;
 mod layout;
@@ -17,6 +18,7 @@ mod mounts;
 mod processes;
 mod remote;
 mod service;
+pub mod surroundings;
 mod system_files;
 #[cfg(test)]
 mod tests;
@@ -24,12 +26,13 @@ mod tree;
 mod unclaimed;
 mod workloads;
 
+pub use firewall::Openings;
 pub use unclaimed::reconcile_group;
 
-use crate::dpkg::Status;
 use crate::host::Host;
 use crate::mounts::Mounts;
 use crate::processes::Processes;
+use crate::surroundings::References;
 use nix::unistd::geteuid;
 use pmig_host::found::Found;
 use pmig_host::workload::DataItem;
@@ -64,6 +67,8 @@ pub struct Discovery {
     pub found: Vec<Found>,
     /// The PID of each other process that has a share in an item, with the path of that.
     pub sharers: Vec<(u32, PathBuf)>,
+    /// For [`surroundings::describe`].
+    pub references: References,
 }
 
 /// Finds the data of the service `unit`, whose running processes are `pids`.
@@ -93,14 +98,6 @@ pub fn of_container(
 /// Returns the outermost local directories and files that have data outside the trees whose root `is_claimed`.
 pub fn unclaimed_data(is_claimed: impl Fn(&Path) -> bool + Sync) -> io::Result<Vec<PathBuf>> {
     on_host(|host| unclaimed::of_host(host, &is_claimed))
-}
-
-/// Returns those of `packages` that are not installed; none on a host without dpkg, whose packages have other names.
-pub fn missing_packages(packages: &[String]) -> io::Result<Vec<String>> {
-    if packages.is_empty() {
-        return Ok(Vec::new());
-    }
-    on_host(|host| Ok(Status::load(host)?.missing(packages)))
 }
 
 /// Refuses each network or FUSE file system of `workload` that this host lacks.

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds paths and accounts in configuration text of any syntax.
+//! Finds paths, accounts and commands in configuration text of any syntax.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -78,4 +78,25 @@ pub(crate) fn paths_in(text: &str) -> BTreeSet<PathBuf> {
         }
     }
     paths
+}
+
+/// Returns each two neighbouring names or numbers of a line, such as a key and its value, or a host and its port.
+pub(crate) fn word_pairs_in(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    lines(text).flat_map(|line| {
+        let is_separator = |letter: char| !letter.is_alphanumeric() && !"_.-".contains(letter);
+        let words = line.split(is_separator).filter(|word| !word.is_empty());
+        words.clone().zip(words.skip(1))
+    })
+}
+
+/// Returns the words of a script that may be commands or their arguments. A path counts if it leads into a directory of programs.
+pub(crate) fn commands_in(text: &str) -> impl Iterator<Item = &str> {
+    let is_separator = |letter: char| !letter.is_alphanumeric() && !"_.+-/@$".contains(letter);
+    lines(text)
+        .flat_map(move |line| line.split_inclusive(is_separator))
+        // Variables and functions.
+        .filter(|word| !word.ends_with(['=', '(']))
+        .map(move |word| word.trim_end_matches(is_separator))
+        .map(|word| word.rsplit_once("bin/").map_or(word, |(_, name)| name))
+        .filter(|word| word.starts_with(char::is_alphabetic) && !word.contains('/'))
 }

@@ -9,6 +9,7 @@ use pmig_host::process_tree;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs;
 use pmig_sys::procfs::cgroup;
+use pmig_sys::procfs::maps;
 use pmig_sys::procfs::tasks;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -31,6 +32,8 @@ pub(crate) struct Process {
     pub(crate) cwd: Option<PathBuf>,
     /// The files that it has open for writing.
     pub(crate) written: Vec<PathBuf>,
+    /// The files in `/usr` that it has mapped, if it is the workload's.
+    pub(crate) mapped: BTreeSet<PathBuf>,
 }
 
 #[derive(Default)]
@@ -107,7 +110,16 @@ fn read(pid: u32, view: Option<&Mounts>, host: &Mounts) -> io::Result<Process> {
         program: on_host(upgraded.unwrap_or(program)),
         cwd: link("cwd")?.and_then(on_host),
         written,
+        mapped: BTreeSet::new(),
     })
+}
+
+fn mapped(pid: u32) -> io::Result<BTreeSet<PathBuf>> {
+    let text = maps::read(pid)?;
+    let names = maps::parse(&text).map(|mapping| mapping.name);
+    let names = BTreeSet::from_iter(names.filter(|name| name.starts_with("/usr/")));
+    let path = |name: &str| name.trim_end_matches(" (deleted)").into();
+    Ok(names.into_iter().map(path).collect())
 }
 
 /// The mounts of the namespaces that have been seen; `None` for the host's.
@@ -158,7 +170,10 @@ impl Processes {
                     all.views.push(view.cloned());
                 }
                 if unit.is_some() {
-                    all.own.push(read(pid, view, host)?);
+                    all.own.push(Process {
+                        mapped: mapped(pid)?,
+                        ..read(pid, view, host)?
+                    });
                 }
                 Ok(())
             });

@@ -32,7 +32,7 @@ const DB: u32 = 107;
 const PASSWD: &str =
     "www-data:x:33:33::/var/www:\ndb:x:107:107::/var/lib/database:\nann:x:1000:1000::/home/ann:\n";
 
-struct Fixture {
+pub(crate) struct Fixture {
     root: TempDir,
     mounts: Vec<Mount>,
     running: Vec<Process>,
@@ -94,7 +94,7 @@ fn objects<'a>(discovery: &'a Discovery, code: &str) -> Vec<&'a str> {
 }
 
 impl Fixture {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let fixture = Self {
             root: TempDir::new().expect("a directory"),
             mounts: vec![mount("8:1", "/", "/", "ext4")],
@@ -107,18 +107,18 @@ impl Fixture {
     }
 
     /// Returns the real path, and creates its parent.
-    fn place(&self, path: &str) -> PathBuf {
+    pub(crate) fn place(&self, path: &str) -> PathBuf {
         let real = self.root.path().join(&path[1..]);
         fs::create_dir_all(real.parent().expect("a parent")).expect("directories");
         real
     }
 
-    fn write(&self, path: &str, text: &str) {
+    pub(crate) fn write(&self, path: &str, text: &str) {
         fs::write(self.place(path), text).expect("a file");
     }
 
     /// Creates files, and directories for the paths that end in a slash.
-    fn create(&self, uid: u32, list: &str) {
+    pub(crate) fn create(&self, uid: u32, list: &str) {
         for path in list.split_whitespace() {
             match path.ends_with('/') {
                 true => fs::create_dir_all(self.place(path)).expect("a directory"),
@@ -133,7 +133,7 @@ impl Fixture {
         lchown(self.place(path), Some(uid), Some(uid)).expect("an owner");
     }
 
-    fn install(&self, package: &str, fields: &str, files: &str) {
+    pub(crate) fn install(&self, package: &str, fields: &str, files: &str) {
         self.create(0, files);
         let list: Vec<&str> = files
             .split_whitespace()
@@ -153,7 +153,12 @@ impl Fixture {
         );
     }
 
-    fn start(&mut self, unit: &str, uids: &[u32], settings: &[(&str, &str)]) -> &mut Process {
+    pub(crate) fn start(
+        &mut self,
+        unit: &str,
+        uids: &[u32],
+        settings: &[(&str, &str)],
+    ) -> &mut Process {
         let fragment = format!("/usr/lib/systemd/system/{unit}");
         let mut properties = Properties::from([("FragmentPath".into(), fragment)]);
         properties.extend(
@@ -171,7 +176,7 @@ impl Fixture {
         self.running.last_mut().expect("a process")
     }
 
-    fn host(&self) -> Host {
+    pub(crate) fn host(&self) -> Host {
         Host::new(self.root.path(), Mounts(self.mounts.clone())).expect("a host")
     }
 
@@ -196,12 +201,12 @@ impl Fixture {
         )
     }
 
-    fn discover(&self, unit: &str) -> Discovery {
+    pub(crate) fn discover(&self, unit: &str) -> Discovery {
         self.try_discover(unit).expect("a discovery")
     }
 }
 
-fn web_server() -> Fixture {
+pub(crate) fn web_server() -> Fixture {
     let mut host = Fixture::new();
     host.install("web", "Depends: libc6, web-common (= 1)", "/usr/sbin/web");
     host.install("web-common", "Source: web", "/usr/lib/systemd/system/web.service /etc/web/ /etc/default/web /etc/ufw/ /var/lib/ /var/lib/web/ /var/log/web/");

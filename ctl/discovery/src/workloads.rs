@@ -11,6 +11,7 @@ use crate::layout::Class;
 use crate::processes::Processes;
 use crate::service::Catalog;
 use crate::service::Service;
+use crate::surroundings::References;
 use crate::unclaimed;
 use crate::Discovery;
 use crate::Overrides;
@@ -35,7 +36,8 @@ pub(crate) fn service(
         properties: query(unit)?,
         processes: processes.own.iter().collect(),
     };
-    let (claims, packages) = service.claims(host, &catalog)?;
+    let findings = service.claims(host, &catalog)?;
+    let claims = findings.claims.clone();
     let related = processes
         .staying
         .iter()
@@ -54,7 +56,7 @@ pub(crate) fn service(
             properties: query(unit)?,
             processes: members.collect(),
         };
-        let (claims, _) = rival.claims(host, &catalog)?;
+        let claims = rival.claims(host, &catalog)?.claims;
         rivals.push(Rival { unit, claims });
     }
     let facts = Facts {
@@ -80,10 +82,11 @@ pub(crate) fn service(
             discovery = facts.settle([claims, doubtful].concat(), overrides)?;
         }
         discovery.found.extend(notes);
+        discovery.references = References::of(host, &catalog, &service, &findings)?;
     }
     discovery.workload.name = unit.into();
     discovery.workload.unit = Some(unit.into());
-    discovery.workload.packages = packages;
+    discovery.workload.packages = findings.packages;
     Ok(discovery)
 }
 

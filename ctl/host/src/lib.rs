@@ -14,6 +14,7 @@ pub mod process;
 pub mod process_tree;
 pub mod report;
 pub mod set_aside;
+pub mod surroundings;
 pub mod symlinks;
 pub mod view;
 pub mod workload;

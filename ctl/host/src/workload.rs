@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! A service or container and its data. These types cross the wire and are stored, as JSON: a new field needs a default.
 
+use crate::surroundings::Surroundings;
 use serde::Deserialize;
 use serde::Serialize;
 use std::fmt;
@@ -34,6 +35,9 @@ pub struct Workload {
     pub launcher: Option<Launcher>,
     /// The packages that a host needs to run it.
     pub packages: Vec<String>,
+    /// What it could notice of the host that it leaves. Only a survey has them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub surroundings: Option<Box<Surroundings>>,
     /// The networks of its container that a host can create.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<Network>,

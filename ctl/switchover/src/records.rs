@@ -363,6 +363,13 @@ impl Workloads {
         )
     }
 
+    /// Returns [`Self::resident`] for all names.
+    pub fn residents(&self) -> io::Result<Vec<Workload>> {
+        let mut all = self.residences()?;
+        all.retain(|known| known.absence.is_none() && !known.workload.lineage.is_empty());
+        Ok(all.into_iter().map(|known| known.workload).collect())
+    }
+
     /// Like [`Self::resident`], also while the switchover of a thawed arrival is being finished.
     pub fn arrived(&self, name: &str) -> io::Result<Option<Workload>> {
         // In this order, since a switchover is removed after its result is written.

@@ -19,6 +19,7 @@ mod rings;
 mod risks;
 mod services;
 mod sites;
+mod surroundings;
 mod tutorial;
 mod units;
 mod upgrade;
@@ -50,6 +51,7 @@ pub(crate) fn cases() -> Vec<Case> {
         volumes::cases(),
         containers::cases(),
         sites::cases(),
+        surroundings::cases(),
         tutorial::cases(),
         upgrade::cases(),
     ];

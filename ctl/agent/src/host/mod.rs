@@ -11,3 +11,4 @@ pub mod restart_probe;
 mod set_aside;
 pub mod source;
 pub mod streams;
+mod surroundings;

@@ -8,6 +8,7 @@ use pmig_proto::Target;
 use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::service;
 use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::io;
 
 pub(super) struct Candidate {
@@ -58,6 +59,15 @@ pub(super) fn all() -> io::Result<Vec<Candidate>> {
         }
         Ok(found)
     })
+}
+
+/// Returns the services among them.
+pub(crate) fn services() -> io::Result<BTreeSet<String>> {
+    let unit = |candidate: Candidate| match candidate.target {
+        Target::Unit(unit) => Some(unit),
+        _ => None,
+    };
+    Ok(all()?.into_iter().filter_map(unit).collect())
 }
 
 fn among(processes: &[ProcessFacts], own: &OwnProcess) -> Vec<Candidate> {

@@ -19,9 +19,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Larger files are tables or programs, and are not searched for paths.
-const MAX_CONFIGURATION_BYTES: u64 = 1 << 20;
+pub(crate) const MAX_CONFIGURATION_BYTES: u64 = 1 << 20;
 /// Endings of configuration files.
-pub(super) const CONFIGURATION: [&str; 10] = [
+pub(crate) const CONFIGURATION: [&str; 10] = [
     ".cf",
     ".cfg",
     ".cnf",
@@ -40,7 +40,7 @@ const INACTIVE: [&str; 11] = [
 ];
 
 /// A script that is an interpreter's argument needs no `#!`.
-fn has_script_name(path: &Path) -> bool {
+pub(crate) fn has_script_name(path: &Path) -> bool {
     [".js", ".php", ".pl", ".py", ".rb", ".sh"]
         .iter()
         .any(|ending| name_of(path).ends_with(ending))
@@ -68,6 +68,7 @@ impl Search<'_> {
             let text = self.host.text(path)?;
             if !text.starts_with("#!") && !text.contains('\0') {
                 self.scan_text(path, &text)?;
+                self.settings.push(text);
             }
         }
         Ok(())

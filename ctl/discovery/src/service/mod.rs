@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The rules by which a service claims paths.
 
-mod configuration;
+pub(crate) mod configuration;
 mod logins;
 mod packages;
 
@@ -34,7 +34,7 @@ use std::path::PathBuf;
 pub(crate) const PROPERTIES: &str = "FragmentPath,SourcePath,DropInPaths,MainPID,StateDirectory,CacheDirectory,\
     ConfigurationDirectory,ReadWritePaths,WorkingDirectory,RootDirectory,BindPaths,BindReadOnlyPaths,EnvironmentFiles,\
     Environment,LoadCredential,ExecStart,ExecStartPre,ExecStartPost,ExecReload,ExecStop,ExecStopPost,TriggeredBy,\
-    Conditions,Asserts,ImportCredential";
+    Conditions,Asserts,ImportCredential,After";
 const NOBODY: u32 = 65534;
 /// Where accounts own directories, and how deep to look for them.
 #[rustfmt::skip]
@@ -44,9 +44,9 @@ const SEARCHED: [(&str, u32); 10] = [
 ];
 /// What is read once for all services.
 pub(crate) struct Catalog {
-    status: Status,
+    pub(crate) status: Status,
     pub(crate) lists: Lists,
-    declarations: Vec<Declaration>,
+    pub(crate) declarations: Vec<Declaration>,
 }
 
 impl Catalog {
@@ -67,6 +67,19 @@ impl Catalog {
     }
 }
 
+/// What the rules have found for a service.
+pub(crate) struct Findings {
+    pub(crate) claims: Vec<Claim>,
+    /// The packages without which it cannot run.
+    pub(crate) packages: Vec<String>,
+    /// Its own packages.
+    pub(crate) family: BTreeSet<String>,
+    /// The paths that its unit, configuration and scripts name.
+    pub(crate) mentioned: BTreeSet<PathBuf>,
+    /// The texts of its configuration files.
+    pub(crate) settings: Vec<String>,
+}
+
 pub(crate) struct Service<'a> {
     pub(crate) unit: &'a str,
     pub(crate) properties: Properties,
@@ -74,7 +87,7 @@ pub(crate) struct Service<'a> {
 }
 
 impl Service<'_> {
-    fn setting(&self, name: &str) -> &str {
+    pub(crate) fn setting(&self, name: &str) -> &str {
         word(&self.properties, name)
     }
 
@@ -93,7 +106,15 @@ impl Service<'_> {
         (instance != "-").then_some(instance)
     }
 
-    fn programs(&self) -> BTreeSet<&PathBuf> {
+    /// Returns whether a package has its unit file or init script.
+    pub(crate) fn has_packaged_unit(&self) -> bool {
+        let fragment = self.setting("FragmentPath");
+        ["/usr/lib/", "/lib/", "/run/systemd/generator"]
+            .iter()
+            .any(|directory| fragment.starts_with(directory))
+    }
+
+    pub(crate) fn programs(&self) -> BTreeSet<&PathBuf> {
         self.processes
             .iter()
             .flat_map(|process| &process.program)
@@ -147,12 +168,7 @@ impl Service<'_> {
         })
     }
 
-    /// Returns its claims, and the packages that it needs.
-    pub(crate) fn claims(
-        &self,
-        host: &Host,
-        catalog: &Catalog,
-    ) -> io::Result<(Vec<Claim>, Vec<String>)> {
+    pub(crate) fn claims(&self, host: &Host, catalog: &Catalog) -> io::Result<Findings> {
         let mut search = Search {
             host,
             catalog,
@@ -160,6 +176,7 @@ impl Service<'_> {
             family: BTreeSet::new(),
             claims: Vec::new(),
             scanned: BTreeSet::new(),
+            settings: Vec::new(),
             mentioned: BTreeSet::new(),
             scripts: BTreeSet::new(),
             named_accounts: BTreeSet::new(),
@@ -169,7 +186,13 @@ impl Service<'_> {
         search.open_files()?;
         search.accounts()?;
         search.logins()?;
-        Ok((search.claims, packages))
+        Ok(Findings {
+            claims: search.claims,
+            packages,
+            family: search.family.into_iter().map(Into::into).collect(),
+            mentioned: search.mentioned,
+            settings: search.settings,
+        })
     }
 }
 
@@ -180,6 +203,7 @@ struct Search<'a> {
     family: BTreeSet<&'a str>,
     claims: Vec<Claim>,
     scanned: BTreeSet<PathBuf>,
+    settings: Vec<String>,
     mentioned: BTreeSet<PathBuf>,
     scripts: BTreeSet<PathBuf>,
     named_accounts: BTreeSet<String>,

@@ -4,22 +4,25 @@
 use super::obstacles;
 
 obstacles! {
-    FIREWALL_DIFFERS, Refusal, Both, "F7", "firewall-differs",
+    FIREWALL_DIFFERS, Risk, Both, "F7", "firewall-differs",
         "the firewalls of the hosts treat a port differently: {object}",
         "give that port the same rules on both hosts";
-    LOCAL_PEER, Refusal, Both, "F7", "local-peer",
+    LOCAL_PEER, Risk, Both, "F7", "local-peer",
         "the workload would no longer reach its peer on localhost: {object}",
         "name both in one command, so that they move together";
-    LOCAL_CLIENTS, Refusal, Source, "F7", "local-clients",
+    LOCAL_CLIENTS, Risk, Source, "F7", "local-clients",
         "programs that stay on this host would lose {object}",
-        "move them along, or give them another server";
-    DATA_EXPOSED, Refusal, Destination, "F2", "data-exposed",
+        "stop them while it is away, or name them too";
+    DATA_EXPOSED, Risk, Destination, "F2", "data-exposed",
         "a service of the destination would use the workload's files: {object}",
         "stop that service, or give one of the two another directory";
-    SCHEDULED_JOB, Refusal, Source, "T20", "scheduled-job",
+    SCHEDULED_JOB, Risk, Source, "T20", "scheduled-job",
         "a scheduled job that stays on this host uses the workload: {object}",
         "move that job to the destination";
-    ACCOUNT_MISSING, Refusal, Destination, "T17", "account-missing",
+    SOFTWARE_MISSING, Risk, Destination, "T20", "software-missing",
+        "the destination lacks software that the service uses: {object}",
+        "install it there, and stop any service that it starts";
+    ACCOUNT_MISSING, Risk, Destination, "T17", "account-missing",
         "the destination lacks an account of the workload: {object}",
         "create it there with that command";
     USER_LOCKED, Refusal, Destination, "O18", "user-locked",

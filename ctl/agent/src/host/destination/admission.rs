@@ -40,12 +40,22 @@ use std::path::PathBuf;
 impl HostMachine {
     /// See [`crate::machine::Machine::receive`].
     pub(crate) fn check_arrival(&self, survey: &Survey) -> Result<Vec<ObstacleReport>, Failure> {
-        let mut tree = peer_tree(&survey.records)?;
-        if let Some(missing) =
-            workload::missing_packages(&tree).map_err(pmig_proto::system_error("the packages"))?
-        {
-            return Ok(vec![missing.report()]);
+        let tree = peer_tree(&survey.records)?;
+        let missing =
+            workload::missing_packages(&tree).map_err(pmig_proto::system_error("the packages"))?;
+        if !missing.is_empty() {
+            return Ok(reports(&missing));
         }
+        let differences = workload::check_surroundings(self, &tree)
+            .map_err(pmig_proto::system_error("the surroundings"))?;
+        Ok([reports(&differences), self.check_restore(tree, survey)?].concat())
+    }
+
+    fn check_restore(
+        &self,
+        mut tree: Tree,
+        survey: &Survey,
+    ) -> Result<Vec<ObstacleReport>, Failure> {
         let mut all = limits::check(&tree, &HostLimits::read());
         // The IDs of a visitor are those of its home node.
         if !self.is_home_of(&tree) {

@@ -1,23 +1,30 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The destination's admission checks for a workload's packages and data.
+//! The destination's admission checks for a workload's packages, surroundings and data.
 
 use crate::host::machine::HostMachine;
 use crate::machine::Machine;
-use pmig_core::obstacle::destination::PACKAGE_MISSING;
+use pmig_discovery::surroundings;
 use pmig_host::found::Found;
 use pmig_runtime::container;
 use pmig_state::image::data;
+use pmig_state::image::inet::address_of;
 use pmig_state::image::tree::Tree;
 use pmig_switchover::Workloads;
 use std::io;
 
-/// Returns the refusal for missing packages, which explain all other obstacles.
-pub(super) fn missing_packages(tree: &Tree) -> io::Result<Option<Found>> {
-    let Some(workload) = data::workload(tree) else {
-        return Ok(None);
+/// Returns the refusals for missing packages, which explain all other obstacles.
+pub(super) fn missing_packages(tree: &Tree) -> io::Result<Vec<Found>> {
+    data::workload(tree).map_or(Ok(Vec::new()), surroundings::missing_packages)
+}
+
+/// Returns the refusals for what it would notice of this host.
+pub(super) fn check_surroundings(machine: &HostMachine, tree: &Tree) -> io::Result<Vec<Found>> {
+    let Some(workload) = data::workload(tree).filter(|own| own.surroundings.is_some()) else {
+        return Ok(Vec::new());
     };
-    let missing = pmig_discovery::missing_packages(&workload.packages)?;
-    Ok((!missing.is_empty()).then(|| Found::new(&PACKAGE_MISSING, missing.join(" "))))
+    let moving = tree.addresses.iter();
+    let moving = Vec::from_iter(moving.map(|moved| address_of(moved.family.get(), moved.address)));
+    surroundings::compare(workload, &moving, &machine.inhabitants()?)
 }
 
 /// Returns the obstacles to its data. The engine of a container must be there.

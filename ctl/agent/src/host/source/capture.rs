@@ -188,7 +188,10 @@ impl HostSource {
         }
         let mut tree = own_tree(&frozen.kernel.capture(frozen.session, &frozen.pids)?)?;
         tree.addresses = addresses.to_vec();
-        data::set_workload(&mut tree, data::workload(&self.survey).cloned());
+        let mut workload = data::workload(&self.survey).cloned();
+        // Only admission compares them.
+        workload.iter_mut().for_each(|own| own.surroundings = None);
+        data::set_workload(&mut tree, workload);
         activation::discount(&mut tree);
         let services = self
             .survey

@@ -92,7 +92,8 @@ impl SourceForwarding {
             .transpose()
             .map_err(system_error("the published ports"))?;
         let published = published.unwrap_or_default();
-        let firewalled = container.map(|container| ports::firewalled(container, &published));
+        let described = workload.surroundings.iter().flat_map(|own| &own.ports);
+        let firewalled = described.filter(|port| port.protocol == "tcp" && !port.is_forwardable);
         let here =
             setns::outside(addresses::all).map_err(system_error("the addresses of this host"))?;
         Ok(Some(Self {
@@ -106,7 +107,7 @@ impl SourceForwarding {
                 forwards_udp: plan.forwards_udp,
                 addresses: here.iter().map(|own| own.address).collect(),
                 published,
-                firewalled: firewalled.unwrap_or_default(),
+                firewalled: firewalled.map(|port| port.address).collect(),
                 ..Circumstances::default()
             },
             plan: ForwardingPlan::default(),

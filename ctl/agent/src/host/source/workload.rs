@@ -7,6 +7,7 @@ use crate::host::machine::HostMachine;
 use crate::machine::Machine;
 use crate::plan::Plan;
 use nix::unistd::geteuid;
+use pmig_discovery::surroundings;
 use pmig_discovery::Discovery;
 use pmig_discovery::Overrides;
 use pmig_host::view::on_host;
@@ -148,6 +149,17 @@ impl HostMachine {
         }
         if moves_units {
             triggers::describe(&mut discovery.workload, &pids).map_err(&failed)?;
+        }
+        let image = supervised.container.as_ref().map(|own| &own.image);
+        // A user's engine may ask nothing of the destination's root.
+        if moves_units && geteuid().is_root() && image.is_none_or(|own| own.engine.user().is_none())
+        {
+            let published = image.map_or(&[][..], |own| &own.ports);
+            self.inhabitants()
+                .and_then(|others| {
+                    surroundings::describe(&mut discovery, &pids, published, &others)
+                })
+                .map_err(system_error("its surroundings"))?;
         }
         Ok(Some(discovery))
     }

@@ -148,6 +148,9 @@ fn keep_ports(host: &Arc<Host>, outlet: &SharedOutlet, record: OutletRecord) {
             }
         }
     }
+    if let Err(error) = keeper.finish() {
+        record.report(&host.table.failures, error);
+    }
     if !lock(outlet).listeners.is_empty() {
         tracing::warn!(
             workload = record.workload.name,

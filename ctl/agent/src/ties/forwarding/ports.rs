@@ -10,6 +10,7 @@ use nix::sys::epoll::Epoll;
 use nix::sys::epoll::EpollCreateFlags;
 use nix::sys::epoll::EpollEvent;
 use nix::sys::epoll::EpollFlags;
+use pmig_discovery::Openings;
 use pmig_proto::Role;
 use pmig_relay::mailbox;
 use pmig_state::resources::ties::forwarding::port::Port;
@@ -17,7 +18,9 @@ use pmig_switchover::Workloads;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::sync::lock;
+use std::collections::BTreeSet;
 use std::io;
+use std::net::SocketAddr;
 use std::os::fd::AsFd;
 use std::time::Duration;
 use std::time::Instant;
@@ -45,6 +48,9 @@ pub(super) struct PortKeeper<'a> {
     may_bind: bool,
     /// The ports that the record has on disk.
     saved: Option<Vec<Port>>,
+    /// The published ports whose clients did not pass the input hook while the container was here.
+    translated: BTreeSet<SocketAddr>,
+    openings: Openings,
 }
 
 impl<'a> PortKeeper<'a> {
@@ -54,7 +60,14 @@ impl<'a> PortKeeper<'a> {
         outlet: &'a SharedOutlet,
     ) -> Self {
         let now = Instant::now();
+        let record = lock(outlet).record.clone();
+        let is_published = |port: &Port| matches!(port, Port::Published { .. });
         Self {
+            translated: BTreeSet::new(),
+            openings: Openings::new(
+                record.workload.handle(),
+                record.ports.iter().any(is_published),
+            ),
             table,
             workloads,
             outlet,
@@ -102,7 +115,13 @@ impl<'a> PortKeeper<'a> {
             .ports
             .iter()
             .any(|port| matches!(port, Port::Unix { .. } | Port::Udp { .. }));
+        let published = outlet.listeners.iter().filter_map(|own| match own.port {
+            Port::Published { address, .. } => self.translated.get(&address).copied(),
+            _ => None,
+        });
+        let published = published.collect();
         drop(guard);
+        self.openings.keep(published)?;
         if !has_accepted {
             let is_early = self.started_at.elapsed() < EARLY_PERIOD && has_gap;
             mailbox::wait(
@@ -111,6 +130,11 @@ impl<'a> PortKeeper<'a> {
             )?;
         }
         Ok(has_accepted)
+    }
+
+    /// Takes its rules out of the firewall.
+    pub(super) fn finish(&mut self) -> io::Result<()> {
+        self.openings.keep(BTreeSet::new())
     }
 
     fn follow_records(&mut self, outlet: &mut Outlet) -> io::Result<()> {
@@ -129,8 +153,12 @@ impl<'a> PortKeeper<'a> {
         // In this order, since a switchover is removed after its result is written.
         let unsettled = self.workloads.unsettled()?;
         let mut absent = self.workloads.absent()?.into_iter();
-        let is_absent =
-            absent.any(|(workload, _)| WorkloadId::from(&workload) == outlet.record.workload);
+        let left = absent.find(|(left, _)| WorkloadId::from(left) == outlet.record.workload);
+        let is_absent = left.is_some();
+        let described = left.and_then(|(left, _)| left.surroundings);
+        let described = described.into_iter().flat_map(|own| own.ports);
+        let translated = described.filter(|port| port.protocol == "tcp" && port.target.is_some());
+        self.translated = translated.map(|port| port.address).collect();
         self.may_bind = is_absent && !outlet.awaited.iter().any(|key| unsettled.contains(key));
         self.records_read = is_final.then_some(changed_at);
         match is_absent || unsettled.contains(&(outlet.record.id, Role::Source)) {

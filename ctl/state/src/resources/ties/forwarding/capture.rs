@@ -121,7 +121,7 @@ pub struct Circumstances {
     pub forwarded: Option<Vec<Endpoint>>,
     /// The published TCP ports of a container, each with the port inside.
     pub published: Vec<(SocketAddr, u16)>,
-    /// Those whose firewall rules a listener on the host would bypass.
+    /// Those whose firewall rules a listener on the host would bypass, or be shut in by.
     pub firewalled: Vec<SocketAddr>,
 }
 
@@ -303,7 +303,8 @@ impl Lifter<'_> {
                 continue;
             }
             if circumstances.firewalled.contains(&address) {
-                let cause = "the chain DOCKER-USER has rules, or cannot be read";
+                let cause =
+                    "the firewall filters it in the forward hook, or cannot be opened for it";
                 self.not_forwarded(format!("TCP {address}"), cause);
             } else {
                 let hindrance = tree.has_siblings().then_some("it belongs to a pod");

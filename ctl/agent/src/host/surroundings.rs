@@ -1,0 +1,25 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Tells the description and the comparison of a workload's surroundings what else runs on this host.
+
+use crate::host::machine::HostMachine;
+use crate::machine::Machine;
+use crate::membership::candidates;
+use pmig_discovery::surroundings::Inhabitants;
+use pmig_switchover::Workloads;
+use pmig_sys::setns;
+use std::io;
+
+impl HostMachine {
+    pub(super) fn inhabitants(&self) -> io::Result<Inhabitants> {
+        let mut inhabitants = Inhabitants {
+            services: setns::outside(candidates::services)?,
+            ..Inhabitants::default()
+        };
+        if let Some(workloads) = self.state_directory().map(Workloads::new) {
+            inhabitants.residents = workloads.residents()?;
+            let absent = workloads.absent()?.into_iter();
+            inhabitants.absent = absent.map(|(workload, _)| workload).collect();
+        }
+        Ok(inhabitants)
+    }
+}

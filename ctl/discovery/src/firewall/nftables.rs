@@ -1,0 +1,198 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Parses the output of `nft --json list ruleset` (libnftables-json(5)).
+
+use crate::firewall::rules::Chain;
+use crate::firewall::rules::Condition;
+use crate::firewall::rules::Field;
+use crate::firewall::rules::Hook;
+use crate::firewall::rules::Rule;
+use crate::firewall::rules::Ruleset;
+use crate::firewall::rules::Table;
+use crate::firewall::rules::Verdict;
+use serde_json::Value;
+use std::io;
+use std::slice;
+
+/// The statements that neither end a rule nor decide a packet's fate.
+#[rustfmt::skip]
+const WITHOUT_EFFECT: [&str; 8] = ["continue", "counter", "ct helper", "flow", "last", "log", "mangle", "notrack"];
+
+fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), Into::into)
+}
+
+/// A list with one element may be written as that element.
+fn list(value: &Value) -> &[Value] {
+    match value {
+        Value::Null => &[],
+        Value::Array(values) => values,
+        value => slice::from_ref(value),
+    }
+}
+
+fn has_flag(object: &Value, flag: &str) -> bool {
+    list(&object["flags"]).iter().any(|found| found == flag)
+}
+
+/// The objects of one table.
+struct Objects<'a>(Vec<&'a Value>);
+
+impl<'a> Objects<'a> {
+    fn all(&self, kind: &'a str) -> impl Iterator<Item = &'a Value> + '_ {
+        self.0.iter().filter_map(move |object| object.get(kind))
+    }
+
+    /// Returns the elements of a set or map, or else the value itself.
+    fn elements(&self, value: &'a Value) -> &'a [Value] {
+        let name = value.as_str().and_then(|name| name.strip_prefix('@'));
+        let mut sets = self.all("set").chain(self.all("map"));
+        match name.and_then(|name| sets.find(|set| set["name"] == name)) {
+            // Each host bans its own attackers for a while.
+            Some(set) if has_flag(set, "timeout") || has_flag(set, "dynamic") => &[],
+            Some(set) => list(&set["elem"]),
+            None => list(value.get("set").unwrap_or(value)),
+        }
+    }
+
+    fn conditions(&self, left: &Value, operator: &str, right: &[Value]) -> Vec<Condition> {
+        let element = |value: &Value| {
+            let value = value.pointer("/elem/val").unwrap_or(value);
+            match (value.get("prefix"), value.get("range")) {
+                (Some(prefix), _) => format!("{}/{}", text(&prefix["addr"]), prefix["len"]),
+                (_, Some(range)) => format!("{}-{}", text(&range[0]), text(&range[1])),
+                _ => text(value),
+            }
+        };
+        let word = |pointer| left.pointer(pointer).and_then(Value::as_str);
+        // A header implies its protocol.
+        let (mut conditions, header) = (Vec::new(), word("/payload/protocol"));
+        match header {
+            None | Some("th" | "ether" | "vlan") => {}
+            Some("ip") => conditions.push(Condition::is(Field::Family, "ipv4")),
+            Some("ip6") => conditions.push(Condition::is(Field::Family, "ipv6")),
+            Some(protocol) => conditions.push(Condition::is(Field::Protocol, protocol)),
+        }
+        let key = word("/payload/field").or(word("/meta/key"));
+        let field = match (header, key, word("/ct/key")) {
+            _ if !["==", "!=", "in"].contains(&operator) => {
+                Field::Other(format!("{left} {operator}"))
+            }
+            (Some("ip" | "ip6"), Some("saddr"), _) => Field::Source,
+            (Some("ip" | "ip6"), Some("daddr"), _) => Field::Destination,
+            (Some("ip" | "ip6"), Some("protocol" | "nexthdr"), _) => Field::Protocol,
+            (Some(_), Some("dport"), _) => Field::Port,
+            (Some(header), Some(field), _) => Field::Other(format!("{header} {field}")),
+            (_, Some("l4proto"), _) => Field::Protocol,
+            (_, Some("nfproto"), _) => Field::Family,
+            (_, Some("iif" | "iifname"), _) => Field::Input,
+            (_, Some("oif" | "oifname"), _) => Field::Output,
+            (.., Some("state" | "status")) => Field::State,
+            (.., Some("proto-dst")) if word("/ct/dir") == Some("original") => Field::OriginalPort,
+            _ if word("/fib/result") == Some("type") && has_flag(&left["fib"], "daddr") => {
+                Field::AddressType
+            }
+            _ => Field::Other(left.to_string()),
+        };
+        conditions.push(Condition {
+            field,
+            values: right.iter().map(element).collect(),
+            is_negated: operator == "!=",
+        });
+        conditions
+    }
+
+    /// Returns one rule, or one for each element of its verdict map.
+    fn rules(&self, object: &'a Value) -> Vec<Rule> {
+        let mut rule = Rule {
+            comment: object["comment"].as_str().unwrap_or_default().into(),
+            identity: vec!["handle".into(), object["handle"].to_string()],
+            ..Rule::default()
+        };
+        for statement in list(&object["expr"]) {
+            if let Some(map) = statement.get("vmap") {
+                let branch = |pair: &'a Value| {
+                    let (mut branch, key) = (rule.clone(), self.elements(&pair[0]));
+                    branch
+                        .conditions
+                        .extend(self.conditions(&map["key"], "==", key));
+                    self.add(&mut branch, &pair[1]);
+                    branch
+                };
+                return self.elements(&map["data"]).iter().map(branch).collect();
+            }
+            self.add(&mut rule, statement);
+        }
+        vec![rule]
+    }
+
+    fn add(&self, rule: &mut Rule, statement: &'a Value) {
+        for (name, body) in statement.as_object().into_iter().flatten() {
+            match name.as_str() {
+                "match" => rule.conditions.extend(self.conditions(
+                    &body["left"],
+                    &text(&body["op"]),
+                    self.elements(&body["right"]),
+                )),
+                "accept" => rule.verdict = Verdict::Accept,
+                "drop" | "reject" => rule.verdict = Verdict::Drop,
+                "queue" => rule.verdict = Verdict::Queue,
+                "return" => rule.verdict = Verdict::Return,
+                "jump" => rule.verdict = Verdict::Jump(text(&body["target"])),
+                "goto" => rule.verdict = Verdict::Goto(text(&body["target"])),
+                "dnat" => {
+                    let port = body["port"].as_u64().and_then(|port| port.try_into().ok());
+                    rule.verdict = Verdict::Translate(port);
+                    let family = body["family"].as_str();
+                    rule.conditions.extend(family.map(|family| {
+                        Condition::is(Field::Family, if family == "ip" { "ipv4" } else { "ipv6" })
+                    }));
+                }
+                // An ordinary client is within a rate limit.
+                "limit" if body["inv"] != true => {}
+                name if WITHOUT_EFFECT.contains(&name) => {}
+                name => {
+                    let field = Field::Other(name.into());
+                    rule.conditions.push(Condition::is(field, &text(body)));
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn parse(json: &str) -> io::Result<Ruleset> {
+    let document: Value = serde_json::from_str(json)?;
+    let (all, mut ruleset) = (list(&document["nftables"]), Ruleset::new());
+    let tables = all.iter().filter_map(|object| object.get("table"));
+    for table in tables.filter(|table| !has_flag(table, "dormant")) {
+        let is_inside = |object: &&Value| {
+            let mut bodies = object.as_object().into_iter().flatten();
+            bodies.any(|(_, body)| {
+                body["family"] == table["family"] && body["table"] == table["name"]
+            })
+        };
+        let objects = Objects(all.iter().filter(is_inside).collect());
+        let key = Table {
+            family: text(&table["family"]),
+            name: text(&table["name"]),
+            is_legacy: false,
+        };
+        let chains = ruleset.entry(key).or_default();
+        for chain in objects.all("chain") {
+            let hook = chain["hook"].as_str().filter(|_| chain["type"] == "filter");
+            let parsed = Chain {
+                hook: hook.and_then(Hook::named),
+                priority: chain["prio"].as_i64().unwrap_or(0),
+                devices: list(&chain["dev"]).iter().map(text).collect(),
+                drops: chain["policy"] == "drop",
+                is_owned: has_flag(table, "owner"),
+                ..Chain::default()
+            };
+            chains.insert(text(&chain["name"]), parsed);
+        }
+        for rule in objects.all("rule") {
+            let chain = chains.entry(text(&rule["chain"])).or_default();
+            chain.rules.extend(objects.rules(rule));
+        }
+    }
+    Ok(ruleset)
+}
