@@ -14,10 +14,13 @@ use pmig_proto::Side;
 use std::thread;
 use std::time::Duration;
 
-/// How long processes run after the first refused freeze. The pause doubles each time.
+/// How long processes run after the first refused freeze. The pause doubles three times.
 const PAUSE: Duration = Duration::from_millis(10);
+/// How many more freezes may find a process in the middle of a listing. Some programs are there much of the time.
+const LISTING_RETRIES: u32 = 16;
 /// The obstacles that short-lived files cause, or a signal handler or a busy share, and those that an offer with digests may settle.
-const TRANSIENT_OBSTACLES: [&str; 7] = [
+const TRANSIENT_OBSTACLES: [&str; 8] = [
+    destination::DIRECTORY_ORDER.code,
     destination::SHARE_DIFFERS.code,
     destination::FILE_NEWER.code,
     destination::VDSO_BUSY.code,
@@ -43,16 +46,29 @@ pub(crate) enum Step {
 pub(crate) struct Retries {
     step: Step,
     count: u32,
+    /// How many of them were for a listing, and do not count against the limit.
+    listings: u32,
 }
 
 impl Retries {
     pub(crate) fn of(step: Step) -> Self {
-        Self { step, count: 0 }
+        Self {
+            step,
+            count: 0,
+            listings: 0,
+        }
     }
 
     /// Returns whether the step is repeated after `failure`.
-    pub(crate) fn allow(&self, failure: &Failure) -> bool {
+    pub(crate) fn allow(&mut self, failure: &Failure) -> bool {
         let is_refusal = failure.code == FailureCode::NotMovable;
+        let mut codes = failure.obstacles.iter().map(|obstacle| &obstacle.code);
+        if matches!(self.step, Step::Freeze)
+            && codes.any(|code| code == source::DIRECTORY_HALF_READ.code)
+        {
+            self.listings += 1;
+            return self.listings <= LISTING_RETRIES;
+        }
         let (limit, may_pass) = match self.step {
             Step::Offer => (5, is_refusal && are_transient(&failure.obstacles)),
             Step::Freeze => (4, is_refusal),
@@ -62,13 +78,13 @@ impl Retries {
             }
             Step::Migration => (4, is_transient(failure)),
         };
-        may_pass && self.count < limit
+        may_pass && self.count < limit + self.listings
     }
 
     /// Counts a retry, and waits until it is due. The processes must be running.
     pub(crate) fn back_off(&mut self) {
         if matches!(self.step, Step::Freeze) {
-            thread::sleep(PAUSE * (1 << self.count));
+            thread::sleep(PAUSE * (1 << self.count.min(3)));
         }
         self.count += 1;
     }

@@ -32,7 +32,7 @@ static ALTERNATIVES: &[(&Obstacle, &str)] = &[
     (&source::DATA_IMMOVABLE, "remove that cause, or copy it yourself and list it under [leave-dirs] in pmig.toml"),
     (&destination::DATA_IN_DOUBT, "list it in pmig.toml: under [copy-dirs] to take it along, or under [leave-dirs] to do without it"),
     (&source::VISIT_IMPOSSIBLE, "remove the cause in parentheses, or have the program close the file"),
-    (&source::SERVED_DIRECTORY, "migrate without ssh to a host of this release, or give up those files with `pmigctl sever`"),
+    (&source::SERVED_DIRECTORY, "migrate without ssh, or bring it home first"),
     (&source::TIE_UNSAVED, "checkpoint both ends together"),
     (&source::FILE_UNSAVABLE, CLOSE),
     (&source::CONTAINER_AWAITED, "detach or end that client"),

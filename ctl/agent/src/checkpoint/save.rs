@@ -67,12 +67,14 @@ use pmig_state::checkpoint::unrestorable;
 use pmig_state::image::capture_mode::CaptureMode;
 use pmig_state::image::process::Image;
 use pmig_state::image::tree::Tree;
+use pmig_state::resources::file_rules::listing;
 use pmig_state::resources::ties;
 use pmig_state::user::User;
 use pmig_state::vessels::spawn_options::PreparedNamespaces;
 use pmig_switchover::DepartureGuard;
 use pmig_sys::procfs;
 use pmig_sys::procfs::system::available_memory;
+use std::cell::Cell;
 use std::io;
 use std::time::Instant;
 
@@ -80,6 +82,8 @@ use std::time::Instant;
 const MAX_CACHE: u64 = 1 << 30;
 /// With `--stop` each page comes once, and the cache only fills frames.
 const MIN_CACHE: u64 = 4 << 20;
+/// So many freezes avoid the middle of a listing, from which the job could be restored only with that very directory.
+const LISTING_ATTEMPTS: u32 = 8;
 /// The notes of a migration that hold for a checkpoint too.
 static NOTES: [&Obstacle; 8] = [
     &source::CHATTR_LOST,
@@ -320,13 +324,20 @@ impl Save<'_> {
             })?;
         }
         writer.hurry();
+        let attempts = Cell::new(0);
         let freeze = Freeze {
             deadline: agent.options.freeze_deadline,
             cancel: self.cancel,
             leaves_behind: None,
             group: &Group::new(vec![self.cancel.clone()]),
             judge: &|records| {
-                self.judge(records, agent.machine.admit(records)?, CaptureMode::Frozen)
+                let mut obstacles = agent.machine.admit(records)?;
+                if attempts.replace(attempts.get() + 1) < LISTING_ATTEMPTS {
+                    // Records that form no tree have a refusal.
+                    let found = own_tree(records).map(|tree| listing::refusals(&tree, true));
+                    obstacles.extend(found.iter().flat_map(reports));
+                }
+                self.judge(records, obstacles, CaptureMode::Frozen)
                     .map(drop)
             },
         };

@@ -58,7 +58,6 @@ use fuser::Request;
 use fuser::Session;
 use fuser::SessionACL;
 use pmig_relay::files::Place;
-use std::collections::BTreeMap;
 use std::collections::HashMap;
 use std::collections::HashSet;
 use std::ffi::OsStr;
@@ -83,8 +82,15 @@ const LISTED_AHEAD: [&str; 8] = [
 /// The file types that it shows. A device could be taken for a whiteout.
 const KINDS: [u8; 4] = [libc::DT_DIR, libc::DT_LNK, libc::DT_REG, libc::DT_UNKNOWN];
 
-/// The names of a directory at home, each with its inode number and `d_type`.
-type Listing = BTreeMap<Vec<u8>, (u64, u8)>;
+/// The entries of a directory at home.
+#[derive(Debug, Default)]
+struct Listing {
+    /// Each name with its inode number and `d_type`, in the home node's order. overlayfs lists its lowest layer first, so a
+    /// process that migrates in the middle of a listing can go on with it.
+    entries: Vec<(Vec<u8>, u64, u8)>,
+    names: HashSet<Vec<u8>>,
+}
+
 /// What is done with a listing, or with the error number instead.
 type WithListing = Box<dyn FnOnce(&mut Client, Result<Arc<Listing>, i32>) + Send>;
 
@@ -171,7 +177,7 @@ impl FillIn {
             let parent = self
                 .listing(&path[..slash])
                 .filter(|_| !self.unreadable.contains(&path[..slash]));
-            parent.is_some_and(|parent| !parent.contains_key(&path[slash + 1..]))
+            parent.is_some_and(|parent| !parent.names.contains(&path[slash + 1..]))
         });
         match is_missing {
             true => Some(Arc::default()),
@@ -210,7 +216,7 @@ impl Client {
     fn list(&mut self, tid: u32, path: Vec<u8>, then: WithListing) {
         match self.fill_in.as_ref().and_then(|own| own.listing(&path)) {
             Some(known) => then(self, Ok(known)),
-            None => self.list_from(tid, (path, 0), Listing::new(), then),
+            None => self.list_from(tid, (path, 0), Listing::default(), then),
         }
     }
 
@@ -227,7 +233,11 @@ impl Client {
                 Outcome::Entries(some) => {
                     let next = some.last().map(|(_, next, ..)| *next);
                     let some = some.into_iter().filter(|one| KINDS.contains(&one.2));
-                    all.extend(some.map(|(inode, _, kind, name)| (name, (inode, kind))));
+                    for (inode, _, kind, name) in some {
+                        if all.names.insert(name.clone()) {
+                            all.entries.push((name, inode, kind));
+                        }
+                    }
                     if let Some(next) = next.filter(|_| !answer.data.is_empty()) {
                         return client.list_from(tid, (path, next), all, then);
                     }
@@ -291,7 +301,7 @@ impl Client {
                 .any(|own| own.unreadable.contains(&listed))
         };
         let then = move |client: &mut Self, listing: Result<Arc<Listing>, i32>| match listing {
-            Ok(all) if all.contains_key(&name) || is_unreadable(client) => {
+            Ok(all) if all.names.contains(&name) || is_unreadable(client) => {
                 let stat = Call::Stat(Target::Path(place(&path)));
                 let then = move |client: &mut Self, answer: Answered| match (
                     answer.outcome.status(),
@@ -463,7 +473,7 @@ impl Filesystem for Requests {
                     Ok(all) => all,
                     Err(number) => return reply.error(errno(number)),
                 };
-                for (next, (name, (inode, kind))) in (1..).zip(all.iter()).skip(offset as usize) {
+                for (next, (name, inode, kind)) in (1..).zip(&all.entries).skip(offset as usize) {
                     let kind = file_type(u32::from(*kind) << 12);
                     if reply.add(INodeNo(*inode), next, kind, OsStr::from_bytes(name)) {
                         break;

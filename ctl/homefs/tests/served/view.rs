@@ -66,6 +66,19 @@ fn what_the_operating_system_lacks_comes_from_home_and_is_read_only() {
 
 #[test]
 #[ignore = "needs root"]
+fn the_operating_system_lists_the_names_of_home_first_and_in_its_order() {
+    let view = Served::view_of(
+        "mkdir -p usr/bin; cd usr/bin; touch $(ls /usr/bin | head -200) $(seq 200)",
+    );
+    let at_home = fs::read_dir(view.home.join("usr/bin")).expect("listed");
+    let names =
+        at_home.map(|entry| format!("{}\n", entry.expect("an entry").file_name().display()));
+    let (at_home, here): (String, _) = (names.collect(), view.run("ls -U /usr/bin"));
+    assert!(here.starts_with(&at_home) && here.len() > at_home.len());
+}
+
+#[test]
+#[ignore = "needs root"]
 fn the_operating_system_works_while_home_is_unreachable() {
     for uid in [0, NOBODY] {
         let view = Served::with(|setup| {

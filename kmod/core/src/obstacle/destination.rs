@@ -244,6 +244,9 @@ obstacles! {
     FILE_DIFFERS, Refusal, Destination, "F1", "file-differs",
         "{object} is a different file on the destination",
         "put the file on a file system that both hosts mount, or copy it with rsync -a or --copy-files";
+    DIRECTORY_ORDER, Refusal, Destination, "F1", "directory-order",
+        "a process is in the middle of listing {object}, whose entries have another order on the destination",
+        "try again when the program has read it to the end; restore a checkpoint where it was taken";
     FILE_KIND_DIFFERS, Refusal, Destination, "F1", "file-kind-differs",
         "{object} has a different file type on the destination",
         "compare the path on both hosts (stat) and make the types match";

@@ -186,10 +186,13 @@ obstacles! {
         "copy it with --copy-files or --copy-dir, or keep the home node: use no such flag, or drain --temporary";
     SERVED_DIRECTORY, Refusal, Source, "P6", "served-directory",
         "{object} is served from the home node, which this migration or checkpoint cannot preserve",
-        "migrate with --home=auto, without ssh, to this release, or give up those files with `pmigctl sever`";
+        "migrate with --home=auto and without ssh, or bring it home first";
     SERVED_UNREACHABLE, Refusal, Source, "P6", "served-unreachable",
         "{object} is served from the home node, which cannot be reached",
-        "try again when it is back, or give up those files with `pmigctl sever`";
+        "try again when it is back";
+    SERVED_SEVERED, Risk, Source, "P6", "served-severed",
+        "{object} has lost the files of its home node, and would find other files at their paths",
+        "let it finish on this host; if it uses none of those files any more, migrate it with --copy-files";
     LOCAL_SERVICES, Risk, Source, "F5", "new-connections-local",
         "{object} uses services of this host, but its new connections would lead to the destination's",
         "migrate it together with those services";
@@ -530,6 +533,9 @@ obstacles! {
         "migrate both together (select a common ancestor or their cgroup), or have the program close it";
     KERNEL_FILE_HALF, Refusal, Source, "F1", "kernel-file-half-read",
         "{object} is a partly read pseudo file whose remaining text is too long or is regenerated on each read",
+        "try again when the program has read it to the end";
+    DIRECTORY_HALF_READ, Refusal, Source, "F1", "directory-half-read",
+        "a process stays in the middle of listing {object}, whose entries will have another order",
         "try again when the program has read it to the end";
     KERNEL_FILE_PRIVILEGES, Refusal, Source, "F1", "kernel-file-privileges",
         "{object} is a pseudo file (procfs, sysfs …) that was opened with credentials the process no longer has",

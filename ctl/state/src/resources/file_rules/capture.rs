@@ -54,17 +54,18 @@ fn rules(tree: &Tree, mode: CaptureMode) -> Result<BTreeMap<u32, Rule>, CaptureE
     });
     let choose = |of: &OpenFile| -> io::Result<Option<Rule>> {
         let hold = || held::hold(tree, &uses, &places, of);
+        if of.kind() == FileKind::Directory {
+            // The position in a served directory is the home node's own.
+            let has_position = of.file.position.get() != 0
+                && !of.has(open::UNLINKED)
+                && !tree.homefs.serves(&of.path);
+            return match has_position && mode == CaptureMode::Frozen {
+                true => listing::capture(tree, &uses, of, &hold()?).map(Some),
+                false => Ok(None),
+            };
+        }
         if data::is_replicated(tree, &of.path) {
-            let position = of.file.position.get();
-            let is_listed =
-                of.kind() == FileKind::Directory && position != 0 && !of.has(open::UNLINKED);
-            if !is_listed || mode == CaptureMode::Running {
-                return Ok(None);
-            }
-            return Ok(Some(match listing::is_end(hold()?.read()?, position)? {
-                true => Rule::Listed,
-                false => Rule::PartlyListed,
-            }));
+            return Ok(None);
         }
         let is_cache = |path: PathBuf| HOST_CACHES.iter().any(|cache| path.starts_with(cache));
         if of.can_be_offered()

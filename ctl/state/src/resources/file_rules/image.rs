@@ -42,10 +42,40 @@ pub(crate) enum Rule {
     HostCache,
     /// Any file with this BLAKE3 digest will do.
     Digest([u8; 32]),
-    /// A replicated directory that has been read to its end, which has another offset in the replica.
+    /// A directory that has been read to its end, which has another position on each file system.
     Listed,
-    /// A replicated directory that has been read in part. The replica has its entries in another order.
+    /// A directory that has been read in part, and whose entries will have another order. It is refused.
     PartlyListed,
+    /// A directory that has been read in part, and whose entries may have the same order on the destination.
+    Listing(Listing),
+    /// A directory of a network file system, whose positions are valid on all its clients.
+    SharedPosition,
+}
+
+/// The hashes of the names in a directory, before and after a position. They may take several records.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Listing {
+    pub(crate) read: Vec<u64>,
+    pub(crate) unread: Vec<u64>,
+}
+
+impl Rule {
+    /// Divides it into rules that each fit a record.
+    pub(crate) fn split(&self) -> Vec<Self> {
+        const NAMES: usize = 2000;
+        let Self::Listing(Listing { read, unread }) = self else {
+            return vec![self.clone()];
+        };
+        let part = |read: &[u64], unread: &[u64]| {
+            Self::Listing(Listing {
+                read: read.to_vec(),
+                unread: unread.to_vec(),
+            })
+        };
+        let read = read.chunks(NAMES).map(|some| part(some, &[]));
+        read.chain(unread.chunks(NAMES).map(|some| part(&[], some)))
+            .collect()
+    }
 }
 
 /// Something in `/run` that belongs to a service.
@@ -87,6 +117,19 @@ pub(crate) struct FileRules {
     pub(crate) by_file: BTreeMap<u32, Rule>,
     /// Parents come first.
     pub(crate) runtime: Vec<RuntimeFile>,
+}
+
+impl FileRules {
+    /// Adds a result of [`Rule::split`].
+    pub(crate) fn add(&mut self, id: u32, rule: Rule) {
+        match (self.by_file.get_mut(&id), rule) {
+            (Some(Rule::Listing(all)), Rule::Listing(more)) => {
+                all.read.extend(more.read);
+                all.unread.extend(more.unread);
+            }
+            (_, rule) => drop(self.by_file.insert(id, rule)),
+        }
+    }
 }
 
 /// Returns the rule for open file `id`.

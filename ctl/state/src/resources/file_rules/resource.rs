@@ -5,7 +5,6 @@ use crate::engine::prelude::*;
 use crate::engine::resource::Leftover;
 use crate::error::io;
 use crate::image::data;
-use crate::image::file_rules::rule;
 use crate::image::file_rules::FileRules;
 use crate::image::file_rules::Rule;
 use crate::image::records::charge;
@@ -13,10 +12,10 @@ use crate::image::records::parse;
 use crate::image::references::invalid;
 use crate::resources::file_rules::capture;
 use crate::resources::file_rules::create;
+use crate::resources::file_rules::listing;
 use crate::resources::file_rules::runtime_files;
 use crate::resources::file_rules::runtime_files::PidFiles;
 use crate::resources::file_rules::shared_memory::SharedMemory;
-use pmig_core::obstacle::source::DATA_IMMOVABLE;
 use pmig_host::paths::is_below;
 use pmig_host::paths::is_plain;
 use pmig_wire::file::open;
@@ -39,7 +38,7 @@ impl Resource for FileRulesResource {
         }
     }
 
-    /// Digests and caches only compare a file. The other rules are valid only with a workload, which needs root.
+    /// Digests, caches and listings only compare a file. The other rules are valid only with a workload, which needs root.
     fn authorize(&self, _: &User, _: &Tree, _: &mut Demands) {}
 
     fn stages(&self) -> &'static [Stage] {
@@ -49,7 +48,8 @@ impl Resource for FileRulesResource {
                     .map_err(io("list the service's files in /run"))
             }),
             CaptureFileMetadata(|tree, capture| capture::describe(tree, capture.mode)),
-            AdmitTree(refuse_partly_listed),
+            AdmitTree(|tree, _, found| found.extend(listing::refusals(tree, false))),
+            CheckPaths(listing::check),
             RestoreInstalled(|tree, restore| {
                 create::runtime_files(tree, |index| restore.pid(index))
             }),
@@ -71,25 +71,13 @@ impl Leftover for (PidFiles, SharedMemory) {
     }
 }
 
-fn refuse_partly_listed(tree: &Tree, _: CaptureMode, found: &mut Vec<Found>) {
-    for of in &tree.files {
-        if rule(tree, of.id()) == Some(&Rule::PartlyListed) {
-            let object = format!(
-                "{} (a process is in the middle of listing it)",
-                of.display()
-            );
-            found.push(Found::new(&DATA_IMMOVABLE, object));
-        }
-    }
-}
-
 fn decode(tree: &mut Tree, counts: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {
     charge(counts.of(Kind::FileRule), MAX_BYTES, record)?;
     let (header, json) = parse::<FileRule>(record)?;
     let (id, rules) = (header.file.get(), tree.parts.get_mut::<FileRules>());
     let added = match id {
         NOT_OPEN => serde_json::from_slice(json).map(|file| rules.runtime.push(file)),
-        _ => serde_json::from_slice(json).map(|rule| drop(rules.by_file.insert(id, rule))),
+        _ => serde_json::from_slice(json).map(|rule| rules.add(id, rule)),
     };
     added.or_else(|_| invalid(Kind::FileRule, id.into(), "it is malformed"))
 }
@@ -98,10 +86,11 @@ fn encode(tree: &Tree, out: &mut Buffer) {
     let Some(rules) = tree.parts.get::<FileRules>() else {
         return;
     };
-    let open = rules
-        .by_file
-        .iter()
-        .map(|(id, rule)| (*id, serde_json::to_vec(rule)));
+    let open = rules.by_file.iter().flat_map(|(id, rule)| {
+        rule.split()
+            .into_iter()
+            .map(|part| (*id, serde_json::to_vec(&part)))
+    });
     let closed = rules
         .runtime
         .iter()
@@ -125,7 +114,7 @@ fn validate(tree: &Tree) -> Result<(), ImageError> {
                     && !of.has(open::PATH)
             }
             Rule::HostCache => of.can_be_offered() && !of.is_writable(),
-            Rule::Listed | Rule::PartlyListed => is_workload && of.kind() == FileKind::Directory,
+            _ if listing::is_position(rule) => of.kind() == FileKind::Directory,
             _ => is_workload && of.can_be_offered(),
         });
         if !fits {

@@ -27,6 +27,7 @@ use pmig_wire::mount::MountSource;
 use std::fs;
 use std::fs::File;
 use std::io::Write;
+use std::os::fd::AsFd;
 use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::chown;
@@ -240,20 +241,123 @@ fn pid_files_tell_whose_a_directory_is() -> TestResult {
     Ok(())
 }
 
-#[test]
-fn a_listing_is_known_to_be_complete_or_not() -> TestResult {
-    let data = testing::directory();
-    fs::write(data.path().join("entry"), "")?;
-    let mut tree = workload(std::process::id(), &[data.path()]);
-    let file = hold(&mut tree, FileKind::Directory, data.path(), open::READ)?;
-    for (position, expected) in [
-        (listing::end(file.try_clone()?)?, Rule::Listed),
-        (1, Rule::PartlyListed),
-    ] {
-        tree.files[0].file.position.set(position);
-        capture::describe(&mut tree, Frozen)?;
-        assert_eq!(rule(&tree, 1), Some(&expected));
+/// Creates a directory on tmpfs, which lists its entries by their age.
+fn numbered(numbers: impl Iterator<Item = u32>) -> TestResult<tempfile::TempDir> {
+    let directory = tempfile::tempdir_in("/dev/shm")?;
+    for number in numbers {
+        fs::write(directory.path().join(number.to_string()), "")?;
     }
+    Ok(directory)
+}
+
+/// Returns the names from `position` on, each with the position after it.
+fn listed(directory: &File, mut position: u64) -> TestResult<Vec<(Vec<u8>, u64)>> {
+    let mut all = Vec::new();
+    loop {
+        let some = pmig_sys::file::entries(directory.as_fd(), position as i64)?;
+        let Some((_, next, ..)) = some.last() else {
+            return Ok(all);
+        };
+        position = *next;
+        all.extend(some.into_iter().map(|(_, next, _, name)| (name, next)));
+    }
+}
+
+/// Captures a process that has read `count` entries of `directory`. Returns the names that it has yet to read too.
+fn after_reading(
+    mut tree: Tree,
+    directory: &Path,
+    count: usize,
+) -> TestResult<(Tree, Vec<Vec<u8>>)> {
+    let file = hold(&mut tree, FileKind::Directory, directory, open::READ)?;
+    let mut read = listed(&file, 0)?;
+    let unread = read.split_off(count);
+    tree.files[0].file.position.set(read[count - 1].1);
+    capture::describe(&mut tree, Frozen)?;
+    Ok((tree, unread.into_iter().map(|(name, _)| name).collect()))
+}
+
+fn codes(found: Vec<pmig_host::found::Found>) -> Vec<&'static str> {
+    found.iter().map(|one| one.obstacle.code).collect()
+}
+
+#[test]
+fn a_finished_listing_stays_finished_on_another_file_system() -> TestResult {
+    let (here, there) = (numbered(0..50)?, tempfile::tempdir_in("/var/tmp")?);
+    (0..50).try_for_each(|number| fs::write(there.path().join(number.to_string()), ""))?;
+    for (from, to) in [(&here, &there), (&there, &here)] {
+        let (tree, _) = after_reading(testing::image(std::process::id()), from.path(), 52)?;
+        assert_eq!(rule(&tree, 1), Some(&Rule::Listed));
+        let (to, position) = (File::open(to)?, tree.files[0].file.position.get());
+        let end = listing::locate(&to, &Rule::Listed, position)?.ok_or("no position")?;
+        assert_eq!(listed(&to, end)?, []);
+    }
+    Ok(())
+}
+
+#[test]
+fn a_listing_whose_order_will_change_is_refused() -> TestResult {
+    let (data, pid) = (numbered(0..50)?, std::process::id());
+    let mut checkpoint = testing::image(pid);
+    checkpoint.copied.is_checkpoint = true;
+    checkpoint.copied.roots.push(crate::image::trees::Root {
+        path: data.path().as_os_str().as_bytes().to_vec(),
+        is_optional: false,
+        is_shared: false,
+    });
+    for tree in [
+        testing::image(pid),
+        workload(pid, &[data.path()]),
+        checkpoint,
+    ] {
+        let (tree, _) = after_reading(tree, data.path(), 20)?;
+        assert_eq!(
+            codes(listing::refusals(&tree, false)),
+            ["directory-half-read"]
+        );
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_listing_goes_on_with_each_unread_name_or_is_refused() -> TestResult {
+    let (saved, mut tree) = (numbered(0..5000)?, testing::image(std::process::id()));
+    tree.copied.is_checkpoint = true;
+    let (tree, unread) = after_reading(tree, saved.path(), 2500)?;
+    assert_eq!(codes(listing::refusals(&tree, false)), [""; 0]);
+    assert_eq!(
+        codes(listing::refusals(&tree, true)),
+        ["directory-half-read"]
+    );
+    let mut restored = testing::image(testing::free_pid(1));
+    *restored.parts.get_mut() = FileRules::clone(tree.parts.get().ok_or("no rules")?);
+    restored.files = tree.files.clone();
+    testing::add_descriptor(&mut restored, 7, 1, 0);
+    let decoded = Tree::from_records(&restored.to_records())?;
+    assert_eq!(rule(&decoded, 1), rule(&tree, 1));
+
+    // The same order with other positions.
+    let shifted = numbered((5000..5100).chain(0..5000))?;
+    (5000..5100).try_for_each(|number| fs::remove_file(shifted.path().join(number.to_string())))?;
+    restored.files[0].path = shifted.path().as_os_str().as_bytes().to_vec();
+    let is_refused = |tree: &Tree| {
+        let found = restorer::check(tree, Frozen, 0);
+        found.iter().any(|one| one.code == "directory-order")
+    };
+    assert!(!is_refused(&restored));
+    let vessel = testing::built(&restored, &SpawnOptions::default());
+    let mut directory = vessel.copy(7);
+    let position = std::io::Seek::stream_position(&mut directory)?;
+    let rest = listed(&directory, position)?
+        .into_iter()
+        .map(|(name, _)| name);
+    assert!(rest.eq(unread));
+    vessel.kill();
+
+    let reversed = numbered((0..5000).rev())?;
+    restored.files[0].path = reversed.path().as_os_str().as_bytes().to_vec();
+    assert!(is_refused(&restored));
     Ok(())
 }
 

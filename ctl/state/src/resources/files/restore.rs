@@ -7,7 +7,6 @@ use crate::files::plan;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::file_rules;
-use crate::image::file_rules::Rule;
 use crate::resources::file_rules::listing;
 use crate::vessels::batch::BATCH;
 use crate::vessels::opener;
@@ -129,7 +128,7 @@ fn attempt<'a>(
                 opened
             });
         for (of, opener) in run {
-            requests.push(Request::add(restorer, &mut list, of, *opener, directory)?);
+            requests.push(Request::add(restorer, &mut list, of, *opener, directory));
         }
         if let Some(directory) = directory {
             list.attempt("close a directory", libc::SYS_close, args![directory]);
@@ -151,7 +150,8 @@ fn attempt<'a>(
                 let fd = answers.of(request.lifted);
                 let checked = request
                     .check(restorer, &list, of, &answers)
-                    .and_then(|()| request.check_owner(restorer, (of, opener), &answers));
+                    .and_then(|()| request.check_owner(restorer, (of, opener), &answers))
+                    .and_then(|()| listing::restore(restorer, of, fd as u32));
                 match checked {
                     Ok(()) => restorer.keep(of.id(), fd as u32),
                     Err(error) if on_mismatch == OnMismatch::Fail => return Err(error),
@@ -188,7 +188,7 @@ impl Request {
         of: &OpenFile,
         opener: Opener,
         directory: Option<Call>,
-    ) -> Result<Self, VesselError> {
+    ) -> Self {
         let mut calls = Vec::new();
         let mut add = |list: &mut List,
                        what: Cow<'static, str>,
@@ -238,14 +238,7 @@ impl Request {
             let arguments = args![lifted, libc::F_SETFL, status_flags(of) | append];
             add(list, what.into(), libc::SYS_fcntl, arguments, None);
             let position = match file_rules::rule(restorer.tree, of.id()) {
-                Some(Rule::Listed) => plan::look(&of.path)
-                    .and_then(listing::end)
-                    .map_err(VesselError::agent(format!("list {}", of.display())))?,
-                Some(Rule::PartlyListed) => {
-                    return Err(VesselError::Unsupported {
-                        object: of.display(),
-                    })
-                }
+                Some(rule) if listing::is_position(rule) => 0,
                 _ => of.file.position.get(),
             };
             if file_rules::is_log(restorer.tree, of.id()) {
@@ -259,13 +252,13 @@ impl Request {
                 add(list, what.into(), libc::SYS_lseek, arguments, expected);
             }
         }
-        Ok(Self {
+        Self {
             directory,
             opened,
             lifted,
             room,
             calls,
-        })
+        }
     }
 
     /// Checks that root may open the file for a user who cannot. Owner and mode must match the source's, so that the
