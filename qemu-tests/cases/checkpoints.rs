@@ -46,7 +46,7 @@ pub(crate) fn cases() -> Vec<Case> {
         case("periodic_survives_faults: increments go on after a crash of the agent, a full disk and a restore", "periodic"),
         case("periodic_gives_way: a periodic checkpoint gives way to the migration of a session", "gives_way"),
         case("damaged_checkpoints_are_refused: truncated and bit-flipped checkpoints are refused before a process is made", "damaged 10"),
-        case("damaged_pages_kill_the_restored_job: it never sees them, and its user is told", "damaged_late"),
+        case("damaged_pages_kill_the_restored_job: it never sees those that change after the verification, and its user is told", "damaged_late"),
         case("waits_end_after_a_reboot: also those whose deadline precedes the boot", "reboot").spoils(),
         case("damaged_checkpoints_sweep: so are 1,000 of them", "damaged 1000").thorough().timeout(1200),
         Case::new("increment_misses_no_write: a live increment misses no write", writers).shares_agents().timeout(300),

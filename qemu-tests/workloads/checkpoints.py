@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
+from damage import damage_during_restore
 from home_harness import (
     HERE,
     PATIENCE,
@@ -381,13 +382,12 @@ def damaged_late():
     enter("/tmp")
     job = Job(64)
     tool(f"checkpoint --stop {job.pid} whole")
-    data = bytearray(Path("whole").read_bytes())
-    data[len(data) // 2] ^= 1
-    Path("file").write_bytes(data)
-    refused("inspect file", "checkpoint-damaged")
     for options in ["--detach", ""]:
-        refused(f"restore --clone --overwrite {options} file", "the job is killed", "checkpoint-damaged")
+        ok("cp whole file")
+        text = damage_during_restore(Path("file").absolute(), f"--clone --overwrite {options}")
+        assert "the job is killed" in text and "checkpoint-damaged" in text, text
         await_end(job.pid)
+    refused("inspect file", "checkpoint-damaged")
     job.restore("--overwrite whole")
     job.finish()
 

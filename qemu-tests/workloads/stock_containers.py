@@ -9,6 +9,7 @@ import shlex
 import subprocess
 from pathlib import Path
 
+from damage import damage_during_restore
 from engines import has_nothing, is_fenced, move
 from home_harness import HERE, PATIENCE, TOOL, ask, main, run, until, wait_for
 
@@ -219,13 +220,11 @@ def damage_kills_orphans():
         pid = run(0, f"cd /; setsid python3 -c {shlex.quote(job)} </dev/null >/dev/null 2>&1 & echo $!")
         wait_for((WORK / "ready").exists, "the job")
         run(0, f"{TOOL} checkpoint --stop session:{pid} {saved} && ! pgrep -fx 'sleep 9999'")
-        data = bytearray(saved.read_bytes())
-        data[len(data) // 2] ^= 1
-        saved.write_bytes(data)
+        whole = saved.read_bytes()
         for options in ("--detach", ""):
-            # In the foreground the agent writes the cause, which may be after the exit.
-            code, text = ask("run", 0, f"set -o pipefail; {TOOL} restore --clone {options} {saved} 2>&1 | cat")
-            assert code != 0 and "the job is killed" in text, text
+            saved.write_bytes(whole)
+            text = damage_during_restore(saved, f"--clone {options}")
+            assert "the job is killed" in text, text
             until(0, '! pgrep -fx "sleep 9999"')
     finally:
         run(0, f"rm -r {WORK}")

@@ -72,8 +72,6 @@ struct Slot {
     frame: Frame,
     current: u64,
     stored: u64,
-    /// Whether it is known only from the index, and was not verified at the opening.
-    is_indexed: bool,
 }
 
 /// A checkpoint, with the earlier ones whose pages it needs. It returns no data that it has not verified.
@@ -93,7 +91,8 @@ impl Checkpoint {
         Self::open_with(chain, false)
     }
 
-    /// Like [`Self::open`], but verifies the data frames of a large file only when they are read.
+    /// Like [`Self::open`], but verifies the data frames of a large file only when they are read. That is for a chain
+    /// that this host has verified before.
     pub fn open_lazily(chain: Vec<File>) -> Result<Self, ReadError> {
         Self::open_with(chain, true)
     }
@@ -117,22 +116,6 @@ impl Checkpoint {
         };
         windows_of(&own.description.extents).try_for_each(|window| own.slots(window).map(drop))?;
         Ok(own)
-    }
-
-    /// Verifies the frames that [`Self::open_lazily`] has skipped, except those with no valid pages but the `lazy` ones.
-    pub fn verify_except(&self, lazy: &Extents) -> Result<(), ReadError> {
-        let mut skipped: HashMap<Key, u64> = HashMap::new();
-        windows_of(lazy).for_each(|(key, pages)| *skipped.entry(key).or_default() |= pages);
-        let mut frames = Vec::new();
-        for (key, pages) in windows_of(&self.description.extents) {
-            let eager = pages & !skipped.get(&key).unwrap_or(&0);
-            let slots = self.slots((key, eager))?.iter();
-            let slots = slots.filter(|slot| slot.is_indexed && slot.current & eager != 0);
-            frames.extend(slots.map(|slot| slot.frame));
-        }
-        frames.sort_unstable_by_key(|frame| (frame.layer, frame.position));
-        frames.dedup_by_key(|frame| (frame.layer, frame.position));
-        self.verify(&frames)
     }
 
     /// Adds a file to the chain, and lists the frames whose headers are not from its [`index`].
@@ -165,7 +148,7 @@ impl Checkpoint {
                 && sections == 0
                 && (DATA_HEADER as u64..=format::MAX_DATA).contains(&length)
             {
-                self.add(frame, DataHeader::decode(rest)?, entry.is_some())?;
+                self.add(frame, DataHeader::decode(rest)?)?;
             } else if kind == *next_section && length <= format::MAX_SECTION && entry.is_none() {
                 sections += 1;
             } else {
@@ -214,7 +197,7 @@ impl Checkpoint {
         Ok(index::entries(&body).ok_or_else(invalid)?.to_vec())
     }
 
-    fn add(&mut self, frame: Frame, data: DataHeader, is_indexed: bool) -> Result<(), ReadError> {
+    fn add(&mut self, frame: Frame, data: DataHeader) -> Result<(), ReadError> {
         self.frames += 1;
         if self.frames > format::MAX_FRAMES {
             return Err(ReadError::damaged("too many data frames"));
@@ -229,7 +212,6 @@ impl Checkpoint {
             frame,
             current: data.present,
             stored: data.stored,
-            is_indexed,
         });
         Ok(())
     }

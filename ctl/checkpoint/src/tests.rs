@@ -185,13 +185,6 @@ fn a_lazy_reader_finds_damage_when_it_reads_the_frame() {
         ));
         let rest = lazy.read(object(), &(second.end..all.end)).expect("read");
         assert!(rest == memory[second.end as usize..]);
-        lazy.verify_except(&extents(second.clone()))
-            .expect("the others are intact");
-        let all_but_a_page = extents(second.start + PAGE..all.end);
-        assert!(matches!(
-            lazy.verify_except(&all_but_a_page),
-            Err(ReadError::Damaged(_))
-        ));
     });
 }
 

@@ -41,7 +41,7 @@ pub(crate) fn write() -> Result<()> {
 
 /// Prints what [`write`] has read, in the steps of a restore.
 pub(crate) fn read(path: &str) -> Result<()> {
-    let (checkpoint, mut output) = (Checkpoint::open_lazily(vec![File::open(path)?])?, output()?);
+    let (checkpoint, mut output) = (Checkpoint::open(vec![File::open(path)?])?, output()?);
     for extent in checkpoint.extents(Object::memory(1)) {
         for start in extent.clone().step_by(WINDOW as usize) {
             output.write_all(

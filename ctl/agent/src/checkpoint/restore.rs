@@ -74,7 +74,8 @@ impl Restore<'_> {
         )?;
         let _span = tracing::info_span!("restore", %id).entered();
         let mut phases = Phases::new(agent, Role::Destination, id, self.cancel.clone(), observer);
-        let mut saved = phases.run(Phase::Negotiate, |_| Ok(Saved::open_lazily(chain)?))?;
+        // Damage that showed only after the thaw would cost the claim, and the job would have changed its files.
+        let mut saved = phases.run(Phase::Negotiate, |_| Ok(Saved::open(chain)?))?;
         let mut claims = Claims::check(agent, &saved, self.request, self.folder, self.user)?;
         let prepared = phases.run(Phase::Admit, |_| {
             prepare(self, &mut saved, claims.was_restored)

@@ -55,24 +55,7 @@ pub struct Saved {
 impl Saved {
     /// Opens and verifies a full checkpoint and its increments, oldest first.
     pub fn open(chain: Vec<File>) -> Result<Self, ReadError> {
-        Self::decode(Checkpoint::open(chain)?)
-    }
-
-    /// Like [`Self::open`], but the pages that are loaded after the thaw may be verified only then.
-    pub(super) fn open_lazily(chain: Vec<File>) -> Result<Self, ReadError> {
-        let own = Self::decode(Checkpoint::open_lazily(chain)?)?;
-        let lazy = |image: &Image| {
-            (
-                Object::memory(image.host_pid()),
-                ranges::from_wire(&image.sent_ahead),
-            )
-        };
-        own.checkpoint
-            .verify_except(&own.tree.processes.iter().map(lazy).collect())?;
-        Ok(own)
-    }
-
-    fn decode(checkpoint: Checkpoint) -> Result<Self, ReadError> {
+        let checkpoint = Checkpoint::open(chain)?;
         if checkpoint.description.summary.len() > MAX_SUMMARY {
             return Err(ReadError::damaged("its summary is too large"));
         }

@@ -1,0 +1,32 @@
+# SPDX-License-Identifier: GPL-2.0
+"""Damages checkpoints."""
+
+import os
+import subprocess
+from pathlib import Path
+
+from home_harness import PATIENCE, TOOL, ask, wait_for
+
+
+def damage(checkpoint: Path) -> None:
+    """Changes a byte in the middle of the file, which is a page of memory."""
+    with checkpoint.open("r+b") as file:
+        middle = checkpoint.stat().st_size // 2
+        os.pwrite(file.fileno(), bytes([os.pread(file.fileno(), 1, middle)[0] ^ 1]), middle)
+
+
+def damage_during_restore(checkpoint: Path, options: str) -> str:
+    """Damages it after a restore has verified it, and before the thaw. Returns the output of that restore, which fails."""
+
+    def delays() -> int:
+        return int(ask("log", 0)[1].count("a fault was asked for here"))
+
+    ask("kill", 0)
+    ask("start", 0, "--fault destination:commit:delay=10000")
+    before, command = delays(), [TOOL, "restore", *options.split(), str(checkpoint)]
+    restore = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    wait_for(lambda: delays() > before, "the commit")
+    damage(checkpoint)
+    output, _ = restore.communicate(timeout=PATIENCE)
+    assert restore.returncode != 0, output
+    return output
