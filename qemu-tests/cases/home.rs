@@ -157,7 +157,7 @@ case("home_exit_status: a parent gets the real exit status, and a supervisor sta
             "home_files.py faults",
         ),
         case(
-            "home_files_away: a job waits for its unreachable home node, and gets the destination's files only once it is severed",
+            "home_files_away: a job waits for its unreachable home node, and does not get the destination's files once it is severed",
             "home_files.py away",
         )
         .thorough(),

@@ -260,9 +260,10 @@ def faults():
     run(0, "pkill -x pmig-export")
     until(1, f"test -z $({TOOL} ties | grep -o files)")
     job("log.write(b'late')", "EIO")
-    job("both.read(), os.listdir(), os.getcwd()", (b"the same", ["both"], str(JOB)))
-    job("_ = open('new', 'w').write('local')")
-    assert run(1, f"cat {JOB}/new") == "local" and not (JOB / "new").exists()
+    job("both.read()", b"the same")
+    job("os.listdir()", "EIO")
+    job("open('new', 'w')", "EIO")
+    assert run(1, f"ls {JOB}") == "both" and not (JOB / "new").exists()
     job.end()
 
     # A destination with the file that is being written serves it all the same.
@@ -302,13 +303,11 @@ def away():
 
     stop_home()
     run(1, f"{TOOL} sever {moved.pid}")
-    until(1, "[ $(grep -c 1 /dev/shm/home-away) -ge 3 ]")
+    # Its loop ends with the first error.
+    moved.wait_for_end()
+    assert run(1, "cat /dev/shm/home-away") == ""
     ask("start", 0)
     until(0, "! pgrep -x pmig-export")
-    # Its directory is the second host's now.
-    moved.move(0, "files")
-    run(0, f"kill {moved.pid}")
-    moved.wait_for_end()
     run(0, "rm -f /dev/shm/home-away")
 
 

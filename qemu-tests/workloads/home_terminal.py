@@ -155,6 +155,8 @@ def attach():
     wait_for(lambda: not Path(f"/proc/{moved.home_pid}").exists(), "the hang-up to end the deputy")
 
     # It moves on with its terminal, here to where a user can be played.
+    assert "served-severed" in run(1, f"! {TOOL} migrate {moved.pid} node1 2>&1")
+    moved.options = "--copy-files"
     moved.move(0)
     stranger = shell("setpriv", "--reuid=1", "--regid=1", "--clear-groups")
     stranger.type(f"{TOOL} attach {moved.pid}\n")

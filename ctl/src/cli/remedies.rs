@@ -33,6 +33,7 @@ static ALTERNATIVES: &[(&Obstacle, &str)] = &[
     (&destination::DATA_IN_DOUBT, "list it in pmig.toml: under [copy-dirs] to take it along, or under [leave-dirs] to do without it"),
     (&source::VISIT_IMPOSSIBLE, "remove the cause in parentheses, or have the program close the file"),
     (&source::SERVED_DIRECTORY, "migrate without ssh, or bring it home first"),
+    (&source::SERVED_SEVERED, "let it finish on this host"),
     (&source::TIE_UNSAVED, "checkpoint both ends together"),
     (&source::FILE_UNSAVABLE, CLOSE),
     (&source::CONTAINER_AWAITED, "detach or end that client"),

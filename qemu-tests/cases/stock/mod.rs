@@ -9,6 +9,7 @@ use qemu_tests::Cluster;
 mod census;
 mod containers;
 mod data;
+mod files;
 mod jobs;
 mod lifecycle;
 mod maintenance;
@@ -36,6 +37,7 @@ fn scenario(name: &str, script: &str) -> Case {
 pub(crate) fn cases() -> Vec<Case> {
     let subjects = [
         jobs::cases(),
+        files::cases(),
         programs::cases(),
         visitors::cases(),
         memory::cases(),

@@ -1,11 +1,12 @@
 // SPDX-License-Identifier: GPL-2.0
 //! What the client does without its server.
 //!
-//! Requests wait for an unreachable server, as on a hard NFS mount. This host's own directories, which the mounts cover,
-//! answer instead in two cases:
+//! Requests wait for an unreachable server, as on a hard NFS mount, and fail with `EIO` once the tie is severed. This host's own
+//! directories, which the mounts cover, hold other people's files. They answer only for a *twin*, which is an equal copy of a
+//! file that is open for reading:
 //!
-//! - for good once the tie is severed; an open file that they do not have gives `EIO`;
-//! - for the mapped files that they had too at the migration, unless those are locked.
+//! - for the mapped files that they had too at the migration, unless those are locked;
+//! - for any open file once the tie is severed, so that a program keeps its code.
 
 use crate::client::nodes::Side;
 use crate::client::opens::OpenFile;
@@ -22,8 +23,12 @@ use crate::protocol::Target;
 use crate::protocol::NO_REPLY;
 use nix::errno::Errno;
 use pmig_relay::files::Place;
+use pmig_relay::view;
 use pmig_sys::procfs;
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 use std::time::Duration;
 use std::time::Instant;
 
@@ -121,7 +126,9 @@ impl Client {
         let (theirs, place) = (file.read_only?, self.nodes.path(file.node)?);
         let stat = Request::Stat(Target::Path(place.clone()));
         match self.apply_locally(NO_REPLY, stat, &[])? {
-            (Outcome::Attributes(own), _) if own.is_like(&theirs) => Some(place),
+            (Outcome::Attributes(own), _) if own.is_like(&theirs) && !own.is_directory() => {
+                Some(place)
+            }
             _ => None,
         }
     }
@@ -146,16 +153,28 @@ impl Client {
         self.files.insert(handle, file);
     }
 
-    /// Returns the answer of this host's directories to a request that waits for the server and only reads.
+    /// Returns whether this host answers a request once the tie is severed: it reads a twin, or the operating system.
+    pub(super) fn outlasts_sever(&self, request: &Request) -> bool {
+        if let Some(handle) = request.handle() {
+            let is_twin = self
+                .files
+                .get(&handle)
+                .is_some_and(|own| own.side == Side::Local);
+            return is_twin
+                && (request.only_reads()
+                    || matches!(request, Request::Flush(..) | Request::Sync(..)));
+        }
+        let is_system = |place: &&mut Place| {
+            let path = Path::new("/").join(OsStr::from_bytes(&place.path));
+            self.fill_in.is_some() && view::FILLED_IN.iter().any(|top| path.starts_with(top))
+        };
+        request.only_reads() && request.clone().places().iter().all(is_system)
+    }
+
+    /// Returns this host's answer to a request that was waiting for the server when the tie was severed.
     fn try_locally(&mut self, id: u64) -> Option<Answer> {
         let request = self.pending.get(&id)?.request.clone();
-        if let Some(handle) = request.handle() {
-            self.files
-                .get(&handle)
-                .filter(|own| own.side == Side::Local)?;
-        }
-        request
-            .only_reads()
+        self.outlasts_sever(&request)
             .then(|| self.apply_locally(id, request, &[]))?
     }
 
@@ -216,13 +235,7 @@ impl Client {
         let handles: Vec<Handle> = self.files.keys().copied().collect();
         handles.into_iter().for_each(|handle| self.localize(handle));
         for (id, _) in self.waiting_for_home() {
-            // After `ESTALE` the kernel resolves a path again.
-            let has_path = self
-                .pending
-                .get(&id)
-                .is_some_and(|own| own.request.handle().is_none());
-            let error = if has_path { Errno::ESTALE } else { Errno::EIO };
-            let answer = self.try_locally(id).unwrap_or(failed(error));
+            let answer = self.try_locally(id).unwrap_or(failed(Errno::EIO));
             self.finish(id, Side::Local, answer);
         }
         self.stream.abandon();

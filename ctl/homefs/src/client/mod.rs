@@ -359,13 +359,13 @@ impl Client {
                 ));
                 Some(failed(Errno::EIO))
             }
+            _ if self.is_severed && !self.outlasts_sever(&request) => Some(failed(Errno::EIO)),
             (Ok(own), Side::Local) => {
                 // The client of a user's job has no more than his rights on this host.
                 let own = own.as_ref().filter(|_| self.checks_permissions());
                 credentials::with(own, || self.apply_locally(id, request.clone(), data))
                     .unwrap_or_else(|error| Some(failure(&error)))
             }
-            (_, Side::Home) if self.is_severed => Some(failed(Errno::EIO)),
             (Ok(own), Side::Home) => {
                 context.dentries = self.dentries_of(tid, &mut request);
                 match self.is_welcome {

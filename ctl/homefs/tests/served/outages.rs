@@ -99,13 +99,12 @@ fn a_sever_fails_delayed_writes_and_ends_the_cache() {
         log.sync_all().map_err(|error| error.raw_os_error()),
         Err(Some(libc::EIO))
     );
-    assert_eq!(
-        fs::read_to_string(rig.away.join("d/f")).expect("read"),
-        "destination\n"
-    );
-    until(|| !rig.away.join("d/only").exists());
+    let is_lost = |name| {
+        fs::read(rig.away.join(name)).is_err_and(|error| error.raw_os_error() == Some(libc::EIO))
+    };
+    until(|| is_lost("d/f") && is_lost("d/only"));
     let found = nix::sys::stat::fstatat(&directory, "f", nix::fcntl::AtFlags::empty());
-    assert_eq!(found.map(|own| own.st_size), Ok(12));
+    assert_eq!(found.map(|own| own.st_size), Err(nix::errno::Errno::EIO));
 }
 
 #[test]

@@ -189,15 +189,31 @@ fn a_confined_view_has_no_setuid_programs() {
 
 #[test]
 #[ignore = "needs root"]
-fn a_severed_view_has_the_paths_of_this_host() {
-    let view = Served::view();
-    let file = view.covered.join("file");
-    fs::write(&file, "local").expect("written");
-    fs::set_permissions(&file, PermissionsExt::from_mode(0o644)).expect("set");
-    let script = format!("cat {} 2>/dev/null || echo missing", file.display());
-    assert_eq!(view.run(&script), "missing\n");
-    order(&view.client, &Order::Sever);
-    crate::until(|| view.run(&script) == "local");
+fn a_severed_view_has_only_the_operating_system() {
+    for uid in [0, NOBODY] {
+        let view = Served::with(|setup| (setup.uid, setup.view) = (uid, Some("")));
+        let file = view.covered.join("file");
+        fs::write(&file, "local").expect("written");
+        for (path, mode) in [(&file, 0o666), (&view.covered, 0o777)] {
+            fs::set_permissions(path, PermissionsExt::from_mode(mode)).expect("set");
+        }
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("bound");
+        let address = listener.local_addr().expect("an address");
+        let program = format!(
+            "import socket
+path = {file:?}
+calls = [lambda: open(path), lambda: open(path, 'w'), lambda: os.unlink(path), lambda: os.mkdir(path + '.new'), lambda: os.stat('/usr/share/none')]
+print(*map(fails, calls), 'passwd' in os.listdir('/etc'), fails(lambda: socket.socket().connect(('127.0.0.1', {}))))",
+            address.port()
+        );
+        assert_eq!(
+            view.python(&program),
+            "ENOENT ENOENT ENOENT ENOENT ENOENT True None\n"
+        );
+        order(&view.client, &Order::Sever);
+        until(|| view.python(&program) == "EIO EIO EIO EIO ENOENT True ECONNREFUSED\n");
+        assert_eq!(fs::read_to_string(&file).expect("read"), "local");
+    }
 }
 
 #[test]

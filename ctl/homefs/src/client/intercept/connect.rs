@@ -6,13 +6,11 @@
 
 use crate::client::intercept::job;
 use crate::client::intercept::Interceptor;
-use crate::credentials;
 use crate::protocol::Address;
 use crate::protocol::Outcome;
 use crate::protocol::SocketRequest;
 use crate::protocol::FIRST_ACCEPTED;
 use crate::sockets;
-use crate::store::paths;
 use nix::errno::Errno;
 use nix::fcntl;
 use nix::fcntl::OFlag;
@@ -225,22 +223,16 @@ impl Interceptor {
                 } else {
                     0
                 },
-            address: address.clone(),
+            address,
             user: user.clone(),
         };
-        let peer_ids = match (self.call(call.tid, request)?, address) {
+        let peer_ids = match self.call(call.tid, request)? {
             // A socket with another user's credentials could be passed to a daemon that believes them.
-            (Some(Outcome::Connected(_)), _) if self.is_confined => [user.uid, user.gid],
-            (Some(Outcome::Connected(ids)), _) => ids,
-            (Some(_), _) => return Err(Errno::EIO.into()),
-            // The paths of a severed view are this host's, but their inodes are not.
-            (None, Address::File(path)) => {
-                credentials::become_user(&user)?;
-                let file = paths::resolve(&File::open("/")?, &path)?;
-                return net::connect(theirs.as_fd(), &sockets::name_of(&file)?)
-                    .map(|()| Verdict::Done);
-            }
-            (None, _) => return Ok(Verdict::Continue),
+            Some(Outcome::Connected(_)) if self.is_confined => [user.uid, user.gid],
+            Some(Outcome::Connected(ids)) => ids,
+            Some(_) => return Err(Errno::EIO.into()),
+            // Whoever listens at that address on this host is not the one at home.
+            None => return Ok(Verdict::Failed(libc::ECONNREFUSED)),
         };
         match wire(&theirs, kind, &asked, peer_ids) {
             Ok(own) => self.take(channel, Some((own, peer_ids))),

@@ -120,6 +120,12 @@ fn outline(pid: u32) -> Result<ClientOutline, CaptureError> {
     describe(pid).map_err(io("ask the homefs client for its state"))
 }
 
+/// Returns whether the processes have lost the files of their home node.
+pub(super) fn is_severed(tree: &Tree) -> Result<bool, CaptureError> {
+    let outline = tree.homefs.client.map(outline).transpose()?;
+    Ok(outline.is_some_and(|own| own.is_severed))
+}
+
 /// Returns what the processes see of their home node, and whether that can be reached.
 pub(super) fn served(tree: &Tree) -> Result<Option<(HomefsImage, bool)>, CaptureError> {
     let outline = tree.homefs.client.map(outline).transpose()?;

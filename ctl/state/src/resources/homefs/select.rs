@@ -46,6 +46,20 @@ pub fn select(
     copies_files: bool,
     options: &MigrateOptions,
 ) -> Result<Vec<Found>, CaptureError> {
+    let mut found = choose(tree, copies_files, options)?;
+    // These ask for the destination's files.
+    let emigrates = copies_files || matches!(options.home, HomeMode::Never | HomeMode::Sever);
+    if (options.is_checkpoint || !emigrates) && capture::is_severed(tree)? {
+        found.push(Found::process(&source::SERVED_SEVERED));
+    }
+    Ok(found)
+}
+
+fn choose(
+    tree: &mut Tree,
+    copies_files: bool,
+    options: &MigrateOptions,
+) -> Result<Vec<Found>, CaptureError> {
     let is_plain = may_have_ties(tree, options.home) && has_hosts_ipc(tree);
     if let Some((image, is_linked)) = capture::served(tree)? {
         return Ok(go_on(tree, (image, is_linked), is_plain, options));
