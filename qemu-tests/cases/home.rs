@@ -153,7 +153,7 @@ case("home_exit_status: a parent gets the real exit status, and a supervisor sta
         )
         .shares_agents(),
         case(
-            "home_files_faults: served files outlive both agents, and without the home node paths are the destination's",
+            "home_files_faults: served files outlive both agents, and without the home node paths fail",
             "home_files.py faults",
         ),
         case(
