@@ -73,9 +73,12 @@ def generated(seed: int) -> None:
     run(0, f"systemctl set-property {unit} {' '.join(limits[:3])} && systemctl set-property --runtime {unit} {' '.join(limits[3:])}")
     for source in (0, 1):
         moves_as_it_is(source, unit)
-        found = run(1 - source, f"cat /run/credentials/{unit}/{{token,imported.key}} /sys/fs/cgroup/system.slice/{unit}/memory.max")
+        root = f"/proc/$(systemctl show --value -p MainPID {unit})/root"
+        found = run(1 - source, f"cat {root}/run/credentials/{unit}/{{token,imported.key}} /sys/fs/cgroup/system.slice/{unit}/memory.max")
         assert found.split() == ["secret-token", "secret-imported.key", str(200 << 20)], found
     assert run(1, f"find /etc/systemd/system /etc/systemd/system.control /run/systemd/system* -path '*{unit}*' ! -type d 2>/dev/null || true") == ""
+    write(0, "/etc/credstore/token", "rotated")
+    assert "its credential token" in refusals(unit)["service-state"]
     run(0, f"systemctl disable --now {unit} && rm -rf /{{etc,run}}/systemd/system{{,.control}}/{unit}* /etc/credstore/{{token,imported.key}}")
 
 
@@ -120,7 +123,7 @@ def refused() -> None:
 
 
 def pulled_in() -> None:
-    """Like PostgreSQL's clusters, it is not enabled itself, and what wants it is disabled on the destination."""
+    """It is not enabled itself, and what wants it is disabled on the destination."""
     unit, parent = "pulled.service", "/etc/systemd/system/umbrella.service"
     write(0, f"/etc/systemd/system/{unit}", "[Service]", f"ExecStart={SLEEPER}", "[Install]", "WantedBy=multi-user.target")
     for host in (0, 1):
@@ -135,11 +138,26 @@ def pulled_in() -> None:
     run(1, f"rm {parent}")
 
 
+def postgres() -> None:
+    """A generator makes postgresql.service want each cluster."""
+    unit = "postgresql@17-main.service"
+    run(0, "pg_createcluster 17 main -- --no-sync")
+    run(1, "systemctl disable postgresql")
+    run(0, f"systemctl enable postgresql && systemctl start {unit}")
+    is_wanted = f"systemctl list-dependencies --all --plain multi-user.target | grep -F {unit}"
+    run(0, f"{is_wanted} && pmigctl migrate {unit} node2")
+    run(1, f"{is_wanted} && pmigctl migrate {unit} node1")
+    until(1, f"! {is_wanted}")
+    run(0, f"test $(systemctl is-enabled {unit}) = enabled-runtime && systemctl disable postgresql && systemctl stop {unit} && pg_dropcluster 17 main")
+
+
 def of_a_user() -> None:
     """The next start of the user's manager would start a second copy."""
     path, control = "/etc/systemd/user/private.service", "runuser -u user -- env XDG_RUNTIME_DIR=/run/user/1000 systemctl --user"
-    write(0, path, "[Service]", f"ExecStart={SLEEPER}", "[Install]", "WantedBy=default.target")
-    pid = run(0, f"systemctl start user@1000 && {control} --quiet enable --now private && {control} show --value -p MainPID private")
+    daemon = ["Type=forking", "GuessMainPID=no", f"ExecStart=/usr/bin/setsid --fork {SLEEPER}"]
+    write(0, path, "[Service]", *daemon, "[Install]", "WantedBy=default.target")
+    run(0, f"systemctl start user@1000 && {control} enable --now private")
+    pid = run(0, f"cat /sys/fs/cgroup$({control} show --value -p ControlGroup private)/cgroup.procs")
     assert refusals(pid)["user-service"] == "private.service (WantedBy=)"
     code, text = ask("run", 0, f"pmigctl checkpoint --stop {pid} /var/tmp/private.pmig")
     assert code == 4 and "user-service" in text, (code, text)
@@ -147,4 +165,4 @@ def of_a_user() -> None:
 
 
 if __name__ == "__main__":
-    main({"generated": generated, "transient": transient, "refused": refused, "pulled_in": pulled_in, "of_a_user": of_a_user})
+    main({"generated": generated, "transient": transient, "refused": refused, "pulled_in": pulled_in, "postgres": postgres, "of_a_user": of_a_user})

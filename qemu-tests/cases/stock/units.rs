@@ -25,6 +25,10 @@ pub(super) fn cases() -> Vec<Case> {
             "stock_units.py pulled_in",
         ),
         scenario(
+            "service_starts_at_boot_where_it_lives: a cluster of PostgreSQL, where postgresql.service is disabled",
+            "stock_units.py postgres",
+        ).spoils(),
+        scenario(
             "enabled_user_service_is_refused: its manager would start a second copy",
             "stock_units.py of_a_user",
         ),

@@ -6,23 +6,30 @@ use pmig_host::view;
 use pmig_sys::gone::UnlessGone;
 use std::fs;
 use std::io;
-use std::os::unix::fs::FileTypeExt;
 use std::path::Path;
+use std::path::PathBuf;
 
 /// The stores that the destination has too: the first is searched for the service's data, the second is its package's.
 const STORES: [&str; 2] = ["/etc/credstore", "/usr/lib/credstore"];
 
+/// Returns the `$CREDENTIALS_DIRECTORY` of the service `name`.
+pub(super) fn directory(name: &str) -> PathBuf {
+    Path::new("/run/credentials").join(name)
+}
+
 /// Returns the names of the credentials that the running service `name` has.
 pub(super) fn names(name: &str) -> io::Result<Vec<String>> {
-    let directory = view::on_host(&Path::new("/run/credentials").join(name));
-    let entries = fs::read_dir(directory).unless_gone()?.into_iter().flatten();
+    let entries = fs::read_dir(view::on_host(&directory(name)))
+        .unless_gone()?
+        .into_iter()
+        .flatten();
     entries
         .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
         .collect()
 }
 
 /// Returns a credential that another host could not load: one that is encrypted for this host, was passed to it at boot, was read from a
-/// socket, or whose file is gone.
+/// socket, or whose file has changed since.
 pub(super) fn immovable(name: &str) -> io::Result<Option<String>> {
     let held = names(name)?;
     if held.is_empty() {
@@ -41,9 +48,13 @@ pub(super) fn immovable(name: &str) -> io::Result<Option<String>> {
         let source = origin.map_or(&id, |(_, source)| source);
         let mut can_load = literal.iter().any(|(own, _)| *own == id);
         for store in STORES {
-            let found =
-                fs::metadata(view::on_host(&Path::new(store).join(source))).unless_gone()?;
-            can_load |= found.is_some_and(|found| !found.file_type().is_socket());
+            let path = view::on_host(&Path::new(store).join(source));
+            can_load |= match fs::metadata(&path).unless_gone()? {
+                Some(found) if found.is_file() => {
+                    fs::read(path)? == fs::read(view::on_host(&directory(name).join(&id)))?
+                }
+                found => found.is_some_and(|found| found.is_dir()),
+            };
         }
         if !can_load {
             return Ok(Some(id));

@@ -24,9 +24,10 @@ use pmig_core::obstacle::unit::SERVICE_DIFFERS;
 use pmig_core::obstacle::unit::SERVICE_STATE;
 use pmig_host::found::Found;
 use pmig_host::process::cgroup_of;
+use pmig_host::process_tree;
 use pmig_host::view;
 use pmig_host::workload::Workload;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
@@ -53,17 +54,24 @@ pub fn obstacles(services: &[ServiceImage], pids: &[u32]) -> io::Result<Vec<Foun
         let states = immovable_state(service, &unit)?.into_iter();
         all.extend(states.map(|state| Found::new(&SERVICE_STATE, format!("{name} ({state})"))));
     }
-    let mut of_users = BTreeSet::new();
+    let mut of_users = BTreeMap::new();
     for pid in pids {
-        of_users.extend(user_service(&cgroup_of(*pid)?));
+        if let Some(service) = user_service(&cgroup_of(*pid)?) {
+            of_users.entry(service).or_insert(*pid);
+        }
     }
-    for (manager, name) in of_users {
+    for ((manager, name), first) in of_users {
         let wanted = format!("MainPID,Restart,WantedBy,RequiredBy,BoundBy,{STARTERS},{HOOKS}");
         let unit = manager.properties(Some(&name), &wanted)?;
-        if word(&unit, "MainPID")
-            .parse()
-            .is_ok_and(|main| pids.contains(&main))
-        {
+        let is_service = match word(&unit, "MainPID").parse().unwrap_or(0) {
+            // A daemon that has forked may be no main process. Unlike a job that it runs, it has no parent in the unit.
+            0 => {
+                let above = process_tree::parent(first).map(cgroup_of).transpose()?;
+                above.and_then(|cgroup| user_service(&cgroup)) != Some((manager, name.clone()))
+            }
+            main => pids.contains(&main),
+        };
+        if is_service {
             all.extend(triggers(manager, &unit)?);
             all.extend(
                 reacts_to_kill(&unit)
@@ -90,7 +98,7 @@ fn immovable_state(service: &ServiceImage, unit: &Properties) -> io::Result<Vec<
         );
     }
     all.extend(credentials::immovable(&service.name)?.map(|id| {
-        format!("its credential {id}, which has no unencrypted file in /etc/credstore or at a path in LoadCredential=")
+        format!("its credential {id}, which is encrypted, or differs from its file in /etc/credstore or LoadCredential=")
     }));
     let ours = [INERT, STANDBY].concat();
     let overriding = service

@@ -109,7 +109,10 @@ pub(super) fn future_directories(
     unit: Option<&UnitImage>,
     has_unit_file: bool,
 ) -> io::Result<Option<Vec<PathBuf>>> {
-    let known = directories(name)?;
+    let mut known = directories(name)?;
+    known
+        .iter_mut()
+        .for_each(|all| all.push(credentials::directory(name)));
     let is_unknown = known.is_none()
         && is_managed()
         && word(&properties(Some(name), "LoadState")?, "LoadState") == "not-found";
