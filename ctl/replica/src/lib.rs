@@ -95,6 +95,8 @@ pub use sender::Sender;
 pub use sender::Source;
 pub use tree_digest::digest;
 pub use tree_digest::digest_with;
+pub use tree_digest::inode_digest;
+pub use tree_digest::inode_digests;
 
 const _: () = {
     const fn assert_send<T: Send>() {}

@@ -1,13 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
-//! A digest by which two hosts find out whether they have the same small tree.
+//! Digests by which two hosts find out whether they have the same small tree, and one host what has changed in a tree.
 
 use crate::inode;
 use crate::inode::Inode;
 use crate::wire::Attributes;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::id_map::IdMap;
 use rustix::fs;
 use rustix::fs::FileType;
 use rustix::fs::OFlags;
+use std::collections::BTreeMap;
 use std::io;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
@@ -28,8 +30,7 @@ pub fn digest(path: &Path, excluded: &[PathBuf]) -> io::Result<Option<String>> {
 
 /// Like [`digest`], of a copy whose owners and ACLs `map` has translated.
 pub fn digest_with(path: &Path, excluded: &[PathBuf], map: &IdMap) -> io::Result<Option<String>> {
-    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let root = Inode::new(fs::open(path, flags, fs::Mode::empty())?)?;
+    let root = open_root(path)?;
     let excluded: Vec<_> = excluded.iter().map(|entry| path.join(entry)).collect();
     let is_excluded = |entry: &[u8]| excluded.contains(&path.join(inode::as_path(entry)));
     let entries = match list(&root, is_excluded) {
@@ -40,10 +41,47 @@ pub fn digest_with(path: &Path, excluded: &[PathBuf], map: &IdMap) -> io::Result
     let mut hasher = blake3::Hasher::new();
     for entry in entries {
         if let Some(inode) = find(&root, &entry)? {
-            hasher.update(&describe(&entry, inode, map)?);
+            hasher.update(&describe(&entry, inode, map, MAX_BYTES + 1)?);
         }
     }
     Ok(Some(hasher.finalize().to_string()))
+}
+
+/// Hashes the same properties of each inode of a tree of any size, by its path relative to `root`.
+pub fn inode_digests(root: &Path, excluded: &[PathBuf]) -> io::Result<BTreeMap<PathBuf, String>> {
+    let excluded: Vec<_> = excluded.iter().map(|entry| root.join(entry)).collect();
+    let (top, mut pending, mut digests) = (open_root(root)?, vec![PathBuf::new()], BTreeMap::new());
+    while let Some(path) = pending.pop() {
+        let Some(inode) = find(&top, path.as_os_str().as_bytes())? else {
+            continue;
+        };
+        if inode.file_type() == FileType::Directory {
+            let names = inode.names().unless_gone()?.into_iter().flatten();
+            let children = names.map(|name| path.join(inode::as_path(&name)));
+            pending.extend(children.filter(|child| !excluded.contains(&root.join(child))));
+        }
+        digests.insert(path, hash(inode)?);
+    }
+    Ok(digests)
+}
+
+/// Returns one of the [`inode_digests`], unless that inode is missing.
+pub fn inode_digest(root: &Path, path: &Path) -> io::Result<Option<String>> {
+    let Some(top) = open_root(root).unless_gone()? else {
+        return Ok(None);
+    };
+    find(&top, path.as_os_str().as_bytes())?
+        .map(hash)
+        .transpose()
+}
+
+fn hash(inode: Inode) -> io::Result<String> {
+    Ok(blake3::hash(&describe(b"", inode, &IdMap::default(), u64::MAX)?).to_string())
+}
+
+fn open_root(path: &Path) -> io::Result<Inode> {
+    let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    Inode::new(fs::open(path, flags, fs::Mode::empty())?)
 }
 
 /// The root need not be a directory.
@@ -80,13 +118,13 @@ fn list(root: &Inode, is_excluded: impl Fn(&[u8]) -> bool) -> io::Result<Option<
     Ok((bytes <= MAX_BYTES).then_some(paths))
 }
 
-fn describe(path: &[u8], inode: Inode, map: &IdMap) -> io::Result<Vec<u8>> {
+fn describe(path: &[u8], inode: Inode, map: &IdMap, limit: u64) -> io::Result<Vec<u8>> {
     let inode = inode.open(OFlags::RDONLY)?;
     let mut contents = blake3::Hasher::new();
     let mut attributes = Attributes::capture(&inode)?;
     attributes.translate(map);
     if inode.file_type() == FileType::RegularFile {
-        contents.update_reader((&inode.file).take(MAX_BYTES + 1))?;
+        contents.update_reader((&inode.file).take(limit))?;
     }
     let attributes = Attributes {
         atime: (0, 0),

@@ -9,6 +9,7 @@ use crate::records::held_entry;
 use crate::records::Switchover;
 use crate::records::Workloads;
 use crate::settle::RollbackGuard;
+use pmig_host::found::Found;
 use pmig_host::set_aside::Entry;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Workload;
@@ -66,6 +67,7 @@ impl Workloads {
                     copy,
                     displaced: None,
                     is_installed: false,
+                    changes: None,
                 });
             }
             self.begin(
@@ -246,7 +248,16 @@ impl ArrivalGuard {
         if !self.is_installed {
             workloads.locked(|| workloads.install(switchover))?;
             self.is_installed = true;
-            return Ok(());
+            return setns::outside(|| {
+                let baseline = workloads.baseline(&switchover.workload)?;
+                if baseline.is_empty() {
+                    return Ok(());
+                }
+                for placement in &mut switchover.placements {
+                    placement.find_changes(&baseline)?;
+                }
+                workloads.save_switchover(switchover)
+            });
         }
         let mut files = switchover
             .placements
@@ -257,6 +268,19 @@ impl ArrivalGuard {
             Some(_) => setns::outside(|| files.try_for_each(Placement::relink)),
             None => Ok(()),
         }
+    }
+
+    /// Returns the refusals for what both hosts have changed. Call it after each [`Self::install`].
+    pub fn conflicts(&self) -> io::Result<Vec<Found>> {
+        let placements = &self.rollback.switchover.placements;
+        if placements
+            .iter()
+            .all(|placement| placement.changes.is_none())
+        {
+            return Ok(Vec::new());
+        }
+        let found = setns::outside(|| placements.iter().map(Placement::conflicts).collect());
+        found.map(|found: Vec<Vec<Found>>| found.concat())
     }
 
     /// Leaves it to the outcome of the migration. The processes are parked.

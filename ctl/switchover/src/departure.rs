@@ -108,6 +108,7 @@ impl Workloads {
             self.save_residence(&Residence {
                 workload,
                 rival: rival.or(known.rival),
+                is_origin: true,
                 ..Residence::default()
             })?;
             Ok(lineage)
@@ -161,15 +162,15 @@ impl Workloads {
         require_none(self.check_departure(workload)?)?;
         let switchover = self.locked(|| {
             self.require_settled(&workload.name)?;
-            let (mounts, brought) = (
-                mountinfo::of("self")?,
-                self.residence(&workload.name)?.brought,
-            );
+            self.remove_baseline(&workload.name)?;
+            let (mounts, known) = (mountinfo::of("self")?, self.residence(&workload.name)?);
+            let brought = &known.brought;
             let copies = brought
                 .iter()
                 .map(|placement| &placement.item)
                 .filter(|item| {
                     item.treatment == Treatment::Copied
+                        && !known.drains(workload)
                         && !moved(workload).any(|other| usage::overlap(item, other))
                 });
             let mut placements = Vec::new();
@@ -200,6 +201,7 @@ impl Workloads {
                     copy,
                     displaced,
                     is_installed: true,
+                    changes: None,
                 });
             }
             self.begin(migration, Role::Source, workload, handover, placements)
@@ -216,6 +218,27 @@ impl Workloads {
 pub struct DepartureGuard(pub(crate) RollbackGuard);
 
 impl DepartureGuard {
+    /// On the workload's home, records the state of what stays in place: its copied items, and those that are `shared` with the
+    /// destination. It reads them all, and precedes the rounds.
+    pub fn record_baseline(&self, shared: &[DataItem]) -> io::Result<()> {
+        let (workloads, switchover) = (&self.0.workloads, &self.0.switchover);
+        let workload = &switchover.workload;
+        let known = workloads.residence(&workload.name)?;
+        let is_copied =
+            |item: &&DataItem| item.treatment == Treatment::Copied && item.carrier.is_none();
+        let mut items = Vec::from_iter(workload.items.iter().filter(is_copied).chain(shared));
+        items.retain(|item| {
+            switchover
+                .placements
+                .iter()
+                .all(|leaving| leaving.item.path != item.path)
+        });
+        match !items.is_empty() && (known.is_origin || known.drains(workload)) {
+            true => setns::outside(|| workloads.save_baseline(&workload.name, &items)),
+            false => Ok(()),
+        }
+    }
+
     /// Fences the frozen workload on disk, before the decision is journaled.
     pub fn fence(&mut self) -> io::Result<()> {
         self.0

@@ -100,6 +100,16 @@ pub(crate) fn link(from: &Path, to: &Path) -> io::Result<()> {
     new.sync_all()
 }
 
+/// Replaces `to` atomically by a link to `from`, by way of the name `temporary`.
+pub(crate) fn link_over(from: &Path, to: &Path, temporary: &Path) -> io::Result<()> {
+    unlink(temporary).unless_gone()?;
+    link(from, temporary)?;
+    crash_point()?;
+    let ((old, old_name), (new, new_name)) = (open_parent(temporary)?, open_parent(to)?);
+    renameat2(&old, old_name, &new, new_name, RenameFlags::empty())?;
+    new.sync_all()
+}
+
 pub(crate) fn unlink(path: &Path) -> io::Result<()> {
     crash_point()?;
     let (parent, name) = open_parent(path)?;

@@ -17,6 +17,7 @@
 
 mod admission;
 mod arrival;
+mod baseline;
 mod conflict;
 mod departure;
 mod disk;

@@ -8,6 +8,7 @@ use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use serde::Deserialize;
 use serde::Serialize;
+use std::ffi::OsString;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -22,6 +23,20 @@ pub(crate) struct Placement {
     pub(crate) displaced: Option<Entry>,
     /// Whether the workload's may be at the path.
     pub(crate) is_installed: bool,
+    /// What the host has changed in its own, if the workload's descends from that. Parents come first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) changes: Option<Vec<Change>>,
+}
+
+/// An inode that this host has added, changed or removed since the workload left.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Change {
+    /// Relative to its item.
+    pub(crate) path: OsString,
+    /// Its digest at the departure.
+    pub(crate) base: Option<String>,
+    /// Its digest in this host's copy.
+    pub(crate) own: Option<String>,
 }
 
 impl Placement {

@@ -188,6 +188,7 @@ impl Workloads {
         self.locked(|| {
             self.require_settled(name)?;
             let residence = self.residence(name)?;
+            self.remove_baseline(name)?;
             let held_name = ownership::remove_fence(name)?;
             let known = residence.workload.clone();
             if residence.suspension.is_some() {
@@ -220,6 +221,7 @@ impl Workloads {
             self.save_residence(&Residence {
                 workload: workload.clone(),
                 rival,
+                is_origin: true,
                 ..Residence::default()
             })?;
             self.reset_fence(&workload)?;

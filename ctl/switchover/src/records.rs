@@ -186,6 +186,9 @@ pub(crate) struct Residence {
     /// The node whose temporary drain had brought the workload, once that has left again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) visitor_of: Option<String>,
+    /// Whether it was first started on this host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_origin: bool,
 }
 
 impl Residence {
@@ -195,6 +198,11 @@ impl Residence {
         absence
             .filter(|_| self.workload.lineage == lineage)
             .map(Absence::address)
+    }
+
+    /// Returns whether `workload` leaves in a temporary drain of this host.
+    pub(crate) fn drains(&self, workload: &Workload) -> bool {
+        workload.returns_to.is_some() && self.home_of(workload).is_none()
     }
 
     /// Returns the node for which this host has `workload`, or had it until its departure.

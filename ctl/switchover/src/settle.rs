@@ -229,30 +229,36 @@ impl Workloads {
             Some((repeated, _)) if repeated == *migration => known.toggled,
             _ => self.toggles(workload)?,
         };
-        let mut brought = known.brought;
-        brought.retain(|earlier| {
-            placements
-                .iter()
-                .all(|placement| placement.item.path != earlier.item.path)
-        });
-        brought.extend(
-            placements
-                .iter()
-                .filter(|placement| placement.is_installed)
-                .cloned(),
-        );
+        let (mut brought, mut superseded) = (known.brought, Vec::new());
+        for placement in placements {
+            if placement.merge()? {
+                superseded.extend(&placement.displaced);
+                continue;
+            }
+            brought.retain(|earlier| earlier.item.path != placement.item.path);
+            brought.extend(placement.is_installed.then(|| Placement {
+                changes: None,
+                ..placement.clone()
+            }));
+        }
+        let is_same = switchover.is_take_back() || known.workload.lineage == workload.lineage;
         self.save_residence(&Residence {
             workload: workload.clone(),
             brought,
             toggled,
             rival,
             arrival: Some((*migration, boot_id()?)),
+            is_origin: known.is_origin && is_same,
             ..Residence::default()
         })?;
         if switchover.is_take_back() {
             self.reset_fence(workload)?;
         }
         self.drop_spares(switchover)?;
+        self.remove_baseline(&workload.name)?;
+        superseded
+            .into_iter()
+            .try_for_each(|own| self.release(own))?;
         for placement in placements {
             match placement.is_installed {
                 true => self.store().remove(&placement.copy)?,
@@ -364,6 +370,7 @@ impl Workloads {
             left,
             managed,
             visitor_of,
+            is_origin: known.is_origin,
             // A host that is still lost has yet to be told.
             rival: known
                 .rival

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Switchovers in a temporary directory, with a crash at every step.
 
+mod baseline;
 mod ownership;
 mod retention;
 

@@ -7,6 +7,7 @@ use crate::migrate::data::replication_failure;
 use crate::migrate::data::thread_ended;
 use crate::migrate::data::workloads;
 use crate::peer;
+use pmig_host::found::Found;
 use pmig_host::workload::Workload;
 use pmig_net::cancel::Cancel;
 use pmig_net::link::Link;
@@ -79,7 +80,7 @@ impl DataArrival {
         place: impl FnOnce(&mut Self) -> Result<(), Failure>,
     ) -> Result<T, Failure> {
         // Its rounds, or those of another member, may take hours. Its heartbeats still count.
-        let limit = match self.thread.is_some() || self.is_in_group {
+        let limit = match self.guard.is_some() || self.is_in_group {
             true => Duration::MAX,
             false => agent.options.step_limit,
         };
@@ -101,7 +102,15 @@ impl DataArrival {
         guard
             .install()
             .map_err(system_error("putting the data in place"))?;
-        Ok(guard.managed())
+        let conflicts = guard
+            .conflicts()
+            .map_err(system_error("comparing the data"))?;
+        match conflicts.is_empty() {
+            true => Ok(guard.managed()),
+            false => Err(Failure::not_movable(
+                conflicts.iter().map(Found::report).collect(),
+            )),
+        }
     }
 
     /// Waits for the last round.

@@ -116,6 +116,11 @@ impl DataDeparture {
             rounds.control.set_limit(plan.bandwidth);
             departure.rounds = Some(rounds);
         }
+        if let Some(guard) = &departure.guard {
+            guard
+                .record_baseline(&departure.shared)
+                .map_err(error_of(&workload.name))?;
+        }
         Ok(departure)
     }
 
