@@ -80,7 +80,7 @@ def drain_and_recall() -> None:
             second_copy_blocks_the_recall()
     assert run(0, "cat /var/lib/docker/volumes/shop_db/_data/visits") == "10"
     run(0, f"{COMPOSE} down --volumes")
-    run(1, "docker rm shop-redis-1 shop-worker-1")
+    assert run(1, "docker ps --all --quiet") == ""
     for host in (0, 1):
         has_nothing("docker", host)
         until(host, 'test -z "$(docker network ls --quiet --filter type=custom)"')

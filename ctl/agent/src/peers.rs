@@ -3,6 +3,7 @@
 
 use crate::commit::custody;
 use crate::commit::switchover;
+use crate::commit::visits;
 use crate::way_back;
 use pmig_net::transport::buffers;
 use std::io;
@@ -179,6 +180,10 @@ pub(crate) fn answer(
         crate::workload_call::CUSTODY => {
             welcome(agent, connection.as_mut())?;
             custody::answer(agent, connection.as_mut())
+        }
+        crate::workload_call::LOGS => {
+            welcome(agent, connection.as_mut())?;
+            visits::receive_logs(agent, connection.as_mut())
         }
         Purpose::Query(migration) => settle(agent, connection, migration),
         Purpose::Status => {

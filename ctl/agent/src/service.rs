@@ -3,6 +3,7 @@
 
 use crate::commit::custody;
 use crate::commit::switchover;
+use crate::commit::visits;
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
@@ -45,6 +46,7 @@ impl Agent {
         self.port.store(listener.port(), Ordering::Relaxed);
         ownership::watch(self)?;
         custody::watch(self)?;
+        visits::watch(self)?;
         switchover::retry(self)?;
         let agent = self.clone();
         let settling = std::thread::Builder::new()

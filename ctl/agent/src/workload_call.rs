@@ -24,6 +24,8 @@ pub(crate) const RECALL: Purpose = reserved(2);
 pub(crate) const FORWARDING: Purpose = reserved(3);
 /// Asks whether the callee has the data of a workload.
 pub(crate) const CUSTODY: Purpose = reserved(4);
+/// Brings the logs of a visit to the visitor's home.
+pub(crate) const LOGS: Purpose = reserved(5);
 
 const fn reserved(number: u128) -> Purpose {
     Purpose::Recall(MigrationId::from_bytes(number.to_be_bytes()))

@@ -911,3 +911,38 @@ fn unpackaged_configuration_is_found_by_its_name_or_by_a_condition() {
         );
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn logs_are_found_even_if_they_are_not_open() {
+    let mut fixture = Fixture::new();
+    fixture.install("other", "", "/var/log/other/");
+    fixture.create(
+        0,
+        "/var/log/auth.log /var/log/named/ /var/log/open.log /var/log/unrelated.log",
+    );
+    fixture.create(
+        WWW,
+        "/var/log/shop/ /var/log/shop/app.log /var/log/other/access.log",
+    );
+    fixture.create(WWW, "/var/log/fixed/app.log /var/log/fixed/app.log.1");
+    let command = "/usr/bin/shop --errors /var/log/named/errors --watch /var/log/auth.log";
+    fixture
+        .start("shop.service", &[WWW], &[("ExecStart", command)])
+        .written = paths("/var/log/open.log");
+    let logs = fixture.discover("shop.service").workload.logs;
+    let summary = logs
+        .iter()
+        .map(|log| (log.path.to_str().expect("UTF-8"), log.is_parent));
+    assert_eq!(
+        Vec::from_iter(summary),
+        [
+            ("fixed", true),
+            ("named", false),
+            ("shop", false),
+            ("open.log", false),
+            ("fixed/app.log", false)
+        ]
+    );
+    assert_eq!(logs[2].ids().expect("accounts"), (Some(WWW), Some(WWW)));
+}

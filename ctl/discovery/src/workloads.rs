@@ -87,6 +87,7 @@ pub(crate) fn service(
     discovery.workload.name = unit.into();
     discovery.workload.unit = Some(unit.into());
     discovery.workload.packages = findings.packages;
+    discovery.workload.logs = findings.logs;
     Ok(discovery)
 }
 

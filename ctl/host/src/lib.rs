@@ -7,6 +7,7 @@ pub mod bridges;
 pub mod error;
 pub mod file_systems;
 pub mod found;
+pub mod logs;
 pub mod modules;
 pub mod namespaces;
 pub mod paths;

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! A service or container and its data. These types cross the wire and are stored, as JSON: a new field needs a default.
 
+use crate::logs::Log;
 use crate::surroundings::Surroundings;
 use serde::Deserialize;
 use serde::Serialize;
@@ -43,6 +44,9 @@ pub struct Workload {
     pub networks: Vec<Network>,
     /// Its data. No item contains another, unless it excludes that.
     pub items: Vec<DataItem>,
+    /// Its logs, parents first. The destination creates those that it lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub logs: Vec<Log>,
     /// Whether the source's rounds leave [`crate::set_aside::HOLDER`] in a replica alone. Those of 0.7.0 would delete it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub spares_set_aside: bool,

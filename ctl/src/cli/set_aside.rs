@@ -25,7 +25,7 @@ pub struct SetAsideArgs {
     /// Put back the data that this service or container left here, and let it start; only if its host is lost
     #[arg(long, value_name = "NAME", conflicts_with_all = ["restore", "remove", "to"])]
     pub(crate) take_back: Option<String>,
-    /// Forget where this service or container is, so that a new instance can start here; no data moves
+    /// Forget where this service or container is, so that a new instance can start here, without its data
     #[arg(long, value_name = "NAME", conflicts_with_all = ["restore", "remove", "to", "take_back"])]
     pub(crate) forget: Option<String>,
     /// Settle a conflict for the other host: stop and fence this service or container here, and set its data aside

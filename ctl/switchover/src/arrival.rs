@@ -68,6 +68,7 @@ impl Workloads {
                     displaced: None,
                     is_installed: false,
                     changes: None,
+                    access: None,
                 });
             }
             self.begin(
@@ -246,7 +247,10 @@ impl ArrivalGuard {
             ..
         } = &mut self.rollback;
         if !self.is_installed {
-            workloads.locked(|| workloads.install(switchover))?;
+            workloads.locked(|| {
+                workloads.install(switchover)?;
+                workloads.provide_logs(&switchover.workload)
+            })?;
             self.is_installed = true;
             return setns::outside(|| {
                 let baseline = workloads.baseline(&switchover.workload)?;

@@ -132,11 +132,11 @@ impl Workloads {
                 return Err(io::Error::other(format!("{name} is migrating")));
             }
             let mut known = self.residence(name)?;
+            if let Some(next) = known.successor().filter(|next| next.lineage == lineage) {
+                return Ok(Standing::Moved(next));
+            }
             if lineage.is_empty() || known.workload.lineage != lineage {
                 return Ok(Standing::Gone);
-            }
-            if let Some(absence) = &known.absence {
-                return Ok(Standing::Moved(Rival::at(absence, lineage)));
             }
             if !known.rival.as_ref().is_some_and(|rival| rival.is_confirmed) {
                 known.rival = Some(Rival {
@@ -166,6 +166,23 @@ impl Workloads {
                 return Ok(());
             }
             known.rival = rival;
+            self.save_residence(&known)
+        })
+    }
+
+    /// Returns whether the rival for `name` has been forgotten, and is yet to be found alive or lost.
+    pub fn is_forgotten(&self, name: &str) -> io::Result<bool> {
+        Ok(self.residence(name)?.is_forgotten)
+    }
+
+    /// Records which it is. An administrator who forgets a workload that `is_alive` wants a second instance, and no conflict.
+    pub fn hear_forgotten(&self, name: &str, is_alive: bool) -> io::Result<()> {
+        self.locked(|| {
+            let mut known = self.residence(name)?;
+            if !std::mem::take(&mut known.is_forgotten) {
+                return Ok(());
+            }
+            known.rival.take_if(|_| is_alive);
             self.save_residence(&known)
         })
     }

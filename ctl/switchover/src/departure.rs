@@ -202,6 +202,7 @@ impl Workloads {
                     displaced,
                     is_installed: true,
                     changes: None,
+                    access: disk::access(&item.path)?,
                 });
             }
             self.begin(migration, Role::Source, workload, handover, placements)

@@ -33,7 +33,7 @@ pub(crate) fn crash_point() -> io::Result<()> {
     Ok(())
 }
 
-fn open(path: &Path, flags: OFlag) -> io::Result<File> {
+pub(crate) fn open(path: &Path, flags: OFlag) -> io::Result<File> {
     let how = OpenHow::new()
         .flags(flags | OFlag::O_CLOEXEC)
         .resolve(ResolveFlag::RESOLVE_NO_SYMLINKS);
@@ -143,14 +143,28 @@ pub(crate) fn create(path: &Path, mode: u32) -> io::Result<()> {
     parent.sync_all()
 }
 
+/// Creates a missing directory with this owner and mode.
+pub(crate) fn create_as(path: &Path, access: Ancestor) -> io::Result<()> {
+    create(path, access.mode)?;
+    fchown(open_directory(path)?, Some(access.uid), Some(access.gid))
+}
+
+/// Returns the owner and mode of `path`, if it exists.
+pub(crate) fn access(path: &Path) -> io::Result<Option<Ancestor>> {
+    Ok(status(path)?.map(|status| Ancestor {
+        uid: status.uid(),
+        gid: status.gid(),
+        mode: status.mode() & 0o7777,
+    }))
+}
+
 /// Creates the missing `ancestors` of `path`, of which the parent is the first. Those that are not listed are root's.
 pub(crate) fn create_parents(path: &Path, ancestors: &[Ancestor]) -> io::Result<()> {
     let parent = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     match ancestors.split_first() {
         Some((model, above)) if !exists(parent)? => {
             create_parents(parent, above)?;
-            create(parent, model.mode)?;
-            fchown(open_directory(parent)?, Some(model.uid), Some(model.gid))
+            create_as(parent, *model)
         }
         _ => create(parent, 0o755),
     }

@@ -4,6 +4,7 @@
 use crate::disk;
 use crate::mount_point;
 use pmig_host::set_aside::Entry;
+use pmig_host::workload::Ancestor;
 use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use serde::Deserialize;
@@ -26,6 +27,9 @@ pub(crate) struct Placement {
     /// What the host has changed in its own, if the workload's descends from that. Parents come first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) changes: Option<Vec<Change>>,
+    /// The owner and mode of the workload's, when that left.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) access: Option<Ancestor>,
 }
 
 /// An inode that this host has added, changed or removed since the workload left.
@@ -108,6 +112,20 @@ impl Placement {
             own.iter().try_for_each(|own| self.put_in_place(own))?;
         }
         self.return_excluded(&self.copy.path)
+    }
+
+    /// Creates an empty directory where the workload's data was, as its package once did.
+    pub(crate) fn create_empty(&self) -> io::Result<()> {
+        let item = &self.item;
+        if item.treatment != Treatment::Moved || item.is_file || disk::exists(&item.path)? {
+            return Ok(());
+        }
+        // A record of 0.17.0 has only the copy.
+        let Some(access) = self.access.or(disk::access(&self.copy.path)?) else {
+            return Ok(());
+        };
+        disk::create_parents(&item.path, &item.ancestors)?;
+        disk::create_as(&item.path, access)
     }
 
     fn put_in_place(&self, aside: &Path) -> io::Result<()> {

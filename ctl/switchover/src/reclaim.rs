@@ -183,7 +183,7 @@ impl Workloads {
         })
     }
 
-    /// Drops the fence and the claims of the workload `name`, so that a new one can start. No data moves.
+    /// Drops the fence and the claims of the workload `name`, so that a new one can start, with empty data directories.
     pub fn forget(&self, name: &str) -> io::Result<()> {
         self.locked(|| {
             self.require_settled(name)?;
@@ -195,6 +195,13 @@ impl Workloads {
                 self.end_suspension(residence)?;
                 return self.live_unit(&known).map_or(Ok(()), fence::refresh);
             }
+            // Parents first.
+            residence
+                .left
+                .iter()
+                .rev()
+                .try_for_each(Placement::create_empty)?;
+            self.close_logs(name)?;
             let rival = residence
                 .absence
                 .map(|absence| Rival::at(&absence, &known.lineage));
@@ -220,6 +227,7 @@ impl Workloads {
             };
             self.save_residence(&Residence {
                 workload: workload.clone(),
+                is_forgotten: rival.is_some(),
                 rival,
                 is_origin: true,
                 ..Residence::default()

@@ -5,6 +5,7 @@ use crate::disk::crash_point;
 use crate::placement::Placement;
 use nix::fcntl::Flock;
 use nix::fcntl::FlockArg;
+use pmig_host::logs::LOGS;
 use pmig_host::set_aside::Entry;
 use pmig_host::set_aside::Store;
 use pmig_host::view;
@@ -67,6 +68,9 @@ pub struct Handover {
     /// Whether only the processes leave: into a checkpoint, or to a release that takes no data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub leaves_data: bool,
+    /// The items that are not sent, because the other host has an equal copy.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub shared: Vec<PathBuf>,
 }
 
 impl From<&str> for Handover {
@@ -189,15 +193,27 @@ pub(crate) struct Residence {
     /// Whether it was first started on this host.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_origin: bool,
+    /// Whether this host had a fence for that name before the visit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) was_fenced: bool,
+    /// The IDs of what it had brought, but did not take along when it left.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unclaimed: Vec<String>,
+    /// Where a visitor has gone, once nothing else is left of it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) trail: Option<Rival>,
+    /// Whether the rival was forgotten, and has not been asked since.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_forgotten: bool,
 }
 
 impl Residence {
-    /// Returns the address of the agent to which `lineage` has gone from this host.
-    pub(crate) fn next_address(&self, lineage: &str) -> Option<&str> {
+    /// Returns the host to which the workload has gone from this one.
+    pub(crate) fn successor(&self) -> Option<Rival> {
         let absence = self.absence.as_ref();
         absence
-            .filter(|_| self.workload.lineage == lineage)
-            .map(Absence::address)
+            .map(|absence| Rival::at(absence, &self.workload.lineage))
+            .or(self.trail.clone())
     }
 
     /// Returns whether `workload` leaves in a temporary drain of this host.
@@ -221,6 +237,7 @@ impl Residence {
 pub struct Workloads {
     pub(crate) state: PathBuf,
     pub(crate) fences: PathBuf,
+    pub(crate) logs: PathBuf,
 }
 
 pub(crate) fn boot_id() -> io::Result<String> {
@@ -251,14 +268,14 @@ pub(crate) fn held_entry(
     })
 }
 
-fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     let bytes = fs::read(path).unless_gone()?;
     bytes
         .map(|bytes| SCHEMA.parse(&bytes).map_err(|error| error.in_file(path)))
         .transpose()
 }
 
-fn write(path: &Path, record: &impl Serialize) -> io::Result<()> {
+pub(crate) fn write(path: &Path, record: &impl Serialize) -> io::Result<()> {
     crash_point()?;
     atomic_file::replace(
         path,
@@ -275,6 +292,7 @@ impl Workloads {
         Self {
             state: view::on_host(state),
             fences: FENCES.into(),
+            logs: LOGS.into(),
         }
     }
 
@@ -287,7 +305,7 @@ impl Workloads {
         self.store().save(entry)
     }
 
-    fn directory(&self) -> PathBuf {
+    pub(crate) fn directory(&self) -> PathBuf {
         self.state.join("workloads")
     }
 
@@ -360,6 +378,14 @@ impl Workloads {
             .collect();
         absent.sort_by(|first, second| first.0.name.cmp(&second.0.name));
         Ok(absent)
+    }
+
+    /// Returns the address of the agent to which this `lineage` of the workload `name` has gone.
+    pub fn next_address(&self, name: &str, lineage: &str) -> io::Result<Option<String>> {
+        let next = self.residence(name)?.successor();
+        Ok(next
+            .filter(|next| next.lineage == lineage)
+            .map(|next| next.address))
     }
 
     /// Returns the workload `name` as it arrived, if this host owns it. It need not be running.

@@ -157,10 +157,10 @@ impl Workloads {
             {
                 return Err(io::Error::other(format!("{name} is migrating")));
             }
-            let known = self.residence(name)?;
-            if let Some(address) = known.next_address(lineage) {
-                return Ok(Custody::Moved(address.to_owned()));
+            if let Some(address) = self.next_address(name, lineage)? {
+                return Ok(Custody::Moved(address));
             }
+            let known = self.residence(name)?;
             if lineage.is_empty() || known.workload.lineage != lineage {
                 return Ok(Custody::Missing);
             }

@@ -25,6 +25,7 @@ use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
 use std::io;
+use std::path::PathBuf;
 use std::thread;
 
 impl Workloads {
@@ -217,6 +218,8 @@ impl Workloads {
             self.with_fence(&known.workload, Fence::remove)?;
             self.with_fence(workload, Fence::remove)?;
         }
+        let was_fenced =
+            known.was_fenced || (known.absence.is_some() && known.visitor_of.is_none());
         let rival = match &known.absence {
             Some(absence) if switchover.is_take_back() => {
                 Some(Rival::at(absence, &known.workload.lineage))
@@ -249,6 +252,7 @@ impl Workloads {
             rival,
             arrival: Some((*migration, boot_id()?)),
             is_origin: known.is_origin && is_same,
+            was_fenced: was_fenced && workload.returns_to.is_some(),
             ..Residence::default()
         })?;
         if switchover.is_take_back() {
@@ -316,6 +320,9 @@ impl Workloads {
         {
             self.reset_fence(workload)?;
         }
+        if self.residence(&workload.name)?.home_of(workload).is_none() {
+            self.close_logs(&workload.name)?;
+        }
         self.release_all(placements)
     }
 
@@ -357,6 +364,15 @@ impl Workloads {
             }
         }
         let managed = self.claim_managed(switchover)?;
+        let is_taken = |path: &PathBuf| {
+            handover.shared.contains(path) || workload.items.iter().any(|item| item.covers(path))
+        };
+        let unclaimed = left
+            .iter()
+            .filter(|placement| !is_taken(&placement.item.path));
+        let unclaimed = unclaimed
+            .map(|placement| placement.copy.id.clone())
+            .collect();
         let visitor_of = known.home_of(workload).cloned();
         let mut brought = known.brought;
         brought.retain(|earlier| {
@@ -371,6 +387,8 @@ impl Workloads {
             managed,
             visitor_of,
             is_origin: known.is_origin,
+            was_fenced: known.was_fenced,
+            unclaimed,
             // A host that is still lost has yet to be told.
             rival: known
                 .rival

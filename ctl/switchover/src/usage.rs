@@ -63,6 +63,38 @@ fn open_paths(pid: u32, items: &[&DataItem]) -> io::Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
+/// Returns whether a process has `path` open for writing without `O_APPEND`, and so would overwrite what another appends.
+pub(crate) fn is_written_in_place(path: &Path) -> io::Result<bool> {
+    let overwrites = |pid: u32| {
+        for fd in procfs::tasks::fds(pid)? {
+            let fd = fd?;
+            if fs::read_link(procfs::path::fd(pid, fd))
+                .unless_gone()?
+                .as_deref()
+                != Some(path)
+            {
+                continue;
+            }
+            let Some(info) = procfs::read_to_string(procfs::path::fdinfo(pid, fd)).unless_gone()?
+            else {
+                continue;
+            };
+            let flags = procfs::field(&info, "flags").ok_or(io::ErrorKind::InvalidData)?;
+            let flags = i32::from_str_radix(flags.trim(), 8).map_err(io::Error::other)?;
+            if flags & libc::O_ACCMODE != libc::O_RDONLY && flags & libc::O_APPEND == 0 {
+                return Ok(true);
+            }
+        }
+        io::Result::Ok(false)
+    };
+    for pid in procfs::tasks::processes()? {
+        if overwrites(pid?).unless_unreadable()? == Some(true) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// Compares mounts across namespaces.
 fn is_same(first: &MountInfo, second: &MountInfo) -> bool {
     first.device == second.device && first.root == second.root && first.point == second.point

@@ -7,3 +7,4 @@ pub(crate) mod ownership;
 pub mod recovery;
 pub mod resolution;
 pub(crate) mod switchover;
+pub(crate) mod visits;

@@ -3,6 +3,7 @@
 
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
+use crate::commit::custody;
 use crate::commit::switchover::repeat;
 use crate::commit::switchover::workloads;
 use crate::workload_call;
@@ -60,6 +61,14 @@ pub(crate) fn watch(agent: &Arc<Agent>) -> io::Result<()> {
 
 fn ask_all(agent: &Agent, workloads: &Workloads) -> io::Result<Vec<Conflict>> {
     for (workload, rival) in workloads.rivals()? {
+        if workloads.is_forgotten(&workload.name)? {
+            match custody::follow(agent, &workload.name, &rival) {
+                // It is alive, but the workload is migrating.
+                Err(failure) if failure.code == FailureCode::SystemError => {}
+                answer => workloads.hear_forgotten(&workload.name, answer.is_ok())?,
+            }
+            continue;
+        }
         match ask(agent, &workload, &rival) {
             Ok(standing) => workloads.hear_rival(&workload.name, &rival, standing)?,
             // It is back, and cannot say that it has given its copy up.

@@ -3,6 +3,7 @@
 
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
+use crate::commit::visits;
 use crate::drain::tickets::Tickets;
 use crate::plan::Plan;
 use crate::recall::messages::Claim;
@@ -147,6 +148,11 @@ impl Recall<'_> {
                 ..Plan::of(first)
             })
         });
+        if let Some(Err(error)) =
+            matches!(sent, Fate::Home(_)).then(|| visits::end_all(self.agent, workloads))
+        {
+            tracing::warn!(%error, "a visit has not ended yet");
+        }
         Ok(found
             .into_iter()
             .map(|found| found.err().unwrap_or_else(|| sent.clone()))
@@ -181,17 +187,10 @@ fn locate(
                     .to_owned(),
             );
         }
-        let mut absent = workloads.absent()?.into_iter();
-        return Ok(Err(
-            match absent
-                .find(|(workload, _)| workload.name == *name && workload.lineage == *lineage)
-            {
-                Some((_, absence)) => Fate::MovedOn(
-                    PeerAddress::parse(absence.address(), port).map_err(io::Error::other)?,
-                ),
-                None => Fate::Unknown,
-            },
-        ));
+        return Ok(Err(match workloads.next_address(name, lineage)? {
+            Some(next) => Fate::MovedOn(PeerAddress::parse(&next, port).map_err(io::Error::other)?),
+            None => Fate::Unknown,
+        }));
     };
     if workload.returns_to.as_deref() != Some(node) {
         return stays(

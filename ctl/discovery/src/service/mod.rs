@@ -3,6 +3,7 @@
 
 pub(crate) mod configuration;
 mod logins;
+mod logs;
 mod packages;
 
 use crate::claim::Claim;
@@ -21,6 +22,7 @@ use crate::layout::top;
 use crate::layout::Class;
 use crate::mentions::paths_in;
 use crate::processes::Process;
+use pmig_host::logs::Log;
 use pmig_runtime::systemd::manager::word;
 use pmig_runtime::systemd::manager::Properties;
 use std::collections::BTreeSet;
@@ -34,7 +36,7 @@ use std::path::PathBuf;
 pub(crate) const PROPERTIES: &str = "FragmentPath,SourcePath,DropInPaths,MainPID,StateDirectory,CacheDirectory,\
     ConfigurationDirectory,ReadWritePaths,WorkingDirectory,RootDirectory,BindPaths,BindReadOnlyPaths,EnvironmentFiles,\
     Environment,LoadCredential,ExecStart,ExecStartPre,ExecStartPost,ExecReload,ExecStop,ExecStopPost,TriggeredBy,\
-    Conditions,Asserts,ImportCredential,After";
+    LogsDirectory,Conditions,Asserts,ImportCredential,After";
 const NOBODY: u32 = 65534;
 /// Where accounts own directories, and how deep to look for them.
 #[rustfmt::skip]
@@ -72,6 +74,7 @@ pub(crate) struct Findings {
     pub(crate) claims: Vec<Claim>,
     /// The packages without which it cannot run.
     pub(crate) packages: Vec<String>,
+    pub(crate) logs: Vec<Log>,
     /// Its own packages.
     pub(crate) family: BTreeSet<String>,
     /// The paths that its unit, configuration and scripts name.
@@ -187,6 +190,7 @@ impl Service<'_> {
         search.accounts()?;
         search.logins()?;
         Ok(Findings {
+            logs: search.logs()?,
             claims: search.claims,
             packages,
             family: search.family.into_iter().map(Into::into).collect(),

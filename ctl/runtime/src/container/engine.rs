@@ -137,6 +137,11 @@ pub(crate) trait Engine {
         Err(io::ErrorKind::Unsupported.into())
     }
 
+    /// Removes the [`fence`] of a visitor that is home again, and what pmig has added to the engine for it.
+    fn end_visit(&self, name: &str) -> io::Result<()> {
+        fence::remove(&*self.kind().engine(), name).map(drop)
+    }
+
     /// Creates an empty volume, unless it exists.
     fn ensure_volume(&self, _name: &str) -> io::Result<()> {
         Err(io::Error::other("this engine has no volumes"))

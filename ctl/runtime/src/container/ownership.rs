@@ -103,6 +103,16 @@ pub fn remove_fence(workload: &str) -> io::Result<bool> {
     })
 }
 
+/// Leaves the engine as it was before the `workload` visited it, if that is a container.
+pub fn end_visit(workload: &str) -> io::Result<()> {
+    parse(workload).map_or(Ok(()), |(kind, name)| kind.engine().end_visit(name))
+}
+
+/// Returns whether `entry` is a log of podman's, whose last lines have not moved with the container.
+pub fn has_last_lines(entry: &Entry) -> bool {
+    entry.role == "log" && parse(&entry.owner).is_some_and(|(kind, _)| kind != EngineKind::Docker)
+}
+
 /// Returns whether a container's data with this `role` is a volume.
 pub fn is_volume(role: &str) -> bool {
     volumes::name_in(role).is_ok()

@@ -5,6 +5,7 @@ use crate::container::http;
 use crate::container::http::encoded;
 use crate::container::http::read_body;
 use crate::container::json;
+use crate::docker::activation;
 use pmig_host::view;
 use serde_json::Value;
 use std::io;
@@ -22,9 +23,12 @@ pub(super) fn is_running() -> io::Result<bool> {
 
 /// Like [`http::open`], with Docker's message in an error.
 pub(super) fn open(request: &str, body: Option<&Value>) -> io::Result<UnixStream> {
-    http::open(Path::new(SOCKET), request, body, |error| {
-        format!("Docker: {}", json::text(error, "/message"))
-    })
+    let message = |error: &Value| format!("Docker: {}", json::text(error, "/message"));
+    let send = || http::open(Path::new(SOCKET), request, body, message);
+    match is_running()? {
+        true => send(),
+        false => activation::record(send),
+    }
 }
 
 pub(super) fn call(request: &str, body: Option<&Value>) -> io::Result<Value> {

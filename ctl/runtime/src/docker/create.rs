@@ -25,6 +25,7 @@ use crate::docker::log_stream::LogSender;
 use crate::docker::log_stream::StagedLog;
 use crate::docker::networks::endpoint;
 use crate::docker::networks::keep_addresses;
+use crate::docker::provisions;
 use crate::docker::shim;
 use pmig_host::view;
 use pmig_sys::procfs;
@@ -152,6 +153,7 @@ pub(super) fn fetch(
         staged = Some(StagedLog::receive(directory, &listing, &mut *stream)?);
     }
     if !image::exists(&one.image)? {
+        provisions::will_load(&one.image)?;
         image::receive(stream)?;
     }
     Ok(staged)

@@ -30,6 +30,7 @@ use crate::docker::log;
 use crate::docker::log_stream::LogSender;
 use crate::docker::log_stream::StagedLog;
 use crate::docker::networks::DockerNetworks;
+use crate::docker::provisions;
 use crate::docker::shared_volumes;
 use crate::docker::shim;
 use pmig_core::obstacle::destination;
@@ -221,6 +222,17 @@ impl Engine for Docker {
         });
         let request = format!("POST /containers/create?name={}", http::encoded(name));
         api::call(&request, Some(&body)).map(drop)
+    }
+
+    fn end_visit(&self, name: &str) -> io::Result<()> {
+        // After a reboot, this starts dockerd, which has the fence.
+        if let Some(container) =
+            api::inspect(name)?.filter(|container| fence::is_fence(container, name))
+        {
+            self.remove(text(&container, "/Id"), &[])?;
+            provisions::unload(text(&container, "/Image"))?;
+        }
+        provisions::stop_if_idle()
     }
 
     fn ensure_volume(&self, name: &str) -> io::Result<()> {

@@ -6,6 +6,7 @@
 //! [shim](shim) whose `runc` is pmig's wrapper. The [log](log) is copied, and so is an [image](image) that it lacks. A
 //! client in the foreground [stays attached](crate::container::attach).
 
+mod activation;
 mod api;
 mod clients;
 
@@ -18,5 +19,6 @@ mod layer;
 pub mod log;
 pub(crate) mod log_stream;
 mod networks;
+mod provisions;
 pub mod shared_volumes;
 pub(crate) mod shim;

@@ -4,6 +4,7 @@
 mod baseline;
 mod ownership;
 mod retention;
+mod visit;
 
 use crate::records::random_id;
 use crate::records::Residence;
@@ -166,6 +167,7 @@ impl Host {
             data,
             workloads: Workloads {
                 fences,
+                logs: root.path().join("log"),
                 ..Workloads::new(&state)
             },
             workload,

@@ -3,6 +3,7 @@
 
 use crate::agent::Agent;
 use crate::commit::switchover;
+use crate::commit::visits;
 use crate::host::common::own_tree;
 use crate::migrate::data::error_of;
 use crate::migrate::data::rounds::Order;
@@ -93,7 +94,7 @@ impl DataDeparture {
                 }
             }
         }
-        workload.returns_to.take_if(|home| *home == node);
+        let goes_home = workload.returns_to.take_if(|home| *home == node).is_some();
         let handover = Handover {
             peer: node,
             address: Some(address.to_string()),
@@ -101,6 +102,11 @@ impl DataDeparture {
                 .as_ref()
                 .map(LeavingContainer::of),
             leaves_data: false,
+            shared: departure
+                .shared
+                .iter()
+                .map(|item| item.path.clone())
+                .collect(),
         };
         let guard = workloads(agent)?.depart(migration, &workload, handover);
         departure.guard = Some(guard.map_err(error_of(&workload.name))?);
@@ -115,6 +121,14 @@ impl DataDeparture {
             let rounds = Rounds::start(connection, (&workload.items, ids), writers, cancel)?;
             rounds.control.set_limit(plan.bandwidth);
             departure.rounds = Some(rounds);
+        }
+        // Now, they precede the lines that it will write at home. The end of the visit sends the rest, and retries a failure.
+        if goes_home {
+            let sent =
+                visits::send_logs(agent, &workloads(agent)?, (&workload.name, address), cancel);
+            if let Err(error) = sent {
+                tracing::warn!(%error, "the logs of a visit are sent later");
+            }
         }
         if let Some(guard) = &departure.guard {
             guard

@@ -171,10 +171,9 @@ fn absence(workloads: &Workloads, wanted: &WorkloadId) -> io::Result<Option<Verd
         .unsettled()?
         .iter()
         .any(|(_, role)| *role == Role::Destination);
-    let mut absent = workloads.absent()?.into_iter();
     Ok(Some(
-        match absent.find(|(workload, _)| WorkloadId::from(workload) == *wanted) {
-            Some((_, absence)) if !may_arrive => Verdict::Moved(absence.address().to_owned()),
+        match workloads.next_address(&wanted.name, &wanted.lineage)? {
+            Some(address) if !may_arrive => Verdict::Moved(address),
             _ => Verdict::Later("it is not there".to_owned()),
         },
     ))
