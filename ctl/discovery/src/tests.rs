@@ -944,5 +944,6 @@ fn logs_are_found_even_if_they_are_not_open() {
             ("fixed/app.log", false)
         ]
     );
+    assert!(logs[3].is_open && !logs[4].is_open);
     assert_eq!(logs[2].ids().expect("accounts"), (Some(WWW), Some(WWW)));
 }

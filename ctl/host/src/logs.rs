@@ -24,6 +24,8 @@ pub struct Log {
     pub is_file: bool,
     /// Whether it is only a directory on the way to the service's logs.
     pub is_parent: bool,
+    /// Whether the service has it open for writing. Its restore then creates or copies it.
+    pub is_open: bool,
     /// The name of its owner, or else the UID. Hosts number their accounts differently.
     pub user: String,
     /// The name of its group, or else the GID.
@@ -48,6 +50,7 @@ impl Log {
             path: path.into(),
             is_file: !status.is_dir(),
             is_parent: false,
+            is_open: false,
             user: entry(User::from_uid(uid.into()))?.map_or(uid.to_string(), |user| user.name),
             group: entry(Group::from_gid(gid.into()))?.map_or(gid.to_string(), |group| group.name),
             mode: status.mode() & 0o7777,

@@ -35,9 +35,9 @@ pub enum Error {
     /// A file keeps changing in the last round.
     #[error("{0} is being changed by a process that is not frozen")]
     NotFrozen(PathBuf),
-    /// Another process has changed a name or the contents of a file in a replica.
-    #[error("another process on the destination has changed {0}; `pmigctl set-aside` there lists that copy, which the next attempt overwrites")]
-    ReplicaChanged(PathBuf),
+    /// Another process, which is named, has changed a name or the contents of a file in a replica.
+    #[error("on the destination, {1} has changed {0} during the copy: stop it, or the cron job or timer that starts it, and try again; what it wrote is in the incomplete copy that `pmigctl set-aside` lists there")]
+    ReplicaChanged(PathBuf, String),
     /// The stream has failed.
     #[error("the connection for copying files has failed: {0}")]
     Stream(io::Error),

@@ -151,6 +151,8 @@ pub(crate) enum Change {
     Entry(Vec<u8>),
     /// Changes cannot be tracked, for this reason.
     Unknown(String),
+    /// Who has made the changes that follow.
+    Writers(String),
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -184,6 +186,7 @@ pub(crate) enum Failure {
     },
     ReplicaChanged {
         path: String,
+        writers: String,
     },
 }
 
@@ -192,7 +195,10 @@ impl From<&Error> for Failure {
         // A failure must fit into the stream's buffer, since the sender may be writing.
         let text = |path: &Path| path.to_string_lossy().chars().take(512).collect();
         match error {
-            Error::ReplicaChanged(path) => Self::ReplicaChanged { path: text(path) },
+            Error::ReplicaChanged(path, writers) => Self::ReplicaChanged {
+                path: text(path),
+                writers: writers.clone(),
+            },
             Error::Version => Self::Version,
             Error::Write(path, error) => Self::Write {
                 path: text(path),
@@ -217,7 +223,7 @@ impl From<&Error> for Failure {
 impl From<Failure> for Error {
     fn from(failure: Failure) -> Self {
         match failure {
-            Failure::ReplicaChanged { path } => Self::ReplicaChanged(path.into()),
+            Failure::ReplicaChanged { path, writers } => Self::ReplicaChanged(path.into(), writers),
             Failure::Version => Self::Version,
             Failure::Protocol(what) => Self::Protocol(what),
             Failure::Write { path, errno } => {

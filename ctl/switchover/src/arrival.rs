@@ -24,6 +24,7 @@ use pmig_runtime::systemd::manager::Manager;
 use pmig_sys::setns;
 use std::io;
 use std::os::fd::OwnedFd;
+use std::path::Path;
 use std::path::PathBuf;
 
 impl Workloads {
@@ -285,6 +286,18 @@ impl ArrivalGuard {
         }
         let found = setns::outside(|| placements.iter().map(Placement::conflicts).collect());
         found.map(|found: Vec<Vec<Found>>| found.concat())
+    }
+
+    /// Keeps the next attempt from overwriting the replica with `path`, into which another process has written.
+    pub fn preserve(&mut self, path: &Path) -> io::Result<()> {
+        let switchover = &mut self.rollback.switchover;
+        for placement in &mut switchover.placements {
+            placement
+                .copy
+                .lineage
+                .take_if(|_| placement.item.covers(path));
+        }
+        self.rollback.workloads.save_switchover(switchover)
     }
 
     /// Leaves it to the outcome of the migration. The processes are parked.

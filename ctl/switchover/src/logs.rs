@@ -255,7 +255,7 @@ impl Workloads {
             record.created.extend(missing.iter().copied().cloned());
             write(&self.record_of_logs(), &record)?;
         }
-        for log in missing {
+        for log in missing.into_iter().filter(|log| !log.is_open) {
             let path = self.log_path(log)?;
             resolve(&path)
                 .and_then(|path| create(&path, log))

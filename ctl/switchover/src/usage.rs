@@ -79,8 +79,8 @@ pub(crate) fn is_written_in_place(path: &Path) -> io::Result<bool> {
             else {
                 continue;
             };
-            let flags = procfs::field(&info, "flags").ok_or(io::ErrorKind::InvalidData)?;
-            let flags = i32::from_str_radix(flags.trim(), 8).map_err(io::Error::other)?;
+            let flags = procfs::field(&info, "flags:").ok_or(io::ErrorKind::InvalidData)?;
+            let flags = i32::from_str_radix(flags, 8).map_err(io::Error::other)?;
             if flags & libc::O_ACCMODE != libc::O_RDONLY && flags & libc::O_APPEND == 0 {
                 return Ok(true);
             }
@@ -132,9 +132,15 @@ pub(crate) fn users(items: &[&DataItem]) -> io::Result<HashMap<PathBuf, String>>
                     && rest.is_ok_and(|rest| item.covers(&path_of(&home.point).join(rest)))
             };
             if paths.iter().flatten().any(|path| item.covers(path)) {
-                users.insert(item.path.clone(), format!("open in process {pid}"));
+                users.insert(
+                    item.path.clone(),
+                    format!("open in {}", procfs::tasks::describe(pid)),
+                );
             } else if mounts.iter().flatten().any(binds_it) {
-                users.insert(item.path.clone(), format!("mounted for process {pid}"));
+                users.insert(
+                    item.path.clone(),
+                    format!("mounted for {}", procfs::tasks::describe(pid)),
+                );
             }
         }
     }

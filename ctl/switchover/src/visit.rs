@@ -5,12 +5,35 @@ use crate::records::Residence;
 use crate::records::Rival;
 use crate::records::Workloads;
 use pmig_host::set_aside::Entry;
+use pmig_host::view;
+use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_runtime::container::ownership;
 use pmig_runtime::systemd::fence;
 use std::io;
+use std::path::PathBuf;
 
 impl Workloads {
+    /// Returns the data that a visitor has brought, and that `found` lacks: it may have closed the files that showed it to be its own.
+    pub fn missed_by(&self, found: &Workload) -> io::Result<Vec<PathBuf>> {
+        let (known, mut missed) = (self.residence(&found.name)?, Vec::new());
+        let brought = known
+            .brought
+            .iter()
+            .filter(|_| known.absence.is_none() && known.home_of(found).is_some());
+        for item in brought.map(|placement| &placement.item) {
+            let is_settled = found.items.iter().any(|other| other.covers(&item.path))
+                || found.left.iter().any(|left| item.path.starts_with(left));
+            if item.treatment == Treatment::Moved
+                && !is_settled
+                && view::on_host(&item.path).try_exists()?
+            {
+                missed.push(item.path.clone());
+            }
+        }
+        Ok(missed)
+    }
+
     /// Returns the name of each visitor that has left something here, and where it went.
     pub fn visits(&self) -> io::Result<Vec<(String, Rival)>> {
         let visited = self

@@ -15,6 +15,7 @@ mod lifecycle;
 mod maintenance;
 mod memory;
 mod programs;
+mod recall;
 mod resets;
 mod rings;
 mod risks;
@@ -49,6 +50,7 @@ pub(crate) fn cases() -> Vec<Case> {
         data::cases(),
         census::cases(),
         maintenance::cases(),
+        recall::cases(),
         resets::cases(),
         volumes::cases(),
         containers::cases(),

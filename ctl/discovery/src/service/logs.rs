@@ -35,7 +35,7 @@ impl Search<'_> {
             .flat_map(|process| &process.written);
         let declared = service.setting("LogsDirectory").split_whitespace();
         let mut paths = BTreeSet::from_iter(declared.map(|name| root.join(name)));
-        for path in written.chain(&self.mentioned) {
+        for path in written.clone().chain(&self.mentioned) {
             if path.starts_with(LOGS) || path.starts_with(&root) {
                 // A file that it has yet to write needs its directory.
                 let is_missing = host.lstat(path)?.is_none();
@@ -47,7 +47,11 @@ impl Search<'_> {
             }
         }
         self.owned_logs(&root, DEPTH, &mut paths)?;
-        describe(host, &root, paths)
+        let (mut logs, written) = (describe(host, &root, paths)?, BTreeSet::from_iter(written));
+        for log in &mut logs {
+            log.is_open = written.contains(&root.join(&log.path));
+        }
+        Ok(logs)
     }
 
     fn owned_logs(

@@ -12,6 +12,8 @@ use crate::wire::Change;
 use rustix::fs::FileType;
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 /// Numbers inodes as the sender's model does: in the order of the inventory, and then of their creation.
@@ -23,6 +25,7 @@ pub(super) struct Members {
     restored: BTreeSet<NodeId>,
     /// The last components of the excluded paths.
     excluded_names: BTreeSet<Vec<u8>>,
+    has_reported_entry: AtomicBool,
 }
 
 impl Members {
@@ -33,6 +36,7 @@ impl Members {
             tree,
             count: 0,
             restored: [0].into(),
+            has_reported_entry: AtomicBool::new(false),
             excluded_names: excluded
                 .iter()
                 .map(|path| inode::split(path).1.to_vec())
@@ -102,6 +106,18 @@ impl Members {
         Ok(names)
     }
 
+    /// Names the processes that have written to members.
+    pub(super) fn writers(&self) -> String {
+        let mut watcher = self.watcher.lock();
+        watcher.poll();
+        watcher.trees[self.tree].writers()
+    }
+
+    /// Returns whether [`Self::take_changes`] has had a name that is not excluded.
+    pub(super) fn has_reported_entry(&self) -> bool {
+        self.has_reported_entry.load(Ordering::Relaxed)
+    }
+
     pub(super) fn take_changes(&self, is_last: bool) -> Vec<(NodeId, Change)> {
         let mut watcher = self.watcher.lock();
         watcher.poll();
@@ -112,6 +128,9 @@ impl Members {
             since: SystemTime::now(),
             handles: Default::default(),
         });
+        if !tree.changes.entries.is_empty() {
+            found.push((0, Change::Writers(tree.writers())));
+        }
         let changes = &mut tree.changes;
         if is_last {
             // They may still be mapped. Events are merged, so opens and closes cannot be counted.
@@ -121,6 +140,9 @@ impl Members {
         }
         for (node, names) in std::mem::take(&mut changes.entries) {
             let names = names.unwrap_or_else(|| [Vec::new()].into());
+            let is_copied = !names.is_subset(&self.excluded_names);
+            self.has_reported_entry
+                .fetch_or(is_copied, Ordering::Relaxed);
             found.extend(names.into_iter().map(|name| (node, Change::Entry(name))));
         }
         for (node, scope) in std::mem::take(&mut changes.inodes) {

@@ -85,7 +85,10 @@ impl Receiver {
             .iter()
             .try_for_each(|replica| match is_changed(replica) {
                 Ok(false) => Ok(()),
-                Ok(true) => Err(Error::ReplicaChanged(replica.source_path(b""))),
+                Ok(true) => Err(Error::ReplicaChanged(
+                    replica.source_path(b""),
+                    replica.members.writers(),
+                )),
                 Err(error) => Err(Error::write(replica.source_path(b""), error)),
             })
     }
@@ -100,8 +103,23 @@ impl Receiver {
             .inspect_err(|error| report(&mut channel, error))?;
         receiver
             .serve(&mut channel, account)
-            .inspect_err(|error| report(&mut channel, error))?;
+            .inspect_err(|error| report(&mut channel, error))
+            .map_err(|error| receiver.cause_of(error))?;
         Ok(receiver)
+    }
+
+    /// The sender gives up when it hears of a changed name.
+    fn cause_of(&self, error: Error) -> Error {
+        let changed = self
+            .replicas
+            .iter()
+            .find(|replica| replica.members.has_reported_entry());
+        match (&error, changed) {
+            (Error::Cancelled | Error::Stream(_), Some(replica)) => {
+                Error::ReplicaChanged(replica.source_path(b""), replica.members.writers())
+            }
+            _ => error,
+        }
     }
 
     fn start(

@@ -145,7 +145,7 @@ impl Replica {
     }
 
     fn changed(&self) -> FileError {
-        Error::ReplicaChanged(self.source_path(&self.path())).into()
+        Error::ReplicaChanged(self.source_path(&self.path()), self.members.writers()).into()
     }
 
     /// Looks up a member. What is excluded, or another process has put there, may be a hard link to a file outside.

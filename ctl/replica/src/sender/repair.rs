@@ -18,18 +18,28 @@ use std::io;
 /// Takes the changes that the receiver has reported. Returns whether there were any.
 pub(super) fn run(trees: &mut [Tree], session: &mut Session<'_>) -> Result<bool> {
     let changes = std::mem::take(&mut session.replica_changes);
+    let mut writers = "";
     for (tree, node, change) in &changes {
+        if let Change::Writers(named) = change {
+            writers = named;
+            continue;
+        }
         trees
             .get_mut(*tree as usize)
             .filter(|tree| *node < tree.model.end())
             .ok_or_else(|| Error::protocol("no such inode"))?
-            .repair(*node, change, session)?;
+            .repair(*node, (change, writers), session)?;
     }
     Ok(!changes.is_empty())
 }
 
 impl Tree {
-    fn repair(&mut self, node: NodeId, change: &Change, session: &mut Session<'_>) -> Result<()> {
+    fn repair(
+        &mut self,
+        node: NodeId,
+        (change, writers): (&Change, &str),
+        session: &mut Session<'_>,
+    ) -> Result<()> {
         match (change, &self.model[node].body) {
             (Change::Unknown(cause), _) => {
                 return Err(Error::Write(
@@ -39,7 +49,10 @@ impl Tree {
             }
             // Even in a directory that has been deleted since: the entry may have been moved out of it.
             (Change::Entry(name), _) if !self.is_excluded(node, name) => {
-                return Err(Error::ReplicaChanged(self.source_path(node, name)))
+                return Err(Error::ReplicaChanged(
+                    self.source_path(node, name),
+                    writers.to_owned(),
+                ))
             }
             (Change::Contents, Body::File(blocks)) => {
                 let (parent, name) = self.model[node].links.first().cloned().unwrap_or_default();

@@ -134,11 +134,12 @@ fn other_changes_on_the_destination_are_named() -> TestResult {
             .shell("mkdir d ../replica/{copy,kept}; echo a | tee same d/f > ../replica/kept/f")?;
         let (before, replication) = (snapshot(&kept)?, fixture.precopy()?);
         fixture.shell(&format!("echo c > d/f; cd ../replica/copy; {script}"))?;
-        let [error, _] = replication.fail(true);
+        let [error, own] = replication.fail(true);
         assert!(
-            matches!(&error, Error::ReplicaChanged(path) if *path == fixture.source.join(name)),
+            matches!(&error, Error::ReplicaChanged(path, writers) if *path == fixture.source.join(name) && writers.starts_with("process ")),
             "{script}: {error}"
         );
+        assert!(matches!(own, Error::ReplicaChanged(..)), "{script}: {own}");
         assert_eq!(snapshot(&kept)?, before);
     }
     Ok(())
@@ -172,7 +173,7 @@ fn a_store_to_a_mapping_that_nobody_names_is_found_on_either_side() -> TestResul
             fixture.finish(replication, &[])?;
         } else {
             assert!(
-                matches!(&replication.fail(true)[0], Error::ReplicaChanged(path) if path.ends_with("f"))
+                matches!(&replication.fail(true)[0], Error::ReplicaChanged(path, _) if path.ends_with("f"))
             );
         }
         assert!(writer.wait()?.success());
@@ -228,7 +229,7 @@ fn a_change_after_the_last_round_is_noticed_and_a_restore_is_not() -> TestResult
         let receiver = thread.join().map_err(|_| "the receiver has panicked")??;
         fixture.shell(&format!("cd ../replica; {script}"))?;
         match receiver.verify() {
-            Err(Error::ReplicaChanged(path)) if is_change => assert_eq!(path, fixture.source),
+            Err(Error::ReplicaChanged(path, _)) if is_change => assert_eq!(path, fixture.source),
             result => assert!(result.is_ok() && !is_change, "{script}: {result:?}"),
         }
     }

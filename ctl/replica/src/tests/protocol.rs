@@ -213,7 +213,10 @@ fn version_1_keeps_its_bytes() -> TestResult {
         ));
     }
     frames.push(encode(
-        &Reply::Failed(Failure::ReplicaChanged { path: "p".into() }),
+        &Reply::Failed(Failure::ReplicaChanged {
+            path: "p".into(),
+            writers: "w".into(),
+        }),
         b"",
     ));
     let lines: Vec<_> = frames

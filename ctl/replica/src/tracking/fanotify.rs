@@ -7,6 +7,7 @@ use crate::digest::Digest;
 use crate::digest::HashKey;
 use crate::inode::Inode;
 use pmig_sys::file_changes;
+use pmig_sys::procfs::tasks;
 use rustix::fs::FileType;
 use rustix::io::Errno;
 use std::collections::btree_map::Entry;
@@ -30,6 +31,7 @@ const ALL_EVENTS: u64 = INODE_EVENTS | ENTRY_EVENTS | libc::FAN_ONDIR;
 const EVENT_HEADER: usize = 24;
 /// A directory with more changed names is listed again, which bounds the memory for short-lived names.
 const MAX_NAMES: usize = 4096;
+const MAX_WRITERS: usize = 3;
 const ZFS_SUPER_MAGIC: libc::c_long = 0x2fc1_2fc1;
 /// Others, such as NFS, FUSE and overlayfs, can change without an event.
 const LOCAL_FILE_SYSTEMS: [libc::c_long; 6] = [
@@ -188,6 +190,8 @@ pub(crate) struct WatchedTree {
     pub(crate) changes: Changes,
     /// The inodes that have certainly been written, renamed, linked or unlinked.
     pub(crate) altered: BTreeSet<NodeId>,
+    /// The first of the other processes that have written to a replica, described while they may still have run.
+    writers: BTreeMap<u32, String>,
     /// Why some inodes are not watched.
     unwatched: Option<String>,
     /// Why events are missing since the last [`Self::take_gap`].
@@ -195,6 +199,14 @@ pub(crate) struct WatchedTree {
 }
 
 impl WatchedTree {
+    /// Stores to a mapping have no event, and so no writer.
+    pub(crate) fn writers(&self) -> String {
+        match self.writers.is_empty() {
+            true => "another process".into(),
+            false => Vec::from_iter(self.writers.values().cloned()).join(" or "),
+        }
+    }
+
     /// Returns why the changes since the last call are incomplete, if they are.
     pub(crate) fn take_gap(&mut self) -> Option<String> {
         self.lost.take().or_else(|| self.unwatched.clone())
@@ -272,10 +284,14 @@ impl Watcher {
         for (&device, group) in &self.groups {
             let result = group.drain(|event| {
                 let mask = integer(event, 8, 8).filter(|mask| mask & libc::FAN_Q_OVERFLOW == 0)?;
-                match (integer(event, 20, 4)? == own_pid, self.writers) {
-                    (false, _) => record(event, mask, device, &mut self.trees),
+                let pid = integer(event, 20, 4)?;
+                let is_write = mask & (libc::FAN_MODIFY | ENTRY_EVENTS) != 0;
+                let writer =
+                    (is_write && self.writers == Writers::OtherProcesses).then_some(pid as u32);
+                match (pid == own_pid, self.writers) {
+                    (false, _) => record(event, (mask, writer), device, &mut self.trees),
                     (true, Writers::All) => {
-                        record(event, mask & !READ_EVENTS, device, &mut self.trees)
+                        record(event, (mask & !READ_EVENTS, None), device, &mut self.trees)
                     }
                     (true, _) => Some(()),
                 }
@@ -290,7 +306,12 @@ impl Watcher {
 }
 
 /// Takes a `struct fanotify_event_metadata` with its `struct fanotify_event_info_fid`s. Returns `None` if it is malformed.
-fn record(event: &[u8], mask: u64, device: u64, trees: &mut [WatchedTree]) -> Option<()> {
+fn record(
+    event: &[u8],
+    (mask, writer): (u64, Option<u32>),
+    device: u64,
+    trees: &mut [WatchedTree],
+) -> Option<()> {
     if mask & !libc::FAN_ONDIR == 0 {
         return Some(());
     }
@@ -320,6 +341,7 @@ fn record(event: &[u8], mask: u64, device: u64, trees: &mut [WatchedTree]) -> Op
             changes,
             altered,
             touched,
+            writers,
             ..
         } in &mut *trees
         {
@@ -328,6 +350,9 @@ fn record(event: &[u8], mask: u64, device: u64, trees: &mut [WatchedTree]) -> Op
             };
             if let Some(touched) = touched {
                 touched.handles.insert(node, handle.to_vec());
+            }
+            if let Some(pid) = writer.filter(|_| writers.len() < MAX_WRITERS) {
+                writers.entry(pid).or_insert_with(|| tasks::describe(pid));
             }
             changes.add_inode(node, scope);
             if is_altered && !is_parent {

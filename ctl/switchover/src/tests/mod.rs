@@ -383,6 +383,19 @@ fn only_an_earlier_copy_of_the_same_lineage_is_a_basis() -> io::Result<()> {
 
 #[test]
 #[ignore = "needs root"]
+fn a_replica_that_another_process_has_written_is_not_overwritten() -> io::Result<()> {
+    let (host, line) = (home()?, Path::new("db/nested/line"));
+    let mut guard = host.receive(random_id()?)?;
+    fs::write(host.data.join(line), "cron")?;
+    guard.preserve(&host.data.join(line))?;
+    drop(guard);
+    assert_eq!(host.basis()?, "");
+    assert!(files(&host.workloads.state.join("set-aside"))?.contains("line=cron"));
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_managed_item_returns_to_what_its_adapter_set_aside() -> io::Result<()> {
     let (mut host, migration) = (Host::new()?, random_id()?);
     host.workload.items.truncate(1);

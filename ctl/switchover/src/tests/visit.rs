@@ -86,6 +86,19 @@ fn what_a_visitor_has_not_taken_along_is_kept() -> io::Result<()> {
 
 #[test]
 #[ignore = "needs root"]
+fn a_visitor_takes_home_the_data_that_it_no_longer_has_open() -> io::Result<()> {
+    let mut host = visited()?;
+    host.arrive()?;
+    assert!(host.workloads.missed_by(&host.workload)?.is_empty());
+    let spool = host.workload.items.remove(3).path;
+    assert_eq!(host.workloads.missed_by(&host.workload)?, [spool.as_path()]);
+    host.workload.left.push(spool);
+    assert!(host.workloads.missed_by(&host.workload)?.is_empty());
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_new_instance_gets_empty_directories_and_no_conflict() -> io::Result<()> {
     for (is_alive, rivals) in [(true, 0), (false, 1)] {
         let host = home()?;

@@ -14,6 +14,23 @@ pub fn processes() -> io::Result<impl Iterator<Item = io::Result<u32>>> {
     numbered(path::PROC.to_owned())
 }
 
+/// Names a process for an administrator: by its PID, its program and its cgroup, unless it has ended.
+pub fn describe(pid: u32) -> String {
+    let read = |name| std::fs::read_to_string(format!("/proc/{pid}/{name}"));
+    match (read("comm"), read("cgroup")) {
+        (Ok(name), Ok(cgroup)) => {
+            let unit = cgroup
+                .trim_end()
+                .rsplit('/')
+                .next()
+                .filter(|unit| !unit.is_empty());
+            let unit = unit.map_or(String::new(), |unit| format!(" in {unit}"));
+            format!("process {pid} ({}{unit})", name.trim_end().escape_debug())
+        }
+        _ => format!("process {pid} (it has ended; see `journalctl _PID={pid}`)"),
+    }
+}
+
 /// Returns the TIDs of a process.
 pub fn threads(pid: u32) -> io::Result<impl Iterator<Item = io::Result<u32>>> {
     numbered(path::threads(pid))

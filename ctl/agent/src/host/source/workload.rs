@@ -70,6 +70,29 @@ impl HostMachine {
         plan: &Plan,
         adjust: impl Fn(Overrides) -> Overrides,
     ) -> Result<Option<Discovery>, Failure> {
+        let discovery = self.apply_rules(plan, &adjust)?;
+        let (Some(found), Some(state), true) =
+            (&discovery, self.state_directory(), geteuid().is_root())
+        else {
+            return Ok(discovery);
+        };
+        let missed = Workloads::new(state)
+            .missed_by(&found.workload)
+            .map_err(system_error("finding its data"))?;
+        if missed.is_empty() {
+            return Ok(discovery);
+        }
+        self.apply_rules(plan, |mut overrides| {
+            overrides.added.extend_from_slice(&missed);
+            adjust(overrides)
+        })
+    }
+
+    fn apply_rules(
+        &self,
+        plan: &Plan,
+        adjust: impl Fn(Overrides) -> Overrides,
+    ) -> Result<Option<Discovery>, Failure> {
         if plan.user.is_some() {
             return Ok(None);
         }

@@ -17,11 +17,14 @@ use pmig_proto::Body;
 use pmig_proto::Failure;
 use pmig_proto::MigrationId;
 use pmig_proto::Wanted;
+use pmig_replica::Error;
 use pmig_replica::Receiver;
 use pmig_switchover::ArrivalGuard;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::mpsc;
+use std::sync::Arc;
+use std::sync::OnceLock;
 use std::thread;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -30,7 +33,6 @@ use std::time::Duration;
 /// outlive what has mounted or opened the replicas.
 #[derive(Debug, Default)]
 pub(crate) struct DataArrival {
-    // Dropped first.
     thread: Option<ReceiverThread>,
     guard: Option<ArrivalGuard>,
     is_in_group: bool,
@@ -138,6 +140,31 @@ impl DataArrival {
     }
 }
 
+impl Drop for DataArrival {
+    fn drop(&mut self) {
+        // The thread ends first.
+        let changed = self.thread.take().map(|thread| thread.changed.clone());
+        if let (Some(path), Some(guard)) = (
+            changed.as_ref().and_then(|path| path.get()),
+            &mut self.guard,
+        ) {
+            if let Err(error) = guard.preserve(path) {
+                tracing::error!(%error, ?path, "the next attempt overwrites what another process has written");
+            }
+        }
+    }
+}
+
+/// Maps an error, and records in `changed` where another process has written.
+fn failure_in(changed: &OnceLock<PathBuf>) -> impl Fn(Error) -> Failure + '_ {
+    move |error| {
+        if let Error::ReplicaChanged(path, _) = &error {
+            changed.get_or_init(|| path.clone());
+        }
+        replication_failure(error)
+    }
+}
+
 /// Stays in the host's mount namespace. Dropping it waits until it has stopped writing.
 #[derive(Debug)]
 struct ReceiverThread {
@@ -147,6 +174,7 @@ struct ReceiverThread {
     handle: Option<JoinHandle<Option<Receiver>>>,
     /// Kept until after the thaw, because its drop is slow.
     receiver: Option<Receiver>,
+    changed: Arc<OnceLock<PathBuf>>,
 }
 
 impl ReceiverThread {
@@ -159,8 +187,10 @@ impl ReceiverThread {
         let stream = connection.try_clone().map_err(&lost)?;
         let guard = cancel.guard(connection.as_ref()).map_err(&lost)?;
         let (outbox, results) = mpsc::channel();
+        let changed = Arc::new(OnceLock::new());
+        let shared = Arc::clone(&changed);
         let work = move || {
-            let received = Receiver::run(stream, directories, None).map_err(replication_failure);
+            let received = Receiver::run(stream, directories, None).map_err(failure_in(&shared));
             drop(guard);
             outbox
                 .send(received.as_ref().map(|_| ()).map_err(Failure::clone))
@@ -176,6 +206,7 @@ impl ReceiverThread {
             connection,
             results,
             receiver: None,
+            changed,
             handle: Some(handle.map_err(system_error("a thread"))?),
         })
     }
@@ -185,7 +216,7 @@ impl ReceiverThread {
             self.receiver = handle.join().map_err(|_| thread_ended())?;
         }
         let receiver = self.receiver.as_ref().ok_or_else(thread_ended)?;
-        receiver.verify().map_err(replication_failure)
+        receiver.verify().map_err(failure_in(&self.changed))
     }
 
     fn wait(&self) -> Result<(), Failure> {
