@@ -253,6 +253,12 @@ impl Parked for HostParked {
             self.put_in_place()?;
         }
         runtime::notify(Event::Thawing, &mut self.supervisor);
+        // The source still has its copy. There, they must run in any case.
+        match std::mem::take(&mut self.supervisor.failures).join("; ") {
+            none if none.is_empty() => {}
+            text if self.arrives => return Err(Failure::new(FailureCode::RestoreFailed, text)),
+            text => self.ties.report(self.pid, &[text]),
+        }
         placement::hide_backups(&self.undo_log);
         // Announce before packets are unblocked, so that the replies to the first ones come to this host.
         self.undo_log.announce(self.kernel.as_mut());

@@ -145,9 +145,11 @@ impl Runtime for Containers {
                 }));
             }
             if let Some(name) = own.image.unit.as_ref().filter(|_| is_leaving) {
-                departure
-                    .guards
-                    .push(Box::new(Some(ServiceDeparture::new(name, own.monitor)?)));
+                departure.guards.push(Box::new(Some(ServiceDeparture::new(
+                    name,
+                    own.monitor,
+                    true,
+                )?)));
             }
             departure.has_replica = job
                 .workload

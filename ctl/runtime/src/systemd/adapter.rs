@@ -145,7 +145,7 @@ impl Runtime for Systemd {
         // The processes of a checkpoint that go on here are frozen too.
         if let Some((name, main)) = service.or(launcher.filter(|_| is_leaving).zip(Some(LAUNCHER)))
         {
-            let guard = ServiceDeparture::new(name, main).map_err(failed)?;
+            let guard = ServiceDeparture::new(name, main, is_leaving).map_err(failed)?;
             departure.guards.push(Box::new(Some(guard)));
         }
         Ok(())
@@ -196,9 +196,15 @@ impl Runtime for Systemd {
 
     fn notify(&self, event: Event, entries: &mut Entries) {
         with_one_connection(|| match (event, &entries.service) {
-            (Event::Committed, _) if entries.departs.is_some() => entries.units.apply(),
+            (Event::Committed, _) if entries.departs.is_some() => entries.units.apply_early(),
             (Event::Preparing, _) => restore_own_settings(entries),
-            (Event::Thawing, _) if service_of(entries).is_some() => entries.units.apply(),
+            (Event::Thawing, _) if service_of(entries).is_some() => {
+                if let Err(error) = entries.units.apply() {
+                    entries.failures.push(format!(
+                        "the service would not have its own settings: {error}"
+                    ));
+                }
+            }
             (Event::Thawed, _) => {
                 let service = service_of(entries).map(str::to_owned);
                 if let Some((name, _)) = entries.departs.take() {
@@ -210,7 +216,7 @@ impl Runtime for Systemd {
             }
             (Event::Killing, _) => {
                 if let Err(error) = before_kill(entries) {
-                    tracing::error!(%error, "systemd may start a migrated service again");
+                    entries.failures.push(format!("systemd may start the service here again, until `systemctl daemon-reload` succeeds: {error}"));
                 }
             }
             (Event::Killed, _) => {
@@ -241,7 +247,7 @@ impl Runtime for Systemd {
         let parked = logs.iter().filter(|(_, is_parked)| *is_parked);
         // The last agent may have died between the commit and its reload.
         if parked.clone().any(|(log, _)| log.departs.is_some()) {
-            UnitChanges::default().apply();
+            UnitChanges::default().apply_early();
         }
         let services = parked.flat_map(|(log, _)| log.service.iter().chain(&log.departs));
         restore::clean_up(&services.map(|(name, _)| name.clone()).collect::<Vec<_>>());
@@ -270,25 +276,27 @@ impl UnitChanges {
     }
 
     /// Returns when the changes decide what an exit causes. After a failure, the next call tries again.
-    fn apply(&mut self) {
+    fn apply(&mut self) -> io::Result<()> {
         if self.is_applied {
-            return;
+            return Ok(());
         }
-        let reload = Manager::System.reload_after(self.changed_at.unwrap_or_else(Instant::now));
-        match reload.and_then(|reload| reload.wait_for_start().map(|()| reload)) {
-            Ok(reload) => {
-                self.is_applied = true;
-                // The others of a group share it for as long as it is held. Without the thread, they send their own.
-                let _ = thread::Builder::new().spawn(move || {
-                    reload
-                        .wait()
-                        .inspect_err(|error| tracing::error!(%error, "systemd has not reloaded"))
-                });
-            }
-            Err(error) => {
-                self.changed_at = None;
-                tracing::error!(%error, "a service has the wrong settings until `systemctl daemon-reload`");
-            }
+        let reload =
+            Manager::System.reload_after(self.changed_at.take().unwrap_or_else(Instant::now))?;
+        reload.wait_for_start()?;
+        self.is_applied = true;
+        // The others of a group share it for as long as it is held. Without the thread, they send their own.
+        let _ = thread::Builder::new().spawn(move || {
+            reload
+                .wait()
+                .inspect_err(|error| tracing::error!(%error, "systemd has not reloaded"))
+        });
+        Ok(())
+    }
+
+    /// Like [`Self::apply`], for a departure. The kill tries again, and reports a failure.
+    fn apply_early(&mut self) {
+        if let Err(error) = self.apply() {
+            tracing::error!(%error, "systemd does not know that a service has left");
         }
     }
 }
@@ -310,7 +318,9 @@ fn restore_own_settings(entries: &mut Entries) {
         (None, Some((name, _))) => DropIn::of(name).withdraw(),
     };
     if let Err(error) = restored {
-        tracing::error!(%error, "a service gets its own settings only after its thaw");
+        entries.failures.push(format!(
+            "the service would not have its own settings: {error}"
+        ));
     }
     entries.units.note();
 }
@@ -330,18 +340,22 @@ fn before_kill(entries: &mut Entries) -> io::Result<()> {
         DropIn::of(name).store(&departure::settings(name, *main)?)?;
         entries.units.note();
     }
-    entries.units.apply();
-    if has_arrived {
-        // systemd may have restarted it, if the thaw has failed because it was killed.
+    let applied = entries.units.apply();
+    // A unit with a stop job is not restarted. One whose thaw has failed because it was killed may have been already.
+    if has_arrived || applied.is_err() {
         Manager::System.queue_stop(name)?;
     }
     match entries.units.lacks_triggers {
-        true => Ok(()),
-        false => triggers::stop(name),
+        true => applied,
+        false => applied.and(triggers::stop(name)),
     }
 }
 
 impl Guard for Option<ServiceDeparture> {
+    fn wait(&mut self) -> io::Result<()> {
+        self.iter_mut().try_for_each(ServiceDeparture::load_fence)
+    }
+
     fn before_freeze(&mut self) -> io::Result<()> {
         with_one_connection(|| self.iter().try_for_each(ServiceDeparture::pause_watchdog))
     }

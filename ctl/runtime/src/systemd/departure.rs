@@ -43,16 +43,26 @@ pub(crate) struct ServiceDeparture {
     main: u32,
     /// Its [`settings`], which take too many queries for the pause.
     settings: String,
+    must_load_fence: bool,
 }
 
 impl ServiceDeparture {
     /// Changes nothing yet.
-    pub(crate) fn new(name: &str, main: u32) -> io::Result<Self> {
+    pub(crate) fn new(name: &str, main: u32, is_leaving: bool) -> io::Result<Self> {
         Ok(Self {
             name: name.to_owned(),
             main,
             settings: with_one_connection(|| settings(name, main))?,
+            must_load_fence: is_leaving,
         })
+    }
+
+    /// Reloads systemd, once. If it refuses that, as with a full `/run`, the migration must fail now and not after its commit.
+    pub(super) fn load_fence(&mut self) -> io::Result<()> {
+        match std::mem::take(&mut self.must_load_fence) {
+            true => Manager::System.reload()?.wait(),
+            false => Ok(()),
+        }
     }
 
     /// Precedes the freeze.

@@ -4,6 +4,8 @@
 use crate::systemd::conditions;
 use crate::systemd::credentials;
 use crate::systemd::drop_in::DROP_IN;
+use crate::systemd::fence;
+use crate::systemd::fence::Fenced;
 use crate::systemd::hooks;
 use crate::systemd::hooks::HOOKS;
 use crate::systemd::hooks::INERT;
@@ -129,10 +131,13 @@ pub(super) fn difference(
             .iter()
             .any(|moving| moving.name == trigger.name)
     };
+    // What the administrator has changed on the host that it returns to is meant to apply.
+    let is_returning = fence::state_of(name)? == Some(Fenced::Away);
     for files in [&unit.own]
         .into_iter()
         .chain(&unit.related)
         .chain(unit.triggers.iter().filter(moves))
+        .filter(|_| !is_returning)
     {
         if let Some(difference) = files.difference(&view::on_host(Path::new("/")), &arrives)? {
             return Ok(Some(Found::new(&SERVICE_DIFFERS, difference)));

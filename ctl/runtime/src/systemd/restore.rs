@@ -491,6 +491,9 @@ pub fn clean_up(claimed: &[String]) {
                 "systemd does not know the main process of a service that was moved here"
             ),
             Ok(((Some(_), false), false)) => end(&name),
+            Ok(_) if DropIn::of(&name).text().as_deref() == Some(volatile::INSTALLING) => {
+                end(&name)
+            }
             Ok(_) => settle(&name),
             Err(error) => {
                 tracing::error!(%error, service = name, "cannot inspect a service; it keeps its drop-in")

@@ -25,6 +25,9 @@ const DIRECTORIES: [&str; 3] = [
     "/run/systemd/system.control",
 ];
 
+/// The service's drop-in until the standby's replaces it. By this the next agent finds what [`install`] has left.
+pub(super) const INSTALLING: &str = "# Its unit files are arriving.\n";
+
 /// Each path that was written, and its text before that.
 type Replaced = Vec<(PathBuf, Option<String>)>;
 
@@ -67,6 +70,9 @@ fn write(path: &Path, text: &str) -> io::Result<()> {
 /// Writes the files of `unit`, and has systemd load them. A transient unit is active afterwards, without processes.
 pub(super) fn install(unit: &UnitFiles) -> io::Result<()> {
     let name = &unit.name;
+    if unit.files.iter().any(|file| is_brought(name, &file.path)) {
+        DropIn::of(name).store(INSTALLING)?;
+    }
     if is_transient(unit) {
         // Only this call makes a unit transient, and it takes no unit file. systemd reads the real one at the reload.
         let command = vec![("/usr/bin/true", vec!["true"], false)];

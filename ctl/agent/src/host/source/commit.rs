@@ -36,10 +36,10 @@ impl HostSource {
         self.undo_log.leaving = self.leaving_addresses()?;
         let mut supervisor = Entries::default();
         let job = self.machine.job(None, &self.survey, |_| None);
-        for guard in &mut self.departure.guards {
-            guard
-                .commit(&job, &mut supervisor)
-                .map_err(failure(FailureCode::SystemError))?;
+        let mut guards = self.departure.guards.iter_mut();
+        if let Err(error) = guards.try_for_each(|guard| guard.commit(&job, &mut supervisor)) {
+            runtime::notify(Event::Thawed, &mut supervisor);
+            return Err(failure(FailureCode::SystemError)(error));
         }
         if self
             .survey
