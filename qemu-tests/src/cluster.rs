@@ -246,6 +246,8 @@ impl Builder {
         }
         for guest in &guests {
             guest.wait_ready()?;
+            // Many cases act as `nobody`, and agents refuse a user who cannot log in.
+            guest.run_ok("sed -i '/^nobody:/s,[^:]*$,/bin/sh,' /etc/passwd")?;
         }
         Ok(Cluster {
             idle_agents: Mutex::default(),

@@ -13,6 +13,7 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
 use pmig_proto::ObstacleReport;
+use pmig_state::authz::login;
 use pmig_state::authz::selection::tree_of;
 use pmig_state::authz::unprivileged_user::UnprivilegedUser;
 use pmig_state::image::file::OpenFile;
@@ -142,10 +143,11 @@ pub struct Allowance {
 
 impl Allowance {
     /// Chooses the allowance for an offer and returns it with its obstacles. Of the permitted users, the one with the
-    /// fewest refusals is chosen.
+    /// fewest refusals is chosen. A checkpoint has no `source`.
     pub(crate) fn choose(
         policy: &PeerPolicy,
         survey: &Survey,
+        source: Option<&str>,
     ) -> Result<(Self, Vec<ObstacleReport>), Failure> {
         let new = |unprivileged| Self {
             unprivileged,
@@ -175,12 +177,22 @@ impl Allowance {
             (Some(users), false) if !users.contains(&user) => return Err(forbidden(&user)),
             (_, false) => std::slice::from_ref(&user),
         };
+        // Root may move the rootless container of an account that nobody logs in to.
+        let is_roots = policy.users.is_none() && survey.user.is_empty();
         let mut all = Vec::new();
         for name in names {
             all.push(match User::named(name) {
-                Ok(user) => judged(new(Some(
-                    UnprivilegedUser::new(user).map_err(system_error("the limits of a user"))?,
-                )))?,
+                Ok(user) => {
+                    let user = UnprivilegedUser::new(user);
+                    let user = user.map_err(system_error("the limits of a user"))?;
+                    let (allowance, mut found) = judged(new(Some(user)))?;
+                    if !is_roots {
+                        let locked = login::check(name, source);
+                        let locked = locked.map_err(system_error("the account of a user"))?;
+                        found.extend(locked.as_ref().map(Found::report));
+                    }
+                    (allowance, found)
+                }
                 Err(_) => (new(None), vec![Found::new(&USER_MISSING, name).report()]),
             });
         }

@@ -332,6 +332,14 @@ pub enum Command {
         /// The system call
         call: WaitCall,
     },
+    /// Tell why a user may not log in
+    #[command(hide = true, name = pmig_state::authz::login::VERB)]
+    CheckLogin {
+        /// The login name
+        user: String,
+        /// Where the user comes from [default: this host]
+        remote_host: Option<String>,
+    },
     /// Run a program of `doctor --self-test`
     #[command(hide = true, name = SELF_TEST_VERB)]
     SelfTestProgram {

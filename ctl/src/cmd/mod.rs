@@ -5,6 +5,7 @@ mod agent;
 mod attach;
 mod balance;
 mod cancel;
+mod check_login;
 mod checkpoint;
 mod completions;
 mod container_attach;
@@ -152,6 +153,10 @@ pub fn main() -> ExitCode {
         Command::ContainerAttach { on, id } => (
             pmig_runtime::container::attach::VERB,
             container_attach::run(&context, on.as_deref(), &id),
+        ),
+        Command::CheckLogin { user, remote_host } => (
+            pmig_state::authz::login::VERB,
+            check_login::run(&user, remote_host.as_deref()),
         ),
         Command::WaitInCall { call } => ("wait-in-call", wait_in_call::run(call)),
     };

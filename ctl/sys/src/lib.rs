@@ -24,6 +24,7 @@ pub mod mqueue;
 pub mod namespace;
 pub mod net;
 pub mod pagemap;
+pub mod pam;
 pub mod park;
 pub mod process;
 pub mod procfs;

@@ -161,8 +161,11 @@ fn admit(
         user: user.map(|own| own.name.clone()).unwrap_or_default(),
         ..Survey::default()
     };
-    let (allowance, mut all) =
-        Allowance::choose(&agent.options.config.read()?.named_peer(PEER), &survey)?;
+    let (allowance, mut all) = Allowance::choose(
+        &agent.options.config.read()?.named_peer(PEER),
+        &survey,
+        None,
+    )?;
     // The check creates their mounts and network namespaces on trial.
     if !all.iter().any(ObstacleReport::refuses) {
         all.extend(agent.machine.receive(&survey)?);

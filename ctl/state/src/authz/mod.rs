@@ -5,6 +5,7 @@
 //! if owner and mode are the same on both hosts.
 
 pub mod file_access;
+pub mod login;
 pub mod privileges;
 pub mod quotas;
 pub mod selection;

@@ -81,7 +81,7 @@ fn judge(
     source: &PeerAddress,
     hello: &Hello,
 ) -> Result<(Allowance, Vec<ObstacleReport>), Failure> {
-    let (allowance, mut all) = Allowance::choose(policy, survey)?;
+    let (allowance, mut all) = Allowance::choose(policy, survey, Some(&source.host))?;
     let is_allowed = !all.iter().any(ObstacleReport::refuses);
     // The check creates their mounts and network namespaces on trial. Skip it for a peer that may not send them.
     if !is_allowed && policy.users.is_some() {
