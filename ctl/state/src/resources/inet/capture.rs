@@ -415,16 +415,16 @@ pub(crate) fn has_peer_in_namespace(tree: &Tree, end: &InetSocketImage) -> std::
 /// Returns the sockets that would lose their peer or change their address, each with its obstacle.
 pub fn stranded_sockets(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
     let moved = moved(tree);
-    let ends: HashSet<(SocketAddr, SocketAddr)> = tree
+    let ends: HashSet<_> = tree
         .inet_sockets
         .iter()
-        .map(|end| (end.own(), end.peer()))
+        .map(InetSocketImage::tuple)
         .collect();
     // A datagram socket's peer need not be connected back to it.
     let is_open =
         |end: &&InetSocketImage| end.socket.protocol.get() != TCP && end.peer().port() == 0;
     let open = tree.inet_sockets.iter().filter(is_open);
-    let open: HashSet<SocketAddr> = open.map(InetSocketImage::own).collect();
+    let open: HashSet<SocketAddr> = open.map(|end| end.tuple()[0]).collect();
     let is_open = |peer: SocketAddr| {
         let any = match peer.ip() {
             IpAddr::V4(_) => IpAddr::from([0; 4]),
@@ -440,10 +440,10 @@ pub fn stranded_sockets(tree: &Tree) -> Vec<(u32, &'static Obstacle)> {
         address.is_loopback() || address == end.peer().ip().to_canonical()
     };
     let is_inside = |end: &InetSocketImage| {
-        let (own, peer) = (end.own(), end.peer());
-        ends.contains(&(peer, own))
+        let [own, peer] = end.tuple();
+        ends.contains(&[peer, own])
             || siblings::link(tree, end.id()).is_some()
-            || (end.socket.protocol.get() != TCP && is_open(peer))
+            || (end.socket.protocol.get() != TCP && (is_open(peer) || is_open(end.peer())))
     };
     let is_outside = |end: &InetSocketImage| {
         end.peer().port() != 0 && is_here(end) && !is_inside(end) && !is_pods
@@ -548,6 +548,32 @@ mod tests {
             .into_iter()
             .filter(|(id, _)| *id == 1);
         found.map(|(_, obstacle)| obstacle.code).collect()
+    }
+
+    #[test]
+    fn a_connection_between_an_ipv4_and_an_ipv6_socket_of_the_tree_moves_whole() {
+        let mut tree = Tree::default();
+        for (id, address, ports) in [
+            (1, "127.0.0.1", [4000, 9090]),
+            (2, "::ffff:127.0.0.1", [9090, 4000]),
+        ] {
+            let (family, address) = to_wire(address.parse().expect("an address"));
+            tree.inet_sockets
+                .push(InetSocketImage::new(inet::InetSocket {
+                    socket: id.into(),
+                    family: family.into(),
+                    protocol: TCP.into(),
+                    state: state::ESTABLISHED.into(),
+                    address,
+                    peer: address,
+                    port: ports[0].into(),
+                    peer_port: ports[1].into(),
+                    ..FromZeros::new_zeroed()
+                }));
+        }
+        assert_eq!(stranded_sockets(&tree), []);
+        tree.inet_sockets.pop();
+        assert_eq!(stranded_sockets(&tree), [(1, &source::CONNECTION_OUTSIDE)]);
     }
 
     #[test]

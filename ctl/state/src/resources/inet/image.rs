@@ -124,6 +124,11 @@ impl InetSocketImage {
         self.end_of(self.socket.peer, self.socket.peer_port.get())
     }
 
+    /// Returns its local and remote address as packets have them: an IPv4-mapped address is IPv4.
+    pub fn tuple(&self) -> [SocketAddr; 2] {
+        [self.own(), self.peer()].map(|end| SocketAddr::new(end.ip().to_canonical(), end.port()))
+    }
+
     /// Returns the address and port that its peer sees, if NAT changes them.
     pub fn outside(&self) -> Option<SocketAddr> {
         let own = self.translation.as_ref()?;

@@ -364,13 +364,14 @@ pub(super) fn connections(tree: &Tree) -> Connections {
     let ends: HashMap<_, _> = tree
         .inet_sockets
         .iter()
-        .map(|end| ((end.own(), end.peer()), end.id()))
+        .map(|end| (end.tuple(), end.id()))
         .collect();
     let tie = |end: &InetSocketImage| {
         let of = tree.file(end.id()).filter(|of| is_plain(of))?;
         let is_shared = of.file.outside.get() != 0;
         // Another process would take its clients. The two ends of a connection stay together, if their address does.
-        let is_odd = match (end.is_listening(), ends.get(&(end.peer(), end.own()))) {
+        let [own, peer] = end.tuple();
+        let is_odd = match (end.is_listening(), ends.get(&[peer, own])) {
             (true, _) => is_shared,
             (false, Some(peer)) => {
                 *peer == end.id() || ![*peer, end.id()].iter().all(|id| stranded.contains(id))

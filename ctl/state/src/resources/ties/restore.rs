@@ -11,6 +11,7 @@ use crate::image::data;
 use crate::image::ties::DeputyPlace;
 use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
+use crate::resources::inet::conntrack::plain;
 use crate::resources::ties::endpoints;
 use crate::resources::ties::endpoints::Ends;
 use crate::resources::ties::options;
@@ -231,13 +232,12 @@ fn make_ends(
         };
         all.insert(spec.id, ends.map_err(failed())?);
     }
-    let network = make_inet_ends(image, inet, &mut all).map_err(failed())?;
+    let network = make_inet_ends(inet, &mut all).map_err(failed())?;
     Ok((network, all))
 }
 
 /// Adds the ends of the IP sockets `inet` to `all`. Returns their scratch network namespace.
 pub(super) fn make_inet_ends(
-    image: &TiesImage,
     mut inet: Vec<&ChannelSpec>,
     all: &mut HashMap<ChannelId, Ends>,
 ) -> io::Result<Option<OwnedFd>> {
@@ -246,42 +246,42 @@ pub(super) fn make_inet_ends(
     }
     // A connection cannot be bound to the port of a listener.
     inet.sort_by_key(|spec| matches!(spec.endpoint, Endpoint::Listener { .. }));
-    let (apart, inet): (Vec<_>, Vec<_>) = inet.into_iter().partition(own_clients(image));
-    let mut make = |specs: Vec<&ChannelSpec>| {
-        setns::aside(|| {
+    let mut network = None;
+    for specs in by_network(inet).into_iter().rev() {
+        network = Some(setns::aside(|| {
             let network = endpoints::enter_scratch_network()?;
             for spec in specs {
                 all.insert(spec.id, endpoints::inet(&spec.endpoint)?);
             }
             Ok(network)
-        })
-    };
-    if !apart.is_empty() {
-        make(apart)?;
+        })?);
     }
-    make(inet).map(Some)
+    Ok(network)
 }
 
-/// Returns a test of whether a channel needs a second scratch namespace, because the other end of its connection is a channel
-/// too, or will be when a listener has accepted it.
-fn own_clients(image: &TiesImage) -> impl Fn(&&ChannelSpec) -> bool {
-    let (mut connections, mut ports) = (HashSet::new(), HashSet::new());
-    for spec in image.channels() {
-        match spec.endpoint {
-            Endpoint::Tcp(ends) | Endpoint::Udp(ends) => connections.extend([ends]),
-            Endpoint::Listener { address, .. } => ports.extend([address.port()]),
-            _ => {}
-        }
-    }
-    move |spec| match spec.endpoint {
-        Endpoint::Tcp([local, peer]) | Endpoint::Udp([local, peer]) => {
-            match connections.contains(&[peer, local]) {
-                true => local > peer,
-                false => ports.contains(&peer.port()),
+/// Distributes channels over scratch namespaces, each of which can have only one connection between two addresses. Both ends of
+/// a connection may be channels, and two hosts may have used the same addresses. The first namespace has the listeners, and
+/// is kept free for the connections that they will accept.
+fn by_network(inet: Vec<&ChannelSpec>) -> Vec<Vec<&ChannelSpec>> {
+    let port = |spec: &&ChannelSpec| match spec.endpoint {
+        Endpoint::Listener { address, .. } => Some(address.port()),
+        _ => None,
+    };
+    let ports: HashSet<u16> = inet.iter().filter_map(port).collect();
+    let (mut networks, mut taken) = (vec![Vec::new()], HashSet::new());
+    for spec in inet {
+        let mut index = 0;
+        if let Endpoint::Tcp(ends) | Endpoint::Udp(ends) = spec.endpoint {
+            let [local, peer] = ends.map(plain);
+            index = ports.contains(&peer.port()).into();
+            while !taken.insert((index, local.min(peer), local.max(peer))) {
+                index += 1;
             }
         }
-        _ => false,
+        networks.resize(networks.len().max(index + 1), Vec::new());
+        networks[index].push(spec);
     }
+    networks
 }
 
 /// Returns whether the processes inherit their controlling terminal from the proxy.
@@ -381,3 +381,43 @@ pub(crate) fn give_terminal(
 /// The master of the controlling terminal that the restore helper has got before the freeze.
 #[derive(Default)]
 pub(crate) struct ProxyTerminal(Option<OwnedFd>);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Read;
+    use std::io::Write;
+    use std::net::TcpStream;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn connections_with_the_same_addresses_are_all_relayed() -> io::Result<()> {
+        let client = ["127.0.0.1:4000", "127.0.0.1:9090"];
+        let server = ["[::ffff:127.0.0.1]:9090", "[::ffff:127.0.0.1]:4000"];
+        let specs =
+            Vec::from_iter(
+                (1..)
+                    .zip([client, server, client])
+                    .map(|(id, ends)| ChannelSpec {
+                        id,
+                        endpoint: Endpoint::Tcp(ends.map(|end| end.parse().expect("an address"))),
+                        is_shared: false,
+                    }),
+            );
+        let mut all = HashMap::new();
+        make_inet_ends(specs.iter().collect(), &mut all)?;
+        for spec in specs {
+            let ends = all.remove(&spec.id).expect("its ends");
+            let mut process = TcpStream::from(ends.process);
+            assert_eq!(
+                Endpoint::Tcp([process.local_addr()?, process.peer_addr()?]),
+                spec.endpoint
+            );
+            TcpStream::from(ends.proxy.expect("a peer")).write_all(&[spec.id as u8])?;
+            let mut received = Vec::new();
+            process.read_to_end(&mut received)?;
+            assert_eq!(received, [spec.id as u8]);
+        }
+        Ok(())
+    }
+}

@@ -64,7 +64,7 @@ pub fn connect(tree: &mut Tree) -> io::Result<Vec<(Forwarded, OwnedFd)>> {
             }
         }
         let inet = image.channels().filter(|spec| spec.endpoint.is_inet());
-        make_inet_ends(&image, inet.collect(), &mut all)
+        make_inet_ends(inet.collect(), &mut all)
     })?;
     let (mut relayed, files) = (Vec::new(), image.files_by_channel());
     for (spec, flow) in &image.state.channels {
