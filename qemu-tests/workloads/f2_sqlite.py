@@ -1,8 +1,7 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: GPL-2.0
 """F2: a database of sqlite on a disk that no other host has, written in short transactions. dir=PATH, journal=delete or wal,
-rows=N for how many there are at first. What was committed stays committed, whatever the name of the journal. Without WAL sqlite
-begins no transaction when the database has another inode number than when it was opened: then it is opened again."""
+rows=N for how many there are at first. What was committed stays committed, whatever the name of the journal."""
 
 import hashlib
 import os
@@ -38,14 +37,7 @@ def main():
         for step in range(5):
             n = (turns * 7919 + step * 104729) % rows
             update = ("UPDATE t SET turn = ?, digest = ? WHERE n = ?", (turns, digest(n, turns), n))
-            try:
-                changed = database.execute(*update)
-            except sqlite3.OperationalError as error:
-                check.true(step == 0 and journal != "wal" and "readonly" in str(error), f"step {step}: {error}")
-                database.close()
-                database = sqlite3.connect(path, isolation_level=None)
-                database.execute("BEGIN IMMEDIATE")
-                changed = database.execute(*update)
+            changed = database.execute(*update)
             check.equal("rows changed", changed.rowcount, 1)
             last[n] = turns
             # Inside the transaction, so that it is moved with a journal that must be found again.

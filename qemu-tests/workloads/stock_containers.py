@@ -29,10 +29,10 @@ sys.stdout.buffer.write(api.makefile("rb").read())
 
 
 @contextlib.contextmanager
-def image(engine, hosts=(0,)):
+def image(engine, hosts=(0,), programs="sqlite3"):
     """Provides the image `tools`, which is the same on all hosts."""
     try:
-        run(0, f"{HERE}/make_root.sh {WORK}/root bash mkfifo sleep sqlite3")
+        run(0, f"{HERE}/make_root.sh {WORK}/root bash mkfifo sleep {programs}")
         for host in hosts if engine == "docker" else ():
             run(host, "systemctl start docker")
         run(0, f"tar -C {WORK}/root -c . | {engine} import - tools")
@@ -73,8 +73,6 @@ def stop_is_restorable(engine):
         wait_for((volume / "in").exists, "the container")
         tell("coproc sqlite3 /data/db 2>&1; exec 7>&${COPROC[1]} 8<&${COPROC[0]}")
         assert query("create table t(n); insert into t values(1); select sum(n) from t") == "1"
-        refused(stop, "sqlite-inode", "/data/db")
-        assert query("pragma journal_mode=wal") == "wal"
         tell("echo kept >/data/fixed; exec 3</etc/hosts 4</data/fixed")
         for protected in (volume / "fixed", volume):
             run(0, f"chattr +i {protected}")

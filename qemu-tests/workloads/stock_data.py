@@ -452,7 +452,9 @@ def saved() -> None:
 
 def refusals() -> None:
     unit, data = "database", "/var/lib/database"
-    program = f"import sqlite3, signal; db = sqlite3.connect('{data}/db'); db.execute('create table t (n)'); signal.pause()"
+    # It has the database open without SQLite, so no stored inode number is found.
+    program = f"import os, sqlite3, signal; db = sqlite3.connect('{data}/new'); db.execute('create table t (n)'); db.close()"
+    program += f"; file = open('{data}/new', 'r+b'); os.rename('{data}/new', '{data}/db'); signal.pause()"
     with custom_unit(unit, f"StateDirectory={unit}", f'ExecStart=/usr/bin/python3 -c "{program}"'):
         until(0, f"test -s {data}/db")
         is_refused(f"{unit}.service", "sqlite-inode", data)

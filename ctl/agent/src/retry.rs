@@ -19,7 +19,8 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// How many more freezes may find a process in the middle of a listing. Some programs are there much of the time.
 const LISTING_RETRIES: u32 = 16;
 /// The obstacles that short-lived files cause, or a signal handler or a busy share, and those that an offer with digests may settle.
-const TRANSIENT_OBSTACLES: [&str; 8] = [
+const TRANSIENT_OBSTACLES: [&str; 9] = [
+    destination::SQLITE_INODE.code,
     destination::DIRECTORY_ORDER.code,
     destination::SHARE_DIFFERS.code,
     destination::FILE_NEWER.code,

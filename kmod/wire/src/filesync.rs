@@ -171,8 +171,8 @@ pub struct CopiedNode {
 const _: () = assert!(size_of::<CopiedNode>() == 40);
 payload!(CopiedNode, CopiedNode, tail = true);
 
-/// An SQLite database that stays writable only if it keeps its inode number. Only admission needs it, so it is not
-/// critical.
+/// An open SQLite database. The tail is a `u32` PID and the `u64` address at which that process has stored the file's device and
+/// inode number. Without a tail, the database stays writable only if it keeps its number.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
 )]
@@ -182,7 +182,7 @@ pub struct Database {
     pub file: U32,
 }
 const _: () = assert!(size_of::<Database>() == 4);
-payload!(Database, Database, critical = false);
+payload!(Database, Database, tail = true, critical = false);
 
 /// The destination has the data of the initial copy. A bit of [`Blocks::flags`].
 pub const BLOCKS_FIRST_COPY: u32 = 1;

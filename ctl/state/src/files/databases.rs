@@ -1,108 +1,209 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds the SQLite databases that would become read-only if they were copied.
+//! Keeps the open SQLite databases working whose copies have other inode numbers.
 //!
-//! Before it opens a rollback journal, SQLite compares the inode number at the database's path with the one that it saw
-//! at `open`, and fails with `SQLITE_READONLY_DBMOVED` if they differ (`databaseIsUnmoved()`, pager.c). No file system
-//! lets a copy choose its number. With `journal_mode` WAL, MEMORY or OFF there is no such journal.
-//!
-//! The file does not record MEMORY or OFF. They are inferred once it was written over a second after the process started
-//! and its directory last changed.
+//! SQLite remembers the device and inode number that it saw at `open`. If the path has another number, it opens no rollback
+//! journal, and fails with `SQLITE_READONLY_DBMOVED` (`databaseIsUnmoved()`, pager.c). With any journal, a later connection of
+//! the same process would not see the locks of the earlier ones (`findInodeInfo()`, os_unix.c). No file system lets a copy
+//! choose its number, so the source [finds](super::sqlite_memory) that pair in memory, and the destination overwrites it.
 
 use crate::error::io;
 use crate::error::CaptureError;
+use crate::files::held;
 use crate::files::held::HeldFile;
 use crate::files::identity;
 use crate::files::manifest::is_elsewhere;
-use crate::files::temporary_files::started;
+use crate::files::sqlite_memory::FileId;
+use crate::files::sqlite_memory::Memory;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::data::is_replicated;
 use crate::image::file::OpenFile;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
+use crate::vessels::syscall_list::List;
+use crate::vessels::vessel::Vessel;
 use pmig_core::obstacle::destination;
+use pmig_host::error::VesselError;
 use pmig_host::paths::path_of;
 use pmig_host::report::Report;
 use pmig_sys::file;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::process;
 use pmig_sys::procfs;
 use pmig_wire::file::open;
+use pmig_wire::file::FileKind;
 use pmig_wire::filesync::Database;
+use pmig_wire::record::Kind;
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
+use std::collections::HashMap;
+use std::collections::HashSet;
 use std::ffi::CString;
-use std::fs;
-use std::fs::File;
-use std::os::unix::fs::FileExt;
-use std::time::Duration;
+use std::io::Read;
+use std::os::fd::AsFd;
 
 const MAGIC: &[u8] = b"SQLite format 3\0";
 /// Offset of the file format write version in the header: 1 for a rollback journal, 2 for WAL.
 const WRITE_VERSION: usize = 18;
-/// A write that follows the creation of a file within this time may be that of `cp`.
-const SLACK: Duration = Duration::from_secs(1);
 
-/// Lists the copied files that a process has open as a database with a rollback journal.
-pub(crate) fn describe(tree: &mut Tree) -> Result<(), CaptureError> {
+/// Where the process `pid` remembers the device and inode number of the open file `file`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StoredId {
+    pub(crate) file: u32,
+    pub(crate) pid: u32,
+    pub(crate) address: u64,
+}
+
+/// A [part](crate::image::parts) of a tree.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct StoredIds(pub(crate) Vec<StoredId>);
+
+pub(crate) fn stored_ids(tree: &Tree) -> &[StoredId] {
+    tree.parts.get::<StoredIds>().map_or(&[], |all| &all.0)
+}
+
+/// What the header of a file says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Format {
+    Rollback,
+    Wal,
+    /// A database has no header until its first commit.
+    Empty,
+    Other,
+}
+
+fn format_of(of: &OpenFile, (tid, fd): (u32, u32)) -> std::io::Result<Format> {
+    let (file, mut header) = (HeldFile::open(of, &procfs::path::fd(tid, fd))?, Vec::new());
+    file.reopen()?
+        .take(WRITE_VERSION as u64 + 1)
+        .read_to_end(&mut header)?;
+    Ok(match header.get(WRITE_VERSION) {
+        Some(1) if header.starts_with(MAGIC) => Format::Rollback,
+        Some(_) if header.starts_with(MAGIC) => Format::Wal,
+        _ if header.is_empty() => Format::Empty,
+        _ => Format::Other,
+    })
+}
+
+/// A file that one address space may use as a database.
+struct Candidate<'a> {
+    /// One of its open files; a writable one, if there is any.
+    of: &'a OpenFile,
+    format: Format,
+    fds: Vec<u32>,
+}
+
+fn maps_sqlite(tree: &Tree, image: &Image) -> bool {
+    let mut mapped = image
+        .vmas
+        .iter()
+        .filter_map(|vma| tree.file(vma.file.get()));
+    mapped.any(|of| memchr::memmem::find(&of.path, b"sqlite").is_some())
+}
+
+fn is_named_like_database(of: &OpenFile) -> bool {
+    let extension = path_of(&of.path).extension().unwrap_or_default();
+    ["db", "db3", "sqlite", "sqlite3"]
+        .iter()
+        .any(|known| extension == *known)
+}
+
+/// Returns the copied files that may be databases, by the index of the process that records the address space.
+fn candidates(
+    tree: &Tree,
+) -> Result<BTreeMap<usize, BTreeMap<FileId, Candidate<'_>>>, CaptureError> {
     let uses = LazyCell::new(|| tree.uses());
-    let is_database = |of: &OpenFile| {
-        let holder = uses.descriptors(of.id()).first();
-        let Some(holder) = holder.filter(|_| of.has(open::READ | open::WRITE)) else {
-            return Ok(false);
-        };
-        let (tid, fd) = holder.name();
-        let file = HeldFile::open(of, &procfs::path::fd(tid, fd))?.reopen()?;
-        let mut header = [0; WRITE_VERSION + 1];
-        file.read_exact_at(&mut header, 0)?;
-        let is_rollback = header.starts_with(MAGIC) && header[WRITE_VERSION] == 1;
-        let has_journal = |image| has_no_journal(image, of, &file) != Some(true);
-        std::io::Result::Ok(
-            is_rollback && tree.processes.get(holder.place).is_some_and(has_journal),
-        )
+    let offered = tree.offered().into_iter().flat_map(|offer| offer.group);
+    let offered: HashSet<u32> = offered.map(OpenFile::id).collect();
+    let is_copied = |of: &&OpenFile| {
+        of.kind() == FileKind::Regular
+            && of.has(open::READ)
+            && (offered.contains(&of.id()) || of.can_be_offered() && is_replicated(tree, &of.path))
     };
-    let mut found = Vec::new();
-    let mut replicated: BTreeMap<&[u8], Vec<&OpenFile>> = BTreeMap::new();
-    for of in tree.files.iter().filter(|of| {
-        of.can_be_offered() && of.has(open::READ | open::WRITE) && is_replicated(tree, &of.path)
-    }) {
-        // Workers open the same files.
-        if !uses.descriptors(of.id()).is_empty() {
-            replicated.insert(&of.path, vec![of]);
-        }
-    }
-    let offered = tree.offered().into_iter().map(|offer| offer.group);
-    for group in offered.chain(replicated.into_values()) {
-        for of in group {
-            let answer = is_database(of).unless_unreadable();
-            if answer.map_err(io(format!("read {}", of.display())))? == Some(true) {
-                found.push(Database {
-                    file: of.id().into(),
-                });
-                break;
+    let mut all: BTreeMap<usize, BTreeMap<FileId, Candidate<'_>>> = BTreeMap::new();
+    let (mut formats, mut has_library) = (HashMap::new(), HashMap::new());
+    for of in tree.files.iter().filter(is_copied) {
+        let id = [of.file.device.get(), of.file.inode.get()];
+        for holder in uses.descriptors(of.id()) {
+            let index = tree.memory_of(holder.place);
+            let mut is_likely = || {
+                let maps = || maps_sqlite(tree, &tree.processes[index]);
+                is_named_like_database(of) || *has_library.entry(index).or_insert_with(maps)
+            };
+            if !of.has(open::WRITE) && !is_likely() {
+                continue;
+            }
+            let format = match formats.get(&id) {
+                Some(format) => Some(*format),
+                None => format_of(of, holder.name())
+                    .unless_unreadable()
+                    .map_err(io(format!("read {}", of.display())))?,
+            };
+            let Some(format) = format else { continue };
+            formats.insert(id, format);
+            if format == Format::Other || format == Format::Empty && !is_likely() {
+                continue;
+            }
+            let fds = Vec::new();
+            let candidate = all.entry(index).or_default().entry(id);
+            let candidate = candidate.or_insert(Candidate { of, format, fds });
+            candidate.fds.push(holder.fd());
+            if of.has(open::WRITE) {
+                candidate.of = of;
             }
         }
     }
-    tree.databases = found;
+    Ok(all)
+}
+
+/// Finds where the processes remember their copied databases. Lists those with a rollback journal for which that fails.
+pub(crate) fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), CaptureError> {
+    let (mut stored, mut unproven) = (Vec::new(), Vec::new());
+    for (index, files) in candidates(tree)? {
+        let image = &tree.processes[index];
+        let fds = files
+            .iter()
+            .flat_map(|(id, file)| file.fds.iter().map(|fd| (*fd, *id)));
+        let fds: BTreeMap<u32, FileId> = fds.collect();
+        let search = || {
+            let memory = Memory::open(image)?;
+            let mut found = memory.known_ids(&fds)?;
+            // An empty file is mostly a lock file, for which no pause is lengthened.
+            let is_missing = |(id, file): (&FileId, &Candidate<'_>)| {
+                (file.format != Format::Empty || mode == CaptureMode::Running)
+                    && !found.values().any(|known| known == id)
+            };
+            if files.iter().any(is_missing) {
+                found.extend(memory.search_ids(&fds)?);
+            }
+            found.extend(memory.stat_buffers(&found.values().copied().collect())?);
+            Ok(found)
+        };
+        let found = held::unless_closed(search(), mode);
+        let Some(found) = found.map_err(io("search memory for SQLite's open files"))? else {
+            continue;
+        };
+        stored.extend(found.iter().map(|(address, id)| StoredId {
+            file: files[id].of.id(),
+            pid: image.pid(),
+            address: *address,
+        }));
+        for (id, file) in &files {
+            let is_at_risk = file.format == Format::Rollback && file.of.has(open::WRITE);
+            let record = Database {
+                file: file.of.id().into(),
+            };
+            if is_at_risk && !found.values().any(|known| known == id) && !unproven.contains(&record)
+            {
+                unproven.push(record);
+            }
+        }
+    }
+    tree.databases = unproven;
+    tree.parts.get_mut::<StoredIds>().0 = stored;
     Ok(())
 }
 
-/// Returns whether the database has been written without a journal file, as with `journal_mode` MEMORY or OFF, which
-/// the file does not record. In the other modes a commit leaves the journal, or updates the directory by unlinking it.
-fn has_no_journal(image: &Image, of: &OpenFile, file: &File) -> Option<bool> {
-    // In this order, because the process may be running.
-    let written = file.metadata().ok()?.modified().ok()?;
-    let journal = [of.path.as_slice(), b"-journal"].concat();
-    if path_of(&journal).try_exists().ok()? {
-        return Some(false);
-    }
-    let directory = fs::metadata(path_of(&of.path).parent()?).ok()?;
-    let last = directory
-        .modified()
-        .ok()?
-        .max(started(image).ok()?? + SLACK);
-    Some(written > last.checked_add(SLACK)?)
-}
-
-/// Refuses the databases that would have another inode number on this host.
+/// Refuses the databases that would have another inode number on this host, which their processes cannot be told.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
     let ids = tree.databases.iter().map(|one| one.file.get());
     for of in ids.filter_map(|id| tree.file(id)) {
@@ -117,3 +218,36 @@ pub(crate) fn check(tree: &Tree, report: &mut Report) {
         }
     }
 }
+
+/// Gives the processes the numbers that their databases have here. `vessel` returns the one at a process index, with its
+/// memory and file descriptors.
+pub(crate) fn restore<'a>(
+    tree: &Tree,
+    vessel: impl Fn(usize) -> Result<&'a Vessel, VesselError>,
+) -> Result<(), VesselError> {
+    let uses = LazyCell::new(|| tree.uses());
+    let invalid = || VesselError::Incomplete(Kind::Database);
+    for stored in stored_ids(tree) {
+        let holder = uses.descriptors(stored.file).first().ok_or_else(invalid)?;
+        let table = vessel(holder.place)?.through(holder.tid)?;
+        let status = process::pidfd_getfd(table.pidfd(), holder.fd())
+            .and_then(|copy| file::status_of(copy.as_fd()))
+            .map_err(VesselError::agent("inspect an SQLite database"))?;
+        let index = tree.place_of(stored.pid).ok_or_else(invalid)?;
+        // Any other address might be the stub's, which still has root's privileges.
+        let image = tree.processes.get(index);
+        if !image.is_some_and(|image| Memory::may_hold_id(image, stored.address)) {
+            return Err(invalid());
+        }
+        let (owner, mut list) = (vessel(index)?, List::new());
+        let buffer = list.words(&[status.device, status.inode]);
+        let size = size_of::<FileId>();
+        let iovec = list.access_memory(libc::SYS_process_vm_writev, stored.address, size);
+        list.set_word(iovec, 0, list.address_of(buffer, owner.list_address()));
+        owner.run(&list)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

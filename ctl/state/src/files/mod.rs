@@ -18,6 +18,7 @@ pub mod manifest;
 pub mod nodes;
 pub mod plan;
 pub mod shmem_log;
+mod sqlite_memory;
 pub mod staging;
 pub mod stale_copies;
 pub(crate) mod stamp;

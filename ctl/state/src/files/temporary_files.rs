@@ -168,7 +168,7 @@ fn list(directory: &Path) -> io::Result<Vec<Candidate>> {
 }
 
 /// Returns a time shortly before the process started.
-pub(super) fn started(image: &Image) -> io::Result<Option<SystemTime>> {
+fn started(image: &Image) -> io::Result<Option<SystemTime>> {
     let stat = Stat::read(image.host_pid()).unless_gone()?;
     let Some(ticks) = stat.and_then(|stat| stat.start_time()) else {
         return Ok(None);

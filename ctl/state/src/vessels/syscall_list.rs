@@ -301,6 +301,21 @@ impl List {
         address + (self.entries.len() * ENTRY_SIZE + data.0) as u64
     }
 
+    /// Appends the `process_vm_readv` or `process_vm_writev` of `size` bytes at `address` in the vessel. Returns the local
+    /// `struct iovec`, whose base is known only once the list is complete.
+    pub(crate) fn access_memory(&mut self, call: libc::c_long, address: u64, size: usize) -> Data {
+        let size = size as u64;
+        let (local, remote) = (self.words(&[0, size]), self.words(&[address, size]));
+        let pid = self.call("get the PID", libc::SYS_getpid, &[]);
+        self.expect(
+            "access the program's data",
+            call,
+            args![pid, local, 1, remote, 1, 0],
+            size,
+        );
+        local
+    }
+
     /// Overwrites a word in the data, such as a pointer to other data.
     pub(crate) fn set_word(&mut self, data: Data, offset: usize, word: u64) {
         let start = data.0 + offset;

@@ -215,7 +215,7 @@ obstacles! {
         "{object} cannot be copied, so the program would find the destination's",
         "compare the two; --copy-files=replace or restore --overwrite replaces it";
     SQLITE_INODE, Refusal, Destination, "F2", "sqlite-inode",
-        "{object} is an SQLite database without WAL, which becomes read-only when a copy changes its inode number",
+        "{object} is an SQLite database whose copy would be read-only: pmig cannot find where the program has stored its inode number",
         "use PRAGMA journal_mode=WAL, keep it on a shared file system, or migrate while it is closed";
     FILE_CHANGED, Refusal, Destination, "O5", "file-changed",
         "{object} cannot safely be put back to the checkpoint",
@@ -330,7 +330,7 @@ obstacles! {
         "stop the program that has bound it on the destination (see ss -xap)";
     INODE_CHANGES, Note, Both, "F2", "inode-changes",
         "{object} has a different inode number on the destination",
-        "nothing to do unless the program compares inode numbers, as SQLite does without WAL";
+        "nothing to do unless the program compares inode numbers";
     PORT_TAKEN, Refusal, Destination, "F7", "port-taken",
         "another program on the destination uses the port {object}",
         "stop that program, or choose another host";

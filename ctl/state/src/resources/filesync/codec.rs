@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Decodes, encodes and validates the records of file synchronization.
 
+use crate::files::databases::StoredId;
+use crate::files::databases::StoredIds;
 use crate::image::error::ImageError;
 use crate::image::file::OpenFile;
 use crate::image::filesync::AncestorDirectory;
@@ -101,8 +103,25 @@ pub(crate) fn take(
         }
         Kind::CopiedRoot | Kind::CopiedNode => tree_codec::take(&mut tree.copied, record),
         Kind::Database => {
-            tree.databases.push(*parse::<filesync::Database>(record)?.0);
-            bounded(kind, tree.databases.len())
+            let (database, tail) = parse::<filesync::Database>(record)?;
+            let file = database.file.get();
+            if tail.is_empty() {
+                tree.databases.push(*database);
+                return bounded(kind, tree.databases.len());
+            }
+            let fields = tail
+                .split_first_chunk()
+                .and_then(|(pid, address)| Some((*pid, address.try_into().ok()?)));
+            let Some((pid, address)) = fields else {
+                return invalid(kind, file.into(), "the tail is no PID and address");
+            };
+            let all = &mut tree.parts.get_mut::<StoredIds>().0;
+            all.push(StoredId {
+                file,
+                pid: u32::from_le_bytes(pid),
+                address: u64::from_le_bytes(address),
+            });
+            bounded(kind, all.len())
         }
         _ => Err(ImageError::Unconsumed(kind)),
     }

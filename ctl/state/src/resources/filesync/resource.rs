@@ -15,6 +15,7 @@ use crate::resources::filesync::tree_codec;
 use crate::resources::ghost_files;
 use pmig_sys::selinux;
 use pmig_wire::filesync::Attribute;
+use pmig_wire::filesync::Database;
 use pmig_wire::filesync::ATTRIBUTE_TOO_LONG;
 use std::collections::BTreeSet;
 use zerocopy::little_endian::U32;
@@ -67,7 +68,7 @@ impl Resource for FilesyncResource {
                     manifest::describe(tree, copies, capture.mode)?;
                     stale_copies::capture::leave(tree, &capture.states.get::<Followed>().0);
                     trees::capture::describe(tree, copies);
-                    databases::describe(tree)?;
+                    databases::describe(tree, capture.mode)?;
                 }
                 directories::capture::describe(tree, capture.copies);
                 Ok(())
@@ -78,6 +79,9 @@ impl Resource for FilesyncResource {
                 databases::check(tree, &mut check.report);
             }),
             OpenContents(ghost_files::restore::copies),
+            RestorePrivileged(|tree, restore| {
+                databases::restore(tree, |index| restore.vessel(index))
+            }),
             UndoRecover(stale_copies::restore::clean_up),
         ]
     }
@@ -125,6 +129,11 @@ fn encode(tree: &Tree, out: &mut Buffer) {
     }
     tree_codec::encode(&tree.copied, out);
     out.records(&tree.databases);
+    for stored in databases::stored_ids(tree) {
+        let file = stored.file.into();
+        let tail = [&stored.pid.to_le_bytes()[..], &stored.address.to_le_bytes()].concat();
+        out.record(&Database { file }, &tail);
+    }
     for one in &tree.remnants {
         out.record(&pmig_wire::filesync::Remnant::from(one), &one.path);
     }

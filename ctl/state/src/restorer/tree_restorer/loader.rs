@@ -11,7 +11,6 @@ use crate::compat::cpu_use::Vessels;
 use crate::image::tree::Tree;
 use crate::restorer::tree_restorer::TreeRestorer;
 use crate::vessels::syscall_list::args;
-use crate::vessels::syscall_list::Data;
 use crate::vessels::syscall_list::List;
 use crate::vessels::syscall_list::What;
 use pmig_wire::mm::vma;
@@ -31,19 +30,6 @@ pub fn grow_frames(
     cpu_use::grow_loader_frames(tree, then, now, restorer)
 }
 
-/// Appends the `process_vm_readv` or `process_vm_writev` of the word at `address`. Returns the local
-/// `struct iovec`, whose base is known only once the list is complete.
-fn copy(list: &mut List, call: libc::c_long, address: u64) -> Data {
-    let (local, remote) = (
-        list.words(&[0, WORD as u64]),
-        list.words(&[address, WORD as u64]),
-    );
-    let pid = list.call("get the PID", libc::SYS_getpid, &[]);
-    let arguments = args![pid, local, 1, remote, 1, 0];
-    list.expect("access the loader's data", call, arguments, WORD as u64);
-    local
-}
-
 impl Vessels for TreeRestorer {
     fn tid(&self, index: usize) -> Option<u32> {
         self.pid(index)
@@ -53,7 +39,7 @@ impl Vessels for TreeRestorer {
         let vessel = self.node(index).map_err(io::Error::other)?;
         let mut list = List::new();
         let buffer = list.room(WORD);
-        let iovec = copy(&mut list, libc::SYS_process_vm_readv, address);
+        let iovec = list.access_memory(libc::SYS_process_vm_readv, address, WORD);
         list.set_word(iovec, 0, list.address_of(buffer, vessel.list_address()));
         let results = vessel.run(&list).map_err(io::Error::other)?;
         arch::word(results.bytes(buffer, WORD), 0).ok_or(io::ErrorKind::UnexpectedEof.into())
@@ -75,7 +61,7 @@ impl Vessels for TreeRestorer {
         let mut list = List::new();
         let buffer = list.words(&[word]);
         protect(&mut list, libc::PROT_READ | libc::PROT_WRITE);
-        let iovec = copy(&mut list, libc::SYS_process_vm_writev, address);
+        let iovec = list.access_memory(libc::SYS_process_vm_writev, address, WORD);
         protect(&mut list, libc::PROT_READ);
         list.set_word(iovec, 0, list.address_of(buffer, vessel.list_address()));
         vessel.run(&list).map(drop).map_err(io::Error::other)

@@ -1,0 +1,152 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Tests with the SQLite of Python.
+
+use super::*;
+use crate::files::manifest;
+use crate::restorer::testing;
+use pmig_proto::CopyMode;
+use pmig_wire::mm::vma;
+use std::fs;
+use std::fs::File;
+use std::io;
+use std::io::BufRead;
+use std::io::BufReader;
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::process::Child;
+use std::process::Command;
+use std::process::Stdio;
+
+const SCRIPT: &str = "
+import os, sqlite3, sys
+connect = lambda: sqlite3.connect('test.db', isolation_level=None, timeout=0)
+for line in sys.stdin:
+    try: exec(line); print('ok', flush=True)
+    except sqlite3.Error as error: print(error, flush=True)
+";
+
+struct Python {
+    child: Child,
+    database: PathBuf,
+    _directory: tempfile::TempDir,
+}
+
+impl Python {
+    fn start(line: &str) -> io::Result<Self> {
+        let directory = testing::directory();
+        let mut command = Command::new("python3");
+        command.args(["-c", SCRIPT]).current_dir(&directory);
+        let mut python = Self {
+            child: command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()?,
+            database: directory.path().join("test.db"),
+            _directory: directory,
+        };
+        assert_eq!(python.run(line)?, "ok");
+        Ok(python)
+    }
+
+    fn run(&mut self, line: &str) -> io::Result<String> {
+        writeln!(self.child.stdin.as_ref().expect("a pipe"), "{line}")?;
+        let mut answer = String::new();
+        BufReader::new(self.child.stdout.as_mut().expect("a pipe")).read_line(&mut answer)?;
+        Ok(answer.trim().to_owned())
+    }
+
+    /// Surveys its mappings and its database, which is file descriptor 3.
+    fn survey(&self) -> io::Result<Tree> {
+        let pid = self.child.id();
+        let mut tree = testing::image(pid);
+        tree.processes[0].vmas.clear();
+        for line in fs::read_to_string(procfs::path::of(pid, "maps"))?.lines() {
+            let words: Vec<_> = line.splitn(3, ['-', ' ']).collect();
+            let [start, end] =
+                [0, 1].map(|index| u64::from_str_radix(words[index], 16).expect("hex"));
+            let flags = if words[2].starts_with("rw-p") {
+                vma::WRITE
+            } else {
+                0
+            };
+            testing::add_vma(&mut tree, start, (end - start) / 4096, flags);
+        }
+        let access = open::READ | open::WRITE;
+        let id = testing::add_file(&mut tree, FileKind::Regular, &self.database, access);
+        testing::add_descriptor(&mut tree, 3, id, 0);
+        manifest::describe(&mut tree, CopyMode::Update, CaptureMode::Running).expect("a manifest");
+        describe(&mut tree, CaptureMode::Running).expect("a survey");
+        Ok(tree)
+    }
+
+    /// Gives it a copy of its database.
+    fn replace_database(&mut self) -> io::Result<FileId> {
+        let copy = self.database.with_extension("copy");
+        fs::copy(&self.database, &copy)?;
+        fs::rename(&copy, &self.database)?;
+        let reopen = "fd = os.open('test.db', os.O_RDWR); os.dup2(fd, 3); os.close(fd)";
+        assert_eq!(self.run(reopen)?, "ok");
+        fs::metadata(&self.database).map(|status| [status.dev(), status.ino()])
+    }
+}
+
+impl Drop for Python {
+    fn drop(&mut self) {
+        self.child.wait().expect("the end of its input ends it");
+    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_copied_database_works_once_its_stored_id_is_replaced() -> io::Result<()> {
+    for setup in ["pass", "db.execute('create table t(n)')"] {
+        let mut python = Python::start(&format!("db = connect(); {setup}"))?;
+        let tree = python.survey()?;
+        let ([stored], []) = (stored_ids(&tree), &tree.databases[..]) else {
+            panic!("{:?}, {:?}", stored_ids(&tree), tree.databases);
+        };
+        let id = python.replace_database()?;
+        let write = "db.executescript('create table if not exists t(n); insert into t values(1)')";
+        assert_eq!(python.run(write)?, "attempt to write a readonly database");
+        let memory = File::options()
+            .write(true)
+            .open(procfs::path::mem(stored.pid))?;
+        memory.write_all_at(zerocopy::IntoBytes::as_bytes(&id), stored.address)?;
+        assert_eq!(python.run(write)?, "ok");
+        let second = "db.execute('begin immediate'); connect().execute('begin immediate')";
+        assert_eq!(python.run(second)?, "database is locked");
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "needs root"]
+fn numbers_that_no_unix_file_points_to_are_left_alone() -> io::Result<()> {
+    let python = Python::start(
+        "db = connect(); db.execute('create table t(n)'); db.close(); \
+         import array; fd = os.open('test.db', os.O_RDWR); status = os.fstat(fd); \
+         pair = array.array('Q', [status.st_dev, status.st_ino, 0, 0]); \
+         decoy = array.array('Q', 3 * [pair.buffer_info()[0]] + [fd])",
+    )?;
+    let tree = python.survey()?;
+    assert_eq!((stored_ids(&tree), tree.databases.len()), (&[][..], 1));
+    fs::remove_file(&python.database)?;
+    let mut report = Report::default();
+    check(&tree, &mut report);
+    assert_eq!(report.0[0].code, "sqlite-inode");
+    Ok(())
+}
+
+#[test]
+fn a_stored_id_must_be_in_the_private_data_of_its_process() {
+    let mut image = Image::empty(1);
+    testing::add_vma(&mut image, 0x1000, 1, vma::WRITE);
+    testing::add_vma(&mut image, 0x2000, 1, vma::WRITE | vma::SHARED);
+    let addresses = [0x1000, 0x1ff0, 0x1004, 0x1ff8, 0x2000, 0x3000, u64::MAX - 7];
+    assert_eq!(
+        addresses.map(|address| Memory::may_hold_id(&image, address)),
+        [true, true, false, false, false, false, false]
+    );
+}
