@@ -106,7 +106,8 @@ pub fn describe(
         ..Capture::new(capture_mode)
     };
     let _user = assume_user(tree)?;
-    stage!(CaptureFileList)
+    stage!(CaptureEventQueues)
+        .chain(stage!(CaptureFileList))
         .chain(stage!(CaptureFileMetadata))
         .chain(stage!(CaptureOpenFiles))
         .chain(stage!(CaptureEnvironment))

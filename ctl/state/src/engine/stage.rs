@@ -48,6 +48,8 @@ pub(crate) enum Stage {
     CaptureMounts(fn(&mut Tree, Option<&Container>)),
     /// Decides which mounts the calling thread enters.
     CaptureView(fn(&mut Tree)),
+    /// Before the capture opens or reads any file, which a watch would report.
+    CaptureEventQueues(CaptureFn),
     /// Completes the list of files, and their names.
     CaptureFileList(CaptureFn),
     /// Metadata of the listed files, and the file manifest.

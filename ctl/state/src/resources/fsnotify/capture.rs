@@ -2,7 +2,7 @@
 //! Resolves the targets of inotify watches and fanotify marks.
 //!
 //! `/proc/PID/fdinfo` identifies them only by inode (fs/notify/fdinfo.c). Their paths are found through file handles,
-//! or among the tree's open files.
+//! among the tree's open files, or by a [walk](super::walk).
 
 use crate::error::io;
 use crate::error::CaptureError;
@@ -10,19 +10,21 @@ use crate::files::held;
 use crate::image::capture_mode::CaptureMode;
 use crate::image::file::OpenFile;
 use crate::image::fsnotify::DELETED;
+use crate::image::limits::MAX_WATCHES;
 use crate::image::tree::Tree;
+use crate::resources::fsnotify::walk::Walk;
 use pmig_host::paths::path_of;
 use pmig_sys::file;
 use pmig_sys::file::Status;
 use pmig_sys::procfs;
 use pmig_sys::procfs::mountinfo;
-use pmig_sys::procfs::mountinfo::MountInfo;
+use pmig_sys::sync::lock;
 use pmig_wire::file::FileKind;
 use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::ffi::CString;
-use std::ffi::OsStr;
 use std::fs;
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -31,6 +33,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
+use std::path::PathBuf;
+use std::sync::Mutex;
 
 /// An inotify instance or fanotify group.
 pub(crate) struct Watcher<T> {
@@ -141,8 +145,10 @@ impl Target {
 /// Resolves inodes to paths, with caches.
 #[derive(Default)]
 pub(crate) struct Search {
-    /// An open directory of each file system, by device; `None` if it is not mounted.
-    mounts: HashMap<u64, Option<File>>,
+    /// The open mount points of each file system, by device.
+    mounts: HashMap<u64, Vec<File>>,
+    /// The walks that have begun, by device.
+    walks: HashMap<u64, Walk>,
     /// Paths of the open files and their ancestors, by device and inode.
     candidates: Option<HashMap<(u64, u64), Vec<u8>>>,
 }
@@ -160,6 +166,31 @@ impl Search {
         is_same.then(|| (path, status.kind()))
     }
 
+    /// Like [`Self::find`], but slow. overlayfs decodes no handles without `nfs_export`, and no handle names a file that has
+    /// left the dentry cache.
+    pub(crate) fn walk(&mut self, watch: &Target) -> Option<(Vec<u8>, u32)> {
+        /// What earlier walks have found. With the survey's, a freeze need not walk.
+        static HINTS: Mutex<BTreeMap<(u64, u64), Vec<u8>>> = Mutex::new(BTreeMap::new());
+        let key = (watch.device, watch.inode);
+        let verify = |path: &[u8]| {
+            let status = status(path).filter(|status| (status.device, status.inode) == key)?;
+            Some((path.to_vec(), status.kind()))
+        };
+        let hint = lock(&HINTS).get(&key).cloned();
+        if let Some(found) = hint.as_deref().and_then(verify) {
+            return Some(found);
+        }
+        let walk = self.walks.entry(watch.device);
+        let walk = walk.or_insert_with(|| Walk::new(mount_points(watch.device)));
+        let found = walk.find(watch.inode, |path| verify(path.as_os_str().as_bytes()))?;
+        let mut hints = lock(&HINTS);
+        if hints.len() >= MAX_WATCHES {
+            hints.clear();
+        }
+        hints.insert(key, found.0.clone());
+        Some(found)
+    }
+
     /// Like [`Self::find`], for a file that is known to be deleted. See [`DELETED`].
     pub(crate) fn deleted(&mut self, tree: &Tree, watch: &Target) -> Option<(Vec<u8>, u32)> {
         let uses = tree.uses();
@@ -173,15 +204,15 @@ impl Search {
             .find(|of| !uses.descriptors(of.id()).is_empty())
         {
             Some(of) => of.is_deleted().then(|| of.id())?,
-            None => match self
-                .open(watch)?
-                .and_then(|found| file::status_of(found.as_fd()))
-            {
-                Ok(status) => (status.links == 0).then_some(0)?,
-                Err(error) => (error.raw_os_error() == Some(libc::ESTALE)
-                    && self.decodes_handles(watch.device))
-                .then_some(0)?,
-            },
+            None => {
+                let found = self.open(watch).next()?;
+                match found.and_then(|found| file::status_of(found.as_fd())) {
+                    Ok(status) => (status.links == 0).then_some(0)?,
+                    Err(error) => (error.raw_os_error() == Some(libc::ESTALE)
+                        && self.decodes_handles(watch.device))
+                    .then_some(0)?,
+                }
+            }
         };
         Some((
             format!("{DELETED}{id}/{}", watch.inode).into_bytes(),
@@ -199,29 +230,47 @@ impl Search {
             TMPFS_MAGIC,
             XFS_SUPER_MAGIC,
         ];
-        let mount = self.mounts.get(&device).and_then(Option::as_ref);
+        let mount = self.mounts.get(&device).and_then(|all| all.first());
         mount.is_some_and(|own| {
             fstatfs(own).is_ok_and(|found| exact.contains(&found.filesystem_type()))
         })
     }
 
-    fn open(&mut self, watch: &Target) -> Option<std::io::Result<OwnedFd>> {
-        let (kind, bytes) = watch.handle.as_ref()?;
-        let mount = self
-            .mounts
-            .entry(watch.device)
-            .or_insert_with(|| mount(watch.device));
-        Some(file::open_by_handle(mount.as_ref()?.as_fd(), *kind, bytes))
+    /// Opens the inode in each mount of its file system. A bind mount has a path only for what is below it.
+    fn open<'a>(
+        &'a mut self,
+        watch: &'a Target,
+    ) -> impl Iterator<Item = std::io::Result<OwnedFd>> + 'a {
+        let mounts = self.mounts.entry(watch.device).or_insert_with(|| {
+            let how = libc::O_DIRECTORY | libc::O_NONBLOCK;
+            let open = |point| {
+                File::options()
+                    .read(true)
+                    .custom_flags(how)
+                    .open(point)
+                    .ok()
+            };
+            mount_points(watch.device)
+                .into_iter()
+                .filter_map(open)
+                .collect()
+        });
+        mounts.iter().filter_map(|mount| {
+            let (kind, bytes) = watch.handle.as_ref()?;
+            Some(file::open_by_handle(mount.as_fd(), *kind, bytes))
+        })
     }
 
     fn by_handle(&mut self, watch: &Target) -> Option<Vec<u8>> {
-        let (device, found) = (watch.device, self.open(watch)?.ok()?);
-        let link = fs::read_link(procfs::path::own_fd(found.as_raw_fd())).ok()?;
-        let path = link.as_os_str().as_bytes().to_vec();
-        // For an unlinked inode or a disconnected dentry, the link is not a usable path.
-        let leads_there = status(&path)
-            .is_some_and(|status| (status.device, status.inode) == (device, watch.inode));
-        leads_there.then_some(path)
+        self.open(watch).find_map(|found| {
+            let link =
+                fs::read_link(procfs::path::own_fd(found.as_ref().ok()?.as_raw_fd())).ok()?;
+            let path = link.as_os_str().as_bytes().to_vec();
+            // For an unlinked inode or a disconnected dentry, the link is not a usable path.
+            let leads_there = status(&path)
+                .is_some_and(|status| (status.device, status.inode) == (watch.device, watch.inode));
+            leads_there.then_some(path)
+        })
     }
 }
 
@@ -230,17 +279,14 @@ fn status(path: &[u8]) -> Option<Status> {
     file::status_of_path(&path, false).ok()
 }
 
-/// Opens a mount point of the file system on `device`, as the calling thread sees it.
-fn mount(device: u64) -> Option<File> {
+/// Lists the mount points of the file system on `device`, as the calling thread sees them.
+fn mount_points(device: u64) -> Vec<PathBuf> {
     let wanted = format!("{}:{}", libc::major(device), libc::minor(device));
-    let places = mountinfo::of("thread-self").ok()?.into_iter();
-    let open = |place: MountInfo| {
-        let how = libc::O_DIRECTORY | libc::O_NONBLOCK;
-        let mut options = fs::OpenOptions::new();
-        let path = OsStr::from_bytes(&place.point);
-        options.read(true).custom_flags(how).open(path).ok()
-    };
-    places.filter(|one| one.device == wanted).find_map(open)
+    let mounts = mountinfo::of("thread-self").into_iter().flatten();
+    let mounts = mounts.filter(|mount| mount.device == wanted);
+    mounts
+        .map(|mount| path_of(&mount.point).to_owned())
+        .collect()
 }
 
 fn candidates(tree: &Tree) -> HashMap<(u64, u64), Vec<u8>> {
@@ -261,6 +307,52 @@ mod tests {
     use super::*;
     use crate::image;
     use std::os::linux::fs::MetadataExt;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn files_of_an_overlay_and_of_a_second_bind_mount_are_found() -> std::io::Result<()> {
+        const MOUNT: &str = "mount --make-rprivate / && mount -t tmpfs none . && cd \"$PWD\" &&
+            mkdir -p lower/image upper work root one two/deep && touch lower/image/file two/deep/file &&
+            mount -t overlay none -o lowerdir=lower,upperdir=upper,workdir=work root &&
+            mkdir root/layer root/one root/two && touch root/layer/file &&
+            mount --bind one root/one && mount --bind two root/two";
+        let directory = tempfile::tempdir()?;
+        pmig_sys::setns::aside(|| {
+            nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNS)?;
+            let mut shell = std::process::Command::new("sh");
+            assert!(shell
+                .args(["-c", MOUNT])
+                .current_dir(&directory)
+                .status()?
+                .success());
+            let root = directory.path().join("root");
+            let paths = [
+                "image",
+                "image/file",
+                "layer",
+                "layer/file",
+                "two",
+                "two/deep/file",
+            ];
+            let mut search = Search::default();
+            for path in paths.map(|path| root.join(path)) {
+                let status = fs::metadata(&path)?;
+                let watch = Target {
+                    inode: status.st_ino(),
+                    device: status.st_dev(),
+                    handle: None,
+                };
+                let (found, kind) = search.walk(&watch).expect("a path");
+                assert_eq!(
+                    fs::metadata(path_of(&found))?.st_ino(),
+                    watch.inode,
+                    "{path:?}"
+                );
+                assert_eq!(kind, status.st_mode() & libc::S_IFMT);
+            }
+            Ok(())
+        })
+    }
 
     #[test]
     fn directories_above_open_files_are_found() {

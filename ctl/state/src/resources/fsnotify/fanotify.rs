@@ -33,7 +33,8 @@ pub(crate) fn describe(
         let moves = of.shown.flags & !FANOTIFY_FLAGS == 0;
         for one in of.shown.marks.into_iter().filter(|_| moves) {
             let target = one.target.as_ref();
-            let found = target.and_then(|target| search.find(tree, target));
+            let found =
+                target.and_then(|target| search.find(tree, target).or_else(|| search.walk(target)));
             let (path, mode) = found.unwrap_or_default();
             let mark = FanotifyMark {
                 file: of.id.into(),

@@ -12,11 +12,31 @@ use crate::resources::fsnotify::capture::Words;
 use pmig_wire::event::Inotify;
 use pmig_wire::event::InotifyWatch;
 use pmig_wire::file::FileKind;
+use std::collections::HashMap;
+
+/// The bytes of unread events of the instances that report reads, by file ID. Later events are the capture's own.
+#[derive(Default)]
+pub(crate) struct EarlyCounts(HashMap<u32, u32>);
+
+pub(crate) fn count_early(
+    tree: &Tree,
+    counts: &mut EarlyCounts,
+    capture_mode: CaptureMode,
+) -> Result<(), CaptureError> {
+    const READS: u32 = libc::IN_ACCESS | libc::IN_OPEN | libc::IN_CLOSE_NOWRITE;
+    for of in watchers(tree, FileKind::Inotify, capture_mode, shown)? {
+        if of.shown.iter().any(|watch| watch.mask & READS != 0) {
+            counts.0.insert(of.id, of.waiting);
+        }
+    }
+    Ok(())
+}
 
 /// Captures the inotify instances.
 pub(crate) fn describe(
     tree: &mut Tree,
     search: &mut Search,
+    early: &EarlyCounts,
     capture_mode: CaptureMode,
 ) -> Result<(), CaptureError> {
     let mut inotifies = Vec::new();
@@ -24,12 +44,13 @@ pub(crate) fn describe(
     for of in watchers(tree, FileKind::Inotify, capture_mode, shown)? {
         inotifies.push(Inotify {
             file: of.id.into(),
-            waiting: of.waiting.into(),
+            waiting: early.0.get(&of.id).copied().unwrap_or(of.waiting).into(),
         });
         for one in of.shown {
             let (path, mode) = search
                 .find(tree, &one.target)
                 .or_else(|| search.deleted(tree, &one.target))
+                .or_else(|| search.walk(&one.target))
                 .unwrap_or_default();
             let watch = InotifyWatch {
                 file: of.id.into(),

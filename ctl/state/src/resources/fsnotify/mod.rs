@@ -7,3 +7,4 @@ pub mod inotify;
 pub mod resource;
 pub mod restore;
 pub mod validate;
+mod walk;

@@ -50,8 +50,12 @@ impl Resource for FsnotifyResource {
 
     fn stages(&self) -> &'static [Stage] {
         &[
+            CaptureEventQueues(|tree, capture| {
+                inotify::count_early(tree, &mut capture.states.get_mut(), capture.mode)
+            }),
             CaptureOpenFiles(|tree, capture| {
-                inotify::describe(tree, &mut capture.states.get_mut(), capture.mode)?;
+                let early = capture.states.take();
+                inotify::describe(tree, &mut capture.states.get_mut(), &early, capture.mode)?;
                 fanotify::describe(tree, &mut capture.states.get_mut(), capture.mode)
             }),
             AdmitTree(|tree, _, found| {

@@ -47,9 +47,14 @@ fn watched(tree: &Tree) -> impl Iterator<Item = (&[u8], u32)> {
 
 /// Checks that the watched files exist with the same type.
 pub(crate) fn check(tree: &Tree, report: &mut Report) {
+    let created = LazyCell::new(|| {
+        let nodes = tree.nodes.iter().map(|node| node.path.as_slice());
+        let files = tree.files.iter().map(|of| of.path.as_slice());
+        nodes.chain(files).collect::<HashSet<_>>()
+    });
     let is_restored = |path| {
         cgroup::restore::is_in_own_cgroups(tree, path)
-            || tree.is_private(path) && tree.files.iter().any(|of| of.path == path)
+            || tree.is_private(path) && created.contains(path)
     };
     for (path, mode) in watched(tree).filter(|(path, _)| !is_restored(path)) {
         let object = display(path);
