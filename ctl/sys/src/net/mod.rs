@@ -69,6 +69,39 @@ pub fn send_queue(socket: BorrowedFd<'_>) -> io::Result<(usize, usize)> {
     Ok((queued(socket, false)?, queued(socket, true)?))
 }
 
+/// Attaches a socket filter that passes nothing.
+pub fn drop_all_packets(socket: BorrowedFd<'_>) -> io::Result<()> {
+    let mut reject = libc::sock_filter {
+        code: (libc::BPF_RET | libc::BPF_K) as u16,
+        jt: 0,
+        jf: 0,
+        k: 0,
+    };
+    let program = libc::sock_fprog {
+        len: 1,
+        filter: &mut reject,
+    };
+    // SAFETY: The value is a `struct sock_fprog` of that size, and its one instruction outlives the call.
+    let result = unsafe {
+        libc::setsockopt(
+            socket.as_raw_fd(),
+            libc::SOL_SOCKET,
+            libc::SO_ATTACH_FILTER,
+            std::ptr::from_ref(&program).cast(),
+            size_of_val(&program) as libc::socklen_t,
+        )
+    };
+    check_errno(result.into()).map(drop)
+}
+
+/// Aborts a TCP connection, so that reading it fails.
+pub fn disconnect(socket: BorrowedFd<'_>) -> io::Result<()> {
+    connect(
+        socket,
+        &(libc::AF_UNSPEC as libc::sa_family_t).to_ne_bytes(),
+    )
+}
+
 /// Returns the memory of what was sent on a unix socket and is not read yet.
 pub fn unread_by_peer(socket: BorrowedFd<'_>) -> io::Result<usize> {
     queued(socket, false)

@@ -16,9 +16,12 @@ use pmig_proto::Role;
 use pmig_relay::channel;
 use pmig_relay::spec::Endpoint;
 use pmig_state::resources::ties::forwarding::capture::ForwardingPlan;
+use pmig_state::resources::ties::forwarding::transplant::transplant;
 use pmig_sys::atomic_file::Durability;
+use pmig_sys::net;
 use pmig_sys::process::copy_descriptor;
 use pmig_sys::sync::lock;
+use std::collections::HashMap;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::fd::OwnedFd;
@@ -73,7 +76,7 @@ pub(crate) fn before_kill(table: &TieTable, (migration, role): Key) {
     let mut outlet = lock(&outlet);
     let is_first_attempt = outlet.taken.is_empty() && outlet.listeners.is_empty();
     if let Some(plan) = outlet.record.plan.clone().filter(|_| is_first_attempt) {
-        if let Err(error) = take_sockets(&mut outlet, plan) {
+        if let Err(error) = take_sockets(table, &mut outlet, plan) {
             outlet.record.report(
                 &table.failures,
                 format!("cannot take over its sockets: {error}"),
@@ -82,12 +85,29 @@ pub(crate) fn before_kill(table: &TieTable, (migration, role): Key) {
     }
 }
 
-fn take_sockets(outlet: &mut Outlet, plan: ForwardingPlan) -> io::Result<()> {
+fn take_sockets(table: &TieTable, outlet: &mut Outlet, plan: ForwardingPlan) -> io::Result<()> {
     let connections = plan
         .connections
         .iter()
         .map(|(_, holder)| copy_descriptor(*holder));
     outlet.taken = connections.collect::<io::Result<_>>()?;
+    let translated: HashMap<_, _> = plan.translated.into_iter().collect();
+    for ((_, holder), socket) in plan.connections.iter().zip(&mut outlet.taken) {
+        match translated
+            .get(holder)
+            .map(|outside| transplant(socket.as_fd(), *outside))
+        {
+            Some(Ok(Some(new))) => *socket = new,
+            Some(Err(error)) => {
+                outlet.record.report(
+                    &table.failures,
+                    format!("a connection of the container is reset: {error}"),
+                );
+                net::disconnect(socket.as_fd())?;
+            }
+            Some(Ok(None)) | None => {}
+        }
+    }
     for planned in plan.listeners {
         let inode = plan
             .ports

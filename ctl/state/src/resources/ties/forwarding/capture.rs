@@ -94,6 +94,9 @@ impl MigratedQueue {
 pub struct ForwardingPlan {
     /// The connections that it relays.
     pub connections: Vec<(Forwarded, Holder)>,
+    /// Those that the host NATs for a container, each with the address that its peer sees.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub translated: Vec<(Holder, SocketAddr)>,
     /// The listeners.
     pub listeners: Vec<PlannedListener>,
     /// Where it goes on listening.
@@ -427,8 +430,13 @@ impl Lifter<'_> {
             if why.is_none() && !is_forwarded {
                 continue;
             }
-            // Its route ends with the network namespace.
-            let is_reset = !is_forwarded && why == Some(&source::CONNECTION_ROUTED);
+            // Its route ends with the network namespace, so it goes on only if its peer knows it by an address of the host.
+            let is_routed = !is_forwarded && why == Some(&source::CONNECTION_ROUTED);
+            let translated = self
+                .holder(end.id())
+                .zip(end.outside())
+                .filter(|_| is_routed);
+            let is_reset = is_routed && translated.is_none();
             if is_reset && mode != HomeMode::Sever {
                 continue;
             }
@@ -453,6 +461,7 @@ impl Lifter<'_> {
                 }
                 let object = format!("the connection of {} with {}", end.own(), end.peer());
                 self.relay(end.id(), endpoint, object, is_reset)?;
+                self.plan.translated.extend(translated);
             }
         }
         if mode == HomeMode::Drain {

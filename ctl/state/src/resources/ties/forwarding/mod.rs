@@ -3,10 +3,11 @@
 //!
 //! [`capture`] runs on the complete image, so a workload without such connections pays nothing. Its listeners move like any
 //! socket, and the source keeps the originals. [`restore`] creates the new ends, and [`delivery`] those of later clients.
-//! [`flows`] has those of UDP clients.
+//! [`flows`] has those of UDP clients. [`transplant`] takes a connection out of a container's network namespace.
 
 pub mod capture;
 pub mod delivery;
 pub mod flows;
 pub mod port;
 pub mod restore;
+pub mod transplant;
