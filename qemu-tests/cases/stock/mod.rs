@@ -21,6 +21,7 @@ mod rings;
 mod risks;
 mod services;
 mod sites;
+mod state;
 mod surroundings;
 mod tutorial;
 mod units;
@@ -55,6 +56,7 @@ pub(crate) fn cases() -> Vec<Case> {
         volumes::cases(),
         containers::cases(),
         sites::cases(),
+        state::cases(),
         surroundings::cases(),
         tutorial::cases(),
         upgrade::cases(),
