@@ -39,7 +39,7 @@ use std::path::PathBuf;
 const CHUNK_BYTES: u64 = 768 << 10;
 /// How many bytes identify a file together with its inode number, and tell text from other data.
 const SAMPLE_BYTES: u64 = 128;
-/// gzip, xz, zstd and bzip2 files can be concatenated.
+/// A log that logrotate has compressed may repeat lines that were sent, or have this host's own.
 const COMPRESSED: [&str; 4] = ["gz", "xz", "zst", "bz2"];
 
 /// A part of a log, on its way home.
@@ -118,7 +118,7 @@ fn has_lines(path: &Path, file: &File, end: u64) -> io::Result<bool> {
     let is_named = words
         .iter()
         .any(|word| ["log", "err", "out", "txt"].contains(word));
-    Ok(is_named && (is_compressed || !sample(file, end)?.contains(&0)))
+    Ok(is_named && !is_compressed && !sample(file, end)?.contains(&0))
 }
 
 /// Opens a regular file. The service may have put a FIFO or a link to another's file in its place.

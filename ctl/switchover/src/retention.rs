@@ -135,11 +135,20 @@ impl Workloads {
                 false
             } else {
                 let known = self.residence(&entry.owner)?;
-                !known.is_due()
-                    && known.owner_of(entry).is_none_or(|owner| {
+                let is_unclaimed =
+                    known.visitor_of.is_some() && known.unclaimed.contains(&entry.id);
+                match known.owner_of(entry) {
+                    _ if known.is_due() || is_unclaimed => false,
+                    Some(owner) => {
                         let ask = || confirms(&entry.owner, &owner);
                         *answers.entry(&entry.owner).or_insert_with(ask)
-                    })
+                    }
+                    // No host is left to confirm that it has the data of a forgotten lineage.
+                    None => entry
+                        .lineage
+                        .as_ref()
+                        .is_none_or(|lineage| *lineage == known.workload.lineage),
+                }
             };
             spare.extend(is_spare.then(|| Ages::key(entry)));
         }

@@ -16,6 +16,8 @@ use crate::units::units;
 use crate::usage;
 use pmig_host::set_aside::now;
 use pmig_host::set_aside::Entry;
+use pmig_host::set_aside::HOLDER;
+use pmig_host::workload::DataItem;
 use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
 use pmig_proto::MigrationId;
@@ -25,7 +27,6 @@ use pmig_runtime::systemd::fence;
 use pmig_runtime::systemd::fence::Fence;
 use pmig_runtime::systemd::fence::Fenced;
 use std::io;
-use std::path::PathBuf;
 use std::thread;
 
 impl Workloads {
@@ -364,12 +365,14 @@ impl Workloads {
             }
         }
         let managed = self.claim_managed(switchover)?;
-        let is_taken = |path: &PathBuf| {
-            handover.shared.contains(path) || workload.items.iter().any(|item| item.covers(path))
+        let is_taken = |left: &DataItem| {
+            let has_all = |item: &DataItem| {
+                let mut excluded = item.excluded.iter().filter(|part| !part.ends_with(HOLDER));
+                item.covers(&left.path) && !excluded.any(|part| left.covers(&item.path.join(part)))
+            };
+            handover.shared.contains(&left.path) || workload.items.iter().any(has_all)
         };
-        let unclaimed = left
-            .iter()
-            .filter(|placement| !is_taken(&placement.item.path));
+        let unclaimed = left.iter().filter(|placement| !is_taken(&placement.item));
         let unclaimed = unclaimed
             .map(|placement| placement.copy.id.clone())
             .collect();
@@ -389,6 +392,7 @@ impl Workloads {
             is_origin: known.is_origin,
             was_fenced: known.was_fenced,
             unclaimed,
+            toggled: known.toggled,
             // A host that is still lost has yet to be told.
             rival: known
                 .rival

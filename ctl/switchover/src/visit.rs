@@ -3,13 +3,16 @@
 
 use crate::records::Residence;
 use crate::records::Rival;
+use crate::records::Switchover;
 use crate::records::Workloads;
 use pmig_host::set_aside::Entry;
 use pmig_host::view;
 use pmig_host::workload::Treatment;
 use pmig_host::workload::Workload;
+use pmig_proto::Role;
 use pmig_runtime::container::ownership;
 use pmig_runtime::systemd::fence;
+use std::fs::File;
 use std::io;
 use std::path::PathBuf;
 
@@ -64,10 +67,12 @@ impl Workloads {
     /// Returns the service that systemd has to read again.
     fn end_visit(&self, name: &str, next: &Rival) -> io::Result<Option<String>> {
         let mut known = self.residence(name)?;
-        let is_migrating = self
-            .switchovers()?
-            .iter()
-            .any(|open| open.workload.name == name);
+        // The engine must not stop under a container that arrives.
+        let blocks = |open: &Switchover| {
+            open.workload.name == name
+                || (open.role == Role::Destination && name.starts_with("container:"))
+        };
+        let is_migrating = self.switchovers()?.iter().any(blocks);
         if is_migrating || known.visitor_of.is_none() || known.successor().as_ref() != Some(next) {
             return Ok(None);
         }
@@ -75,6 +80,17 @@ impl Workloads {
         if known.was_fenced {
             (known.visitor_of, known.workload.returns_to) = (None, None);
             return self.save_residence(&known).map(|()| None);
+        }
+        // Without its fence, a unit that the arrival has enabled would start at the next boot.
+        for (unit, _) in known.toggled.iter().filter(|(_, was_enabled)| !was_enabled) {
+            if fence::is_enabled(unit)? == Some(true) {
+                return Err(io::Error::other(format!(
+                    "{unit} stays fenced until you disable it"
+                )));
+            }
+        }
+        if !known.toggled.is_empty() {
+            nix::unistd::syncfs(File::open("/etc/systemd/system")?)?;
         }
         for entry in self.store().entries()? {
             // An engine's adapter sets files aside without a lineage.
@@ -85,9 +101,16 @@ impl Workloads {
                     .as_ref()
                     .is_some_and(|absence| entry.time >= absence.time),
             };
-            let is_unique = entry.is_held
-                || known.unclaimed.contains(&entry.id)
-                || ownership::has_last_lines(&entry);
+            if known.unclaimed.contains(&entry.id) {
+                // Home does not have it.
+                self.save_entry(&Entry {
+                    is_held: true,
+                    lineage: None,
+                    ..entry
+                })?;
+                continue;
+            }
+            let is_unique = entry.is_held || ownership::has_last_lines(&entry);
             if entry.owner == name && is_of_visit && !is_unique {
                 self.save_entry(&Entry {
                     time: 0,

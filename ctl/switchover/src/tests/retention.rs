@@ -86,3 +86,14 @@ fn a_return_finishes_a_departure_that_has_failed_to_settle() -> io::Result<()> {
     assert_eq!(host.basis()?, "table=own");
     Ok(())
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_forgotten_copy_is_kept_if_no_host_can_confirm_it() -> io::Result<()> {
+    let host = home()?;
+    host.leave()?;
+    host.workloads.forget(UNIT)?;
+    host.workloads.hear_forgotten(UNIT, true)?;
+    assert_eq!(kept(&host, WEEK, true)?, 2);
+    Ok(())
+}

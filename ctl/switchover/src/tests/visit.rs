@@ -75,7 +75,12 @@ fn what_a_visitor_has_not_taken_along_is_kept() -> io::Result<()> {
     host.arrive()?;
     let conf = host.workload.items.remove(2);
     host.leave()?;
-    end_visits(&host)?;
+    for steps in 0.. {
+        if !crashes(steps, || end_visits(&host)) {
+            break;
+        }
+    }
+    host.workloads.store().expire(Duration::ZERO, |_| true)?;
     let kept = host.workloads.store().entries()?;
     assert_eq!(
         Vec::from_iter(kept.iter().map(|entry| &entry.origin)),
