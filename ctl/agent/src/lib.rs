@@ -10,7 +10,7 @@ mod clock;
 pub mod config;
 pub mod faults;
 pub mod history;
-mod host_role;
+mod plumbing;
 mod process;
 mod retry;
 mod risks;

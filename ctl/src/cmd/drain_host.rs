@@ -384,6 +384,11 @@ impl Host for LocalHost<'_> {
             .map_err(pmig_proto::system_error("the services and containers"))
     }
 
+    fn links(&self, member: &Target) -> Result<Vec<String>, Failure> {
+        group::links(member, &self.context.config.read()?)
+            .map_err(pmig_proto::system_error("the services and containers"))
+    }
+
     fn migrate_group(
         &self,
         members: &[(u32, Target)],

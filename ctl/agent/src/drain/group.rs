@@ -70,6 +70,26 @@ pub fn find(roots: &[&ProcessFacts], config: &Config) -> io::Result<Vec<Member>>
     Ok(members)
 }
 
+/// Returns the names of the workloads that belong to `member`, and of the services that its unit wants or is ordered after:
+/// an idle client has no connection to its server.
+pub fn links(member: &Target, config: &Config) -> io::Result<Vec<String>> {
+    let linked = belonging_to(std::slice::from_ref(member), config)?;
+    let mut names: Vec<String> = linked.into_iter().map(|linked| linked.name).collect();
+    if let Target::Unit(unit) = member {
+        let words = |unit: &str, wanted| {
+            let found = properties(Some(unit), wanted)?;
+            let all = found.values().flat_map(|list| list.split(' '));
+            let services = all.filter(|name| name.ends_with(".service"));
+            io::Result::Ok(Vec::from_iter(services.map(str::to_owned)))
+        };
+        // `postgresql.service` only stands for its clusters.
+        for needed in words(unit, "Requires,Wants,After")? {
+            names.extend(words(&needed, "Id,ConsistsOf")?);
+        }
+    }
+    Ok(names)
+}
+
 /// Returns the service whose main process is `root`. One that is still starting counts, so that it holds the others back.
 fn service_of(root: &ProcessFacts) -> io::Result<Option<Member>> {
     let cgroup = workload_cgroup(&root.cgroup).filter(|_| service::is_managed());

@@ -21,7 +21,6 @@ use pmig_host::found::Found;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_proto::Failure;
-use pmig_proto::FailureCode;
 use pmig_proto::ObstacleReport;
 use pmig_runtime::systemd::service;
 use pmig_sys::sync::lock;
@@ -51,11 +50,7 @@ impl Drain {
     ) -> Result<Self, Failure> {
         let mut items = Vec::new();
         let mut choices = select(processes, criteria, own);
-        let spared = infrastructure::spare(&mut choices, criteria, |names, wanted| {
-            host.units(names, wanted)
-        });
-        let mut spared =
-            spared.map_err(|error| Failure::new(FailureCode::SystemError, error.to_string()))?;
+        let mut spared = infrastructure::spare(&mut choices, criteria);
         spared.extend(logins::spare(&mut choices, processes, criteria));
         let roots = trees(&choices);
         let roots: Vec<_> = processes
@@ -263,6 +258,7 @@ mod tests {
     use pmig_core::obstacle::destination;
     use pmig_core::obstacle::source;
     use pmig_proto::ExitStatus;
+    use pmig_proto::FailureCode;
     use pmig_proto::MigrationReport;
     use pmig_proto::Owner;
     use pmig_proto::Side;
@@ -281,6 +277,8 @@ mod tests {
         /// The first destination takes no groups.
         is_old: bool,
         is_last_chance: bool,
+        /// Each first member needs the second.
+        needs: Vec<(u32, u32)>,
     }
 
     impl FakeHost {
@@ -302,6 +300,11 @@ mod tests {
 
         fn is_last_chance(&self) -> bool {
             self.is_last_chance
+        }
+
+        fn links(&self, member: &Target) -> Result<Vec<String>, Failure> {
+            let own = self.needs.iter().filter(|(pid, _)| *pid == member.pid());
+            Ok(own.map(|(_, other)| format!("w{other}")).collect())
         }
 
         fn group(&self, roots: &[&ProcessFacts]) -> Result<Vec<group::Member>, Failure> {
@@ -488,6 +491,22 @@ mod tests {
             let report = drain.run(&host);
             assert_eq!((report.moved(), report.stayed()), (2, 1));
             assert!(outcome(&report, culprit).stayed());
+        }
+    }
+
+    #[test]
+    fn at_shutdown_linked_members_stay_together() {
+        for culprit in [REFUSED_THERE, FAILS] {
+            let host = FakeHost {
+                is_last_chance: true,
+                needs: vec![(5, 6), (6, culprit), (culprit, 7), (20, 21)],
+                ..FakeHost::default()
+            };
+            let members = [5, 6, 7, culprit, 20, 21].map(contained);
+            let mut report = plan_for(1, &members, &host).run(&host);
+            report.processes.retain(|item| !item.outcome.stayed());
+            let moved = report.processes.iter().map(|item| item.pid);
+            assert_eq!(Vec::from_iter(moved), [20, 21]);
         }
     }
 

@@ -15,10 +15,9 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Owner;
 use pmig_proto::Side;
 use pmig_proto::Target;
-use pmig_runtime::systemd::manager;
-use pmig_runtime::systemd::manager::Properties;
 use pmig_sys::sync::lock;
-use std::io;
+use std::collections::HashMap;
+use std::collections::HashSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering;
 use std::sync::Mutex;
@@ -63,6 +62,11 @@ pub trait Host: Sync {
         false
     }
 
+    /// Returns the names of the workloads that a member of the group is known to need, or to belong to.
+    fn links(&self, _member: &Target) -> Result<Vec<String>, Failure> {
+        Ok(Vec::new())
+    }
+
     /// Checkpoints a process that no destination takes. Returns `None` if the drain takes no checkpoints.
     fn save(&self, _pid: u32, _is_dry: bool) -> Option<Result<Outcome, Failure>> {
         None
@@ -75,10 +79,6 @@ pub trait Host: Sync {
     /// Returns whether a busy destination is worth waiting for.
     fn has_time(&self) -> bool {
         true
-    }
-    /// Returns the `wanted` properties of each of these systemd units, in order.
-    fn units(&self, names: &[&str], wanted: &str) -> io::Result<Vec<Properties>> {
-        manager::properties_of_each(names, wanted)
     }
 
     /// Sleeps while all destinations are busy.
@@ -116,31 +116,63 @@ impl<'a> Work<'a> {
             let others = (0..self.lost.len()).filter(|to| *to != own && !self.host.chooses());
             let destinations: Vec<_> = [own].into_iter().chain(others).collect();
             self.offer(&mut batch, destinations.clone());
-            self.offer_parts(&mut batch, &destinations);
+            if batch.len() > 1 && has_stayed(&batch) && self.host.is_last_chance() {
+                match self.parts_of(&batch) {
+                    Ok(parts) => self.offer_parts(&mut batch, &parts, &destinations),
+                    Err(failure) => {
+                        tracing::warn!(%failure, "cannot tell which members are linked, so all stay")
+                    }
+                }
+            }
             batch.into_iter().for_each(|item| self.save(item));
         }
     }
 
-    /// At the last chance, offers a group that has stayed without the members that held it back, or else one by one.
-    fn offer_parts(&self, group: &mut [&mut Item], destinations: &[usize]) {
-        if group.len() < 2
-            || !group.iter().all(|item| runs_here(item))
-            || !self.host.is_last_chance()
-        {
+    /// Numbers the parts of a group that have no link to each other. Returns the number of each member by its PID.
+    fn parts_of(&self, group: &[&mut Item]) -> Result<HashMap<u32, u32>, Failure> {
+        let mut parts: HashMap<u32, u32> = group.iter().map(|item| (item.pid, item.pid)).collect();
+        for item in group {
+            let links = item.member.as_ref().map(|member| self.host.links(member));
+            let links = links.transpose()?.unwrap_or_default();
+            for other in group {
+                if other.workload.iter().any(|name| links.contains(name)) {
+                    let (kept, merged) = (parts[&item.pid], parts[&other.pid]);
+                    for part in parts.values_mut().filter(|part| **part == merged) {
+                        *part = kept;
+                    }
+                }
+            }
+        }
+        Ok(parts)
+    }
+
+    /// At the last chance, offers a group that has stayed without the `parts` that held it back, or else part by part.
+    fn offer_parts(
+        &self,
+        group: &mut [&mut Item],
+        parts: &HashMap<u32, u32>,
+        destinations: &[usize],
+    ) {
+        let part = |item: &Item| parts[&item.pid];
+        if !has_stayed(group) || group.iter().all(|item| part(item) == part(group[0])) {
             return;
         }
         tracing::warn!(
-            "the group cannot move whole: its other members move before the shutdown stops them"
+            "the group cannot move whole: members without a link to the cause move before the shutdown stops them"
         );
-        group.sort_by_key(|item| holds_back(item));
-        let movable = group.partition_point(|item| !holds_back(item));
-        let parts: Vec<_> = match (1..group.len()).contains(&movable) {
+        let culprits = group.iter().filter(|item| holds_back(item));
+        let held: HashSet<u32> = culprits.map(|item| part(item)).collect();
+        group.sort_by_key(|item| (held.contains(&part(item)), part(item)));
+        let movable = group.partition_point(|item| !held.contains(&part(item)));
+        let offers: Vec<_> = match (1..group.len()).contains(&movable) {
             true => vec![&mut group[..movable]],
-            false => group.chunks_mut(1).collect(),
+            false => group
+                .chunk_by_mut(|first, second| part(first) == part(second))
+                .collect(),
         };
-        for part in parts {
-            self.offer(part, destinations.to_vec());
-            self.offer_parts(part, destinations);
+        for members in offers {
+            self.offer(members, destinations.to_vec());
+            self.offer_parts(members, parts, destinations);
         }
     }
 
@@ -274,11 +306,12 @@ impl<'a> Work<'a> {
     }
 }
 
-fn runs_here(item: &Item) -> bool {
-    match &item.outcome {
+/// Returns whether all members are known to run here.
+fn has_stayed(group: &[&mut Item]) -> bool {
+    group.iter().all(|item| match &item.outcome {
         Outcome::Failed { failure } => failure.owner == Owner::SourceRunning,
         other => other.stayed(),
-    }
+    })
 }
 
 /// Returns whether a member is the cause for which its group has stayed.

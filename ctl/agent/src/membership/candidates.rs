@@ -1,11 +1,10 @@
 // SPDX-License-Identifier: GPL-2.0
 //! Lists the workloads that may join a group, by their cgroups. Asking each engine would take too long.
 
-use crate::host_role;
+use crate::plumbing;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_proto::Target;
-use pmig_runtime::systemd::manager;
 use pmig_runtime::systemd::service;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -43,22 +42,12 @@ pub(crate) fn workload_cgroup(cgroup: &str) -> Option<&str> {
 }
 
 pub(super) fn all() -> io::Result<Vec<Candidate>> {
-    let mut found = Vec::new();
-    let candidates = among(&ProcessFacts::all()?, &OwnProcess::read()?);
-    manager::with_one_connection(|| {
-        for candidate in candidates {
-            let may_join = match &candidate.target {
-                Target::Unit(unit) => {
-                    service::is_managed()
-                        && host_role::role(&manager::properties(Some(unit), host_role::PROPERTIES)?)
-                            .is_none()
-                }
-                _ => true,
-            };
-            found.extend(may_join.then_some(candidate));
-        }
-        Ok(found)
-    })
+    let mut candidates = among(&ProcessFacts::all()?, &OwnProcess::read()?);
+    candidates.retain(|candidate| match &candidate.target {
+        Target::Unit(unit) => service::is_managed() && plumbing::role(unit).is_none(),
+        _ => true,
+    });
+    Ok(candidates)
 }
 
 /// Returns the services among them.

@@ -1,0 +1,67 @@
+// SPDX-License-Identifier: GPL-2.0
+//! The services that belong to the host. Every other service is the server's work, whatever its unit's settings are.
+
+/// What they do, and their names without `.service` and the instance. A `*` matches any text.
+const SERVICES: [(&str, &str); 9] = [
+    (
+        "it is part of systemd or D-Bus",
+        "systemd-* user user-runtime-dir dbus dbus-broker polkit accounts-daemon plymouth*",
+    ),
+    (
+        "it starts logins or scheduled jobs",
+        "ssh sshd getty serial-getty console-getty container-getty cron crond anacron atd",
+    ),
+    ("it keeps the host's logs", "rsyslog syslog-ng auditd"),
+    (
+        "it manages the network",
+        "networking ifup NetworkManager* networkd-dispatcher ModemManager wpa_supplicant dhcpcd firewalld fail2ban",
+    ),
+    ("it sets the clock", "chrony chronyd ntp ntpd ntpsec openntpd"),
+    (
+        "it serves the hardware or the hypervisor",
+        "acpid irqbalance smartd smartmontools mdmonitor multipathd iscsid dm-event lvm2-* udisks2 upower thermald tuned \
+         fwupd rasdaemon haveged rng-tools* watchdog qemu-guest-agent open-vm-tools vgauth hv-*-daemon cloud-init*",
+    ),
+    (
+        "it provides the host's accounts, mounts or updates",
+        "sssd* nscd nslcd autofs rpcbind rpc-* nfs-* nfsdcld fsidd unattended-upgrades packagekit",
+    ),
+    (
+        "it is part of a container engine",
+        "docker containerd podman podman-restart netavark-* incus incus-lxcfs incus-startup incus-user lxc lxc-net \
+         lxc-monitord lxcfs",
+    ),
+    ("it is part of pmig", "pmig-*"),
+];
+
+/// The programs of the services that start logins or scheduled jobs. What else runs in such a service is a job.
+const LAUNCHERS: [&str; 9] = [
+    "sshd",
+    "sshd-session",
+    "sshd-auth",
+    "agetty",
+    "login",
+    "cron",
+    "crond",
+    "anacron",
+    "atd",
+];
+
+/// Returns why the service `unit` belongs to the host, if it does.
+pub(crate) fn role(unit: &str) -> Option<&'static str> {
+    let name = unit.strip_suffix(".service")?.split('@').next()?;
+    let matches = |pattern: &str| match pattern.split_once('*') {
+        Some((start, end)) => name.starts_with(start) && name.ends_with(end),
+        None => name == pattern,
+    };
+    let (role, _) = SERVICES
+        .iter()
+        .find(|(_, names)| names.split(' ').any(matches))?;
+    // That one is a container.
+    (name != "systemd-nspawn").then_some(role)
+}
+
+/// Like [`role`] for a process of `unit` with the command name `comm`.
+pub(crate) fn role_of_process(unit: &str, comm: &str) -> Option<&'static str> {
+    role(unit).filter(|role| *role != SERVICES[1].0 || LAUNCHERS.contains(&comm))
+}
