@@ -43,7 +43,9 @@ def slurm(*lines, prefix=""):
 
 
 def sbatch(options, script):
-    (ON_SERVER / (name := f"script-{time.monotonic_ns()}")).write_text(f"#!/bin/sh\n{script}\n")
+    # A user's preferences must not hide the job from pmigctl.
+    preferences = "export SQUEUE_PARTITION=other SQUEUE_USERS=root"
+    (ON_SERVER / (name := f"script-{time.monotonic_ns()}")).write_text(f"#!/bin/sh\n{preferences}\n{script}\n")
     os.utime(ON_SERVER)
     return ok(as_user(f"ls >/dev/null; sbatch --parsable --mem 200 {options} {name}")).strip()
 

@@ -4,6 +4,7 @@
 use anyhow::ensure;
 use anyhow::Context;
 use std::env;
+use std::ffi::OsString;
 use std::path::Path;
 use std::process::Command;
 use std::thread;
@@ -26,11 +27,36 @@ pub(super) struct Job {
 /// The pauses in seconds before a command is repeated that could not reach the controller.
 const PAUSES: [u64; 6] = [1, 2, 5, 15, 30, 60];
 
+/// How the names of the variables begin that filter or format the output of Slurm's commands, or aim them at another cluster.
+/// A job inherits them from its submitter's shell.
+const PREFERENCES: [&str; 7] = [
+    "SQUEUE_",
+    "SINFO_",
+    "SCONTROL_",
+    "SLURM_CLUSTERS",
+    "SLURM_BITSTR_LEN",
+    "SLURM_DEBUG_FLAGS",
+    "SLURM_TIME_FORMAT",
+];
+
+/// Returns a command with this `environment`, but without the user's [`PREFERENCES`].
+fn command(program: &str, environment: impl Iterator<Item = (OsString, OsString)>) -> Command {
+    let is_preference = |name: &OsString| {
+        let mut starts = PREFERENCES.iter();
+        starts.any(|start| name.as_encoded_bytes().starts_with(start.as_bytes()))
+    };
+    let mut command = Command::new(program);
+    command
+        .env_clear()
+        .envs(environment.filter(|(name, _)| !is_preference(name)));
+    command
+}
+
 /// Runs a program of Slurm, and returns its output.
 fn slurm(program: &str, words: &[&str]) -> anyhow::Result<String> {
     let mut pauses = PAUSES.into_iter();
     loop {
-        let output = Command::new(program)
+        let output = command(program, env::vars_os())
             .args(words)
             .output()
             .with_context(|| format!("cannot start {program}"))?;
@@ -231,6 +257,15 @@ pub(super) mod tests {
             restart,
             step: None,
         }
+    }
+
+    #[test]
+    fn commands_get_the_cluster_but_no_preferences() -> std::io::Result<()> {
+        let names = "SQUEUE_PARTITION SINFO_PARTITION SCONTROL_FUTURE SLURM_CLUSTERS SLURM_CONF";
+        let environment = names.split(' ').map(|name| (name.into(), "x".into()));
+        let output = command("/usr/bin/env", environment).output()?;
+        assert_eq!(output.stdout, b"SLURM_CONF=x\n");
+        Ok(())
     }
 
     #[test]
