@@ -4,14 +4,23 @@
 
 use assert_cmd::cargo::cargo_bin_cmd;
 use assert_cmd::Command;
+use nix::sys::signal::kill;
+use nix::sys::signal::Signal;
+use nix::unistd::Pid;
+use pmig_agent::api::Reply;
+use pmig_agent::api::Request;
+use pmig_proto::MigrationReport;
 use serde_json::Value;
 use std::fs;
 use std::fs::File;
 use std::fs::Permissions;
+use std::io::Read;
 use std::net::TcpListener;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixListener;
 use std::os::unix::process::CommandExt;
+use std::process::Stdio;
 
 /// A PID that no kernel assigns (`PID_MAX_LIMIT`).
 const NOBODY: &str = "4194304";
@@ -197,4 +206,32 @@ fn doctor_reports_an_unreachable_peer_as_a_finding() {
     let document = json(&["doctor", "--json", "--peer", "localhost:1"], 12);
     assert_eq!(document["peer"]["checks"][0]["name"], "peer");
     assert_eq!(document["peer"]["checks"][0]["status"], "fail");
+}
+
+#[test]
+fn ctrl_c_after_the_commit_prints_the_outcome() -> anyhow::Result<()> {
+    let directory = tempfile::tempdir()?;
+    let socket = directory.path().join("agent.sock");
+    let listener = UnixListener::bind(&socket)?;
+    let child = std::process::Command::new("env")
+        .args(["--default-signal=INT", env!("CARGO_BIN_EXE_pmigctl")])
+        .args(["migrate", "7", "b"])
+        .env("PMIG_SOCKET", socket)
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let (mut agent, _) = listener.accept()?;
+    pmig_proto::read_body::<Request>(&mut agent)?;
+    kill(Pid::from_raw(child.id().try_into()?), Signal::SIGINT)?;
+    assert_eq!(agent.read(&mut [0])?, 0, "it asks to cancel");
+    let report = MigrationReport {
+        pid: 7,
+        destination: "b".into(),
+        destination_pid: 8,
+        ..MigrationReport::default()
+    };
+    pmig_proto::write_body(&mut agent, &Reply::Migrated(report))?;
+    let output = child.wait_with_output()?;
+    assert!(output.status.success(), "{output:?}");
+    assert!(output.stdout.starts_with(b"7 runs on b as 8"), "{output:?}");
+    Ok(())
 }

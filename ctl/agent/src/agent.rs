@@ -87,15 +87,18 @@ impl Agent {
         })
     }
 
-    pub(crate) fn remember(&self, history_record: HistoryRecord) {
-        self.remember_with(history_record, None);
-    }
-
-    /// `reason` is why the agent has chosen the destination.
-    pub(crate) fn remember_with(&self, history_record: HistoryRecord, reason: Option<String>) {
+    /// Records a migration of the workloads `names`. `reason` is why the agent has chosen the destination.
+    pub(crate) fn remember(
+        &self,
+        history_record: HistoryRecord,
+        mut names: Vec<String>,
+        reason: Option<String>,
+    ) {
+        names.retain(|name| !name.is_empty());
         self.options.history.add_entry(HistoryEntry {
             record: history_record.clone(),
             reason,
+            names,
         });
         self.events.tell(&Event::End(history_record));
     }

@@ -41,6 +41,7 @@ use crate::api::cluster::Processes;
 use crate::api::cluster::Query;
 use crate::api::cluster::Quote;
 use crate::api::extension::Extension;
+use crate::api::Away;
 use crate::api::Event;
 use crate::api::MigrateRequest;
 use crate::api::RecallNotes;
@@ -75,9 +76,12 @@ pub struct RecallReport {
 }
 
 /// Like [`Client::recall`], and also returns the services, the containers and the notes.
-pub fn recall_all(path: &Path) -> Result<RecallReport, Failure> {
-    let mut client = Client::connect(path)?;
-    let mut report = match client.follow(&Request::Recall, &[], drop)? {
+pub fn recall_all(mut client: Client, is_dry: bool) -> Result<RecallReport, Failure> {
+    let request = match is_dry {
+        true => Request::PlanRecall,
+        false => Request::Recall,
+    };
+    let mut report = match client.follow(&request, &[], drop)? {
         Reply::Recalled(jobs) => RecallReport {
             jobs,
             ..RecallReport::default()
@@ -116,6 +120,20 @@ impl Client {
             }
         })?;
         Ok(Self { stream })
+    }
+
+    /// Returns another handle to its connection. To shut down its sending side cancels the request, which is still answered.
+    pub fn connection(&self) -> Result<UnixStream, Failure> {
+        let stream = self.stream.try_clone();
+        stream.map_err(pmig_proto::system_error("the request"))
+    }
+
+    /// Returns what has left this host.
+    pub fn away(self) -> Result<Vec<Away>, Failure> {
+        match self.ask(&Request::Away)? {
+            Reply::Away(all) => Ok(all),
+            other => Err(unexpected(other)),
+        }
     }
 
     /// Migrates a process. Closing the connection midway, as a killed `pmigctl` does, cancels the migration.

@@ -20,6 +20,7 @@ use std::sync::Mutex;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
+use pmig_proto::printable;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
@@ -27,8 +28,10 @@ use pmig_proto::MigrationReport;
 use pmig_proto::Role;
 use pmig_proto::Schema;
 use pmig_proto::SchemaError;
+use pmig_proto::Target;
 use pmig_state::memory::strategy::BULK_BYTES;
 use pmig_sys::gone::UnlessGone;
+use pmig_sys::procfs;
 use pmig_sys::sync::lock;
 use serde::Deserialize;
 use serde::Serialize;
@@ -103,6 +106,22 @@ pub struct HistoryEntry {
     /// Why the agent has chosen it or its destination, or what it has left behind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
+    /// The services and containers that it has moved, or the command name of a job.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub names: Vec<String>,
+}
+
+/// Returns what people call `target`: its name, or the command name of a process. It is empty if that cannot be read, and the
+/// PID is shown alone.
+pub(crate) fn name_of(target: &Target) -> String {
+    printable(&match target {
+        Target::Process(pid) => {
+            let comm = fs::read(procfs::path::of(pid, "comm")).unwrap_or_default();
+            String::from_utf8_lossy(&comm).trim_end().to_owned()
+        }
+        Target::Unit(name) => name.clone(),
+        other => other.to_string(),
+    })
 }
 
 /// How long this host's migrations take.
@@ -253,6 +272,7 @@ impl History {
         self.add_entry(HistoryEntry {
             record: history_record.clone(),
             reason: None,
+            names: Vec::new(),
         });
     }
 
@@ -265,7 +285,14 @@ impl History {
     /// Appends a note on the migration of `record`.
     pub(crate) fn add_note(&self, record: HistoryRecord, note: String) {
         let reason = Some(note);
-        if let Err(error) = self.write(HistoryEntry { record, reason }, true) {
+        if let Err(error) = self.write(
+            HistoryEntry {
+                record,
+                reason,
+                names: Vec::new(),
+            },
+            true,
+        ) {
             tracing::warn!(%error, "cannot append a note to the history");
         }
     }

@@ -49,18 +49,19 @@ pub mod agent;
 
 mod loading;
 pub mod peer;
-mod ticketing;
 mod users;
 
-pub mod way_back;
 mod workload_call;
 
 pub mod commit;
 pub mod ties;
+pub mod way_back;
 
 pub mod host;
 
+mod away;
 mod renumbering;
+mod ticketing;
 
 pub mod migrate;
 

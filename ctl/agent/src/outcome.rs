@@ -19,6 +19,9 @@ use pmig_proto::CAME_HOME;
 /// Stands between the name and the PID in the note on a member of a group.
 const RUNS_AS: &str = " runs there as ";
 
+/// Follows the name in the note on a member of a group that has passed a dry run.
+pub(crate) const IS_MOVABLE: &str = " can be moved";
+
 /// Begins a phase in the client's progress that is a warning instead, which cannot wait for the report.
 pub const WARNING: &str = "warning: ";
 
@@ -140,6 +143,8 @@ pub struct Migrated {
     pub relay_failures: Vec<String>,
     /// The name of each member of its group, and its PID on the destination.
     pub members: Vec<(String, u32)>,
+    /// The names of its services and containers. Only the source's agent knows them.
+    pub workloads: Vec<String>,
 }
 
 impl Migrated {
@@ -170,22 +175,23 @@ impl Migrated {
                 .iter()
                 .filter_map(|note| member(note))
                 .collect(),
+            workloads: Vec::new(),
             report,
         }
     }
 
-    /// Returns the notes without a code, except those that only say where the members run.
+    /// Returns the notes without a code, except those that only list the members.
     pub(crate) fn remarks(&self) -> Vec<String> {
         let notes = self.report.notes.iter();
         notes
-            .filter(|note| member(note).is_none())
+            .filter(|note| member(note).is_none() && !note.ends_with(IS_MOVABLE))
             .cloned()
             .collect()
     }
 }
 
-/// Returns the notes in the `report` of another host, safe to print.
-pub(crate) fn recall_notes(report: MigrationReport) -> RecallNotes {
+/// Returns the notes in the `report` of another `host`, safe to print.
+pub(crate) fn recall_notes(host: &str, report: MigrationReport) -> RecallNotes {
     let migrated = Migrated::decode(report);
     let notes = migrated
         .remarks()
@@ -194,6 +200,7 @@ pub(crate) fn recall_notes(report: MigrationReport) -> RecallNotes {
         .collect();
     let obstacles = migrated.report.obstacles.into_iter();
     RecallNotes {
+        host: printable(host),
         pid: migrated.report.destination_pid,
         obstacles: obstacles.map(ObstacleReport::sanitized).collect(),
         notes,

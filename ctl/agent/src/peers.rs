@@ -226,6 +226,10 @@ pub(crate) fn answer(
             welcome(agent, connection.as_mut())?;
             recall::owner::answer(agent, connection)
         }
+        crate::workload_call::WAY_BACK => {
+            welcome(agent, connection.as_mut())?;
+            way_back::call_back(agent, connection.as_mut())
+        }
         crate::workload_call::FORWARDING => {
             welcome(agent, connection.as_mut())?;
             ties::forwarding::inlet::answer(agent, connection)
@@ -240,11 +244,7 @@ pub(crate) fn answer(
         }
         Purpose::Recall(export) => {
             welcome(agent, connection.as_mut())?;
-            write_body(
-                connection.as_mut(),
-                &crate::api::cluster::Answer(recall::visitors::answer(agent, export)),
-            )
-            .map_err(Into::into)
+            recall::visitors::answer(agent, export, connection.as_mut())
         }
         Purpose::Inspect => {
             let facts = facts_for(agent, &connection.identity(), &hello.facts)?;
@@ -341,6 +341,8 @@ fn receive_migration(
             is_pinned: true,
             ..JobInfo::default()
         });
+        let is_recall_check =
+            std::mem::take(&mut info.is_recall_check) && permit.policy.users.is_none();
         // A restricted peer cannot have this agent pass its processes on.
         info.is_balanced &= permit.policy.users.is_none();
         agent.cluster.residents.expect(migration, info);
@@ -353,7 +355,9 @@ fn receive_migration(
             permit.policy.users.is_none(),
         )?;
         // Checked after registering: a drain sets the cordon first, and then waits for the registered migrations.
-        agent.options.cordon.ensure_lifted()?;
+        if !is_recall_check {
+            agent.options.cordon.ensure_lifted()?;
+        }
         let facts = facts_for(agent, &connection.identity(), &hello.facts)?;
         welcome_with(agent, connection.as_mut(), facts).map(|()| (active, permit))
     };

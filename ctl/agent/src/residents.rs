@@ -55,9 +55,20 @@ pub(crate) struct JobInfo {
     pub(crate) relay_cost: f32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ticket: Option<Ticket>,
+    /// Whether this is the dry run of a recall, which a drained host answers.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_recall_check: bool,
 }
 
 impl JobInfo {
+    /// Returns that of a plan for a recall. The migration fills in the rest.
+    pub(crate) fn of_recall() -> Self {
+        Self {
+            is_recall_check: true,
+            ..Self::default()
+        }
+    }
+
     pub(crate) fn add_to(&self, facts: Vec<u8>) -> Vec<u8> {
         let add = || {
             let mut all: Map<String, Value> = serde_json::from_slice(&facts)?;

@@ -9,6 +9,7 @@ use pmig_core::obstacle::source::VISIT_IMPOSSIBLE;
 use pmig_core::obstacle::Obstacle;
 use pmig_host::found::Found;
 use pmig_net::transport::address::PeerAddress;
+use pmig_proto::printable;
 use pmig_proto::CopyMode;
 use pmig_proto::HomeMode;
 use pmig_proto::MigrateOptions;
@@ -19,6 +20,7 @@ use pmig_state::image::homefs::HomefsImage;
 use pmig_state::image::private_copies::InstalledFiles;
 use pmig_state::image::ties::TiesImage;
 use pmig_state::resources::container;
+use pmig_state::resources::data::resource::workload_among;
 use pmig_wire::record::Kind;
 use pmig_wire::record::Reader;
 
@@ -81,6 +83,11 @@ impl Survey {
     fn has(&self, wanted: &[&Obstacle]) -> bool {
         let mut all = self.obstacles.iter();
         all.any(|one| wanted.iter().any(|own| own.code == one.code))
+    }
+
+    /// Returns the name of its service or container. The admission refuses records that cannot be decoded.
+    pub(crate) fn workload_name(&self) -> Option<String> {
+        Some(printable(&workload_among(&self.records).ok()??.name))
     }
 
     pub(crate) fn has_workload(&self) -> bool {

@@ -7,7 +7,9 @@ use crate::drain::tickets::Departure;
 use crate::drain::tickets::Flags;
 use crate::drain::tickets::Ticket;
 use crate::drain::tickets::Tickets;
+use crate::history::name_of;
 use crate::plan::Plan;
+use crate::way_back;
 use pmig_host::process::cgroup_of;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::system_error;
@@ -27,6 +29,9 @@ pub(crate) fn with_ticket<T>(
 ) -> Result<T, Failure> {
     let is_recallable =
         plan.user.is_none() && (plan.is_recallable || plan.options.home == HomeMode::Temporary);
+    if is_recallable && plan.options.home == HomeMode::Temporary {
+        way_back::check(agent, plan)?;
+    }
     let is_due = !plan.dry_run && (is_recallable || plan.job.ticket.is_some());
     let Some(state) = agent.machine.state_directory().filter(|_| is_due) else {
         return migrate(plan);
@@ -68,7 +73,11 @@ pub(crate) fn with_ticket<T>(
     let address = PeerAddress::parse(&plan.host, plan.port)
         .map_err(|error| Failure::new(FailureCode::UnknownHost, error.to_string()))?;
     tickets
-        .save(&Departure { ticket, address })
+        .save(&Departure {
+            ticket,
+            address,
+            name: name_of(&plan.target),
+        })
         .map_err(&failed)?;
     migrate(&plan).inspect_err(|failure| {
         if failure.owner == Owner::SourceRunning {

@@ -79,7 +79,7 @@ pub(crate) fn watched<T>(
     })
 }
 
-/// Cancels the migration when the client disconnects or the timeout expires.
+/// Cancels the migration when the client closes its sending side, or the timeout expires.
 fn watch(
     stream: &mut dyn Connection,
     cancel: &Cancel,
@@ -102,7 +102,7 @@ fn watch(
         }
         cancel.trip(Failure::new(
             FailureCode::Cancelled,
-            "the client that requested the migration has disconnected",
+            "the client that requested it was interrupted",
         ));
         return;
     }

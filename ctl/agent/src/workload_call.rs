@@ -26,6 +26,8 @@ pub(crate) const FORWARDING: Purpose = reserved(3);
 pub(crate) const CUSTODY: Purpose = reserved(4);
 /// Brings the logs of a visit to the visitor's home.
 pub(crate) const LOGS: Purpose = reserved(5);
+/// Has the peer check that it could send something back.
+pub(crate) const WAY_BACK: Purpose = reserved(6);
 
 const fn reserved(number: u128) -> Purpose {
     Purpose::Recall(MigrationId::from_bytes(number.to_be_bytes()))

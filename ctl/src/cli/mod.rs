@@ -95,10 +95,6 @@ impl Cli {
                 let command = Command::Doctor(arguments.clone());
                 return Ok(Self { command, ..self });
             }
-            Command::UndrainWith { recall: false } => {
-                let command = Command::Undrain;
-                return Ok(Self { command, ..self });
-            }
             Command::Migrate(own)
                 if own.home == HomeMode::Always
                     && (own.copy_files.is_some() || !own.copy_dirs.is_empty()) =>
@@ -252,7 +248,7 @@ pub enum Command {
     Agent(AgentArgs),
     /// List every obstacle to migrating a process, without migrating it
     Explain(ExplainArgs),
-    /// Show this host's migrations, active or in doubt (outcome unknown), and kernel module sessions
+    /// Show what is away from this host, its migrations that are active or in doubt (outcome unknown), and kernel module sessions
     Status,
     /// Show the cluster's nodes, load, moved processes and migrations continuously
     Top,
@@ -306,15 +302,14 @@ pub enum Command {
     },
     /// Migrate all movable processes off a host
     Drain(DrainArgs),
-    /// What [`Self::UndrainWith`] without `--recall` is after [`Cli::checked`].
-    #[command(skip)]
-    Undrain,
     /// Accept incoming migrations again after a drain
-    #[command(name = "undrain")]
-    UndrainWith {
+    Undrain {
         /// Also bring home the jobs, services and containers that `drain --temporary` has sent away
         #[arg(long)]
         recall: bool,
+        /// Show what would come home and what would not, and change nothing
+        #[arg(long, requires = "recall")]
+        dry_run: bool,
     },
     /// Manage the cluster's TLS certificates, with which hosts authenticate each other
     #[command(subcommand)]
@@ -594,7 +589,7 @@ pub struct DrainArgs {
     /// Skip this user's processes, their ancestors and their descendants (repeatable)
     #[arg(long, value_name = "USER")]
     pub except_user: Vec<String>,
-    /// Also migrate system daemons, except those that serve the host itself
+    /// Also migrate system daemons, except the host's plumbing, such as sshd, cron and the container engines
     #[arg(long)]
     pub system: bool,
     /// Copy files that the destinations lack, as `migrate --copy-files` does

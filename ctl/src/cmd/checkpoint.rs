@@ -8,6 +8,7 @@ use crate::cli::CheckpointArgs;
 use crate::cli::ExitStatus;
 use crate::cli::Progress;
 use crate::cmd::context::Context;
+use crate::cmd::interrupt;
 use crate::cmd::migrate::in_milliseconds;
 use crate::cmd::migrate::milliseconds;
 use crate::cmd::migrate::write_phases;
@@ -76,6 +77,7 @@ pub(super) fn run(
         &format!("{} → {}", arguments.target, path.display()),
         context.json,
     );
+    interrupt::catch()?;
     let result = save(&context.socket, &request, extension, directory, &progress);
     progress.finish();
     let report = result?;
@@ -157,6 +159,7 @@ fn ask(
     let (client, show) = (client::connect_with(socket, extension)?, |event| {
         progress.show(event)
     });
+    let _guard = interrupt::guard(&client)?;
     if request.place == Place::Series {
         make_directory(directory)?;
     }

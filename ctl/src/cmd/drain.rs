@@ -8,7 +8,8 @@ use crate::cmd::context;
 use crate::cmd::context::Context;
 use crate::cmd::drain_host;
 use crate::cmd::drain_host::LocalHost;
-use crate::cmd::drain_notes;
+use crate::cmd::drain_text;
+use crate::cmd::interrupt;
 use crate::cmd::table;
 use crate::cmd::ties;
 use anyhow::Context as _;
@@ -28,12 +29,10 @@ use pmig_agent::drain::cordon::Maintenance;
 use pmig_agent::drain::report::DrainReport;
 use pmig_agent::drain::report::Item;
 use pmig_agent::drain::report::Outcome;
-use pmig_agent::drain::report::SYSTEM_DAEMON;
 use pmig_agent::drain::run::Drain;
 use pmig_agent::drain::selection::Criteria;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
-use pmig_proto::printable;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
@@ -67,6 +66,7 @@ pub(super) fn run(
     context: &Context,
     arguments: &DrainArgs,
     extension: &Extension,
+    verbose: bool,
 ) -> anyhow::Result<ExitStatus> {
     if let Some(node) = arguments.node.as_ref().filter(|_| !arguments.here) {
         if nix::unistd::gethostname()? != node.as_str() {
@@ -152,22 +152,30 @@ pub(super) fn run(
     if arguments.deadline.is_some() {
         drain.sort_by_value(drain_host::cpu_ticks);
     }
-    if arguments.dry_run {
+    // JSON output omits the plan, so querying the destinations would only cost time.
+    let has_plan = arguments.dry_run || !context.json && arguments.deadline.is_none();
+    let plan = has_plan.then(|| {
         drain.ask(&host);
+        drain.report().clone()
+    });
+    if let Some(plan) = plan.as_ref().filter(|_| !context.json) {
+        let warnings = warnings(plan, &criteria, arguments, verbose);
+        drain_text::write_plan(&mut io::stdout().lock(), plan, &warnings, verbose)?;
+    }
+    if arguments.dry_run {
         return finish(context, drain.report(), &criteria, arguments);
     }
-    // JSON output omits the plan, so querying the destinations would only cost time.
-    if !context.json && arguments.deadline.is_none() {
-        drain.ask(&host);
-        print_plan(drain.report(), arguments)?;
-        print_unclaimed(drain.report(), &criteria)?;
-    }
+    interrupt::catch()?;
     let mut report = drain.run(&host);
     host.add_checkpoint_notes(&mut report);
+    if !context.json {
+        drain_text::write_result(&mut io::stdout().lock(), &report, plan.as_ref(), verbose)?;
+    }
     let status = finish(context, &report, &criteria, arguments)?;
     for migration in &arrivals {
         eprintln!("pmigctl: the migration {migration} had not ended, so its job may be here: see `pmigctl status`, and drain again");
     }
+    interrupt::pass_on()?;
     Ok(match status {
         ExitStatus::Success if !arrivals.is_empty() => ExitStatus::Stayed,
         status => status,
@@ -346,11 +354,7 @@ fn finish(
             report,
         };
         output::print_json("drain", totals)?;
-    } else if report.dry_run {
-        print_plan(report, arguments)?;
-        print_unclaimed(report, criteria)?;
-    } else {
-        print_result(report)?;
+    } else if !report.dry_run {
         if geteuid().is_root() && Maintenance::of(&context::state_directory()).is_set() {
             writeln!(
                 io::stdout(),
@@ -373,8 +377,13 @@ fn finish(
     let would_break = protects_ties && dependents.iter().any(breaks);
     if !context.json && !dependents.is_empty() {
         let mut out = io::stdout().lock();
-        writeln!(out, "Processes elsewhere whose home node this is:")?;
-        ties::write(&mut out, &dependents)?;
+        // `pmigctl status` lists the services and containers whose clients are forwarded.
+        let mut jobs = dependents.clone();
+        jobs.retain(ties::is_of_job);
+        if !jobs.is_empty() {
+            writeln!(out, "Processes elsewhere whose home node this is:")?;
+            ties::write(&mut out, &jobs)?;
+        }
         if dependents.iter().any(ties::forwards_connections) {
             writeln!(
                 out,
@@ -395,46 +404,35 @@ fn finish(
     })
 }
 
-fn destinations(report: &DrainReport) -> String {
-    match report.destinations.as_slice() {
-        [] => String::new(),
-        all => format!(" to {}", all.join(", ")),
+/// Returns what a shutdown after this `plan` would affect, besides processes.
+fn warnings(
+    plan: &DrainReport,
+    criteria: &Criteria,
+    arguments: &DrainArgs,
+    verbose: bool,
+) -> Vec<String> {
+    let mut all = Vec::new();
+    if criteria.is_whole_host() && geteuid().is_root() {
+        all.extend(unclaimed(plan, verbose));
     }
-}
-
-fn saved(report: &DrainReport, words: &str) -> String {
-    match report.saved() {
-        0 => String::new(),
-        count => format!(", {count} {words}"),
-    }
-}
-
-fn print_plan(report: &DrainReport, arguments: &DrainArgs) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    writeln!(
-        out,
-        "Drain{}: {} to move{}, {} cannot be moved, {} left alone",
-        destinations(report),
-        report.moved(),
-        saved(report, "to save"),
-        report.stayed(),
-        report.left_alone()
-    )?;
-    print_items(&mut out, report)?;
     let is_moving_job = |item: &Item| item.outcome == Outcome::WouldMove && item.workload.is_none();
-    if arguments.temporary && report.processes.iter().any(is_moving_job) {
-        writeln!(out, "At a user's last logout, logind removes that user's files in /run/user and /dev/shm, unless you run `loginctl enable-linger USER`.")?;
-        writeln!(out, "The reboot empties /run/user in any case.")?;
+    if arguments.temporary && plan.processes.iter().any(is_moving_job) {
+        all.push("The reboot empties /run/user. A user's last logout removes their files in /dev/shm, unless you run `loginctl enable-linger USER`.".to_owned());
     }
-    print_daemons(&mut out, report)
+    all
 }
 
 /// Names the local data that no workload of the plan takes along.
-fn print_unclaimed(report: &DrainReport, criteria: &Criteria) -> io::Result<()> {
-    if !criteria.is_whole_host() || !geteuid().is_root() {
-        return Ok(());
+fn unclaimed(plan: &DrainReport, verbose: bool) -> Option<String> {
+    // A refusal comes without the notes that say what its group would take along.
+    if plan
+        .processes
+        .iter()
+        .any(|item| item.workload.is_some() && item.outcome.stayed())
+    {
+        return None;
     }
-    let notes = report.processes.iter().flat_map(|item| &item.obstacles);
+    let notes = plan.processes.iter().flat_map(|item| &item.obstacles);
     // The object is a path, and then its size and reason in parentheses.
     let claimed: BTreeSet<&str> = notes
         .filter(|note| obstacles::is_of_data(note))
@@ -444,156 +442,18 @@ fn print_unclaimed(report: &DrainReport, criteria: &Criteria) -> io::Result<()> 
                 .map(move |(end, _)| &note.object[..end])
         })
         .collect();
-    let mut out = io::stdout().lock();
     match pmig_discovery::unclaimed_data(|path| claimed.contains(&*path.to_string_lossy())) {
-        Ok(paths) if paths.is_empty() => Ok(()),
+        Ok(paths) if paths.is_empty() => None,
         Ok(paths) => {
-            writeln!(
-                out,
-                "These have local data that no service or container takes along:"
-            )?;
-            paths
-                .iter()
-                .try_for_each(|path| writeln!(out, "  {}", printable(&path.to_string_lossy())))
-        }
-        Err(error) => writeln!(out, "Cannot tell which local data stays: {error}"),
-    }
-}
-
-/// Names the services that stop with this host.
-fn print_daemons(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
-    let (mut unselected, mut others) = (BTreeSet::new(), BTreeSet::new());
-    for item in &report.processes {
-        if let (Outcome::LeftAlone { reason }, Some(unit)) = (&item.outcome, &item.workload) {
-            let list = if reason == SYSTEM_DAEMON {
-                &mut unselected
-            } else {
-                &mut others
+            let paths = Vec::from_iter(paths.iter().map(|path| path.to_string_lossy()));
+            let paths = match verbose {
+                true => paths.join(", "),
+                false => table::some_of(&paths),
             };
-            list.insert(unit.trim_end_matches(".service"));
+            Some(format!("This data stays, unless [copy-dirs] in pmig.toml gives it to a service or container: {paths}"))
         }
+        Err(error) => Some(format!("Cannot tell which local data stays: {error}")),
     }
-    for (units, heading) in [
-        (
-            unselected,
-            "These services stop with this host; --system or --service UNIT takes them along:",
-        ),
-        (
-            others,
-            "These are excepted, or serve the host itself and move only with --service UNIT:",
-        ),
-    ] {
-        if !units.is_empty() {
-            writeln!(out, "{heading}\n  {}", Vec::from_iter(units).join(" "))?;
-        }
-    }
-    Ok(())
-}
-
-fn print_result(report: &DrainReport) -> io::Result<()> {
-    let mut out = io::stdout().lock();
-    writeln!(
-        out,
-        "Drained{}: {} moved{}, {} stayed",
-        destinations(report),
-        report.moved(),
-        saved(report, "saved"),
-        report.stayed()
-    )?;
-    print_items(&mut out, report)
-}
-
-/// Prints the selected processes. Those skipped by default are only counted: they are most of a host.
-fn print_items(out: &mut dyn Write, report: &DrainReport) -> io::Result<()> {
-    let shown = report
-        .processes
-        .iter()
-        .filter(|item| !matches!(item.outcome, Outcome::LeftAlone { .. }));
-    let rows: Vec<Vec<String>> = shown.flat_map(rows).collect();
-    table::write_rows(out, &rows)?;
-    drain_notes::write(out, &report.processes)?;
-    let members = |outcome| {
-        report
-            .processes
-            .iter()
-            .filter(move |item| item.outcome == outcome)
-            .filter_map(|item| item.workload.as_ref())
-    };
-    let flags: Vec<String> = members(Outcome::Refused)
-        .map(|name| format!("--except {name}"))
-        .collect();
-    if !flags.is_empty() && members(Outcome::NotTried).next().is_some() {
-        writeln!(
-            out,
-            "Services and containers move together or not at all. To move the others, add: {}",
-            flags.join(" ")
-        )?;
-    }
-    Ok(())
-}
-
-fn rows(item: &Item) -> Vec<Vec<String>> {
-    let name = match &item.workload {
-        Some(name) => name,
-        None if item.command.is_empty() => &item.name,
-        None => &item.command,
-    };
-    let (word, detail) = match &item.outcome {
-        Outcome::WouldMove => {
-            let plan = item.destination.as_ref().zip(item.estimate_us);
-            let plan = plan
-                .map(|(to, time)| format!("to {to}, downtime about {} ms", time.div_ceil(1000)));
-            ("move", plan.unwrap_or_default())
-        }
-        Outcome::Moved {
-            destination_pid,
-            downtime_us,
-        } => (
-            "moved",
-            format!(
-                "to {} as {destination_pid}, downtime {} ms",
-                item.destination.as_deref().unwrap_or_default(),
-                downtime_us.div_ceil(1000)
-            ),
-        ),
-        Outcome::WouldSave => ("save", "no destination takes it".to_owned()),
-        Outcome::Saved { path } => ("saved", format!("to {path}")),
-        Outcome::Failed { failure } if failure.code == FailureCode::Deadline => {
-            ("stays", failure.message.clone())
-        }
-        Outcome::Refused => ("stays", String::new()),
-        Outcome::Failed { failure } => (
-            "failed",
-            format!(
-                "{} [{}]; process: {}",
-                failure.message, failure.code, failure.owner
-            ),
-        ),
-        Outcome::Gone => ("exited", "before its turn".to_owned()),
-        Outcome::NotTried if item.workload.is_some() => ("stays", "with its group".to_owned()),
-        Outcome::NotTried => ("stays", "not tried after the failure above".to_owned()),
-        Outcome::LeftAlone { reason } => ("left", reason.clone()),
-    };
-    let mut rows = vec![vec![
-        format!("  {word}"),
-        item.pid.to_string(),
-        table::size(item.resident_bytes),
-        table::shortened(name, 48),
-        detail,
-    ]];
-    for refusal in obstacles::refusals(&item.obstacles) {
-        rows.push(vec![
-            String::new(),
-            String::new(),
-            String::new(),
-            format!("→ {}", refusal.first.code),
-            refusal.first.message.clone(),
-        ]);
-        for line in refusal.details {
-            rows.push([vec![String::new(); 4], vec![line]].concat());
-        }
-    }
-    rows
 }
 
 #[cfg(test)]

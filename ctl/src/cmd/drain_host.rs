@@ -6,6 +6,7 @@ use crate::cli::DrainArgs;
 use crate::cli::Progress;
 use crate::cmd::checkpoint;
 use crate::cmd::context::Context;
+use crate::cmd::interrupt;
 use crate::cmd::migrate::in_milliseconds;
 use pmig_agent::api::extension::Extension;
 use pmig_agent::api::MigrateRequest;
@@ -214,6 +215,7 @@ impl<'a> LocalHost<'a> {
         route: Route,
         work: impl FnOnce(Option<u64>, &Progress) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
+        interrupt::check()?;
         let (begin, bytes) = (
             Instant::now(),
             process_tree::below(pids)
@@ -272,6 +274,7 @@ impl<'a> LocalHost<'a> {
         };
         let unknown = || Failure::new(FailureCode::UnknownHost, "there is no such destination");
         let address = self.addresses.get(to).ok_or_else(unknown)?;
+        interrupt::check()?;
         self.context.ssh().log_in(address)?;
         self.in_time(
             if is_dry { "checking" } else { "moving" },
@@ -296,6 +299,7 @@ impl<'a> LocalHost<'a> {
                     user: None,
                 };
                 let agent = client::connect_with(&self.context.socket, &extension)?;
+                let _guard = interrupt::guard(&agent)?;
                 let show = |event| progress.show(event);
                 match self.chooses {
                     true => agent.migrate_to_best(
@@ -412,7 +416,7 @@ impl Host for LocalHost<'_> {
     }
 
     fn has_time(&self) -> bool {
-        self.deadline.is_none()
+        self.deadline.is_none() && interrupt::check().is_ok()
     }
 
     fn save(&self, pid: u32, is_dry: bool) -> Option<Result<Outcome, Failure>> {

@@ -1,10 +1,8 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The notes of a drain: all that `migrate` and `checkpoint` would print, by subject.
+//! The notes of a drain or a recall: briefly those that may need a decision, and with `-v` all.
 
 use crate::cli::obstacles;
 use crate::cmd::table;
-use pmig_agent::drain::report::Item;
-use pmig_agent::drain::report::Outcome;
 use pmig_core::obstacle::source;
 use pmig_core::obstacle::Obstacle;
 use pmig_proto::printable;
@@ -12,102 +10,165 @@ use pmig_proto::ObstacleReport;
 use std::collections::BTreeMap;
 use std::io;
 use std::io::Write;
+use std::net::SocketAddr;
 
-/// The notes on sockets that work only while this host runs.
-static CUT_OFF: [&Obstacle; 4] = [
+/// The notes on sockets that work only while their old host runs.
+static CUT_OFF: [&Obstacle; 3] = [
     &source::TIE_LISTENER,
     &source::TIE_CONNECTION,
     &source::TIE_SOCKET,
-    &source::LISTENER_LEAVES,
+];
+
+/// The notes that only say what was asked for.
+static EXPECTED: [&Obstacle; 3] = [
+    &source::SERVICE_MOVES,
+    &source::CONTAINER_MOVES,
+    &source::TIE_FILES,
 ];
 
 /// The heading below which a note is listed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
-    Data,
-    Unsaved,
+    Decision,
     Clients,
-    Other,
+    Data,
+    Detail,
 }
 
 impl Subject {
-    /// Returns `None` for what `migrate` prints only with `-v`, and for data that the plan has listed.
-    fn of(note: &ObstacleReport, is_plan: bool) -> Option<Self> {
-        if note.refuses() || obstacles::is_routine(note) {
-            None
-        } else if obstacles::is_of_data(note) {
-            is_plan.then_some(Self::Data)
-        } else if note.code == source::DATA_UNSAVED.code {
-            Some(Self::Unsaved)
-        } else if CUT_OFF.iter().any(|known| known.code == note.code) {
-            Some(Self::Clients)
+    fn of(note: &ObstacleReport) -> Self {
+        let is_among = |all: &[&Obstacle]| all.iter().any(|known| known.code == note.code);
+        if obstacles::is_of_data(note) {
+            Self::Data
+        } else if is_among(&CUT_OFF) {
+            Self::Clients
+        } else if is_among(&EXPECTED)
+            || obstacles::is_routine(note)
+            || note.hint.starts_with("nothing to do")
+        {
+            Self::Detail
         } else {
-            Some(Self::Other)
+            Self::Decision
         }
     }
 
     fn heading(self) -> &'static str {
         match self {
+            Self::Decision => "Notes:",
+            Self::Clients => "Forwarded while the old host runs:",
             Self::Data => "Data:",
-            Self::Unsaved => "Data that stays on this host's disks:",
-            Self::Clients => "The shutdown cuts off the clients of these. Those of a service address ([addresses] in pmig.toml) keep working:",
-            Self::Other => "Notes:",
+            Self::Detail => "Details:",
         }
     }
 }
 
-/// Writes each note once, with the PIDs of the jobs that have it. The notes of a group name their members themselves.
-pub(super) fn write(out: &mut dyn Write, items: &[Item]) -> io::Result<()> {
-    let notes = items.iter().flat_map(|item| {
-        let job = item.workload.is_none().then_some(item.pid);
-        notes_of(&item.outcome, &item.obstacles, &item.notes).map(move |note| (note, job))
-    });
-    write_grouped(out, notes)
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Note {
+    subject: Subject,
+    /// Empty for a remark.
+    code: String,
+    text: String,
+    object: String,
 }
 
-/// A subject, a code and a text.
-type Note<'a> = (Subject, &'a str, &'a str);
+/// Each note once, with the workloads that are known to have it.
+#[derive(Default)]
+pub(super) struct Notes(BTreeMap<Note, Vec<String>>);
 
-fn notes_of<'a>(
-    outcome: &Outcome,
-    obstacles: &'a [ObstacleReport],
-    remarks: &'a [String],
-) -> impl Iterator<Item = Note<'a>> {
-    let (leaves, is_plan) = match outcome {
-        Outcome::WouldMove => (true, true),
-        Outcome::Moved { .. } | Outcome::Saved { .. } => (true, false),
-        _ => (false, false),
-    };
-    let coded = obstacles.iter().filter_map(move |note| {
-        Subject::of(note, is_plan).map(|subject| (subject, &*note.code, &*note.message))
-    });
-    let uncoded = remarks.iter().map(|text| (Subject::Other, "", &**text));
-    coded.chain(uncoded).filter(move |_| leaves)
-}
-
-fn write_grouped<'a>(
-    out: &mut dyn Write,
-    notes: impl Iterator<Item = (Note<'a>, Option<u32>)>,
-) -> io::Result<()> {
-    let mut jobs = BTreeMap::<Note<'_>, Vec<String>>::new();
-    for (note, job) in notes {
-        let pids = jobs.entry(note).or_default();
-        pids.extend(job.map(|pid| pid.to_string()));
-        pids.dedup();
-    }
-    let notes = Vec::from_iter(jobs);
-    for section in notes.chunk_by(|(first, _), (second, _)| first.0 == second.0) {
-        let row = |((_, code, text), pids): &(Note<'_>, Vec<String>)| {
-            let text = match pids.is_empty() {
-                true => (*text).to_owned(),
-                false => format!("{}: {text}", pids.join(", ")),
+impl Notes {
+    /// Adds the notes of one migration. Those of a group have no `job`, and its `remarks` begin with the name of a member.
+    pub(super) fn add(&mut self, job: Option<&str>, found: &[ObstacleReport], remarks: &[String]) {
+        let coded = found.iter().filter(|note| !note.refuses()).map(|note| {
+            let note = Note {
+                subject: Subject::of(note),
+                code: note.code.clone(),
+                text: note.message.clone(),
+                object: note.object.clone(),
             };
-            vec![format!("  {code}"), printable(&text)]
-        };
-        writeln!(out, "{}", section[0].0 .0.heading())?;
-        table::write_rows(out, &Vec::from_iter(section.iter().map(row)))?;
+            (note, job)
+        });
+        let uncoded = remarks.iter().map(|remark| {
+            let of_member = remark
+                .split_once(": ")
+                .filter(|(name, _)| name.ends_with(".service") || name.starts_with("container:"));
+            let note = Note {
+                subject: Subject::Decision,
+                code: String::new(),
+                text: of_member.map_or(&**remark, |(_, text)| text).to_owned(),
+                object: String::new(),
+            };
+            (note, of_member.map(|(name, _)| name).or(job))
+        });
+        for (note, name) in coded.chain(uncoded) {
+            let names = self.0.entry(note).or_default();
+            names.extend(name.map(str::to_owned));
+            names.dedup();
+        }
     }
-    Ok(())
+
+    /// Drops those that the `plan` has had, and the data, whose sizes have changed since.
+    pub(super) fn drop_known(&mut self, plan: &Self) {
+        self.0
+            .retain(|note, _| note.subject != Subject::Data && !plan.0.contains_key(note));
+    }
+
+    /// Returns the forwarded ports that other hosts can connect to.
+    pub(super) fn public_ports(&self) -> Vec<&str> {
+        let is_public = |port: &&str| {
+            let address = port.rsplit(' ').next().map(str::parse::<SocketAddr>);
+            matches!(address, Some(Ok(address)) if !address.ip().is_loopback())
+        };
+        let listeners = self.0.keys();
+        let listeners = listeners.filter(|note| note.code == source::TIE_LISTENER.code);
+        listeners
+            .map(|note| note.object.as_str())
+            .filter(is_public)
+            .collect()
+    }
+
+    /// Writes one line for each kind of note that may need a decision, but at most `limit`.
+    pub(super) fn write_brief(&self, out: &mut dyn Write, limit: usize) -> io::Result<()> {
+        let mut notes = Vec::from_iter(&self.0);
+        notes.retain(|(note, _)| note.subject == Subject::Decision);
+        let kinds = notes.chunk_by(|(first, _), (second, _)| {
+            !first.code.is_empty() && first.code == second.code
+        });
+        let kinds = Vec::from_iter(kinds);
+        for kind in kinds.iter().take(limit) {
+            let more = match kind.len() - 1 {
+                0 => String::new(),
+                count => format!(" (and {count} more like it)"),
+            };
+            writeln!(out, "Note: {}{more}", line(kind[0]))?;
+        }
+        match kinds.len().saturating_sub(limit) {
+            0 => Ok(()),
+            count => writeln!(out, "-v shows {count} more such notes."),
+        }
+    }
+
+    /// Writes all of them, by subject.
+    pub(super) fn write_all(&self, out: &mut dyn Write) -> io::Result<()> {
+        let notes = Vec::from_iter(&self.0);
+        for section in notes.chunk_by(|(first, _), (second, _)| first.subject == second.subject) {
+            writeln!(out, "{}", section[0].0.subject.heading())?;
+            for note in section {
+                writeln!(out, "  {}", line(*note))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn line((note, names): (&Note, &Vec<String>)) -> String {
+    let mut line = match names.is_empty() {
+        true => note.text.clone(),
+        false => format!("{}: {}", table::some_of(names), note.text),
+    };
+    if !note.code.is_empty() {
+        line += &format!(" [{}]", note.code);
+    }
+    printable(&line)
 }
 
 #[cfg(test)]
@@ -116,41 +177,32 @@ mod tests {
     use pmig_core::obstacle;
     use pmig_host::found::Found;
 
-    const MOVED: Outcome = Outcome::Moved {
-        destination_pid: 1,
-        downtime_us: 1,
-    };
-
-    fn text<'a>(notes: impl Iterator<Item = (Note<'a>, Option<u32>)>) -> String {
+    fn text(write: impl FnOnce(&mut Vec<u8>) -> io::Result<()>) -> String {
         let mut out = Vec::new();
-        write_grouped(&mut out, notes).expect("a vector");
+        write(&mut out).expect("a vector");
         String::from_utf8(out).expect("text")
     }
 
     #[test]
-    fn no_note_that_migrate_prints_is_dropped() {
-        let all = obstacle::all().map(|obstacle| Found::new(obstacle, "it").report());
-        let notes =
-            Vec::from_iter(all.filter(|note| !note.refuses() && !obstacles::is_routine(note)));
-        let saved = Outcome::Saved { path: "/f".into() };
-        for outcome in [Outcome::WouldMove, MOVED, saved] {
-            let printed = text(notes_of(&outcome, &notes, &[]).map(|note| (note, None)));
-            for note in &notes {
-                let is_due = outcome == Outcome::WouldMove || !obstacles::is_of_data(note);
-                assert_eq!(printed.contains(&note.message), is_due, "{}", note.code);
-            }
+    fn verbose_output_drops_no_note() {
+        let all = Vec::from_iter(obstacle::all().map(|row| Found::new(row, "it").report()));
+        let mut notes = Notes::default();
+        notes.add(None, &all, &[]);
+        let printed = text(|out| notes.write_all(out));
+        for found in &all {
+            let line = format!("{} [{}]", found.message, found.code);
+            assert_eq!(printed.contains(&line), !found.refuses(), "{line}");
         }
-        assert_eq!(notes_of(&Outcome::Refused, &notes, &[]).count(), 0);
     }
 
     #[test]
-    fn a_note_of_several_jobs_is_printed_once_without_escapes() {
-        let remarks = ["cannot read /\x1b[2J".to_owned()];
-        let of = |pid| notes_of(&MOVED, &[], &remarks).map(move |note| (note, Some(pid)));
-        let printed = text(of(7).chain(of(8)));
+    fn a_note_of_several_workloads_is_printed_once_without_escapes() {
+        let mut notes = Notes::default();
+        notes.add(Some("make (7)"), &[], &["cannot read /\x1b[2J".into()]);
+        notes.add(None, &[], &["db.service: cannot read /\x1b[2J".into()]);
         assert_eq!(
-            Vec::from_iter(printed.lines().map(str::trim)),
-            ["Notes:", "7, 8: cannot read /\u{fffd}[2J"]
+            text(|out| notes.write_brief(out, 1)),
+            "Note: make (7), db.service: cannot read /\u{fffd}[2J\n"
         );
     }
 }

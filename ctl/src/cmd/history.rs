@@ -31,12 +31,32 @@ pub(super) fn run(context: &Context, arguments: &HistoryArgs) -> anyhow::Result<
         let migrations = history.entries()?;
         output::print_json("history", Outcome { migrations })?;
     } else {
-        let with_reason =
-            |one: HistoryEntry| row(&one.record).into_iter().chain(one.reason).collect();
-        let rows: Vec<Vec<String>> = history.entries()?.into_iter().map(with_reason).collect();
+        let rows = Vec::from_iter(history.entries()?.iter().flat_map(rows));
         table::write_rows(&mut out, &rows)?;
     }
     Ok(ExitStatus::Success)
+}
+
+/// Returns a row for each workload of a migration. The first has the figures and the reason of all.
+fn rows(entry: &HistoryEntry) -> Vec<Vec<String>> {
+    let mut first = row(&entry.record);
+    first.extend(entry.reason.clone());
+    let mut rows = Vec::new();
+    for name in &entry.names {
+        let mut row = first.clone();
+        if !rows.is_empty() {
+            row.splice(3.., ["in the same group".to_owned()]);
+        }
+        row[1] = match name.ends_with(".service") || name.contains(':') || entry.record.pid == 0 {
+            true => name.clone(),
+            false => table::job(name, entry.record.pid),
+        };
+        rows.push(row);
+    }
+    if rows.is_empty() {
+        rows.push(first);
+    }
+    rows
 }
 
 /// Returns the table row for one migration.

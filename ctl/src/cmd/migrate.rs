@@ -7,6 +7,7 @@ use crate::cli::output;
 use crate::cli::progress;
 use crate::cli::MigrateArgs;
 use crate::cmd::context::Context;
+use crate::cmd::interrupt;
 use crate::cmd::ties;
 use crate::cmd::ties::Tie;
 use pmig_agent::api::extension::Extension;
@@ -75,6 +76,8 @@ pub(super) fn run(
         context.json,
     );
     let client = client::connect_with(&context.socket, extension)?;
+    interrupt::catch()?;
+    let _guard = interrupt::guard(&client)?;
     let show = |event| progress.show(event);
     let result = match arguments.to_best {
         true => client.migrate_to_best(&request, &options, &arguments.among.labels, show),

@@ -14,6 +14,7 @@ mod doctor;
 mod drain;
 mod drain_host;
 mod drain_notes;
+mod drain_text;
 mod events;
 mod explain;
 mod extract;
@@ -21,11 +22,13 @@ mod foreground;
 mod history;
 mod input;
 mod inspect;
+mod interrupt;
 mod man;
 mod migrate;
 mod nodes;
 mod ps;
 mod ranking;
+mod recall_text;
 mod relay;
 mod resolve;
 mod restore;
@@ -125,8 +128,9 @@ pub fn main() -> ExitCode {
         Command::Ties => ("ties", ties::run(&context)),
         Command::Sever { pid } => ("sever", sever::run(&context, pid)),
         Command::Attach { pid } => ("attach", attach::run(&context, pid)),
-        Command::Undrain => ("undrain", undrain::run(&context, false)),
-        Command::UndrainWith { recall } => ("undrain", undrain::run(&context, recall)),
+        Command::Undrain { recall, dry_run } => {
+            ("undrain", undrain::run(&context, recall, dry_run, verbose))
+        }
         Command::Resolve(arguments) => ("resolve", resolve::run(&context, &arguments)),
         Command::Doctor(arguments) => ("doctor", doctor::run(&context, &arguments, false)),
         Command::DoctorWith {
@@ -137,7 +141,10 @@ pub fn main() -> ExitCode {
             pmig_host::process::SELF_TEST_VERB,
             self_test::run_program(&name),
         ),
-        Command::Drain(arguments) => ("drain", drain::run(&context, &arguments, &extension)),
+        Command::Drain(arguments) => (
+            "drain",
+            drain::run(&context, &arguments, &extension, verbose),
+        ),
         Command::Trust(command) => ("trust", trust::run(&context, &command)),
         Command::Completions(arguments) => ("completions", completions::run(&arguments)),
         Command::Relay => (RELAY_VERB, relay::run(&context)),

@@ -6,6 +6,8 @@ use crate::cmd::context::Context;
 use crate::cmd::set_aside;
 use crate::cmd::table;
 use crate::cmd::ties;
+use pmig_agent::api::Away;
+use pmig_agent::api::Forwarding;
 use pmig_agent::api::RelayFailure;
 use pmig_agent::client::Client;
 use pmig_proto::ExitStatus;
@@ -19,6 +21,7 @@ use std::io::Write;
 pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     let report = Client::connect(&context.socket)?.status()?;
     let relay_failures = Client::connect(&context.socket)?.relay_failures()?;
+    let away = Client::connect(&context.socket)?.away()?;
     let conflicts = set_aside::conflicts()?;
     if context.json {
         #[derive(Serialize)]
@@ -29,6 +32,8 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
             relay_failures: Vec<RelayFailure>,
             #[serde(skip_serializing_if = "Vec::is_empty")]
             conflicts: Vec<Conflict>,
+            #[serde(skip_serializing_if = "Vec::is_empty")]
+            away: Vec<Away>,
         }
         let report = &report;
         output::print_json(
@@ -37,10 +42,12 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
                 report,
                 relay_failures,
                 conflicts,
+                away,
             },
         )?;
     } else {
         write(&mut io::stdout(), &report)?;
+        write_away(&mut io::stdout(), &away)?;
         ties::write_failures(&mut io::stdout(), &relay_failures)?;
         for conflict in conflicts {
             writeln!(io::stdout(), "conflict {conflict}: {}", conflict.remedy())?;
@@ -51,6 +58,35 @@ pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     } else {
         ExitStatus::InDoubt
     })
+}
+
+/// Writes a line for each workload that has left.
+pub(super) fn write_away(out: &mut dyn Write, all: &[Away]) -> io::Result<()> {
+    let row = |away: &Away| {
+        let name = away
+            .pid
+            .map_or(away.name.clone(), |pid| table::job(&away.name, pid));
+        let forwarding = match &away.forwarding {
+            Forwarding::None => String::new(),
+            Forwarding::Works => "clients are forwarded".to_owned(),
+            Forwarding::Broken(cause) => format!("clients are NOT forwarded: {cause}"),
+        };
+        vec![format!("  {name}"), format!("on {}", away.host), forwarding]
+    };
+    for (is_recallable, heading) in [
+        (true, "Away until `pmigctl undrain --recall`:"),
+        (false, "Moved away:"),
+    ] {
+        let own = all
+            .iter()
+            .filter(|away| away.is_recallable == is_recallable);
+        let rows = Vec::from_iter(own.map(row));
+        if !rows.is_empty() {
+            writeln!(out, "{heading}")?;
+            table::write_rows(out, &rows)?;
+        }
+    }
+    Ok(())
 }
 
 /// Returns one word for whether a host accepts migrations.

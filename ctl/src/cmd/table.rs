@@ -69,6 +69,24 @@ pub(super) fn size(bytes: u64) -> String {
     }
 }
 
+/// Joins the first few of `words`, and counts the others.
+pub(super) fn some_of(words: &[impl AsRef<str>]) -> String {
+    let (named, rest) = words.split_at(words.len().min(8));
+    let named = Vec::from_iter(named.iter().map(AsRef::as_ref)).join(", ");
+    match rest.len() {
+        0 => named,
+        count => format!("{named} and {count} more"),
+    }
+}
+
+/// Names a job, whose command `name` may be unknown.
+pub(super) fn job(name: &str, pid: u32) -> String {
+    match name {
+        "" => pid.to_string(),
+        name => format!("{name} ({pid})"),
+    }
+}
+
 /// Truncates `text` to at most `most` characters, with an ellipsis.
 pub(super) fn shortened(text: &str, most: usize) -> String {
     if text.chars().count() <= most {

@@ -60,6 +60,12 @@ pub(super) fn is_hard(relay: &TieReport) -> bool {
     hard.any(|(_, kind, _)| relay.ties.iter().any(|own| own == kind))
 }
 
+/// The kinds of a service or container begin with its name.
+pub(super) fn is_of_job(relay: &TieReport) -> bool {
+    let is_kind = |first: &String| KINDS.iter().any(|(_, kind, _)| first == kind);
+    relay.ties.first().is_none_or(is_kind)
+}
+
 /// Returns whether it carries connections of a service or container.
 pub(super) fn forwards_connections(relay: &TieReport) -> bool {
     relay.ties.iter().any(|kind| kind == "forwarded-connection")

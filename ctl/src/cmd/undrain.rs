@@ -1,14 +1,15 @@
 // SPDX-License-Identifier: GPL-2.0
 //! `pmigctl undrain`
 
-use crate::cli::obstacles;
 use crate::cli::output;
 use crate::cmd::context;
 use crate::cmd::context::Context;
 use crate::cmd::doctor;
+use crate::cmd::interrupt;
+use crate::cmd::recall_text;
+use crate::cmd::status;
 use crate::cmd::ties;
 use anyhow::Context as _;
-use pmig_agent::api::RecallNotes;
 use pmig_agent::api::Recalled;
 use pmig_agent::api::RecalledWorkload;
 use pmig_agent::client;
@@ -25,28 +26,42 @@ use serde_json::json;
 use std::io;
 use std::io::Write;
 use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+/// How often an interrupted recall asks whether its migrations have ended.
+const PAUSE: Duration = Duration::from_millis(200);
 
 /// Lets this host accept migrations again, and perhaps `recalls` what it has drained.
-pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus> {
+pub(super) fn run(
+    context: &Context,
+    recalls: bool,
+    is_dry: bool,
+    verbose: bool,
+) -> anyhow::Result<ExitStatus> {
     let state = context::state_directory();
-    let lift =
-        || io::Result::Ok(Maintenance::of(&state).end()? | Cordon::of(&context.socket).lift()?);
-    let was_drained = lift().context("cannot undrain this host")?;
+    let (maintenance, cordon) = (Maintenance::of(&state), Cordon::of(&context.socket));
+    let lift = || io::Result::Ok(maintenance.end()? | cordon.lift()?);
+    let was_drained = match is_dry {
+        true => maintenance.is_set() || cordon.is_set(),
+        false => lift().context("cannot undrain this host")?,
+    };
+    let report = recalls.then(|| recall(context, &state, is_dry));
+    let report = report.transpose()?.unwrap_or_default();
     let RecallReport {
         jobs: recalled,
         workloads,
-        mut notes,
-    } = recalls
-        .then(|| recall(context, &state))
-        .transpose()?
-        .unwrap_or_default();
+        notes,
+    } = &report;
     if context.json {
         let row = |one: &Recalled| {
             let (home_pid, failure) = (one.result.as_ref().ok(), one.result.as_ref().err());
-            json!({ "pid": one.pid, "host": one.host, "home_pid": home_pid, "failure": failure })
+            let home_pid = home_pid.filter(|_| !is_dry);
+            json!({ "name": one.name, "pid": one.pid, "host": one.host, "home_pid": home_pid, "failure": failure })
         };
         let mut result = json!({ "was_drained": was_drained });
         if recalls {
+            result["dry_run"] = json!(is_dry);
             result["recalled"] = recalled.iter().map(row).collect();
             result["workloads"] = json!(workloads);
             result["notes"] = json!(notes);
@@ -55,34 +70,20 @@ pub(super) fn run(context: &Context, recalls: bool) -> anyhow::Result<ExitStatus
     } else {
         let mut out = io::stdout().lock();
         match was_drained {
+            _ if is_dry => {}
             true => writeln!(out, "this host accepts migrations again")?,
             false if !recalls => writeln!(out, "this host was not drained")?,
             false => {}
         }
         if recalls {
-            print(&mut out, &recalled, &workloads)?;
-        }
-        for RecallNotes {
-            pid,
-            obstacles: found,
-            notes,
-        } in &mut notes
-        {
-            found.retain(|note| !obstacles::is_routine(note) && !obstacles::is_of_data(note));
-            if !found.is_empty() || !notes.is_empty() {
-                writeln!(out, "The host that has sent {pid} back reports:")?;
-                obstacles::write_obstacles(&mut out, found, notes)?;
-            }
+            recall_text::write(&mut out, &report, is_dry, verbose)?;
         }
     }
-    if !workloads.is_empty() {
-        note_detours(context, &workloads);
-    }
-    for workload in workloads
-        .iter()
-        .filter(|workload| workload.failure.is_none())
-    {
-        note_displaced(&state, &workload.name);
+    if !is_dry && !workloads.is_empty() {
+        note_detours(context, workloads);
+        for workload in workloads.iter().filter(|own| own.failure.is_none()) {
+            note_displaced(&state, &workload.name);
+        }
     }
     let are_back = recalled.iter().all(|job| job.result.is_ok())
         && workloads.iter().all(|workload| workload.failure.is_none());
@@ -133,11 +134,19 @@ fn note_displaced(state: &Path, name: &str) {
 }
 
 /// Names the jobs that the agent gives up, since their host cannot tell one that has ended from one whose record it has lost.
-fn recall(context: &Context, state: &Path) -> anyhow::Result<RecallReport> {
+fn recall(context: &Context, state: &Path, is_dry: bool) -> anyhow::Result<RecallReport> {
     let tickets = Tickets::new(state);
     // The agent's refusal of a user says more than this error.
     let before = tickets.all();
-    let report = client::recall_all(&context.socket).map_err(with_cause)?;
+    let agent = client::Client::connect(&context.socket).map_err(with_cause)?;
+    interrupt::catch()?;
+    let _guard = interrupt::guard(&agent)?;
+    let report = client::recall_all(agent, is_dry);
+    if interrupt::check().is_err() {
+        print_outcome(context)?;
+        interrupt::pass_on()?;
+    }
+    let report = report?;
     let after = tickets.all()?;
     for departure in before? {
         let (pid, host) = (departure.ticket.pid, printable(&departure.address.host));
@@ -148,6 +157,23 @@ fn recall(context: &Context, state: &Path) -> anyhow::Result<RecallReport> {
     Ok(report)
 }
 
+/// Says what is still away after Ctrl-C, which has cut the connection to the host that would report that.
+fn print_outcome(context: &Context) -> anyhow::Result<()> {
+    let agent = || client::Client::connect(&context.socket);
+    while !agent()?.status()?.active.is_empty() {
+        thread::sleep(PAUSE);
+    }
+    let (report, mut away) = (agent()?.status()?, agent()?.away()?);
+    away.retain(|own| own.is_recallable);
+    let mut out = io::stderr().lock();
+    if !report.in_doubt.is_empty() {
+        status::write(&mut out, &report)?;
+    } else if away.is_empty() {
+        writeln!(out, "everything is back")?;
+    }
+    Ok(status::write_away(&mut out, &away)?)
+}
+
 /// After a kernel update, the likely reason for a missing agent is a missing module.
 fn with_cause(mut failure: Failure) -> Failure {
     if failure.code == FailureCode::NoAgent {
@@ -156,50 +182,4 @@ fn with_cause(mut failure: Failure) -> Failure {
         }
     }
     failure
-}
-
-fn print(out: &mut dyn Write, jobs: &[Recalled], workloads: &[RecalledWorkload]) -> io::Result<()> {
-    if jobs.is_empty() && workloads.is_empty() {
-        writeln!(out, "there is nothing to recall")?;
-    }
-    // The members of a group have one failure.
-    for group in workloads.chunk_by(|first, second| {
-        first.failure.is_some() && (&first.host, &first.failure) == (&second.host, &second.failure)
-    }) {
-        let names: Vec<&str> = group
-            .iter()
-            .map(|workload| workload.name.as_str())
-            .collect();
-        let RecalledWorkload {
-            name,
-            host,
-            failure,
-        } = &group[0];
-        match failure {
-            None => writeln!(out, "{name} is back from {host}")?,
-            Some(failure) if names.len() == 1 => print_failure(out, name, host, failure)?,
-            Some(failure) => {
-                print_failure(out, &format!("each of {}", names.join(", ")), host, failure)?
-            }
-        }
-    }
-    for Recalled { pid, host, result } in jobs {
-        match result {
-            Ok(now) => writeln!(out, "{pid} is back from {host}, as {now}")?,
-            Err(failure) => print_failure(out, &pid.to_string(), host, failure)?,
-        }
-    }
-    Ok(())
-}
-
-fn print_failure(out: &mut dyn Write, what: &str, host: &str, failure: &Failure) -> io::Result<()> {
-    writeln!(
-        out,
-        "{what} stays on {host}: {} [{}]",
-        output::headline(failure),
-        failure.code
-    )?;
-    obstacles::refusals(&failure.obstacles)
-        .iter()
-        .try_for_each(|refusal| refusal.write(out))
 }

@@ -51,13 +51,26 @@ fn a_failed_recall_is_finished_by_the_next() -> anyhow::Result<()> {
     settle("drained", &a, &b);
 
     let socket = boot(&mut a, "second");
+    let recall = |is_dry| client::recall_all(client::Client::connect(&socket)?, is_dry);
+    let away = client::Client::connect(&socket)?.away()?;
+    assert!(
+        matches!(&away[..], [job] if job.host == "b" && job.pid == Some(pid) && !job.name.is_empty()),
+        "{away:?}"
+    );
+    let plan = recall(true)?.jobs;
+    assert!(
+        matches!(&plan[..], [job] if job.result.is_ok() && job.name == away[0].name),
+        "{plan:?}"
+    );
+    settle("planned", &a, &b);
+    assert_eq!([&a, &b].map(|host| host.fake.running(IDENTITY)), [0, 1]);
     a.machine.fail_once("build");
-    let jobs = client::recall_all(&socket)?.jobs;
+    let jobs = recall(false)?.jobs;
     assert!(
         matches!(&jobs[..], [job] if job.result.is_err()),
         "{jobs:?}"
     );
-    let RecallReport { jobs, notes, .. } = client::recall_all(&socket)?;
+    let RecallReport { jobs, notes, .. } = recall(false)?;
     assert!(
         matches!(&jobs[..], [job] if job.host == "b" && job.result == Ok(pid)),
         "{jobs:?}"
@@ -68,7 +81,7 @@ fn a_failed_recall_is_finished_by_the_next() -> anyhow::Result<()> {
     );
     settle("recalled", &a, &b);
     assert_eq!([&a, &b].map(|host| host.fake.running(IDENTITY)), [1, 0]);
-    assert_eq!(client::recall_all(&socket)?, RecallReport::default());
+    assert_eq!(recall(false)?, RecallReport::default());
     Ok(())
 }
 

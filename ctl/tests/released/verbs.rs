@@ -91,12 +91,15 @@ impl Host {
     }
 }
 
-/// Closes each further connection, as a released agent does after a request that it does not know. All know `Status`.
+/// Closes each further connection, as an agent does after a request that it does not know, unless `status` needs the answer.
 pub(crate) fn refuse_later_requests(listener: &UnixListener) {
     for mut stream in listener.incoming().flatten() {
-        if let Ok(Request::Status) = read_body(&mut stream) {
-            write_body(&mut stream, &Reply::Status(samples::status(false))).expect("sent");
-        }
+        let reply = match read_body(&mut stream) {
+            Ok(Request::Status) => Reply::Status(samples::status(false)),
+            Ok(Request::Away) => Reply::Away(Vec::new()),
+            _ => continue,
+        };
+        write_body(&mut stream, &reply).expect("sent");
     }
 }
 

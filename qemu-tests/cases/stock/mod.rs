@@ -9,6 +9,7 @@ use qemu_tests::Cluster;
 mod census;
 mod containers;
 mod data;
+mod drain;
 mod files;
 mod jobs;
 mod lifecycle;
@@ -52,6 +53,7 @@ pub(crate) fn cases() -> Vec<Case> {
         census::cases(),
         maintenance::cases(),
         recall::cases(),
+        drain::cases(),
         resets::cases(),
         volumes::cases(),
         containers::cases(),

@@ -81,6 +81,10 @@ pub enum Request {
     Recall,
     /// [`Request::Migrate`] for a process that keeps its ties, but uses the destination's files and sockets.
     MigrateWithoutView(MigrateRequest),
+    /// A dry run of [`Request::Recall`].
+    PlanRecall,
+    /// List what has left this host.
+    Away,
 }
 
 impl Body for Request {
@@ -167,11 +171,42 @@ pub enum Reply {
     RelayFailures(Vec<RelayFailure>),
     /// One for each job that was away.
     Recalled(Vec<Recalled>),
+    /// What has left this host.
+    Away(Vec<Away>),
+}
+
+/// A service or container that has left this host, or a job that this host may recall.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Away {
+    /// As the command line names it; for a job its command name, if that is known.
+    pub name: String,
+    /// The PID that a job had here.
+    pub pid: Option<u32>,
+    /// Where it went.
+    pub host: String,
+    /// Whether `undrain --recall` brings it back.
+    pub is_recallable: bool,
+    /// What becomes of new clients of its ports on this host.
+    pub forwarding: Forwarding,
+}
+
+/// The state of the ports that this host keeps for a service or container.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Forwarding {
+    /// There are none.
+    None,
+    /// All are open, and the agent of its host answers.
+    Works,
+    /// With the cause.
+    Broken(String),
 }
 
 /// What has become of a job that was asked to come home.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recalled {
+    /// Its command name, if that is known.
+    pub name: String,
     /// The PID that it had here.
     pub pid: u32,
     /// Where it was.
@@ -194,6 +229,8 @@ pub struct RecalledWorkload {
 /// The notes of one migration of a recall.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecallNotes {
+    /// The host that it came from.
+    pub host: String,
     /// The PID that the job, or the first member of the group, has now.
     pub pid: u32,
     /// Those with a code.

@@ -157,7 +157,7 @@ impl BalanceLoop<'_> {
 
         if let Err(failure) = &reservation {
             let record = HistoryRecord::of(*pid, &to.name, &Err(failure.clone()));
-            agent.remember_with(record, Some(reason.clone()));
+            agent.remember(record, Vec::new(), Some(reason.clone()));
         }
         let result = reservation.and_then(|_reservation| {
             tracing::info!(pid, to = to.name, reason, "balancing");

@@ -18,6 +18,9 @@ use pmig_net::transport::bind;
 use pmig_net::transport::tcp::wait_readable;
 
 use crate::agent::Agent;
+use crate::api::Away;
+use crate::api::Forwarding;
+use crate::away;
 
 /// How often the configuration is read.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -160,5 +163,62 @@ fn exposition(agent: &Agent) -> io::Result<String> {
         )
         .map_err(io::Error::other)?;
     }
-    Ok(text)
+    Ok(text + &away_gauges(&away::list(agent)?))
+}
+
+/// Returns the gauges of the workloads that have left this host.
+fn away_gauges(all: &[Away]) -> String {
+    let header = |name, help| format!("# HELP pmig_{name} {help}\n# TYPE pmig_{name} gauge\n");
+    let mut away = header("workload_away", "A workload that has left this host.");
+    let mut forwarded = header(
+        "workload_forwarded",
+        "Whether its new clients reach its host.",
+    );
+    for workload in all {
+        let [name, host] = [&workload.name, &workload.host]
+            .map(|value| value.replace('\\', r"\\").replace('"', "\\\""));
+        // Jobs may have the same name.
+        let pid = workload.pid.map(|pid| format!(",pid=\"{pid}\""));
+        let labels = format!(
+            "workload=\"{name}\",host=\"{host}\"{}",
+            pid.unwrap_or_default()
+        );
+        away += &format!("pmig_workload_away{{{labels}}} 1\n");
+        if workload.forwarding != Forwarding::None {
+            let works = u8::from(workload.forwarding == Forwarding::Works);
+            forwarded += &format!("pmig_workload_forwarded{{{labels}}} {works}\n");
+        }
+    }
+    away + &forwarded
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gauges_name_what_is_away() {
+        let away = |name: &str, pid, forwarding| Away {
+            name: name.into(),
+            pid,
+            host: "b".into(),
+            is_recallable: true,
+            forwarding,
+        };
+        let text = away_gauges(&[
+            away(r"a\x2db.service", None, Forwarding::Works),
+            away("db.service", None, Forwarding::Broken("down".into())),
+            away("make", Some(7), Forwarding::None),
+        ]);
+        assert_eq!(
+            Vec::from_iter(text.lines().filter(|line| !line.starts_with('#'))),
+            [
+                r#"pmig_workload_away{workload="a\\x2db.service",host="b"} 1"#,
+                r#"pmig_workload_away{workload="db.service",host="b"} 1"#,
+                r#"pmig_workload_away{workload="make",host="b",pid="7"} 1"#,
+                r#"pmig_workload_forwarded{workload="a\\x2db.service",host="b"} 1"#,
+                r#"pmig_workload_forwarded{workload="db.service",host="b"} 0"#,
+            ]
+        );
+    }
 }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The report of a drain.
 
+use pmig_host::process::ProcessFacts;
 use pmig_proto::ExitStatus;
 use pmig_proto::Failure;
 use pmig_proto::ObstacleReport;
@@ -99,6 +100,28 @@ pub struct Item {
     /// The notes of its migration that have no code.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
+}
+
+impl Item {
+    /// Describes a single `process`.
+    pub fn new(process: &ProcessFacts, outcome: Outcome, obstacles: Vec<ObstacleReport>) -> Self {
+        Self {
+            pid: process.pid,
+            uid: process.uid,
+            name: process.comm.clone(),
+            command: process.command.clone(),
+            resident_bytes: process.resident,
+            processes: 1,
+            workload: None,
+            member: None,
+            planned: None,
+            destination: None,
+            estimate_us: None,
+            outcome,
+            obstacles,
+            notes: Vec::new(),
+        }
+    }
 }
 
 /// The result or plan of a drain.

@@ -21,7 +21,6 @@ use pmig_host::found::Found;
 use pmig_host::process::OwnProcess;
 use pmig_host::process::ProcessFacts;
 use pmig_proto::Failure;
-use pmig_proto::ObstacleReport;
 use pmig_runtime::systemd::service;
 use pmig_sys::sync::lock;
 use std::sync::atomic::AtomicBool;
@@ -71,7 +70,7 @@ impl Drain {
                 processes: count,
                 workload: Some(member.name),
                 member: Some(member.target),
-                ..item(
+                ..Item::new(
                     &first.cloned().unwrap_or_default(),
                     Outcome::WouldMove,
                     Vec::new(),
@@ -90,7 +89,7 @@ impl Drain {
                     None => continue,
                 },
                 Choice::Impossible(process, found) => {
-                    item(&process, Outcome::Refused, vec![found.report()])
+                    Item::new(&process, Outcome::Refused, vec![found.report()])
                 }
                 Choice::Left(process, reason) => {
                     let is_daemon = matches!(reason, LeftAlone::SystemDaemon | LeftAlone::Excepted)
@@ -111,7 +110,7 @@ impl Drain {
                     };
                     Item {
                         workload,
-                        ..item(&process, Outcome::LeftAlone { reason }, Vec::new())
+                        ..Item::new(&process, Outcome::LeftAlone { reason }, Vec::new())
                     }
                 }
             });
@@ -220,35 +219,16 @@ fn check_process(process: &ProcessFacts, host: &dyn Host) -> Result<Item, Failur
             } else {
                 Outcome::WouldMove
             };
-            Ok(item(
+            Ok(Item::new(
                 process,
                 outcome,
                 found.iter().map(Found::report).collect(),
             ))
         }
-        Err(failure) if is_gone(failure.code) => Ok(item(process, Outcome::Gone, Vec::new())),
+        Err(failure) if is_gone(failure.code) => Ok(Item::new(process, Outcome::Gone, Vec::new())),
         // Without the module no process can be checked.
         Err(failure) if concerns_all(failure.code) => Err(failure),
-        Err(failure) => Ok(item(process, Outcome::Failed { failure }, Vec::new())),
-    }
-}
-
-fn item(process: &ProcessFacts, outcome: Outcome, obstacles: Vec<ObstacleReport>) -> Item {
-    Item {
-        pid: process.pid,
-        uid: process.uid,
-        name: process.comm.clone(),
-        command: process.command.clone(),
-        resident_bytes: process.resident,
-        processes: 1,
-        workload: None,
-        member: None,
-        planned: None,
-        destination: None,
-        estimate_us: None,
-        outcome,
-        obstacles,
-        notes: Vec::new(),
+        Err(failure) => Ok(Item::new(process, Outcome::Failed { failure }, Vec::new())),
     }
 }
 

@@ -50,6 +50,9 @@ pub struct Departure {
     pub ticket: Ticket,
     /// Where it went.
     pub address: PeerAddress,
+    /// Its command name, if that is known.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub name: String,
 }
 
 /// The stored departures.
@@ -147,7 +150,14 @@ mod tests {
             host: "b".into(),
             port: 7788,
         };
-        assert_eq!(tickets.all()?, [Departure { ticket, address }]);
+        assert_eq!(
+            tickets.all()?,
+            [Departure {
+                ticket,
+                address,
+                name: String::new()
+            }]
+        );
         assert_eq!(tickets.workload_flags()?, flags);
         Ok(())
     }

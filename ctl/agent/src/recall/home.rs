@@ -27,6 +27,7 @@ use pmig_proto::system_error;
 use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
+use pmig_proto::MigrationId;
 use pmig_proto::MigrationReport;
 use pmig_proto::Owner;
 use pmig_switchover::Workloads;
@@ -46,7 +47,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const MAX_HOPS: usize = 16;
 
 /// Recalls everything. The released reply has only the jobs, so the workloads follow it, and then the notes of each migration.
-pub(crate) fn serve(agent: &Agent, client: &mut UnixStream) -> Result<(), Failure> {
+pub(crate) fn serve(agent: &Agent, client: &mut UnixStream, is_dry: bool) -> Result<(), Failure> {
     let deadline = Instant::now() + BOOT_LIMIT;
     let notes = Mutex::default();
     match watched(client, None, |cancel, _| {
@@ -54,6 +55,7 @@ pub(crate) fn serve(agent: &Agent, client: &mut UnixStream) -> Result<(), Failur
             agent,
             cancel,
             deadline,
+            is_dry,
             notes: &notes,
         }
         .run()
@@ -73,6 +75,8 @@ struct Recall<'a> {
     cancel: &'a Cancel,
     /// The end of [`BOOT_LIMIT`].
     deadline: Instant,
+    /// Whether only the checks are made, and no record changes.
+    is_dry: bool,
     notes: &'a Mutex<Vec<RecallNotes>>,
 }
 
@@ -93,7 +97,9 @@ impl Recall<'_> {
         self.cancel.check()?;
         let mut jobs = self.jobs(&tickets).map_err(&failed)?;
         let hosts = jobs.iter_mut().map(|job| &mut job.host);
-        for host in hosts.chain(workloads.iter_mut().map(|workload| &mut workload.host)) {
+        let hosts = hosts.chain(workloads.iter_mut().map(|workload| &mut workload.host));
+        let mut notes = lock(self.notes);
+        for host in hosts.chain(notes.iter_mut().map(|notes| &mut notes.host)) {
             if let Some(name) = names.get(host.as_str()) {
                 *host = printable(name);
             }
@@ -102,8 +108,8 @@ impl Recall<'_> {
     }
 
     fn visitors(&self) -> Vec<Recalled> {
-        visitors::all(self.agent, &|report| {
-            lock(self.notes).push(recall_notes(report))
+        visitors::all(self.agent, self.is_dry, &|host, report| {
+            lock(self.notes).push(recall_notes(host, report))
         })
     }
 
@@ -198,6 +204,7 @@ impl Recall<'_> {
                 port: self.agent.port(),
                 flags,
                 wanted,
+                is_dry: self.is_dry,
             },
         )?;
         let answer: Answer<Vec<Fate>> = read_body(connection.as_mut()).map_err(|error| {
@@ -208,8 +215,9 @@ impl Recall<'_> {
         if let Some(Fate::Home(pid)) = fates.iter().find(|fate| matches!(fate, Fate::Home(_))) {
             let report = read_body::<Answer<MigrationReport>>(connection.as_mut());
             let notes = match report.map_err(Failure::from).and_then(|answer| answer.0) {
-                Ok(report) => recall_notes(report),
+                Ok(report) => recall_notes(&address.host, report),
                 Err(failure) => RecallNotes {
+                    host: printable(&address.host),
                     pid: *pid,
                     obstacles: Vec::new(),
                     notes: vec![format!(
@@ -244,25 +252,36 @@ impl Recall<'_> {
     }
 
     fn jobs(&self, tickets: &Tickets) -> io::Result<Vec<Recalled>> {
-        let (node, visitors, mut others) = (self.agent.cluster.name(), self.visitors(), Vec::new());
+        let (node, mut visitors, mut others) =
+            (self.agent.cluster.name(), self.visitors(), Vec::new());
         for departure in tickets
             .all()?
             .into_iter()
             .filter(|departure| departure.ticket.node == node)
         {
             let id = departure.ticket.id;
-            match visitors
-                .iter()
-                .find(|visitor| visitor.pid == departure.ticket.pid)
-            {
+            let mut visitor = visitors
+                .iter_mut()
+                .find(|visitor| visitor.pid == departure.ticket.pid);
+            if let Some(visitor) = &mut visitor {
+                visitor.name = printable(&departure.name);
+            }
+            match visitor {
                 Some(visitor) if visitor.result.is_err() => {}
                 None if self.agent.cluster.residents.with_ticket(id).is_none() => {
                     others.extend(self.job(tickets, departure)?)
                 }
-                _ => tickets.remove(id)?,
+                _ => self.remove(tickets, id)?,
             }
         }
         Ok([visitors, others].concat())
+    }
+
+    fn remove(&self, tickets: &Tickets, id: MigrationId) -> io::Result<()> {
+        match self.is_dry {
+            true => Ok(()),
+            false => tickets.remove(id),
+        }
     }
 
     /// Returns `None` for a job that has ended.
@@ -273,27 +292,26 @@ impl Recall<'_> {
             result = match fate_at(&self.ask(&departure.address, flags, Wanted::Job(id)), 0) {
                 Fate::MovedOn(next) => {
                     let previous = std::mem::replace(&mut departure.address, next);
+                    if self.is_dry {
+                        continue;
+                    }
                     tickets.save(&departure)?;
                     if let Err(failure) = self.ask(&previous, flags, Wanted::Forget(id)) {
                         tracing::debug!(%failure, %previous, "a host keeps a needless ticket");
                     }
                     continue;
                 }
-                Fate::Unknown => return tickets.remove(id).map(|()| None),
+                Fate::Unknown => return self.remove(tickets, id).map(|()| None),
                 Fate::Home(pid) => Ok(pid),
                 Fate::Stays(failure) => Err(failure.sanitized()),
             };
             break;
         }
-        // An earlier release has dropped the ticket, so no later recall would find the job either.
-        if result
-            .as_ref()
-            .err()
-            .is_none_or(|failure| failure.code == FailureCode::PeerVersion)
-        {
-            tickets.remove(id)?;
+        if result.is_ok() {
+            self.remove(tickets, id)?;
         }
         Ok(Some(Recalled {
+            name: printable(&departure.name),
             pid: departure.ticket.pid,
             host: printable(&departure.address.host),
             result,

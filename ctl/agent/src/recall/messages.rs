@@ -19,6 +19,8 @@ pub(super) struct Order {
     pub(super) port: u16,
     pub(super) flags: Flags,
     pub(super) wanted: Wanted,
+    /// Whether only the checks are made. [`Fate::Home`] then means that they have passed.
+    pub(super) is_dry: bool,
 }
 
 impl Body for Order {

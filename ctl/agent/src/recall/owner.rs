@@ -10,6 +10,7 @@ use crate::recall::messages::Claim;
 use crate::recall::messages::Fate;
 use crate::recall::messages::Order;
 use crate::recall::messages::Wanted;
+use crate::residents::JobInfo;
 use crate::watch::watched;
 use crate::workload_call;
 use pmig_net::cancel::Cancel;
@@ -90,6 +91,8 @@ impl Recall<'_> {
 
     fn send(&self, plan: Plan) -> Fate {
         let plan = Plan {
+            dry_run: self.order.is_dry,
+            job: JobInfo::of_recall(),
             host: self.host.to_owned(),
             port: self.order.port,
             copies: self.order.flags.copies,
@@ -123,7 +126,7 @@ impl Recall<'_> {
             false => HomeMode::Drain,
         };
         let fate = self.send(plan);
-        if matches!(fate, Fate::Home(_)) {
+        if matches!(fate, Fate::Home(_)) && !self.order.is_dry {
             tickets.remove(id)?;
         }
         Ok(fate)
@@ -148,8 +151,8 @@ impl Recall<'_> {
                 ..Plan::of(first)
             })
         });
-        if let Some(Err(error)) =
-            matches!(sent, Fate::Home(_)).then(|| visits::end_all(self.agent, workloads))
+        if let Some(Err(error)) = (matches!(sent, Fate::Home(_)) && !self.order.is_dry)
+            .then(|| visits::end_all(self.agent, workloads))
         {
             tracing::warn!(%error, "a visit has not ended yet");
         }

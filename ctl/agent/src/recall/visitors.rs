@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: GPL-2.0
-//! The recall of jobs that use this host's files. Every release since 0.4.0 answers it.
+//! The recall of jobs that use this host's files.
 
 use crate::agent::Agent;
 use crate::api::cluster::Answer;
@@ -7,13 +7,16 @@ use crate::api::Recalled;
 use crate::drain::tickets::Tickets;
 use crate::peer;
 use crate::plan::Plan;
+use crate::residents::JobInfo;
 use crate::tie_table::record::End;
 use crate::tie_table::record::Record;
 use crate::tie_table::table::TieTable;
 use crate::ties::whereabouts;
 use pmig_net::cancel::Cancel;
+use pmig_net::transport::Connection;
 use pmig_proto::read_body;
 use pmig_proto::system_error;
+use pmig_proto::write_body;
 use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use pmig_proto::MigrationId;
@@ -29,8 +32,12 @@ use std::time::Instant;
 const LINK_LIMIT: Duration = Duration::from_secs(30);
 const LINK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Recalls one job after the other. `arrived` gets the report of each migration.
-pub(crate) fn all(agent: &Agent, arrived: &dyn Fn(MigrationReport)) -> Vec<Recalled> {
+/// Recalls one job after the other. `arrived` gets the host and the report of each migration.
+pub(crate) fn all(
+    agent: &Agent,
+    is_dry: bool,
+    arrived: &dyn Fn(&str, MigrationReport),
+) -> Vec<Recalled> {
     let Some(table) = agent.machine.ties() else {
         return Vec::new();
     };
@@ -45,7 +52,7 @@ pub(crate) fn all(agent: &Agent, arrived: &dyn Fn(MigrationReport)) -> Vec<Recal
         )
     };
     let away = table.records().into_iter().filter(is_away);
-    away.filter_map(|record| one(agent, &table, &record, deadline, arrived))
+    away.filter_map(|record| one(agent, &table, &record, deadline, is_dry, arrived))
         .collect()
 }
 
@@ -55,7 +62,8 @@ fn one(
     table: &TieTable,
     record: &Record,
     deadline: Instant,
-    arrived: &dyn Fn(MigrationReport),
+    is_dry: bool,
+    arrived: &dyn Fn(&str, MigrationReport),
 ) -> Option<Recalled> {
     while !table.is_linked(record.key())? && Instant::now() < deadline {
         thread::sleep(LINK_INTERVAL);
@@ -71,14 +79,16 @@ fn one(
             Purpose::Recall(record.migration),
         )?;
         peer::leave_to_control_link(agent, connection.as_ref())?;
+        write_body(connection.as_mut(), &Answer(Ok(is_dry)))?;
         let answer = read_body::<Answer<MigrationReport>>(connection.as_mut())?;
         let report = answer.0.map_err(Failure::sanitized)?;
         let pid = report.destination_pid;
-        arrived(report);
+        arrived(&host, report);
         Ok(pid)
     };
     let result = ask();
     Some(Recalled {
+        name: String::new(),
         pid: record.pid(),
         host,
         result,
@@ -86,7 +96,19 @@ fn one(
 }
 
 /// Migrates the job with the server `export` to its home node. The caller knows that ID only if it is or was given the job.
-pub(crate) fn answer(agent: &Agent, export: MigrationId) -> Result<MigrationReport, Failure> {
+pub(crate) fn answer(
+    agent: &Agent,
+    export: MigrationId,
+    connection: &mut dyn Connection,
+) -> Result<(), Failure> {
+    let is_dry = read_body::<Answer<bool>>(connection)?.0?;
+    Ok(write_body(
+        connection,
+        &Answer(send(agent, export, is_dry)),
+    )?)
+}
+
+fn send(agent: &Agent, export: MigrationId, is_dry: bool) -> Result<MigrationReport, Failure> {
     let records = agent.machine.ties().map(|table| table.records());
     for record in records.unwrap_or_default() {
         let End::FileClient {
@@ -102,9 +124,12 @@ pub(crate) fn answer(agent: &Agent, export: MigrationId) -> Result<MigrationRepo
             let plan = Plan {
                 host: origin.host,
                 port: origin.port,
+                dry_run: is_dry,
+                job: JobInfo::of_recall(),
                 ..Plan::of(Target::Process(root))
             };
             let ticket = agent.cluster.residents.info(root, String::new()).ticket;
+            let ticket = ticket.filter(|_| !is_dry);
             let migrated = agent.migrate_to_host(plan, &Cancel::new(), &|_| {})?;
             if let Some((ticket, state)) = ticket.zip(agent.machine.state_directory()) {
                 if let Err(error) = Tickets::new(state).remove(ticket.id) {

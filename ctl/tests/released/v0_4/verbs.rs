@@ -31,6 +31,7 @@ fn relay_failure() -> RelayFailure {
 
 fn recalled() -> Reply {
     let job = |pid, result| Recalled {
+        name: String::new(),
         pid,
         host: "node2".into(),
         result,

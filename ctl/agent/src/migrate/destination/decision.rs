@@ -2,6 +2,7 @@
 //! The destination's part in the commit: it gets ready, and carries out the source's decision.
 
 use crate::commit::switchover;
+use crate::history::name_of;
 use crate::history::HistoryRecord;
 use crate::journal::Entry;
 use crate::machine::Destination;
@@ -23,6 +24,7 @@ use pmig_proto::Role;
 use pmig_proto::Running;
 use pmig_proto::Supplied;
 use pmig_proto::SuppliedAfter;
+use pmig_proto::Target;
 use pmig_state::earlier_peer;
 use pmig_wire::message::MessageKind;
 use std::cell::OnceCell;
@@ -106,11 +108,15 @@ impl DestinationRun<'_> {
     }
 
     /// Sends `Ready`, waits for the decision and carries it out.
-    pub(super) fn decide(mut self, (mut doubt, ready): (Doubt, Ready)) -> Result<(), Failure> {
+    pub(super) fn decide(
+        mut self,
+        (mut doubt, ready): (Doubt, Ready),
+        workload: Option<String>,
+    ) -> Result<(), Failure> {
         let agent = self.agent;
         let heard = self.wait_for_decision(&ready);
         let settled = heard.and_then(|decision| match decision {
-            Ok(Commit) => self.thaw(&mut doubt),
+            Ok(Commit) => self.thaw(&mut doubt, workload),
             Err(abort) => {
                 doubt.give_up_here(agent)?;
                 tracing::info!(failure = %abort, "the source kept the process");
@@ -139,7 +145,7 @@ impl DestinationRun<'_> {
         })
     }
 
-    fn thaw(&mut self, doubt: &mut Doubt) -> Result<(), Failure> {
+    fn thaw(&mut self, doubt: &mut Doubt, workload: Option<String>) -> Result<(), Failure> {
         let (agent, link, migration) = (self.agent, self.link, self.migration);
         // If the connection fails from here on, the source can query the outcome.
         let told = OnceCell::new();
@@ -180,10 +186,15 @@ impl DestinationRun<'_> {
             Ok(())
         })?;
         let pid = doubt.entry.pid;
-        agent.remember(HistoryRecord {
-            migration: Some(migration),
-            ..HistoryRecord::now(pid, &self.peer.host, Role::Destination)
-        });
+        let name = workload.unwrap_or_else(|| name_of(&Target::Process(pid)));
+        agent.remember(
+            HistoryRecord {
+                migration: Some(migration),
+                ..HistoryRecord::now(pid, &self.source_name(), Role::Destination)
+            },
+            vec![name],
+            None,
+        );
         if hears && confirms {
             // The source reports it if this is lost.
             let _ = link.send(&Released);

@@ -120,13 +120,22 @@ impl DestinationRun<'_> {
         let ready = self
             .build(&survey, &frame, &allowance)
             .inspect_err(|failure| {
-                self.agent.remember(HistoryRecord {
-                    migration: Some(self.migration),
-                    failure: Some(failure.code),
-                    ..HistoryRecord::now(survey.pid, &self.peer.host, Role::Destination)
-                });
+                self.agent.remember(
+                    HistoryRecord {
+                        migration: Some(self.migration),
+                        failure: Some(failure.code),
+                        ..HistoryRecord::now(survey.pid, &self.source_name(), Role::Destination)
+                    },
+                    Vec::from_iter(survey.workload_name()),
+                    None,
+                );
             })?;
-        self.decide(ready)
+        self.decide(ready, survey.workload_name())
+    }
+
+    /// Returns the source's node name, or else its address.
+    fn source_name(&self) -> String {
+        self.link.node().unwrap_or_else(|| self.peer.host.clone())
     }
 
     /// Runs the phases between admission and commit.

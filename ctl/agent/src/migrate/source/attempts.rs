@@ -9,6 +9,7 @@ use crate::migrate::group::Group;
 use crate::migrate::phases::Observer;
 use crate::migrate::source::migrate_once;
 use crate::outcome::Migrated;
+use crate::outcome::IS_MOVABLE;
 use crate::plan::Plan;
 use crate::retry::Retries;
 use crate::retry::Step;
@@ -111,7 +112,7 @@ fn labelled(plan: &Plan, mut outcome: Result<Migrated, Failure>) -> Result<Migra
                 *note = format!("{name}: {note}");
             }
             match report.dry_run {
-                true => report.notes.insert(0, format!("{name} can be moved")),
+                true => report.notes.insert(0, format!("{name}{IS_MOVABLE}")),
                 false => members.push((name.clone(), report.destination_pid)),
             }
         }
@@ -135,6 +136,7 @@ pub(crate) fn extend_distinct<T: PartialEq>(all: &mut Vec<T>, more: impl IntoIte
 fn add_to(all: &mut Migrated, member: Migrated) {
     all.page_wait_us = all.page_wait_us.max(member.page_wait_us);
     all.members.extend(member.members);
+    all.workloads.extend(member.workloads);
     all.relay_failures.extend(member.relay_failures);
     let (report, other) = (&mut all.report, member.report);
     report.downtime_us = report.downtime_us.max(other.downtime_us);

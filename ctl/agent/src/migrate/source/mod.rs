@@ -178,6 +178,7 @@ impl SourceRun<'_> {
             process::cgroup_of(self.pid).map_err(pmig_proto::system_error("its cgroup"))?;
         let service =
             service::name_of(&cgroup).filter(|_| process_tree::parent(self.pid) == Some(1));
+        let workloads = Vec::from_iter(survey.workload_name());
         match self.move_to(&peer, survey, own) {
             Ok(mut report) => {
                 report.phases = self.phases.into_times();
@@ -187,6 +188,7 @@ impl SourceRun<'_> {
                     page_wait_us: self.page_wait_us.unwrap_or(0),
                     relay_failures: ties::requests::failures_of(self.agent, self.migration),
                     members: Vec::new(),
+                    workloads,
                 })
             }
             Err(failure) => {

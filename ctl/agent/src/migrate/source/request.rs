@@ -2,6 +2,7 @@
 //! Carries out a plan, and records its outcome in the history.
 
 use crate::agent::Agent;
+use crate::history::name_of;
 use crate::history::HistoryRecord;
 use crate::host::common::first_pid;
 use crate::migrate::phases::Observer;
@@ -29,6 +30,7 @@ impl Agent {
         let pid = first_pid(&plan.target).unwrap_or(0);
         plan.job = JobInfo {
             is_pinned: !plan.options.home.is_drain(),
+            is_recall_check: plan.job.is_recall_check && plan.dry_run,
             ..self.cluster.residents.info(pid, self.cluster.name())
         };
         self.migrate_and_record(&plan, &plan.host, None, cancel, observer)
@@ -63,6 +65,8 @@ impl Agent {
         cancel: &Cancel,
         observer: Observer<'_>,
     ) -> Result<Migrated, Failure> {
+        let targets = [&plan.target].into_iter().chain(&plan.companions);
+        let requested = Vec::from_iter(targets.map(name_of));
         let last = Mutex::new(None);
         let name = || lock(&last);
         let result = with_ticket(self, plan, |plan| {
@@ -84,11 +88,16 @@ impl Agent {
             let refusal = refusal
                 .map(|one| format!("; refused: {} [{}]", one.message, one.code))
                 .unwrap_or_default();
-            self.remember_with(
+            let names = match &result {
+                Ok(migrated) if !migrated.workloads.is_empty() => migrated.workloads.clone(),
+                _ => requested,
+            };
+            self.remember(
                 HistoryRecord {
                     migration,
                     ..history_record
                 },
+                names,
                 reason.map(|reason| format!("{reason}{refusal}")),
             );
         }

@@ -38,6 +38,8 @@ use std::time::Duration;
 const SCHEMA: Schema = Schema(1);
 const OUTLET: &str = "outlet";
 const INLET: &str = "inlet";
+/// The file that tells the next agent that this host has been shut down.
+const SHUTDOWN: &str = "shutdown";
 
 /// Names a workload on all hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,7 +111,7 @@ pub(crate) struct Outlet {
     pub(crate) lent_to: Option<MigrationId>,
     /// The arrivals that were parked when this agent started. Any may have the ports.
     pub(crate) awaited: Vec<Key>,
-    /// Whether its ports have been closed since the previous agent ended.
+    /// Whether its ports have been closed since the previous agent ended, other than by a shutdown of this host.
     pub(crate) is_interrupted: bool,
     pub(crate) is_served: bool,
     pub(crate) is_unreachable: bool,
@@ -234,6 +236,16 @@ impl Forwardings {
         if let Err(error) = fs::remove_file(self.path(id, kind)).unless_gone() {
             tracing::warn!(%error, "cannot remove the record of a forwarding");
         }
+    }
+
+    pub(crate) fn note_shutdown(&self) -> io::Result<()> {
+        atomic_file::replace(&self.directory.join(SHUTDOWN), &[], 0o600, Durability::Full).map(drop)
+    }
+
+    /// Returns whether the previous agent has ended with a shutdown of this host, and forgets that.
+    pub(crate) fn take_shutdown(&self) -> io::Result<bool> {
+        let removed = fs::remove_file(self.directory.join(SHUTDOWN));
+        Ok(removed.unless_gone()?.is_some())
     }
 
     pub(crate) fn outlets(&self) -> Vec<SharedOutlet> {

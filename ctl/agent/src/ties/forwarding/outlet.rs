@@ -111,7 +111,17 @@ pub(super) fn serve_on(host: &Arc<Host>) {
                 INTERVAL
             });
         }
+        if !forwardings.outlets().is_empty() && is_shutting_down() {
+            if let Err(error) = forwardings.note_shutdown() {
+                tracing::warn!(%error, "the next boot will report this shutdown as a relay failure");
+            }
+        }
     });
+}
+
+/// Without an answer from systemd, the end of the forwarding counts as unplanned, and is reported.
+fn is_shutting_down() -> bool {
+    matches!(manager::is_shutting_down(), Ok(true))
 }
 
 /// Never waits for the other host, so that the ports are given up in time.
@@ -159,7 +169,7 @@ fn keep_ports(host: &Arc<Host>, outlet: &SharedOutlet, record: OutletRecord) {
     }
     // A shutdown resets the connections at both ends.
     let session = lock(outlet).record.session.clone();
-    if let Some(session) = session.filter(|_| matches!(manager::is_shutting_down(), Ok(true))) {
+    if let Some(session) = session.filter(|_| is_shutting_down()) {
         let end = || {
             if let Some(forwarder) = session
                 .forwarder
@@ -277,7 +287,7 @@ impl Dispatcher {
             .forwarder
             .take_if(|(_, forwarder)| forwarder.wait(Duration::ZERO))
         {
-            if !ended.has_finished() {
+            if !ended.has_finished() && !is_shutting_down() {
                 self.record.report(
                     &self.host.table.failures,
                     "the forwarder has crashed, and its connections have ended",

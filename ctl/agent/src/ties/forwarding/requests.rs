@@ -1,17 +1,24 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Forwarding in `pmigctl ties` and `pmigctl sever`.
+//! Forwarding in `pmigctl status`, `pmigctl ties` and `pmigctl sever`.
 
+use crate::agent::Agent;
+use crate::api::Forwarding;
 use crate::process::Process;
 use crate::tie_table::table::TieTable;
 use crate::ties::forwarding::forwarder::Forwarder;
 use crate::ties::forwarding::inlet;
+use crate::ties::forwarding::protocol;
+use pmig_proto::printable;
 use pmig_proto::TieReport;
+use pmig_state::resources::ties::forwarding::port::Port;
 use pmig_sys::atomic_file::Durability;
 use pmig_sys::gone::UnlessGone;
 use pmig_sys::procfs::stat::Stat;
 use pmig_sys::sync::lock;
 use std::collections::BTreeSet;
+use std::collections::HashMap;
 use std::io;
+use std::thread;
 
 /// Returns the name of a workload, and what is forwarded for it.
 fn kinds(name: String, has_ports: bool, forwarder: Option<&Process>) -> Vec<String> {
@@ -72,6 +79,49 @@ pub(crate) fn list(table: &TieTable) -> Vec<TieReport> {
     all.retain(|report| report.ties.len() > 1);
     all.sort_by_key(|report| report.pid);
     all
+}
+
+/// Returns for each workload with forwarded ports whether a new client would reach its host. It calls each host once.
+pub(crate) fn probe(agent: &Agent) -> HashMap<String, Forwarding> {
+    let (mut health, mut hosts) = (HashMap::new(), HashMap::<_, Vec<String>>::new());
+    for outlet in agent
+        .machine
+        .ties()
+        .iter()
+        .flat_map(|table| table.forwardings.outlets())
+    {
+        let outlet = lock(&outlet);
+        let (record, name) = (&outlet.record, outlet.record.workload.name.clone());
+        let is_open = |port: &Port| {
+            outlet
+                .listeners
+                .iter()
+                .any(|listener| listener.port == *port)
+        };
+        if let Some(port) = record.ports.iter().find(|port| !is_open(port)) {
+            let cause = printable(&format!("this host does not listen on {port}"));
+            health.insert(name, Forwarding::Broken(cause));
+        } else if !record.ports.is_empty() {
+            hosts
+                .entry(record.destination.clone())
+                .or_default()
+                .push(name);
+        }
+    }
+    let shared = std::sync::Mutex::new(&mut health);
+    thread::scope(|scope| {
+        for (host, names) in &hosts {
+            let shared = &shared;
+            scope.spawn(move || {
+                let state = match protocol::connect(agent.transport.as_ref(), host) {
+                    Ok(_) => Forwarding::Works,
+                    Err(error) => Forwarding::Broken(printable(&error.to_string())),
+                };
+                lock(shared).extend(names.iter().map(|name| (name.clone(), state.clone())));
+            });
+        }
+    });
+    health
 }
 
 /// Returns the handle that `pid` stands for. A workload's former PID does, unless it has been used again.

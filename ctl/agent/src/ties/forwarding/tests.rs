@@ -525,6 +525,10 @@ fn a_socket_file_passes_on_credentials_until_the_workload_is_taken_back() -> io:
     fs::rename(&directory, run.path().join("removed"))?;
     assert_eq!(ask()?, "who 4321:4322");
     assert_eq!(Port::of_file(&path, libc::SOCK_STREAM)?, port);
+    agents.tables[0].forwardings.note_shutdown()?;
+    let agents = agents.restart(root.path())?;
+    assert_eq!(ask()?, "who 4321:4322");
+    assert_eq!(agents.tables[0].failures.list(), [], "a reboot is planned");
     let agents = agents.restart(root.path())?;
     assert_eq!(ask()?, "who 4321:4322");
 

@@ -215,13 +215,14 @@ pub(crate) fn recover(
     parked: &[Key],
     has_run: impl Fn(MigrationId) -> bool,
 ) -> io::Result<()> {
+    let was_shut_down = table.forwardings.take_shutdown()?;
     for outlet in table.forwardings.outlets() {
         let arrivals = parked.iter().filter(|(_, role)| *role == Role::Destination);
         lock(&outlet).awaited = arrivals.copied().collect();
         let key = (lock(&outlet).record.id, Role::Source);
         // If the workload has stayed, the switchover's records end the outlet.
         if !parked.contains(&key) {
-            lock(&outlet).is_interrupted = true;
+            lock(&outlet).is_interrupted = !was_shut_down;
             after_kill(table, key);
         }
     }
