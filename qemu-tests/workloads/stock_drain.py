@@ -105,7 +105,7 @@ def linked_at_shutdown() -> None:
 
 def interrupted() -> None:
     start({"hurried": ""})
-    for phase, code, outcome in (("freeze", 10, "[cancelled]"), ("commit:end", 0, "runs on node1")):
+    for phase, code, outcome in (("freeze", 130, "[cancelled]"), ("commit:end", 0, "runs on node1")):
         run(SERVER, f"echo 'PMIG_AGENT_OPTIONS=--fault=source:{phase}:delay=5000' >>/etc/default/pmig && systemctl restart pmig-agent")
         is_held = "journalctl --invocation=0 --unit pmig-agent | grep -q 'a fault was asked for'"
         migrate = "env --default-signal=INT pmigctl migrate hurried.service node1 2>&1"

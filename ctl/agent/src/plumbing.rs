@@ -2,7 +2,7 @@
 //! The services that belong to the host. Every other service is the server's work, whatever its unit's settings are.
 
 /// What they do, and their names without `.service` and the instance. A `*` matches any text.
-const SERVICES: [(&str, &str); 9] = [
+const SERVICES: [(&str, &str); 11] = [
     (
         "it is part of systemd or D-Bus",
         "systemd-* user user-runtime-dir dbus dbus-broker polkit accounts-daemon plymouth*",
@@ -14,22 +14,29 @@ const SERVICES: [(&str, &str); 9] = [
     ("it keeps the host's logs", "rsyslog syslog-ng auditd"),
     (
         "it manages the network",
-        "networking ifup NetworkManager* networkd-dispatcher ModemManager wpa_supplicant dhcpcd firewalld fail2ban",
+        "networking ifup NetworkManager* networkd-dispatcher ModemManager wpa_supplicant dhcpcd firewalld fail2ban \
+         openvpn openvpn-client openvpn-server tailscaled strongswan* frr",
     ),
     ("it sets the clock", "chrony chronyd ntp ntpd ntpsec openntpd"),
     (
         "it serves the hardware or the hypervisor",
-        "acpid irqbalance smartd smartmontools mdmonitor multipathd iscsid dm-event lvm2-* udisks2 upower thermald tuned \
+        "acpid irqbalance smartd smartmontools mdmonitor multipathd iscsid dm-event lvm2-lvmpolld udisks2 upower thermald tuned \
          fwupd rasdaemon haveged rng-tools* watchdog qemu-guest-agent open-vm-tools vgauth hv-*-daemon cloud-init*",
     ),
     (
         "it provides the host's accounts, mounts or updates",
-        "sssd* nscd nslcd autofs rpcbind rpc-* nfs-* nfsdcld fsidd unattended-upgrades packagekit",
+        "sssd sssd-* nscd nslcd winbind gssproxy autofs rpcbind rpc-statd rpc-gssd rpc-svcgssd nfs-idmapd nfs-mountd \
+         nfs-blkmap nfsdcld fsidd unattended-upgrades packagekit",
     ),
     (
         "it is part of a container engine",
         "docker containerd podman podman-restart netavark-* incus incus-lxcfs incus-startup incus-user lxc lxc-net \
          lxc-monitord lxcfs",
+    ),
+    ("it is the host's membership in a cluster", "corosync pacemaker keepalived slurmd munge"),
+    (
+        "it is Debian's housekeeping",
+        "apt-daily apt-daily-upgrade logrotate man-db fstrim e2scrub* dpkg-db-backup phpsessionclean",
     ),
     ("it is part of pmig", "pmig-*"),
 ];
@@ -57,8 +64,8 @@ pub(crate) fn role(unit: &str) -> Option<&'static str> {
     let (role, _) = SERVICES
         .iter()
         .find(|(_, names)| names.split(' ').any(matches))?;
-    // That one is a container.
-    (name != "systemd-nspawn").then_some(role)
+    // A container, and a server for other hosts.
+    (!["systemd-nspawn", "systemd-journal-remote"].contains(&name)).then_some(role)
 }
 
 /// Like [`role`] for a process of `unit` with the command name `comm`.

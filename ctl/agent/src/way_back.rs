@@ -74,8 +74,13 @@ pub(crate) fn check(agent: &Agent, plan: &Plan) -> Result<(), Failure> {
     if address.is_by_ssh() {
         return Ok(());
     }
+    let is_job = matches!(plan.target, Target::Process(_)) && plan.companions.is_empty();
     let mut connection =
-        workload_call::call(agent.transport.as_ref(), &address, workload_call::WAY_BACK)?;
+        match workload_call::call(agent.transport.as_ref(), &address, workload_call::WAY_BACK) {
+            // A host that restricts this one to users still takes a visitor, whose admission checks the way home.
+            Err(failure) if is_job && failure.code == FailureCode::Forbidden => return Ok(()),
+            connection => connection?,
+        };
     let peer = connection.identity();
     let refuse = |cause: String, hint: String| {
         let found = Found::new(&HOME_UNREACHABLE, &cause).report();
@@ -87,7 +92,6 @@ pub(crate) fn check(agent: &Agent, plan: &Plan) -> Result<(), Failure> {
         }]))
     };
     // Only the job of a listed user could return.
-    let is_job = matches!(plan.target, Target::Process(_)) && plan.companions.is_empty();
     let users = agent.options.config.read()?.peer(&peer).users;
     if users.is_some_and(|users| users.is_empty() || !is_job) {
         return refuse(

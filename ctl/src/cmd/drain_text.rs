@@ -39,6 +39,12 @@ pub(super) fn write_plan(
         |reason| reason == SYSTEM_DAEMON,
         "These services stop with this host, unless you add --system or --service UNIT",
     )?;
+    write_daemons(
+        out,
+        report,
+        |reason| reason != SYSTEM_DAEMON,
+        "These are excepted, or belong to the host and move only with --service UNIT",
+    )?;
     for warning in warnings {
         writeln!(out, "{}", printable(warning))?;
     }
@@ -57,13 +63,7 @@ pub(super) fn write_plan(
         return writeln!(out, "-v also lists the data, and all notes.");
     }
     write_rows(out, report)?;
-    notes.write_all(out)?;
-    write_daemons(
-        out,
-        report,
-        |reason| reason != SYSTEM_DAEMON,
-        "These are excepted, or belong to the host and move only with --service UNIT",
-    )
+    notes.write_all(out)
 }
 
 /// Writes a result, without the notes of a `plan` that has been printed.

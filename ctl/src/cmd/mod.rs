@@ -168,7 +168,12 @@ pub fn main() -> ExitCode {
         Command::WaitInCall { call } => ("wait-in-call", wait_in_call::run(call)),
     };
     result
-        .unwrap_or_else(|error| fail(name, &error, context.json, verbose))
+        .unwrap_or_else(|error| {
+            let status = fail(name, &error, context.json, verbose);
+            // If that fails, the status still says that the command has.
+            drop(interrupt::pass_on());
+            status
+        })
         .into()
 }
 

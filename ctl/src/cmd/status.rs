@@ -21,7 +21,12 @@ use std::io::Write;
 pub(super) fn run(context: &Context) -> anyhow::Result<ExitStatus> {
     let report = Client::connect(&context.socket)?.status()?;
     let relay_failures = Client::connect(&context.socket)?.relay_failures()?;
-    let away = Client::connect(&context.socket)?.away()?;
+    let away = Client::connect(&context.socket)?.away();
+    // A damaged record must not hide what is in doubt.
+    let away = away.unwrap_or_else(|failure| {
+        eprintln!("pmigctl: cannot tell what is away: {failure}");
+        Vec::new()
+    });
     let conflicts = set_aside::conflicts()?;
     if context.json {
         #[derive(Serialize)]

@@ -163,10 +163,14 @@ fn exposition(agent: &Agent) -> io::Result<String> {
         )
         .map_err(io::Error::other)?;
     }
-    Ok(text + &away_gauges(&away::list(agent)?))
+    match away::list(agent) {
+        Ok(all) => text += &away_gauges(&all),
+        Err(error) => tracing::warn!(%error, "the metrics lack what is away"),
+    }
+    Ok(text)
 }
 
-/// Returns the gauges of the workloads that have left this host.
+/// Returns the gauges of the services and containers that have left this host.
 fn away_gauges(all: &[Away]) -> String {
     let header = |name, help| format!("# HELP pmig_{name} {help}\n# TYPE pmig_{name} gauge\n");
     let mut away = header("workload_away", "A workload that has left this host.");
@@ -174,15 +178,11 @@ fn away_gauges(all: &[Away]) -> String {
         "workload_forwarded",
         "Whether its new clients reach its host.",
     );
-    for workload in all {
+    // Users' jobs are not named to anybody who asks.
+    for workload in all.iter().filter(|workload| workload.pid.is_none()) {
         let [name, host] = [&workload.name, &workload.host]
             .map(|value| value.replace('\\', r"\\").replace('"', "\\\""));
-        // Jobs may have the same name.
-        let pid = workload.pid.map(|pid| format!(",pid=\"{pid}\""));
-        let labels = format!(
-            "workload=\"{name}\",host=\"{host}\"{}",
-            pid.unwrap_or_default()
-        );
+        let labels = format!("workload=\"{name}\",host=\"{host}\"");
         away += &format!("pmig_workload_away{{{labels}}} 1\n");
         if workload.forwarding != Forwarding::None {
             let works = u8::from(workload.forwarding == Forwarding::Works);
@@ -215,7 +215,6 @@ mod tests {
             [
                 r#"pmig_workload_away{workload="a\\x2db.service",host="b"} 1"#,
                 r#"pmig_workload_away{workload="db.service",host="b"} 1"#,
-                r#"pmig_workload_away{workload="make",host="b",pid="7"} 1"#,
                 r#"pmig_workload_forwarded{workload="a\\x2db.service",host="b"} 1"#,
                 r#"pmig_workload_forwarded{workload="db.service",host="b"} 0"#,
             ]

@@ -55,7 +55,7 @@ mod tests {
     const WORK: [(&str, &str); 8] = [
         ("redis.service", "redis-server"),
         ("supervisor.service", "supervisord"),
-        ("named.service", "named"),
+        ("rpc-gateway.service", "gateway"),
         ("backup.service", "tar"),
         ("docker-registry.service", "docker-registry"),
         ("systemd-nspawn@web.service/payload", "nginx"),
