@@ -5,13 +5,16 @@ use crate::layout::classify;
 use crate::layout::Class;
 use crate::mounts::Mounts;
 use nix::errno::Errno;
+use nix::libc;
 use pmig_host::file_systems::is_shared;
 use std::fs;
 use std::fs::Metadata;
 use std::io;
 use std::io::ErrorKind;
+use std::io::Read;
 use std::ops::Range;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::Component;
 use std::path::Path;
 use std::path::PathBuf;
@@ -95,7 +98,17 @@ impl Host {
     }
 
     pub(crate) fn text(&self, path: &Path) -> io::Result<String> {
-        let bytes = existing(fs::read(self.reach(path)), path)?.unwrap_or_default();
+        // Its owner may have replaced it with a FIFO.
+        let mut options = fs::File::options();
+        let file = options
+            .read(true)
+            .custom_flags(libc::O_NONBLOCK)
+            .open(self.reach(path));
+        let mut bytes = Vec::new();
+        if let Some(file) = existing(file, path)? {
+            let length = file.metadata()?.len();
+            existing(file.take(length).read_to_end(&mut bytes), path)?;
+        }
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 

@@ -47,8 +47,6 @@ impl<'a> Objects<'a> {
         let name = value.as_str().and_then(|name| name.strip_prefix('@'));
         let mut sets = self.all("set").chain(self.all("map"));
         match name.and_then(|name| sets.find(|set| set["name"] == name)) {
-            // Each host bans its own attackers for a while.
-            Some(set) if has_flag(set, "timeout") || has_flag(set, "dynamic") => &[],
             Some(set) => list(&set["elem"]),
             None => list(value.get("set").unwrap_or(value)),
         }
@@ -101,8 +99,23 @@ impl<'a> Objects<'a> {
         conditions
     }
 
+    /// Returns whether a rule drops the members of a set that changes by itself. Each host bans its own attackers for a while.
+    fn is_ban(&self, statements: &[Value]) -> bool {
+        let is_transient = |set: &Value| has_flag(set, "timeout") || has_flag(set, "dynamic");
+        let matches = |set: &Value| {
+            let name = format!("@{}", text(&set["name"]));
+            let mut all = statements.iter().map(|statement| &statement["match"]);
+            all.any(|test| test["op"] == "==" && test["right"] == name)
+        };
+        let drops = |own: &Value| own.get("drop").or(own.get("reject")).is_some();
+        statements.iter().any(drops) && self.all("set").any(|set| is_transient(set) && matches(set))
+    }
+
     /// Returns one rule, or one for each element of its verdict map.
     fn rules(&self, object: &'a Value) -> Vec<Rule> {
+        if self.is_ban(list(&object["expr"])) {
+            return Vec::new();
+        }
         let mut rule = Rule {
             comment: object["comment"].as_str().unwrap_or_default().into(),
             identity: vec!["handle".into(), object["handle"].to_string()],

@@ -22,6 +22,8 @@ use std::time::Instant;
 /// How often the generation of the ruleset is read, and how often the rules are in any case: iptables-legacy has none.
 const GENERATION_INTERVAL: Duration = Duration::from_secs(1);
 const RULES_INTERVAL: Duration = Duration::from_secs(60);
+/// The pause after a failure to open a port. One to close it is retried at once.
+const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns the chains of the input hook that do not let all clients pass, each with its table and name.
 pub(super) fn barriers<'a>(
@@ -119,11 +121,12 @@ pub(super) fn commands(
 #[derive(Debug)]
 pub struct Openings {
     label: String,
-    /// `None` while an earlier agent may have left rules.
+    /// `None` while an earlier agent or a failure may have left other rules.
     open: Option<BTreeSet<SocketAddr>>,
     generation: Option<Vec<u8>>,
     generation_read_at: Instant,
     rules_read_at: Instant,
+    failed_at: Option<Instant>,
 }
 
 impl Openings {
@@ -135,31 +138,43 @@ impl Openings {
             generation: None,
             generation_read_at: Instant::now(),
             rules_read_at: Instant::now(),
+            failed_at: None,
         }
     }
 
     /// Opens the TCP ports `wanted`, and closes the others. Call it often: it also repairs a reload of the firewall, and a failure.
     pub fn keep(&mut self, wanted: BTreeSet<SocketAddr>) -> io::Result<()> {
         let is_new = self.open.as_ref() != Some(&wanted);
-        if !is_new && (wanted.is_empty() || self.generation_read_at.elapsed() < GENERATION_INTERVAL)
-        {
+        let is_due = match (is_new, wanted.is_empty()) {
+            (true, true) => true,
+            (true, false) => self
+                .failed_at
+                .is_none_or(|at| at.elapsed() >= RETRY_INTERVAL),
+            (false, true) => false,
+            (false, false) => self.generation_read_at.elapsed() >= GENERATION_INTERVAL,
+        };
+        if !is_due {
             return Ok(());
         }
         self.generation_read_at = Instant::now();
-        let wanted = &*self.open.insert(wanted);
-        let generation = setns::outside(kernel::generation)?;
+        let result = setns::outside(|| self.apply(&wanted, is_new));
+        self.failed_at = result.is_err().then(Instant::now);
+        self.open = result.is_ok().then_some(wanted);
+        result
+    }
+
+    fn apply(&mut self, wanted: &BTreeSet<SocketAddr>, is_new: bool) -> io::Result<()> {
+        let generation = kernel::generation()?;
         if !is_new && generation == self.generation && self.rules_read_at.elapsed() < RULES_INTERVAL
         {
             return Ok(());
         }
         (self.generation, self.rules_read_at) = (generation, Instant::now());
-        let label = &self.label;
-        setns::outside(|| {
-            for command in commands(&Firewall::load()?, label, wanted) {
-                let arguments = Vec::from_iter(command[1..].iter().map(String::as_str));
-                kernel::run(&command[0], &arguments)?;
-            }
-            Ok(())
-        })
+        let mut result = Ok(());
+        for command in commands(&Firewall::load()?, &self.label, wanted) {
+            let arguments = Vec::from_iter(command[1..].iter().map(String::as_str));
+            result = result.and(kernel::run(&command[0], &arguments).map(drop));
+        }
+        result
     }
 }

@@ -145,7 +145,7 @@ fn a_published_port_is_filtered_in_the_forward_hook() {
 fn only_the_administrators_rules_filter_the_ports_of_docker() {
     let published = |rule: &str| {
         let text = format!(
-            "*filter\n:FORWARD DROP [0:0]\n:DOCKER-USER - [0:0]\n-A FORWARD -j DOCKER-USER\n-A DOCKER-USER {rule}\nCOMMIT\n\
+            "*filter\n:FORWARD DROP [0:0]\n:DOCKER - [0:0]\n:DOCKER-USER - [0:0]\n-A FORWARD -j DOCKER-USER\n-A FORWARD -o docker0 -j DOCKER\n-A DOCKER-USER {rule}\nCOMMIT\n\
              *nat\n:DOCKER - [0:0]\n-A DOCKER ! -i docker0 -p tcp -m tcp --dport 8080 -j DNAT --to-destination 172.17.0.2:80\nCOMMIT\n"
         );
         let port = with_iptables("10.0.0.1", &text).describe_published(any(8080));
@@ -154,6 +154,14 @@ fn only_the_administrators_rules_filter_the_ports_of_docker() {
     assert_eq!(published("-j RETURN"), (Some(80), true));
     assert_eq!(published("-p tcp --dport 81 -j DROP"), (Some(80), true));
     assert_eq!(published("-i ens3 -j DROP"), (Some(80), false));
+}
+
+#[test]
+fn the_forward_chain_of_iptables_filters_an_engine_that_has_a_table_of_its_own() {
+    let text = "*filter\n:FORWARD DROP [0:0]\n-A FORWARD -s 10.1.0.0/16 -j ACCEPT\nCOMMIT\n";
+    let port = with_iptables("10.0.0.1", text).describe("tcp", any(8080), Some(80));
+    let open = with_input("10.0.0.2", &[]);
+    assert!(!port.is_forwardable && open.difference(&port, &[], &[]).is_some());
 }
 
 #[test]

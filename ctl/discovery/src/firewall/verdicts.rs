@@ -35,6 +35,26 @@ const GENERATED_TABLES: [&str; 7] = [
     "docker-bridges", "f2b-table", "incus", "libvirt_network", "lxc", "lxd", "netavark",
 ];
 
+/// The chains of iptables in which an engine accepts the published ports of the containers that it has.
+const ENGINE_CHAINS: [&str; 4] = [
+    "CNI-FORWARD",
+    "DOCKER",
+    "DOCKER-FORWARD",
+    "NETAVARK_FORWARD",
+];
+
+/// Returns whether a chain of iptables only keeps banned clients out, or other bridges apart.
+fn is_generated(chain: &str) -> bool {
+    [
+        "f2b-",
+        "DOCKER-ISOLATION",
+        "LIBVIRT_FW",
+        "NETAVARK_ISOLATION",
+    ]
+    .iter()
+    .any(|prefix| chain.starts_with(prefix))
+}
+
 pub(super) fn is_container_interface(name: &str) -> bool {
     // Docker names a network's bridge for its ID.
     let is_id = |id: &str| id == "*" || id.len() == 12 && u64::from_str_radix(id, 16).is_ok();
@@ -242,7 +262,10 @@ impl Walk<'_> {
             let matched = match &rule.verdict {
                 _ if sources.is_empty() => continue,
                 Verdict::Continue | Verdict::Translate(_) => continue,
-                Verdict::Jump(target) if target.starts_with("f2b-") => continue,
+                Verdict::Jump(target) if is_generated(target) => continue,
+                Verdict::Jump(target) if ENGINE_CHAINS.contains(&target.as_str()) => {
+                    self.accepted.clone()
+                }
                 Verdict::Accept => self.accepted.clone(),
                 Verdict::Drop => Verdicts::all(DROP),
                 Verdict::Queue => Verdicts::all("queue"),
@@ -258,13 +281,6 @@ impl Walk<'_> {
     }
 
     fn base_chain(&self, name: &str, chain: &Chain) -> Verdicts {
-        // The engines put their own accept rules into iptables' FORWARD chain, behind that for the administrator.
-        if chain.iptables.is_some() && chain.hook == Some(Hook::Forward) {
-            return match self.chains.contains_key("DOCKER-USER") {
-                true => self.chain("DOCKER-USER", self.accepted),
-                false => self.accepted.clone(),
-            };
-        }
         match chain.drops {
             true => self.chain(name, &Verdicts::all(DROP)),
             false => self.chain(name, self.accepted),

@@ -174,7 +174,7 @@ pub(super) fn local_clients(
         };
         found.extend(running.iter().filter(is_caller).map(|unit| Dependent {
             unit: unit.clone(),
-            description: describe(unit),
+            description: format!("{}: `systemctl stop {unit}`", describe(unit)),
         }));
         for job in jobs {
             let mut words = job.texts.iter().flat_map(|text| commands_in(text));

@@ -173,11 +173,14 @@ impl<'a> Comparison<'a> {
     /// Returns `None` if there is nothing to compare.
     fn new(workload: &'a Workload, absent: &'a [Workload], host_name: &str) -> Option<Self> {
         let source = workload.surroundings.as_deref()?;
-        let former = match record(absent, workload) {
-            // It has left before pmig kept that record.
-            Some(left) => Some(left.surroundings.as_deref()?),
-            None => None,
-        };
+        let left = record(absent, workload);
+        let former = left.and_then(|left| left.surroundings.as_deref());
+        // A temporary drain has sent it away before pmig kept that record.
+        let is_awaited =
+            |left: &Workload| left.returns_to.is_some() && left.returns_to == workload.returns_to;
+        if former.is_none() && left.is_some_and(is_awaited) {
+            return None;
+        }
         Some(Self {
             workload,
             source,
@@ -188,6 +191,11 @@ impl<'a> Comparison<'a> {
     /// Returns what the destination has to provide.
     fn expected(&self) -> &'a Surroundings {
         self.former.unwrap_or(self.source)
+    }
+
+    /// Returns whether a temporary drain ends. Otherwise a port or peer that is new since it left is compared as anywhere else.
+    fn is_recall(&self) -> bool {
+        self.workload.returns_to.is_some()
     }
 
     fn moves_along(&self, name: &str) -> bool {
@@ -205,7 +213,7 @@ impl<'a> Comparison<'a> {
             };
             let has_changed = |former: &Surroundings| {
                 let before = former.ports.iter().find(is_same);
-                before.is_some_and(|before| {
+                before.map_or(!self.is_recall(), |before| {
                     let difference = firewall.difference(before, &former.addresses, moving);
                     difference.is_some()
                 })

@@ -37,6 +37,8 @@ use std::path::PathBuf;
 
 /// The ports at which any host's server will do: mail relays and resolvers.
 const INTERCHANGEABLE_PORTS: [u16; 3] = [25, 53, 587];
+/// The sockets of the host's own daemons that systemd may hold.
+const HOST_SOCKETS: [&str; 3] = ["/run/dbus", "/run/docker.sock", "/run/systemd"];
 /// The processes that hold the published ports of containers.
 const ENGINE_PROCESSES: [&str; 3] = ["conmon", "docker-proxy", "dockerd"];
 /// From here on, a UDP socket without a peer is taken for a client's.
@@ -299,7 +301,13 @@ fn server(holder: &ProcessFacts, endpoint: &Endpoint, inhabitants: &Inhabitants)
         Some(unit) if !is_engine => residents.find(|workload| workload.name == unit),
         _ => residents.find(has_it),
     };
-    let is_hosts = holder.pid == 1 || unit.is_some_and(|unit| !inhabitants.services.contains(unit));
+    let is_hosts = match endpoint {
+        // It also has the sockets of servers that are yet to be activated.
+        Endpoint::Unix(path) if holder.pid == 1 => {
+            HOST_SOCKETS.iter().any(|own| path.starts_with(own))
+        }
+        _ => unit.is_some_and(|unit| !inhabitants.services.contains(unit)),
+    };
     let name = match known {
         Some(workload) => &workload.name,
         None => unit.filter(|_| !is_engine).unwrap_or(&holder.comm),
@@ -332,7 +340,9 @@ pub(super) fn difference(
     let is_as_before = comparison.former.is_some_and(|former| {
         let mut before = former.peers.iter();
         let before = before.find(|before| before.endpoint == peer.endpoint);
-        before.is_none_or(|before| name(before.server.as_ref()) == name(here))
+        before.map_or(comparison.is_recall(), |before| {
+            name(before.server.as_ref()) == name(here)
+        })
     });
     let there = name(peer.server.as_ref()).unwrap_or("nothing".into());
     let here = name(here).map_or("nothing".into(), |name| format!("its own {name}"));

@@ -161,6 +161,14 @@ fn only_an_unchanged_home_takes_a_workload_back_unasked() {
     };
     assert!(!is_refused("a", redis.as_ref()) && is_refused("a", None));
     assert!(is_refused("c", redis.as_ref()));
+    let new = Peer {
+        endpoint: Endpoint::Tcp(5432),
+        server: server("database", None),
+    };
+    assert!(peers::difference(at("a"), &new, None).is_some());
+    let undescribed = [with_data(APP, "/srv/app")];
+    let visited = Comparison::new(&visitor, &undescribed, "c").expect("surroundings");
+    assert_eq!(visited.dependents().len(), 1);
 }
 
 #[test]
