@@ -16,16 +16,16 @@ def damage(checkpoint: Path) -> None:
 
 
 def damage_during_restore(checkpoint: Path, options: str) -> str:
-    """Damages it after a restore has verified it, and before the thaw. Returns the output of that restore, which fails."""
+    """Damages it after a restore has verified it, and before it loads any memory. Returns the output of that restore, which fails."""
 
     def last_fault() -> list[str]:
         return [line for line in ask("log", 0)[1].splitlines() if "a fault was asked for here" in line][-1:]
 
     ask("kill", 0)
-    ask("start", 0, "--fault destination:commit:delay=4000")
+    ask("start", 0, "--fault destination:admit:delay=4000")
     before, command = last_fault(), [TOOL, "restore", *options.split(), str(checkpoint)]
     restore = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
-    wait_for(lambda: last_fault() not in ([], before), "the commit")
+    wait_for(lambda: last_fault() not in ([], before), "the admission")
     damage(checkpoint)
     output, _ = restore.communicate(timeout=PATIENCE)
     assert restore.returncode != 0, output
