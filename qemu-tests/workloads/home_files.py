@@ -260,7 +260,7 @@ def faults():
     run(0, "pkill -x pmig-export")
     until(1, f"test -z $({TOOL} ties | grep -o files)")
     job("log.write(b'late')", "EIO")
-    job("both.read()", b"the same")
+    job("both.read()", "EIO")
     job("os.listdir()", "EIO")
     job("open('new', 'w')", "EIO")
     assert run(1, f"ls {JOB}") == "both" and not (JOB / "new").exists()

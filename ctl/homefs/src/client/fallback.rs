@@ -2,14 +2,10 @@
 //! What the client does without its server.
 //!
 //! Requests wait for an unreachable server, as on a hard NFS mount, and fail with `EIO` once the tie is severed. This host's own
-//! directories, which the mounts cover, hold other people's files. They answer only for a *twin*, which is an equal copy of a
-//! file that is open for reading:
-//!
-//! - for the mapped files that they had too at the migration, unless those are locked;
-//! - for any open file once the tie is severed, so that a program keeps its code.
+//! directories, which the mounts cover, hold other people's files. They answer only for a *twin*: a mapped file that they had
+//! too at the migration, unless it is locked. So a program keeps its code.
 
 use crate::client::nodes::Side;
-use crate::client::opens::OpenFile;
 use crate::client::permissions::ACCESS_ACL;
 use crate::client::Answered;
 use crate::client::Client;
@@ -20,7 +16,6 @@ use crate::protocol::Handle;
 use crate::protocol::Outcome;
 use crate::protocol::Request;
 use crate::protocol::Target;
-use crate::protocol::NO_REPLY;
 use nix::errno::Errno;
 use pmig_relay::files::Place;
 use pmig_relay::view;
@@ -121,38 +116,6 @@ impl Client {
         Some((Outcome::Attributes(node?.attributes), Vec::new()))
     }
 
-    /// Returns the place of this host's own copy of a file that is only read.
-    fn twin(&mut self, file: &OpenFile) -> Option<Place> {
-        let (theirs, place) = (file.read_only?, self.nodes.path(file.node)?);
-        let stat = Request::Stat(Target::Path(place.clone()));
-        match self.apply_locally(NO_REPLY, stat, &[])? {
-            (Outcome::Attributes(own), _) if own.is_like(&theirs) && !own.is_directory() => {
-                Some(place)
-            }
-            _ => None,
-        }
-    }
-
-    /// Replaces an open file of the home node with this host's own copy, if there is one.
-    fn localize(&mut self, handle: Handle) {
-        let Some(mut file) = self.files.remove(&handle) else {
-            return;
-        };
-        if let Some(place) = self.twin(&file).filter(|_| file.side == Side::Home) {
-            let open = Request::Open {
-                handle,
-                target: Target::Path(place),
-                flags: libc::O_RDONLY,
-                mode: 0,
-                creator: (0, 0),
-            };
-            if let Some((Outcome::Attributes(_), _)) = self.apply_locally(NO_REPLY, open, &[]) {
-                file.side = Side::Local;
-            }
-        }
-        self.files.insert(handle, file);
-    }
-
     /// Returns whether this host answers a request once the tie is severed: it reads a twin, or the operating system.
     pub(super) fn outlasts_sever(&self, request: &Request) -> bool {
         if let Some(handle) = request.handle() {
@@ -232,8 +195,6 @@ impl Client {
         }
         self.invalidate_all();
         self.nodes.drop_numbers();
-        let handles: Vec<Handle> = self.files.keys().copied().collect();
-        handles.into_iter().for_each(|handle| self.localize(handle));
         for (id, _) in self.waiting_for_home() {
             let answer = self.try_locally(id).unwrap_or(failed(Errno::EIO));
             self.finish(id, Side::Local, answer);

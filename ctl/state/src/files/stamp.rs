@@ -12,9 +12,9 @@ use std::time::UNIX_EPOCH;
 
 /// Timestamps are coarse, and a write sets them before it changes the data.
 const MARGIN: Duration = Duration::from_millis(if cfg!(test) { 20 } else { 2000 });
-/// tmpfs, ramfs and hugetlbfs. Without writeback, a store to a mapping need not fault, and so sets no timestamp. The
-/// mapping may be gone again by the freeze.
-const IN_MEMORY: [u32; 3] = [0x0102_1994, 0x8584_58f6, 0x9584_58f6];
+/// tmpfs, ramfs, hugetlbfs, and overlayfs, which may hide one. Without writeback, a store to a mapping need not fault, and
+/// so sets no timestamp. The mapping may be gone again by the freeze.
+const IN_MEMORY: [u32; 4] = [0x0102_1994, 0x8584_58f6, 0x9584_58f6, 0x794c_7630];
 
 /// The identity, size and timestamps of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

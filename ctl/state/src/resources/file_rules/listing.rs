@@ -40,8 +40,8 @@ const MAX_NAMES: usize = 1 << 20;
 /// `XFS_DIR2_MAX_DATAPTR`. XFS has no cookie for the end, so an entry that is created later would follow the last one's.
 const XFS_END: u64 = 0xffff_ffff;
 
-/// Returns the hash of each name from `position` on, and the position after it.
-fn entries(directory: &File, mut position: u64) -> io::Result<Vec<(u64, u64)>> {
+/// Returns the hash of each name from `position` on, and the position after it. Stops once it has more than `most`.
+fn entries(directory: &File, mut position: u64, most: usize) -> io::Result<Vec<(u64, u64)>> {
     let mut all = Vec::new();
     loop {
         let some = file::entries(directory.as_fd(), position as i64)?;
@@ -55,12 +55,15 @@ fn entries(directory: &File, mut position: u64) -> io::Result<Vec<(u64, u64)>> {
             all.push((u64::from_le_bytes(hash), next));
             position = next;
         }
+        if all.len() > most {
+            return Ok(all);
+        }
     }
 }
 
 /// Returns the names from `start` on, and leaves `directory` at `position`.
-fn names(mut directory: &File, start: u64, position: u64) -> io::Result<Vec<u64>> {
-    let all = entries(directory, start);
+fn names(mut directory: &File, start: u64, most: usize, position: u64) -> io::Result<Vec<u64>> {
+    let all = entries(directory, start, most);
     directory.seek(SeekFrom::Start(position))?;
     Ok(all?.into_iter().map(|(name, _)| name).collect())
 }
@@ -93,25 +96,35 @@ pub(super) fn capture(
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => theirs()?,
         own => own?,
     };
+    let may_keep_order = is_shared(kind)
+        || tree.homefs.view().is_some()
+        || tree.copied.is_checkpoint && tree.is_hosts(path);
+    // Otherwise the first unread name decides, and the freeze need not wait for the others.
+    let most = if may_keep_order && !is_rebuilt {
+        MAX_NAMES
+    } else {
+        0
+    };
     // A position in overlayfs counts the entries that the open file has cached.
     let unread = match kind == statfs::OVERLAYFS_SUPER_MAGIC {
-        true => names(&theirs()?, position, position)?,
-        false => names(&own, position, position)?,
+        true => names(&theirs()?, position, most, position)?,
+        false => names(&own, position, most, position)?,
     };
     if unread.is_empty() {
         return Ok(Rule::Listed);
     }
-    let may_keep_order = is_shared(kind)
-        || tree.homefs.view().is_some()
-        || tree.copied.is_checkpoint && tree.is_hosts(path);
-    if is_rebuilt || !may_keep_order {
+    if unread.len() > most {
         return Ok(Rule::PartlyListed);
     }
-    let (mut read, rest) = (names(&own, 0, position)?, HashSet::<_>::from_iter(&unread));
+    let (mut read, rest) = (
+        names(&own, 0, most, position)?,
+        HashSet::<_>::from_iter(&unread),
+    );
+    let is_complete = read.len() <= most;
     read.retain(|name| !rest.contains(name));
-    Ok(match read.len() + unread.len() {
-        ..=MAX_NAMES => Rule::Listing(Listing { read, unread }),
-        _ => Rule::PartlyListed,
+    Ok(match is_complete {
+        true => Rule::Listing(Listing { read, unread }),
+        false => Rule::PartlyListed,
     })
 }
 
@@ -144,13 +157,13 @@ pub(super) fn locate(mut directory: &File, rule: &Rule, position: u64) -> io::Re
         Rule::SharedPosition => is_shared(kind).then_some(position),
         Rule::Listed if kind == statfs::XFS_SUPER_MAGIC => Some(XFS_END),
         Rule::Listed => {
-            entries(directory, 0)?;
+            entries(directory, 0, usize::MAX)?;
             Some(directory.stream_position()?)
         }
         Rule::Listing(listing) => {
             let [read, unread] = [&listing.read, &listing.unread].map(HashSet::<_>::from_iter);
             // A name that only one host has counts as created or removed during the listing.
-            let mut passed = entries(directory, 0)?;
+            let mut passed = entries(directory, 0, usize::MAX)?;
             let last = passed.iter().rposition(|(name, _)| read.contains(name));
             passed.truncate(last.map_or(0, |index| index + 1));
             let skips = passed.iter().any(|(name, _)| unread.contains(name));
