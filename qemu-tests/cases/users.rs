@@ -26,7 +26,7 @@ pub(crate) fn cases() -> Vec<Case> {
 fn add_user(guest: &Guest, name: &str, uid: u32) -> Result<()> {
     guest.run_ok(&format!(
         "grep -q ^helpers: /etc/group || echo helpers:x:2000: >>/etc/group
-        echo '{name}:x:{uid}:{uid}::/tmp:/bin/sh' >>/etc/passwd; echo '{name}:x:{uid}:' >>/etc/group
+        echo '{name}:*:{uid}:{uid}::/tmp:/bin/sh' >>/etc/passwd; echo '{name}:x:{uid}:' >>/etc/group
         sed -i 's/^\\(helpers:.*\\)/\\1,{name}/; s/:,/:/' /etc/group; id {name} | grep -q 2000"
     ))?;
     Ok(())

@@ -187,7 +187,11 @@ impl Allowance {
                     let user = user.map_err(system_error("the limits of a user"))?;
                     let (allowance, mut found) = judged(new(Some(user)))?;
                     if !is_roots {
-                        let locked = login::check(name, source);
+                        let locked = login::check(name, source).and_then(|locked| match locked {
+                            // Root may move the jobs of a listed account that has no shell.
+                            None if !survey.user.is_empty() => login::check_shell(name),
+                            locked => Ok(locked),
+                        });
                         let locked = locked.map_err(system_error("the account of a user"))?;
                         found.extend(locked.as_ref().map(Found::report));
                     }

@@ -6,20 +6,19 @@ use nix::unistd::User;
 use pmig_core::obstacle::surroundings::USER_LOCKED;
 use pmig_host::found::Found;
 use pmig_sys::command;
+use pmig_sys::gone::UnlessGone;
 use pmig_sys::pam;
+use std::fs;
 use std::io;
 use std::io::ErrorKind;
-use std::os::unix::process::CommandExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
-use std::process::Stdio;
 
 /// The hidden subcommand of pmigctl that prints the result of [`denial`] as a line of JSON.
 pub const VERB: &str = "check-login";
-/// Neither `nologin` nor `false` nor `true` exits with it.
-const PROOF: i32 = 73;
 
-/// Returns the obstacle for the user `name`, who comes from `remote_host` or is on this host already.
+/// Returns PAM's obstacle for the user `name`, who comes from `remote_host` or is on this host already.
 ///
 /// A new process asks, since a PAM module may change its caller: pam_slurm_adopt moves it into a job.
 pub fn check(name: &str, remote_host: Option<&str>) -> io::Result<Option<Found>> {
@@ -34,7 +33,7 @@ pub fn check(name: &str, remote_host: Option<&str>) -> io::Result<Option<Found>>
     }))
 }
 
-/// Returns why this host would not run a command for the user `name`.
+/// Returns why PAM would not admit the user `name`.
 pub fn denial(name: &str, remote_host: Option<&str>) -> io::Result<Option<String>> {
     let mut has_sshd = false;
     for path in ["/etc/pam.d/sshd", "/usr/lib/pam.d/sshd"] {
@@ -45,36 +44,29 @@ pub fn denial(name: &str, remote_host: Option<&str>) -> io::Result<Option<String
         true => c"sshd",
         false => c"su",
     };
-    if let Some(cause) = pam::account_denial(service, name, remote_host)? {
-        return Ok(Some(cause));
-    }
-    shell_denial(&User::from_name(name)?.ok_or(ErrorKind::NotFound)?)
+    pam::account_denial(service, name, remote_host)
 }
 
-fn shell_denial(user: &User) -> io::Result<Option<String>> {
-    let shell = match user.shell.as_os_str().is_empty() {
-        true => Path::new("/bin/sh"),
-        false => &user.shell,
+/// Returns the obstacle for the user `name` if the login shell runs no commands. It is not tried, since it would run the user's
+/// startup files as a child of the agent.
+pub fn check_shell(name: &str) -> io::Result<Option<Found>> {
+    let user = User::from_name(name)?.ok_or(ErrorKind::NotFound)?;
+    let object = format!("{name} (its login shell is {})", user.shell.display());
+    Ok((!runs_commands(&user.shell)?).then(|| Found::new(&USER_LOCKED, object)))
+}
+
+fn runs_commands(shell: &Path) -> io::Result<bool> {
+    // That stands for /bin/sh.
+    if shell.as_os_str().is_empty() {
+        return Ok(true);
+    }
+    let Some(status) = fs::metadata(shell).unless_gone()? else {
+        return Ok(false);
     };
-    let status = Command::new(shell)
-        .args(["-c", &format!("exit {PROOF}")])
-        .env_clear()
-        .current_dir("/")
-        .uid(user.uid.as_raw())
-        .gid(user.gid.as_raw())
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .status();
-    let runs_commands = match status {
-        Err(error)
-            if [ErrorKind::NotFound, ErrorKind::PermissionDenied].contains(&error.kind()) =>
-        {
-            false
-        }
-        status => status?.code() == Some(PROOF),
-    };
-    Ok((!runs_commands).then(|| format!("its login shell is {}", shell.display())))
+    let is_stub = ["nologin", "false", "true"]
+        .iter()
+        .any(|name| shell.ends_with(name));
+    Ok(status.is_file() && status.mode() & 0o111 != 0 && !is_stub)
 }
 
 #[cfg(test)]
@@ -82,25 +74,12 @@ mod tests {
     use super::*;
 
     #[test]
-    #[ignore = "needs root"]
     fn only_a_shell_that_runs_commands_admits_its_user() -> io::Result<()> {
-        let mut user = User::from_name("nobody")?.expect("an account");
         for shell in ["/bin/sh", "/bin/bash", ""] {
-            user.shell = shell.into();
-            assert_eq!(shell_denial(&user)?, None);
+            assert!(runs_commands(Path::new(shell))?, "{shell}");
         }
-        for shell in [
-            "/usr/sbin/nologin",
-            "/bin/false",
-            "/bin/true",
-            "/missing",
-            "/etc/passwd",
-        ] {
-            user.shell = shell.into();
-            assert_eq!(
-                shell_denial(&user)?,
-                Some(format!("its login shell is {shell}"))
-            );
+        for shell in ["/usr/sbin/nologin", "/bin/false", "/missing", "/etc/passwd"] {
+            assert!(!runs_commands(Path::new(shell))?, "{shell}");
         }
         Ok(())
     }

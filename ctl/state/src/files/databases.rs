@@ -167,9 +167,11 @@ pub(crate) fn describe(tree: &mut Tree, mode: CaptureMode) -> Result<(), Capture
         let search = || {
             let memory = Memory::open(image)?;
             let mut found = memory.known_ids(&fds)?;
-            // An empty file is mostly a lock file, for which no pause is lengthened.
+            // An empty file of another name is mostly a lock file, for which no pause is lengthened.
             let is_missing = |(id, file): (&FileId, &Candidate<'_>)| {
-                (file.format != Format::Empty || mode == CaptureMode::Running)
+                (file.format != Format::Empty
+                    || mode == CaptureMode::Running
+                    || is_named_like_database(file.of))
                     && !found.values().any(|known| known == id)
             };
             if files.iter().any(is_missing) {

@@ -116,7 +116,7 @@ impl<'a> Memory<'a> {
         Ok(found)
     }
 
-    /// Searches the anonymous pages for the pairs of the files `fds`, until each has its `unixFile`.
+    /// Searches the anonymous pages for the pairs of the files `fds`, until each file has one.
     pub(super) fn search_ids(
         &self,
         fds: &BTreeMap<u32, FileId>,
@@ -148,7 +148,8 @@ impl<'a> Memory<'a> {
                     (range.start + (index * WORD) as u64).wrapping_sub((POINTERS * WORD) as u64);
                 if let Some(stored) = self.prove(address, fd, id)? {
                     found.insert(stored, id);
-                    missing.remove(&fd);
+                    // All connections of a process share the pair.
+                    missing.retain(|_, other| *other != id);
                     self.remember(fd, address);
                 }
             }

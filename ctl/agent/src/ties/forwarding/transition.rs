@@ -103,7 +103,14 @@ fn take_sockets(table: &TieTable, outlet: &mut Outlet, plan: ForwardingPlan) -> 
                     &table.failures,
                     format!("a connection of the container is reset: {error}"),
                 );
-                net::disconnect(socket.as_fd())?;
+                // In repair mode it would send no reset.
+                let reset =
+                    listener::resume(socket.as_fd()).and_then(|()| net::disconnect(socket.as_fd()));
+                if let Err(error) = reset {
+                    outlet
+                        .record
+                        .report(&table.failures, format!("cannot reset it: {error}"));
+                }
             }
             Some(Ok(None)) | None => {}
         }
