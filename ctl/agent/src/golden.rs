@@ -1,9 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The files that release 0.3.0 wrote, for tests of private types. `ctl/tests/released` tests the public ones.
 
-#[path = "../../tests/released/covers.rs"]
-mod covers;
-
+use crate::covers;
 use pmig_proto::Schema;
 use serde::de::DeserializeOwned;
 use serde::Serialize;

@@ -19,3 +19,10 @@ pub mod surroundings;
 pub mod symlinks;
 pub mod view;
 pub mod workload;
+
+#[cfg(test)]
+#[path = "../../tests/released/covers.rs"]
+mod covers;
+#[cfg(test)]
+#[path = "../../tests/released/records.rs"]
+mod released_records;

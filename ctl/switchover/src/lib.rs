@@ -48,3 +48,10 @@ pub use records::Rival;
 pub use records::Workloads;
 pub use retention::Ages;
 pub use retention::Custody;
+
+#[cfg(test)]
+#[path = "../../tests/released/covers.rs"]
+mod covers;
+#[cfg(test)]
+#[path = "../../tests/released/records.rs"]
+mod released_records;

@@ -129,6 +129,14 @@ mod tests {
     const FLAGS: &str = r#"{"schema":1,"copies":"update","bandwidth":50,"severs":true}"#;
 
     #[test]
+    fn the_flags_of_release_0_17_0_open_whole() {
+        assert_eq!(
+            crate::released_records::whole::<Flags>("recall", "flags"),
+            [Flags::default()]
+        );
+    }
+
+    #[test]
     fn tickets_and_flags_keep_their_format() -> io::Result<()> {
         let directory = tempfile::tempdir()?;
         let id = "0102030405060708090a0b0c0d0e0f10";

@@ -119,3 +119,11 @@ fn the_format_of_a_record_is_stable() {
         golden
     );
 }
+
+#[test]
+fn the_records_of_release_0_17_0_open_whole() {
+    assert_eq!(
+        crate::released_records::whole::<Entry>("set-aside", "json").len(),
+        2
+    );
+}

@@ -540,3 +540,11 @@ fn the_fields_of_release_0_7_0_keep_their_format() -> io::Result<()> {
     assert_eq!(serde_json::to_string(&SCHEMA.tag(&residence))?, second);
     Ok(())
 }
+
+#[test]
+fn the_residences_of_release_0_17_0_open_whole() {
+    assert_eq!(
+        crate::released_records::whole::<Residence>("workloads", "json").len(),
+        5
+    );
+}

@@ -326,6 +326,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_records_of_release_0_17_0_open_whole() {
+        let outlets: Vec<OutletRecord> = crate::released_records::whole("forwarding", OUTLET);
+        let inlets: Vec<Inlet> = crate::released_records::whole("forwarding", INLET);
+        assert_eq!((outlets.len(), inlets.len()), (1, 1));
+        assert_eq!(
+            (outlets[0].pid, inlets[0].forwarder.pid),
+            (1_000_960, 2_000_623)
+        );
+    }
+
+    #[test]
     fn records_keep_their_format() -> io::Result<()> {
         let (first, second) = include_str!("golden-1.json")
             .trim()
