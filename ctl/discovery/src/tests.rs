@@ -703,10 +703,7 @@ fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
     assert!(item(&found, uploads).digest.is_some());
     assert_eq!(
         objects(&found, "data-unclaimed"),
-        [
-            queue,
-            "/var/lib/wiki (its account owns /var/lib/wiki/pages/1)"
-        ]
+        ["/var/lib/wiki (its account owns /var/lib/wiki/pages/1)"]
     );
 
     host.overrides.added = paths(&format!("{uploads} /var/lib/wiki"));
@@ -717,7 +714,7 @@ fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
         summary(&first)[2..],
         ["Moved /var/lib/web", "Moved /var/www"]
     );
-    assert_eq!(objects(&first, "data-unclaimed"), [queue]);
+    assert!(objects(&first, "data-unclaimed").is_empty());
     assert_eq!(summary(&second)[2], format!("Moved {uploads}"));
 
     host.overrides.excluded = std::mem::take(&mut host.overrides.added);
@@ -743,7 +740,7 @@ fn files_of_its_account_that_nothing_names_are_in_doubt_or_noted() {
 
 #[test]
 #[ignore = "needs root"]
-fn files_that_a_service_can_read_are_noted_whoever_owns_them() {
+fn files_that_a_service_can_only_read_get_no_note() {
     let mut host = Fixture::new();
     host.install("tool", "", "/var/lib/tool/ /var/lib/tool/shipped");
     host.create(
@@ -751,29 +748,14 @@ fn files_that_a_service_can_read_are_noted_whoever_owns_them() {
         "/queue /root/.bashrc /root/.app/state /var/lib/tool/state",
     );
     host.create(DB, "/srv/closed/file /srv/open/file");
-    for (list, mode) in [
-        ("/queue /root /srv/closed", 0o700),
-        ("/srv/closed/file /srv/open /srv/open/file", 0o755),
-    ] {
-        for path in list.split(' ') {
-            fs::set_permissions(host.place(path), fs::Permissions::from_mode(mode))
-                .expect("a mode");
-        }
-    }
     host.start("plain.service", &[WWW], &[]);
     host.start("super.service", &[0], &[]);
-    let open = "/srv/open (it can read /srv/open/file)";
-    assert_eq!(
-        objects(&host.discover("plain.service"), "data-unclaimed"),
-        [open]
-    );
+    assert!(objects(&host.discover("plain.service"), "data-unclaimed").is_empty());
     assert_eq!(
         objects(&host.discover("super.service"), "data-unclaimed"),
         [
             "/queue (its account owns /queue)",
             "/root (its account owns /root/.app/state)",
-            "/srv/closed (it can read /srv/closed/file)",
-            open,
             "/var/lib/tool (its account owns /var/lib/tool/state)"
         ]
     );
@@ -830,49 +812,17 @@ fn a_reserved_name_within_data_is_noted() {
 
 #[test]
 #[ignore = "needs root"]
-fn scratch_files_markers_and_files_behind_an_acl_are_noted() {
+fn scratch_files_and_markers_are_noted() {
     let mut host = Fixture::new();
     host.create(0, "/tmp/ /tmp/other /var/tmp/ /var/tmp/systemd-private-1/");
     host.create(WWW, "/var/tmp/queue/1 /var/tmp/systemd-private-1/moves");
     host.create(WWW, "/opt/tool/marker");
     fs::write(host.place("/opt/tool/marker"), "").expect("emptied");
-    host.create(0, "/srv/granted /srv/denied");
-    for path in ["/srv/granted", "/srv/denied"] {
-        fs::set_permissions(host.place(path), fs::Permissions::from_mode(0o640)).expect("a mode");
-    }
-    // `u::rw,u:WWW:r,g::r,m::r,o::`, as `posix_acl_xattr_entry`.
-    let entries = [
-        (1u16, 6u16, 0),
-        (2, 4, WWW),
-        (4, 4, 0),
-        (0x10, 4, 0),
-        (0x20, 0, 0),
-    ];
-    let mut acl = 2u32.to_le_bytes().to_vec();
-    for (tag, permissions, id) in entries {
-        acl.extend(
-            [
-                &tag.to_le_bytes()[..],
-                &permissions.to_le_bytes(),
-                &id.to_le_bytes(),
-            ]
-            .concat(),
-        );
-    }
-    let flags = rustix::fs::XattrFlags::empty();
-    rustix::fs::setxattr(
-        host.place("/srv/granted"),
-        "system.posix_acl_access",
-        &acl,
-        flags,
-    )
-    .expect("an ACL");
     host.start("plain.service", &[WWW], &[]);
     assert_eq!(
         objects(&host.discover("plain.service"), "data-unclaimed"),
         [
             "/opt/tool (its account owns /opt/tool/marker)",
-            "/srv/granted (it can read /srv/granted)",
             "/var/tmp (its account owns /var/tmp/queue/1)"
         ]
     );

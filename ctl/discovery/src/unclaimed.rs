@@ -17,7 +17,6 @@ use crate::Discovery;
 use pmig_core::obstacle::source::DATA_UNCLAIMED;
 use pmig_host::found::Found;
 use pmig_host::workload::DataItem;
-use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::collections::VecDeque;
@@ -58,8 +57,6 @@ struct Area {
 struct DataFile {
     path: PathBuf,
     uid: u32,
-    /// By the [`Reader`], which can also reach it within its area.
-    is_readable: bool,
     is_empty: bool,
 }
 
@@ -67,7 +64,6 @@ struct DataFile {
 #[derive(Default)]
 struct Reader {
     uids: BTreeSet<u32>,
-    gids: BTreeSet<u32>,
 }
 
 impl Reader {
@@ -78,7 +74,6 @@ impl Reader {
         for process in &service.processes {
             if process.uid != 0 || !has_workers {
                 reader.uids.insert(process.uid);
-                reader.gids.extend(&process.gids);
             }
         }
         reader
@@ -91,20 +86,6 @@ impl Reader {
     /// Returns whether `uid` is an unprivileged one of its own.
     fn is_account(&self, uid: u32) -> bool {
         uid != 0 && self.uids.contains(&uid)
-    }
-
-    /// Returns whether it may be able to read a file, or search a directory. With an ACL, the group's bits are its mask.
-    fn may_use(&self, path: &Path, inode: &Metadata) -> bool {
-        let bit: u32 = if inode.is_dir() { 0o1 } else { 0o4 };
-        let may_have_acl = || {
-            let size = rustix::fs::lgetxattr(path, "system.posix_acl_access", &mut [0u8; 0][..]);
-            !matches!(size, Err(Errno::NODATA | Errno::OPNOTSUPP))
-        };
-        self.is_root()
-            || self.uids.contains(&inode.uid())
-            || inode.mode() & bit != 0
-            || inode.mode() & (bit << 3) != 0
-                && (self.gids.contains(&inode.gid()) || may_have_acl())
     }
 }
 
@@ -167,9 +148,9 @@ impl Area {
         // What root keeps there is the state of the operating system, or of a service that runs as root.
         let skips_root =
             self.is_packaged && !reader.is_root() && !self.path.starts_with("/var/www");
-        let mut pending = VecDeque::from([(self.path.clone(), true)]);
+        let mut pending = VecDeque::from([self.path.clone()]);
         for _ in 0..limit {
-            let Some((path, is_reachable)) = pending.pop_front() else {
+            let Some(path) = pending.pop_front() else {
                 break;
             };
             if is_claimed(&path)
@@ -183,18 +164,15 @@ impl Area {
             let Some(inode) = host.lstat(&path)? else {
                 continue;
             };
-            let is_readable = is_reachable && reader.may_use(&host.reach(&path), &inode);
             let uid = inode.uid();
             let counts = reader.is_account(uid)
                 || !self.is_scratch && inode.len() > 0 && (uid != 0 || !skips_root);
             if inode.is_dir() {
-                let children = host.children(&path)?.into_iter();
-                pending.extend(children.map(|child| (child, is_readable)));
+                pending.extend(host.children(&path)?);
             } else if inode.is_file() && counts {
                 self.files.push(DataFile {
                     path,
                     uid,
-                    is_readable,
                     is_empty: inode.len() == 0,
                 });
             }
@@ -264,7 +242,6 @@ fn system_areas(
     let file = |(path, inode): (PathBuf, Metadata)| DataFile {
         path,
         uid: inode.uid(),
-        is_readable: true,
         is_empty: inode.len() == 0,
     };
     let area = |(path, files): (PathBuf, Vec<_>)| Area {
@@ -287,7 +264,7 @@ pub(crate) fn of_host(host: &Host, is_claimed: &dyn Fn(&Path) -> bool) -> io::Re
     Ok(areas.into_iter().map(|area| area.path).collect())
 }
 
-/// Finds the files outside the `known` paths that a service owns or can read. Those of its system account are claimed in doubt,
+/// Finds the files outside the `known` paths that a service owns. Those of its system account are claimed in doubt,
 /// unless they are empty, in a package's directory or in [`SCRATCH`]. The others are more often another program's, and get notes.
 pub(crate) fn of_service(
     host: &Host,
@@ -296,7 +273,6 @@ pub(crate) fn of_service(
     known: &[&Path],
 ) -> io::Result<(Vec<Claim>, Vec<Found>)> {
     let (mut claims, mut notes) = (Vec::<Claim>::new(), Vec::new());
-    let uids = BTreeSet::from_iter(service.processes.iter().map(|process| process.uid));
     let reader = Reader::of(service);
     let claimed = BTreeSet::from_iter(known.iter().map(|path| path.as_os_str()));
     let is_known = |path: &Path| {
@@ -310,7 +286,6 @@ pub(crate) fn of_service(
         for DataFile {
             path: file,
             uid,
-            is_readable,
             is_empty,
         } in &area.files
         {
@@ -323,10 +298,8 @@ pub(crate) fn of_service(
                 if SKELETON.contains(&name_of(file)) {
                     continue;
                 }
-                if uids.contains(uid) {
+                if reader.uids.contains(uid) {
                     cause.get_or_insert_with(|| format!("its account owns {}", file.display()));
-                } else if *is_readable {
-                    cause.get_or_insert_with(|| format!("it can read {}", file.display()));
                 }
             } else if !claims.iter().any(|claim| claim.item.covers(file)) {
                 let around = area.around(file, known);
