@@ -52,6 +52,8 @@ def migrations() -> None:
     job.options = "--accept inotify-leaves"
     job.move(1, "parent", "pipe")
     job("socket.gethostname()", "node2")
+    job.options = ""
+    job.come_home()
     job.end()
 
     overlay = f"mount -t overlay none -o lowerdir=/usr/share/common-licenses,upperdir={WORK}/upper,workdir={WORK}/work /mnt"
@@ -69,9 +71,10 @@ def migrations() -> None:
 
     for host in (0, 1):
         run(host, "mount -t virtiofs shared /mnt")
-    for path, expected in (("/mnt/lock", {"file-lock-leaves"}), (f"{WORK}/lock", set())):
+    lost = {"file-lock-leaves"}
+    for path, options, expected in (("/mnt/lock", "", lost), (f"{WORK}/lock", "", set()), (f"{WORK}/lock", "--copy-files", lost)):
         pid = detached(f"import fcntl; fcntl.flock(lock := open('{path}', 'w'), fcntl.LOCK_EX)")
-        assert refusals(f"explain --to node2 {pid}") == expected
+        assert refusals(f"explain --to node2 {options} {pid}") == expected
         run(0, f"kill {pid}")
         until(0, f"test ! -e /proc/{pid}")
     for host in (0, 1):

@@ -36,13 +36,10 @@ pub(crate) fn enforce(
 /// Does that for a migration.
 pub(crate) fn enforce_plan(all: &mut [ObstacleReport], plan: &Plan) {
     let mut implied = Vec::new();
-    // Nothing stays on a drained host that could change a file.
-    implied.extend(
-        plan.options
-            .home
-            .is_drain()
-            .then_some(&source::INOTIFY_LEAVES),
-    );
+    // Nothing stays on a drained host that could change or lock a file.
+    if plan.options.home.is_drain() {
+        implied.extend([&source::INOTIFY_LEAVES, &source::FILE_LOCK_LEAVES]);
+    }
     if plan.options.home == HomeMode::Sever {
         implied.extend([&source::DIRECTORY_STAYS, &source::LOCAL_SERVICES]);
     }

@@ -60,7 +60,7 @@ pub enum FrameError {
     /// The peer speaks another version.
     #[error(
         "the peer speaks version {0} of the protocol, this host version {VERSION}: \
-         install the same release of pmig on both hosts, which restarts their agents and disturbs no process"
+         install the same release of pmig on both hosts, soon: moved jobs and forwarded clients wait for that"
     )]
     Version(u16),
     /// The message kind is not valid at this point.

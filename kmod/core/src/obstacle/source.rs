@@ -580,7 +580,7 @@ obstacles! {
         "try again when the program has released it";
     FILE_LOCK_LEAVES, Risk, Source, "F17", "file-lock-leaves",
         "a lock would no longer keep out the processes on this host: {object}",
-        "keep the file on a file system that shares locks between hosts, such as NFS without nolock";
+        "let the job visit, without --copy-files, or keep the file on a network file system that shares locks";
     NO_PATH, Refusal, Source, "F1", "path-too-long",
         "the path of {object} is longer than PATH_MAX",
         "use shorter directory names";

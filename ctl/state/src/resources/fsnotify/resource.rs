@@ -86,7 +86,8 @@ fn watches_shared_files(tree: &Tree) -> bool {
             || tree.copied.contains(path)
             || deleted_file(path).is_some()
     };
-    !tree.is_managed() && paths.any(|path| !is_own(path))
+    // The watches of a visitor already see only its own changes.
+    !tree.is_managed() && tree.homefs.client.is_none() && paths.any(|path| !is_own(path))
 }
 
 fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {

@@ -1,26 +1,29 @@
 // SPDX-License-Identifier: GPL-2.0
-//! Finds the locks on files that both hosts can write, but whose file system keeps each host's locks to itself.
+//! Finds the locks that would stop keeping out the processes that stay.
 
+use crate::image::homefs::KINDS;
 use crate::image::process::Image;
 use crate::image::tree::Tree;
 use pmig_core::obstacle::source::FILE_LOCK_LEAVES;
 use pmig_host::found::Found;
 use pmig_host::paths::path_of;
 use pmig_sys::procfs::mountinfo;
+use pmig_wire::file::open;
 use std::collections::BTreeSet;
 
-/// Returns a risk for each such file.
+/// The JVM locks a file of its own there.
+const PRIVATE: &[u8] = b"/tmp/hsperfdata_";
+
+/// Returns a risk for each such file: one on a network file system that keeps each host's locks to itself, or a local one that a
+/// job has locked whole, as `flock(1)` does against a second instance. A lock on a range guards only data, which is copied.
 pub(super) fn obstacles(tree: &Tree) -> Vec<Found> {
     let tables = tree.processes.iter().flat_map(Image::tables);
     let locks = tables
         .flat_map(|table| table.locks)
         .chain(&tree.detached_locks);
-    let locked: BTreeSet<_> = locks
-        .filter_map(|lock| tree.file(lock.file.get()))
-        .filter(|file| !tree.homefs.serves(&file.path))
-        .map(|file| (path_of(&file.path), file.file.device.get()))
-        .collect();
-    if locked.is_empty() {
+    let locks = locks.filter_map(|lock| Some((lock, tree.file(lock.file.get())?)));
+    let locks = Vec::from_iter(locks.filter(|(_, file)| !tree.homefs.serves(&file.path)));
+    if locks.is_empty() {
         return Vec::new();
     }
     // Unlike statfs, the mount table answers while a server hangs.
@@ -33,15 +36,28 @@ pub(super) fn obstacles(tree: &Tree) -> Vec<Found> {
             )]
         }
     };
-    let is_local = |device: u64| {
+    let mut unguarded = BTreeSet::new();
+    for (lock, file) in locks {
+        let device = file.file.device.get();
         let device = format!("{}:{}", libc::major(device), libc::minor(device));
-        mounts.iter().any(|mount| {
-            mount.device == device && has_local_locks(&mount.kind, &mount.file_system_options)
-        })
-    };
-    let unguarded = locked.into_iter().filter(|(_, device)| is_local(*device));
+        let is_lost = match mounts.iter().find(|mount| mount.device == device) {
+            Some(mount) if has_local_locks(&mount.kind, &mount.file_system_options) => true,
+            Some(mount) if KINDS.contains(&mount.kind.as_str()) => false,
+            _ => {
+                let is_own = tree.is_managed()
+                    || tree.is_private(&file.path)
+                    || file.has(open::UNLINKED)
+                    || file.path.starts_with(PRIVATE);
+                !is_own
+                    && lock.exclusive.get() != 0
+                    && (lock.start.get(), lock.last.get()) == (0, u64::MAX)
+            }
+        };
+        unguarded.extend(is_lost.then(|| path_of(&file.path)));
+    }
     unguarded
-        .map(|(path, _)| Found::new(&FILE_LOCK_LEAVES, path.display()))
+        .iter()
+        .map(|path| Found::new(&FILE_LOCK_LEAVES, path.display()))
         .collect()
 }
 

@@ -407,3 +407,14 @@ pub(super) fn socket_ties<'a>(
         files: vec![of.id()],
     })
 }
+
+/// Returns whether `peer` names a server for which the destination's would be no substitute. Each host has its own systemd,
+/// D-Bus and name services.
+pub(super) fn is_local_server(peer: &[u8]) -> bool {
+    const OF_EVERY_HOST: [&str; 4] = ["/run/dbus/", "/run/nscd/", "/run/systemd/", "/lib/sss/"];
+    let path = peer.strip_prefix(b"/var").unwrap_or(peer);
+    !peer.is_empty()
+        && !OF_EVERY_HOST
+            .iter()
+            .any(|top| path.starts_with(top.as_bytes()))
+}

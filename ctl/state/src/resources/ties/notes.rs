@@ -3,6 +3,7 @@
 
 use crate::image::ties::TiesImage;
 use crate::image::tree::Tree;
+use crate::resources::ties::find;
 use crate::resources::ties::listeners;
 use pmig_core::obstacle::destination::PID_TAKEN;
 use pmig_core::obstacle::source;
@@ -94,12 +95,16 @@ pub fn of(tree: &Tree, image: &TiesImage) -> Vec<Found> {
             (_, None) => continue,
             (Endpoint::Terminal { .. }, Some(name)) => format!("the terminal of {name}"),
             (Endpoint::Tcp([local, peer]) | Endpoint::Udp([local, peer]), Some(name)) => {
-                has_services |= peer.ip().to_canonical().is_loopback();
+                let is_accepted = tree
+                    .inet_sockets
+                    .iter()
+                    .any(|end| end.is_listening() && end.own().port() == local.port());
+                has_services |= peer.ip().to_canonical().is_loopback() && !is_accepted;
                 format!("{name} ({local} to {peer})")
             }
             (Endpoint::Listener { address, .. }, Some(name)) => format!("{name} ({address})"),
             (Endpoint::Unix { names, .. }, Some(name)) => {
-                has_services |= !names[1].is_empty();
+                has_services |= find::is_local_server(&names[1]);
                 name
             }
             (Endpoint::Pipe { .. }, Some(name)) => name,

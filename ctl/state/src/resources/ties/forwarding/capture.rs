@@ -419,8 +419,6 @@ impl Lifter<'_> {
         stranded.retain(|_, why| **why != source::ADDRESS_CHANGES);
         let forwarded = self.circumstances.forwarded.as_deref().unwrap_or_default();
         let forwarded: HashSet<&Endpoint> = forwarded.iter().collect();
-        let listeners = tree.inet_sockets.iter().filter(|end| end.is_listening());
-        let ports: HashSet<u16> = listeners.map(|end| end.own().port()).collect();
         for end in &tree.inet_sockets {
             let endpoint = find::endpoint_of(end);
             let is_forwarded = endpoint
@@ -454,11 +452,6 @@ impl Lifter<'_> {
             } else if !end.has_peer() {
                 self.image.get_or_insert_with(TiesImage::forwarded);
             } else if let Some(endpoint) = endpoint {
-                if end.peer().ip().to_canonical().is_loopback()
-                    && !ports.contains(&end.own().port())
-                {
-                    self.note(Found::process(&source::LOCAL_SERVICES));
-                }
                 let object = format!("the connection of {} with {}", end.own(), end.peer());
                 self.relay(end.id(), endpoint, object, is_reset)?;
                 self.plan.translated.extend(translated);
@@ -472,7 +465,7 @@ impl Lifter<'_> {
             let (Some(end), Endpoint::Unix { names, .. }) = (end, &tie.endpoint) else {
                 continue;
             };
-            if !names[1].is_empty() {
+            if find::is_local_server(&names[1]) {
                 self.note(Found::process(&source::LOCAL_SERVICES));
             }
             let name = names.iter().find(|name| !name.is_empty());
