@@ -4,7 +4,6 @@
 
 use crate::api::RecallNotes;
 use crate::api::RelayFailure;
-use pmig_core::obstacle::destination::DATA_OVERWRITTEN;
 use pmig_core::obstacle::destination::SHARE_SERVED;
 use pmig_core::obstacle::source::FILE_NOT_COPIED;
 use pmig_host::found::Found;
@@ -12,7 +11,6 @@ use pmig_proto::printable;
 use pmig_proto::MigrationReport;
 use pmig_proto::ObstacleReport;
 use pmig_proto::PagesSent;
-use pmig_proto::Progress;
 use pmig_proto::Ready;
 use pmig_proto::CAME_HOME;
 
@@ -21,24 +19,6 @@ const RUNS_AS: &str = " runs there as ";
 
 /// Follows the name in the note on a member of a group that has passed a dry run.
 pub(crate) const IS_MOVABLE: &str = " can be moved";
-
-/// Begins a phase in the client's progress that is a warning instead, which cannot wait for the report.
-pub const WARNING: &str = "warning: ";
-
-/// Returns the warnings among the notes of an admission.
-pub(crate) fn warnings(notes: &[ObstacleReport]) -> Vec<Progress> {
-    let urgent = notes
-        .iter()
-        .filter(|note| note.code == DATA_OVERWRITTEN.code);
-    urgent
-        .map(|note| {
-            Progress::Phase(format!(
-                "{WARNING}{}; `set-aside --take-back` is impossible there if this move breaks off",
-                note.message
-            ))
-        })
-        .collect()
-}
 
 /// Begins a destination's note that is an object of `share-served`.
 pub(crate) const SERVED: &str = "the home node serves ";
@@ -215,18 +195,6 @@ fn member(note: &str) -> Option<(String, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_an_overwritten_copy_is_announced() {
-        let notes = [
-            &pmig_core::obstacle::destination::DATA_DISPLACED,
-            &DATA_OVERWRITTEN,
-        ]
-        .map(|obstacle| Found::new(obstacle, "/srv/db").report());
-        assert!(
-            matches!(&warnings(&notes)[..], [Progress::Phase(text)] if text.starts_with(WARNING) && text.contains("copy of /srv/db"))
-        );
-    }
 
     #[test]
     fn a_homecoming_travels_as_a_note() {

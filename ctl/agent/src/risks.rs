@@ -87,6 +87,7 @@ mod tests {
             "directory-not-served",
             "directory-local",
             "new-connections-local",
+            "service-missing",
             "share-assumed",
         ] {
             assert!(risks.iter().any(|risk| risk.code == code), "{code}");

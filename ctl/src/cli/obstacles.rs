@@ -64,8 +64,7 @@ pub(crate) fn refusals(obstacles: &[ObstacleReport]) -> Vec<Paragraph<'_>> {
 
 fn paragraphs<'a>(obstacles: impl Iterator<Item = &'a ObstacleReport>) -> Vec<Paragraph<'a>> {
     let remedy = |obstacle: &'a ObstacleReport| {
-        // Only the hint of this note says what is at stake.
-        if obstacle.refuses() || obstacle.code == destination::DATA_OVERWRITTEN.code {
+        if obstacle.refuses() {
             GIVEN.remedy(obstacle)
         } else {
             ""

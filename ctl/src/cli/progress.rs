@@ -6,7 +6,6 @@ use indicatif::HumanDuration;
 use indicatif::ProgressBar;
 use indicatif::ProgressDrawTarget;
 use indicatif::ProgressStyle;
-use pmig_agent::outcome::WARNING;
 use pmig_sys::sync::lock;
 use std::io;
 use std::io::IsTerminal;
@@ -127,13 +126,6 @@ impl Progress {
     pub fn show(&self, event: pmig_proto::Progress) {
         match event {
             pmig_proto::Progress::Started(migration) => tracing::info!(%migration, "started"),
-            pmig_proto::Progress::Phase(text) if text.starts_with(WARNING) && !self.silent => {
-                let write = || drop(writeln!(io::stderr(), "pmigctl: {text}"));
-                match &self.bar {
-                    Some(bar) => bar.suspend(write),
-                    None => write(),
-                }
-            }
             pmig_proto::Progress::Phase(name) => self.phase(&name),
             pmig_proto::Progress::Round {
                 number,

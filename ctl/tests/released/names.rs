@@ -8,11 +8,14 @@ use pmig_proto::Failure;
 use pmig_proto::FailureCode;
 use serde_json::json;
 
-/// Notes that are no longer reported. Their codes are not reused.
-const RETIRED: [&str; 5] = [
+/// Obstacles that no longer occur. Their codes are not reused.
+const RETIRED: [&str; 8] = [
+    "data-overwritten",
     "file-description-parted",
     "log-changes",
     "netlink-leaves",
+    "service-hooks",
+    "service-hooks-missing",
     "tun-leaves",
     "unix-maker-gone",
 ];

@@ -72,13 +72,12 @@ fn ask_all(agent: &Agent, workloads: &Workloads) -> io::Result<Vec<Conflict>> {
         match ask(agent, &workload, &rival) {
             Ok(standing) => workloads.hear_rival(&workload.name, &rival, standing)?,
             // It is back, and cannot say that it has given its copy up.
-            Err(failure)
-                if matches!(
-                    failure.code,
-                    FailureCode::PeerVersion | FailureCode::Forbidden
-                ) =>
-            {
+            Err(failure) if failure.code == FailureCode::Forbidden => {
                 workloads.hear_rival(&workload.name, &rival, Standing::Owned)?;
+            }
+            // It answers once both hosts are upgraded.
+            Err(failure) if failure.code == FailureCode::PeerVersion => {
+                tracing::warn!(%failure, host = rival.host, name = workload.name, "cannot tell whether that host runs it too");
             }
             Err(failure) => tracing::debug!(%failure, host = rival.host, "still lost"),
         }

@@ -107,13 +107,6 @@ impl<'a> Phases<'a> {
         (self.observer)(progress);
     }
 
-    /// Shows the client those of `notes` that cannot wait for the report.
-    pub(crate) fn warn(&self, notes: &[pmig_proto::ObstacleReport]) {
-        for warning in crate::outcome::warnings(notes) {
-            (self.observer)(warning);
-        }
-    }
-
     /// Returns the total time of the phases so far, in microseconds.
     pub(crate) fn total_us(&self) -> u64 {
         self.times.iter().map(|one| one.time_us).sum()

@@ -205,9 +205,6 @@ obstacles! {
     DATA_DISPLACED, Note, Destination, "F2", "data-displaced",
         "the destination's own {object} is set aside until the workload leaves",
         "nothing to do";
-    DATA_OVERWRITTEN, Note, Destination, "F2", "data-overwritten",
-        "the destination has no room to keep its earlier copy of {object}, and updates it in place",
-        "free space there, or `set-aside --take-back` is impossible if this move breaks off";
     PACKAGE_MISSING, Refusal, Destination, "T20", "package-missing",
         "the destination lacks packages of the service: {object}",
         "install them there, and stop their services";
@@ -274,15 +271,12 @@ obstacles! {
     MOUNT_UNVERIFIED, Note, Destination, "O19", "mount-unverified",
         "the files in the bind mount {object} are not compared with those at the checkpoint",
         "nothing to do if the container can go on with the files that are there now";
-    SERVICE_MISSING, Note, Destination, "T20", "service-missing",
-        "systemd on the destination cannot take over {object}: its processes will run outside the unit",
-        "install the same service on the destination, and leave it stopped";
+    SERVICE_MISSING, Risk, Destination, "T20", "service-missing",
+        "systemd on the destination cannot take over {object}: its processes would run outside a unit",
+        "create a unit of that name on the destination, and leave it stopped";
     SERVICE_UNAVAILABLE, Refusal, Destination, "T20", "service-unavailable",
         "the unit {object} is missing, masked or running on the destination",
         "install or unmask it there, and leave it stopped";
-    HOOKS_MISSING, Refusal, Destination, "T20", "service-hooks-missing",
-        "systemd on the destination cannot take over {object}, so its hooks (OnSuccess=, ExecStopPost= …) never run",
-        "install the same service on the destination, and leave it stopped";
     CONTAINER_TOOL, Refusal, Destination, "O19", "container-tool",
         "the container's engine on the destination cannot take it over: {object}",
         "install and start the same engine on the destination";

@@ -88,7 +88,7 @@ obstacles! {
         "add --with-data, or keep that directory as it is until the restore";
     DATA_REMAINS, Note, Source, "F2", "data-remains",
         "the old data is not set aside yet: {object}",
-        "remove that cause; the agent retries every ten minutes";
+        "remove that cause; the agent retries by itself";
     DATA_IMMOVABLE, Refusal, Source, "F2", "data-immovable",
         "the data in {object} cannot be replicated",
         "remove that cause, or copy it yourself and name it with --leave-dir";
@@ -113,12 +113,9 @@ obstacles! {
     SERVICE_TRIGGERED, Refusal, Source, "T20", "service-triggered",
         "{object} would start the service again on this host after the migration",
         "stop it (systemctl stop --job-mode=ignore-requirements UNIT) or remove its Upholds=; start it there afterwards";
-    SERVICE_HOOKS, Note, Source, "T20", "service-hooks",
-        "the exit hooks of {object} (OnSuccess=, ExecStopPost= …) will be those of its unit on the destination",
-        "give that unit the same hooks";
     USER_SERVICE, Refusal, Source, "T20", "user-service",
-        "{object} is a systemd user service, which systemd would restart or run hooks for after the migration",
-        "remove that setting (systemctl --user edit --full NAME), or run it as a system service with User=";
+        "{object} is a systemd user service, which systemd would start again or run hooks for after the migration",
+        "disable it or remove that setting (systemctl --user), or run it as a system service with User=";
     CONTAINER_MOVES, Note, Source, "O19", "container-moves",
         "{object} is migrated: it and its volumes are removed from its engine here and added on the destination",
         "nothing to do; `pmigctl set-aside` lists the files that this host keeps, and journal logs stay here";

@@ -247,7 +247,6 @@ impl SourceRun<'_> {
         if self.plan.dry_run {
             return Ok(self.end_dry_run(peer, bytes, obstacles));
         }
-        self.phases.warn(&obstacles);
         let streams = self
             .plan
             .streams
