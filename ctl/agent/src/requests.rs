@@ -193,8 +193,8 @@ removed.and_then(list).map(Reply::Schedules)
         (Request::Ties, None) => Ok(Reply::Ties(ties::requests::list(agent))),
         (Request::RelayFailures, None) => Ok(Reply::RelayFailures(ties::requests::failures(agent))),
         (Request::Sever(pid), None) => ties::requests::sever(agent, pid).map(|()| Reply::Severed),
-        (Request::Recall, None) => return recall::home::serve(agent, &mut stream, false),
-        (Request::PlanRecall, None) => return recall::home::serve(agent, &mut stream, true),
+        (Request::Recall, None) => return recall::home::serve(agent, &mut stream, false, &extension.accepted),
+        (Request::PlanRecall, None) => return recall::home::serve(agent, &mut stream, true, &extension.accepted),
         (Request::Away, None) => away::list(agent).map(Reply::Away).map_err(pmig_proto::system_error("the ownership records")),
         (Request::Cancel(name), None) => agent.cancel(&name).map(Reply::Cancelled),
         (Request::Relay(peer), None) => {

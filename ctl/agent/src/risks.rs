@@ -52,6 +52,18 @@ pub(crate) fn enforce_plan(all: &mut [ObstacleReport], plan: &Plan) {
     enforce(all, accepted, &implied);
 }
 
+/// Returns what a recall accepts: the `accepted` codes, and the risks that were taken on the way out and that the way back ends.
+pub(crate) fn of_recall(accepted: &[String]) -> Vec<String> {
+    let undone = [
+        &destination::APPARMOR_DIFFERS,
+        &source::FILE_LOCK_LEAVES,
+        &source::OVERLAY_MOVES,
+        &source::PACKET_LEAVES,
+    ];
+    let undone = undone.iter().map(|risk| risk.code.to_owned());
+    undone.chain(accepted.iter().cloned()).collect()
+}
+
 /// Returns the risk that cannot be judged between different kernels: each gets its own compilation of one AppArmor profile.
 pub(crate) fn of_kernels(all: &[ObstacleReport]) -> Option<&'static Obstacle> {
     has(all, &destination::KERNEL_BUILD).then_some(&destination::APPARMOR_DIFFERS)
@@ -127,6 +139,14 @@ mod tests {
             vec!["socket".into()])
         .refuses());
         assert!(!judged(&[&source::TIE_PIPE], |_| {}).refuses());
+    }
+
+    #[test]
+    fn a_recall_accepts_what_it_undoes_and_what_it_is_told() {
+        let recalls = |plan: &mut Plan| plan.accepted = of_recall(&["container-stays".into()]);
+        assert!(!judged(&[&source::PACKET_LEAVES], recalls).refuses());
+        assert!(!judged(&[&source::CONTAINER_STAYS], recalls).refuses());
+        assert!(judged(&[&source::DIRECTORY_STAYS], recalls).refuses());
     }
 
     #[test]

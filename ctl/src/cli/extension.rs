@@ -63,7 +63,7 @@ fn flags(verb: &str) -> Vec<Arg> {
         "migrate" | "explain" => vec![only, leave_dir, bandwidth, accept],
         "drain" => vec![bandwidth, recallable, accept],
         "checkpoint" => vec![with_data, accept],
-        "restore" => vec![accept],
+        "restore" | "undrain" => vec![accept],
         _ => Vec::new(),
     }
 }

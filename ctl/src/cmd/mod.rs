@@ -128,9 +128,10 @@ pub fn main() -> ExitCode {
         Command::Ties => ("ties", ties::run(&context)),
         Command::Sever { pid } => ("sever", sever::run(&context, pid)),
         Command::Attach { pid } => ("attach", attach::run(&context, pid)),
-        Command::Undrain { recall, dry_run } => {
-            ("undrain", undrain::run(&context, recall, dry_run, verbose))
-        }
+        Command::Undrain { recall, dry_run } => (
+            "undrain",
+            undrain::run(&context, &extension, recall, dry_run, verbose),
+        ),
         Command::Resolve(arguments) => ("resolve", resolve::run(&context, &arguments)),
         Command::Doctor(arguments) => ("doctor", doctor::run(&context, &arguments, false)),
         Command::DoctorWith {

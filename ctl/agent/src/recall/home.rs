@@ -17,6 +17,7 @@ use crate::recall::messages::Fate;
 use crate::recall::messages::Order;
 use crate::recall::messages::Wanted;
 use crate::recall::visitors;
+use crate::risks;
 use crate::watch::watched;
 use crate::workload_call;
 use pmig_net::cancel::Cancel;
@@ -47,15 +48,21 @@ const PAUSE: Duration = Duration::from_millis(500);
 const MAX_HOPS: usize = 16;
 
 /// Recalls everything. The released reply has only the jobs, so the workloads follow it, and then the notes of each migration.
-pub(crate) fn serve(agent: &Agent, client: &mut UnixStream, is_dry: bool) -> Result<(), Failure> {
+pub(crate) fn serve(
+    agent: &Agent,
+    client: &mut UnixStream,
+    is_dry: bool,
+    accepted: &[String],
+) -> Result<(), Failure> {
     let deadline = Instant::now() + BOOT_LIMIT;
-    let notes = Mutex::default();
+    let (notes, accepted) = (Mutex::default(), risks::of_recall(accepted));
     match watched(client, None, |cancel, _| {
         Recall {
             agent,
             cancel,
             deadline,
             is_dry,
+            accepted: &accepted,
             notes: &notes,
         }
         .run()
@@ -77,6 +84,7 @@ struct Recall<'a> {
     deadline: Instant,
     /// Whether only the checks are made, and no record changes.
     is_dry: bool,
+    accepted: &'a [String],
     notes: &'a Mutex<Vec<RecallNotes>>,
 }
 
@@ -108,7 +116,7 @@ impl Recall<'_> {
     }
 
     fn visitors(&self) -> Vec<Recalled> {
-        visitors::all(self.agent, self.is_dry, &|host, report| {
+        visitors::all(self.agent, (self.is_dry, self.accepted), &|host, report| {
             lock(self.notes).push(recall_notes(host, report))
         })
     }
@@ -205,6 +213,7 @@ impl Recall<'_> {
                 flags,
                 wanted,
                 is_dry: self.is_dry,
+                accepted: self.accepted.to_vec(),
             },
         )?;
         let answer: Answer<Vec<Fate>> = read_body(connection.as_mut()).map_err(|error| {

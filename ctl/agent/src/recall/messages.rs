@@ -21,6 +21,8 @@ pub(super) struct Order {
     pub(super) wanted: Wanted,
     /// Whether only the checks are made. [`Fate::Home`] then means that they have passed.
     pub(super) is_dry: bool,
+    /// The codes of the accepted risks.
+    pub(super) accepted: Vec<String>,
 }
 
 impl Body for Order {

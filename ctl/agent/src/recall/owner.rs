@@ -92,6 +92,7 @@ impl Recall<'_> {
     fn send(&self, plan: Plan) -> Fate {
         let plan = Plan {
             dry_run: self.order.is_dry,
+            accepted: self.order.accepted.clone(),
             job: JobInfo::of_recall(),
             host: self.host.to_owned(),
             port: self.order.port,

@@ -32,10 +32,13 @@ use std::time::Instant;
 const LINK_LIMIT: Duration = Duration::from_secs(30);
 const LINK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Whether only the checks are made, and the codes of the accepted risks.
+type Terms<'a> = (bool, &'a [String]);
+
 /// Recalls one job after the other. `arrived` gets the host and the report of each migration.
 pub(crate) fn all(
     agent: &Agent,
-    is_dry: bool,
+    terms: Terms<'_>,
     arrived: &dyn Fn(&str, MigrationReport),
 ) -> Vec<Recalled> {
     let Some(table) = agent.machine.ties() else {
@@ -52,7 +55,7 @@ pub(crate) fn all(
         )
     };
     let away = table.records().into_iter().filter(is_away);
-    away.filter_map(|record| one(agent, &table, &record, deadline, is_dry, arrived))
+    away.filter_map(|record| one(agent, &table, &record, deadline, terms, arrived))
         .collect()
 }
 
@@ -62,7 +65,7 @@ fn one(
     table: &TieTable,
     record: &Record,
     deadline: Instant,
-    is_dry: bool,
+    terms: Terms<'_>,
     arrived: &dyn Fn(&str, MigrationReport),
 ) -> Option<Recalled> {
     while !table.is_linked(record.key())? && Instant::now() < deadline {
@@ -79,7 +82,10 @@ fn one(
             Purpose::Recall(record.migration),
         )?;
         peer::leave_to_control_link(agent, connection.as_ref())?;
-        write_body(connection.as_mut(), &Answer(Ok(is_dry)))?;
+        write_body(
+            connection.as_mut(),
+            &Answer(Ok((terms.0, terms.1.to_vec()))),
+        )?;
         let answer = read_body::<Answer<MigrationReport>>(connection.as_mut())?;
         let report = answer.0.map_err(Failure::sanitized)?;
         let pid = report.destination_pid;
@@ -101,14 +107,18 @@ pub(crate) fn answer(
     export: MigrationId,
     connection: &mut dyn Connection,
 ) -> Result<(), Failure> {
-    let is_dry = read_body::<Answer<bool>>(connection)?.0?;
+    let (is_dry, accepted) = read_body::<Answer<(bool, Vec<String>)>>(connection)?.0?;
     Ok(write_body(
         connection,
-        &Answer(send(agent, export, is_dry)),
+        &Answer(send(agent, export, (is_dry, &accepted))),
     )?)
 }
 
-fn send(agent: &Agent, export: MigrationId, is_dry: bool) -> Result<MigrationReport, Failure> {
+fn send(
+    agent: &Agent,
+    export: MigrationId,
+    (is_dry, accepted): Terms<'_>,
+) -> Result<MigrationReport, Failure> {
     let records = agent.machine.ties().map(|table| table.records());
     for record in records.unwrap_or_default() {
         let End::FileClient {
@@ -125,6 +135,7 @@ fn send(agent: &Agent, export: MigrationId, is_dry: bool) -> Result<MigrationRep
                 host: origin.host,
                 port: origin.port,
                 dry_run: is_dry,
+                accepted: accepted.to_vec(),
                 job: JobInfo::of_recall(),
                 ..Plan::of(Target::Process(root))
             };
