@@ -13,7 +13,6 @@ pub mod history;
 mod plumbing;
 mod process;
 mod retry;
-mod risks;
 mod shares;
 mod siblings;
 mod survey;
@@ -38,6 +37,7 @@ mod plan;
 
 mod narrowing;
 mod remedies;
+mod risks;
 pub mod tie_table;
 
 mod machine;

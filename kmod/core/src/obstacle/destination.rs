@@ -212,8 +212,8 @@ obstacles! {
         "{object} cannot be copied, so the program would find the destination's",
         "compare the two; --copy-files=replace or restore --overwrite replaces it";
     SQLITE_INODE, Refusal, Destination, "F2", "sqlite-inode",
-        "{object} is an SQLite database whose copy would be read-only: pmig cannot find where the program has stored its inode number",
-        "use PRAGMA journal_mode=WAL, keep it on a shared file system, or migrate while it is closed";
+        "{object} is an SQLite database whose inode number pmig cannot find in the memory of the program",
+        "migrate the program while the database is closed";
     FILE_CHANGED, Refusal, Destination, "O5", "file-changed",
         "{object} cannot safely be put back to the checkpoint",
         "--keep-logs appends to a log as it is; --overwrite discards the changes, unless the file is in use";
