@@ -83,16 +83,16 @@ pub mod released;
 mod service;
 
 #[cfg(test)]
+#[path = "../../tests/released/covers.rs"]
+mod covers;
+
+#[cfg(test)]
 mod floors;
 #[cfg(test)]
 mod golden;
-
-/// The release and the commit of this build, such as `0.4.0+1234.g0123abcd`.
-pub const VERSION: &str = env!("PMIG_VERSION");
-
-#[cfg(test)]
-#[path = "../../tests/released/covers.rs"]
-mod covers;
 #[cfg(test)]
 #[path = "../../tests/released/records.rs"]
 mod released_records;
+
+/// The release and the commit of this build, such as `0.4.0+1234.g0123abcd`.
+pub const VERSION: &str = env!("PMIG_VERSION");

@@ -12,7 +12,6 @@ mod sharing;
 pub mod steps;
 
 use crate::codec::encode;
-use crate::compat::facts::HostClocks;
 use crate::engine::fdstore::FdStore;
 use crate::engine::fdstore::FileRestorer;
 use crate::engine::needs::Needs;
@@ -491,9 +490,6 @@ impl TreeRestorer {
         if ![0, self.restore_helper.own_pid()].contains(&self.needs.helper_pid) {
             note("getppid() changes: the parent's PID is in use on the destination");
         }
-        if tree.processes.iter().any(is_older_than_host) {
-            note("other processes see a wrong start time: the process is older than this host's last boot");
-        }
     }
 
     /// Returns the records that the module restores for the process at `index`: threads with their host TIDs,
@@ -561,18 +557,6 @@ fn has_locks(tree: &Tree) -> bool {
         !image.locks.is_empty() || image.apart.iter().any(|one| !one.locks.is_empty())
     };
     !tree.detached_locks.is_empty() || tree.processes.iter().any(holds)
-}
-
-/// Returns whether the process started before this host booted.
-fn is_older_than_host(image: &Image) -> bool {
-    let usage = image.threads.first().and_then(|leader| leader.usage);
-    let Some(usage) = usage else { return false };
-    let age = image
-        .clocks
-        .boottime
-        .get()
-        .saturating_sub(usage.start_boottime.get());
-    HostClocks::now().is_ok_and(|now| age > now.boottime)
 }
 
 impl Drop for TreeRestorer {
