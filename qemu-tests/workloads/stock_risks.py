@@ -44,7 +44,7 @@ def migrations() -> None:
     job("import ctypes; libc = ctypes.CDLL(None); watch = libc.inotify_init()")
     job("libc.inotify_add_watch(watch, b'/usr/share', 0x100)", 1)
     assert refusals(f"explain --to node2 {job.pid}") == set()
-    job(f"libc.inotify_add_watch(watch, b'{WORK}', 0x100)", 2)
+    job(f"libc.inotify_rm_watch(watch, 1), libc.inotify_add_watch(watch, b'{WORK}', 0x100)", (0, 2))
     is_risk("inotify-leaves", job.pid)
     for wrong, cause in (("inotify-leave", "no obstacle has this code"), ("socket", "cannot be overridden"), ("tie-pipe", "is a note")):
         code, text = ask("run", 0, f"pmigctl migrate --accept {wrong} {job.pid} node2")
@@ -52,6 +52,9 @@ def migrations() -> None:
     job.options = "--accept inotify-leaves"
     job.move(1, "parent", "pipe")
     job("socket.gethostname()", "node2")
+    job("open('/dev/shm/closed', 'w').close()")
+    assert refusals(f"migrate {job.pid} node1") == {"directory-stays"}
+    job("os.unlink('/dev/shm/closed')")
     job.options = ""
     job.come_home()
     job.end()

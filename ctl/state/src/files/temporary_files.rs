@@ -86,7 +86,7 @@ pub(crate) fn find(tree: &Tree) -> io::Result<BTreeSet<Vec<u8>>> {
 /// Names the entries of /dev/shm that a visitor may have written on this host, and that do not migrate. They may as well
 /// belong to another job of its user.
 pub(crate) fn left_in_shm(tree: &Tree) -> Vec<Found> {
-    let Some(first) = tree.first().filter(|_| tree.homefs.client.is_some()) else {
+    let Some(first) = tree.first().filter(|_| tree.homefs.is_away()) else {
         return Vec::new();
     };
     let left = started(first).and_then(|since| {

@@ -87,7 +87,7 @@ fn watches_shared_files(tree: &Tree) -> bool {
             || deleted_file(path).is_some()
     };
     // The watches of a visitor already see only its own changes.
-    !tree.is_managed() && tree.homefs.client.is_none() && paths.any(|path| !is_own(path))
+    !tree.is_managed() && !tree.homefs.is_away() && paths.any(|path| !is_own(path))
 }
 
 fn decode(tree: &mut Tree, _: &mut ByteCounts, record: &Record<'_>) -> Result<(), ImageError> {

@@ -200,6 +200,13 @@ pub struct HomefsRecords {
 }
 
 impl HomefsRecords {
+    /// Returns whether the processes are already away from their home node. Unlike `client`, this holds for decoded records too.
+    pub(crate) fn is_away(&self) -> bool {
+        self.image
+            .as_ref()
+            .is_some_and(|image| image.home.is_some())
+    }
+
     /// Returns whether the file at `path` is the home node's.
     pub fn serves(&self, path: &[u8]) -> bool {
         let Some(view) = self.view() else {
