@@ -33,8 +33,8 @@ def drain(unit: str) -> None:
     run(0, f"pmigctl --json drain --temporary --service {unit} --to node2")
 
 
-def recall_fails(*texts: str) -> None:
-    code, text = ask("run", 0, "pmigctl undrain --recall")
+def recall_fails(*texts: str, options: str = "") -> None:
+    code, text = ask("run", 0, f"pmigctl undrain --recall {options}")
     assert code != 0 and all(wanted in text for wanted in texts), (code, text)
 
 
@@ -57,7 +57,8 @@ def changes() -> None:
 
         run(1, f"echo home >{root}/both")
         run(0, f"systemd-run --unit backup sh -c 'while sleep 0.5; do echo >>{root}/stamps; done'")
-        recall_fails("(sh in backup.service)", "stop")
+        recall_fails("[data-exposed]", "backup.service")
+        recall_fails("(sh in backup.service)", "stop", options="--accept data-exposed")
         run(0, "systemctl stop backup")
 
         run(0, "pmigctl undrain --recall")
