@@ -42,7 +42,9 @@ def begin() -> tuple[int, Evaluator, int, int]:
     job.move(1, "parent", "pipe")
     stopped, scheduled = sleeper(0, 7005), sleeper(0, 7006)
     run(0, f"pmigctl checkpoint --stop {stopped} {SAVED} && pmigctl checkpoint --every 1h {scheduled} {SERIES}")
-    run(0, f"pmigctl drain --temporary --to node2 --service {UNIT}")
+    # The pipes of the job that is away would not outlast a shutdown.
+    code, text = ask("run", 0, f"pmigctl drain --temporary --to node2 --service {UNIT}")
+    assert code == 12 and "1 moved, 0 stayed" in text, text
     runs_only_on(1, UNIT, pid)
     run(1, "redis-cli set away 3 && redis-cli save")
     return pid, job, stopped, scheduled
