@@ -44,7 +44,8 @@ def migrations() -> None:
     job("import ctypes; libc = ctypes.CDLL(None); watch = libc.inotify_init()")
     job("libc.inotify_add_watch(watch, b'/usr/share', 0x100)", 1)
     assert refusals(f"explain --to node2 {job.pid}") == set()
-    job(f"libc.inotify_rm_watch(watch, 1), libc.inotify_add_watch(watch, b'{WORK}', 0x100)", (0, 2))
+    job("libc.inotify_rm_watch(watch, 1), len(os.read(watch, 99))", (0, 16))
+    job(f"libc.inotify_add_watch(watch, b'{WORK}', 0x100)", 2)
     is_risk("inotify-leaves", job.pid)
     for wrong, cause in (("inotify-leave", "no obstacle has this code"), ("socket", "cannot be overridden"), ("tie-pipe", "is a note")):
         code, text = ask("run", 0, f"pmigctl migrate --accept {wrong} {job.pid} node2")
