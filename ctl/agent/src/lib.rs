@@ -87,8 +87,6 @@ mod service;
 mod covers;
 
 #[cfg(test)]
-mod floors;
-#[cfg(test)]
 mod golden;
 #[cfg(test)]
 #[path = "../../tests/released/records.rs"]

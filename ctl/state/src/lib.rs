@@ -41,6 +41,4 @@ pub mod restorer;
 #[cfg(test)]
 mod copier_tests;
 #[cfg(test)]
-mod floors;
-#[cfg(test)]
 mod golden;

@@ -1,0 +1,221 @@
+// SPDX-License-Identifier: GPL-2.0
+//! Tests that the imports of every crate under `ctl/` go one way. [`imports`] says what counts as one.
+
+mod imports;
+mod tokens;
+
+use imports::Import;
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::fs;
+use std::path::Path;
+use std::path::PathBuf;
+use std::sync::LazyLock;
+
+/// Files may import each other, directly or not, in groups of at most so many.
+const LARGEST_CIRCLE: usize = 3;
+
+/// The crates that still have larger circles.
+const WITH_LARGE_CIRCLES: &[&str] = &[
+    "ctl",
+    "ctl/discovery",
+    "ctl/homefs",
+    "ctl/relay",
+    "ctl/runtime",
+    "ctl/state",
+];
+
+/// The crates whose `lib.rs` has no floors yet.
+const WITHOUT_FLOORS: &[&str] = &[
+    "ctl",
+    "ctl/checkpoint",
+    "ctl/cluster",
+    "ctl/discovery",
+    "ctl/homefs",
+    "ctl/host",
+    "ctl/net",
+    "ctl/proto",
+    "ctl/relay",
+    "ctl/replica",
+    "ctl/runtime",
+    "ctl/switchover",
+    "ctl/sys",
+];
+
+struct Crate {
+    /// The text of its `lib.rs`.
+    root: String,
+    imports: BTreeSet<Import>,
+}
+
+/// The crates, by their directories in the repository.
+static CRATES: LazyLock<BTreeMap<String, Crate>> = LazyLock::new(|| {
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let entries = fs::read_dir(repository.join("ctl")).expect("ctl/");
+    let inner = entries.map(|entry| Path::new("ctl").join(entry.expect("an entry").file_name()));
+    let read = |file: &Path| fs::read_to_string(file).ok();
+    let crates = inner.chain([PathBuf::from("ctl")]).filter_map(|directory| {
+        let file = repository.join(&directory).join("src/lib.rs");
+        let (root, imports) = (read(&file)?, imports::imports(&file, &read));
+        assert!(!imports.is_empty(), "no imports in {}", file.display());
+        Some((directory.display().to_string(), Crate { root, imports }))
+    });
+    crates.collect()
+});
+
+/// Returns the first `count` segments of the path of a module.
+fn ancestor(module: &str, count: usize) -> &str {
+    let end = module.match_indices("::").nth(count - 1);
+    end.map_or(module, |(end, _)| &module[..end])
+}
+
+/// Describes each circle of more than `largest` nodes. `node` says to which one a module belongs, if to any.
+fn circles(
+    imports: &BTreeSet<Import>,
+    largest: usize,
+    node: impl Fn(&str) -> Option<&str>,
+) -> String {
+    let mut edges: BTreeMap<&str, BTreeMap<&str, BTreeSet<&str>>> = BTreeMap::new();
+    for import in imports {
+        if let Some((from, to)) = node(&import.from).zip(node(&import.to)) {
+            let items = edges.entry(from).or_default().entry(to).or_default();
+            items.insert(&import.item);
+        }
+    }
+    let reached_from = |start| {
+        let (mut reached, mut pending) = (BTreeSet::from([start]), vec![start]);
+        while let Some(from) = pending.pop() {
+            let targets = edges.get(from).into_iter().flat_map(BTreeMap::keys);
+            pending.extend(targets.filter(|to| reached.insert(**to)));
+        }
+        (start, reached)
+    };
+    let reached: BTreeMap<_, _> = edges.keys().copied().map(reached_from).collect();
+    let circles = reached.iter().map(|(start, targets)| {
+        let leads_back = |to: &&&str| reached.get(**to).is_some_and(|back| back.contains(start));
+        targets.iter().filter(leads_back).collect::<Vec<_>>()
+    });
+    let mut text = String::new();
+    for circle in BTreeSet::from_iter(circles.filter(|circle| circle.len() > largest)) {
+        writeln!(text, "a circle of {}:", circle.len()).expect("a string");
+        for from in &circle {
+            let is_inside = |(to, _): &(&&str, _)| *to != *from && circle.contains(to);
+            for (to, items) in edges[**from].iter().filter(is_inside) {
+                let items = Vec::from_iter(items.iter().copied()).join(" ");
+                writeln!(text, "  {from} -> {to}: {items}").expect("a string");
+            }
+        }
+    }
+    text
+}
+
+/// Describes each import that is `forbidden`.
+fn listed(imports: &BTreeSet<Import>, forbidden: impl Fn(&Import) -> bool) -> String {
+    let found = imports.iter().filter(|import| forbidden(import));
+    let lines = found.map(|Import { from, to, item }| format!("  {from} -> {to}: {item}\n"));
+    lines.collect()
+}
+
+/// Fails with all `faults` that are found in any crate but the `exceptions`.
+fn hold(exceptions: &[&str], faults: impl Fn(&Crate) -> String) {
+    let mut text = String::new();
+    for (name, member) in CRATES.iter() {
+        let found = faults(member);
+        if !found.is_empty() && !exceptions.contains(&name.as_str()) {
+            write!(text, "\n{name}:\n{found}").expect("a string");
+        }
+    }
+    assert!(text.is_empty(), "{text}");
+}
+
+#[test]
+fn no_circle_spans_more_than_three_files() {
+    hold(WITH_LARGE_CIRCLES, |member| {
+        circles(&member.imports, LARGEST_CIRCLE, |module| Some(module))
+    });
+}
+
+/// The `image.rs` of a resource is not part of it if `image/mod.rs` declares it.
+#[test]
+fn no_circle_spans_two_resources() {
+    hold(WITH_LARGE_CIRCLES, |member| {
+        circles(&member.imports, 1, |module| {
+            let is_resource = module.starts_with("resources::");
+            is_resource.then(|| ancestor(module, 2))
+        })
+    });
+}
+
+/// Each paragraph of a `lib.rs` is a floor, whose modules import only from the paragraphs before it.
+#[test]
+fn no_import_runs_upwards() {
+    hold(WITHOUT_FLOORS, |member| {
+        let floor = |module: &str| {
+            let declaration = format!("mod {module};");
+            let mut paragraphs = member.root.split("\n\n");
+            paragraphs.position(|text| text.contains(&declaration))
+        };
+        listed(&member.imports, |import| {
+            let [from, to] = [&import.from, &import.to].map(|module| ancestor(module, 1));
+            // The items of `lib.rs` itself are on no floor.
+            from != to
+                && floor(from)
+                    .zip(floor(to))
+                    .is_some_and(|(from, to)| from <= to)
+        })
+    });
+}
+
+#[test]
+fn no_two_modules_of_a_directory_of_the_agent_import_each_other() {
+    let siblings = |import: &Import| {
+        let segments = import.from.split("::").zip(import.to.split("::"));
+        let common = segments.take_while(|(from, to)| from == to).count();
+        [&import.from, &import.to].map(|module| ancestor(module, common + 1).to_owned())
+    };
+    let imports = &CRATES["ctl/agent"].imports;
+    let edges = BTreeSet::from_iter(imports.iter().map(siblings));
+    let found = listed(imports, |import| {
+        let [from, to] = siblings(import);
+        let are_siblings = from.matches("::").count() == to.matches("::").count();
+        are_siblings && edges.contains(&[to, from])
+    });
+    assert!(found.is_empty(), "{found}");
+}
+
+#[test]
+fn the_protocol_of_the_agent_does_not_name_the_real_machine() {
+    let found = listed(&CRATES["ctl/agent"].imports, |import| {
+        !["host", "released"].contains(&ancestor(&import.from, 1))
+            && ancestor(&import.to, 1) == "host"
+            && ancestor(&import.to, 2) != "host::common"
+    });
+    assert!(found.is_empty(), "{found}");
+}
+
+#[test]
+fn drivers_name_only_the_core_of_a_process() {
+    /// The modules that loop over the registry.
+    const DRIVERS: [&str; 5] = ["admission", "authz", "capture", "codec", "restorer"];
+    const CORE: [&str; 12] = [
+        "aio",
+        "fdtable",
+        "files",
+        "locks",
+        "mempolicy",
+        "mm",
+        "namespaces",
+        "pidns",
+        "process",
+        "ptrace",
+        "threads",
+        "timers",
+    ];
+    let found = listed(&CRATES["ctl/state"].imports, |import| {
+        let resource = ancestor(&import.to, 2).strip_prefix("resources::");
+        DRIVERS.contains(&ancestor(&import.from, 1))
+            && resource.is_some_and(|name| !CORE.contains(&name))
+    });
+    assert!(found.is_empty(), "{found}");
+}
