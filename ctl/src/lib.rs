@@ -7,6 +7,3 @@
 
 pub mod cli;
 pub mod cmd;
-mod deprecated;
-
-pub use deprecated::*;

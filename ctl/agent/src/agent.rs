@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The state that the threads of one agent share.
 
+use crate::machine::AnyMachine;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::AtomicU16;
 use std::sync::atomic::Ordering;
@@ -59,8 +60,8 @@ pub struct Agent {
 
 impl Agent {
     /// Creates an agent that is not serving yet.
-    pub(crate) fn on(
-        machine: Arc<dyn Machine>,
+    pub fn new(
+        AnyMachine(machine): AnyMachine,
         transport: Arc<dyn Transport>,
         journal: Journal,
         options: Options,

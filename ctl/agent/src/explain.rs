@@ -3,8 +3,8 @@
 
 use crate::api::extension::Extension;
 use crate::api::MigrateRequest;
+use crate::machine::AnyMachine;
 use crate::machine::Machine;
-use crate::machine::ReadOnlyMachine;
 use crate::migrate::source::admit::both_sides;
 use crate::migrate::source::attempts::extend_distinct;
 use crate::peer;
@@ -23,18 +23,19 @@ use pmig_proto::ObstacleReport;
 use pmig_proto::Role;
 use pmig_state::earlier_peer;
 use pmig_sys::setns;
+use std::sync::Arc;
 
 /// The admission checks of one request.
 #[derive(Debug)]
 pub struct Explainer {
-    machine: Box<dyn Machine>,
+    machine: Arc<dyn Machine>,
     plan: Plan,
 }
 
 impl Explainer {
     /// Prepares them.
     pub fn new(
-        ReadOnlyMachine(machine): ReadOnlyMachine,
+        AnyMachine(machine): AnyMachine,
         request: MigrateRequest,
         options: MigrateOptions,
         extension: &Extension,

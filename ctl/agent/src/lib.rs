@@ -40,7 +40,7 @@ mod remedies;
 mod risks;
 pub mod tie_table;
 
-mod machine;
+pub mod machine;
 
 pub mod fake;
 mod shared;
@@ -79,7 +79,6 @@ pub mod peers;
 
 pub mod requests;
 
-pub mod released;
 mod service;
 
 #[cfg(test)]

@@ -98,9 +98,9 @@ pub(crate) trait Machine: Send + Sync + fmt::Debug {
     fn resume(&self, session: &SessionInfo) -> Result<Box<dyn PostcopyTransfer>, Failure>;
 }
 
-/// A host as `pmigctl` sees it beside its agent, for admission checks.
+/// The real host or a fake one, for other crates.
 #[derive(Debug)]
-pub struct ReadOnlyMachine(pub(crate) Box<dyn Machine>);
+pub struct AnyMachine(pub(crate) Arc<dyn Machine>);
 
 /// The captured state of frozen processes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -228,6 +228,15 @@ pub struct Inspection {
     pub obstacles: Vec<ObstacleReport>,
 }
 
+/// Queries the agent at `address` for its host facts, in answer to this host's `facts`.
+pub fn facts_of(
+    transport: &dyn Transport,
+    address: &PeerAddress,
+    facts: Vec<u8>,
+) -> Result<Inspection, Failure> {
+    inspect(transport, address, facts, None)
+}
+
 /// Queries the agent at `address` for its host facts and, given a `survey`, its obstacles to that process. `facts` are
 /// this host's. Needs no local agent and changes nothing on either host.
 pub(crate) fn inspect(

@@ -12,7 +12,7 @@ use std::os::fd::OwnedFd;
 
 /// A process, which no later one with its PID is mistaken for.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Process {
+pub(crate) struct Process {
     pub(crate) pid: u32,
     start_time: u64,
     boot_id: String,

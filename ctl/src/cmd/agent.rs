@@ -77,7 +77,6 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
         .machine()
         .with_state(&arguments.state_dir)
         .with_memories(arguments.keep_memory);
-    let machine = Arc::new(machine);
     machine.learn()?;
     pmig_agent::commit::recovery::complete_groups(&journal, &arguments.state_dir)?;
     let entry = |migration| journal.entry(migration, Role::Destination);
@@ -101,7 +100,7 @@ pub(super) fn run(context: &Context, arguments: &AgentArgs) -> anyhow::Result<Ex
         .restore(&options.cordon)
         .context("cannot mark this host as drained")?;
     let faults = Faults::new(arguments.fault.clone());
-    let agent = Agent::new(machine, transport, journal, options, faults);
+    let agent = Agent::new(machine.into(), transport, journal, options, faults);
     restorer::undo::clean_up();
     agent.recover()?;
     let trust = || (!arguments.insecure).then(|| Trust::new(&context.trust_dir));

@@ -10,7 +10,7 @@ use crate::cmd::table;
 use pmig_agent::client::Client;
 use pmig_agent::drain::cordon::Maintenance;
 use pmig_agent::drain::tickets::Tickets;
-use pmig_agent::released;
+use pmig_agent::peer;
 use pmig_agent::way_back;
 use pmig_cluster::offer::Node;
 use pmig_net::transport::address::PeerAddress;
@@ -266,13 +266,12 @@ fn peer_checks(
     {
         request = way_back::request(&request, own.address.port())?;
     }
-    let there = released::inspect(context.transport().as_ref(), address, request, None).and_then(
-        |inspection| {
+    let there =
+        peer::facts_of(context.transport().as_ref(), address, request).and_then(|inspection| {
             HostFacts::from_bytes(&inspection.facts)
                 .map(|there| (there, inspection.facts))
                 .map_err(|error| Failure::new(FailureCode::ProtocolError, error.to_string()))
-        },
-    );
+        });
     Ok(match there {
         Ok((there, facts)) => [
             checks::check_peer(&here, &there),

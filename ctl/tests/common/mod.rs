@@ -156,13 +156,7 @@ fn start(
         .collect();
     let faults = Faults::with_kill(faults, kill);
     let transport = Arc::new(network.transport(name));
-    let agent = Agent::new(
-        Arc::new(machine.clone()),
-        transport,
-        journal,
-        options,
-        faults,
-    );
+    let agent = Agent::new(machine.clone().into(), transport, journal, options, faults);
     slot.set(agent.clone()).expect("set once");
     agent.recover().expect("recovered");
     let (accepts, has_begun) = mpsc::channel();

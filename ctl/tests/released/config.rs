@@ -2,8 +2,8 @@
 //! Every setting of `pmig.toml`.
 
 use crate::golden;
-use pmig_ctl::config::ConfigFile;
-use pmig_ctl::proto::Target;
+use pmig_agent::config::ConfigFile;
+use pmig_proto::Target;
 
 #[test]
 fn every_setting_is_read() {

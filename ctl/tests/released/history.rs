@@ -4,7 +4,7 @@
 use crate::golden;
 use crate::samples;
 use crate::verbs::Host;
-use pmig_ctl::history::History;
+use pmig_agent::history::History;
 use std::fs;
 
 #[test]

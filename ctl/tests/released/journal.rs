@@ -3,13 +3,13 @@
 
 use crate::golden;
 use crate::samples::id;
-use pmig_ctl::journal::Entry;
-use pmig_ctl::journal::Journal;
-use pmig_ctl::journal::State;
-use pmig_ctl::proto::JournalId;
-use pmig_ctl::proto::MigrationId;
-use pmig_ctl::proto::Role;
-use pmig_ctl::transport::PeerAddress;
+use pmig_agent::journal::Entry;
+use pmig_agent::journal::Journal;
+use pmig_core::commit::State;
+use pmig_net::transport::address::PeerAddress;
+use pmig_proto::JournalId;
+use pmig_proto::MigrationId;
+use pmig_proto::Role;
 use std::fs;
 
 /// One entry for each state. The first three are unfinished.

@@ -3,7 +3,6 @@
 //!
 //! Release 0.2.0 wrote everything in `golden/`, and each later one its `golden-VERSION/`, which the module of that name tests; see the
 //! READMEs there. If a test here fails, fix the code, not the file.
-#![allow(deprecated)]
 
 mod config;
 mod covers;

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: GPL-2.0
 //! The values from which the golden files were written. Fields of one type differ, so that swapping two shows.
 
-use pmig_ctl::history::Past;
-use pmig_ctl::proto::*;
+use pmig_agent::api::*;
+use pmig_agent::history::HistoryRecord;
+use pmig_proto::*;
 
 pub(crate) fn id(first: u8) -> MigrationId {
     MigrationId::from_bytes(std::array::from_fn(|index| first + index as u8))
@@ -80,7 +81,7 @@ pub(crate) fn status(stopping: bool) -> StatusReport {
         drained: !stopping,
         available_bytes: 3001,
         active: vec![active()],
-        in_doubt: vec![DoubtfulMigration {
+        in_doubt: vec![InDoubtMigration {
             migration: id(3),
             role: Role::Source,
             pid: 3002,
@@ -102,8 +103,8 @@ pub(crate) fn status(stopping: bool) -> StatusReport {
 }
 
 /// One migration that left, one that arrived and one that failed.
-pub(crate) fn history() -> [Past; 3] {
-    let past = |first: u8, arrived, failure| Past {
+pub(crate) fn history() -> [HistoryRecord; 3] {
+    let past = |first: u8, arrived, failure| HistoryRecord {
         time: 1_700_000_000 + i64::from(first),
         migration: Some(id(first)),
         pid: 4001,

@@ -2,10 +2,10 @@
 //! The trust directory of `node1`, which has the CA. `node2` has joined and was revoked.
 
 use crate::golden;
-use pmig_ctl::trust;
-use pmig_ctl::trust::Authority;
-use pmig_ctl::trust::Invitation;
-use pmig_ctl::trust::Trust;
+use pmig_net::trust;
+use pmig_net::trust::authority::Authority;
+use pmig_net::trust::invitation::Invitation;
+use pmig_net::trust::Trust;
 use serde_json::json;
 use std::fs;
 use std::time::Duration;
@@ -42,7 +42,7 @@ fn its_invitation_admits_a_node_and_its_lists_keep_their_keys() {
     let new = tempfile::tempdir().expect("a directory");
     let node = Trust::new(new.path());
     let invitation = token().parse().expect("a token");
-    trust::join(&node, &invitation, "node3", |request| {
+    trust::join::join(&node, &invitation, "node3", |request| {
         ca.admit(request, None)
     })
     .expect("joined");

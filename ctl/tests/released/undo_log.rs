@@ -3,14 +3,14 @@
 
 use crate::golden;
 use crate::samples::id;
-use pmig_ctl::restore::Ledger;
+use pmig_state::undo_log::UndoLog;
 use std::fs;
 
 #[test]
 fn it_is_read_and_written_with_the_same_keys() {
     let copies = golden::copy("state/copies");
-    assert_eq!(Ledger::all(copies.path()).expect("listed"), [id(1)]);
-    let log = Ledger::load(copies.path(), id(1)).expect("loaded");
+    assert_eq!(UndoLog::all(copies.path()).expect("listed"), [id(1)]);
+    let log = UndoLog::load(copies.path(), id(1)).expect("loaded");
     assert_eq!(log.remnants[0].path, b"/s");
     assert_eq!(log.arriving[0].address.to_string(), "192.0.2.1");
     assert_eq!(log.leaving[0].address.to_string(), "2001:db8::1");
@@ -44,7 +44,7 @@ fn a_newer_schema_is_refused() {
     let path = copies.path().join(id(1).to_string());
     let newer = r#"{"entries":"in another form","schema":2}"#;
     fs::write(&path, newer).expect("written");
-    let error = Ledger::load(copies.path(), id(1)).expect_err("refused");
+    let error = UndoLog::load(copies.path(), id(1)).expect_err("refused");
     let error = error.to_string();
     assert!(error.contains("schema 2"), "{error}");
     assert!(error.contains(&path.display().to_string()), "{error}");

@@ -9,6 +9,7 @@ pub(crate) mod source;
 use crate::clock::realtime_ns;
 use crate::fake::destination::FakeDestination;
 use crate::fake::source::FakeSource;
+use crate::machine::AnyMachine;
 use crate::machine::Destination;
 use crate::machine::Machine;
 use crate::machine::Parked;
@@ -94,6 +95,12 @@ impl fmt::Debug for FakeMachine {
         f.debug_struct("FakeMachine")
             .field("is_dead", &self.life().is_dead)
             .finish_non_exhaustive()
+    }
+}
+
+impl From<FakeMachine> for AnyMachine {
+    fn from(machine: FakeMachine) -> Self {
+        Self(Arc::new(machine))
     }
 }
 

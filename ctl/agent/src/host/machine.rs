@@ -4,8 +4,8 @@
 use crate::config::ConfigFile;
 use crate::host::common::failure;
 use crate::host::restart_probe;
+use crate::machine::AnyMachine;
 use crate::machine::Machine;
-use crate::machine::ReadOnlyMachine;
 use crate::tie_table::table::TieTable;
 use crate::ties::transition::Transition;
 use pmig_host::view;
@@ -51,9 +51,15 @@ pub struct HostMachine {
 }
 
 /// Gives `machine` the agent's `state` directory, without the relays, whose records only the agent may write.
-pub fn read_only(mut machine: HostMachine, state: &Path) -> ReadOnlyMachine {
+pub fn read_only(mut machine: HostMachine, state: &Path) -> AnyMachine {
     machine.copies = Some(view::on_host(&state.join("copies")));
-    ReadOnlyMachine(Box::new(machine))
+    machine.into()
+}
+
+impl From<HostMachine> for AnyMachine {
+    fn from(machine: HostMachine) -> Self {
+        Self(Arc::new(machine))
+    }
 }
 
 impl HostMachine {

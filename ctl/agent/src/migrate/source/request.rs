@@ -2,6 +2,7 @@
 //! Carries out a plan, and records its outcome in the history.
 
 use crate::agent::Agent;
+use crate::api::MigrateRequest;
 use crate::history::name_of;
 use crate::history::HistoryRecord;
 use crate::host::common::first_pid;
@@ -15,11 +16,25 @@ use pmig_cluster::offer::Node;
 use pmig_net::cancel::Cancel;
 use pmig_net::transport::address::PeerAddress;
 use pmig_proto::Failure;
+use pmig_proto::MigrateOptions;
+use pmig_proto::MigrationReport;
 use pmig_proto::Progress;
 use pmig_sys::sync::lock;
 use std::sync::Mutex;
 
 impl Agent {
+    /// Migrates processes to another host. `cancel` takes effect until the commit point.
+    pub fn migrate(
+        &self,
+        request: &MigrateRequest,
+        cancel: &Cancel,
+        observer: Observer<'_>,
+    ) -> Result<MigrationReport, Failure> {
+        let plan = Plan::requested(request.clone(), MigrateOptions::default());
+        self.migrate_to_host(plan, cancel, observer)
+            .map(Migrated::encode)
+    }
+
     /// Migrates to the host that `plan` names. `cancel` takes effect until the commit point.
     pub(crate) fn migrate_to_host(
         &self,
